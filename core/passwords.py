@@ -10,6 +10,8 @@ recorded from a real server.
 """
 
 from collections.abc import Callable
+from functools import cached_property
+from math import factorial, prod
 from string import ascii_lowercase, ascii_uppercase, digits
 from typing import Final
 
@@ -23,7 +25,7 @@ LENGTH_MIN: Final = 4
 LENGTH_MAX: Final = 100
 CHARSET_CHARACTERS_MAX: Final = 10_000
 """Limit of the characters in all rules of one policy."""
-_WORD_BYTES: Final = 8
+_SPARE_BYTES: Final = 8
 
 
 FOLDER: Final = "password-policy"
@@ -43,11 +45,23 @@ class CharsetRule(Struct, frozen=True):
     count_min: int = 0
 
 
-class PasswordPolicy(Struct, frozen=True):
+class PasswordPolicy(Struct, frozen=True, dict=True):
     """The requirements for a password."""
 
     length: int
     rules: tuple[CharsetRule, ...]
+
+    @cached_property
+    def charsets(self) -> list[str]:
+        """The character set of each character, before the shuffle."""
+        everything = "".join(sorted({character for rule in self.rules for character in rule.charset}))
+        required = [rule.charset for rule in self.rules for _ in range(rule.count_min)]
+        return required + [everything] * (self.length - len(required))
+
+    @cached_property
+    def choice_count(self) -> int:
+        """The number of ways to choose the characters and their order."""
+        return prod(map(len, self.charsets)) * factorial(self.length)
 
 
 DEFAULT_POLICY: Final = PasswordPolicy(
@@ -85,21 +99,22 @@ def generate_password(policy: PasswordPolicy, random: Callable[[int], bytes]) ->
         policy: from `parse_password_policy`.
         random: returns this many random bytes.
     """
-    everything = "".join(sorted({character for rule in policy.rules for character in rule.charset}))
-    asked_for = [rule.charset for rule in policy.rules for _ in range(rule.count_min)]
-    charsets = asked_for + [everything] * (policy.length - len(asked_for))
-    characters = [charset[_below(len(charset), random)] for charset in charsets]
-    for last in range(len(characters) - 1, 0, -1):  # Fisher and Yates
-        other = _below(last + 1, random)
-        characters[last], characters[other] = characters[other], characters[last]
+    # One random number holds all choices, because each call of `random` is a system call.
+    choices = _below(policy.choice_count, random)
+    characters: list[str] = []
+    for charset in policy.charsets:
+        choices, chosen = divmod(choices, len(charset))
+        choices, place = divmod(choices, len(characters) + 1)
+        characters.insert(place, charset[chosen])  # inserting at random places gives a uniform shuffle
     return "".join(characters)
 
 
 def _below(bound: int, random: Callable[[int], bytes]) -> int:
     """Return a random integer from 0 to `bound` - 1, uniformly distributed."""
-    limit = 256**_WORD_BYTES // bound * bound
+    length = bound.bit_length() // 8 + _SPARE_BYTES
+    limit = (1 << 8 * length) // bound * bound
     while True:
-        number = int.from_bytes(random(_WORD_BYTES), "big")
+        number = int.from_bytes(random(length), "big")
         if number < limit:  # larger values would make small results more likely
             return number % bound
 

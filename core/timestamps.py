@@ -5,7 +5,6 @@ from functools import lru_cache
 from typing import Final
 
 from conclave.core.durations import NANOSECONDS
-from conclave.gotemplate.times import formatted
 
 SECONDS_OF_A_DAY: Final = 86_400
 _TWO_DIGITS: Final = tuple(f"{number:02d}" for number in range(60))
@@ -23,11 +22,6 @@ def rfc3339(time_ns: int) -> str:
     hours, minutes = divmod(minutes, 60)
     fraction = f".{nanoseconds:09d}".rstrip("0") if nanoseconds else ""
     return f"{_date(days)}T{_TWO_DIGITS[hours]}:{_TWO_DIGITS[minutes]}:{_TWO_DIGITS[seconds]}{fraction}Z"
-
-
-def in_layout(layout: str, time_ns: int) -> str:
-    """Return a time in UTC in one of Go's layouts, such as "2006-01-02 15:04:05-0700"."""
-    return formatted(layout, time_ns)
 
 
 @lru_cache(maxsize=4096)  # eleven years: among many secrets, one that is read was written on any day, in any second

@@ -12,14 +12,12 @@ from collections.abc import Sequence
 from typing import Any, ClassVar, Final
 
 from conclave.core.errors import InvalidRequest, Unavailable
-from conclave.core.timestamps import in_layout
 from conclave.engines.database.plugins import NotReached, Refused, Settings, driver, reason
 from conclave.engines.database.pool import Pool, limits
-from conclave.engines.database.statements import expanded, filled, hidden, split
+from conclave.engines.database.statements import expanded, expiration, filled, hidden, split
 from conclave.pem import as_file
 
 CONNECT_SECONDS_MAX: Final = 6
-EXPIRATION: Final = "2006-01-02 15:04:05-0700"
 ROTATION: Final = "ALTER USER '{{username}}'@'%' IDENTIFIED BY '{{password}}';"
 _ADDRESS: Final = re.compile(
     r"(?:(?P<user>[^:]*)(?::(?P<password>.*))?@)?(?:(?P<net>tcp|unix)?\((?P<host>[^)]*)\))?/(?P<database>[^?/]*)(?:\?(?P<more>.*))?\Z",
@@ -107,13 +105,13 @@ class MySql:
 
     async def create(self, name: str, password: str, expires_ns: int, statements: Sequence[str]) -> None:
         """See `Plugin`."""
-        values = {"name": name, "username": name, "password": password, "expiration": in_layout(EXPIRATION, expires_ns)}
+        values = {"name": name, "username": name, "password": password, "expiration": expiration(expires_ns)}
         await self._run(expanded(statements), values)
 
     async def renew(self, name: str, expires_ns: int, statements: Sequence[str]) -> None:
         """See `Plugin`. The database keeps no time of its own."""
         if statements:
-            values = {"name": name, "username": name, "expiration": in_layout(EXPIRATION, expires_ns)}
+            values = {"name": name, "username": name, "expiration": expiration(expires_ns)}
             await self._run(expanded(statements), values)
 
     async def delete(self, name: str, statements: Sequence[str]) -> None:

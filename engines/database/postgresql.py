@@ -18,16 +18,14 @@ from typing import Any, ClassVar, Final
 from urllib.parse import parse_qsl, quote, urlencode, urlsplit, urlunsplit
 
 from conclave.core.errors import InvalidRequest, Unavailable
-from conclave.core.timestamps import in_layout
 from conclave.engines.database.plugins import NotReached, Refused, Settings, driver, reason
 from conclave.engines.database.pool import Pool, limits
-from conclave.engines.database.statements import expanded, filled, hidden
+from conclave.engines.database.statements import expanded, expiration, filled, hidden
 
 GRACE_NS: Final = 5 * 10**9
 """How much longer than its lease the database lets an account live."""
 CONNECT_SECONDS_MAX: Final = 6
 TRIES_MAX: Final = 20
-EXPIRATION: Final = "2006-01-02 15:04:05-0700"
 RENEWAL: Final = """ALTER ROLE "{{name}}" VALID UNTIL '{{expiration}}';"""
 ROTATION: Final = """ALTER ROLE "{{username}}" WITH PASSWORD '{{password}}';"""
 SCRAM_ROUNDS: Final = 4096
@@ -206,7 +204,7 @@ def _identifier(name: str) -> str:
 
 
 def _until(expires_ns: int) -> str:
-    return in_layout(EXPIRATION, expires_ns + GRACE_NS)
+    return expiration(expires_ns + GRACE_NS)
 
 
 def _url_of(text: str) -> str:

@@ -11,15 +11,20 @@ A statement may also be a JSON list of statements, or either in Base64, as Vault
 
 import base64
 import re
+import time
 from collections.abc import Iterator, Mapping, Sequence
+from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
 import msgspec
 
+from conclave.core.durations import NANOSECONDS
 from conclave.core.errors import InvalidRequest
 
 STATEMENTS_MAX: Final = 100
 STATEMENT_CHARACTERS_MAX: Final = 65_536
+PARSED_MAX: Final = 128
+"""Statements that stay parsed; they are cached without their values."""
 _PIECE: Final = re.compile(
     r"""(?P<comment>--[^\n]*|/\*.*?\*/)
     |(?P<placeholder>\{\{\s*(\w+)\s*\}\})
@@ -107,13 +112,23 @@ def _places(statement: str, *, has_escapes: bool) -> Iterator[Place]:
         yield Place(statement[at:], "text", quote, escapes)
 
 
+@lru_cache(maxsize=PARSED_MAX)
+def _parsed(statement: str, *, has_escapes: bool) -> tuple[Place, ...]:
+    return tuple(_places(statement, has_escapes=has_escapes))
+
+
+def expiration(time_ns: int) -> str:
+    """Return the value of `{{expiration}}`: "2026-01-02 15:04:05+0000"."""
+    return time.strftime("%Y-%m-%d %H:%M:%S+0000", time.gmtime(time_ns // NANOSECONDS))
+
+
 def filled(statement: str, values: Mapping[str, str], *, has_escapes: bool = False) -> str:
     """Return a statement with its placeholders replaced; an unknown one stays as it is.
 
     Raises:
         InvalidRequest: a value that needs quotes stands where there are none.
     """
-    places = list(_places(statement, has_escapes=has_escapes))
+    places = _parsed(statement, has_escapes=has_escapes)
     delimiters = {place.text for place in places if place.kind == "dollar"}
     renamed = {
         delimiter: f"$body{number}$"

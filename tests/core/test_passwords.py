@@ -1,6 +1,8 @@
 """core/passwords.py and sys/policies/password: what a policy may say, and what the passwords are like."""
 
 import os
+from collections import Counter
+from functools import partial
 
 import pytest
 from hypothesis import given
@@ -83,3 +85,13 @@ def test_a_policy_that_was_deleted_makes_no_password() -> None:
         assert is_done(vault.delete("sys/policies/password/pp"))
 
         assert "policy does not exist" in refusal(vault.read("sys/policies/password/pp/generate"))
+
+
+def test_every_character_is_equally_likely_at_every_place() -> None:
+    policy = PasswordPolicy(4, (CharsetRule("ab", 3), CharsetRule("1", 1)))
+    sources = [partial(number.to_bytes, byteorder="big") for number in range(policy.choice_count)]
+
+    counts = Counter(generate_password(policy, source) for source in sources)
+
+    assert len(counts) == 4 * 2**3
+    assert len(set(counts.values())) == 1

@@ -7,7 +7,7 @@ from typing import IO, Any
 from conclave.cli.command import FORMAT, Call, command, doing
 from conclave.cli.errors import EXIT_LOCAL, EXIT_OK, CommandError, ServerError
 from conclave.cli.flags import Flag, Kind
-from conclave.cli.output import change, show_document
+from conclave.cli.output import change, show_document, show_warnings
 from conclave.cli.reading import document, text
 from conclave.text import TextError
 
@@ -15,6 +15,9 @@ from conclave.text import TextError
 @command("policy write [options] NAME PATH", arguments=(2, 2))
 def write(call: Call) -> int:
     """Upload a policy from a file, or from stdin with "-".
+
+    It warns of rules that cannot match. Scripts often pipe in a policy before they enable its mounts, so missing mounts are
+    reported only for a file or on a terminal.
 
     $ conclave policy write app app.hcl
     """
@@ -25,8 +28,19 @@ def write(call: Call) -> int:
     rules = _content(call, call.argument(1), text)
     with doing("Error uploading policy"):
         change(call, "PUT", f"sys/policies/acl/{name}", {"policy": rules})
+    show_warnings(call, _findings(call, name))
     call.out(f"Success! Uploaded policy: {name}")
     return EXIT_OK
+
+
+def _findings(call: Call, name: str) -> list[str]:
+    """Return the server's warnings about a policy; none if it cannot check policies, or the token may not read them."""
+    is_script = call.argument(1) == "-" and not call.stderr.isatty()
+    try:
+        secret = call.client.read(f"sys/policies/acl/{name}", {"check": "paths" if is_script else "all"})
+    except ServerError:
+        return []
+    return list(secret.data.get("findings", [])) if secret is not None and isinstance(secret.data, dict) else []
 
 
 def _content(call: Call, name: str, read: Callable[[str, IO[str]], str]) -> str:

@@ -14,6 +14,7 @@ from conclave.core.contract import Engine, Later, Response, operation
 from conclave.core.durations import NANOSECONDS, Seconds
 from conclave.core.errors import InvalidRequest, NotFound
 from conclave.core.policies import ROOT, PolicyStore, StoredPolicy, is_read_by_earlier_versions, parse_time_ns
+from conclave.core.policy_warnings import warnings_for
 from conclave.core.privileged import VaultContext, acl_of, rights_of
 from conclave.core.revocation import tokens_of
 from conclave.core.services import AREA_POLICIES, AREA_TOKENS
@@ -30,6 +31,14 @@ PIECE: Final = 256
 """Policies or paths processed before other requests get a turn."""
 PATHS_AT_ONCE: Final = 16
 """Paths processed between two turns; each may be compared with thousands of rules."""
+
+
+class PolicyRead(Struct):
+    """Checks of a policy."""
+
+    check: Annotated[
+        str, Meta(description="`all`: list rules that cannot match in `findings`; `paths`: ignore missing mounts.")
+    ] = ""
 
 
 class PolicyWrite(Struct):
@@ -107,10 +116,16 @@ class PolicyOperations(Engine):
         """List the policies that start with this name and a slash, and `root`, with their documents."""
         return _list_in_detail(ctx, name)
 
-    @operation("policies/acl/{name...}", read=True)
-    def read_policy(self, ctx: VaultContext, name: str) -> Response:
+    @operation("policies/acl/{name...}", read=PolicyRead)
+    def read_policy(self, ctx: VaultContext, name: str, body: PolicyRead) -> Response:
         """Show a policy."""
-        return Response(_describe(_read(ctx, name), "policy"))
+        if body.check not in ("", "all", "paths"):
+            raise InvalidRequest('check must be "all" or "paths"')
+        stored = _read(ctx, name)
+        described = _describe(stored, "policy")
+        if body.check:  # not part of a write, for which clients expect status 204
+            described["findings"] = warnings_for(stored.parsed, ctx.services.router, needs_mounts=body.check == "all")
+        return Response(described)
 
     @operation("policies/acl/{name...}", update=PolicyWrite)
     def write_policy(self, ctx: VaultContext, name: str, body: PolicyWrite) -> Response:

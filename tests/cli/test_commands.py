@@ -462,6 +462,18 @@ def test_a_policy_is_written_from_a_file_and_read_without_blanks_around_it(shell
     assert shell("policy", "read", "none") == (2, "", "No policy named: none\n")
 
 
+def test_writing_a_policy_shows_its_rules_that_cannot_match(shell: Shell, tmp_path: Path) -> None:
+    file = tmp_path / "p.hcl"
+    file.write_text('path "a" {}\n')
+    shell.server.answer("PUT /v1/sys/policies/acl/p", 204)
+    shell.server.answer("GET /v1/sys/policies/acl/p?check=all", body=envelope(data={"findings": ["line 1: no mount"]}))
+
+    done = shell("policy", "write", "p", str(file))
+
+    assert (done.code, done.out) == (0, "Success! Uploaded policy: p\n")
+    assert "line 1: no mount" in done.err
+
+
 def test_a_policy_keeps_the_line_ends_of_its_file(shell: Shell, tmp_path: Path) -> None:
     file = tmp_path / "p.hcl"
     file.write_bytes(b'\xef\xbb\xbf# of Windows\r\npath "a" {}\r\n')

@@ -2,6 +2,7 @@
 
 * expired leases are revoked on time; children of ended tokens and directories to delete are removed
 * expired records of engines are removed (`core/sweeper.py`)
+* leases are counted after a change of the lease-count quotas
 * the keyring is rotated before a key has sealed too many records
 * records staged by an interrupted restore of a snapshot are dropped; during a restore, all background work pauses
 
@@ -24,6 +25,8 @@ from conclave.cluster.errors import ClusterError
 from conclave.core.durations import NANOSECONDS
 from conclave.core.errands import AREA_ERRANDS
 from conclave.core.keys import Keys
+from conclave.core.lease_quotas import RULES
+from conclave.core.leases import COUNTED_MAX, leases_of
 from conclave.core.revocation import (
     CLEARED_MAX,
     CLOSED_MAX,
@@ -33,11 +36,10 @@ from conclave.core.revocation import (
     close_step,
     empty_step,
     expire_due,
-    leases_of,
     next_clearing_ns,
 )
 from conclave.core.rotation import restore_count, rotation_step
-from conclave.core.services import AREA_DOOMED, AREA_TOKENS, TABLE_EXPIRY, Services, area_id
+from conclave.core.services import AREA_DOOMED, AREA_LEASE_QUOTAS, AREA_TOKENS, TABLE_EXPIRY, Services, area_id
 from conclave.core.store import Settlement, settlement_of
 from conclave.core.sweeper import SWEPT_MAX, Sweeper
 from conclave.core.tokens import ENDED_PREFIXES
@@ -112,7 +114,7 @@ class Background:
         self._task: asyncio.Task[None] | None = None
         self._wake = asyncio.Event()
         self._sleeps_until_ns = 0
-        self._prefixes_key = b""
+        self._waking_keys: tuple[bytes, ...] = ()
         self._unsubscribe: list[Callable[[], None]] = []
         self._sweeper = Sweeper(0)
         self._duties = self._new_duties()
@@ -121,6 +123,7 @@ class Background:
         return (
             _Duty(self._expire, EXPIRED_MAX),
             _Duty(_clear, CLEARED_MAX),
+            _Duty(_count_leases, COUNTED_MAX),
             _Duty(_close, CLOSED_MAX),
             _Duty(_empty, EMPTIED_MAX),
             _Duty(_rotate, 1),
@@ -137,7 +140,11 @@ class Background:
         assert keys is not None, "an active node is unsealed"
         overlay = self._vault.store.overlay
         tokens = area_id(keys.barrier, AREA_TOKENS)
-        self._prefixes_key = keys.barrier.child_key(tokens, ENDED_PREFIXES.encode())
+        quotas = area_id(keys.barrier, AREA_LEASE_QUOTAS)
+        self._waking_keys = (
+            keys.barrier.child_key(tokens, ENDED_PREFIXES.encode()),
+            keys.barrier.child_key(quotas, RULES.encode()),
+        )
         self._unsubscribe = [
             overlay.subscribe(area_id(keys.barrier, TABLE_EXPIRY), self._lease_changed),
             overlay.subscribe(area_id(keys.barrier, AREA_DOOMED), self._something_to_clear),
@@ -145,7 +152,8 @@ class Background:
                 area_id(keys.barrier, AREA_ERRANDS), self._something_to_clear
             ),  # of a mount's first or last
             overlay.subscribe(keys.barrier.descend(tokens, "ending/"), self._something_to_clear),
-            overlay.subscribe(tokens, self._token_changed),
+            overlay.subscribe(tokens, self._record_changed),
+            overlay.subscribe(quotas, self._record_changed),
         ]
         try:
             restore_count(self._vault.pipeline.services(self._vault.store.reading(), keys.barrier, 0), keys)
@@ -169,8 +177,8 @@ class Background:
     def _something_to_clear(self, _index: int, _key: bytes) -> None:
         self._wake.set()
 
-    def _token_changed(self, _index: int, key: bytes) -> None:
-        if key == self._prefixes_key:
+    def _record_changed(self, _index: int, key: bytes) -> None:
+        if key in self._waking_keys:
             self._wake.set()
 
     async def _run(self) -> None:
@@ -263,6 +271,10 @@ class Background:
 
 def _clear(services: Services, _keys: Keys, size: int, skip: int) -> int:
     return clear_step(services, size, skip)
+
+
+def _count_leases(services: Services, _keys: Keys, size: int, skip: int) -> int:
+    return 0 if skip else leases_of(services).count_step(size)
 
 
 def _close(services: Services, _keys: Keys, size: int, skip: int) -> int:

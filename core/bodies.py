@@ -156,7 +156,7 @@ class _Field(Struct, frozen=True):
 _fields: dict[type[Struct], dict[str, _Field]] = {}
 
 
-def decode_fields(struct_type: type[Struct], request: Request) -> tuple[Struct, list[str]]:
+def decode_fields(struct_type: type[S], request: Request) -> tuple[S, list[str]]:
     """Return an operation's fields, and the sorted names of unknown ones.
 
     Writes take them from the body, all others from the query.

@@ -189,6 +189,8 @@ class Login(Struct, frozen=True):
     """The metadata of the entity's alias, instead of `metadata`, which can differ between logins."""
     evidence: str = ""
     """Confidential data for the method, to repeat its checks when the token is renewed."""
+    role: str = ""
+    """The role that the user logged in with, for lease-count quotas."""
 
 
 class IssuedToken(Struct, frozen=True):
@@ -570,6 +572,8 @@ class Engine:
     calls_outside: ClassVar[bool] = False
     """Whether it works with other systems. Its coroutines then have a time limit of `CALL_SECONDS_MAX`. If a mount with
     pending work in such a system is disabled, its records are kept until that is done."""
+    has_roles: ClassVar[bool] = False
+    """Whether its logins have roles, which quotas can name. It then implements `login_role` and sets `Login.role`."""
     _routes: ClassVar[list[tuple[re.Pattern[str], dict[Operation, Declaration]]]]
 
     def __init_subclass__(cls) -> None:
@@ -666,6 +670,17 @@ class Engine:
 
     def login_alias(self, ctx: Context, path: str) -> str:
         """Return the user name in a login request to this path, for counting failures; empty if it is not a login."""
+        del ctx, path
+        return ""
+
+    def login_role(self, ctx: Context, path: str) -> str:
+        """Return the role that a login request to this path asks for, for rate limits; empty if there is none.
+
+        It is called on any node, before the credentials are checked.
+
+        Raises:
+            RequestError: the request is malformed.
+        """
         del ctx, path
         return ""
 

@@ -34,12 +34,12 @@ from conclave.core.durations import NANOSECONDS
 from conclave.core.errand_context import ErrandContext
 from conclave.core.errands import TABLE_ERRANDS, Errand, ErrandKind, Errands
 from conclave.core.errors import InternalError, InvalidRequest, RequestError, Unavailable
-from conclave.core.leases import LeaseRecord, Leases
+from conclave.core.leases import LeaseRecord, leases_of
 from conclave.core.mounts import Mount
 from conclave.core.open_things import BlockingCalls, OpenThings
 from conclave.core.pipeline import NO_ANSWER
 from conclave.core.secret_leases import AREA_UNBORN
-from conclave.core.services import AREA_LEASES, AREA_MOUNTS, Services, area_id
+from conclave.core.services import AREA_MOUNTS, Services, area_id
 from conclave.core.store import Settlement, settlement_of
 from conclave.storage.errors import StorageError
 from conclave.storage.queues import queue_of, time_of
@@ -357,7 +357,7 @@ class ErrandRunner:
         count = 0
         while True:
             services = self._services()
-            below = Leases(services.area(AREA_LEASES), services.expiry).secrets(prefix, until_ns, FINISHED_MAX)
+            below = leases_of(services).secrets(prefix, until_ns, FINISHED_MAX)
             ending = [lease for lease in below if lease.is_ending]
             errors = await asyncio.gather(*(self.finish(secret_leases.errand_of(lease)) for lease in ending))
             failed = [(lease.id, error) for lease, error in zip(ending, errors, strict=True) if error]
@@ -526,4 +526,4 @@ class ErrandRunner:
 def _record_of(errand: Errand, services: Services) -> LeaseRecord | None:
     if errand.kind is ErrandKind.UNBORN:
         return msgspec.msgpack.decode(errand.data, type=LeaseRecord)
-    return Leases(services.area(AREA_LEASES), services.expiry).lookup(errand.name)
+    return leases_of(services).lookup(errand.name)

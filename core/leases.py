@@ -1,13 +1,15 @@
 """Leases: the records of everything that expires, ordered by time.
 
 A lease has a record under its id, for lookups and for listings by prefix, and a row in the table of expiry. So finding
-expired leases takes time proportional to their number. Renewing a lease moves its row.
+expired leases takes time proportional to their number. Renewing a lease moves its row. Lease-count quotas count
+these rows (`core/lease_quotas.py`).
 
 A service token with an expiry has the lease `<path of its creation>/h<name of its record>`. `core/revocation.py` handles
 expired leases; `core/secret_leases.py` creates and ends the leases of secrets, which engines must revoke.
 Area `leases`: `<lease id>`. Source: Vault's page "Lease, renew, and revoke".
 """
 
+from collections import Counter
 from enum import StrEnum
 from typing import Final
 
@@ -15,13 +17,17 @@ import msgspec
 from msgspec import Struct
 
 from conclave.core.durations import NANOSECONDS
+from conclave.core.lease_quotas import LeaseQuotas
 from conclave.core.records import Records
+from conclave.core.services import AREA_LEASE_QUOTAS, AREA_LEASES, Services
 from conclave.storage.tables import OrderedTable
 
 ID_CHARACTERS: Final = 24
 """Random characters at the end of a secret's lease id: 142 bits. That of a token ends with the 65 characters of its hash."""
 PIECE_NAMES: Final = 64
 """Names listed in one step."""
+COUNTED_MAX: Final = 128
+"""Leases that one step counts for changed quotas."""
 LOOKED_AT_MAX: Final = 1024
 """Names examined to find leases of secrets below a prefix."""
 
@@ -50,6 +56,12 @@ class LeaseRecord(Struct, array_like=True, frozen=True):
     target: str = ""  # the engine's other system
     is_ending: bool = False  # an errand (`core/errands.py`) is revoking it
     settles_ns: int = 0  # before this time, the secret may still be in creation in the other system
+    role: str = ""  # of the login that created its token, for quotas
+
+    @property
+    def path(self) -> str:
+        """The path of the request that created it."""
+        return self.id.rpartition("/")[0]
 
     def ttl_left_seconds(self, now_ns: int) -> int:
         """Return the remaining lifetime, rounded down."""
@@ -66,22 +78,59 @@ class Leases:
     Args:
         storage: the directory of their records.
         expiry: the table of leases ordered by expiry.
+        quotas: the limits on their number.
     """
 
-    __slots__ = ("_expiry", "_storage")
+    __slots__ = ("_expiry", "_storage", "quotas")
 
-    def __init__(self, storage: Records, expiry: OrderedTable) -> None:
+    def __init__(self, storage: Records, expiry: OrderedTable, quotas: LeaseQuotas) -> None:
         self._storage = storage
         self._expiry = expiry
+        self.quotas = quotas
 
     def keep(self, lease: LeaseRecord) -> None:
         """Store the record of a lease whose expiry no longer matters."""
         self._storage.put(lease.id, lease)
 
     def register(self, lease: LeaseRecord) -> None:
-        """Store a new lease."""
+        """Store a new lease.
+
+        Raises:
+            TooManyRequests: its quota is full.
+        """
+        self.quotas.check_room(lease.path, lease.role)
+        self._schedule(lease)
+
+    def _schedule(self, lease: LeaseRecord) -> None:
         self.keep(lease)
         self._expiry.put(lease.expires_ns, lease.id.encode(), lease.id.encode())
+        self._count(lease, 1)
+
+    def _unschedule(self, lease: LeaseRecord) -> None:
+        if lease.expires_ns and not lease.is_ending:  # others have no row
+            self._expiry.delete(lease.expires_ns, lease.id.encode())
+            self._count(lease, -1)
+
+    def _count(self, lease: LeaseRecord, change: int) -> None:
+        quota = self.quotas.of(lease.path, lease.role)
+        if quota is None:
+            return
+        cursor = self.quotas.cursor
+        if cursor is None or self._expiry.key_of(lease.expires_ns, lease.id.encode()) < cursor:
+            self.quotas.add(quota, change)
+
+    def count_step(self, limit: int = COUNTED_MAX) -> int:
+        """Count some leases for changed quotas; return the amount of work done, 0 if all were counted before."""
+        cursor = self.quotas.cursor
+        if cursor is None:
+            return 0
+        rows, self.quotas.cursor = self._expiry.piece(cursor, limit)
+        found = ((time_ns, self.lookup(lease_id.decode())) for time_ns, lease_id in rows)
+        leases = (lease for time_ns, lease in found if lease is not None and lease.expires_ns == time_ns)
+        for quota, count in Counter(self.quotas.of(lease.path, lease.role) for lease in leases).items():
+            if quota is not None:
+                self.quotas.add(quota, count)
+        return limit
 
     def lookup(self, lease_id: str) -> LeaseRecord | None:
         """Return a lease; None if it does not exist."""
@@ -91,9 +140,9 @@ class Leases:
 
     def renew(self, lease: LeaseRecord, expires_ns: int, now_ns: int) -> LeaseRecord:
         """Change the expiry of a lease, and return its new record."""
-        self._expiry.delete(lease.expires_ns, lease.id.encode())
+        self._unschedule(lease)
         renewed = msgspec.structs.replace(lease, expires_ns=expires_ns, renewed_ns=now_ns)
-        self.register(renewed)
+        self._schedule(renewed)
         return renewed
 
     def remove(self, lease_id: str) -> None:
@@ -101,7 +150,7 @@ class Leases:
         lease = self.lookup(lease_id)
         if lease is not None:
             self._storage.delete(lease_id)
-            self._expiry.delete(lease.expires_ns, lease_id.encode())
+            self._unschedule(lease)
 
     def secrets(self, prefix: str, until_ns: int, limit: int) -> list[LeaseRecord]:
         """Return leases of secrets below a prefix that were issued before a certain time.
@@ -147,3 +196,8 @@ class Leases:
     def next_expiry_ns(self) -> int | None:
         """Return when the next lease expires; None if there is none."""
         return self._expiry.next_time()
+
+
+def leases_of(services: Services) -> Leases:
+    """Return the leases of the vault, within this transaction."""
+    return Leases(services.area(AREA_LEASES), services.expiry, LeaseQuotas(services.area(AREA_LEASE_QUOTAS)))

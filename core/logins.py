@@ -78,7 +78,7 @@ def complete_login(
         entity_id=entity_id,
         bound_cidrs=_bound_cidrs(parameters, remote_address),
     )
-    register_token(services, record)
+    register_token(services, record, login.role)
     return auth_of(record, text, lived.ttl_seconds, rights), list(lived.warnings)
 
 

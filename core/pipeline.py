@@ -264,6 +264,17 @@ class Pipeline:
             return "", "", operation
         return plan.location.mount.path, plan.declaration.pattern if plan.declaration is not None else "", operation
 
+    def login_role(self, request: Request, services: Services) -> str:
+        """Return the role that a login asks for; empty for other requests."""
+        plan = self.plan(request, services)
+        if plan.is_authenticated or plan.engine is None or not plan.engine.has_roles:
+            return ""
+        context = RequestContext(plan, request, services, None, self.caches, self.runtime)
+        try:
+            return plan.engine.login_role(context, plan.location.relative_path)
+        except RequestError:  # the handler refuses it for the same reason, with an audit record
+            return ""
+
     def engine_of(self, mount: Mount) -> Engine | None:
         """Return the engine of a mount; None if this node does not have it."""
         registry = self.methods if mount.is_auth else self.engines

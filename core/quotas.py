@@ -1,8 +1,7 @@
 """Rate limits: the number of requests per client address to a path or mount within an interval.
 
 All nodes have the same limits. Each node counts the requests of its own clients in memory, so limits cause no writes. Only
-the most specific limit applies: that of the path, of a prefix (`secret/data/*`), of the mount (`secret/`), or of all
-requests.
+the narrowest limit applies (`quota_scopes.py`).
 
 Source: Vault's API page "sys/quotas/rate-limit"; messages and the window (the whole rate at once, then again after the
 interval) recorded from a real server.
@@ -10,7 +9,7 @@ interval) recorded from a real server.
 
 import math
 from collections import OrderedDict
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Mapping
 from typing import Final
 from urllib.parse import quote
 
@@ -19,10 +18,9 @@ from msgspec import Struct, structs
 from conclave.core.contract import Request, Storage
 from conclave.core.durations import NANOSECONDS
 from conclave.core.errors import InvalidRequest, TooManyRequests
+from conclave.core.quota_scopes import Scopes, check_fits
 from conclave.core.settings import QuotaSettings
 
-LIMITS_MAX: Final = 256
-"""How many limits there can be."""
 ADDRESSES_MAX: Final = 100_000
 """Limit of counted client addresses; the oldest is dropped first."""
 OVERALL_RATE_MIN: Final = 100.0
@@ -33,15 +31,14 @@ QUOTAS_PREFIX: Final = "sys/quotas/"
 
 
 class RateLimit(Struct, array_like=True, frozen=True):
-    """A stored limit. New fields go last, with defaults."""
+    """A stored limit; `path` and `role` as in `quota_scopes.Scoped`. New fields go last, with defaults."""
 
     name: str
-    path: (
-        str  # "" for all requests; a mount ("secret/"), a path in it ("secret/data/app"), or a prefix ("secret/data/*")
-    )
+    path: str
     rate: float  # requests per address within `interval_seconds`
     interval_seconds: int = 1
     block_interval_seconds: int = 0  # how long an address is refused after exceeding it
+    role: str = ""
 
 
 class RateLimitTable:
@@ -73,19 +70,14 @@ class RateLimitTable:
         """Add or replace a limit.
 
         Raises:
-            InvalidRequest: another limit has the same path, there are too many, or the rate is too low.
+            InvalidRequest: another limit has the same scope, there are too many, or the rate is too low.
         """
+        check_fits(limit, [each for each in self.all() if each.name != limit.name], "rate limits")
         if not limit.path and limit.rate / limit.interval_seconds < OVERALL_RATE_MIN:
             raise InvalidRequest(
                 f"a limit on all requests must let at least {OVERALL_RATE_MIN:.0f} a second through; "
                 "name a mount by 'path' to limit that"
             )
-        others = [each for each in self.all() if each.name != limit.name]
-        same = next((each for each in others if each.path == limit.path), None)
-        if same is not None:
-            raise InvalidRequest(f'quota rule with similar properties exists under the name "{same.name}"')
-        if len(others) >= LIMITS_MAX:
-            raise InvalidRequest(f"there can be at most {LIMITS_MAX} rate limits")
         self._storage.put(quote(limit.name, safe=""), limit)
 
     def remove(self, name: str) -> None:
@@ -118,22 +110,20 @@ class RateLimiter:
     """Counts requests on one node."""
 
     def __init__(self) -> None:
-        self._limits: dict[str, RateLimit] = {}  # by path
+        self._scopes: Scopes[RateLimit] = Scopes()
         self.has_limits = False
-        self._prefixes: dict[
-            str, RateLimit
-        ] = {}  # for prefixes and mounts; a prefix has precedence over a mount with the same path
-        self._lengths: list[int] = []  # of those, the longest first
         self._windows: OrderedDict[tuple[str, str], _Window] = OrderedDict()
         self.configure(QuotaSettings())
 
-    def use(self, limits: Iterable[RateLimit]) -> None:
+    @property
+    def has_roles(self) -> bool:
+        """Whether `admit` needs the roles of logins."""
+        return self._scopes.has_roles
+
+    def use(self, limits: Collection[RateLimit]) -> None:
         """Use these limits from now on."""
-        self._limits = {limit.path: limit for limit in limits}
-        self.has_limits = bool(self._limits)
-        mounts = {path: limit for path, limit in self._limits.items() if path.endswith("/")}
-        self._prefixes = mounts | {path[:-1]: limit for path, limit in self._limits.items() if path.endswith("*")}
-        self._lengths = sorted({len(prefix) for prefix in self._prefixes}, reverse=True)
+        self._scopes = Scopes(limits)
+        self.has_limits = bool(limits)
         self._windows.clear()
 
     def configure(self, settings: QuotaSettings) -> None:
@@ -142,7 +132,7 @@ class RateLimiter:
         self._exempt = frozenset(settings.exempt_paths)
         self._exempt_prefixes = tuple(path.rstrip("*") for path in settings.exempt_paths if path.endswith(("/", "*")))
 
-    def admit(self, request: Request, now_ns: int) -> Mapping[str, str]:
+    def admit(self, request: Request, now_ns: int, role: str = "") -> Mapping[str, str]:
         """Count a request, and return headers with the remaining rate, if the settings enable them.
 
         Raises:
@@ -150,7 +140,7 @@ class RateLimiter:
         """
         if self._is_exempt(request.path):
             return NO_HEADERS
-        limit = self._limit_of(request.path)
+        limit = self._scopes.narrowest(request.path, role)
         if limit is None:
             return NO_HEADERS
         window = self._window(limit, request.remote_address, now_ns)
@@ -164,17 +154,6 @@ class RateLimiter:
 
     def _is_exempt(self, path: str) -> bool:
         return path in self._exempt or path.startswith((QUOTAS_PREFIX, *self._exempt_prefixes))
-
-    def _limit_of(self, path: str) -> RateLimit | None:
-        """Return the most specific limit of a path, with one lookup per length of a prefix."""
-        limit = self._limits.get(path)
-        if limit is not None:
-            return limit
-        for length in self._lengths:
-            limit = self._prefixes.get(path[:length])
-            if limit is not None:
-                return limit
-        return self._limits.get("")
 
     def _window(self, limit: RateLimit, address: str, now_ns: int) -> _Window:
         key = (limit.name, address)

@@ -15,7 +15,7 @@ from conclave.core.cubbyholes import cubbyhole_of
 from conclave.core.errands import ErrandKind, Errands
 from conclave.core.errors import TooManyRequests
 from conclave.core.identity import Identities
-from conclave.core.leases import LeaseKind, LeaseRecord, Leases
+from conclave.core.leases import LeaseKind, LeaseRecord, leases_of
 from conclave.core.mounts import CUBBYHOLE_PATH, Mount, MountTable
 from conclave.core.services import AREA_DOOMED, AREA_IDENTITY, AREA_LEASES, AREA_MOUNTS, AREA_TOKENS, Services
 from conclave.core.tokens import ENDED_PREFIXES, BarrierSealer, EndedPrefix, EndedPrefixes, TokenRecord, Tokens, is_good
@@ -53,16 +53,19 @@ def tokens_of(services: Services) -> Tokens:
     return Tokens(services.random, BarrierSealer(services.barrier))
 
 
-def leases_of(services: Services) -> Leases:
-    """Return the leases of the vault, within this transaction."""
-    return Leases(services.area(AREA_LEASES), services.expiry)
-
-
 # -- tokens and leases --
 
 
-def register_token(services: Services, record: TokenRecord) -> None:
-    """Create the lease of a new token; a token without an expiry also has one, so that it can be revoked."""
+def register_token(services: Services, record: TokenRecord, role: str = "") -> None:
+    """Create the lease of a new token; a token without an expiry also has one, so that it can be revoked.
+
+    `role` is that of a login.
+
+    Raises:
+        TooManyRequests: the lease-count quota is full. It also refuses batch tokens, which have no lease.
+    """
+    if record.is_batch:
+        leases_of(services).quotas.check_room(record.path, role)
     if not record.lease_id:
         return
     lease = LeaseRecord(
@@ -73,6 +76,7 @@ def register_token(services: Services, record: TokenRecord) -> None:
         token=record.name,
         is_renewable=record.is_renewable,
         ttl_seconds=record.ttl_seconds,
+        role=role,
     )
     if lease.expires_ns:
         leases_of(services).register(lease)

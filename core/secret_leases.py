@@ -23,10 +23,10 @@ from conclave.core.crypto import new_base62
 from conclave.core.durations import NANOSECONDS
 from conclave.core.errands import Errand, ErrandKind, Errands
 from conclave.core.errors import InvalidRequest, Unavailable
-from conclave.core.leases import ID_CHARACTERS, LeaseKind, LeaseRecord, Leases
+from conclave.core.leases import ID_CHARACTERS, LeaseKind, LeaseRecord, leases_of
 from conclave.core.lifetimes import Lifetime, lifetime
 from conclave.core.locations import Location
-from conclave.core.services import AREA_LEASES, Services
+from conclave.core.services import Services
 from conclave.core.tokens import USES_SPENT, TokenRecord
 
 AREA_UNBORN: Final = "unborn-leases"
@@ -93,7 +93,12 @@ def new_lease(
 
 
 def begin(services: Services, record: LeaseRecord) -> None:
-    """Store a lease before its secret is created."""
+    """Store a lease before its secret is created.
+
+    Raises:
+        TooManyRequests: its quota is full.
+    """
+    leases_of(services).quotas.check_room(record.path)
     services.area(AREA_UNBORN).put(last_part(record.id), record)
 
 
@@ -102,6 +107,7 @@ def make_live(services: Services, lease: Lease) -> None:
 
     Raises:
         Unavailable: it no longer exists.
+        TooManyRequests: other requests have filled its quota since it was begun.
     """
     unborn = services.area(AREA_UNBORN)
     record = unborn.get(last_part(lease.lease_id), LeaseRecord)
@@ -116,7 +122,7 @@ def make_live(services: Services, lease: Lease) -> None:
 
 def register(services: Services, record: LeaseRecord) -> None:
     """Store an active lease."""
-    _leases(services).register(record)
+    leases_of(services).register(record)
     if record.token:
         services.area(AREA_HELD).put(f"{record.token}/{last_part(record.id)}", record.id.encode())
 
@@ -139,7 +145,7 @@ def end(services: Services, record: LeaseRecord) -> None:
     """End a lease: its secret is revoked as soon as possible."""
     if record.is_ending:
         return
-    leases = _leases(services)
+    leases = leases_of(services)
     leases.remove(record.id)
     ending = msgspec.structs.replace(record, is_ending=True, expires_ns=min(record.expires_ns, services.now_ns))
     leases.keep(ending)
@@ -154,7 +160,7 @@ def errand_of(record: LeaseRecord, due_ns: int = 0) -> Errand:
 
 def forget(services: Services, record: LeaseRecord) -> None:
     """Remove a lease and its errand, even if its secret was not revoked."""
-    _leases(services).remove(record.id)
+    leases_of(services).remove(record.id)
     _let_go(services, record)
     Errands(services).remove(errand_of(record))
 
@@ -165,7 +171,7 @@ def end_held(services: Services, token: str, limit: int) -> int:
     names, _ = held.directory.list_piece(token, limit=limit)
     for name in names:
         lease_id = held.get(f"{token}/{name}")
-        record = None if lease_id is None else _leases(services).lookup(lease_id.decode())
+        record = None if lease_id is None else leases_of(services).lookup(lease_id.decode())
         if record is not None:
             end(services, record)
         held.delete(f"{token}/{name}")
@@ -211,10 +217,6 @@ def renewed(lease: HeldLease, mount: MountInfo, terms: Terms, now_ns: int) -> Li
 def _let_go(services: Services, record: LeaseRecord) -> None:
     if record.token:
         services.area(AREA_HELD).delete(f"{record.token}/{last_part(record.id)}")
-
-
-def _leases(services: Services) -> Leases:
-    return Leases(services.area(AREA_LEASES), services.expiry)
 
 
 def last_part(lease_id: str) -> str:

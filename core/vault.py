@@ -316,8 +316,9 @@ class Vault:
         Raises:
             TooManyRequests: the address has exceeded its limit.
         """
+        role = self.pipeline.login_role(request, services) if self.rate_limiter.has_roles else ""
         try:
-            return self.rate_limiter.admit(request, services.now_ns)
+            return self.rate_limiter.admit(request, services.now_ns, role)
         except TooManyRequests as error:
             if self.rate_limiter.settings.is_refusal_audited and not self.auditor.is_idle:
                 plan = self.pipeline.plan(request, services)

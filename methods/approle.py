@@ -17,7 +17,7 @@ import msgspec
 from msgspec import Meta, Struct
 
 from conclave.core import token_fields
-from conclave.core.bodies import FIELDS_BYTES_MAX
+from conclave.core.bodies import FIELDS_BYTES_MAX, decode_fields
 from conclave.core.cidrs import are_within, check_cidrs, contains
 from conclave.core.contract import (
     Context,
@@ -149,6 +149,7 @@ class AppRole(Engine):
     """Roles for machines."""
 
     type = "approle"
+    has_roles = True
     swept = "secret/"
 
     def sweep(self, storage: Storage, path: str, now_ns: int) -> None:
@@ -171,6 +172,10 @@ class AppRole(Engine):
         if path != "login" or len(ctx.request.body) > FIELDS_BYTES_MAX:  # such a login is refused
             return ""
         return clean_value(str(ctx.request.parameters().get("role_id", "")))[:ID_CHARACTERS_MAX]
+
+    def login_role(self, ctx: Context, path: str) -> str:
+        """Return the name of the role whose id is in a login request."""
+        return _role_with(ctx, decode_fields(Credentials, ctx.request)[0].role_id) if path == "login" else ""
 
     def knows_login(self, ctx: Context, alias: str) -> bool:
         """Tell whether a role has this id."""
@@ -204,7 +209,7 @@ class AppRole(Engine):
             metadata = secret.metadata | metadata
             if secret.token_bound_cidrs:
                 parameters = msgspec.structs.replace(parameters, bound_cidrs=secret.token_bound_cidrs)
-        return Response(login=Login(role.role_id, "", parameters, metadata))
+        return Response(login=Login(role.role_id, "", parameters, metadata, role=name))
 
     # roles
 

@@ -15,6 +15,7 @@ class RoleMethod(Engine):
     """An auth method with roles. Each method declares how a role is written, since the fields are its own."""
 
     role_type: ClassVar[type[Struct]]
+    has_roles = True
 
     @staticmethod
     def role_fields(role: Any) -> dict[str, Any]:

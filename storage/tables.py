@@ -59,6 +59,20 @@ class OrderedTable:
             rows.append((time_ns, key, self._barrier.open_record(key, sealed_at(self._view, key))))
         return rows
 
+    def key_of(self, time_ns: int, ident: bytes) -> bytes:
+        """Return the storage key of a row; the table is in the order of these keys."""
+        return self._barrier.row_key(self.id, time_ns, ident)
+
+    def piece(self, cursor: bytes, limit: int) -> tuple[list[tuple[int, bytes]], bytes | None]:
+        """Return some rows as (time, value), from a storage key on, and the cursor for the next call; None at the end.
+
+        Raises:
+            Corrupt: a row does not open.
+        """
+        keys = self._view.keys(self.id, cursor, limit)
+        rows = [(_time_of(key), self._barrier.open_record(key, sealed_at(self._view, key))) for key in keys]
+        return rows, keys[-1] + b"\0" if len(keys) == limit else None
+
     def next_time(self) -> int | None:
         """Return the earliest time in the table, or None if it is empty."""
         first = self._view.keys(self.id, limit=1)

@@ -19,6 +19,7 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 
+from conclave.core.bodies import decode_fields
 from conclave.core.cidrs import contains
 from conclave.core.contract import (
     Context,
@@ -163,6 +164,16 @@ class Jwt(RoleMethod):
             proven = _proven_by_new_key(provider, token, algorithms)
             return _login_later(proven, partial(_login, ctx, config, name, role))
         return Response(login=_login(ctx, config, name, role, claims))
+
+    def login_role(self, ctx: Context, path: str) -> str:
+        """Return the role of a login. A login through a browser counts once, at its beginning."""
+        if path == "login":
+            name = decode_fields(TokenLogin, ctx.request)[0].role
+        elif path == "oidc/auth_url":
+            name = decode_fields(BeginLogin, ctx.request)[0].role
+        else:
+            return ""
+        return name or _configured(ctx).default_role
 
     # -- logins through a browser --
 
@@ -332,7 +343,7 @@ def _login(ctx: Context, config: Config, name: str, role: Role, claims: Claims) 
         if storage.recall("config", Config) != config or storage.recall(role_path(name), Role) != role:
             raise Unavailable("the role or the configuration has just been changed; try again")
 
-    return Login(user, user, role.parameters, metadata, confirm=confirm, groups=groups)
+    return Login(user, user, role.parameters, metadata, confirm=confirm, groups=groups, role=name)
 
 
 def _check_token(ctx: Context, config: Config, role: Role, claims: Claims) -> None:

@@ -14,6 +14,7 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 
+from conclave.core.bodies import decode_fields
 from conclave.core.cidrs import contains
 from conclave.core.contract import (
     Context,
@@ -180,8 +181,13 @@ class Kubernetes(RoleMethod):
             alias_metadata=annotated | _metadata(account),
             confirm=confirm,
             evidence=text,
+            role=body.role,
         )
         return Response(login=login)
+
+    def login_role(self, ctx: Context, path: str) -> str:
+        """Return the role in a login request."""
+        return decode_fields(TokenLogin, ctx.request)[0].role if path == "login" else ""
 
     async def renewal(self, ctx: MountContext, token: IssuedToken) -> TokenParameters:
         """Review the pod's token again, and return the role's current token parameters."""

@@ -21,11 +21,11 @@ from conclave.core.durations import Seconds
 from conclave.core.errand_runner import NOT_WRITTEN
 from conclave.core.errands import Errand, Errands
 from conclave.core.errors import InvalidRequest, NotFound, Unavailable, unsupported_path
-from conclave.core.leases import LeaseKind, LeaseRecord
+from conclave.core.leases import LeaseKind, LeaseRecord, leases_of
 from conclave.core.listing import Page, list_names
 from conclave.core.pipeline import NO_ANSWER
 from conclave.core.privileged import VaultContext
-from conclave.core.revocation import leases_of, lookup_lease, revoke_lease, revoke_prefix
+from conclave.core.revocation import lookup_lease, revoke_lease, revoke_prefix
 from conclave.core.services import AREA_LEASES
 from conclave.core.timestamps import rfc3339
 from conclave.system.lifecycle import Lifecycle
@@ -225,7 +225,7 @@ def _describe(ctx: VaultContext, lease: LeaseRecord) -> dict[str, Any]:
         "id": lease.id,
         "issue_time": rfc3339(lease.issued_ns),
         "last_renewal": rfc3339(lease.renewed_ns) if lease.renewed_ns else None,
-        "path": lease.id.rpartition("/")[0],
+        "path": lease.path,
         "renewable": lease.is_renewable and not lease.is_ending,
         "ttl": lease.ttl_left_seconds(ctx.now_ns),
     }

@@ -19,6 +19,7 @@ from conclave.core.crypto import new_uuid
 from conclave.core.durations import parse_seconds
 from conclave.core.errors import InvalidRequest, NotFound, PermissionDenied, Unavailable, unsupported_path
 from conclave.core.idle_fields import idle, idle_warnings
+from conclave.core.leases import leases_of
 from conclave.core.lockout import LockoutFields, tuned
 from conclave.core.mounts import (
     BUILT_IN_TYPES,
@@ -47,6 +48,8 @@ MIGRATIONS_MAX: Final = 32
 _MIGRATIONS: Final = "migrations"
 _VISIBILITIES: Final = frozenset({"", "hidden", "unauth"})
 _TOKEN_TYPES: Final = frozenset({"", "default-service", "default-batch", "service", "batch"})
+_RELEASED_ENGINES: Final = frozenset({"approle", "kv", "kv-v2", "transit", "userpass"})
+"""The engines and methods that nodes of release 0.1.0 can serve."""
 _KV_VERSIONS: Final = frozenset({"1", "2"})
 _UNTUNABLE_PATHS: Final = frozenset({SYSTEM_PATH, CUBBYHOLE_PATH, IDENTITY_PATH})
 
@@ -202,6 +205,7 @@ class MountOperations(Engine):
         _table(ctx).move(f"{source}/", f"{target}/")
         revoke_moved(ctx.services, f"{source}/")
         RateLimitTable(ctx.services.area(AREA_QUOTAS)).move_mount(f"{source}/", f"{target}/")
+        leases_of(ctx.services).quotas.move_mount(f"{source}/", f"{target}/")
         move = Migration(new_uuid(ctx.random), f"{source}/", f"{target}/")
         before = ctx.storage.get(_MIGRATIONS, Migrations) or Migrations()
         ctx.storage.put(_MIGRATIONS, Migrations([*before.moves, move][-MIGRATIONS_MAX:]))
@@ -344,8 +348,7 @@ def _enable(ctx: VaultContext, path: str, body: Enable, known: Mapping[str, Engi
     )
     mount = _with_settings(mount, settings)
     _check_new_lifetimes(mount, ctx.services.limits)
-    engine = known.get(mount.engine_key)
-    if engine is not None and engine.calls_outside and not ctx.is_upgraded:
+    if mount.engine_key not in _RELEASED_ENGINES and not ctx.is_upgraded:
         raise Unavailable(f"an engine of type {kind} can be enabled once every node of the cluster is upgraded")
     _table(ctx).enable(mount)
     return Response()
@@ -392,6 +395,7 @@ def _disable(ctx: VaultContext, path: str) -> Response:
     if mount is not None:
         end_mount(ctx.services, mount)
         RateLimitTable(ctx.services.area(AREA_QUOTAS)).remove_mount(path)
+        leases_of(ctx.services).quotas.remove_mount(path)
         if mount.is_auth:
             doom_aliases(ctx.services, mount.accessor)
     return Response()

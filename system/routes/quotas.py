@@ -1,30 +1,38 @@
-"""sys/quotas: rate limits by path, and what holds for all of them.
+"""sys/quotas: rate limits, their common settings, and lease-count quotas.
 
-How they work: `core/quotas.py`. Lease-count quotas do not exist, as in OpenBao, and a limit cannot be bound to the role of
-a login. Source: Vault's API pages "sys/quotas/rate-limit" and "sys/quotas/config"; recorded from a real server.
+How they work: `core/quotas.py` and `core/lease_quotas.py`. Source: Vault's API pages "sys/quotas/rate-limit",
+"sys/quotas/config" and "sys/quotas/lease-count"; the first two recorded from a real server.
 """
 
 import math
 from typing import Annotated, Any, Final
 
-from msgspec import Meta, Struct
+from msgspec import Meta, Struct, structs
 
 from conclave.core.contract import Engine, Response, operation
 from conclave.core.durations import parse_seconds
-from conclave.core.errors import InvalidRequest, NotFound
+from conclave.core.errors import InvalidRequest, NotFound, Unavailable
 from conclave.core.idle_fields import idle
+from conclave.core.lease_quotas import LeaseQuota
+from conclave.core.leases import leases_of
 from conclave.core.privileged import VaultContext
 from conclave.core.quotas import RateLimit, RateLimitTable
 from conclave.core.services import AREA_QUOTAS, AREA_SETTINGS
 from conclave.core.settings import QuotaSettings, Settings
+from conclave.text import clean_value
 
 RATE_MAX: Final = 1e9
 """More requests in an interval than anybody can make."""
 INTERVAL_SECONDS_MAX: Final = 366 * 24 * 3600
+LEASES_MAX: Final = 2**53
+TEXT_BYTES_MAX: Final = 1024
+"""Limit of the name, the path and the role of a lease-count quota, because all such quotas share one record."""
+_PATH: Final = Meta(description="A mount, a path in one, or a prefix that ends in `*`; nothing: all requests.")
+_ROLE: Final = Meta(description="A role of the auth method at `path`: only its logins count.")
 
 
 class QuotaConfig(Struct):
-    """What holds for all limits; a field that is not sent gets its default."""
+    """Settings of all rate limits; a field that is not sent gets its default."""
 
     enable_rate_limit_audit_logging: Annotated[bool, Meta(description="Whether refused requests are audited.")] = False
     enable_rate_limit_response_headers: Annotated[
@@ -39,13 +47,21 @@ class RateLimitWrite(Struct):
     """A limit to make or change."""
 
     rate: Annotated[float, Meta(description="How many requests an address may make within the interval.")] = 0.0
-    path: Annotated[
-        str, Meta(description="A mount, a path in one, or a prefix that ends in `*`; nothing: all requests.")
-    ] = ""
+    path: Annotated[str, _PATH] = ""
     interval: Annotated[str, Meta(description="The interval, a second by default.")] = ""
-    block_interval: Annotated[str, Meta(description="How long who has made too many is refused.")] = ""
+    block_interval: Annotated[str, Meta(description="How long a client is refused after exceeding the rate.")] = ""
     type: Annotated[str, Meta(description="Always `rate-limit`.")] = ""
-    role: Annotated[str, Meta(description="Refused: limits know no roles.")] = ""
+    role: Annotated[str, _ROLE] = ""
+    inheritable: Annotated[bool | None, idle("there are no namespaces")] = None
+
+
+class LeaseQuotaWrite(Struct):
+    """A lease-count quota to create or change."""
+
+    max_leases: Annotated[int, Meta(description="The highest number of live leases.")] = 0
+    path: Annotated[str, _PATH] = ""
+    role: Annotated[str, _ROLE] = ""
+    type: Annotated[str, Meta(description="Always `lease-count`.")] = ""
     inheritable: Annotated[bool | None, idle("there are no namespaces")] = None
 
 
@@ -101,14 +117,16 @@ class QuotaOperations(Engine):
         if body.type not in ("", "rate-limit"):
             raise InvalidRequest(f'quota type "{body.type}" is not rate-limit')
         if body.role:
-            raise InvalidRequest("a rate limit cannot be bound to a role")
+            _check_upgraded(ctx, "rate limits of roles")
+        path = _checked_path(ctx, body.path)
         interval_seconds = _interval("interval", body.interval)
         limit = RateLimit(
             name,
-            _checked_path(ctx, body.path),
+            path,
             body.rate,
             interval_seconds or 1,
             _interval("block_interval", body.block_interval),
+            _checked_role(ctx, path, body.role),
         )
         _table(ctx).put(limit)
         return Response()
@@ -118,6 +136,68 @@ class QuotaOperations(Engine):
         """Remove a limit."""
         _table(ctx).remove(name)
         return Response()
+
+    @operation("quotas/lease-count", list=True)
+    def list_lease_quotas(self, ctx: VaultContext) -> Response:
+        """List the names of all lease-count quotas."""
+        names = [quota.name for quota in leases_of(ctx.services).quotas.all()]
+        if not names:
+            raise NotFound
+        return Response({"keys": names})
+
+    @operation("quotas/lease-count/{name}", read=True)
+    def read_lease_quota(self, ctx: VaultContext, name: str) -> Response:
+        """Show a lease-count quota; `counter` is the number of its leases."""
+        quotas = leases_of(ctx.services).quotas
+        quota = quotas.at(name)
+        if quota is None:
+            raise NotFound
+        if quotas.cursor is not None:
+            ctx.warn("Existing leases are still being counted; the counter may be too low.")
+        more = {"counter": quotas.count(quota), "inheritable": not quota.path, "type": "lease-count"}
+        return Response(structs.asdict(quota) | more)
+
+    @operation("quotas/lease-count/{name}", update=LeaseQuotaWrite)
+    def write_lease_quota(self, ctx: VaultContext, name: str, body: LeaseQuotaWrite) -> Response:
+        """Create or replace a lease-count quota; existing leases count."""
+        if not 0 < body.max_leases <= LEASES_MAX:
+            raise InvalidRequest("'max_leases' is invalid")
+        if body.type not in ("", "lease-count"):
+            raise InvalidRequest(f'quota type "{body.type}" is not lease-count')
+        if any(len(text.encode()) > TEXT_BYTES_MAX for text in (name, body.path, body.role)):
+            raise InvalidRequest(f"the name, path and role of a quota can have {TEXT_BYTES_MAX} bytes each")
+        _check_upgraded(ctx, "lease-count quotas")
+        path = _checked_path(ctx, body.path)
+        leases = leases_of(ctx.services)
+        leases.quotas.put(LeaseQuota(name, path, _checked_role(ctx, path, body.role), body.max_leases))
+        leases.count_step()
+        return Response()
+
+    @operation("quotas/lease-count/{name}", delete=True)
+    def delete_lease_quota(self, ctx: VaultContext, name: str) -> Response:
+        """Remove a lease-count quota."""
+        leases = leases_of(ctx.services)
+        leases.quotas.remove(name)
+        leases.count_step()
+        return Response()
+
+
+def _check_upgraded(ctx: VaultContext, feature: str) -> None:
+    if not ctx.is_upgraded:
+        raise Unavailable(f"{feature} can be set once every node of the cluster is upgraded")
+
+
+def _checked_role(ctx: VaultContext, path: str, role: str) -> str:
+    role = clean_value(role).lower()
+    if not role:
+        return ""
+    mount = ctx.services.router.locate(path).mount
+    method = ctx.services.methods.get(mount.engine_key) if mount is not None and mount.is_auth else None
+    if mount is None or method is None or not method.has_roles:
+        raise InvalidRequest(f'Mount path "{path}" does not support use with role-based quotas')
+    if path != mount.path:
+        raise InvalidRequest("a quota cannot have both a role and a path within the mount")
+    return role
 
 
 def _table(ctx: VaultContext) -> RateLimitTable:
@@ -152,6 +232,6 @@ def _describe(limit: RateLimit) -> dict[str, Any]:
         "name": limit.name,
         "path": limit.path,
         "rate": int(limit.rate) if limit.rate == int(limit.rate) else limit.rate,
-        "role": "",
+        "role": limit.role,
         "type": "rate-limit",
     }

@@ -7,7 +7,7 @@ from conclave.cluster.replica import Standing
 from conclave.core import rotation
 from conclave.core.contract import Operation, Response
 from conclave.core.errors import NotFound, PermissionDenied
-from conclave.core.revocation import leases_of
+from conclave.core.leases import leases_of
 from conclave.core.services import AREA_DOOMED, AREA_TOKENS
 from conclave.core.tokens import name_of
 from conclave.core.versions import history

@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 
 from conclave.core.contract import Response
+from conclave.core.lease_quotas import LeaseQuotas
 from conclave.core.leases import LeaseKind, LeaseRecord, Leases
 from conclave.storage.barrier import Barrier
 from conclave.storage.keyring import Keyring
@@ -20,7 +21,7 @@ SECOND = 10**9
 def leases() -> Leases:
     context = FakeContext()
     expiry = OrderedTable(context.transaction, Barrier(Keyring.generate(0)), b"t" * 16)
-    return Leases(context.storage, expiry)
+    return Leases(context.storage, expiry, LeaseQuotas(FakeContext().storage))
 
 
 def lease(lease_id: str, seconds: int) -> LeaseRecord:

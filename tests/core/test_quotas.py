@@ -136,7 +136,7 @@ def test_a_limit_is_described_as_vault_describes_it() -> None:
         ({"rate": 99}, "a limit on all requests must let at least 100 a second through"),
         ({"rate": 1000, "interval": "1m"}, "a limit on all requests must let at least 100 a second through"),
         ({"rate": 1, "path": "nomount/"}, 'invalid mount path "nomount/"'),
-        ({"rate": 1, "role": "r"}, "a rate limit cannot be bound to a role"),
+        ({"rate": 1, "role": "r"}, 'Mount path "" does not support use with role-based quotas'),
         ({"rate": 1, "type": "lease-count"}, 'quota type "lease-count" is not rate-limit'),
         ({"rate": 1, "interval": "-1s"}, "'interval' is invalid"),
         ({"rate": 1, "interval": "x"}, "time: invalid duration"),

@@ -11,6 +11,7 @@ from msgspec import structs
 from conclave.core.cubbyholes import cubbyhole_of
 from conclave.core.errors import TooManyRequests
 from conclave.core.identity import Identities
+from conclave.core.leases import leases_of
 from conclave.core.mounts import CUBBYHOLE_PATH, MountTable
 from conclave.core.records import Records
 from conclave.core.revocation import (
@@ -21,7 +22,6 @@ from conclave.core.revocation import (
     doom_aliases,
     empty_step,
     expire_due,
-    leases_of,
     lookup_lease,
     register_token,
     release_token,

@@ -5,7 +5,8 @@ from pathlib import Path
 import pytest
 
 from conclave.api import fastlane, protocol, shared, wire
-from conclave.core import audit, bodies, body_check, cidrs, crypto, mounts, policies, quotas, token_fields, token_roles
+from conclave.core import audit, bodies, body_check, cidrs, crypto, mounts, policies, token_fields, token_roles
+from conclave.core.quota_scopes import QUOTAS_MAX
 from conclave.core.traits import ENTRIES_MAX, METADATA_BYTES_MAX, NAME_CHARACTERS_MAX
 from conclave.engines import kv, kv_records
 from conclave.engines.identity.entities import DELETED_AT_ONCE_MAX, MERGED_AT_ONCE_MAX
@@ -51,7 +52,7 @@ PAGE = (Path(__file__).parent.parent.parent / "docs" / "operations.md").read_tex
         f"| transit key | {keyset.VERSIONS_MAX:,} versions, {keyset.VERSIONS_BYTES_MAX:,} bytes altogether:",
         f"| password | {crypto.PASSWORD_BYTES_MAX} bytes |",
         f"| audit devices | {audit.DEVICES_MAX} |",
-        f"| rate limits | {quotas.LIMITS_MAX} |",
+        f"| quotas | {QUOTAS_MAX} of each kind |",
     ],
 )
 def test_a_limit_is_what_the_page_says(row: str) -> None:

@@ -16,7 +16,7 @@ from msgspec import Struct
 
 from conclave.core.contract import Engine, HeldLease, Lease, MountContext, Operation, Response, operation
 from conclave.core.crypto import new_base62
-from conclave.core.revocation import leases_of
+from conclave.core.leases import leases_of
 from tests.fakes import data_of
 from tests.simulator.nodes.faults import Faults
 from tests.simulator.nodes.loop import Stuck, current_process

@@ -7,6 +7,7 @@ import msgspec
 
 from conclave.cluster.raft import ConfChange, ConfChangeKind, ConfChangeV2, EntryKind, encode_conf_change
 from conclave.core.audit import AuditDevice
+from conclave.core.lease_quotas import LeaseQuota
 from conclave.core.quotas import RateLimit
 from conclave.core.tokens import EndedPrefix, EndedPrefixes
 from conclave.storage import log
@@ -62,13 +63,17 @@ def test_a_keyring_has_this_layout() -> None:
     assert Keyring.decode(bytes.fromhex(written)) == keyring
 
 
-def test_a_rate_limit_has_this_layout() -> None:
+def test_a_rate_limit_has_this_layout_and_that_of_before() -> None:
     limit = RateLimit("n", "secret/", 2.5, 1, 60)
 
-    written = "95" + "a16e" + "a7" + b"secret/".hex() + "cb4004000000000000" + "01" + "3c"
+    before = "a16e" + "a7" + b"secret/".hex() + "cb4004000000000000" + "01" + "3c"
 
-    assert msgspec.msgpack.encode(limit).hex() == written
-    assert msgspec.msgpack.decode(bytes.fromhex(written), type=RateLimit) == limit
+    assert msgspec.msgpack.encode(limit).hex() == "96" + before + "a0"
+    assert msgspec.msgpack.decode(bytes.fromhex("95" + before), type=RateLimit) == limit
+
+
+def test_a_lease_quota_has_this_layout() -> None:
+    assert msgspec.msgpack.encode(LeaseQuota("n", "a/", "r", 3)).hex() == "94" + "a16e" + "a2612f" + "a172" + "03"
 
 
 def test_ended_prefixes_have_this_layout_and_that_of_before() -> None:

@@ -87,5 +87,5 @@ def qr_png(text: str, pixels: int) -> bytes:
     blank = [bytes(pixels)]
     image = blank * above + [row for row in rows for _ in range(scale)] + blank * (above + odd)
     png = io.BytesIO()
-    segno.writers.write_png(image, (pixels, pixels), png, border=0)
+    segno.writers.write_png(image, (pixels, pixels), png, border=0)  # type: ignore[attr-defined]  # not in its stubs
     return png.getvalue()

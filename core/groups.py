@@ -101,10 +101,11 @@ class Groups:
 
     def reached_from(self, group_ids: Iterable[str]) -> list[GroupHead]:
         """Return these groups and all their ancestors, in order of their ids."""
-        return [group for group in map(self._head, sorted(self._up_from(group_ids))) if group is not None]
+        return [group for group in map(self.head, sorted(self._up_from(group_ids))) if group is not None]
 
-    def _head(self, group_id: str) -> GroupHead | None:
-        return self._storage.recall(f"group/{group_id}", GroupHead)
+    def head(self, group_id: str) -> GroupHead | None:
+        """Return a group by its id, without its members."""
+        return self._storage.recall(f"group/{group_id}", GroupHead) if is_id(group_id) else None
 
     def _up_from(self, group_ids: Iterable[str], count_max: int | None = None) -> set[str]:
         """Return these groups and those above them; with `count_max`, look no further once there are more."""

@@ -23,7 +23,8 @@ from msgspec import Struct
 from conclave.core.crypto import Random, hash_text, new_uuid
 from conclave.core.errors import InvalidRequest
 from conclave.core.group_aliases import GroupAliases
-from conclave.core.groups import GENERATION, GroupHead, Groups, is_id
+from conclave.core.groups import EXTERNAL, GENERATION, GroupHead, Groups, is_id
+from conclave.core.mfa import MfaRecords
 from conclave.core.records import Records
 from conclave.core.traits import ENTRIES_MAX, Alias, check_metadata, check_name, check_traits, name_key
 
@@ -73,6 +74,11 @@ class Identities:
         self._now_ns = now_ns
         self.groups = Groups(storage, random, now_ns)
 
+    @property
+    def mfa(self) -> MfaRecords:
+        """The records of login MFA."""
+        return MfaRecords(self._storage)
+
     def _changed(self) -> None:
         self._storage.put(GENERATION, self._random(8))
 
@@ -105,6 +111,10 @@ class Identities:
     def groups_of(self, entity_id: str) -> list[GroupHead]:
         """Return all groups of an entity: its own, and their ancestors."""
         return self.groups.reached_from(self.direct_group_ids(entity_id))
+
+    def ids_of(self, entity: Entity) -> set[str]:
+        """Return the ids by which a rule can name an entity: its own, those merged into it, and those of its groups."""
+        return {entity.id, *entity.merged_entity_ids, *(group.id for group in self.groups_of(entity.id))}
 
     # -- entities --
 
@@ -154,13 +164,16 @@ class Identities:
         self.groups.replace_entity(entity.id)
         self._forget_entity(entity)
 
-    def merge(self, source: Entity, target: Entity, kept_alias_ids: Iterable[str] = ()) -> Entity:
-        """Merge one entity into another, which gets its aliases, groups and tokens, but not its policies.
+    def merge(
+        self, source: Entity, target: Entity, kept_alias_ids: Iterable[str] = (), *, is_forced: bool = False
+    ) -> Entity:
+        """Merge one entity into another, which gets its aliases, groups, authenticators and tokens, but not its policies.
 
         Args:
             source: the entity to remove.
             target: the remaining entity.
             kept_alias_ids: if both have an alias at the same mount, the ones to keep; the others are removed.
+            is_forced: if both have an authenticator for the same MFA method, keep the target's instead of refusing.
 
         Raises:
             InvalidRequest: it is unclear which of two aliases to keep, or the result exceeds a limit.
@@ -173,6 +186,7 @@ class Identities:
         merged_ids = [*source.merged_entity_ids, source.id]
         if len(target.merged_entity_ids) + len(merged_ids) > ENTRIES_MAX:
             raise InvalidRequest(f"at most {ENTRIES_MAX} entities can be merged into one")
+        self.mfa.merge(source.id, target.id, is_forced=is_forced)
         for alias in dropped:
             self._forget_alias(alias)
         for alias in moving:
@@ -210,12 +224,13 @@ class Identities:
                 )
         if clashes:
             raise InvalidRequest(
-                "both entities have aliases at the same mounts; give the ones to keep in 'conflicting_alias_ids_to_keep': "
-                + "; ".join(clashes)
+                "both entities have aliases at the same mount accessor; "
+                "give the ones to keep in 'conflicting_alias_ids_to_keep': " + "; ".join(clashes)
             )
         return moving, dropped
 
     def _forget_entity(self, entity: Entity) -> None:
+        self.mfa.forget_entity(entity.id)
         self._storage.delete(f"entity/{entity.id}")
         self._storage.delete(f"entity_name/{name_key(entity.name)}")
         self._changed()
@@ -350,8 +365,11 @@ class Identities:
                 wanted.add(alias.entity_id)
         before = set(self.direct_group_ids(entity_id))
         for group_id in sorted(before - wanted):
+            group = self.groups.head(group_id)
+            if group is None or group.type != EXTERNAL:
+                continue
             alias = aliases.of(group_id)
-            if alias is not None and alias.mount_accessor == mount_accessor:
+            if alias is None or alias.mount_accessor == mount_accessor:  # without an alias, no mount vouches for it
                 self.groups.leave(group_id, entity_id)
         for group_id in sorted(wanted - before):
             self.groups.join(group_id, entity_id)

@@ -59,7 +59,7 @@ def complete_login(
         raise InvalidRequest(f'cannot assign policy "{RESPONSE_WRAPPING}"')
     is_batch = token_type == BATCH
     lived = lifetime(parameters, mount, created_ns=services.now_ns, now_ns=services.now_ns)
-    entity_id, rights = _entity_of(services, mount, login, rights_of)
+    entity_id, rights = entity_of(services, mount.accessor, login, rights_of)
     text, record = tokens_of(services).create(
         services.area(AREA_TOKENS),
         now_ns=services.now_ns,
@@ -104,17 +104,17 @@ def _longest(parameters: TokenParameters, mount: MountInfo) -> int:
     return least(mount.max_lease_ttl_seconds, parameters.max_ttl_seconds, parameters.explicit_max_ttl_seconds)
 
 
-def _entity_of(
-    services: Services, mount: MountInfo, login: Login, rights_of: Callable[[str], EntityRights]
+def entity_of(
+    services: Services, mount_accessor: str, login: Login, rights_of: Callable[[str], EntityRights]
 ) -> tuple[str, EntityRights]:
     """Return the entity of a login; a new one for an unknown name."""
     if not login.alias_name:
         return "", NOBODY
     identities = Identities(services.area(AREA_IDENTITY), services.random, services.now_ns)
     told = login.metadata if login.alias_metadata is None else dict(login.alias_metadata)
-    entity = identities.logged_in(mount.accessor, login.alias_name, told)
+    entity = identities.logged_in(mount_accessor, login.alias_name, told)
     if login.groups is not None:
-        identities.follow_groups(mount.accessor, entity.id, login.groups)
+        identities.follow_groups(mount_accessor, entity.id, login.groups)
     rights = rights_of(entity.id)
     if not rights.is_good:
         raise PermissionDenied("permission denied")

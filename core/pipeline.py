@@ -4,7 +4,7 @@
     admit       the token, and whether its policies        Tokens, Acl
                 permit the request
     perform     the engine's handler, with its fields        Engine
-    complete    a login's token, a wrapped answer            logins, wrapping
+    complete    a login's token, a wrapped answer            second_factors, logins, wrapping
 
 The steps run within one transaction and without waiting, so they see a single state. They do not know where the transaction's
 effects go (`vault.py`), and nothing of HTTP. `caches.py` holds data between requests.
@@ -35,6 +35,7 @@ from conclave.core.contract import (
     Declaration,
     Engine,
     Later,
+    Login,
     Match,
     MountInfo,
     Operation,
@@ -58,10 +59,11 @@ from conclave.core.idle_fields import idle_warnings
 from conclave.core.locations import Location
 from conclave.core.lockout import DEFAULTS, LOCKING_METHODS, NAME_UNKNOWN, Lockouts, LockoutSettings
 from conclave.core.metrics import Metrics, Times, ttl_label
-from conclave.core.mounts import SYSTEM_PATH, TOKEN_PATH, Mount, MountTable
+from conclave.core.mounts import IDENTITY_PATH, SYSTEM_PATH, TOKEN_PATH, Mount, MountTable
 from conclave.core.privileged import check_bearer
 from conclave.core.revocation import tokens_of
 from conclave.core.router import no_handler
+from conclave.core.second_factors import SecondFactors, is_enforced
 from conclave.core.services import AREA_MOUNTS, AREA_TOKENS, Limits, Services
 from conclave.core.tokens import TokenRecord, is_good
 from conclave.storage.barrier import Barrier
@@ -134,6 +136,7 @@ class Pipeline:
         self.random = random
         self.caches = Caches()
         self.lockouts = Lockouts()
+        self.second_factors = SecondFactors()
         self.metrics = Metrics()
         self._while_sealed: dict[str, dict[Operation, Declaration]] = {}
         self._runtime: Runtime | None = None
@@ -552,38 +555,49 @@ class Pipeline:
 
     # -- complete --
 
-    def _count_token(self, auth: Auth, plan: Plan) -> None:
-        assert plan.location.mount is not None, "tokens come from a mount"
-        lifetime, mount = ttl_label(auth.lease_duration), plan.location.mount
+    def _count_token(self, auth: Auth, mount: Mount) -> None:
+        lifetime = ttl_label(auth.lease_duration)
         self.metrics.token_creation.add(mount.type, lifetime, mount.path, "root", auth.token_type)
 
     def complete(self, response: Response, plan: Plan, request: Request, services: Services) -> Response:
         """Complete an answer: create the token of a login, and wrap the answer on request."""
-        if response.headers and plan.info is not None:
+        if response.headers and plan.info is not None and plan.info.path != IDENTITY_PATH:  # OAuth prescribes some
             allowed = plan.info.response_headers
             response.headers = {name: text for name, text in response.headers.items() if name.lower() in allowed}
-        login = response.login
-        if login is not None:
-            assert plan.info is not None, "a login comes from an auth method's mount"
-            assert plan.location.mount is not None, "as above"
-            if login.confirm is not None:
-                login.confirm(services.mount_storage(plan.location.mount.uuid))
-            response.auth, warnings = logins.complete_login(
-                services,
-                plan.info,
-                plan.location.mount.token_type,
-                login,
-                plan.location.path,
-                request.remote_address,
-                lambda entity_id: self.caches.rights(services, entity_id),
-            )
-            response.login = None
-            response.warnings = [*response.warnings, *warnings]
-        if response.auth is not None and (login is not None or _makes_token(plan)):
-            self._count_token(response.auth, plan)
+        if response.login is not None:
+            self._complete_login(response, response.login, plan, request, services)
+        elif response.auth is not None and _makes_token(plan):
+            assert plan.location.mount is not None, "tokens come from a mount"
+            self._count_token(response.auth, plan.location.mount)
         if plan.is_local or not request.wrap_ttl_seconds or not wrapping.is_wrappable(response):
             return response  # the leader wraps another node's answer about itself later
         return Response(wrap_info=wrapping.wrap(services, response, request))
+
+    def _complete_login(
+        self, response: Response, login: Login, plan: Plan, request: Request, services: Services
+    ) -> None:
+        """Replace the login in an answer by its token, or by the demand for a second factor."""
+        mount, demand = plan.location.mount, None
+        assert plan.info is not None, "a login comes from an auth method's mount"
+        assert mount is not None, "as above"
+        if is_enforced(services):
+            demand = self.second_factors.challenge(services, mount, login, request)  # this confirms it, too
+        elif login.confirm is not None:
+            login.confirm(services.mount_storage(mount.uuid))
+        response.auth, warnings = demand or self.issue_token(
+            services, mount, plan.info, login, plan.location.path, request.remote_address
+        )
+        response.login = None
+        response.warnings = [*response.warnings, *warnings]
+
+    def issue_token(
+        self, services: Services, mount: Mount, info: MountInfo, login: Login, path: str, remote_address: str
+    ) -> tuple[Auth, list[str]]:
+        """Create the token of a login that has passed all checks; see `logins.complete_login`."""
+        rights_of = partial(self.caches.rights, services)
+        auth, warnings = logins.complete_login(services, info, mount.token_type, login, path, remote_address, rights_of)
+        self._count_token(auth, mount)
+        return auth, warnings
 
 
 def _makes_token(plan: Plan) -> bool:

@@ -209,6 +209,18 @@ def test_a_login_brings_an_entity_into_the_groups_that_it_names_and_out_of_other
         assert set(identities.rights(one.id).policies) == expected
 
 
+def test_a_login_leaves_an_external_group_that_has_lost_its_alias(identities: Identities) -> None:
+    (one,) = people(identities, 1)
+    external(identities, "a")
+    identities.follow_groups("auth_1", one.id, ["a"])
+    aliases = GroupAliases(identities._storage, 1)
+    aliases.delete(next(aliases.all()))
+
+    identities.follow_groups("auth_1", one.id, ["a"])
+
+    assert identities.rights(one.id).policies == ()
+
+
 def test_a_group_has_more_members_than_its_record_names(
     identities: Identities, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -27,8 +27,9 @@ class WriteAlias(Pasted):
 
 
 class AliasOperations(Engine):
-    """The operations on aliases."""
+    """The operations on aliases; `alias` is the older name of `entity-alias`."""
 
+    @operation("alias", update=WriteAlias)
     @operation("entity-alias", update=WriteAlias)
     def write_alias(self, ctx: VaultContext, body: WriteAlias) -> Response:
         """Create an alias, or change the one with this id, or with this name and mount."""
@@ -40,12 +41,14 @@ class AliasOperations(Engine):
         existing = identities(ctx).alias_named(body.mount_accessor, body.name)
         return _make_alias(ctx, body) if existing is None else _change_alias(ctx, existing.id, body)
 
+    @operation("alias/id", list=True)
     @operation("entity-alias/id", list=True)
     @operation("entity-alias/id/", list=True)
     def list_aliases(self, ctx: VaultContext) -> Later:
         """List the ids of all aliases, with their details."""
         return _listed(ctx)
 
+    @operation("alias/id/{alias_id}", read=True)
     @operation("entity-alias/id/{alias_id}", read=True)
     def read_alias(self, ctx: VaultContext, alias_id: str) -> Response:
         """Show an alias."""
@@ -54,11 +57,13 @@ class AliasOperations(Engine):
             raise NotFound
         return Response(described_alias(alias, auth_mounts(ctx)) | {"namespace_id": "root"})
 
+    @operation("alias/id/{alias_id}", update=WriteAlias)
     @operation("entity-alias/id/{alias_id}", update=WriteAlias)
     def change_alias(self, ctx: VaultContext, alias_id: str, body: WriteAlias) -> Response:
         """Change an alias: its name, mount, metadata or entity."""
         return _change_alias(ctx, alias_id, body)
 
+    @operation("alias/id/{alias_id}", delete=True)
     @operation("entity-alias/id/{alias_id}", delete=True)
     def delete_alias(self, ctx: VaultContext, alias_id: str) -> Response:
         """Remove an alias, but not its entity."""

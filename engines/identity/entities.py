@@ -50,6 +50,7 @@ class Merge(Pasted):
     conflicting_alias_ids_to_keep: Annotated[
         list[str], Meta(description="Of two aliases at one mount, the one to keep; only for a single merged entity.")
     ] = field(default_factory=list)
+    force: Annotated[bool, Meta(description="Of two MFA secrets for one method, keep the remaining entity's.")] = False
 
 
 class Entities(Records[Entity, WriteEntity]):
@@ -196,7 +197,7 @@ class EntityOperations(Engine):
             source = store.entity(entity_id)
             if source is None:
                 raise InvalidRequest("entity id to merge from is invalid")
-            target = store.merge(source, target, body.conflicting_alias_ids_to_keep)
+            target = store.merge(source, target, body.conflicting_alias_ids_to_keep, is_forced=body.force)
         return Response()
 
 

@@ -58,7 +58,7 @@ class Groups(Records[Group, WriteGroup]):
         return self.store.groups.all()
 
     def save(self, before: Group | None, body: WriteGroup) -> Response:
-        """Create or change a group; the answer contains its id."""
+        """Create or change a group; the answer has the id of a new one, and is empty after a change, as in Vault."""
         kind = _type_after(before, body)
         group = before or self.store.groups.new(body.name)
         entities, groups = body.member_entity_ids, body.member_group_ids
@@ -70,7 +70,7 @@ class Groups(Records[Group, WriteGroup]):
             member_group_ids=group.member_group_ids if groups is None else list(dict.fromkeys(groups)),
         )
         saved = self.store.groups.save(changed)
-        return Response({"id": saved.id, "name": saved.name})
+        return Response({"id": saved.id, "name": saved.name}) if before is None else Response()
 
     def summary(self, record: Group) -> dict[str, Any]:
         """Return a group's name, its alias if it has one, and the numbers of its members and parents."""

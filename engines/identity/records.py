@@ -7,6 +7,7 @@ of records, so listings are read in steps, with turns for other requests.
 
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Iterable, Iterator, Mapping
+from functools import cache
 from typing import Any, ClassVar, Final, Generic, Protocol, TypeVar
 
 from msgspec import Struct
@@ -20,11 +21,14 @@ from conclave.core.mounts import Mount
 from conclave.core.policies import RESERVED
 from conclave.core.privileged import VaultContext
 from conclave.core.services import AREA_IDENTITY
+from conclave.core.templates import Person
 from conclave.core.turns import in_turns
 from conclave.text import clean_value
 
 PIECE: Final = 128
 """Records read between two turns for other requests; fewer if they are large."""
+
+IN_ROOT: Final = {"namespace_id": "root", "namespace_path": ""}
 
 _IDS: Final = frozenset(
     {
@@ -38,6 +42,7 @@ _IDS: Final = frozenset(
         "id",
         "member_entity_ids",
         "member_group_ids",
+        "method_id",
         "mount_accessor",
         "to_entity_id",
     }
@@ -207,6 +212,24 @@ def _policies(policies: list[str]) -> list[str]:
 def identities(ctx: VaultContext) -> Identities:
     """Return the vault's identities, within the request's transaction."""
     return Identities(ctx.services.area(AREA_IDENTITY), ctx.random, ctx.now_ns)
+
+
+def caller(ctx: VaultContext) -> Entity:
+    """Return the entity of the request's token.
+
+    Raises:
+        InvalidRequest: it has none.
+    """
+    entity = None if ctx.token is None else identities(ctx).bearer(ctx.token.entity_id)
+    if entity is None:
+        raise InvalidRequest("no entity associated with the request's token")
+    return entity
+
+
+def person(ctx: VaultContext, entity: Entity) -> Person:
+    """Return an entity for templates; its aliases and groups are read at most once."""
+    store = identities(ctx)
+    return Person(entity, cache(lambda: store.aliases_of(entity)), cache(lambda: store.groups_of(entity.id)))
 
 
 def group_aliases(ctx: VaultContext) -> GroupAliases:

@@ -152,7 +152,7 @@ def test_a_change_of_an_entity_is_answered_with_nothing_and_one_of_a_group_with_
     entity, group = made(vault, "entity", "a"), made(vault, "group", "a")
 
     assert is_done(vault.write(f"identity/entity/id/{entity}", {"disabled": True}))
-    assert data_of(vault.write(f"identity/group/id/{group}", {})) == {"id": group, "name": "a"}
+    assert vault.write(f"identity/group/id/{group}", {}) == Response()
 
 
 def test_an_entity_is_found_by_its_alias(vault: Client) -> None:
@@ -308,7 +308,7 @@ def test_of_two_aliases_at_one_mount_the_one_that_is_named_stays(vault: Client, 
 
     reason = refusal(vault.write("identity/entity/merge", both))
     assert reason.startswith(
-        "InvalidRequest: both entities have aliases at the same mounts; give the ones to keep in 'conflicting_alias_ids"
+        "InvalidRequest: both entities have aliases at the same mount accessor; give the ones to keep in 'conflicting"
     )
     assert all(identifier in reason for identifier in aliases.values())
     assert is_done(vault.write("identity/entity/merge", {**both, "conflicting_alias_ids_to_keep": [aliases[chosen]]}))

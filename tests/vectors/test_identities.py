@@ -6,8 +6,14 @@ from msgspec import Struct
 
 from conclave.core.groups import Group, GroupHead
 from conclave.core.identity import Entity
+from conclave.core.mfa import Authenticator, Enforcement, Method
+from conclave.core.one_time_codes import CodeKey
 from conclave.core.policies import StoredPolicy
+from conclave.core.tickets import _Ticket
 from conclave.core.traits import Alias
+from conclave.engines.identity.oidc.oauth import Grant
+from conclave.engines.identity.oidc.records import Assignment, Client, Key, Provider, Role, Scope
+from conclave.engines.identity.oidc.signing import KeyPair, RetiredKey
 
 ENTITY = Entity("e", "n", 1, 2, ["p"], None, True, ["a"], ["o"])
 ALIAS = Alias("a", "n", "m", "e", 1, 2, {"k": "v"}, None, ["o"])
@@ -22,6 +28,20 @@ POLICY = StoredPolicy("p", "t", 1, 2, True, 5)
         (ALIAS, "99" + "a161a16ea16da165" + "0102" + "81a16ba176" + "c0" + "91a16f"),
         (GROUP, "9a" + "a167a16e" + "0102" + "a8" + b"internal".hex() + "91a170" + "c0" + "91a165" + "91a168" + "03"),
         (POLICY, "96" + "a170a174" + "0102" + "c3" + "05"),
+        (Method("i", "n", "c"), "9aa169a16ea1631e14ccc8a453484131060105"),
+        (Enforcement("i", ["m"], ["a"], ["t"], ["e"], ["g"]), "96a16991a16d91a16191a17491a16591a167"),
+        (Authenticator(CodeKey(b"s"), [1]), "9294c40173a453484131061e9101"),
+        (_Ticket(1, b"c"), "9201c40163"),
+        (Grant("p", "c", "e", "r", "s", "n", "h", "m", 1), "99a170a163a165a172a173a16ea168a16d01"),
+        (Assignment("n", ["e"], ["g"]), "93a16e91a16591a167"),
+        (Client("n", "i", "s", "t", "k", ["r"], ["a"], 1, 2), "9ba16ea169a173a174a16b91a17291a1610102c3c2"),
+        (
+            Key("n", "a", 1, 2, ["c"], [KeyPair({}, b"d")], [RetiredKey({}, 3)], 4),
+            "98a16ea161010291a163919280c401649192800304",
+        ),
+        (Provider("n", "i", ["c"], ["s"]), "94a16ea16991a16391a173"),
+        (Role("n", "c", "k", "t", 1), "95a16ea163a16ba17401"),
+        (Scope("n", "t", "d"), "93a16ea174a164"),
     ],
 )
 def test_a_record_has_this_layout(record: Struct, written: str) -> None:

@@ -24,6 +24,7 @@ nav:
       - Set up a production cluster: setup.md
       - Secrets engines and auth methods: engines.md
       - Who can read this secret?: access.md
+      - Identity: identity.md
       - Accounts in databases: databases.md
       - Operations: operations.md
       - When something goes wrong: troubleshooting.md

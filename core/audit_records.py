@@ -165,7 +165,7 @@ def response_record(
     response: dict[str, Any] = {}
     given: dict[str, Any] | None = None
     if isinstance(outcome, Response):
-        if outcome.auth is not None:
+        if outcome.auth is not None and outcome.auth.mfa_requirement is None:
             given = response["auth"] = _given_auth(outcome.auth, style)
         response |= _mount(subject.mount, "mount_running_plugin_version")
         if outcome.lease is not None:

@@ -56,6 +56,10 @@ class Runtime(Protocol):
         """The node's resources and threads for engines."""
 
     @property
+    def leader_address(self) -> str:
+        """The leader's API address; raises `Unavailable` if it is unknown."""
+
+    @property
     def is_upgraded(self) -> bool:
         """Whether every member supports all data that this node writes."""
 
@@ -142,6 +146,11 @@ class RequestContext(MountTools):
     def helper(self) -> Helper:
         """The node's resources and threads for engines."""
         return self._runtime.helper
+
+    @property
+    def leader_address(self) -> str:
+        """The leader's API address; raises `Unavailable` if it is unknown."""
+        return self._runtime.leader_address
 
     @property
     def token(self) -> TokenView | None:

@@ -97,7 +97,7 @@ class Request(Struct):
     is_for_leader: bool = False  # X-Vault-Forward: active-node: let the leader answer in any case
     upload: AsyncIterator[bytes] | None = None  # a streamed body; only for operations about one node
     headers: dict[str, AuditedHeader] = {}  # those in audit records, names in lower case
-    passed_headers: dict[str, list[str]] = {}  # those that some mount passes to its engine, likewise
+    passed_headers: dict[str, list[str]] = {}  # those that the vault or the engine of some mount reads, likewise
 
     def parameters(self) -> dict[str, Any]:
         """Return the fields as plain values: those of the body, where numbers keep their type, or of a read's query.
@@ -143,8 +143,8 @@ class Auth(Struct, frozen=True, kw_only=True):
 
     client_token: str
     accessor: str
-    policies: list[str]
-    token_policies: list[str]
+    policies: list[str] | None  # this and the next are absent while a login waits for a second factor
+    token_policies: list[str] | UnsetType = UNSET
     identity_policies: list[str] | UnsetType = UNSET  # shown only where there are any
     metadata: dict[str, str] | None
     lease_duration: int
@@ -152,7 +152,7 @@ class Auth(Struct, frozen=True, kw_only=True):
     entity_id: str
     token_type: str
     orphan: bool
-    mfa_requirement: None = None
+    mfa_requirement: dict[str, Any] | None = None
     num_uses: int = 0
 
 

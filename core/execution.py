@@ -314,6 +314,14 @@ class Execution:
         return self._vault.errands
 
     @property
+    def leader_address(self) -> str:
+        """The leader's API address; raises `Unavailable` if it is unknown."""
+        leader = self._vault.replica.leader
+        if leader is None or not leader.api_address:
+            raise Unavailable("the leader's API address is not known yet; try again")
+        return leader.api_address.rstrip("/")
+
+    @property
     def is_upgraded(self) -> bool:
         """Whether every member supports all data that this leader writes; see `Context.is_upgraded`."""
         return all(peer.protocol for peer in self._vault.membership.peers() if not peer.is_leader)

@@ -6,10 +6,16 @@ it for each request. Source: Vault's API pages "sys/config/cors", "sys/config/au
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from typing import Final
 
 from msgspec import Struct
 
 from conclave.core.contract import Request
+
+MFA_HEADER: Final = "x-vault-mfa"
+AUTHORIZATION_HEADER: Final = "authorization"
+OWN_HEADERS: Final = frozenset({MFA_HEADER, AUTHORIZATION_HEADER})
+"""Always passed on, for logins and for clients of the OpenID Connect provider."""
 
 
 class CorsRules(Struct, frozen=True):

@@ -48,6 +48,10 @@ class VaultContext(MountContext, Protocol):
         """The node's resources and threads for engines."""
 
     @property
+    def leader_address(self) -> str:
+        """The leader's API address; raises `Unavailable` if it is unknown."""
+
+    @property
     def token_record(self) -> TokenRecord | None:
         """The record of the client's token after this use; None in an unauthenticated operation."""
 

@@ -40,7 +40,7 @@ from conclave.core.errors import (
 )
 from conclave.core.execution import Execution
 from conclave.core.forwarding import NO_LEADER, UNKNOWN_OUTCOME, Forwarder, Reply
-from conclave.core.http_rules import HttpRules
+from conclave.core.http_rules import OWN_HEADERS, HttpRules
 from conclave.core.keys import Keys
 from conclave.core.outcomes import Outcome
 from conclave.core.pipeline import NeedsLeader, Pipeline, Plan
@@ -201,7 +201,8 @@ class Vault:
 
     def _use_mounts(self, keys: Keys) -> None:
         try:
-            self.http_rules.passed_headers = self.services(keys, self.store.reading()).router.passed_headers()
+            router = self.services(keys, self.store.reading()).router
+            self.http_rules.passed_headers = OWN_HEADERS | router.passed_headers()
         except StorageError as error:  # see above; the old ones remain
             self.failure(error)
 

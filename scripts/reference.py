@@ -57,7 +57,6 @@ OTHER_SERVERS_FLAGS: Final = frozenset(
         "backup",
         "backup-delete",
         "backup-retrieve",
-        "mfa",
         "migrate",
         "namespace",
         "pgp-key",

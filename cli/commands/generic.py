@@ -6,6 +6,7 @@ from conclave.cli.command import ANY_NUMBER, FORMAT, OUTPUT_FLAGS, Call, command
 from conclave.cli.errors import EXIT_OK, CommandError, ServerError, UsageError
 from conclave.cli.flags import Flag, Kind
 from conclave.cli.output import show_document, show_names, show_secret, show_written
+from conclave.cli.second_factor import requirement_of, show_requirement, with_codes
 from conclave.cli.values import parse_data, parse_params
 
 _FORCE: Final = Flag("force", "Write without data.", Kind.BOOLEAN, aliases=("f",))
@@ -52,6 +53,10 @@ def write(call: Call) -> int:
         raise UsageError("Must supply data or use -force")
     with doing(f"Error writing data to {path}"):
         secret = call.client.write(path, data or None)
+    if secret is not None:
+        secret = with_codes(call, secret)
+        if requirement_of(secret):
+            return show_requirement(call, secret)
     return show_written(call, secret, f"Success! Data written to: {path}")
 
 

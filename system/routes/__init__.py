@@ -9,6 +9,7 @@
     snapshots   storage/raft/snapshot                passwords  policies/password
     quotas      quotas                                  configuration  config/cors, reload, headers
     inspection  internal/inspect, raw                monitor   monitor, in-flight-req
+    mfa         mfa/validate
 
 For a new topic, add a file with a class of operations, and a line in the bases of `System`.
 """
@@ -26,6 +27,7 @@ from conclave.system.routes.health import HealthOperations
 from conclave.system.routes.inspection import Diagnostics, InspectionOperations
 from conclave.system.routes.keyring import KeyringOperations
 from conclave.system.routes.leases import LeaseOperations
+from conclave.system.routes.mfa import MfaOperations
 from conclave.system.routes.monitor import MonitorOperations, Watch, no_log
 from conclave.system.routes.mounts import MountOperations
 from conclave.system.routes.passwords import PasswordOperations
@@ -62,6 +64,7 @@ class System(
     ConfigurationOperations,
     InspectionOperations,
     MonitorOperations,
+    MfaOperations,
 ):
     """The engine of `sys/`.
 

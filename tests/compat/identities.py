@@ -98,8 +98,8 @@ class Pair:
             {"status": _REFUSED.get(status, status), "body": self._neutral(_shown(ask, body), side)}
             for side, (status, body) in enumerate(answers)
         ]
-        if told[0]["status"] == HTTPStatus.NO_CONTENT and ask.method == "POST" and re.search("group|alias", ask.path):
-            return []  # a change of a group or an alias is answered with its id here, where the other server says nothing
+        if told[0]["status"] == HTTPStatus.NO_CONTENT and ask.method == "POST" and "alias" in ask.path:
+            return []  # a change of an alias is answered with its id here, where the other server says nothing
         return list(differences(told[0], told[1]))
 
     def _learn(self, kind: str, there: str, here: str) -> None:

@@ -38,7 +38,7 @@ def test_no_header_passes_unless_the_mount_says_so(vault: Client) -> None:
     answer = order(vault)
 
     assert (answer.status, answer.data, answer.headers) == (201, {}, {})
-    assert not vault.fake.vault.http_rules.passed_headers
+    assert vault.fake.vault.http_rules.passed_headers == {"authorization", "x-vault-mfa"}
 
 
 def test_headers_pass_that_the_mount_names(vault: Client) -> None:
@@ -49,4 +49,4 @@ def test_headers_pass_that_the_mount_names(vault: Client) -> None:
 
     assert answer.data == {"x-client": ["a", "b"], "authorization": ["Basic x"]}
     assert answer.headers == {"Location": "/orders/1"}
-    assert vault.fake.vault.http_rules.passed_headers == {"x-client", "authorization"}
+    assert vault.fake.vault.http_rules.passed_headers == {"x-client", "authorization", "x-vault-mfa"}

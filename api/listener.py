@@ -287,7 +287,8 @@ class _Listener:
         try:
             files = await asyncio.to_thread(read_files, settings.tls)
             if files != self._files or settings.tls != self.settings.tls:
-                self._context = new_context(settings.tls, files)
+                self._context = new_context(settings.tls, files, lambda: self._shared.rules.wants_certificates)
+                self._shared.can_ask_for_certificates = not settings.tls.disable_client_certs
                 self._files = files
         except ValueError as error:
             raise ValueError(f"{self.settings.name}: {error}") from error

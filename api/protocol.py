@@ -14,6 +14,7 @@ This module handles the connection itself:
 * A client that has closed its sending half still gets its answers.
 * An answer after its time limit, or after the client has disconnected, is dropped.
 * Answers leave at the end of the turn (`outgoing.py`), but before any other action on their connection.
+* Once an auth method reads client certificates, older TLS connections end after their next answer, or when they are idle.
 * If a client is refused while it sends, the server reads on for a while; a reset would discard the refusal.
 """
 
@@ -100,6 +101,8 @@ class Connection(asyncio.Protocol):
         self._seconds = 0  # since the last change of state, or the first byte of a message
         self._quiet_seconds = 0
         self._remote = ("", 0)
+        self._certificates: tuple[bytes, ...] = ()  # the client's, from the TLS handshake
+        self._is_unasked = False  # the listener can ask for certificates, but this handshake has not
 
         self._received = b""  # unread bytes, or an incomplete head
         self._known: wire.Headers | None = None
@@ -131,6 +134,9 @@ class Connection(asyncio.Protocol):
         peer = transport.get_extra_info("peername")
         if isinstance(peer, (tuple, list)):
             self.set_client((str(peer[0]), int(peer[1])))
+        certificates = getattr(transport.get_extra_info("ssl_object"), "client_certificates", None)
+        self._certificates = certificates or ()
+        self._is_unasked = certificates is None and self._shared.can_ask_for_certificates
         self._shared.connections.add(self)
         if len(self._shared.connections) > CONNECTIONS_MAX:
             self._is_last = True
@@ -220,7 +226,7 @@ class Connection(asyncio.Protocol):
         elif self._received:
             if self._seconds > shared.head_seconds_max:
                 self._fail(408, f"the request's headers did not arrive within {shared.head_seconds_max} seconds")
-        elif self._seconds > shared.idle_seconds_max:
+        elif self._seconds > (1 if self._is_unasked and shared.rules.wants_certificates else shared.idle_seconds_max):
             self._close()
 
     def _sweep_body(self, body: Body) -> None:
@@ -323,6 +329,7 @@ class Connection(asyncio.Protocol):
                 check_length(request, head.headers.body_bytes, self._shared.request_bytes_max)
         except RequestError as error:
             return envelope.refusal(error)
+        request.client_certificates = self._certificates
         if rules.audited_headers:
             request.headers = {
                 name: AuditedHeader(values, rules.audited_headers[name])
@@ -461,6 +468,8 @@ class Connection(asyncio.Protocol):
 
     def _send(self, answer: Answer) -> None:
         """Send an answer, and close the connection if it is the last."""
+        if self._is_unasked and self._shared.rules.wants_certificates:
+            self._is_last = True
         body = b"" if self._method == b"HEAD" else answer.body
         if len(body) > LARGE_BODY_BYTES:  # saves a copy
             self._shared.outgoing.write(self.transport, self._head_of(answer) + b"\r\n", self._loop)

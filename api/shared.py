@@ -104,6 +104,7 @@ class Shared:
         self._headers_by_status: dict[int, HeaderList] = {}
         self.has_open_metrics = has_open_metrics
         self.has_prometheus = has_prometheus
+        self.can_ask_for_certificates = False  # set with the TLS context
         self.connections: set[Connection] = set()
         self.tasks: set[asyncio.Task[Any]] = set()
         self.date = b""

@@ -6,7 +6,7 @@ Vault's documentation of the listener; Go's names of cipher suites (crypto/tls).
 """
 
 import ssl
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -82,13 +82,32 @@ def read_files(settings: TlsSettings) -> TlsFiles:
     )
 
 
-def new_context(settings: TlsSettings, files: TlsFiles) -> ssl.SSLContext:
+def new_context(
+    settings: TlsSettings, files: TlsFiles, wants_certificates: Callable[[], bool] | None = None
+) -> ssl.SSLContext:
     """Return a context for new connections.
+
+    Args:
+        settings: the listener's.
+        files: their content.
+        wants_certificates: tells for each connection whether an auth method reads client certificates.
 
     Raises:
         ValueError: certificate and key do not match, or a setting is invalid.
     """
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    if settings.disable_client_certs or wants_certificates is None:
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        _configure(context, settings, files)
+        return context
+    from conclave.api.client_certificates import AskingContext  # noqa: PLC0415  # Other nodes need not load pyOpenSSL.
+
+    asking = AskingContext(ssl.PROTOCOL_TLS_SERVER)
+    _configure(asking, settings, files)
+    asking.prepare(files.certificates, files.key, files.client_authorities, wants_certificates)
+    return asking
+
+
+def _configure(context: ssl.SSLContext, settings: TlsSettings, files: TlsFiles) -> None:
     context.minimum_version = _VERSIONS[settings.min_version]
     context.maximum_version = _VERSIONS[settings.max_version]
     if settings.prefer_server_cipher_suites:
@@ -97,13 +116,12 @@ def new_context(settings: TlsSettings, files: TlsFiles) -> ssl.SSLContext:
         _choose_ciphers(context, settings.cipher_suites)
     _load_pair(context, settings, files)
     if settings.disable_client_certs or not (files.client_authorities or settings.require_and_verify_client_cert):
-        return context
+        return
     if files.client_authorities:
         context.load_verify_locations(cadata=files.client_authorities)
     else:
         context.load_default_certs(ssl.Purpose.CLIENT_AUTH)
     context.verify_mode = ssl.CERT_REQUIRED if settings.require_and_verify_client_cert else ssl.CERT_OPTIONAL
-    return context
 
 
 def _choose_ciphers(context: ssl.SSLContext, names: Sequence[str]) -> None:

@@ -1,4 +1,4 @@
-"""A client of LDAP directories, for engines and auth methods.
+"""A client of LDAP directories for engines. The ldap auth method shares its settings, TLS and escaping.
 
     def find() -> Entry:
         with connected(settings) as directory:
@@ -22,9 +22,10 @@ import importlib
 import re
 import ssl
 import time
+import warnings
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from functools import lru_cache
+from functools import cache, lru_cache
 from typing import Any, Final, Literal, NamedTuple, TypeVar
 
 from msgspec import Struct
@@ -219,9 +220,9 @@ class Directory:
         self._connection.socket.settimeout(min(left, self._settings.request_seconds))
         try:
             work(self._connection)
-        except _ldap3().core.exceptions.LDAPCommunicationError as error:
+        except library().core.exceptions.LDAPCommunicationError as error:
             raise Unavailable(self._hidden(f"{self._url}: {_cause(error)}")) from None
-        except (_ldap3().core.exceptions.LDAPExceptionError, ValueError, TypeError) as error:
+        except (library().core.exceptions.LDAPExceptionError, ValueError, TypeError) as error:
             raise DirectoryRefusal(self._hidden(str(error)), 0) from None
         result = self._connection.result
         code = int(result["result"])
@@ -266,14 +267,14 @@ def connected(settings: DirectorySettings) -> Iterator[Directory]:
 
 
 def _opened(url: str, settings: DirectorySettings, ends: float) -> Any:
-    ldap3 = _ldap3()
+    ldap3 = library()
     seconds = min(settings.connect_seconds, ends - time.monotonic())
     if seconds <= 0:
         raise Unavailable(f"{url}: there was no time left to try it")
     tls = ldap3.Tls()
 
     def wrap(connection: Any, do_handshake: bool = False) -> None:
-        connection.socket = _tls_context(settings).wrap_socket(
+        connection.socket = tls_context(settings).wrap_socket(
             connection.socket, do_handshake_on_connect=do_handshake, server_hostname=connection.server.host
         )
 
@@ -297,11 +298,11 @@ def check_tls(settings: DirectorySettings) -> None:
     Raises:
         InvalidRequest: they cannot be used.
     """
-    _tls_context(replace(settings, is_insecure=True))  # without the system's authorities, which take 50 ms to read
+    tls_context(replace(settings, is_insecure=True))  # without the system's authorities, which take 50 ms to read
 
 
 @lru_cache(maxsize=CONTEXTS_MAX)
-def _tls_context(settings: DirectorySettings) -> ssl.SSLContext:
+def tls_context(settings: DirectorySettings) -> ssl.SSLContext:
     """Return what connections are secured with."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     if settings.is_insecure:
@@ -385,12 +386,15 @@ def hidden(text: str, secrets: Sequence[str]) -> str:
     return text
 
 
-def _ldap3() -> Any:
+@cache
+def library() -> Any:
     """Import the library, at the first use: it takes a third of a second.
 
     Raises:
         InvalidRequest: it is not installed.
     """
+    # ldap3 uses older names of pyasn1, and the import would fail under `python -W error`.
+    warnings.filterwarnings("ignore", "(tagMap|typeMap) is deprecated", DeprecationWarning)
     try:
         return importlib.import_module("ldap3")
     except ImportError:

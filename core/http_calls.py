@@ -14,6 +14,7 @@ Rules it enforces:
 
 import asyncio
 import os
+import re
 import ssl
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Final, TypeVar
@@ -34,6 +35,9 @@ CALL_SECONDS_MAX: Final = 8.0
 REPLY_BYTES_MAX: Final = 4 * 1024 * 1024
 CONNECTIONS_MAX: Final = 32
 REASON_CHARACTERS_MAX: Final = 300
+ORIGINS_MAX: Final = 64
+"""Limit of the systems to which `HttpClients` keeps connections."""
+_ORIGIN: Final = re.compile(r"https?://[^/?#\s]+", re.IGNORECASE)
 _LOOPBACK: Final = ("all://localhost", "all://127.0.0.1", "all://[::1]")
 
 
@@ -102,6 +106,9 @@ class HttpClient:
         self._settings = settings
         self._address = settings.address.rstrip("/")
         self._client: httpx.AsyncClient | None = None
+        self._opening = asyncio.Lock()
+        # Calls wait here, and not in the library's pool, which goes through all waiting calls at each event.
+        self._places = asyncio.Semaphore(CONNECTIONS_MAX)
 
     def check(self) -> None:
         """See that the certificates can be read; nothing is sent.
@@ -112,10 +119,10 @@ class HttpClient:
         _tls_context(self._settings)
 
     async def _opened(self) -> "httpx.AsyncClient":
-        if self._client is None:
-            client = await asyncio.to_thread(_new_client, self._settings)
-            self._client = self._client or client  # another call may have been quicker
-        return self._client
+        async with self._opening:
+            if self._client is None:
+                self._client = await asyncio.to_thread(_new_client, self._settings)
+            return self._client
 
     async def call(
         self,
@@ -131,7 +138,7 @@ class HttpClient:
         Args:
             method: "GET", "PUT" …
             path: behind the address, with a slash first and percent-encoded.
-            value: sent as JSON, unless it is None.
+            value: bytes are sent unchanged, other values as JSON; None for no body.
             headers: more headers.
             form: fields that are sent as a form instead.
 
@@ -141,11 +148,13 @@ class HttpClient:
         client = await self._opened()
         import httpx  # noqa: PLC0415
 
-        content = None if value is None else msgspec.json.encode(value)
-        sent = dict(headers or {}) | ({} if content is None else {"Content-Type": "application/json"})
+        content, sent = value, dict(headers or {})
+        if value is not None and not isinstance(value, bytes):
+            content, sent["Content-Type"] = msgspec.json.encode(value), "application/json"
         try:
             async with (
                 asyncio.timeout(CALL_SECONDS_MAX),
+                self._places,
                 client.stream(method, self._address + path, content=content, data=form, headers=sent) as reply,
             ):
                 body = b""
@@ -156,13 +165,45 @@ class HttpClient:
                 return Reply(reply.status_code, reply.reason_phrase, body)
         except (TimeoutError, httpx.TimeoutException):
             raise Unavailable(f"{self._address} does not answer within {CALL_SECONDS_MAX:g} seconds") from None
+        except RuntimeError:
+            if not client.is_closed:
+                raise
+            raise Unavailable(f"the settings of {self._address} have just been changed; try again") from None
         except (httpx.HTTPError, httpx.InvalidURL, OSError, UnicodeError) as error:
-            raise Unavailable(f"{self._address}: {_cause(error)}") from None
+            raise Unavailable(f"{self._address}: {cause_of(error)}") from None
 
     async def aclose(self) -> None:
         """Close the connections."""
         if self._client is not None:
             await self._client.aclose()
+
+
+class HttpClients:
+    """Connections to the systems behind complete addresses, such as those in a discovery document or a certificate.
+
+    Args:
+        authorities_pem: as in `HttpSettings`.
+    """
+
+    def __init__(self, authorities_pem: str = "") -> None:
+        self._authorities_pem = authorities_pem
+        self._clients: dict[str, HttpClient] = {}
+
+    async def call(self, method: str, address: str, **more: Any) -> Reply:
+        """Send a request to an address; other arguments and errors as for `HttpClient.call`."""
+        origin = _ORIGIN.match(address)
+        if origin is None:
+            raise Unavailable(f"{address[:200]!r} is not an HTTP address")
+        client = self._clients.pop(origin[0], None) or HttpClient(HttpSettings(origin[0], self._authorities_pem))
+        self._clients[origin[0]] = client  # The least recently used one comes first.
+        if len(self._clients) > ORIGINS_MAX:
+            await self._clients.pop(next(iter(self._clients))).aclose()
+        return await client.call(method, address[origin.end() :], **more)
+
+    async def aclose(self) -> None:
+        """Close the connections."""
+        for client in list(self._clients.values()):
+            await client.aclose()
 
 
 def _new_client(settings: HttpSettings) -> "httpx.AsyncClient":
@@ -224,13 +265,13 @@ def _tls_context(settings: HttpSettings) -> ssl.SSLContext:
     return context
 
 
-def _cause(error: BaseException) -> str:
+def cause_of(error: BaseException) -> str:
     """Return the deepest cause that has a text, in the words of the operating system where there are any."""
     texts = [str(error)]
     for each in _chain(error):
         if isinstance(each, ssl.SSLCertVerificationError):
             return f"the certificate is not trusted: {each.verify_message}"
-        if isinstance(each, OSError) and each.errno and each.errno > 0:
+        if isinstance(each, OSError) and not isinstance(each, ssl.SSLError) and each.errno and each.errno > 0:
             texts.append(os.strerror(each.errno).lower())
         elif str(each):
             texts.append(str(each))

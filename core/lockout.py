@@ -1,5 +1,7 @@
 """Lockout: after too many failed logins, a user name is refused for a while, even with the right password.
 
+A method declares it with `Engine.has_lockout`.
+
 The leader counts failures in memory, as in Vault: failed logins write nothing to the log, so attackers cannot fill the disk.
 A new leader starts from zero. Each setting comes from the first of these places that has it:
 
@@ -26,8 +28,6 @@ NAMES_MAX: Final = 100_000
 """Limit of counted names; the one with the oldest failure is dropped first."""
 NAME_CHARACTERS_MAX: Final = 128
 """Longer names are counted by their hash, because clients choose them, and they need not exist."""
-LOCKING_METHODS: Final = frozenset({"approle", "ldap", "userpass"})
-"""Types of auth methods with lockouts."""
 ALL_METHODS: Final = "all"
 NAME_UNKNOWN: Final = " (unknown)"
 """The suffix for unknown names. They are locked, too, so that attackers cannot find out which names exist; but a later user
@@ -81,14 +81,12 @@ class LockoutFields(Struct):
     lockout_disable: Annotated[bool | None, Meta(description="Disable the lockout.")] = None
 
 
-def tuned(before: LockoutSettings | None, sent: LockoutFields, method_type: str) -> LockoutSettings:
+def tuned(before: LockoutSettings | None, sent: LockoutFields) -> LockoutSettings:
     """Return a mount's settings after a write to `user_lockout_config`.
 
     Raises:
-        InvalidRequest: this type of method has no lockouts, or a number is invalid.
+        InvalidRequest: a number is invalid.
     """
-    if method_type not in LOCKING_METHODS:
-        raise InvalidRequest(f'tuning of user lockout configuration for auth type "{method_type}" not allowed')
     if sent.lockout_threshold is not None and sent.lockout_threshold < 0:
         raise InvalidRequest("lockout_threshold cannot be negative")
     reset = sent.lockout_counter_reset

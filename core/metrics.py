@@ -262,6 +262,17 @@ class Metrics:
             "namespace",
             "token_type",
         )
+        self.provider_healthy = LabelledGauge(
+            "auth.provider.healthy",
+            "0 if the last call of an auth method to its provider failed or was slow; only on the leader.",
+            "mount_point",
+        )
+        self.provider_failures = LabelledGauge(
+            "auth.provider.consecutive_failures", "Failed calls to a provider since its last answer.", "mount_point"
+        )
+        self.provider_last_call = LabelledGauge(
+            "auth.provider.last_call_ms", "Duration of the last call to a provider.", "mount_point"
+        )
         self.audit_request = Summary("audit.log_request", "Time for recording a request on all devices.")
         self.audit_response = Summary("audit.log_response", "Time for recording an answer on all devices.")
         self.audit_request_failure = Counter("audit.log_request_failure", "Requests that a device failed to record.")

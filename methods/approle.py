@@ -149,6 +149,7 @@ class AppRole(Engine):
     """Roles for machines."""
 
     type = "approle"
+    has_lockout = True
     swept = "secret/"
 
     def sweep(self, storage: Storage, path: str, now_ns: int) -> None:

@@ -11,7 +11,6 @@ import msgspec
 from msgspec import Meta, Struct
 
 from conclave.core import token_fields
-from conclave.core.cidrs import contains
 from conclave.core.contract import (
     Context,
     Engine,
@@ -25,10 +24,10 @@ from conclave.core.contract import (
     operation,
 )
 from conclave.core.crypto import PASSWORD_BYTES_MAX, check_password_hash, hash_password, password_fits
-from conclave.core.errors import InvalidCredentials, InvalidRequest, NotFound, PermissionDenied
+from conclave.core.errors import InvalidCredentials, InvalidRequest, NotFound
 from conclave.core.listing import Page, list_names
-from conclave.core.policies import DEFAULT
 from conclave.core.token_fields import TokenFields
+from conclave.methods.common import check_origin, check_same_policies
 
 _NOBODYS_HASH: Final = "$2b$10$wZ1IWsW38Yja5hGYOx8gqeHwa15y6icPZlMGiXwFKICAjLBPSbjoi"
 """The hash for unknown users, so that their logins take as long as others."""
@@ -75,6 +74,7 @@ class Userpass(Engine):
     """Users with passwords."""
 
     type = "userpass"
+    has_lockout = True
 
     def exists(self, ctx: Context, path: str) -> bool | None:
         """Tell create from update for users."""
@@ -95,8 +95,7 @@ class Userpass(Engine):
         user = ctx.storage.get(_place(token.path.removeprefix("login/")), User)
         if user is None:
             return None
-        if {DEFAULT, *user.parameters.policies} != {DEFAULT, *token.policies}:
-            raise InvalidRequest("policies have changed, not renewing")
+        check_same_policies(token, user.parameters)
         return user.parameters
 
     @operation("login/{username}", update=Credentials, authenticated=False)
@@ -110,8 +109,7 @@ class Userpass(Engine):
         fits = await ctx.in_thread(lambda: password_fits(body.password, hashed))
         if user is None or not fits:
             raise InvalidCredentials(_REFUSED)
-        if not contains(user.parameters.bound_cidrs, ctx.request.remote_address):
-            raise PermissionDenied("permission denied")
+        check_origin(ctx, user.parameters)
 
         def confirm(storage: Storage) -> None:
             if storage.get(_place(name), User) != user:  # deleted or changed during the comparison

@@ -10,11 +10,11 @@ Source: Vault's API page "Kubernetes auth method"; texts measured on a real serv
 """
 
 import logging
-from typing import Annotated, Final
+from collections.abc import Awaitable
+from typing import Annotated, Final, TypeVar
 
 from msgspec import Meta, Struct
 
-from conclave.core.cidrs import contains
 from conclave.core.contract import (
     Context,
     IssuedToken,
@@ -29,6 +29,7 @@ from conclave.core.contract import (
 from conclave.core.errors import InvalidRequest, NotFound, PermissionDenied, RequestError, Unavailable
 from conclave.core.http_calls import HttpClient, HttpSettings, check_address
 from conclave.core.kubernetes_api import ApiServer, PodCredentials, pod_credentials
+from conclave.core.provider_health import health_of
 from conclave.core.signed_tokens import (
     ALGORITHMS,
     KEYS_MAX,
@@ -41,15 +42,20 @@ from conclave.core.signed_tokens import (
     read_token,
     verified_claims,
 )
+from conclave.methods.common import check_origin, check_unchanged
 from conclave.methods.kubernetes.accounts import Account, account_of, annotations, review
 from conclave.methods.kubernetes.roles import BY_NAME, Role, WriteRole, changed, described
 from conclave.methods.named_roles import RoleMethod, role_at_renewal, role_path
+
+T = TypeVar("T")
 
 log = logging.getLogger(__name__)
 
 ANNOTATION: Final = "vault.hashicorp.com/alias-metadata-"
 """Prefix of annotations that are copied into the metadata of aliases."""
 DEFAULT_ISSUER: Final = "kubernetes/serviceaccount"
+_REVIEWS: Final = "API server (TokenReview)"
+_OBJECTS: Final = "API server (namespaces and service accounts)"
 _DENIED: Final = "permission denied"
 
 
@@ -115,8 +121,9 @@ class Kubernetes(RoleMethod):
         """Configure the cluster."""
         config = await ctx.call(lambda: _checked(body))
 
-        def write(step: Context) -> Response:
+        def write(step: MountContext) -> Response:
             step.storage.put("config", config)
+            health_of(step, self.type).forget(_REVIEWS, _OBJECTS)
             return Response()
 
         return write
@@ -161,15 +168,14 @@ class Kubernetes(RoleMethod):
         if role is None:
             raise InvalidRequest(f'invalid role name "{body.role[:200]}"')
         config = _configured(ctx)
-        if not contains(role.parameters.bound_cidrs, ctx.request.remote_address):
-            raise PermissionDenied(_DENIED)
+        check_origin(ctx, role.parameters)
         claims = _claims(config, role, text, ctx.now_ns / 1e9)
         account = account_of(claims)
         annotated = await _reviewed(ctx, config, role, text, claims)
 
         def confirm(storage: Storage) -> None:
-            if storage.recall("config", Config) != config or storage.recall(role_path(body.role), Role) != role:
-                raise Unavailable("the role or the configuration has just been changed; try again")
+            check_unchanged(storage, "config", config)
+            check_unchanged(storage, role_path(body.role), role)
 
         named = f"{account.namespace}/{account.name}"
         login = Login(
@@ -284,21 +290,12 @@ async def _reviewed(ctx: MountContext, config: Config, role: Role, text: str, cl
         PermissionDenied: the cluster rejects the token, or cannot be asked; then the log has the reason.
     """
     account = account_of(claims)
-    try:
-        server = await _asked(ctx, config, role, text, claims)
-        if not role.allows_namespace(account.namespace) and not role.selects(
-            await server.namespace_labels(account.namespace)
-        ):
+    server = await _asked(ctx, config, role, text, claims)
+    if not role.allows_namespace(account.namespace):
+        labels = await _watched(ctx, _OBJECTS, server.namespace_labels(account.namespace))
+        if not role.selects(labels):
             raise PermissionDenied("namespace not authorized")
-        if not config.reads_annotations:
-            return {}
-        found = await annotations(server, account)
-    except (InvalidRequest, Unavailable) as error:
-        log.warning(
-            "cannot check a service account with its Kubernetes cluster",
-            extra={"address": config.address, "reason": ", ".join(error.messages)},
-        )
-        raise PermissionDenied(_DENIED) from None
+    found = await _watched(ctx, _OBJECTS, annotations(server, account)) if config.reads_annotations else {}
     return {name.removeprefix(ANNOTATION): value for name, value in found.items() if name.startswith(ANNOTATION)}
 
 
@@ -309,8 +306,31 @@ async def _asked(ctx: MountContext, config: Config, role: Role, text: str, claim
         pod = await ctx.call(_pod_credentials)
     settings = HttpSettings(config.address, authorities_pem=config.authorities_pem or pod.authorities_pem)
     server = ApiServer(ctx.resource("cluster", settings, HttpClient), config.reviewer_token or pod.token or text)
-    await review(server, text, claims, role.audience)
+    has_reviewer = bool(config.reviewer_token or pod.token)
+    if not await _watched(ctx, _REVIEWS, review(server, text, claims, role.audience), is_own_token=has_reviewer):
+        raise PermissionDenied(_DENIED)
     return server
+
+
+async def _watched(ctx: MountContext, part: str, call: Awaitable[T], *, is_own_token: bool = True) -> T:
+    """Return the result of a call to the API server, and record its health.
+
+    A refusal counts as a failure only for the method's own token: any client can send a token without rights.
+
+    Raises:
+        PermissionDenied: the call failed; the log has the reason.
+    """
+    try:
+        with health_of(ctx, Kubernetes.type).watching(part):
+            try:
+                return await call
+            except InvalidRequest as refusal:
+                if is_own_token:
+                    raise Unavailable(*refusal.messages) from None
+                log.info("a client's token may not ask for its own review", extra={"reason": str(refusal)})
+                raise
+    except (InvalidRequest, Unavailable):
+        raise PermissionDenied(_DENIED) from None
 
 
 def _pod_credentials() -> PodCredentials:

@@ -68,8 +68,8 @@ class _Review(Struct, frozen=True):
     status: _Status
 
 
-async def review(server: ApiServer, token: str, claims: Claims, audience: str) -> None:
-    """Let the cluster check that a token is valid and its account exists.
+async def review(server: ApiServer, token: str, claims: Claims, audience: str) -> bool:
+    """Ask the cluster whether a token is valid, and belongs to the account in its claims.
 
     Args:
         server: the API server, with the reviewer's token.
@@ -78,7 +78,7 @@ async def review(server: ApiServer, token: str, claims: Claims, audience: str) -
         audience: the required audience; empty for that of the token.
 
     Raises:
-        PermissionDenied: the token is invalid, or belongs to another account.
+        PermissionDenied: the token's audience is malformed.
         InvalidRequest: the API server refuses the request.
         Unavailable: it cannot be reached, or its answer is invalid.
     """
@@ -94,8 +94,7 @@ async def review(server: ApiServer, token: str, claims: Claims, audience: str) -
         raise refused(reply, "the TokenReview request failed")
     status, account = reply.read(_Review).status, account_of(claims)
     is_same = (status.user.username, status.user.uid) == (account.username, account.uid)
-    if not (status.authenticated and is_same and (not heard or set(heard).intersection(status.audiences))):
-        raise PermissionDenied("permission denied")
+    return status.authenticated and is_same and (not heard or not set(heard).isdisjoint(status.audiences))
 
 
 async def annotations(server: ApiServer, account: Account) -> dict[str, str]:

@@ -13,6 +13,7 @@ from msgspec import Struct
 
 from conclave.core.contract import Context, Engine, Response, operation
 from conclave.core.durations import NANOSECONDS
+from conclave.core.provider_health import ProviderHealth
 from conclave.core.timestamps import rfc3339
 from conclave.system.health_codes import status_of
 from conclave.system.lifecycle import Lifecycle
@@ -65,6 +66,11 @@ class HealthOperations(Engine):
             data |= {"cluster_name": info.name, "cluster_id": info.id}
         if lifecycle.fault:
             data["fault"] = lifecycle.fault
+        # This path needs no token, so it names types of auth methods, and neither mounts nor addresses.
+        if unhealthy := {
+            each.method for each in lifecycle.vault.errands.resources(ProviderHealth) if not each.is_healthy
+        }:
+            data["unhealthy_login_providers"] = sorted(unhealthy)
         return Response(data, is_bare=True, status=status)
 
     @operation("host-info", read=True, is_local=True)

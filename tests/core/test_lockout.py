@@ -2,7 +2,6 @@
 
 import pytest
 
-from conclave.core.errors import InvalidRequest
 from conclave.core.lockout import (
     DEFAULTS,
     NAME_CHARACTERS_MAX,
@@ -11,6 +10,7 @@ from conclave.core.lockout import (
     LockoutSettings,
     tuned,
 )
+from tests.clients import client, refusal
 
 SECOND_NS = 10**9
 
@@ -90,13 +90,15 @@ def test_the_environment_goes_before_everything(is_disabled: bool) -> None:
 
 
 def test_tuning_changes_what_was_sent_and_leaves_the_rest() -> None:
-    before = tuned(None, LockoutFields(lockout_threshold=3, lockout_duration=60), "userpass")
+    before = tuned(None, LockoutFields(lockout_threshold=3, lockout_duration=60))
 
-    after = tuned(before, LockoutFields(lockout_counter_reset_duration=30, lockout_disable=True), "userpass")
+    after = tuned(before, LockoutFields(lockout_counter_reset_duration=30, lockout_disable=True))
 
     assert after == LockoutSettings(3, 60, 30, is_disabled=True)
 
 
 def test_lockouts_of_a_method_whose_logins_are_not_counted_cannot_be_tuned() -> None:
-    with pytest.raises(InvalidRequest, match='user lockout configuration for auth type "token" not allowed'):
-        tuned(None, LockoutFields(lockout_threshold=3), "token")
+    with client() as vault:
+        outcome = vault.write("sys/auth/token/tune", {"user_lockout_config": {"lockout_threshold": 3}})
+
+    assert 'user lockout configuration for auth type "token" not allowed' in refusal(outcome)

@@ -8,75 +8,12 @@ import pytest
 
 from conclave.core import kubernetes_api
 from conclave.core.outcomes import Outcome
-from conclave.core.signed_tokens import BadToken, read_public_key, read_token, verified_claims
-from tests.cli.authority import certificate
 from tests.clients import Client, auth_of, client, is_done, refusal
-from tests.identity_provider import NOW, OTHER_RSA, RSA, PrivateKey, pem, sign
-from tests.outside import Answer, Asked, OutsideServer, outside_server
+from tests.identity_provider import NOW, OTHER_RSA, RSA, pem, sign
+from tests.kubernetes_cluster import AUTHORITY, ISSUER, Cluster
+from tests.outside import OutsideServer, outside_server
 
-ISSUER = "https://kubernetes.default.svc"
-AUTHORITY = certificate("Cluster")
 DENIED = "PermissionDenied: permission denied"
-
-
-class Cluster:
-    """Service accounts, and who may ask about their tokens.
-
-    Attributes:
-        uids: of the accounts, by "namespace/name".
-        reviewers: tokens that may ask.
-        lies: what the status of a review says besides.
-        broken: what is answered instead of everything else.
-    """
-
-    def __init__(self) -> None:
-        self.uids = {"shop/cart": "uid-1", "shop/mail": "uid-2", "shop-test/cart": "uid-3", "bank/cart": "uid-4"}
-        self.labels = {"shop": {"tier": "front"}, "bank": {"tier": "back"}}
-        self.reviewers = {"reviewer"}
-        self.lies: dict[str, Any] = {}
-        self.broken: Answer | None = None
-
-    def token(self, account: str = "shop/cart", key: PrivateKey = RSA, **claims: Any) -> str:
-        """Return a token that is bound to a pod, as the cluster gives it."""
-        namespace, name = account.split("/")
-        bound = {"namespace": namespace, "serviceaccount": {"name": name, "uid": self.uids.get(account, "uid-0")}}
-        usual = {"iss": ISSUER, "aud": [ISSUER], "iat": NOW - 5, "exp": NOW + 3600, "kubernetes.io": bound}
-        return sign({"sub": f"system:serviceaccount:{namespace}:{name}"} | usual | claims, key)
-
-    def legacy_token(self, account: str) -> str:
-        """Return a token that lies in a secret."""
-        namespace, name = account.split("/")
-        parts = {"namespace": namespace, "secret.name": "s", "service-account.name": name}
-        claims = {f"kubernetes.io/serviceaccount/{key}": value for key, value in parts.items()}
-        claims["kubernetes.io/serviceaccount/service-account.uid"] = self.uids[account]
-        named = {"iss": "kubernetes/serviceaccount", "sub": f"system:serviceaccount:{namespace}:{name}"}
-        return sign(named | claims, RSA)
-
-    def answer(self, asked: Asked) -> Answer:
-        if self.broken is not None:
-            return self.broken
-        if asked.headers["authorization"].removeprefix("Bearer ") not in self.reviewers:
-            return 403, {"message": "tokenreviews is forbidden"}
-        match asked.path.split("/")[1:]:
-            case ["apis", "authentication.k8s.io", "v1", "tokenreviews"]:
-                return 201, {"status": self.review(asked.body["spec"]) | self.lies}
-            case ["api", "v1", "namespaces", namespace]:
-                return 200, {"metadata": {"name": namespace, "labels": self.labels[namespace]}}
-            case ["api", "v1", "namespaces", _, "serviceaccounts", _]:
-                return 200, {"metadata": {"annotations": {"vault.hashicorp.com/alias-metadata-team": "blue", "x": "y"}}}
-        return 404, {"message": "not found"}
-
-    def review(self, spec: dict[str, Any]) -> dict[str, Any]:
-        try:
-            claims = verified_claims(read_token(spec["token"]), [read_public_key(pem(RSA))], ["RS256"])
-        except BadToken:
-            return {"user": {}, "error": "invalid bearer token"}
-        namespace, name = claims["sub"].split(":")[2:]
-        heard = [each for each in spec.get("audiences", [ISSUER]) if each in claims.get("aud", [ISSUER])]
-        if f"{namespace}/{name}" not in self.uids or not heard:
-            return {"user": {}, "error": "invalid bearer token"}
-        user = {"username": claims["sub"], "uid": self.uids[f"{namespace}/{name}"], "groups": []}
-        return {"authenticated": True, "user": user, "audiences": heard}
 
 
 class World:
@@ -184,7 +121,7 @@ def test_a_cluster_that_is_away_lets_nobody_in(world: World, caplog: pytest.LogC
     world.server.stop()
 
     assert refusal(world.login()) == DENIED
-    assert "cannot check a service account" in caplog.text
+    assert "a login provider is unhealthy" in caplog.text
 
 
 def test_what_is_missing_is_named(world: World) -> None:

@@ -16,7 +16,6 @@ Source: RFC 7515 (signatures), 7517 (keys), 7518 (algorithms), 7519 (claims), 87
 """
 
 import binascii
-import re
 from collections.abc import Iterable, Mapping, Sequence
 from functools import cache, lru_cache
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
@@ -45,8 +44,11 @@ CLOCK_SECONDS: Final = 60
 LIFETIME_SECONDS: Final = 150
 """Default validity of a token without `exp` after its start, or of one without a start before its `exp`."""
 
-_FORM: Final = re.compile(r"[\w-]+\.[\w-]+\.[\w-]*", re.ASCII)
-_URL_SAFE: Final = str.maketrans("-_", "+/")
+_URL_SAFE: Final = bytes.maketrans(b"-_+/=", b"+/???")
+"""Converts URL-safe Base64 to the standard alphabet, and makes the characters that only that one has invalid."""
+_MALFORMED: Final = "a signed token has three parts in Base64, with dots between them"
+_CURVES: Final = {"ES256": "secp256r1", "ES384": "secp384r1", "ES512": "secp521r1"}
+_CLAIMS: Final = msgspec.json.Decoder(dict[str, Any])
 
 
 class BadToken(ValueError):
@@ -65,6 +67,14 @@ class PublicKey(Struct, frozen=True):
     key: Any  # a Key; the types of the library cannot be in a Struct
     id: str = ""
     algorithm: str = ""
+
+    def fits(self, algorithm: str) -> bool:
+        """Whether the key may be used with one of `ALGORITHMS`."""
+        if self.algorithm not in ("", algorithm):
+            return False
+        if algorithm in _CURVES:
+            return isinstance(self.key, ec.EllipticCurvePublicKey) and self.key.curve.name == _CURVES[algorithm]
+        return isinstance(self.key, ed25519.Ed25519PublicKey if algorithm == "EdDSA" else rsa.RSAPublicKey)
 
 
 class Header(Struct, frozen=True):
@@ -91,7 +101,7 @@ class SignedToken(Struct, frozen=True):
             BadToken: they are not a JSON object.
         """
         try:
-            return msgspec.json.decode(self.payload, type=dict[str, Any])
+            return _CLAIMS.decode(self.payload)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
             raise BadToken("the claims of the token are not a JSON object") from None
 
@@ -104,24 +114,25 @@ def read_token(text: str) -> SignedToken:
     """
     if len(text) > TOKEN_CHARACTERS_MAX:
         raise BadToken(f"a token has at most {TOKEN_CHARACTERS_MAX} characters")
-    if _FORM.fullmatch(text) is None:
-        raise BadToken("a signed token has three parts in Base64, with dots between them")
-    signed, _, signature = text.rpartition(".")
-    head, _, payload = signed.partition(".")
+    content = text.encode("ascii", "replace")
+    parts = content.translate(_URL_SAFE).split(b".", 3)
+    if len(parts) != 3 or not (parts[0] and parts[1]):
+        raise BadToken(_MALFORMED)
+    head, payload, signature = map(_unpacked, parts)
     try:
-        header = msgspec.json.decode(_unpacked(head), type=Header)
+        header = msgspec.json.decode(head, type=Header)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
         raise BadToken("the header of the token is invalid") from None
     if header.crit is not None:
         raise BadToken("the token needs an extension that is not supported")
-    return SignedToken(header, _unpacked(payload), signed.encode(), _unpacked(signature))
+    return SignedToken(header, payload, content.rpartition(b".")[0], signature)
 
 
-def _unpacked(text: str) -> bytes:
+def _unpacked(part: bytes) -> bytes:
     try:
-        return binascii.a2b_base64(text.translate(_URL_SAFE) + "=" * (-len(text) % 4), strict_mode=True)
+        return binascii.a2b_base64(part + b"=" * (-len(part) % 4), strict_mode=True)
     except binascii.Error:
-        raise BadToken("a part of the token is not valid Base64") from None
+        raise BadToken(_MALFORMED) from None
 
 
 # -- signatures --
@@ -141,20 +152,10 @@ def verified_claims(token: SignedToken, keys: Iterable[PublicKey], algorithms: S
     name = token.header.alg
     if name not in ALGORITHMS or name not in algorithms:
         raise BadToken(f"the signature's algorithm {name[:20]!r} is not among those that are allowed")
-    fitting = (each.key for each in keys if each.algorithm in ("", name))
-    if not any(_has_signed(key, name, token) for key in fitting):
-        raise BadToken("no known key successfully validated the token signature")
-    return token.unproven_claims
-
-
-def _has_signed(key: Key, algorithm: str, token: SignedToken) -> bool:
-    from jwt import InvalidKeyError  # noqa: PLC0415
-
-    verifier = _verifiers()[algorithm]
-    try:
-        return verifier.verify(token.signed, verifier.prepare_key(key), token.signature)
-    except (InvalidKeyError, TypeError):  # a key of another kind
-        return False
+    for each in keys:
+        if each.fits(name) and _verifiers()[name].verify(token.signed, each.key, token.signature):
+            return token.unproven_claims
+    raise BadToken("no known key successfully validated the token signature")
 
 
 @cache
@@ -223,7 +224,7 @@ def check_times(claims: Claims, leeways: Leeways, now_seconds: float) -> None:
     Raises:
         BadToken: the token is expired, not valid yet, or has no times.
     """
-    issued, begins, ends = (_time(claims, name) for name in ("iat", "nbf", "exp"))
+    issued, begins, ends = _time(claims, "iat"), _time(claims, "nbf"), _time(claims, "exp")
     if not (issued or begins or ends):
         raise BadToken("no issued at (iat), not before (nbf), or expiration time (exp) claims in token")
     ends = ends or max(issued, begins) + _leeway(leeways.expiration, LIFETIME_SECONDS)
@@ -257,6 +258,8 @@ def audiences(claims: Claims) -> list[str]:
         BadToken: the claim is neither a string nor a list of strings.
     """
     value = claims.get("aud")
+    if isinstance(value, str):
+        return [value]
     found = [] if value is None else value if isinstance(value, list) else [value]
     if not all(isinstance(each, str) for each in found):
         raise BadToken("invalid audience (aud) claim: a string or a list of strings is expected")

@@ -17,9 +17,8 @@ from contextlib import suppress
 from functools import partial
 from typing import Annotated, Final
 
-from msgspec import Meta, Struct
+from msgspec import Meta, Struct, structs
 
-from conclave.core.cidrs import contains
 from conclave.core.contract import (
     Context,
     IssuedToken,
@@ -33,6 +32,7 @@ from conclave.core.contract import (
     operation,
 )
 from conclave.core.errors import InvalidRequest, NotFound, PermissionDenied, RequestError, Unavailable
+from conclave.core.provider_health import health_of
 from conclave.core.signed_tokens import (
     ALGORITHMS,
     BadToken,
@@ -46,10 +46,11 @@ from conclave.core.signed_tokens import (
     read_token,
     verified_claims,
 )
+from conclave.methods.common import check_origin, check_unchanged
 from conclave.methods.jwt import browser
 from conclave.methods.jwt.browser import ADDRESS_CHARACTERS_MAX, LOGIN_SECONDS_MAX, NONCE_CHARACTERS_MAX, BegunLogin
 from conclave.methods.jwt.claims import check_bound, group_names, mapped, user_name
-from conclave.methods.jwt.provider import Provider
+from conclave.methods.jwt.provider import KEY_SET, LOGIN_ENDPOINTS, USERINFO, Provider
 from conclave.methods.jwt.roles import BROWSER, Role, WriteRole, changed
 from conclave.methods.jwt.roles import described as described_role
 from conclave.methods.jwt.settings import Config, WriteConfig, checked, described
@@ -104,8 +105,9 @@ class Jwt(RoleMethod):
         if problem and not body.skip_jwks_validation:
             raise InvalidRequest(problem)
 
-        def write(step: Context) -> Response:
+        def write(step: MountContext) -> Response:
             step.storage.put("config", config)
+            health_of(step, Jwt.type).forget(KEY_SET, LOGIN_ENDPOINTS, USERINFO)
             return Response(warnings=[problem] if problem else [])
 
         return write
@@ -147,7 +149,7 @@ class Jwt(RoleMethod):
             raise InvalidRequest("role with oidc role_type is not allowed")
         if not body.jwt.strip():
             raise InvalidRequest("missing token")
-        _check_origin(ctx, role)
+        check_origin(ctx, role.parameters)
         try:
             token = read_token(body.jwt.strip())
         except BadToken as error:
@@ -161,7 +163,7 @@ class Jwt(RoleMethod):
             if provider is None or token.header.alg not in algorithms:
                 raise _unproven(error) from None
             proven = _proven_by_new_key(provider, token, algorithms)
-            return _login_later(proven, partial(_login, ctx, config, name, role))
+            return _login_later(proven, partial(_delayed_login, ctx, config, name, role))
         return Response(login=_login(ctx, config, name, role, claims))
 
     # -- logins through a browser --
@@ -182,8 +184,8 @@ class Jwt(RoleMethod):
         expires_seconds = ctx.now_ns // NANOSECONDS + LOGIN_SECONDS_MAX
         begun = BegunLogin(ctx.random(32), name, body.redirect_uri, body.client_nonce, expires_seconds)
         state = begun.sealed(config.state_key, ctx.random(12))
-        endpoints = await _known_provider(ctx, config).endpoints()
-        address = browser.page_address(endpoints.authorization_endpoint, config, role, begun, state)
+        page = await _known_provider(ctx, config).login_page()
+        address = browser.page_address(page, config, role, begun, state)
         return Response({"auth_url": address})
 
     @operation("oidc/callback", read=EndLogin, authenticated=False, writes=True)
@@ -200,10 +202,10 @@ class Jwt(RoleMethod):
             reason = f" {body.error}: {body.error_description}"[:300] if body.error else ""
             raise _failed(f"No code or id_token received.{reason}")
         name, role = _named_role(ctx, config, begun.role)
-        _check_origin(ctx, role)
+        check_origin(ctx, role.parameters)
         try:
             claims = await _browser_claims(ctx, config, role, begun, body.code)
-            login = _login(ctx, config, name, role, claims)
+            login = _delayed_login(ctx, config, name, role, claims)
         except PermissionDenied:
             raise
         except RequestError as error:
@@ -259,7 +261,9 @@ def _named_role(ctx: Context, config: Config, name: str) -> tuple[str, Role]:
 
 
 def _provider(ctx: MountContext, config: Config) -> Provider | None:
-    return None if config.provider is None else ctx.resource("provider", config.provider, Provider)
+    if config.provider is None:
+        return None
+    return ctx.resource("provider", config.provider, lambda settings: Provider(settings, health_of(ctx, Jwt.type)))
 
 
 def _known_provider(ctx: MountContext, config: Config) -> Provider:
@@ -281,11 +285,6 @@ def _unproven(reason: object) -> InvalidRequest:
 
 def _failed(reason: str) -> InvalidRequest:
     return InvalidRequest(f"Conclave login failed. {reason}")
-
-
-def _check_origin(ctx: Context, role: Role) -> None:
-    if not contains(role.parameters.bound_cidrs, ctx.request.remote_address):
-        raise PermissionDenied("permission denied")
 
 
 def _fitting(token: SignedToken, keys: Sequence[PublicKey]) -> list[PublicKey]:
@@ -327,12 +326,17 @@ def _login(ctx: Context, config: Config, name: str, role: Role, claims: Claims) 
     metadata = mapped(claims, role.claim_mappings) | {"role": name}
     groups = group_names(claims, role.groups_claim) if role.groups_claim else None
     check_bound(role.bound_claims, claims, are_globs=role.has_globs)
+    return Login(user, user, role.parameters, metadata, groups=groups)
+
+
+def _delayed_login(ctx: Context, config: Config, name: str, role: Role, claims: Claims) -> Login:
+    """Return a login that has waited for the provider, during which the role or the configuration may have changed."""
 
     def confirm(storage: Storage) -> None:
-        if storage.recall("config", Config) != config or storage.recall(role_path(name), Role) != role:
-            raise Unavailable("the role or the configuration has just been changed; try again")
+        check_unchanged(storage, "config", config)
+        check_unchanged(storage, role_path(name), role)
 
-    return Login(user, user, role.parameters, metadata, confirm=confirm, groups=groups)
+    return structs.replace(_login(ctx, config, name, role, claims), confirm=confirm)
 
 
 def _check_token(ctx: Context, config: Config, role: Role, claims: Claims) -> None:
@@ -350,7 +354,7 @@ def _check_claims(claims: Claims, config: Config, role: Role, now_seconds: float
     if role.bound_audiences:
         check_audience(claims, role.bound_audiences)
     check_times(claims, role.leeways, now_seconds)
-    if audiences(claims) and not role.bound_audiences:
+    if not role.bound_audiences and audiences(claims):
         raise InvalidRequest("audience claim found in JWT but no audiences bound to the role")
 
 
@@ -365,7 +369,8 @@ def _end(step: Context, begun: BegunLogin) -> Response:
 async def _browser_claims(ctx: MountContext, config: Config, role: Role, begun: BegunLogin, code: str) -> Claims:
     """Exchange the code, and return the claims of the ID token and of the userinfo endpoint."""
     provider = _known_provider(ctx, config)
-    answer = await browser.exchanged(provider, config, begun, code)
+    with provider.watching(LOGIN_ENDPOINTS):
+        answer = await browser.exchanged(provider, config, begun, code)
     issuer = (await provider.endpoints()).issuer
     if issuer != (config.bound_issuer or issuer):
         raise InvalidRequest("the identity provider is not the bound issuer")
@@ -382,4 +387,5 @@ async def _browser_claims(ctx: MountContext, config: Config, role: Role, begun: 
     access_token, subject = answer.get("access_token"), claims.get("sub")
     if not isinstance(access_token, str) or not isinstance(subject, str):
         return claims
-    return {**claims, **await browser.user_information(provider, access_token, subject)}
+    with provider.watching(USERINFO):
+        return {**claims, **await browser.user_information(provider, access_token, subject)}

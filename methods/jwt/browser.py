@@ -18,7 +18,7 @@ from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from msgspec import Struct
 
-from conclave.core.errors import InvalidRequest
+from conclave.core.errors import InvalidRequest, Unavailable
 from conclave.core.http_calls import refused
 from conclave.core.signed_tokens import BadToken, Leeways, audiences, check_audience, check_times
 from conclave.methods.jwt.provider import Provider
@@ -145,7 +145,7 @@ async def exchanged(provider: Provider, config: Config, begun: BegunLogin, code:
         raise refused(reply, "the identity provider rejects the code")
     answer = reply.json()
     if not isinstance(answer, dict) or not isinstance(answer.get("id_token"), str):
-        raise InvalidRequest("the identity provider's answer has no ID token")
+        raise Unavailable("the identity provider's answer has no ID token")
     return answer
 
 

@@ -8,14 +8,14 @@ Source: OpenID Connect Discovery 1.0, section 4; RFC 7517 (key sets).
 """
 
 import asyncio
-import logging
-import re
+from contextlib import AbstractContextManager, nullcontext
 from typing import Any, Final, TypeVar
 
 from msgspec import Struct
 
 from conclave.core.errors import RequestError, Unavailable
-from conclave.core.http_calls import HttpClient, HttpSettings, Reply
+from conclave.core.http_calls import HttpClients, Reply
+from conclave.core.provider_health import ProviderHealth
 from conclave.core.signed_tokens import PublicKey, read_key_set
 
 T = TypeVar("T")
@@ -23,10 +23,13 @@ T = TypeVar("T")
 PAUSE_SECONDS: Final = 2.0
 KEYS_SECONDS_MAX: Final = 600.0
 """Age at which keys are refreshed."""
+PUBLISHED_KEYS_MAX: Final = 256
+"""Further entries of a key set are ignored, so that a huge one cannot block the event loop."""
 DISCOVERY_PATH: Final = "/.well-known/openid-configuration"
-_ORIGIN: Final = re.compile(r"https?://[^/?#\s]+", re.IGNORECASE)
-
-log = logging.getLogger(__name__)
+KEY_SET: Final = "key set"
+LOGIN_ENDPOINTS: Final = "login endpoints"
+USERINFO: Final = "userinfo endpoint"
+"""The parts of a provider in reports of its health."""
 
 
 class ProviderSettings(Struct, frozen=True):
@@ -55,15 +58,16 @@ class Discovered(Struct, frozen=True):
 
 
 class _KeySet(Struct):
-    keys: list[dict[str, Any]] = []
+    keys: list[dict[str, Any]]
 
 
 class Provider:
     """Connections to a provider, with its cached keys. All methods run on the event loop."""
 
-    def __init__(self, settings: ProviderSettings) -> None:
+    def __init__(self, settings: ProviderSettings, health: ProviderHealth | None = None) -> None:
+        self._health = health
         self._settings = settings
-        self._clients: dict[str, HttpClient] = {}
+        self._clients = HttpClients(settings.authorities_pem)
         self._discovered: Discovered | None = None
         self._keys: list[PublicKey] = []
         self._asked_seconds = float("-inf")
@@ -107,21 +111,24 @@ class Provider:
             self._discovered = found
         return self._discovered
 
+    async def login_page(self) -> str:
+        """Return the address of the authorization endpoint; errors as for `newest_keys`."""
+        with self.watching(LOGIN_ENDPOINTS) if self._discovered is None else nullcontext():
+            return (await self.endpoints()).authorization_endpoint
+
     async def call(self, method: str, address: str, **more: Any) -> Reply:
         """Send a request to one of the provider's endpoints; arguments as for `HttpClient.call`."""
-        origin = _origin(address)
-        client = self._clients.get(origin)
-        if client is None:
-            settings = HttpSettings(origin, authorities_pem=self._settings.authorities_pem)
-            client = self._clients[origin] = HttpClient(settings)
-        return await client.call(method, address[len(origin) :], **more)
+        return await self._clients.call(method, address, **more)
+
+    def watching(self, part: str) -> AbstractContextManager[None]:
+        """Record a call in the mount's health; the trial of a new configuration has none."""
+        return nullcontext() if self._health is None else self._health.watching(part)
 
     async def aclose(self) -> None:
         """Close the connections."""
         if self._asking is not None:
             self._asking.cancel()
-        for client in self._clients.values():
-            await client.aclose()
+        await self._clients.aclose()
 
     def _ask(self) -> "asyncio.Task[RequestError | None]":
         if self._asking is None:
@@ -133,15 +140,12 @@ class Provider:
         try:
             await asyncio.sleep(self._asked_seconds + PAUSE_SECONDS - _now_seconds())
             self._asked_seconds = _now_seconds()
-            address = (await self.endpoints()).jwks_uri if self._settings.is_discovered else self._settings.address
-            self._keys = read_key_set((await self._document(address, _KeySet)).keys)
+            with self.watching(KEY_SET):
+                address = (await self.endpoints()).jwks_uri if self._settings.is_discovered else self._settings.address
+                self._keys = read_key_set((await self._document(address, _KeySet)).keys[:PUBLISHED_KEYS_MAX])
         except RequestError as error:
             self._discovered = None
             self.status = ", ".join(error.messages)
-            log.warning(
-                "cannot fetch the keys of an identity provider",
-                extra={"address": self._settings.address, "reason": self.status},
-            )
             return error
         finally:
             self._asking = None
@@ -153,14 +157,6 @@ class Provider:
         if not reply.is_success:
             raise Unavailable(f"{address}: {reply.status} {reply.reason}")
         return reply.read(as_type)
-
-
-def _origin(address: str) -> str:
-    """Return "https://host:port" of an address."""
-    found = _ORIGIN.match(address)
-    if found is None:
-        raise Unavailable(f"{address[:200]!r} is not an HTTP address")
-    return found[0]
 
 
 def _now_seconds() -> float:

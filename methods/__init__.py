@@ -4,16 +4,22 @@ from typing import Final
 
 from conclave.core.contract import Engine
 from conclave.methods.approle import AppRole
+from conclave.methods.cert import Cert
 from conclave.methods.jwt import Jwt, Oidc
 from conclave.methods.kubernetes import Kubernetes
+from conclave.methods.ldap import Ldap
+from conclave.methods.radius import Radius
 from conclave.methods.tokens import TokenMethod
 from conclave.methods.userpass import Userpass
 
 REGISTRY: Final[dict[str, type[Engine]]] = {
     "approle": AppRole,
+    "cert": Cert,
     "jwt": Jwt,
     "kubernetes": Kubernetes,
+    "ldap": Ldap,
     "oidc": Oidc,
+    "radius": Radius,
     "token": TokenMethod,
     "userpass": Userpass,
 }

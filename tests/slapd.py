@@ -3,21 +3,28 @@
 Where AppArmor confines slapd, its profile has to allow the folders of temporary files.
 """
 
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
+from contextlib import asynccontextmanager, closing, contextmanager, suppress
 from pathlib import Path
 
-from conclave.core.directory import DirectorySettings, EntryChange, ValueChange, connected
+from conclave.core.directory import DirectorySettings, EntryChange, ValueChange, connected, dn_value
 from tests.servers import Server, free_port
 
 PROGRAM = Path("/usr/sbin/slapd")
 BASE = "dc=corp,dc=example"
 PEOPLE = f"ou=people,{BASE}"
+GROUPS = f"ou=groups,{BASE}"
 ADMIN = (f"cn=admin,{BASE}", "admin-password")
 CONFIG = """\
 include /etc/ldap/schema/core.schema
 include /etc/ldap/schema/cosine.schema
 include /etc/ldap/schema/inetorgperson.schema
+# Attributes of Active Directory
+attributetype ( 1.2.840.113556.1.4.656 NAME 'userPrincipalName' SUP name )
+attributetype ( 1.2.840.113556.1.4.221 NAME 'sAMAccountName' SUP name )
+attributetype ( 1.2.840.113556.1.4.146 NAME 'objectSid' EQUALITY octetStringMatch SYNTAX 1.3.6.1.4.1.1466.115.121.1.40 )
+attributetype ( 1.2.840.113556.1.4.1301 NAME 'tokenGroups' EQUALITY octetStringMatch SYNTAX 1.3.6.1.4.1.1466.115.121.1.40 )
 modulepath /usr/lib/ldap
 moduleload back_mdb
 {tls}
@@ -56,10 +63,16 @@ class Slapd(Server):
         """Add the branches."""
         self.add(BASE, {"objectClass": ["dcObject", "organization"], "o": ["corp"], "dc": ["corp"]})
         self.add(PEOPLE, {"objectClass": ["organizationalUnit"], "ou": ["people"]})
+        self.add(GROUPS, {"objectClass": ["organizationalUnit"], "ou": ["groups"]})
 
     @property
     def url(self) -> str:
         return f"ldap://127.0.0.1:{self.port}"
+
+    @property
+    def login_config(self) -> dict[str, str]:
+        """The fields for the auth method."""
+        return {"url": self.url, "binddn": ADMIN[0], "bindpass": ADMIN[1], "userdn": PEOPLE, "groupdn": GROUPS}
 
     def settings(self, user: str = ADMIN[0], *passwords: str) -> DirectorySettings:
         """Return how to log in: as the administrator, or as somebody else."""
@@ -71,11 +84,22 @@ class Slapd(Server):
         with connected(self.settings()) as directory:
             directory.change(EntryChange("add", dn, values))
 
-    def add_person(self, name: str) -> str:
+    def add_person(self, name: str, **more: list[str]) -> str:
         """Add a person whose password is NAME-0, and return the DN."""
-        dn = f"cn={name},{PEOPLE}"
-        self.add(dn, {"objectClass": ["inetOrgPerson"], "cn": [name], "sn": [name], "userPassword": [f"{name}-0"]})
+        dn, classes = f"cn={dn_value(name)},{PEOPLE}", ["inetOrgPerson", "extensibleObject"]
+        self.add(dn, {"objectClass": classes, "cn": [name], "sn": [name], "userPassword": [f"{name}-0"], **more})
         return dn
+
+    def add_group(self, name: str, *members: str, **more: list[str]) -> str:
+        """Add a group with the DNs of its members, and return its DN."""
+        dn, classes = f"cn={dn_value(name)},{GROUPS}", ["groupOfNames", "extensibleObject"]
+        self.add(dn, {"objectClass": classes, "cn": [name], "member": list(members), **more})
+        return dn
+
+    def delete(self, dn: str) -> None:
+        """Delete an entry."""
+        with connected(self.settings()) as directory:
+            directory.change(EntryChange("delete", dn))
 
 
 @contextmanager
@@ -87,3 +111,45 @@ def slapd_server(certificate: tuple[str, str] | None = None) -> Iterator[Slapd]:
         yield server
     finally:
         server.remove()
+
+
+@asynccontextmanager
+async def listening(
+    serve: Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]],
+) -> AsyncIterator[str]:
+    """Yield the ldap:// address of a server on this event loop, whose connections a function serves."""
+    tasks = []
+
+    async def run(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with closing(writer), suppress(OSError):
+            await serve(reader, writer)
+
+    def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        tasks.append(asyncio.create_task(run(reader, writer)))
+
+    async with await asyncio.start_server(accept, "127.0.0.1", 0, backlog=1024) as server:
+        try:
+            yield f"ldap://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        finally:
+            for task in tasks:
+                task.cancel()
+            await asyncio.gather(*tasks, return_exceptions=True)
+
+
+@asynccontextmanager
+async def relay(port: int, delay: Callable[[], Awaitable[object]]) -> AsyncIterator[str]:
+    """Yield another address of the directory at a port, at which each request waits for `delay`."""
+
+    async def copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, *, is_delayed: bool) -> None:
+        with closing(writer), suppress(OSError):
+            while data := await reader.read(65_536):
+                if is_delayed:
+                    await delay()
+                writer.write(data)
+
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        answers, requests = await asyncio.open_connection("127.0.0.1", port)
+        await asyncio.gather(copy(reader, requests, is_delayed=True), copy(answers, writer, is_delayed=False))
+
+    async with listening(serve) as url:
+        yield url

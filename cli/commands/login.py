@@ -45,6 +45,8 @@ def login(call: Call) -> int:
 
         $ conclave login hvs.CAES...
         $ conclave login -method=userpass username=alice
+        $ conclave login -method=ldap username=alice
+        $ conclave login -method=cert -client-cert=web.pem -client-key=web.key
         $ conclave login -method=approle role_id=... secret_id=...
 
     The method "oidc" opens a browser, in which you log in at your identity provider:
@@ -137,6 +139,13 @@ def _user_and_password(call: Call, data: dict[str, Any]) -> tuple[str, dict[str,
     return f"/{username}", data
 
 
+def _directory_account(call: Call, data: dict[str, Any]) -> tuple[str, dict[str, Any]]:
+    environment = call.environment
+    data["username"] = data.get("username") or setting(environment, "USERNAME") or environment.get("LOGNAME", "")
+    data["password"] = data.get("password") or setting(environment, "LDAP_PASSWORD")
+    return _user_and_password(call, data)
+
+
 def _as_given(_call: Call, data: dict[str, Any]) -> tuple[str, dict[str, Any]]:
     return "", data
 
@@ -147,7 +156,7 @@ def _certificate(_call: Call, data: dict[str, Any]) -> tuple[str, dict[str, Any]
 
 _BODIES: Final[dict[str, _Body]] = {
     "userpass": _user_and_password,
-    "ldap": _user_and_password,
+    "ldap": _directory_account,
     "radius": _user_and_password,
     "approle": _as_given,
     "jwt": _as_given,

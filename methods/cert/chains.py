@@ -1,0 +1,148 @@
+"""Checks of a client's certificates against a role: the path to a trusted certificate, and the role's constraints.
+
+OpenSSL validates the path: signatures, validity periods, path lengths and name constraints. Every CA of a role is a trust
+anchor, even an intermediate one. A role with a client's certificate accepts exactly that certificate.
+
+Source: RFC 5280, section 6.
+"""
+
+import hashlib
+from collections.abc import Sequence
+from datetime import datetime
+from functools import lru_cache
+from typing import TYPE_CHECKING, Final
+
+from cryptography import x509
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
+from cryptography.x509.oid import NameOID
+
+from conclave.core.errors import InvalidRequest
+from conclave.core.globs import matches_glob
+from conclave.methods.cert.certificates import (
+    UNREADABLE,
+    allows_clients,
+    extension,
+    extension_bytes,
+    is_authority,
+    parsed,
+    read_bundle,
+    text_in,
+)
+from conclave.methods.cert.roles import Role
+
+if TYPE_CHECKING:
+    from OpenSSL.crypto import X509
+
+CHAIN_MAX: Final = 10
+"""Limit of the certificates that a client presents."""
+_WEAK_HASHES: Final = frozenset({"md5", "sha1"})
+
+
+def presented(encoded: Sequence[bytes], now: datetime) -> list[x509.Certificate]:
+    """Return a client's certificates, its own first.
+
+    Raises:
+        InvalidRequest: there are none or too many, one is malformed, or the first is not valid at this time.
+    """
+    if not encoded:
+        raise InvalidRequest("no client certificate found")
+    if len(encoded) > CHAIN_MAX:
+        raise InvalidRequest(f"a client's chain has at most {CHAIN_MAX} certificates")
+    try:
+        chain = [parsed(x509.load_der_x509_certificate(each)) for each in encoded]
+    except UNREADABLE:
+        raise InvalidRequest("failed to parse the client's certificate") from None
+    if not chain[0].not_valid_before_utc <= now <= chain[0].not_valid_after_utc:
+        raise InvalidRequest("failed to verify client's certificate: certificate has expired or is not yet valid")
+    return chain
+
+
+def trusted_chain(chain: Sequence[x509.Certificate], role: Role, now: datetime) -> list[x509.Certificate]:
+    """Return the path from a client's certificate to one that the role trusts; empty if there is none."""
+    from OpenSSL import crypto  # noqa: PLC0415  # Only nodes with a TLS listener load it.
+
+    trusted = read_bundle(role.certificate)
+    if not is_authority(trusted[0]):
+        return [chain[0]] if chain[0] == trusted[0] else []
+    issuers = [each.issuer for each in chain]
+    anchors = [each for each in trusted if each in chain or each.subject in issuers]
+    if not anchors:
+        return []
+    store = crypto.X509Store()
+    store.set_flags(crypto.X509StoreFlags.PARTIAL_CHAIN)
+    store.set_time(now)
+    try:
+        for anchor in anchors:
+            store.add_cert(_for_openssl(anchor))
+        own, *others = map(_for_openssl, chain)
+        path = [each.to_cryptography() for each in crypto.X509StoreContext(store, own, others).get_verified_chain()]
+        hashes = {algorithm.name for each in path[:-1] if (algorithm := each.signature_hash_algorithm)}
+    except (crypto.X509StoreContextError, crypto.Error, *UNREADABLE):
+        return []
+    return path if hashes.isdisjoint(_WEAK_HASHES) and all(map(allows_clients, path)) else []
+
+
+@lru_cache(maxsize=256)
+def _for_openssl(certificate: x509.Certificate) -> "X509":
+    from OpenSSL.crypto import X509  # noqa: PLC0415  # as above
+
+    return X509.from_cryptography(certificate)
+
+
+def meets_constraints(certificate: x509.Certificate, role: Role) -> bool:
+    """Whether each list of patterns in the role matches one value, and every required extension matches."""
+    names = extension(certificate, x509.SubjectAlternativeName) or ()
+    common = [_common_name(certificate)]
+    kinds = x509.DNSName, x509.RFC822Name, x509.UniformResourceIdentifier
+    hosts, emails, uris = ([name.value for name in names if isinstance(name, kind)] for kind in kinds)
+    constraints = (
+        (role.allowed_names, common + hosts + emails),
+        (role.allowed_common_names, common),
+        (role.allowed_dns_sans, hosts),
+        (role.allowed_email_sans, emails),
+        (role.allowed_uri_sans, uris),
+        (role.allowed_organizational_units, _subject(certificate, NameOID.ORGANIZATIONAL_UNIT_NAME)),
+        (role.allowed_organizations, _subject(certificate, NameOID.ORGANIZATION_NAME)),
+    )
+    for patterns, values in constraints:
+        if patterns and not any(matches_glob(pattern, value) for pattern in patterns for value in values):
+            return False
+    return all(_has_extension(certificate, required) for required in role.required_extensions or ())
+
+
+def _has_extension(certificate: x509.Certificate, required: str) -> bool:
+    oid, _, pattern = required.removeprefix("hex:").partition(":")
+    value = extension_bytes(certificate, oid)
+    if value is None:
+        return False
+    if required.startswith("hex:"):
+        return matches_glob(pattern.lower(), value.hex())
+    return matches_glob(pattern, text_in(value))
+
+
+def metadata(certificate: x509.Certificate, role: Role) -> dict[str, str]:
+    """Return the metadata that a token gets from a certificate."""
+    subject_key = extension(certificate, x509.SubjectKeyIdentifier)
+    authority_key = extension(certificate, x509.AuthorityKeyIdentifier)
+    values = {oid: extension_bytes(certificate, oid) for oid in role.allowed_metadata_extensions or ()}
+    return {oid.replace(".", "-"): text_in(value) for oid, value in values.items() if value is not None} | {
+        "authority_key_id": (authority_key.key_identifier or b"").hex(":") if authority_key else "",
+        "common_name": _common_name(certificate),
+        "serial_number": str(certificate.serial_number),
+        "subject_key_id": subject_key.digest.hex(":") if subject_key else "",
+    }
+
+
+def identity(certificate: x509.Certificate) -> str:
+    """Return a hash of the key, subject and issuer. A certificate that is reissued for the same key keeps it."""
+    key = certificate.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
+    return hashlib.sha256(key + certificate.subject.public_bytes() + certificate.issuer.public_bytes()).hexdigest()
+
+
+def _common_name(certificate: x509.Certificate) -> str:
+    """Return the most specific common name, which is the last."""
+    return next(reversed(_subject(certificate, NameOID.COMMON_NAME)), "")
+
+
+def _subject(certificate: x509.Certificate, oid: x509.ObjectIdentifier) -> list[str]:
+    return [str(each.value) for each in certificate.subject.get_attributes_for_oid(oid)]

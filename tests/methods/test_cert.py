@@ -1,0 +1,261 @@
+"""methods/cert: trust, constraints, revocation and renewal."""
+
+from collections.abc import Iterator
+from random import Random
+from typing import Any
+
+import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives.serialization import Encoding
+from cryptography.x509.oid import AuthorityInformationAccessOID, ExtendedKeyUsageOID
+
+from conclave.core.errors import InvalidRequest
+from conclave.core.outcomes import Outcome
+from tests.certificates import CA, HOUR, NOW, Holder, issue
+from tests.clients import Client, auth_of, client, is_done, refusal
+from tests.outside import outside_server
+from tests.provider_reports import unhealthy
+
+OID = "1.3.6.1.4.1.99999.1"
+ROOT = issue("CN=Root", None, CA)
+TEAM = issue("CN=Team", ROOT, CA)
+NAMES = [x509.DNSName("www.example"), x509.RFC822Name("web@example"), x509.UniformResourceIdentifier("spiffe://a/web")]
+TIER = x509.UnrecognizedExtension(x509.ObjectIdentifier(OID), b"\x0c\x05front")
+WEB = issue("CN=web,OU=Shop,O=Corp", ROOT, x509.SubjectAlternativeName(NAMES), TIER)
+MAIL = issue("CN=mail", ROOT)
+SERVER_ONLY = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH])
+OCSP_SIGNING = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.OCSP_SIGNING])
+NO_MATCH = "no chain matching all constraints"
+
+
+@pytest.fixture
+def vault() -> Iterator[Client]:
+    with client() as vault:
+        vault.write("sys/auth/cert", {"type": "cert"})
+        assert is_done(role(vault, certificate=ROOT.pem, token_policies="staff", token_ttl="30m"))
+        yield vault
+
+
+def role(vault: Client, name: str = "staff", **fields: Any) -> Outcome:
+    return vault.write(f"auth/cert/certs/{name}", fields)
+
+
+def login(vault: Client, *chain: Holder, name: str = "") -> Outcome:
+    certificates = tuple(each.der for each in chain)
+    return vault.write("auth/cert/login", {"name": name}, token="", client_certificates=certificates)
+
+
+def renew(vault: Client, token: str, *chain: Holder) -> Outcome:
+    return vault.write("auth/token/renew-self", token=token, client_certificates=tuple(each.der for each in chain))
+
+
+def below(issuer: Holder, *extensions: x509.ExtensionType) -> list[Holder]:
+    return [issue("CN=web", issuer, *extensions), issuer]
+
+
+def test_a_trusted_certificate_gets_a_token_with_its_metadata(vault: Client) -> None:
+    role(vault, allowed_metadata_extensions=OID)
+
+    auth = auth_of(login(vault, WEB))
+
+    assert (auth.policies, auth.lease_duration) == (["default", "staff"], 1800)
+    assert auth.metadata == {
+        "1-3-6-1-4-1-99999-1": "front",
+        "authority_key_id": "",
+        "cert_name": "staff",
+        "common_name": "web",
+        "serial_number": str(WEB.certificate.serial_number),
+        "subject_key_id": "",
+    }
+
+
+def test_an_intermediate_comes_from_the_client_or_from_the_role(vault: Client) -> None:
+    own = issue("CN=job", TEAM)
+
+    assert auth_of(login(vault, own, TEAM))
+    assert "invalid certificate" in refusal(login(vault, own))
+    role(vault, certificate=TEAM.pem)
+    assert auth_of(login(vault, own))
+    assert "invalid certificate" in refusal(login(vault, WEB, TEAM))
+
+
+SHALLOW = issue("CN=Shallow", ROOT, x509.BasicConstraints(ca=True, path_length=0))
+NARROW = issue("CN=Narrow", ROOT, CA, x509.NameConstraints([x509.DNSName("other.example")], None))
+UNTRUSTED = {
+    "none": [],
+    "another CA of the same name": below(issue("CN=Root", None, CA)),
+    "issued by a client": below(MAIL),
+    "a trusted one in second place": [issue("CN=web", None), WEB],
+    "for servers": below(ROOT, SERVER_ONLY),
+    "expired": [issue("CN=web", ROOT, valid=(NOW - 2 * HOUR, NOW - HOUR))],
+    "not valid yet": [issue("CN=web", ROOT, valid=(NOW + HOUR, NOW + 2 * HOUR))],
+    "expired intermediate": below(issue("CN=Old", ROOT, CA, valid=(NOW - 2 * HOUR, NOW - HOUR))),
+    "beyond the path length": [*below(issue("CN=Deep", SHALLOW, CA)), SHALLOW],
+    "beyond name constraints": below(NARROW, x509.SubjectAlternativeName(NAMES)),
+    "no common name": [issue("O=Corp", ROOT)],
+    "too many": [WEB] * 11,
+}
+
+
+@pytest.mark.parametrize("case", UNTRUSTED)
+def test_an_invalid_chain_is_refused(vault: Client, case: str) -> None:
+    assert isinstance(login(vault, *UNTRUSTED[case]), InvalidRequest)
+
+
+@pytest.mark.filterwarnings("ignore::UserWarning")  # The library warns of some defects.
+def test_a_certificate_with_any_changed_byte_is_refused(vault: Client) -> None:
+    random = Random(1)
+    for position in range(len(WEB.der)):
+        damaged = bytearray(WEB.der)
+        damaged[position] ^= random.randrange(8, 256)
+
+        outcome = vault.write("auth/cert/login", token="", client_certificates=(bytes(damaged),))
+
+        assert isinstance(outcome, InvalidRequest), position
+
+
+@pytest.mark.parametrize(
+    ("field", "pattern"),
+    [
+        ("allowed_names", "other,www.*"),
+        ("allowed_common_names", "w*"),
+        ("allowed_dns_sans", "*.example"),
+        ("allowed_email_sans", "web@*"),
+        ("allowed_uri_sans", "spiffe://a/*"),
+        ("allowed_organizational_units", "Shop"),
+        ("allowed_organizations", "Corp"),
+        ("required_extensions", f"{OID}:fr*"),
+        ("required_extensions", f"hex:{OID}:0C05*"),
+    ],
+)
+def test_a_constraint_admits_only_matching_certificates(vault: Client, field: str, pattern: str) -> None:
+    role(vault, **{field: pattern})
+
+    assert auth_of(login(vault, WEB))
+    assert NO_MATCH in refusal(login(vault, MAIL))
+
+
+def test_a_role_with_a_clients_certificate_accepts_only_that_one(vault: Client) -> None:
+    role(vault, "One", certificate="\ufeff" + WEB.pem.replace("\n", "\r\n  "), token_policies="one")
+
+    assert auth_of(login(vault, WEB)).policies == ["default", "one"]
+    assert "invalid certificate" in refusal(login(vault, *below(WEB), name="one"))
+
+
+@pytest.mark.parametrize(
+    ("fields", "cause"),
+    [
+        ({"certificate": "junk"}, "failed to parse certificate"),
+        ({"certificate": issue("CN=s", ROOT, SERVER_ONLY).pem}, "TLS client authentication"),
+        ({"required_extensions": "front"}, "OID:pattern"),
+        ({"allowed_names": ["a"] * 257}, "at most 256"),
+        ({"ocsp_servers_override": "nowhere"}, "must be an address"),
+        ({"ocsp_max_retries": -1}, "between 0 and"),
+    ],
+)
+def test_an_invalid_role_is_refused(vault: Client, fields: dict[str, Any], cause: str) -> None:
+    assert cause in refusal(role(vault, **fields))
+
+
+def test_a_renewal_needs_the_same_certificate_unless_binding_is_off(vault: Client) -> None:
+    token = auth_of(login(vault, WEB)).client_token
+
+    assert auth_of(renew(vault, token, WEB))
+    assert "no client certificate" in refusal(renew(vault, token))
+    assert "not matching client identity" in refusal(renew(vault, token, MAIL))
+    vault.write("auth/cert/config", {"disable_binding": True})
+    assert auth_of(renew(vault, token))
+
+
+def test_a_renewal_needs_the_role_with_the_same_policies(vault: Client) -> None:
+    token = auth_of(login(vault, WEB)).client_token
+
+    role(vault, token_policies="other")
+    assert "policies have changed" in refusal(renew(vault, token, WEB))
+    vault.delete("auth/cert/certs/staff")
+    assert "role staff does not exist" in refusal(renew(vault, token, WEB))
+
+
+def test_a_crl_stops_logins_and_renewals_until_it_is_deleted(vault: Client) -> None:
+    token = auth_of(login(vault, WEB)).client_token
+
+    vault.write("auth/cert/crls/root", {"crl": ROOT.revocation_list(WEB, TEAM).decode()})
+
+    assert str(WEB.certificate.serial_number) in vault.data("auth/cert/crls/root")["serials"]
+    assert NO_MATCH in refusal(login(vault, WEB))
+    assert NO_MATCH in refusal(login(vault, *below(TEAM)))
+    assert NO_MATCH in refusal(renew(vault, token, WEB))
+    assert auth_of(login(vault, MAIL))
+    vault.delete("auth/cert/crls/root")
+    assert auth_of(login(vault, WEB))
+
+
+@pytest.mark.parametrize("bad", [b"<html>", ROOT.revocation_list(issued=NOW - HOUR)], ids=["nonsense", "older"])
+def test_a_fetched_crl_stays_in_force_until_a_valid_one_replaces_it(vault: Client, bad: bytes) -> None:
+    def refresh(content: bytes, expected: list[str]) -> None:
+        server.answer = lambda _: (200, content)
+        vault.fake.clock.advance(3601)
+        vault.fake.vault.errands._wake.set()  # The runner sleeps by the real clock.
+        while unhealthy(vault) != expected:
+            vault.turn()
+        vault.turn(50)
+
+    with outside_server(lambda _: (200, ROOT.revocation_list(WEB, encoding=Encoding.DER))) as server:
+        assert is_done(vault.write("auth/cert/crls/root", {"url": f"{server.address}/root.crl"}))
+
+        refresh(bad, ["cert"])
+        assert NO_MATCH in refusal(login(vault, WEB))
+        refresh(ROOT.revocation_list(MAIL), [])
+        assert NO_MATCH in refusal(login(vault, MAIL))
+        assert vault.data("auth/cert/crls/root")["cdp"]["url"].endswith("/root.crl")
+        refresh(bad, ["cert"])
+
+
+def test_the_responder_in_the_certificate_is_asked_once_until_its_answer_expires(vault: Client) -> None:
+    role(vault, ocsp_enabled=True)
+    delegate = issue("CN=Responder", ROOT, OCSP_SIGNING)
+    with outside_server(lambda _: (200, ROOT.ocsp_answer(own, signer=delegate))) as server:
+        place = x509.AccessDescription(
+            AuthorityInformationAccessOID.OCSP, x509.UniformResourceIdentifier(server.address)
+        )
+        own: Holder = issue("CN=job", ROOT, x509.AuthorityInformationAccess([place]))
+
+        assert auth_of(login(vault, own))
+        assert auth_of(login(vault, own))
+        assert len(server.asked) == 1
+        server.answer = lambda _: (200, ROOT.ocsp_answer(own, "REVOKED", issued=NOW + HOUR))
+        vault.fake.clock.advance(3601)
+        assert "OCSP status is revoked" in refusal(login(vault, own))
+
+
+INVALID_ANSWERS = {
+    "nonsense": b"<html>",
+    "about another certificate": ROOT.ocsp_answer(MAIL),
+    "signed by the client": ROOT.ocsp_answer(WEB, signer=WEB),
+    "signed by a stranger": ROOT.ocsp_answer(WEB, signer=issue("CN=Root", None, CA, OCSP_SIGNING)),
+    "expired": ROOT.ocsp_answer(WEB, issued=NOW - 2 * HOUR),
+    "too old": ROOT.ocsp_answer(WEB, issued=NOW - HOUR / 2),
+    "from the future": ROOT.ocsp_answer(WEB, issued=NOW + HOUR),
+}
+
+
+@pytest.mark.parametrize("case", INVALID_ANSWERS)
+def test_an_invalid_ocsp_answer_admits_nobody_unless_the_role_fails_open(vault: Client, case: str) -> None:
+    with outside_server(lambda _: (200, INVALID_ANSWERS[case])) as server:
+        role(vault, ocsp_enabled=True, ocsp_servers_override=server.address)
+        role(vault, ocsp_max_retries=0, ocsp_this_update_max_age="10m")
+
+        assert "OCSP status is unavailable" in refusal(login(vault, WEB))
+        assert unhealthy(vault) == ["cert"]
+        role(vault, ocsp_fail_open=True)
+        assert auth_of(login(vault, WEB))
+
+
+def test_one_revocation_counts_if_all_responders_are_asked(vault: Client) -> None:
+    with outside_server(lambda asked: (200, ROOT.ocsp_answer(WEB, asked.path[1:]))) as server:
+        addresses = [f"{server.address}/{status}" for status in ("UNKNOWN", "GOOD", "REVOKED")]
+        role(vault, ocsp_enabled=True, ocsp_servers_override=addresses)
+
+        assert auth_of(login(vault, WEB))
+        role(vault, ocsp_query_all_servers=True, ocsp_fail_open=True)
+        assert "OCSP status is revoked" in refusal(login(vault, WEB))

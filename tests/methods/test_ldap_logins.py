@@ -1,0 +1,235 @@
+"""methods/ldap, against a real slapd."""
+
+import asyncio
+from collections.abc import Iterator
+from random import Random
+from typing import Any
+
+import pytest
+
+from conclave.core.errors import InvalidRequest
+from conclave.core.outcomes import Outcome
+from conclave.methods.ldap.accounts import common_name
+from conclave.methods.ldap.connection import Connection
+from tests.certificates import CA, LOOPBACK, issue
+from tests.clients import Client, auth_of, client, is_done, refusal
+from tests.fakes import data_of
+from tests.provider_reports import unhealthy
+from tests.slapd import GROUPS, PEOPLE, Slapd, listening, relay, slapd_server
+
+AUTHORITY = issue("CN=Directory", None, CA)
+REFUSED = "InvalidCredentials: ldap operation failed: failed to bind as user"
+NO_READER = {"binddn": "", "bindpass": ""}
+ODD_NAME = "o'neil, jörg (r&d/2)"
+SID = "\x01\x05\x00*)\\"
+BOUND = bytes.fromhex("300c02010161070a010004000400")
+"""The successful result of a first bind."""
+
+
+@pytest.fixture(scope="module")
+def slapd() -> Iterator[Slapd]:
+    own = issue("CN=slapd", AUTHORITY, LOOPBACK)
+    with slapd_server((own.pem, own.key_pem)) as server:
+        alice = server.add_person(
+            "alice",
+            title=["engineer"],
+            seeAlso=[f"cn=Ops,{GROUPS}"],
+            userPrincipalName=["a.smith@corp.example"],
+            sAMAccountName=["asmith"],
+            tokenGroups=[*map(str, range(40)), SID],
+        )
+        server.add_group("first", alice)
+        server.add_group("Ops", alice, server.add_person(ODD_NAME, title=["engineer"]), objectSid=[SID])
+        server.add_person("bob")
+        yield server
+
+
+@pytest.fixture
+def vault(slapd: Slapd) -> Iterator[Client]:
+    with client() as vault:
+        vault.write("sys/auth/ldap", {"type": "ldap"})
+        assert is_done(configure(vault, **slapd.login_config))
+        vault.write("auth/ldap/groups/ops", {"policies": "ops"})
+        yield vault
+
+
+def configure(vault: Client, **fields: Any) -> Outcome:
+    return vault.write("auth/ldap/config", fields)
+
+
+def login(vault: Client, name: str = "alice", password: str = "alice-0") -> Outcome:
+    return vault.write(f"auth/ldap/login/{name}", {"password": password}, token="")
+
+
+def test_a_token_has_the_policies_of_the_mount_the_user_and_all_groups(vault: Client) -> None:
+    configure(vault, token_policies="base")
+    vault.write("auth/ldap/users/Alice", {"policies": "own", "groups": "Night/East"})
+    vault.write("auth/ldap/groups/night/east", {"policies": "night"})
+
+    auth = auth_of(login(vault, " ALICE "))
+
+    assert auth.policies == ["base", "default", "night", "ops", "own"]
+    assert auth.entity_id == auth_of(login(vault)).entity_id
+    assert (vault.keys("auth/ldap/groups"), vault.keys("auth/ldap/groups/night")) == (["night/", "ops"], ["east"])
+    assert "alice-0" not in str(vault.data("auth/token/lookup-self", token=auth.client_token))
+    assert "bindpass" not in vault.data("auth/ldap/config")
+
+
+@pytest.mark.parametrize(
+    ("name", "fields"),
+    [
+        ("alice", NO_READER),
+        ("alice", NO_READER | {"discoverdn": True}),
+        ("alice", {"anonymous_group_search": True, "dereference_aliases": "finding"}),
+        ("alice", {"max_page_size": 1}),
+        ("alice", {"groupdn": PEOPLE, "groupfilter": "(cn={{.Username}})", "groupattr": "seeAlso"}),
+        ("alice", {"groupfilter": "(member:2.5.13.1:={{.UserDN}})"}),
+        ("alice", {"groupdn": "", "use_token_groups": True}),
+        ("asmith", {"userattr": "sAMAccountName"}),
+        ("a.smith", {"upndomain": "corp.example"}),
+        ("asmith", {"upndomain": "corp.example", "enable_samaccountname_login": True}),
+    ],
+)
+def test_each_way_to_find_users_and_groups_checks_the_password(vault: Client, name: str, fields: Any) -> None:
+    assert is_done(configure(vault, **fields))
+
+    assert auth_of(login(vault, name)).policies == ["default", "ops"]
+    assert refusal(login(vault, name, "wrong")) == REFUSED
+
+
+def test_without_a_reader_a_user_binds_by_principal_name(vault: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    bind, entries = Connection.bind, {"a.smith@corp.example": f"cn=alice,{PEOPLE}"}  # slapd only binds DNs.
+    monkeypatch.setattr(Connection, "bind", lambda self, user, password: bind(self, entries[user], password))
+    configure(vault, upndomain="corp.example", **NO_READER)
+
+    assert auth_of(login(vault, "a.smith")).policies == ["default", "ops"]
+    assert refusal(login(vault, "a.smith", "wrong")) == REFUSED
+
+
+@pytest.mark.parametrize("fields", [{}, NO_READER])
+def test_special_characters_are_part_of_a_name(vault: Client, fields: Any) -> None:
+    configure(vault, **fields)
+
+    assert auth_of(login(vault, ODD_NAME, f"{ODD_NAME}-0")).policies == ["default", "ops"]
+    assert {refusal(login(vault, name)) for name in ("ali*", "alice)(cn=*", "\\61lice", "nobody")} == {REFUSED}
+    assert unhealthy(vault) == []
+
+
+@pytest.mark.parametrize("fields", [{}, NO_READER])
+def test_the_user_filter_excludes_users(vault: Client, fields: Any) -> None:
+    configure(vault, userfilter="(&({{.UserAttr}}={{.Username}})(title=engineer))", **fields)
+
+    assert auth_of(login(vault))
+    assert refusal(login(vault, "bob", "bob-0")) == REFUSED
+
+
+def test_an_ambiguous_name_is_refused(vault: Client) -> None:
+    configure(vault, userattr="title")
+
+    assert refusal(login(vault, "engineer")) == REFUSED
+
+
+def test_an_empty_password_is_always_refused(vault: Client) -> None:
+    assert "has no effect" in str(configure(vault, deny_null_bind=False))
+    assert "password cannot be of zero length" in refusal(login(vault, password=""))
+
+
+@pytest.mark.parametrize("starts_tls", [False, True])
+def test_tls_needs_the_directorys_authority(vault: Client, slapd: Slapd, starts_tls: bool) -> None:
+    url = slapd.url if starts_tls else f"ldaps://127.0.0.1:{slapd.secure_port}"
+
+    configure(vault, url=url, starttls=starts_tls, certificate=AUTHORITY.pem.replace("\n", " "))
+    assert auth_of(login(vault))
+    configure(vault, certificate=issue("CN=Other", None, CA).pem)
+    assert "no valid answer" in refusal(login(vault))
+    configure(vault, insecure_tls=True)
+    assert auth_of(login(vault))
+
+
+def test_failures_with_any_spelling_lock_the_user(vault: Client) -> None:
+    for name in ("alice", "ALICE", " alice", "Alice ", "\uff41lice"):
+        assert refusal(login(vault, name, "wrong")) == REFUSED
+
+    assert refusal(login(vault)) == "PermissionDenied: permission denied"
+
+
+def test_a_wrong_password_of_the_reader_is_reported_and_locks_nobody(vault: Client, slapd: Slapd) -> None:
+    configure(vault, bindpass="wrong")
+
+    assert all("failed to bind" in refusal(login(vault)) for _ in range(6))
+    assert unhealthy(vault) == ["ldap"]
+    configure(vault, **slapd.login_config)
+    assert auth_of(login(vault))
+
+
+def test_a_renewal_follows_the_directory(vault: Client, slapd: Slapd) -> None:
+    carol = slapd.add_person("carol")
+    mapped, external = slapd.add_group("mapped", carol), slapd.add_group("external", carol)
+    vault.write("auth/ldap/groups/mapped", {"policies": "mapped"})
+    group = data_of(vault.write("identity/group", {"type": "external", "policies": "external"}))
+    accessor = vault.data("sys/auth")["ldap/"]["accessor"]
+    vault.write("identity/group-alias", {"name": "external", "mount_accessor": accessor, "canonical_id": group["id"]})
+    token = auth_of(login(vault, "carol", "carol-0")).client_token
+
+    assert auth_of(vault.write("auth/token/renew-self", token=token)).policies == ["default", "external", "mapped"]
+    slapd.delete(external)
+    assert auth_of(vault.write("auth/token/renew-self", token=token)).policies == ["default", "mapped"]
+    slapd.delete(mapped)
+    assert "policies have changed" in refusal(vault.write("auth/token/renew-self", token=token))
+    slapd.delete(carol)
+    assert "failed to bind as user" in refusal(vault.write("auth/token/renew-self", token=token))
+
+
+def test_many_logins_wait_for_the_directory_at_the_same_time(vault: Client, slapd: Slapd) -> None:
+    async def burst() -> list[Outcome]:
+        together = asyncio.Barrier(24)  # The directory gets no request until all have sent theirs.
+        async with relay(slapd.port, together.wait) as url:
+            await vault.fake.write("auth/ldap/config", {"url": url})
+            logins = (vault.fake.write("auth/ldap/login/alice", {"password": "alice-0"}) for _ in range(24))
+            return await asyncio.gather(*logins)
+
+    assert len({auth_of(outcome).client_token for outcome in vault.run(burst())}) == 24
+
+
+def test_damaged_answers_admit_nobody_and_the_next_address_is_tried(vault: Client, slapd: Slapd) -> None:
+    random = Random(1)
+    answers = [b"", b"\x30\x84\x7f\xff\xff\xff", BOUND * 2, BOUND + BOUND.replace(b"\x01\x61", b"\x02\x61")]
+    answers += [BOUND[:at] + random.randbytes(1) + BOUND[at + 1 :] for at in range(len(BOUND)) for _ in range(8)]
+
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await reader.read(1000)
+        writer.write(answers.pop() if answers else b"junk")
+
+    async def attempts() -> Outcome:
+        async with listening(serve) as url:
+            await vault.fake.write("auth/ldap/config", {"url": url})
+            while answers:
+                assert type(await vault.fake.write("auth/ldap/login/alice", {"password": "x"})) is InvalidRequest
+            await vault.fake.write("auth/ldap/config", {"url": f"{url},{slapd.url}"})
+            return await vault.fake.write("auth/ldap/login/alice", {"password": "alice-0"})
+
+    assert auth_of(vault.run(attempts()))
+
+
+@pytest.mark.parametrize(
+    ("fields", "cause"),
+    [
+        ({"url": "http://host"}, "url must be"),
+        ({"userfilter": "{{.Nothing}}"}, "invalid userfilter"),
+        ({"groupfilter": "(member={{.UserDN}}"}, "invalid groupfilter"),
+        ({"userattr": "a b"}, "names of attributes"),
+        ({"certificate": "junk"}, "failed to parse server tls cert"),
+        ({"client_tls_cert": AUTHORITY.pem, "client_tls_key": "junk"}, "client X509 key pair"),
+        ({"userdn": "x" * 5000}, "at most 4096"),
+    ],
+)
+def test_an_invalid_configuration_is_refused(vault: Client, fields: Any, cause: str) -> None:
+    assert cause in refusal(configure(vault, **fields))
+
+
+@pytest.mark.parametrize(
+    ("text", "name"),
+    [("ops", "ops"), ("CN=Ops,DC=corp", "Ops"), (r"cn=a\, b\2C j\C3\B6,dc=x", "a, b, jö"), ("x,cn=ops", "x,cn=ops")],
+)
+def test_a_groups_name_is_the_cn_of_a_dn(text: str, name: str) -> None:
+    assert common_name(text) == name

@@ -1,0 +1,99 @@
+"""methods/radius, against a small RADIUS server."""
+
+from collections.abc import Callable, Iterator
+from typing import Any
+
+import pytest
+
+from conclave.core.outcomes import Outcome
+from conclave.methods.radius import exchange
+from tests.clients import Client, auth_of, client, is_done, refusal
+from tests.provider_reports import unhealthy
+from tests.radius_server import ACCEPT, CHALLENGE, NAS_IDENTIFIER, NAS_PORT, REJECT, RadiusServer, radius_server, reply
+
+DENIED = "access denied by the authentication server"
+
+
+@pytest.fixture
+def server() -> Iterator[RadiusServer]:
+    with radius_server() as server:
+        yield server
+
+
+@pytest.fixture
+def vault(server: RadiusServer) -> Iterator[Client]:
+    with client() as vault:
+        vault.write("sys/auth/radius", {"type": "radius"})
+        assert is_done(vault.write("auth/radius/config", server.config))
+        yield vault
+
+
+def login(vault: Client, password: str = "alice-0", name: str = "alice") -> Outcome:
+    return vault.write("auth/radius/login", {"username": name, "password": password}, token="")
+
+
+def test_a_users_policies_replace_those_for_unregistered_users(vault: Client) -> None:
+    vault.write("auth/radius/config", {"token_policies": "base", "unregistered_user_policies": "guest"})
+    before = auth_of(login(vault))
+
+    vault.write("auth/radius/users/Alice", {"policies": "ops"})
+    after = auth_of(login(vault, name="ALICE"))
+
+    assert (before.policies, after.policies) == (["base", "default", "guest"], ["base", "default", "ops"])
+    assert before.entity_id == after.entity_id
+    assert "policies have changed" in refusal(vault.write("auth/token/renew-self", token=before.client_token))
+
+
+def test_the_request_has_the_configured_attributes_and_a_long_password(vault: Client, server: RadiusServer) -> None:
+    server.passwords["alice"] = "ä" * 64
+    vault.write("auth/radius/config", {"nas_identifier": "vault", "nas_port": 7})
+
+    assert auth_of(login(vault, "ä" * 64))
+    assert (server.last_request[NAS_IDENTIFIER], server.last_request[NAS_PORT]) == (b"vault", b"\0\0\0\7")
+    assert "at most 128 bytes" in refusal(login(vault, "ä" * 65))
+    assert "secret" not in vault.data("auth/radius/config")
+
+
+def test_a_changed_password_stops_logins_and_renewals(vault: Client, server: RadiusServer) -> None:
+    token = auth_of(login(vault)).client_token
+    assert auth_of(vault.write("auth/token/renew-self", token=token))
+
+    server.passwords["alice"] = "alice-1"
+
+    assert DENIED in refusal(login(vault))
+    assert DENIED in refusal(vault.write("auth/token/renew-self", token=token))
+    assert unhealthy(vault) == []
+
+
+@pytest.mark.parametrize(
+    "first",
+    [
+        lambda _: b"junk",
+        lambda request: reply(request, ACCEPT, "another secret"),
+        lambda request: reply(request[:4] + bytes(16), ACCEPT),
+        lambda request: reply(request, ACCEPT, is_signed=False),
+        lambda request: reply(request, CHALLENGE),
+    ],
+)
+def test_only_an_authentic_acceptance_admits(
+    vault: Client, server: RadiusServer, first: Callable[[bytes], bytes]
+) -> None:
+    vault.write("auth/radius/config", {"require_message_authenticator": True})
+    server.answer = lambda request: [first(request), reply(request, REJECT)]
+
+    assert DENIED in refusal(login(vault))
+
+
+def test_a_lost_request_is_sent_again(vault: Client, server: RadiusServer, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(exchange, "RESEND_SECONDS", 0.01)
+    losses = iter([True])
+    server.answer = lambda request: [] if next(losses, False) else [reply(request, ACCEPT, is_signed=False)]
+
+    assert auth_of(login(vault))
+
+
+@pytest.mark.parametrize(
+    "fields", [{"host": ""}, {"host": "radius:1812"}, {"secret": ""}, {"port": 0}, {"nas_port": -1}]
+)
+def test_an_invalid_setting_is_named(vault: Client, fields: dict[str, Any]) -> None:
+    assert next(iter(fields)) in refusal(vault.write("auth/radius/config", fields))

@@ -1,0 +1,243 @@
+"""`python -m bench.logins`: logins per second of each auth method, on three nodes with the provider on the same machine.
+
+* **jwt** runs in turns on Conclave and on OpenBao, with 200 RS256 tokens of different users and keys from a JWKS address.
+* **kubernetes**, **ldap** and **radius** ask their provider at each login: a small API server, slapd, a small RADIUS server.
+* **oidc** is the whole flow of a browser, and **cert** uses open TLS connections. wrk can do neither, so their clients are
+  Python threads, which take a part of the processors.
+* **burst** is the time for 200 simultaneous ldap logins on open connections, while each call to the directory takes 100 ms.
+
+slapd comes from Debian's packages (`scripts/servers`), wrk by `scripts/bench`.
+"""
+
+import argparse
+import asyncio
+import contextlib
+import http.client
+import json
+import signal
+import ssl
+import statistics
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+from urllib.parse import urlencode
+
+from bench import load
+from bench.load import Target, Way
+from bench.nodes import BESIDE_PORTS_LATER, CONCLAVE, OPENBAO, Cluster, Program
+from tests.certificates import CA, issue
+from tests.identity_provider import IdentityProvider
+from tests.kubernetes_cluster import AUTHORITY
+from tests.kubernetes_cluster import Cluster as Kubernetes
+from tests.outside import outside_server
+from tests.processes.load import Connection, Place
+from tests.radius_server import radius_server
+from tests.slapd import Slapd, relay, slapd_server
+
+BASE_PORT: Final = 24_100
+CLIENTS: Final = 64
+THREADS: Final = 8
+USERS: Final = 200
+ROUNDS: Final = 3
+DIRECTORY_DELAY_SECONDS: Final = 0.1
+
+
+class Pace(NamedTuple):
+    """Logins per second, and the processor time of all nodes for each login."""
+
+    rate: float
+    cpu_microseconds: float
+
+    def __str__(self) -> str:
+        return f"{self.rate:.0f} logins a second, {self.cpu_microseconds:.0f} µs of the nodes' processors each"
+
+
+def _jwt(cluster: Cluster, seconds: int) -> str:
+    with _provider() as provider, _cluster(OPENBAO, cluster.nodes[0].api_port + BESIDE_PORTS_LATER) as peer:
+        role = {"role_type": "jwt", "user_claim": "sub", "bound_audiences": "app", "token_ttl": "1h"}
+        for each in (cluster, peer):
+            _enable(each, "jwt", {"config": {"jwks_url": f"{provider.address}/keys"}, "role/app": role})
+        logins = [
+            ("jwt/login", {"role": "app", "jwt": provider.token(sub=f"user-{number}")}) for number in range(USERS)
+        ]
+        rounds = [(_by_wrk(cluster, logins, seconds), _by_wrk(peer, logins, seconds)) for _ in range(ROUNDS)]
+    ours, theirs = (sorted(paces)[ROUNDS // 2] for paces in zip(*rounds, strict=True))
+    ratio = statistics.median(one.rate / other.rate for one, other in rounds)
+    return f"{ours}\n  OpenBao: {theirs}\n  {ratio:.1f} times OpenBao's rate (goal: 8)"
+
+
+def _oidc(cluster: Cluster, seconds: int) -> Pace:
+    back = "http://localhost:8250/oidc/callback"
+
+    def log_in(connection: http.client.HTTPConnection) -> None:
+        page = _ask(connection, "POST", "oidc/oidc/auth_url", {"role": "app", "redirect_uri": back})["data"]["auth_url"]
+        _ask(connection, "GET", f"oidc/oidc/callback?{urlencode(provider.visit(page))}")
+
+    with _provider() as provider:
+        config = {"oidc_discovery_url": provider.address, "oidc_client_id": "app", "oidc_client_secret": "app-secret"}
+        _enable(cluster, "oidc", {"config": config, "role/app": {"user_claim": "sub", "allowed_redirect_uris": back}})
+        connect = partial(http.client.HTTPConnection, "127.0.0.1", cluster.leader.api_port)
+        return _by_threads(cluster, connect, log_in, seconds)
+
+
+def _kubernetes(cluster: Cluster, seconds: int) -> Pace:
+    kubernetes, now = Kubernetes(), int(time.time())
+    with outside_server(kubernetes.answer) as server:
+        config = {"kubernetes_host": server.address, "kubernetes_ca_cert": AUTHORITY, "token_reviewer_jwt": "reviewer"}
+        role = {"bound_service_account_names": "*", "bound_service_account_namespaces": "*"}
+        _enable(cluster, "kubernetes", {"config": config, "role/app": role})
+        tokens = [kubernetes.token(account, iat=now, exp=now + 3600) for account in kubernetes.uids]
+        return _by_wrk(cluster, [("kubernetes/login", {"role": "app", "jwt": token}) for token in tokens], seconds)
+
+
+def _cert(cluster: Cluster, seconds: int) -> Pace:
+    authority = issue("CN=Staff", None, CA)
+    with _cluster(CONCLAVE, cluster.nodes[0].api_port + BESIDE_PORTS_LATER, has_tls=True) as secure:
+        _enable(secure, "cert", {"certs/staff": {"certificate": authority.pem}})
+        context = ssl.create_default_context(cafile=secure.leader.certificate)
+        context.load_cert_chain(issue("CN=web", authority).save(secure.folder / "client.pem"))
+        connect = partial(http.client.HTTPSConnection, "127.0.0.1", secure.leader.api_port, context=context)
+        return _by_threads(secure, connect, lambda connection: _ask(connection, "POST", "cert/login"), seconds)
+
+
+def _radius(cluster: Cluster, seconds: int) -> Pace:
+    with radius_server() as server:
+        _enable(cluster, "radius", {"config": server.config})
+        return _by_wrk(cluster, [("radius/login/alice", {"password": server.passwords["alice"]})], seconds)
+
+
+def _ldap(cluster: Cluster, seconds: int) -> str:
+    names = [f"user-{number}" for number in range(USERS)]
+    logins = [(f"ldap/login/{name}", {"password": f"{name}-0"}) for name in names]
+    with slapd_server() as server:
+        server.add_group("staff", *map(server.add_person, names))
+        _enable(cluster, "ldap", {"config": server.login_config, "groups/staff": {"policies": "staff"}})
+        pace = _by_wrk(cluster, logins, seconds)
+        burst_seconds, other_seconds = asyncio.run(_burst(cluster, server, logins))
+    return (
+        f"{pace}\n  {USERS} simultaneous logins with {DIRECTORY_DELAY_SECONDS * 1e3:.0f} ms for each call to the directory: "
+        f"{burst_seconds:.2f} s (goal: 2); the slowest other request took {other_seconds * 1e3:.0f} ms"
+    )
+
+
+async def _burst(cluster: Cluster, server: Slapd, logins: Sequence[tuple[str, Any]]) -> tuple[float, float]:
+    """Return the seconds for simultaneous logins at a slow directory, and for the slowest read during them."""
+    leader = Place("leader", cluster.leader.api_port)
+    reader, *clients = (Connection() for _ in range(len(logins) + 1))
+    for client in (reader, *clients):
+        await client.go_to(leader)
+        await client.request("GET", "sys/health")  # opens the connection
+
+    async def timed(client: Connection, method: str, path: str, fields: Any, token: str = "") -> float:
+        began = time.perf_counter()
+        status, answer = await client.request(method, f"auth/{path}", fields, token)
+        assert status in (200, 204), answer
+        return time.perf_counter() - began
+
+    async with relay(server.port, partial(asyncio.sleep, DIRECTORY_DELAY_SECONDS)) as url:
+        await timed(reader, "POST", "ldap/config", {"url": url}, cluster.root_token)
+        reads, began = [], time.perf_counter()
+        burst = asyncio.gather(*(timed(client, "POST", *login) for client, login in zip(clients, logins, strict=True)))
+        while not burst.done():
+            reads.append(await timed(reader, "GET", "token/lookup-self", None, cluster.root_token))
+            await asyncio.wait([burst], timeout=0.01)
+        await burst
+        return time.perf_counter() - began, max(reads)
+
+
+def _by_wrk(cluster: Cluster, logins: Sequence[tuple[str, Any]], seconds: int) -> Pace:
+    leader = cluster.leader
+    with ThreadPoolExecutor(CLIENTS) as threads:  # The first login of a user also creates an entity.
+        list(
+            threads.map(
+                lambda login: cluster.request("POST", f"auth/{login[0]}", login[1], node=leader, token=""), logins
+            )
+        )
+    targets = [Target("POST", f"auth/{path}", json.dumps(fields)) for path, fields in logins]
+    before = cluster.usage().cpu_seconds
+    done = load.run(leader.address, targets, Way(CLIENTS, seconds), token="")
+    return Pace(done.rate, (cluster.usage().cpu_seconds - before) / done.requests * 1e6)
+
+
+def _by_threads(
+    cluster: Cluster,
+    connect: Callable[[], http.client.HTTPConnection],
+    log_in: Callable[[http.client.HTTPConnection], object],
+    seconds: int,
+) -> Pace:
+    before, began = cluster.usage().cpu_seconds, time.perf_counter()
+
+    def work(_: int) -> int:
+        count = 0
+        with contextlib.closing(connect()) as connection:
+            while time.perf_counter() < began + seconds:
+                log_in(connection)
+                count += 1
+        return count
+
+    with ThreadPoolExecutor(THREADS) as threads:
+        count = sum(threads.map(work, range(THREADS)))
+    return Pace(count / (time.perf_counter() - began), (cluster.usage().cpu_seconds - before) / count * 1e6)
+
+
+def _ask(connection: http.client.HTTPConnection, method: str, path: str, fields: Any = None) -> Any:
+    connection.request(method, f"/v1/auth/{path}", json.dumps(fields).encode() if fields else None)
+    response = connection.getresponse()
+    answer = json.load(response)
+    assert response.status == 200, answer
+    return answer
+
+
+def _enable(cluster: Cluster, method: str, records: dict[str, Any]) -> None:
+    cluster.request("POST", f"sys/auth/{method}", {"type": method})
+    for path, fields in records.items():
+        cluster.request("POST", f"auth/{method}/{path}", fields)
+
+
+@contextlib.contextmanager
+def _provider() -> Iterator[IdentityProvider]:
+    provider = IdentityProvider(int(time.time()))
+    with outside_server(provider.answer) as server:
+        provider.address = server.address
+        yield provider
+
+
+@contextlib.contextmanager
+def _cluster(program: Program, base_port: int, *, has_tls: bool = False) -> Iterator[Cluster]:
+    with (
+        tempfile.TemporaryDirectory(prefix="conclave-bench-") as folder,
+        Cluster(program, Path(folder), base_port=base_port, has_tls=has_tls) as cluster,
+    ):
+        yield cluster
+
+
+METHODS: Final[dict[str, Callable[[Cluster, int], Pace | str]]] = {
+    "jwt": _jwt,
+    "oidc": _oidc,
+    "kubernetes": _kubernetes,
+    "cert": _cert,
+    "ldap": _ldap,
+    "radius": _radius,
+}
+
+
+def main() -> None:
+    """Measure the chosen methods, and print the results."""
+    parser = argparse.ArgumentParser(prog="python -m bench.logins", description="Measure logins.")
+    parser.add_argument("--methods", nargs="+", choices=METHODS, default=list(METHODS), help="auth methods (all)")
+    parser.add_argument("--seconds", type=int, default=3, help="duration of each measurement (3)")
+    parser.add_argument("--base-port", type=int, default=BASE_PORT, help=f"first port of the nodes ({BASE_PORT})")
+    chosen = parser.parse_args()
+    signal.signal(signal.SIGTERM, lambda number, _frame: sys.exit(128 + number))  # ends the nodes as well
+    with _cluster(CONCLAVE, chosen.base_port) as cluster:
+        for method in chosen.methods:
+            print(f"{method}: {METHODS[method](cluster, chosen.seconds)}", flush=True)
+
+
+if __name__ == "__main__":
+    main()

@@ -16,8 +16,8 @@ from conclave.methods.ldap.connection import Connection
 from conclave.methods.ldap.messages import Search
 from conclave.methods.ldap.settings import USER_FILTER, Config
 
-GROUPS_MAX: Final = 2048
-"""Limit of a user's groups: twice that of Active Directory."""
+GROUPS_MAX: Final = 1000
+"""Limit of a user's groups, the same as for an entity."""
 SIDS_PER_SEARCH: Final = 32
 """A filter of this size is encoded within a few milliseconds."""
 _REJECTIONS: Final = frozenset({19, 32, 34, 48, 49, 50, 53})

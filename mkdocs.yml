@@ -23,6 +23,9 @@ nav:
   - Run it:
       - Set up a production cluster: setup.md
       - Secrets engines and auth methods: engines.md
+      - Single sign-on: single-sign-on.md
+      - Let pods log in: pods.md
+      - Log in with a certificate: certificate-logins.md
       - Who can read this secret?: access.md
       - Accounts in databases: databases.md
       - Operations: operations.md
@@ -57,3 +60,4 @@ nav:
       - "0014: a new root key": adr/0014-a-new-root-key.md
       - "0015: one reader of HTTP": adr/0015-one-reader-of-http.md
       - "0016: a lease before the work": adr/0016-a-lease-before-the-work.md
+      - "0017: client certificates": adr/0017-client-certificates.md

@@ -156,10 +156,10 @@ class Listener(AnyListener, frozen=True, kw_only=True):
         bool, Meta(description="Choose by the server's order of cipher suites, not by the client's.")
     ] = False
     tls_client_ca_file: Annotated[
-        str, Meta(description="PEM file of CAs whose client certificates count; the system's if not given.")
+        str, Meta(description="PEM file of CAs; clients with a certificate of another CA are refused.")
     ] = ""
     tls_require_and_verify_client_cert: Annotated[
-        bool, Meta(description="Refuse clients without a certificate of those CAs.")
+        bool, Meta(description="Refuse clients without a certificate of those CAs, or else of the system's.")
     ] = False
     tls_disable_client_certs: Annotated[bool, Meta(description="Do not even ask clients for a certificate.")] = False
     proxy_protocol_behavior: Annotated[

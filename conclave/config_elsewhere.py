@@ -38,7 +38,7 @@ _DISCOVERY: Final = "nodes are not discovered; list their addresses as leader_ap
 _ACME: Final = (
     "get certificates with an ACME client such as certbot, and set tls_cert_file, tls_key_file and tls_auto_reload"
 )
-_CERT_METHOD: Final = "there is no auth method for certificates"
+_CERT_METHOD: Final = "the cert auth method takes certificates from the TLS connection only"
 _NO_NAMESPACES: Final = "there is the root namespace only"
 _AGENT: Final = "this belongs to the configuration of an agent or a proxy"
 _GAUGES: Final = "there is no metric that it would change"

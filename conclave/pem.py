@@ -61,6 +61,20 @@ def private_key(content: bytes, source: str) -> str:
     raise TextError(source, _missing(content, "private key", "pkey -inform der -in FILE"))
 
 
+def revocation_list(content: bytes, source: str) -> str:
+    """Return the certificate revocation list of a PEM text; arguments as for `certificates`.
+
+    Raises:
+        TextError: there is none, or more than one.
+    """
+    found = [_written(label, body, source) for label, body in _blocks(content, source) if label == "X509 CRL"]
+    if not found:
+        raise TextError(source, _missing(content, "revocation list", "crl -inform der -in FILE"))
+    if len(found) > 1:
+        raise TextError(source, f"contains {len(found)} revocation lists; expected one")
+    return found[0]
+
+
 @contextmanager
 def as_file(text: str) -> Iterator[str]:
     """Provide a text as a file in memory, because OpenSSL only reads keys from files, and no disk should contain them."""

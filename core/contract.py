@@ -98,6 +98,7 @@ class Request(Struct):
     upload: AsyncIterator[bytes] | None = None  # a streamed body; only for operations about one node
     headers: dict[str, AuditedHeader] = {}  # those in audit records, names in lower case
     passed_headers: dict[str, list[str]] = {}  # those that some mount passes to its engine, likewise
+    client_certificates: tuple[bytes, ...] = ()  # DER; TLS has proven the key of the first, but not that it is trusted
 
     def parameters(self) -> dict[str, Any]:
         """Return the fields as plain values: those of the body, where numbers keep their type, or of a read's query.
@@ -170,6 +171,12 @@ class TokenParameters(Struct, frozen=True, array_like=True):
     type: str = ""  # "service", "batch", "default-service", "default-batch"; "" and "default": the mount's setting
     strictly_binds_ip: bool = False  # its tokens can only be used from the login's address
     older_names: list[str] = []  # fields last written with an older name ("policies"), and also shown with it
+
+
+class ParametersWithGroups(TokenParameters, frozen=True):
+    """The result of a renewal that has also read the user's groups again; see `Login.groups`."""
+
+    groups: list[str] = []
 
 
 class Login(Struct, frozen=True):
@@ -570,6 +577,10 @@ class Engine:
     calls_outside: ClassVar[bool] = False
     """Whether it works with other systems. Its coroutines then have a time limit of `CALL_SECONDS_MAX`. If a mount with
     pending work in such a system is disabled, its records are kept until that is done."""
+    reads_certificates: ClassVar[bool] = False
+    """Whether it needs `Request.client_certificates`. Listeners provide them while such an engine is mounted."""
+    has_lockout: ClassVar[bool] = False
+    """Whether failed logins lock a user of this auth method. It then implements `login_alias`."""
     _routes: ClassVar[list[tuple[re.Pattern[str], dict[Operation, Declaration]]]]
 
     def __init_subclass__(cls) -> None:

@@ -223,6 +223,10 @@ class ErrandRunner:
             raise Unavailable(NO_ANSWER)
         return self._open_things.get(mount.uuid, name, settings, make)
 
+    def resources(self, kind: type[R]) -> list[R]:
+        """Return the open resources of one type, of all mounts."""
+        return self._open_things.of_type(kind)
+
     async def call(self, mount: MountInfo, work: Callable[[], T]) -> T:
         """Run a blocking call; see `MountContext.call`."""
         return await self._calls.run(mount.uuid, work)

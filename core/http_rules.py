@@ -36,16 +36,18 @@ class HttpRules:
         audited_headers: names in lower case; whether their values are hashed.
         passed_headers: names in lower case of those that some mount lets through to its engine.
         ui_headers: of answers below `/ui/`, with their values.
+        wants_certificates: whether a mounted auth method reads client certificates.
         listeners: each returns its requests under way; listeners add themselves.
     """
 
-    __slots__ = ("audited_headers", "cors", "listeners", "passed_headers", "ui_headers")
+    __slots__ = ("audited_headers", "cors", "listeners", "passed_headers", "ui_headers", "wants_certificates")
 
     def __init__(self) -> None:
         self.cors: CorsRules | None = None
         self.audited_headers: Mapping[str, bool] = {}
         self.passed_headers: Collection[str] = ()
         self.ui_headers: Mapping[str, Sequence[str]] = {}
+        self.wants_certificates = False
         self.listeners: list[Callable[[], Iterable[InFlight]]] = []
 
     def in_flight(self) -> Iterator[InFlight]:

@@ -61,6 +61,10 @@ class OpenThings:
             self._close(self._opened.popitem(last=False)[1])
         return thing
 
+    def of_type(self, kind: type[R]) -> list[R]:
+        """Return the open resources of one type, of all mounts."""
+        return [opened.thing for opened in self._opened.values() if isinstance(opened.thing, kind)]
+
     def mounts(self) -> set[str]:
         """Return the ids of the mounts with open resources."""
         return {mount_uuid for mount_uuid, _ in self._opened}

@@ -56,7 +56,7 @@ from conclave.core.errors import (
 )
 from conclave.core.idle_fields import idle_warnings
 from conclave.core.locations import Location
-from conclave.core.lockout import DEFAULTS, LOCKING_METHODS, NAME_UNKNOWN, Lockouts, LockoutSettings
+from conclave.core.lockout import DEFAULTS, NAME_UNKNOWN, Lockouts, LockoutSettings
 from conclave.core.metrics import Metrics, Times, ttl_label
 from conclave.core.mounts import SYSTEM_PATH, TOKEN_PATH, Mount, MountTable
 from conclave.core.privileged import check_bearer
@@ -483,9 +483,8 @@ class Pipeline:
     @staticmethod
     def _claimed_name(plan: Plan, context: RequestContext) -> str:
         """Return the user name in a login for which failures are counted; else ""."""
-        if plan.is_authenticated or plan.location.mount is None or plan.location.mount.type not in LOCKING_METHODS:
+        if plan.is_authenticated or plan.engine is None or not plan.engine.has_lockout:
             return ""
-        assert plan.engine is not None, "a found mount has an engine"
         return plan.engine.login_alias(context, plan.location.relative_path)
 
     def _refuse_locked(self, claimed: str, context: RequestContext) -> None:

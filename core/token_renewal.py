@@ -19,6 +19,7 @@ from conclave.core.contract import (
     Context,
     IssuedToken,
     MountInfo,
+    ParametersWithGroups,
     Renewal,
     Request,
     Response,
@@ -28,6 +29,7 @@ from conclave.core.contract import (
     TokenView,
 )
 from conclave.core.errors import InvalidRequest
+from conclave.core.identity import Identities
 from conclave.core.lifetimes import least, lifetime
 from conclave.core.locations import Location
 from conclave.core.logins import auth_of
@@ -35,7 +37,7 @@ from conclave.core.mount_tools import Helper, MountTools
 from conclave.core.mounts import TOKEN_PATH, Mount
 from conclave.core.privileged import VaultContext, rights_of
 from conclave.core.revocation import renew_token, tokens_of
-from conclave.core.services import AREA_TOKENS, Services
+from conclave.core.services import AREA_IDENTITY, AREA_TOKENS, Services
 from conclave.core.token_roles import TokenRole
 from conclave.core.tokens import FIRST_ROOT_PATH, USES_SPENT, TokenRecord
 
@@ -115,6 +117,10 @@ def _prolonged(
         increment_seconds=increment_seconds,
     )
     renewed = renew_token(ctx.services, record, left.expires_ns)
+    if isinstance(said, ParametersWithGroups):
+        identities = Identities(ctx.services.area(AREA_IDENTITY), ctx.random, ctx.now_ns)
+        if (entity := identities.bearer(record.entity_id)) is not None:
+            identities.follow_groups(mount.accessor, entity.id, said.groups)
     rights = rights_of(ctx.services, renewed.entity_id)
     return Response(auth=auth_of(renewed, text, left.ttl_seconds, rights), warnings=list(left.warnings))
 

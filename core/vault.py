@@ -201,7 +201,10 @@ class Vault:
 
     def _use_mounts(self, keys: Keys) -> None:
         try:
-            self.http_rules.passed_headers = self.services(keys, self.store.reading()).router.passed_headers()
+            router = self.services(keys, self.store.reading()).router
+            self.http_rules.passed_headers = router.passed_headers()
+            engines = filter(None, map(self.pipeline.engine_of, router.mounts))
+            self.http_rules.wants_certificates = any(engine.reads_certificates for engine in engines)
         except StorageError as error:  # see above; the old ones remain
             self.failure(error)
 

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 from conclave.cluster.replica import Peer, Standing
 from conclave.core.errands import Errands
 from conclave.core.metrics import Metrics
+from conclave.core.provider_health import ProviderHealth
 from conclave.core.services import TABLE_EXPIRY, area_id
 from conclave.storage.errors import StorageError
 from conclave.storage.timings import Timings
@@ -47,6 +48,7 @@ class Measuring:
         vault.store.on_standing = self._counting(vault.store.on_standing)
         self._follow_consensus()
         self._follow_records()
+        self._follow_providers()
 
     def _follow_consensus(self) -> None:
         metrics, vault = self._metrics, self._vault
@@ -83,6 +85,14 @@ class Measuring:
         metrics.barrier_put.follow(lambda: self._timings().put)
         metrics.barrier_delete.follow(lambda: self._timings().delete)
         metrics.barrier_list.follow(lambda: self._timings().list)
+
+    def _follow_providers(self) -> None:
+        def by_mount(read: Callable[[ProviderHealth], float]) -> Callable[[], dict[str, float]]:
+            return lambda: {each.mount_path: read(each) for each in self._vault.errands.resources(ProviderHealth)}
+
+        self._metrics.provider_healthy.follow(by_mount(lambda health: health.is_healthy))
+        self._metrics.provider_failures.follow(by_mount(lambda health: health.failures))
+        self._metrics.provider_last_call.follow(by_mount(lambda health: health.last_call_seconds * 1e3))
 
     def _timings(self) -> Timings:
         keys = self._vault.keys

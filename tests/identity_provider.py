@@ -2,6 +2,7 @@
 
 import base64
 import hashlib
+import itertools
 import json
 from typing import Any
 from urllib.parse import parse_qsl, urlsplit
@@ -99,6 +100,7 @@ class IdentityProvider:
         self.forger: PrivateKey | None = None
         self.lies: dict[str, Any] = {}
         self.broken: Answer | None = None
+        self._numbers = itertools.count()
         self._codes: dict[str, dict[str, str]] = {}
 
     def token(self, key: PrivateKey | None = None, kid: str = "", **claims: Any) -> str:
@@ -126,7 +128,7 @@ class IdentityProvider:
     def visit(self, page: str) -> dict[str, str]:
         """Return the query with which a browser comes back from the login page."""
         query = dict(parse_qsl(urlsplit(page).query))
-        code = f"code-{len(self._codes)}"
+        code = f"code-{next(self._numbers)}"
         self._codes[code] = query
         return {"code": code, "state": query["state"]}
 

@@ -342,7 +342,7 @@ def _enable(ctx: VaultContext, path: str, body: Enable, known: Mapping[str, Engi
         default_lease_ttl_seconds=_new_lifetime("default", settings.default_lease_ttl),
         max_lease_ttl_seconds=_new_lifetime("max", settings.max_lease_ttl),
     )
-    mount = _with_settings(mount, settings)
+    mount = _with_settings(ctx, mount, settings)
     _check_new_lifetimes(mount, ctx.services.limits)
     engine = known.get(mount.engine_key)
     if engine is not None and engine.calls_outside and not ctx.is_upgraded:
@@ -412,7 +412,7 @@ def _tune(ctx: VaultContext, path: str, body: Tune) -> Response:
         raise InvalidRequest("'token_type' can only be modified on auth mounts")
     if body.token_type is not None and path == TOKEN_PATH:
         raise InvalidRequest("'token_type' cannot be set for 'token' or 'ns_token' auth mounts")
-    changed = _with_settings(_with_lifetimes(mount, body, ctx.services.limits), body)
+    changed = _with_settings(ctx, _with_lifetimes(mount, body, ctx.services.limits), body)
     if body.description is not None:
         changed = msgspec.structs.replace(changed, description=body.description)
     if body.options:
@@ -450,7 +450,7 @@ def _lifetime(given: str | None, before: int) -> int:
     return seconds
 
 
-def _with_settings(mount: Mount, body: Settings) -> Mount:
+def _with_settings(ctx: VaultContext, mount: Mount, body: Settings) -> Mount:
     """Return a mount with all settings but its lifetimes changed as wanted."""
     if body.listing_visibility is not None and body.listing_visibility not in _VISIBILITIES:
         raise InvalidRequest(f"invalid listing_visibility {body.listing_visibility}")
@@ -465,8 +465,11 @@ def _with_settings(mount: Mount, body: Settings) -> Mount:
         "allowed_response_headers": body.allowed_response_headers,
     }
     if body.user_lockout_config is not None:
+        method = ctx.services.methods.get(mount.engine_key) if mount.is_auth else None
+        if method is None or not method.has_lockout:
+            raise InvalidRequest(f'tuning of user lockout configuration for auth type "{mount.type}" not allowed')
         sent = convert_fields(LockoutFields, body.user_lockout_config)
-        mount = msgspec.structs.replace(mount, lockout=tuned(mount.lockout, sent, mount.type))
+        mount = msgspec.structs.replace(mount, lockout=tuned(mount.lockout, sent))
     return msgspec.structs.replace(mount, **{name: value for name, value in given.items() if value is not None})
 
 

@@ -34,13 +34,17 @@ MOUNTS: Final[dict[str, type[Engine]]] = {
 """Each engine of the registries, at a path by its name."""
 OPEN: Final = {
     "auth/approle/login",
+    "auth/cert/login",
     "auth/jwt/login",
     "auth/jwt/oidc/auth_url",
     "auth/jwt/oidc/callback",
     "auth/kubernetes/login",
+    "auth/ldap/login/{username...}",
     "auth/oidc/login",
     "auth/oidc/oidc/auth_url",
     "auth/oidc/oidc/callback",
+    "auth/radius/login",
+    "auth/radius/login/{urlusername}",
     "auth/userpass/login/{username}",
     "sys/decode-token",
     "sys/generate-root",

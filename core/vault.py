@@ -203,6 +203,8 @@ class Vault:
         try:
             router = self.services(keys, self.store.reading()).router
             self.http_rules.passed_headers = OWN_HEADERS | router.passed_headers()
+            engines = filter(None, map(self.pipeline.engine_of, router.mounts))
+            self.http_rules.wants_certificates = any(engine.reads_certificates for engine in engines)
         except StorageError as error:  # see above; the old ones remain
             self.failure(error)
 

@@ -150,6 +150,7 @@ class AppRole(Engine):
 
     type = "approle"
     has_roles = True
+    has_lockout = True
     swept = "secret/"
 
     def sweep(self, storage: Storage, path: str, now_ns: int) -> None:

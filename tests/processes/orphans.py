@@ -287,7 +287,7 @@ class Orphans:
         request = self._cluster.leader().request
         path = f"sys/leases/revoke-prefix/{MOUNT}"
         status, answer = await asyncio.to_thread(request, "PUT", path, {}, self._cluster.token, 60)
-        assert status == 204, answer
+        assert status in (202, 204), answer  # 202: the revocation of many leases continues after the answer
         self.ledger.complaints += await self._compared()
         self.ledger.complaints += [f"{name} is left at the end" for name in self._watch.accounts]
 

@@ -75,6 +75,8 @@ _ROOT_NAMESPACES: Final = frozenset({b"", b"/", b"root", b"root/"})
 _PLAIN_SEGMENT: Final = rb"[A-Za-z0-9_~!$&'()*+,;=:@-][A-Za-z0-9_.~!$&'()*+,;=:@-]*"
 _PLAIN_PATH: Final = re.compile(rb"/v1/(" + _PLAIN_SEGMENT + rb"(?:/" + _PLAIN_SEGMENT + rb")*/?)")
 """A path that needs no decoding or cleaning: no empty segments, and none that starts with a dot."""
+_SIGN_IN: Final = re.compile(rb"/ui/vault/(identity/oidc/provider/[^/]+)/authorize")
+"""Vault's address of the page to which OpenID Connect clients send browsers."""
 _UNCLEAN: Final = re.compile(rb"//|/\.\.?(?:/|\Z)")
 _BAD_ESCAPE: Final = re.compile(rb"%(?![0-9A-Fa-f]{2}).{0,2}", re.DOTALL)
 
@@ -177,7 +179,7 @@ def path_of(raw: bytes, query: bytes = b"") -> str:
 
     Raises:
         NotFound: the path is not below /v1/.
-        Redirected: the path is not clean; the location is the clean one.
+        Redirected: the path is not clean, or is that of a sign-in page.
         InvalidRequest: the path cannot be decoded, or contains something forbidden.
     """
     plain = _PLAIN_PATH.fullmatch(raw)
@@ -186,6 +188,8 @@ def path_of(raw: bytes, query: bytes = b"") -> str:
     if _UNCLEAN.search(raw):
         clean = clean_path(raw) + (b"?" + query if query else b"")
         raise Redirected(clean.decode("utf-8", "replace"))
+    if page := _SIGN_IN.fullmatch(raw):
+        raise Redirected((PREFIX + page[1] + b"/sign-in?" + query).decode("utf-8", "replace"))
     if not raw.startswith(PREFIX) or raw == PREFIX:
         raise NotFound
     return _decode_path(raw[len(PREFIX) :])

@@ -107,6 +107,8 @@ class Connection(asyncio.Protocol):
         self._received = b""  # unread bytes, or an incomplete head
         self._known: wire.Headers | None = None
         self._terms = Terms()  # of `_known`
+        self._passed: dict[str, list[str]] = {}  # of `_known`, for the names in `_passed_names`
+        self._passed_names: object = None
         self._client = ("", 0)  # of `_known`: the remote address, or the one reported by a proxy
         self._body: Body | None = None  # the incomplete one
         self._asked: Request | Answer | None = None  # the request of this body
@@ -301,6 +303,7 @@ class Connection(asyncio.Protocol):
 
     def _read_terms(self, headers: wire.Headers) -> None:
         self._known = headers
+        self._passed_names = None
         self._terms = terms_of(headers.values)
         if self._shared.client_of is not None:
             try:
@@ -335,8 +338,9 @@ class Connection(asyncio.Protocol):
                 name: AuditedHeader(values, rules.audited_headers[name])
                 for name, values in head.headers.texts(rules.audited_headers).items()
             }
-        if rules.passed_headers:
-            request.passed_headers = head.headers.texts(rules.passed_headers)
+        if rules.passed_headers is not self._passed_names:
+            self._passed, self._passed_names = head.headers.texts(rules.passed_headers), rules.passed_headers
+        request.passed_headers = self._passed
         return request
 
     # -- bodies in several pieces --

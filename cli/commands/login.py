@@ -6,8 +6,9 @@ from typing import Any, Final
 from conclave.cli.command import ANY_NUMBER, OUTPUT_FLAGS, Call, command, doing
 from conclave.cli.errors import EXIT_OK, EXIT_SERVER, ServerError, UsageError
 from conclave.cli.flags import Flag, Kind, setting
-from conclave.cli.output import auth_rows, field_of, show_document, show_field, show_rows, show_secret, show_warnings
+from conclave.cli.output import auth_rows, field_of, show_field, show_rows, show_secret, show_warnings
 from conclave.cli.reading import line
+from conclave.cli.second_factor import requirement_of, show_requirement, with_codes
 from conclave.cli.secret import Secret
 from conclave.cli.values import parse_data
 from conclave.text import clean_value
@@ -58,8 +59,9 @@ def login(call: Call) -> int:
         raise ServerError("Error authenticating: the server answered without a token")
     if secret.wrap_info is not None and not call.flags.boolean("no-store") and not call.flags.boolean("token-only"):
         secret = _unwrapped(call, secret.wrap_info["token"])
-    if secret.auth is not None and (secret.auth.get("mfa_requirement") or {}).get("mfa_request_id"):
-        return _ask_for_more(call, secret)
+    secret = with_codes(call, secret)
+    if requirement_of(secret):
+        return show_requirement(call, secret)
     if call.flags.boolean("token-only"):
         holder = secret.auth or {}
         token = holder.get("client_token") or (secret.wrap_info or {}).get("token", "")
@@ -194,16 +196,4 @@ def _show(call: Call, secret: Secret, *, is_stored: bool) -> int:
         call.warn(_NOT_STORED)
     show_rows(call, auth_rows(secret.auth))
     show_warnings(call, secret.warnings)
-    return EXIT_OK
-
-
-def _ask_for_more(call: Call, secret: Secret) -> int:
-    """The login needs a second factor, which `write sys/mfa/validate` sends."""
-    if show_document(call, secret.document()):
-        return EXIT_OK
-    requirement = (secret.auth or {}).get("mfa_requirement") or {}
-    call.out(
-        "A second factor is required. Send it with:\n\n"
-        f"    conclave write sys/mfa/validate mfa_request_id={requirement.get('mfa_request_id')} mfa_payload=...\n"
-    )
     return EXIT_OK

@@ -19,6 +19,7 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Struct, structs
 
+from conclave.core import redirect_uris
 from conclave.core.bodies import decode_fields
 from conclave.core.contract import (
     Context,
@@ -190,7 +191,7 @@ class Jwt(RoleMethod):
         if len(body.redirect_uri) > ADDRESS_CHARACTERS_MAX or len(body.client_nonce) > NONCE_CHARACTERS_MAX:
             raise InvalidRequest("redirect_uri or client_nonce is too long")
         name, role = _named_role(ctx, config, body.role)
-        if role.type != BROWSER or not browser.is_allowed(body.redirect_uri, role.allowed_redirect_uris):
+        if role.type != BROWSER or not redirect_uris.is_allowed(body.redirect_uri, role.allowed_redirect_uris):
             return Response({"auth_url": ""})
         expires_seconds = ctx.now_ns // NANOSECONDS + LOGIN_SECONDS_MAX
         begun = BegunLogin(ctx.random(32), name, body.redirect_uri, body.client_nonce, expires_seconds)

@@ -4,14 +4,14 @@ A login begins with the address of the provider's login page (`page_address`). T
 exchanged for an ID token (`exchanged`). The server keeps nothing in between: the `state` in the address is an encrypted
 record of the login, so any node can finish it. The method itself ensures that each `state` is used once.
 
-Source: OpenID Connect Core 1.0, section 3.1; RFC 7636 (PKCE); RFC 8252, section 7.3 (loopback addresses).
+Source: OpenID Connect Core 1.0, section 3.1; RFC 7636 (PKCE).
 """
 
 import hashlib
 from base64 import b64encode, urlsafe_b64decode, urlsafe_b64encode
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from typing import Any, Final
-from urllib.parse import quote, urlencode, urlsplit
+from urllib.parse import quote, urlencode
 
 import msgspec
 from cryptography.exceptions import InvalidTag
@@ -30,7 +30,6 @@ LOGIN_SECONDS_MAX: Final = 600
 ADDRESS_CHARACTERS_MAX: Final = 1024
 NONCE_CHARACTERS_MAX: Final = 256
 _NONCE_BYTES: Final = 12
-_LOOPBACK: Final = frozenset({"localhost", "127.0.0.1", "::1"})
 
 
 class BegunLogin(Struct, frozen=True, array_like=True):
@@ -79,26 +78,6 @@ def opened(state: str, key: bytes, now_seconds: float) -> BegunLogin | None:
     except (ValueError, InvalidTag):
         return None
     return begun if now_seconds < begun.expires_seconds else None
-
-
-def is_allowed(address: str, allowed: Sequence[str]) -> bool:
-    """Whether `redirect_uri` is allowed. The port of a loopback address is ignored."""
-    if address in allowed:
-        return True
-    plain = _without_port(address)
-    return plain is not None and any(_without_port(each) == plain for each in allowed)
-
-
-def _without_port(address: str) -> tuple[str, ...] | None:
-    """Return a loopback address without its port; None for other addresses."""
-    try:
-        parts = urlsplit(address)
-        host = parts.hostname
-    except ValueError:
-        return None
-    if host not in _LOOPBACK or parts.username is not None:
-        return None
-    return parts.scheme, host, parts.path, parts.query, parts.fragment
 
 
 def page_address(endpoint: str, config: Config, role: Role, begun: BegunLogin, state: str) -> str:

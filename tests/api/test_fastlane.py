@@ -185,3 +185,10 @@ def test_a_patch_must_be_a_merge_patch() -> None:
     assert refused.value.messages == (
         "PATCH requires Content-Type of application/merge-patch+json, provided application/json",
     )
+
+
+def test_the_authorization_endpoint_of_a_provider_leads_to_its_sign_in_page() -> None:
+    with pytest.raises(Redirected) as raised:
+        path_of(b"/ui/vault/identity/oidc/provider/corp/authorize", b"state=a%20b")
+
+    assert raised.value.location == "/v1/identity/oidc/provider/corp/sign-in?state=a%20b"

@@ -11,6 +11,7 @@ PHONE, CARD = {"id": "m1", "name": "phone"}, {"id": "m2"}
 REQUIREMENT = {"mfa_request_id": "r1", "mfa_constraints": {"a": {"any": [PHONE, CARD]}, "b": {"any": [CARD]}}}
 COMMANDS = [
     ("write", "auth/userpass/login/alice", "password=pw"),
+    ("login", "-method=userpass", "username=alice", "password=pw"),
 ]
 pytestmark = pytest.mark.parametrize("words", COMMANDS)
 

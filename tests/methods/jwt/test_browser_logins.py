@@ -8,8 +8,8 @@ import pytest
 
 from conclave.core.contract import Operation
 from conclave.core.outcomes import Outcome
+from conclave.core.redirect_uris import is_allowed
 from conclave.methods.jwt import provider
-from conclave.methods.jwt.browser import is_allowed
 from tests.clients import Client, auth_of, client, is_done, refusal
 from tests.fakes import request_for
 from tests.identity_provider import CURVE, NOW, OTHER_RSA, IdentityProvider

@@ -20,6 +20,7 @@ from typing import Annotated, Final, NamedTuple
 from cryptography import x509
 from msgspec import Meta, Struct, structs
 
+from conclave.core.bodies import decode_fields
 from conclave.core.contract import (
     Context,
     IssuedToken,
@@ -87,6 +88,7 @@ class Cert(RevocationListOperations):
     type = "cert"
     calls_outside = True
     reads_certificates = True
+    has_roles = True
 
     @operation("login", update=CertificateLogin, authenticated=False)
     async def login(self, ctx: MountContext, body: CertificateLogin) -> Response:
@@ -110,8 +112,13 @@ class Cert(RevocationListOperations):
             alias_metadata=metadata if _config(ctx).enable_identity_alias_metadata else {},
             confirm=confirm,
             evidence=chains.identity(chain[0]),
+            role=name,
         )
         return Response(login=login)
+
+    def login_role(self, ctx: Context, path: str) -> str:
+        """Return the role that a login names. Searching all roles would cost the time that a rate limit is to save."""
+        return decode_fields(CertificateLogin, ctx.request)[0].name if path == "login" else ""
 
     async def renewal(self, ctx: MountContext, token: IssuedToken) -> TokenParameters:
         """Check the client's certificate again, and return the role's current token parameters."""

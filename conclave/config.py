@@ -17,6 +17,8 @@ from typing import Annotated, Final, Literal, TypeAlias
 
 from msgspec import Meta, Struct, field
 
+from conclave.config_seals import Seal
+
 SNAPSHOT_INTERVAL_SECONDS: Final = 24 * 3600.0
 SNAPSHOT_INTERVAL_SECONDS_MAX: Final = 366 * 24 * 3600
 SNAPSHOTS_RETAINED_MAX: Final = 10_000
@@ -218,10 +220,6 @@ class Snapshots(Struct, frozen=True):
     retain: Annotated[int, Meta(ge=1, le=SNAPSHOTS_RETAINED_MAX, description="How many of the newest are kept.")] = 7
 
 
-class ShamirSeal(Struct, frozen=True):
-    """`seal "shamir"`: key shares, given by people, unseal a node. The only kind there is, and the default."""
-
-
 class AuditDevice(Struct, frozen=True):
     """`audit "TYPE" "PATH"`: an audit device that the active node keeps as it is written here."""
 
@@ -263,7 +261,12 @@ class ServerConfig(Struct, frozen=True):
         tuple[Listener | UnixListener, ...],
         Meta(description='Where the API is served: "tcp" and "unix", one or several.'),
     ]
-    seal: Annotated[ShamirSeal, Meta(description='How the root key is protected: "shamir".')] = ShamirSeal()
+    seal: Annotated[
+        tuple[Seal, ...],
+        Meta(
+            description="How nodes are unsealed; by default with key shares. `VAULT_SEAL_TYPE` can replace the block."
+        ),
+    ] = ()
     telemetry: Annotated[Telemetry, Meta(description="Metrics.")] = Telemetry()
     snapshots: Annotated[Snapshots, Meta(description="Backups that the node saves by itself.")] = Snapshots()
     audit: Annotated[

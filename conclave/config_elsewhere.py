@@ -41,6 +41,8 @@ _ACME: Final = (
 _CERT_METHOD: Final = "there is no auth method for certificates"
 _NO_NAMESPACES: Final = "there is the root namespace only"
 _AGENT: Final = "this belongs to the configuration of an agent or a proxy"
+_NO_HMAC: Final = "AES-GCM and RSA-OAEP need no HMAC key"
+_AWS_ROLES: Final = "set AWS_ROLE_ARN and AWS_WEB_IDENTITY_TOKEN_FILE, or use a profile with the role"
 _GAUGES: Final = "there is no metric that it would change"
 
 ELSEWHERE: Final[Mapping[str, Elsewhere]] = {
@@ -76,7 +78,7 @@ ELSEWHERE: Final[Mapping[str, Elsewhere]] = {
     "reporting": Elsewhere("nothing is reported to anybody"),
     "replication": Elsewhere("there is one cluster, and no replication to others"),
     "sentinel": Elsewhere("there are no Sentinel policies"),
-    "kms_library": Elsewhere('the only seal is "shamir"'),
+    "kms_library": Elsewhere("there are no managed keys"),
     "experiments": Elsewhere("there are no experiments to turn on"),
     "enable_multiseal": Elsewhere("there is one seal", NO),
     "enable_post_unseal_trace": Elsewhere("no traces are written", NO),
@@ -97,6 +99,19 @@ ELSEWHERE: Final[Mapping[str, Elsewhere]] = {
     "storage.raft_wal": Elsewhere("there is one kind of log", NO),
     "storage.raft_log_verifier_enabled": Elsewhere("every entry has a checksum that is always verified", YES),
     "storage.retry_join.auto_join*": Elsewhere(_DISCOVERY),
+    # seal
+    "seal.name": Elsewhere("there is one enabled seal"),
+    "seal.priority": Elsewhere("there is one enabled seal"),
+    "seal.hmac_*": Elsewhere(_NO_HMAC),
+    "seal.default_hmac_key_label": Elsewhere(_NO_HMAC),
+    "seal.default_key_label": Elsewhere("the key's label is always stored with the data"),
+    "seal.max_parallel": Elsewhere("the module gets one call at a time", (1, "1")),
+    "seal.disable_software_encryption": Elsewhere("the module always encrypts", YES),
+    "seal.rsa_encrypt_local": Elsewhere("the module always encrypts", NO),
+    "seal.tls_ca_path": Elsewhere("put the certificates into one file, and set tls_ca_cert"),
+    "seal.role_*": Elsewhere(_AWS_ROLES),
+    "seal.web_identity_token_file": Elsewhere(_AWS_ROLES),
+    "seal.auth_method": Elsewhere("set client_secret, or the variables of Azure's default credentials", ("default",)),
     # listener
     "listener.max_request_json_*": Elsewhere("a request's JSON has fixed limits"),
     "listener.tls_key_exchange_preferences": Elsewhere("the choice is OpenSSL's"),

@@ -2,7 +2,7 @@
 
 The fields of the Structs in `config.py` define the keys; this module only knows the grammar, and the labelled blocks. It
 warns of unknown and ineffective keys, and refuses invalid values, each with file and line. Later files override earlier ones;
-listeners and audit devices are combined.
+listeners, audit devices and seals are combined.
 
 `config_values.py` converts single values, `text.py` decodes files.
 """
@@ -22,12 +22,13 @@ from conclave.config import (
     Listener,
     RaftStorage,
     ServerConfig,
-    ShamirSeal,
     UnixListener,
     UserLockout,
     listener_name,
 )
 from conclave.config_elsewhere import elsewhere
+from conclave.config_seal_rules import complete_seals
+from conclave.config_seals import SEALS
 from conclave.config_values import WrongValue, convert, headers, is_empty, meta_of, options, plain_type
 from conclave.core.hcl import HclError, Item, Object, parse
 from conclave.text import FILE_BYTES_MAX, TextError, decode_text, plain_lines, read_file, variable, without_last_commas
@@ -43,12 +44,12 @@ _Kinds: TypeAlias = Mapping[str, type[Struct]]
 _BLOCKS: Final[Mapping[str, _Kinds]] = {
     "storage": {"raft": RaftStorage, "inmem": InmemStorage},
     "listener": {"tcp": Listener, "unix": UnixListener},
-    "seal": {"shamir": ShamirSeal},
+    "seal": SEALS,
     "user_lockout": dict.fromkeys(("all", "approle", "ldap", "userpass"), UserLockout),
 }
 """Blocks with a label, and the type for each label."""
 _ALIASES: Final = {"backend": "storage"}
-_COMBINED: Final = ("listener", "audit")
+_COMBINED: Final = ("listener", "audit", "seal")
 """Blocks that are combined from all files."""
 _RESERVED_HEADERS: Final = "x-vault-"
 _SECRETS_OF_INIT: Final = frozenset({"unseal_keys_b64", "keys_base64", "recovery_keys_b64", "root_token"})
@@ -93,7 +94,7 @@ def load(paths: Sequence[Path], environment: Mapping[str, str], base: ServerConf
         reader.take_environment(environment)
         for file in _files(paths):
             reader.read(file)
-        return Loaded(reader.finish(), tuple(reader.warnings()))
+        return Loaded(reader.finish(environment), tuple(reader.warnings()))
     except (ConfigError, HclError, TextError) as error:
         raise ConfigError("\n  ".join([str(error), *reader.warnings()])) from error
     except OSError as error:  # an unreadable folder
@@ -159,7 +160,7 @@ class _Reader:
                 values[name] = self._values.get(name, ()) + values[name]
         self._values |= values
 
-    def finish(self) -> ServerConfig:
+    def finish(self, environment: Mapping[str, str]) -> ServerConfig:
         """Return the complete configuration.
 
         Raises:
@@ -171,6 +172,10 @@ class _Reader:
             raise ConfigError('there is no storage block; add `storage "raft" { path = "…" }`')
         if not values.get("listener"):
             raise ConfigError('there is no listener block; add `listener "tcp" { address = "…" }`')
+        try:
+            values["seal"] = complete_seals(values.get("seal", ()), environment)
+        except WrongValue as error:
+            raise ConfigError(str(error)) from error
         config = ServerConfig(**values)
         _check(config)
         return config

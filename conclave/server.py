@@ -69,6 +69,8 @@ from conclave.system.declared_audit import DeclaredAudit, check
 from conclave.system.lifecycle import Lifecycle
 from conclave.system.measuring import Measuring
 from conclave.system.routes import System
+from conclave.system.seals import load_seals
+from conclave.system.seals.service import SealFailed
 from conclave.system.snapshot_schedule import ScheduledSnapshots, remove_unfinished
 
 log = logging.getLogger(__name__)
@@ -102,12 +104,16 @@ class Server:
         where: its addresses.
 
     Raises:
-        StartFailed: its data cannot be opened.
+        StartFailed: its data cannot be opened, or a seal is misconfigured.
     """
 
     def __init__(self, config: ServerConfig, where: Addresses) -> None:
         self.config = config
         self.where = where
+        try:
+            seals = load_seals(config.seal)
+        except SealFailed as error:
+            raise StartFailed(str(error)) from error
         schedule = snapshot_schedule(config)
         if schedule is not None:
             remove_unfinished(schedule.folder)  # first: its room may be what opening the data needs
@@ -138,7 +144,7 @@ class Server:
         self.vault = Vault(
             self.store, self.node, self.node, self.node, pipeline, forbidden_folders=private_folders(config)
         )
-        self.lifecycle = Lifecycle(self.vault, node_info(config, where, node_id), allowances=allowances(config))
+        self.lifecycle = Lifecycle(self.vault, node_info(config, where, node_id), allowances(config), seals)
         self.declared_audit = DeclaredAudit(self.vault, declared_devices(config), os.urandom)
         self.vault.on_active = _both(self.declared_audit.settle, self.vault.on_active)
         self.vault.on_state_replaced = _both(self.vault.on_state_replaced, self.declared_audit.settle)
@@ -165,6 +171,7 @@ class Server:
             self.store.start()
             await self.node.start()
             self.lifecycle.announce()
+            self.lifecycle.start()
             if self.scheduled_snapshots is not None:
                 self.scheduled_snapshots.start()
             await self.listeners.start()

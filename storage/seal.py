@@ -2,7 +2,8 @@
 
 A sealed node must know how many shares to ask for, and must be able to check the unseal key that they restore. These
 records have fixed keys in a directory of their own, and are replicated like all others. The configuration is in clear; the
-other two are wrapped keys. They reveal only that this is a Conclave node and how many shares it has.
+other two are wrapped keys. They reveal only that this is a Conclave node and how many shares it has. With an automatic
+seal, the configuration also holds the unseal key, encrypted by a key service.
 
 The root key is wrapped in one of two ways. A new unseal key wraps it directly. When only the root key is replaced, the
 unseal key is not available; then the unseal key's *lock* wraps it. The lock is the public half of an X25519 key pair (RFC
@@ -23,6 +24,7 @@ from conclave.storage.keyring import KEY_BYTES, WRAP_OVERHEAD_BYTES, WRAP_VERSIO
 from conclave.storage.shamir import SHARES_MAX
 
 VERSION: Final = 1
+SHAMIR: Final = "shamir"
 ROOT_KEY_PURPOSE: Final = b"conclave root key under unseal key"
 LOCKED_VERSION: Final = 2
 """The version byte of a root key that is wrapped by the lock."""
@@ -43,20 +45,48 @@ CLEAR_KEYS: Final = frozenset({SEAL_CONFIG_KEY, ROOT_KEY_KEY, KEYRING_KEY})
 """All records of a state that its keyring does not encrypt."""
 
 
-class SealConfig(msgspec.Struct, frozen=True, array_like=True):
-    """How the unseal key is shared.
+class StoredKey(msgspec.Struct, frozen=True, array_like=True):
+    """The unseal key, encrypted by a key service. New fields go last, with defaults.
 
     Attributes:
-        secret_shares: 1 to 255.
+        ciphertext: in the service's own format.
+        key_id: names the service's key and its version.
+        fingerprint: a hash of the settings that locate that key (16 bytes).
+    """
+
+    ciphertext: bytes
+    key_id: str
+    fingerprint: bytes
+
+
+class SealConfig(msgspec.Struct, frozen=True, array_like=True):
+    """How the unseal key is protected. With an automatic seal, the shares are those of the recovery key.
+
+    Attributes:
+        secret_shares: 1 to 255; 0 for an automatic seal without recovery keys.
         secret_threshold: how many shares restore the key; at least 2 if there are several.
-        type: the seal's kind; "shamir" is the only one.
+        type: "shamir", or the type of an automatic seal.
         nonce: identifies a rekey operation; empty outside of one.
+        stored_key: only for automatic seals.
+        recovery_hash: only for automatic seals; see `system/recovery_keys.py`.
     """
 
     secret_shares: int
     secret_threshold: int
-    type: str = "shamir"
+    type: str = SHAMIR
     nonce: str = ""
+    stored_key: StoredKey | None = None
+    recovery_hash: bytes = b""
+
+    @property
+    def is_automatic(self) -> bool:
+        """Whether a key service protects the unseal key."""
+        return self.type != SHAMIR
+
+    @property
+    def key_id(self) -> str:
+        """The id of the key service's key; empty for key shares."""
+        return self.stored_key.key_id if self.stored_key else ""
 
     def validate(self) -> None:
         """Check the numbers.
@@ -66,9 +96,11 @@ class SealConfig(msgspec.Struct, frozen=True, array_like=True):
         """
         problem = self._problem()
         if problem:
-            raise InvalidSealConfig(f"invalid seal configuration: {problem}")
+            raise InvalidSealConfig(f"invalid {'recovery' if self.is_automatic else 'seal'} configuration: {problem}")
 
     def _problem(self) -> str:
+        if self.is_automatic and self.secret_shares == self.secret_threshold == 0:
+            return ""
         if self.secret_shares < 1:
             return "shares must be at least one"
         if self.secret_threshold < 1:
@@ -84,8 +116,9 @@ class SealConfig(msgspec.Struct, frozen=True, array_like=True):
         return ""
 
     def encode(self) -> bytes:
-        """Return a version byte and a msgpack array."""
-        return bytes([VERSION]) + msgspec.msgpack.encode(self)
+        """Return a version byte and a msgpack array; for key shares, only its first four fields."""
+        fields = msgspec.structs.astuple(self)
+        return bytes([VERSION]) + msgspec.msgpack.encode(fields if self.is_automatic else fields[:4])
 
     @staticmethod
     def decode(encoded: bytes) -> "SealConfig":
@@ -114,8 +147,8 @@ def check_clear_records(records: Mapping[bytes, bytes]) -> None:
         seal_config.validate()
     except InvalidSealConfig as error:
         raise Corrupt(f"a state cannot be unsealed: {error}") from error
-    if seal_config.type != "shamir":
-        raise Corrupt(f"a seal of type {seal_config.type!r} is not known")
+    if seal_config.is_automatic and seal_config.stored_key is None:
+        raise Corrupt(f"a seal of type {seal_config.type!r} is not known, or lacks its stored key")
     root_key_bytes = {WRAP_VERSION: KEY_BYTES + WRAP_OVERHEAD_BYTES, LOCKED_VERSION: _LOCKED_BYTES}
     if not root_key or root_key[0] not in root_key_bytes or keyring[:1] != bytes([WRAP_VERSION]):
         raise Corrupt("a wrapped key is missing, or of a version that is not known")

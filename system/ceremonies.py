@@ -1,10 +1,10 @@
 """Ceremonies: operations that need a quorum of share holders, one share at a time: new shares, or a new root token.
 
 A ceremony is started, gets a nonce, and collects shares up to the threshold. It exists in the memory of the leader; after a
-change of leader it must be started again, as in Vault. The shares are verified by opening the root key, before anything is
-created.
+change of leader it must be started again, as in Vault. The shares are verified before anything is created. With an
+automatic seal, they are the recovery keys.
 
-    Rekey          a new unseal key in new shares, and a new root key (`succession.py`)
+    Rekey          a new unseal key or recovery key in new shares, and a new root key (`succession.py`)
     RootGeneration a root token, returned encrypted with the caller's one-time password
 
 Pure, with randomness as an argument: the caller stores the results. Source: Vault's pages "rekey" and "generate root";
@@ -25,20 +25,21 @@ from conclave.storage import shamir
 from conclave.storage.errors import InvalidSealConfig
 from conclave.storage.keyring import KEY_BYTES
 from conclave.storage.seal import SealConfig
+from conclave.system.recovery_keys import NO_KEY
 
 OTP_CHARACTERS: Final = len(SERVICE_PREFIX) + TEXT_CHARACTERS
 """A one-time password has the length of the token that it encrypts."""
 
 NOT_STARTED: Final = "no rekey in progress"
 
-OpenRootKey = Callable[[bytes], bytes]
-"""Opens the root key with an unseal key; raises InvalidRequest if the key is wrong."""
+VerifyKey = Callable[[bytes], None]
+"""Checks the key from a quorum of shares; raises InvalidRequest if the key is wrong."""
 
 
 class NewShares(Struct, frozen=True):
-    """A new unseal key and its shares."""
+    """A new unseal key or recovery key, and its shares."""
 
-    unseal_key: bytes
+    key: bytes
     config: SealConfig
     shares: list[bytes]
 
@@ -76,15 +77,14 @@ class Rekey:
         """New shares that wait for verification."""
         return self._unverified
 
-    def start(self, shares: int, threshold: int, random: Random, *, needs_verification: bool = False) -> None:
-        """Start a rekeying.
+    def start(self, config: SealConfig, random: Random, *, needs_verification: bool = False) -> None:
+        """Start a rekeying to the numbers of shares in `config`.
 
         Raises:
             InvalidRequest: one is in progress, or the numbers are invalid.
         """
         if self.is_started:
             raise InvalidRequest("rekey already in progress")
-        config = SealConfig(shares, threshold)
         try:
             config.validate()
         except InvalidSealConfig as error:
@@ -95,9 +95,7 @@ class Rekey:
         """Discard everything."""
         self.__init__()  # type: ignore[misc]  # a new start is what a cancelled one is
 
-    def give(
-        self, text: str, nonce: str, threshold: int, open_root_key: OpenRootKey, random: Random
-    ) -> NewShares | None:
+    def give(self, text: str, nonce: str, threshold: int, verify_key: VerifyKey, random: Random) -> NewShares | None:
         """Enter one of the present shares; return the new ones once the threshold is reached, else None.
 
         Without verification, the caller puts them into effect and then calls `finish`. If that fails, entering the last share
@@ -115,16 +113,22 @@ class Rekey:
             raise InvalidRequest("rekey operation already finished; verification must be performed")
         if share in self._made and not self._progress.count:
             return self._made[share]
-        unseal_key = self._progress.add(share, threshold=threshold)
-        if unseal_key is None:
+        key = self._progress.add(share, threshold=threshold)
+        if key is None:
             return None
-        open_root_key(unseal_key)
-        made = _new_shares(self.config, random)
+        verify_key(key)
+        made = self.create(random)
+        if not self.needs_verification:
+            self._made = {share: made}
+        return made
+
+    def create(self, random: Random) -> NewShares:
+        """Create the new shares, once the change is authorised."""
+        assert self.config is not None, "only called after the start"
+        made = new_shares(self.config, random)
         if self.needs_verification:
             self._unverified = made
             self.verification_nonce = new_uuid(random)
-        else:
-            self._made = {share: made}
         return made
 
     def finish(self, nonce: str) -> None:
@@ -151,7 +155,7 @@ class Rekey:
         restored = self._verification.add(share, threshold=made.config.secret_threshold)
         if restored is None:
             return None
-        if restored != made.unseal_key:
+        if restored != made.key:
             self.restart_verification(random)
             raise InvalidRequest("rekey verification failed; incorrect shares supplied")
         self._made = {share: made}
@@ -164,10 +168,13 @@ class Rekey:
             self.verification_nonce = new_uuid(random)
 
 
-def _new_shares(config: SealConfig, random: Random) -> NewShares:
-    unseal_key = random(KEY_BYTES)
-    shares = shamir.split(unseal_key, total=config.secret_shares, threshold=config.secret_threshold, random=random)
-    return NewShares(unseal_key, config, shares)
+def new_shares(config: SealConfig, random: Random) -> NewShares:
+    """Create a key and split it; an automatic seal may ask for no shares."""
+    if not config.secret_shares:
+        return NewShares(NO_KEY, config, [])
+    key = random(KEY_BYTES)
+    shares = shamir.split(key, total=config.secret_shares, threshold=config.secret_threshold, random=random)
+    return NewShares(key, config, shares)
 
 
 class RootGeneration:
@@ -206,7 +213,7 @@ class RootGeneration:
         """Discard everything."""
         self.__init__()  # type: ignore[misc]  # as in Rekey.cancel
 
-    def give(self, text: str, nonce: str, threshold: int, open_root_key: OpenRootKey) -> str | None:
+    def give(self, text: str, nonce: str, threshold: int, verify_key: VerifyKey) -> str | None:
         """Enter one share; return the one-time password once the threshold is reached, which ends the ceremony, else None.
 
         Raises:
@@ -219,10 +226,10 @@ class RootGeneration:
             raise InvalidRequest(
                 f'incorrect nonce supplied; nonce for this root generation operation is "{self.nonce}"'
             )
-        unseal_key = self._progress.add(share, threshold=threshold)
-        if unseal_key is None:
+        key = self._progress.add(share, threshold=threshold)
+        if key is None:
             return None
-        open_root_key(unseal_key)
+        verify_key(key)
         otp = self._otp
         self.cancel()
         return otp

@@ -2,7 +2,8 @@
 
 First, this node asks the cluster how many shares unseal it; that changes nothing on either side. Once enough shares were
 entered, it fetches a new challenge (the first may have expired) and opens it with the unseal key. The answer makes this node
-a member. With several nodes in `retry_join`, the first one that answers is used.
+a member. With several nodes in `retry_join`, the first one that answers is used. With an automatic seal, the challenge
+comes with the encrypted unseal key, and the node's key service replaces the shares.
 
 `system/joining.py` has the HTTP requests; `core/unsealing.py` verifies the proof.
 """
@@ -32,6 +33,7 @@ WRONG_KEY: Final = (
     "unable to retrieve stored keys: invalid key: failed to decrypt keys from storage: "
     "cipher: message authentication failed"
 )
+OTHER_SEAL: Final = "mismatching seal types between raft leader ({leader}) and follower ({own})"
 NO_CHALLENGE: Final = "failed to join raft cluster: failed to get raft challenge"
 
 
@@ -51,6 +53,10 @@ class Joiner:
         membership: makes it a member.
         may_join: whether this node neither belongs to a cluster nor is founding one.
         spawn: runs a task that the caller owns.
+        seal_type: of this node's configuration; the cluster must have the same.
+
+    Attributes:
+        on_met: called when a cluster has answered and this node should keep trying to join it.
     """
 
     def __init__(
@@ -59,8 +65,12 @@ class Joiner:
         membership: Membership,
         may_join: Callable[[], bool],
         spawn: Callable[[Coroutine[Any, Any, None]], asyncio.Task[None]],
+        seal_type: str,
     ) -> None:
         self.met: Met | None = None
+        self.on_met: Callable[[], None] = lambda: None
+        self._seal_type = seal_type
+        self._retried: tuple[Sequence[JoinTarget], bool] | None = None
         self._node_id = node_id
         self._membership = membership
         self._may_join = may_join
@@ -76,11 +86,21 @@ class Joiner:
             if not keep_trying:
                 raise InternalError(f"{NO_CHALLENGE}: {str(error)[:REASON_CHARACTERS_MAX]}") from error
             self.retry([target], is_voter=is_voter)
+        if keep_trying:
+            self.on_met()
+
+    def forget(self) -> None:
+        """Give up on the cluster that has answered, and return to the nodes of `retry`, if there are any."""
+        self.met = None
+        if self._retried is not None:
+            targets, is_voter = self._retried
+            self.retry(targets, is_voter=is_voter)
 
     def retry(self, targets: Sequence[JoinTarget], *, is_voter: bool) -> None:
         """Contact these nodes in turn until one of them answers or this node belongs to a cluster."""
         if self._retrying is not None:
             self._retrying.cancel()
+        self._retried = targets, is_voter
         self._retrying = self._spawn(self._keep_meeting(targets, is_voter=is_voter))
 
     async def _keep_meeting(self, targets: Sequence[JoinTarget], *, is_voter: bool) -> None:
@@ -90,6 +110,7 @@ class Joiner:
             except JoinFailed as error:
                 log.info("cannot join yet", extra={"reason": str(error)})
                 await asyncio.sleep(RETRY_SECONDS)
+        self.on_met()
 
     async def _meet(self, targets: Sequence[JoinTarget], *, is_voter: bool) -> None:
         """Contact these nodes until one answers.
@@ -105,10 +126,16 @@ class Joiner:
                 is_named = not target.leader_api_address or target.leader_api_address in str(error)
                 reasons.append(str(error) if is_named else f"{target.leader_api_address}: {error}")
                 continue
+            if challenge.seal_config.type != self._seal_type:
+                reasons.append(OTHER_SEAL.format(leader=challenge.seal_config.type, own=self._seal_type))
+                continue
             if self._may_join():
+                if self.met is None:
+                    log.info(
+                        "will join a cluster when unsealed", extra={"leader_api_address": target.leader_api_address}
+                    )
                 others = (other for other in targets if other != target)
                 self.met = Met((target, *others), challenge.seal_config, is_voter)
-                log.info("will join a cluster when unsealed", extra={"leader_api_address": target.leader_api_address})
             return
         raise JoinFailed("; ".join(reasons) or "there is no node to contact")
 

@@ -21,6 +21,7 @@ from msgspec import Struct
 from conclave.cluster.errors import StatementRefused
 from conclave.cluster.replica import Finding, JoinRequest, JoinTicket
 from conclave.pem import as_file
+from conclave.storage.errors import Corrupt
 from conclave.storage.seal import SealConfig
 
 MEET_SECONDS_MAX: Final = 3.0
@@ -84,11 +85,18 @@ async def ask_challenge(target: JoinTarget, node_id: str) -> Challenge:
     """
     data = await _ask(target, CHALLENGE_PATH, {"server_id": node_id})
     try:
-        config = data["seal_config"]
-        sealed = base64.b64decode(data["challenge"], validate=True)
-        return Challenge(sealed, SealConfig(int(config["secret_shares"]), int(config["secret_threshold"])))
-    except (KeyError, TypeError, ValueError) as error:
+        return Challenge(base64.b64decode(data["challenge"], validate=True), _seal_config(data))
+    except (KeyError, TypeError, ValueError, Corrupt) as error:
         raise JoinFailed(f"{target.leader_api_address} returned an invalid challenge") from error
+
+
+def _seal_config(data: dict[str, Any]) -> SealConfig:
+    if "automatic_seal" not in data:
+        return SealConfig(int(data["seal_config"]["secret_shares"]), int(data["seal_config"]["secret_threshold"]))
+    config = SealConfig.decode(base64.b64decode(data["automatic_seal"], validate=True))
+    if config.stored_key is None:
+        raise ValueError("an automatic seal needs a stored key")
+    return config
 
 
 async def hand_in(target: JoinTarget, request: JoinRequest, proof: bytes, *, is_voter: bool) -> JoinTicket:

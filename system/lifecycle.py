@@ -1,13 +1,13 @@
 """The lifecycle of a node: founding or joining a cluster, unsealing and sealing.
 
-    initialize   create the keys, found a cluster of one node, write the first records; the node stays sealed
+    initialize   create the keys, found a cluster of one node, write the first records; key shares leave the node sealed
     begin_join   ask a cluster for its number of shares; with these, this node later proves that it may join
-    unseal       collect shares; open the root key with them, and the keyring with the root key
+    unseal       get the unseal key (`unsealer.py`); open the root key with it, and the keyring with the root key
     seal         hand leadership over, then drop every key
 
-The unseal key exists in memory only while it is created, split, restored or used; it is stored nowhere. A sealed node can
-only read the three records of `storage/seal.py`. Messages and JSON recorded from a real server; source: Vault's pages
-"Seal/Unseal" and "Integrated storage".
+The unseal key exists in memory only while it is created, split, restored or used; only an automatic seal stores it,
+encrypted. A sealed node can only read the three records of `storage/seal.py`. Messages and JSON recorded from a real
+server; source: Vault's pages "Seal/Unseal" and "Integrated storage".
 """
 
 import asyncio
@@ -24,39 +24,39 @@ import conclave
 from conclave.cluster.errors import ClusterError, JoinRefused, NoQuorum, NotAlone, NotLeader
 from conclave.cluster.replica import AutopilotRules, JoinTicket, Standing
 from conclave.core import unsealing
-from conclave.core.contract import Response
 from conclave.core.errors import InternalError, InvalidRequest, RequestError, Unavailable
 from conclave.core.mounts import MountTable
 from conclave.core.policies import ROOT, PolicyStore
-from conclave.core.privileged import VaultContext
 from conclave.core.revocation import tokens_of
 from conclave.core.rotation import rotate
 from conclave.core.services import AREA_CLUSTER, AREA_MOUNTS, AREA_POLICIES, AREA_TOKENS, Services, area_id
 from conclave.core.store import RESTORING, Settlement, settlement_of
-from conclave.core.unseal_lock import present_lock, put_unseal_key
+from conclave.core.unseal_lock import present_lock
 from conclave.core.unsealing import JOIN_KEY
 from conclave.core.vault import REMOVED, Vault
-from conclave.storage import shamir
 from conclave.storage.barrier import Barrier
-from conclave.storage.errors import InvalidSealConfig, StorageError, WrongKey
+from conclave.storage.errors import InvalidSealConfig, StorageError
 from conclave.storage.keyring import KEY_BYTES, Keyring, wrap_keyring
 from conclave.storage.seal import (
     CLEAR_DIRECTORY,
     KEYRING_KEY,
     ROOT_KEY_KEY,
     SEAL_CONFIG_KEY,
+    SHAMIR,
     SealConfig,
     lock_root_key,
-    unwrap_root_key,
-    wrap_root_key,
 )
 from conclave.system.autopilot import read_rules
-from conclave.system.ceremonies import NewShares, Rekey, RootGeneration
+from conclave.system.ceremonies import Rekey, RootGeneration, new_shares
 from conclave.system.finder import Finder
-from conclave.system.joiner import WRONG_KEY, Joiner
+from conclave.system.joiner import Joiner
 from conclave.system.joining import JoinTarget
 from conclave.system.opening import Opening
+from conclave.system.recovery_keys import Recovery
+from conclave.system.resealing import Resealing, new_seal, put_seal
+from conclave.system.seals.choice import Seals
 from conclave.system.succession import Succession
+from conclave.system.unsealer import Unsealer
 
 log = logging.getLogger(__name__)
 
@@ -66,10 +66,6 @@ AUTHORITY_SECONDS_MAX: Final = 3.0
 """How long a joining node waits until the leader has checked that it has its own authority's key."""
 NOT_INITIALIZED: Final = "Vault is not initialized"
 ALREADY_INITIALIZED: Final = "Vault is already initialized"
-HALF_INITIALIZED: Final = (
-    "this node has an identity but no keys: its initialization was interrupted, or its state has not arrived yet; "
-    "if it founded its cluster, wipe its data directory and initialize again"
-)
 
 AUTHORITY_KEY: Final = "authority-key"
 NO_LOCK: Final = (
@@ -87,7 +83,7 @@ class ClusterInfo(Struct, array_like=True, frozen=True):
 
 
 class Initialized(Struct, frozen=True):
-    """The result of an initialisation, returned only once: the shares of the unseal key, and the first token."""
+    """The result of an initialisation, returned only once: the key shares or recovery keys, and the first token."""
 
     shares: list[bytes]
     root_token: str
@@ -130,6 +126,7 @@ class Lifecycle:
         vault: persists through all states.
         node: this node's data for clients and peers.
         allowances: the additional operations that the configuration allows.
+        seals: the automatic seals of the configuration.
     """
 
     def __init__(
@@ -137,19 +134,24 @@ class Lifecycle:
         vault: Vault,
         node: NodeInfo,
         allowances: Allowances | None = None,
+        seals: Seals | None = None,
     ) -> None:
         self.vault = vault
         self.node = node
         self.autopilot = AutopilotRules()
         self._unsubscribe_rules: Callable[[], None] = lambda: None
         self.allowances = allowances or Allowances()
+        self.seals = seals or Seals()
         self.rekey = Rekey()
+        self.recovery_rekey = Rekey()
         self.root_generation = RootGeneration()
-        self._progress = unsealing.Progress()
-        self._joiner = Joiner(node.node_id, vault.membership, self._may_join, vault.spawn)
+        self._joiner = Joiner(node.node_id, vault.membership, self._may_join, vault.spawn, self.seals.type)
         self._finder = Finder(vault.membership, vault.spawn)
         self.succession = Succession(vault, node.node_id)
         self._opening = Opening(vault, self.succession.stop_following)
+        self.resealing = Resealing(vault, self.seals, self.succession, self._cancel_ceremonies)
+        self._unsealer = Unsealer(vault, self.seals, self._joiner, self._opening, self.resealing)
+        self._joiner.on_met = self._unsealer.automatic.wake
         vault.on_unknown_keyring = self.succession.follow
         self._is_initializing = False
         self._authorizing: asyncio.Task[None] | None = None
@@ -160,6 +162,13 @@ class Lifecycle:
         vault.on_active = self._became_active
         vault.on_standby = self._became_standby
         vault.store.overlay.subscribe(CLEAR_DIRECTORY, self._clear_record_changed)
+
+    def start(self) -> None:
+        """Start the background work of automatic seals; it ends with the vault."""
+        self.vault.spawn(self._unsealer.automatic.run())
+        self.vault.spawn(self.resealing.upkeep.run())
+        for service in filter(None, (self.seals.current, self.seals.disabled)):
+            self.vault.spawn(service.maintain())
 
     # -- the state of this node --
 
@@ -188,10 +197,7 @@ class Lifecycle:
 
     def seal_config(self) -> SealConfig | None:
         """Return the configuration of the key shares; None while this node does not know it."""
-        stored = self.vault.store.overlay.get(SEAL_CONFIG_KEY, uncommitted=False)
-        if stored is not None:
-            return SealConfig.decode(stored)
-        return self._joiner.met.seal_config if self._joiner.met is not None else None
+        return self._unsealer.seal_config()
 
     def cluster_info(self) -> ClusterInfo | None:
         """Return the cluster's name and id; None while this node is sealed."""
@@ -201,24 +207,28 @@ class Lifecycle:
     def seal_status(self) -> dict[str, Any]:
         """Return `sys/seal-status`, in Vault's order of keys."""
         config = self.seal_config()
+        is_migrating = config is not None and self._unsealer.is_migrating(config)
+        seal_type = self.seals.type if config is None or is_migrating else config.type
         status: dict[str, Any] = {
-            "type": "shamir",
+            "type": seal_type,
             "initialized": self.is_initialized,
             "sealed": self.vault.is_sealed,
             "t": config.secret_threshold if config else 0,
             "n": config.secret_shares if config else 0,
-            "progress": self._progress.count,
-            "nonce": self._progress.nonce,
-            "recovery_seal": False,
+            "progress": self._unsealer.progress.count,
+            "nonce": self._unsealer.progress.nonce,
+            "recovery_seal": seal_type != SHAMIR,
+            **({} if seal_type == SHAMIR else {"recovery_seal_type": SHAMIR}),
             "version": self.node.version,
             "build_date": self.node.commit_date,
             "commit_date": self.node.commit_date,
-            "migration": False,
+            "migration": is_migrating,
         }
         info = self.cluster_info()
         if info is not None:
             status |= {"cluster_name": info.name, "cluster_id": info.id}
-        return status | {"storage_type": self.node.storage_type}
+        warning = self._unsealer.warning
+        return status | {"storage_type": self.node.storage_type} | ({"warnings": [warning]} if warning else {})
 
     def announce(self) -> None:
         """Send this node's data to the peers."""
@@ -240,16 +250,17 @@ class Lifecycle:
     # -- founding --
 
     async def initialize(self, secret_shares: int, secret_threshold: int) -> Initialized:
-        """Found a cluster with this node as its only member, which stays sealed.
+        """Found a cluster with this node as its only member. It stays sealed, unless its seal is automatic.
 
         Args:
-            secret_shares: number of shares of the unseal key, 1 to 255.
-            secret_threshold: number of shares required to unseal a node.
+            secret_shares: number of shares of the unseal key, 1 to 255; or of the recovery key, 0 to 255.
+            secret_threshold: number of shares required to restore that key.
 
         Raises:
             InvalidRequest: the numbers are invalid, or there is a cluster already.
+            SealFailed: the key service does not work; nothing has changed.
         """
-        config = SealConfig(secret_shares, secret_threshold)
+        config = SealConfig(secret_shares, secret_threshold, self.seals.type)
         try:
             config.validate()
         except InvalidSealConfig as error:
@@ -258,27 +269,35 @@ class Lifecycle:
             raise InvalidRequest(ALREADY_INITIALIZED)
         self._is_initializing = True
         try:
-            made = await self._found(config)
+            made = await self._create(config)
         finally:
             self._is_initializing = False
         log.info("initialized", extra={"secret_shares": secret_shares, "secret_threshold": secret_threshold})
         return made
 
-    async def _found(self, config: SealConfig) -> Initialized:
+    async def _create(self, numbers: SealConfig) -> Initialized:
+        made = new_shares(numbers, os.urandom)
+        if self.seals.current is None:
+            return Initialized(made.shares, await self._found(numbers, made.key))
+        config, unseal_key = await new_seal(self.seals.current, Recovery.of(made.key, numbers))
+        root_token = await self._found(config, unseal_key)
+        await self._opening.open_when_there(unseal_key)
+        return Initialized(made.shares, root_token)
+
+    async def _found(self, config: SealConfig, unseal_key: bytes) -> str:
+        """Write the first records, and return the root token."""
         store = self.vault.store
         cluster_id = str(uuid.uuid4())
         secrets = await self.vault.membership.bootstrap(cluster_id)
-        unseal_key, root_key = os.urandom(KEY_BYTES), os.urandom(KEY_BYTES)
+        root_key = os.urandom(KEY_BYTES)
         keyring = Keyring.generate(store.now_ns())
         transaction = store.writing()
-        transaction.put(SEAL_CONFIG_KEY, config.encode())
-        transaction.put(ROOT_KEY_KEY, wrap_root_key(unseal_key, root_key))
         transaction.put(KEYRING_KEY, wrap_keyring(root_key, keyring))
         services = self.vault.pipeline.services(transaction, Barrier(keyring), store.now_ns())
         cluster = services.area(AREA_CLUSTER)
         cluster.put(_INFO, ClusterInfo(self.node.cluster_name or f"vault-cluster-{os.urandom(4).hex()}", cluster_id))
         cluster.put(AUTHORITY_KEY, secrets["authority_key"])
-        put_unseal_key(services, unseal_key)
+        put_seal(services, config, unseal_key, root_key)
         MountTable(services.area(AREA_MOUNTS)).create_defaults(services.random, services.now_ns)
         PolicyStore(services.area(AREA_POLICIES)).create_defaults(services.now_ns)
         root_token, _ = tokens_of(services).create(
@@ -291,67 +310,44 @@ class Lifecycle:
         if await settlement_of(lambda done: store.commit(transaction, done)) is not Settlement.COMMITTED:
             raise InternalError("the first records could not be committed; wipe the data directory and try again")
         await store.flush_up_to(store.overlay.applied_index)
-        shares = shamir.split(
-            unseal_key, total=config.secret_shares, threshold=config.secret_threshold, random=os.urandom
-        )
-        return Initialized(shares, root_token)
+        return root_token
 
     # -- unsealing --
 
     def reset_progress(self) -> None:
         """Discard the entered shares, and a complete key that still waits for this node's state."""
-        self._progress.reset()
+        self._unsealer.progress.reset()
         self._opening.stop()
 
-    async def unseal(self, key: str) -> None:
+    async def unseal(self, key: str, *, is_migration: bool = False) -> None:
         """Enter one share, in hex or base64; the last required one unseals this node.
 
         A joining node first proves with the key that it may join, and becomes a member. If its state arrives after this
-        returns, unsealing continues by itself.
+        returns, unsealing continues by itself. With `is_migration`, this node migrates the seal once it is active.
 
         Raises:
             InvalidRequest: the share is malformed, the combined shares are wrong, or there is nothing to unseal.
+            SealFailed: the shares are recovery keys, and the key service does not work.
         """
         if not self.is_initialized:
             raise InvalidRequest(NOT_INITIALIZED)
         if self.vault.replica.standing is Standing.REMOVED:
             raise Unavailable(REMOVED)
-        if not self.vault.is_sealed:
-            return
-        share = unsealing.parse_share(key)
-        if not await self._is_sealed_and_up_to_date():
-            return
-        config = self.seal_config()
-        if config is None:
-            raise InvalidRequest(HALF_INITIALIZED)
-        unseal_key = self._progress.add(share, threshold=config.secret_threshold)
-        if unseal_key is None:
-            return
-        if self.vault.replica.standing is Standing.DETACHED:
-            await self._joiner.prove(unseal_key)
-            await self._opening.open_when_there(unseal_key)
-        else:
-            await self._opening.open(unseal_key)
-
-    async def _is_sealed_and_up_to_date(self) -> bool:
-        """Wait briefly for the present key shares' configuration; return whether this node is still sealed."""
-        if self.vault.replica.standing is Standing.DETACHED:
-            await self._joiner.meet_again()
-        else:
-            await self._opening.catch_up()
-        return self.vault.is_sealed
+        await self._unsealer.enter(key, is_migration=is_migration)
 
     def _clear_record_changed(self, _index: int, key: bytes) -> None:
         """Handle changes of the feed: a state that arrives, and a keyring that another node has rotated."""
         self._opening.state_changed()
-        if key == SEAL_CONFIG_KEY and not self._opening.is_behind:
-            self._progress.reset()  # there are new shares; the entered ones belong to the old key
+        self._unsealer.automatic.wake()
+        if key == SEAL_CONFIG_KEY:
+            self._unsealer.seal_config_changed()
         keys = self.vault.keys
         if key == KEYRING_KEY and keys is not None and not keys.refresh(self.vault.store):
             self.vault.on_unknown_keyring()
 
     def _state_replaced(self) -> None:
         self.announce()
+        self._unsealer.automatic.wake()
         self._cancel_ceremonies()
         self._opening.state_changed()
         self._use_rules()
@@ -360,6 +356,7 @@ class Lifecycle:
 
     def _sealed_changed(self) -> None:
         self.announce()
+        self._unsealer.automatic.wake()
         self._unsubscribe_rules()
         self._unsubscribe_rules = lambda: None
         keys = self.vault.keys
@@ -387,6 +384,7 @@ class Lifecycle:
         return None if services is None else services.area(AREA_CLUSTER).get(AUTHORITY_KEY)
 
     def _became_active(self) -> None:
+        self.resealing.upkeep.wake()
         if self._authorizing is not None:
             self._authorizing.cancel()
         self._authorizing = self.vault.spawn(self._keep_authority())
@@ -426,37 +424,16 @@ class Lifecycle:
 
     # -- ceremonies --
 
-    def open_root_key(self, unseal_key: bytes) -> bytes:
-        """Return the root key, from the newest state, which includes proposed changes.
-
-        Raises:
-            InvalidRequest: this unseal key does not open it.
-        """
-        wrapped = self.vault.store.overlay.get(ROOT_KEY_KEY, uncommitted=True)
-        assert wrapped is not None, "an initialized cluster has a root key"
-        try:
-            return unwrap_root_key(unseal_key, wrapped)
-        except WrongKey as error:
-            raise InvalidRequest(WRONG_KEY) from error
-
-    @staticmethod
-    def put_new_shares(services: Services, made: NewShares, root_key: bytes) -> None:
-        """Replace the unseal key and the root key, in the transaction of `services`."""
-        services.transaction.put(SEAL_CONFIG_KEY, made.config.encode())
-        services.transaction.put(ROOT_KEY_KEY, wrap_root_key(made.unseal_key, root_key))
-        put_unseal_key(services, made.unseal_key)
-
-    def lock_root_key(self, ctx: VaultContext, root_key: bytes) -> Response:
-        """Replace the root key, and keep the unseal key (a `succession.RootKeyStep`).
+    def lock_root_key(self, services: Services, root_key: bytes) -> None:
+        """Replace the root key, and keep the unseal key (a `succession.RootKeyWriter`).
 
         Raises:
             InvalidRequest: the present key shares were never entered at an active node.
         """
-        lock = present_lock(ctx.services, self.vault.serving_keys().lock)
+        lock = present_lock(services, self.vault.serving_keys().lock)
         if lock is None:
             raise InvalidRequest(NO_LOCK)
-        ctx.services.transaction.put(ROOT_KEY_KEY, lock_root_key(lock, root_key))
-        return Response()
+        services.transaction.put(ROOT_KEY_KEY, lock_root_key(lock, root_key))
 
     def _became_standby(self) -> None:
         """Discard ceremonies and changes that were only proposed: both belong to the leader."""
@@ -465,6 +442,7 @@ class Lifecycle:
 
     def _cancel_ceremonies(self) -> None:
         self.rekey.cancel()
+        self.recovery_rekey.cancel()
         self.root_generation.cancel()
 
     # -- sealing --
@@ -474,6 +452,7 @@ class Lifecycle:
         if self.vault.replica.standing is Standing.LEADER:
             with contextlib.suppress(ClusterError):  # without a successor, the node is sealed all the same
                 await self.vault.membership.step_down()
+        self._unsealer.hold()
         self.reset_progress()
         self.succession.stop_following()
         self.vault.seal()
@@ -485,9 +464,12 @@ class Lifecycle:
 
         Raises:
             InternalError: the cluster did not answer, and no further attempts were requested.
+            RequestError: likewise, if a node with an automatic seal could not become a member.
         """
         if self.vault.replica.standing is Standing.DETACHED:
             await self._joiner.begin(target, is_voter=is_voter, keep_trying=keep_trying)
+            if not keep_trying:
+                await self._unsealer.join_now()
         else:
             await self._finder.begin(target, keep_trying=keep_trying)
 

@@ -20,9 +20,10 @@ Source: Vault's pages "Key rotation" and "sys/rotate/root". See docs/storage.md 
 """
 
 import asyncio
+import contextlib
 import logging
 import os
-from collections.abc import Callable, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable
 from enum import IntEnum
 from hashlib import blake2b
 from typing import TYPE_CHECKING, Final, TypeAlias, cast
@@ -38,10 +39,11 @@ from conclave.core.errors import InvalidRequest, Unavailable
 from conclave.core.keys import Keys
 from conclave.core.privileged import VaultContext
 from conclave.core.services import AREA_CLUSTER, Services
+from conclave.core.store import Settlement, settlement_of
 from conclave.storage.barrier import Barrier
 from conclave.storage.errors import StorageError, WrongKey
 from conclave.storage.keyring import KEY_BYTES, unwrap, wrap
-from conclave.storage.seal import KEYRING_KEY
+from conclave.storage.seal import KEYRING_KEY, SEAL_CONFIG_KEY, SealConfig
 
 if TYPE_CHECKING:
     from conclave.core.vault import Vault
@@ -147,8 +149,10 @@ _note = msgspec.msgpack.Decoder(Note)
 _reply = msgspec.msgpack.Decoder(Reply)
 _root_keys = msgspec.msgpack.Decoder(tuple[bytes, ...])
 
+RootKeyWriter = Callable[[Services, bytes], None]
+"""Writes the record that opens the new root key, in the same entry as the change."""
 RootKeyStep = Callable[[VaultContext, bytes], Response]
-"""Writes the record that opens the new root key, in the same entry as the change, and returns the answer."""
+"""The same within a request; returns the answer."""
 
 
 def earlier_root_keys(services: Services) -> tuple[bytes, ...]:
@@ -200,6 +204,34 @@ class Succession:
             Unavailable: another change is in progress, or no other unsealed member accepted the key; nothing has changed.
             RequestError, NotLeader: as for `VaultContext.conclude`.
         """
+        async with self._changing() as root_key:
+
+            def replace(inner: VaultContext) -> Response:
+                self._replace(inner.services, root_key)
+                return step(inner, root_key)
+
+            return await ctx.conclude(lambda inner: replace(cast("VaultContext", inner)))
+
+    async def change_in_background(self, write: RootKeyWriter) -> None:
+        """Do the same as `change`, without a request.
+
+        Raises:
+            RequestError, ClusterError: the change was not committed, or its outcome is unknown.
+        """
+        vault = self._vault
+        async with self._changing() as root_key:
+            if not vault.is_active:
+                raise NotLeader("leadership was lost before the change of the root key")
+            services = vault.services(vault.serving_keys(), vault.store.writing())
+            self._replace(services, root_key)
+            write(services, root_key)
+            settlement = await settlement_of(lambda done: vault.store.commit(services.transaction, done))
+            if settlement is not Settlement.COMMITTED:
+                raise NotLeader("leadership was lost during the change of the root key")
+
+    @contextlib.asynccontextmanager
+    async def _changing(self) -> AsyncIterator[bytes]:
+        """Yield a new root key that the other members have received; the caller commits it."""
         self.require_followers()
         if self._is_changing:
             raise Unavailable(CHANGING)
@@ -208,9 +240,8 @@ class Succession:
         key_term, count = keys.barrier.keyring.active, keys.barrier.encryption_count
         try:
             await self._hand_over(keys, root_key)
-            answer = await ctx.conclude(lambda inner: self._replace(cast("VaultContext", inner), root_key, step))
+            yield root_key
             log.info("the root key was changed", extra={"key_term": keys.barrier.keyring.active})
-            return answer
         finally:
             # If nothing was proposed, the new key term must not seal anything, because no state contains it. This runs in the
             # same turn of the event loop.
@@ -246,15 +277,14 @@ class Succession:
         if late and not any(reply is not None and reply.verdict is Verdict.DONE for reply in replies):
             raise Unavailable(NOT_TAKEN)
 
-    def _replace(self, ctx: VaultContext, root_key: bytes, step: RootKeyStep) -> Response:
-        services, keys = ctx.services, self._vault.serving_keys()
+    def _replace(self, services: Services, root_key: bytes) -> None:
+        keys = self._vault.serving_keys()
         known = _known(services)
         before = rotation.rotate(services, keys, root_key)
         heirs = tuple(
             (peer.raft_id, peer.unsealing) for peer in self._vault.membership.peers() if peer.is_sealed is False
         )
         services.area(AREA_CLUSTER).put(ROOT_KEYS, known.replaced(before, heirs))
-        return step(ctx, root_key)
 
     async def _ask(self, peer: Peer, note: Note) -> Reply | None:
         """Return a member's reply; None if there is none."""
@@ -344,7 +374,9 @@ class Succession:
             if Verdict.REFUSED in verdicts:
                 break
             await asyncio.sleep(FOLLOW_RETRY_SECONDS)
-        log.error("cannot get the new root key from any member; unseal this node with the present key shares")
+        config = vault.store.overlay.get(SEAL_CONFIG_KEY, uncommitted=False)
+        if config is None or not SealConfig.decode(config).is_automatic:  # otherwise, the key service unseals it
+            log.error("cannot get the new root key from any member; unseal this node with the present key shares")
 
     async def _ask_for_later(self, peer: Peer, keys: Keys) -> Verdict:
         own = next((each for each in self._vault.membership.peers() if each.node_id == self._node_id), None)

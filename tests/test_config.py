@@ -152,6 +152,7 @@ def test_an_unknown_key_in_a_block_is_a_warning_with_its_place(loading: Loader, 
 
 
 BLOCKS = {
+    "seal": MINIMAL + 'seal "shamir" { KEY }',
     "storage": MINIMAL.replace('"inmem" {', '"raft" { path = "/d"\nKEY '),
     "storage.retry_join": MINIMAL.replace(
         '"inmem" {', '"raft" { path = "/d"\nretry_join { leader_api_addr = "http://a:1"\nKEY } '
@@ -208,7 +209,14 @@ def test_nothing_is_said_of_a_key_whose_value_asks_for_what_is_so_anyway(loading
             3,
             """socket_mode: 'rw' is not a file mode like "0660\"""",
         ),
-        (MINIMAL + 'seal "awskms" {}', 3, 'seal "awskms" is not supported: use "shamir"'),
+        (
+            MINIMAL + 'seal "ocikms" {}',
+            3,
+            (
+                'seal "ocikms" is not supported: use "shamir" or "static" or "transit" or "pkcs11" '
+                'or "awskms" or "gcpckms" or "azurekeyvault"'
+            ),
+        ),
         (MINIMAL + 'max_lease_ttl = "500ms"', 3, "max_lease_ttl: 500ms is less than 1s"),
         (
             MINIMAL + 'user_lockout "cert" {}',
@@ -527,9 +535,9 @@ BLOCKS_OF_THE_SERVER = (ServerConfig, RaftStorage, RetryJoin, Telemetry, Snapsho
 
 @pytest.mark.parametrize("kind", BLOCKS_OF_THE_SERVER)
 def test_every_key_is_used_by_the_parts_that_a_server_is_made_of(kind: type[Struct]) -> None:
-    """Those of listeners are shown one by one in `test_sockets.py`; there is one kind of seal, and no choice in it."""
+    """Those of listeners are shown one by one in `test_sockets.py`."""
     files = [file for file in Path(config.__file__).parent.glob("*.py") if not file.name.startswith("config")]
     source = "\n".join(file.read_text() for file in files)
-    names = {field.name for field in structs.fields(kind)} - {"seal"}
+    names = {field.name for field in structs.fields(kind)}
 
     assert {name for name in names if not re.search(rf"\.{name}\b", source)} == set()

@@ -205,7 +205,7 @@ class RaftOperations(Engine):
         data = {
             "challenge": base64.b64encode(challenge).decode(),
             "seal_config": {
-                "type": "shamir",
+                "type": config.type,
                 "secret_shares": config.secret_shares,
                 "secret_threshold": config.secret_threshold,
                 "pgp_keys": None,
@@ -213,6 +213,8 @@ class RaftOperations(Engine):
                 "backup": False,
             },
         }
+        if config.is_automatic:
+            data["automatic_seal"] = base64.b64encode(config.encode()).decode()
         return Response(data)
 
     @operation("storage/raft/bootstrap/answer", update=ChallengeAnswer, authenticated=False, writes=True)

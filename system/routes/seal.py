@@ -21,9 +21,9 @@ class Initialize(Struct):
     secret_threshold: Annotated[int, Meta(description="Number of shares required to unseal a node.")] = 0
     pgp_keys: Annotated[list[str], Meta(description="Not supported: must be empty.")] = []
     root_token_pgp_key: Annotated[str, Meta(description="Not supported: must be empty.")] = ""
-    stored_shares: Annotated[int, idle("a Shamir seal stores no shares")] = 0
-    recovery_shares: Annotated[int, Meta(description="Only for auto-unseal: must be 0.")] = 0
-    recovery_threshold: Annotated[int, Meta(description="Only for auto-unseal: must be 0.")] = 0
+    stored_shares: Annotated[int, idle("shares are never stored")] = 0
+    recovery_shares: Annotated[int, Meta(description="With an automatic seal: number of recovery keys, 0 to 255.")] = 0
+    recovery_threshold: Annotated[int, Meta(description="Number of recovery keys that form a quorum.")] = 0
     recovery_pgp_keys: Annotated[list[str], Meta(description="Not supported: must be empty.")] = []
 
 
@@ -32,7 +32,7 @@ class Unseal(Struct):
 
     key: Annotated[str, Meta(description="One share, in hex or base64.")] = ""
     reset: Annotated[bool, Meta(description="Discard the entered shares.")] = False
-    migrate: Annotated[bool, Meta(description="Seal migration: not supported.")] = False
+    migrate: Annotated[bool, Meta(description="The share authorises a migration to the configured seal.")] = False
 
 
 class SealOperations(Engine):
@@ -49,15 +49,26 @@ class SealOperations(Engine):
 
     @operation("init", update=Initialize, authenticated=False, while_sealed=True)
     async def initialize(self, ctx: Context, body: Initialize) -> Response:
-        """Initialise a cluster, and return the key shares and the root token, once."""
+        """Initialise a cluster, and return the key shares or recovery keys and the root token, once."""
         del ctx
         if body.pgp_keys or body.root_token_pgp_key or body.recovery_pgp_keys:
             raise InvalidRequest("encrypting shares with PGP keys is not supported")
+        if self.lifecycle.seals.current is not None:
+            return await self._initialize_automatic(body)
         if body.recovery_shares or body.recovery_threshold:
             raise InvalidRequest("recovery shares need an auto-unseal, which is not configured")
         made = await self.lifecycle.initialize(body.secret_shares, body.secret_threshold)
         data = {"keys": made.shares_hex, "keys_base64": made.shares_base64, "root_token": made.root_token}
         return Response(data, is_bare=True)
+
+    async def _initialize_automatic(self, body: Initialize) -> Response:
+        numbers = {"secret_shares": body.secret_shares, "secret_threshold": body.secret_threshold}
+        given = ",".join(name for name, number in numbers.items() if number)
+        if given:
+            raise InvalidRequest(f"parameters {given} not applicable to seal type {self.lifecycle.seals.type}")
+        made = await self.lifecycle.initialize(body.recovery_shares, body.recovery_threshold)
+        recovery = {"recovery_keys": made.shares_hex, "recovery_keys_base64": made.shares_base64} if made.shares else {}
+        return Response({"keys": [], "keys_base64": [], **recovery, "root_token": made.root_token}, is_bare=True)
 
     @operation("seal-status", read=True, authenticated=False, while_sealed=True)
     def seal_status(self, ctx: Context) -> Response:
@@ -67,16 +78,14 @@ class SealOperations(Engine):
 
     @operation("unseal", update=Unseal, authenticated=False, while_sealed=True)
     async def unseal(self, ctx: Context, body: Unseal) -> Response:
-        """Enter one key share at this node."""
+        """Enter one key share or recovery key at this node."""
         del ctx
-        if body.migrate:
-            raise InvalidRequest("seal migration is not supported: there is only one type of seal")
         if body.reset:
             self.lifecycle.reset_progress()
         elif not body.key:
             raise InvalidRequest("'key' must be specified in request body as JSON, or 'reset' set to true")
         else:
-            await self.lifecycle.unseal(body.key)
+            await self.lifecycle.unseal(body.key, is_migration=body.migrate)
         return Response(self.lifecycle.seal_status(), is_bare=True)
 
     @operation("seal", update=True, sudo=True, is_local=True)

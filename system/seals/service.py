@@ -1,0 +1,147 @@
+"""The interface of a key service, which encrypts and decrypts one small value: the unseal key.
+
+Rules it enforces:
+
+* Every call has a time limit, and none blocks the event loop.
+* Every failure is a `SealFailed` with one line that names the seal and the cause.
+* A ciphertext is used only after the service has decrypted it again. Otherwise, a missing permission would lose the vault.
+"""
+
+import asyncio
+import logging
+import os
+from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable
+from concurrent.futures import ThreadPoolExecutor
+from hashlib import blake2b
+from pathlib import Path
+from typing import Final, TypeVar
+
+from conclave.config_seals import Seal
+from conclave.core.errors import Unavailable
+from conclave.storage.seal import StoredKey
+from conclave.text import clean_value, decode_text, read_file
+
+T = TypeVar("T")
+
+CALL_SECONDS_MAX: Final = 20.0
+"""Limit of one encryption or decryption, including the login."""
+NETWORK_SECONDS_MAX: Final = 8
+"""Limit of one step of a library, so that its own message usually comes first."""
+REASON_CHARACTERS_MAX: Final = 500
+SECRET_BYTES_MAX: Final = 64 * 1024
+"""Limit of a file with a key, a token or a PIN."""
+
+
+class SealFailed(Unavailable):
+    """An automatic seal does not work; the message says why."""
+
+
+class KeyService(ABC):
+    """One key in another system.
+
+    Args:
+        block: its configuration.
+        location: the settings that identify the key; no secrets.
+
+    Attributes:
+        fingerprint: tells two seals of one type apart during a migration.
+    """
+
+    def __init__(self, block: Seal, *location: str) -> None:
+        self.type = block.type
+        self.fingerprint = blake2b("\0".join((block.type, *location)).encode(), digest_size=16).digest()
+
+    async def store(self, unseal_key: bytes) -> StoredKey:
+        """Encrypt an unseal key, and check that the service decrypts it.
+
+        Raises:
+            SealFailed: one of the two failed.
+        """
+        key_id, ciphertext = await self._bounded("encrypt", self._encrypt(unseal_key))
+        stored = StoredKey(ciphertext, key_id, self.fingerprint)
+        if await self.fetch(stored) != unseal_key:
+            raise SealFailed(f'seal "{self.type}" decrypts its own ciphertext to a different value')
+        return stored
+
+    async def fetch(self, stored: StoredKey) -> bytes:
+        """Decrypt an unseal key.
+
+        Raises:
+            SealFailed: the service cannot be reached, or refuses.
+        """
+        return await self._bounded("decrypt", self._decrypt(stored))
+
+    async def maintain(self) -> None:  # noqa: B027  # most services need nothing
+        """Keep the credentials valid while the node runs."""
+
+    @abstractmethod
+    async def _encrypt(self, plaintext: bytes) -> tuple[str, bytes]:
+        """Return the id of the key's newest version, and the ciphertext."""
+
+    @abstractmethod
+    async def _decrypt(self, stored: StoredKey) -> bytes:
+        """Return the plaintext."""
+
+    async def _bounded(self, action: str, work: Awaitable[T]) -> T:
+        try:
+            async with asyncio.timeout(CALL_SECONDS_MAX):
+                return await work
+        except TimeoutError:
+            reason = f"no answer within {CALL_SECONDS_MAX:g} seconds"
+        except Exception as error:  # noqa: BLE001  # the edge of vendors' libraries, whose errors have no common base
+            reason = " ".join(str(error).split())[:REASON_CHARACTERS_MAX] or type(error).__name__
+        raise SealFailed(f'seal "{self.type}" cannot {action}: {reason}')
+
+
+class BlockingService(KeyService):
+    """A service with a blocking library. It has one thread, so that calls that hang cannot use up the node's threads."""
+
+    def __init__(self, block: Seal, *location: str) -> None:
+        super().__init__(block, *location)
+        self._thread = ThreadPoolExecutor(1, thread_name_prefix="seal")
+
+    @abstractmethod
+    def _encrypt_blocking(self, plaintext: bytes) -> tuple[str, bytes]:
+        """See `KeyService._encrypt`."""
+
+    @abstractmethod
+    def _decrypt_blocking(self, stored: StoredKey) -> bytes:
+        """See `KeyService._decrypt`."""
+
+    async def _encrypt(self, plaintext: bytes) -> tuple[str, bytes]:
+        return await self._in_thread(lambda: self._encrypt_blocking(plaintext))
+
+    async def _decrypt(self, stored: StoredKey) -> bytes:
+        return await self._in_thread(lambda: self._decrypt_blocking(stored))
+
+    async def _in_thread(self, work: Callable[[], T]) -> T:
+        return await asyncio.get_running_loop().run_in_executor(self._thread, work)
+
+
+def silence(*loggers: str) -> None:
+    """Keep libraries out of the log: at debug level, they print requests with the unseal key."""
+    for name in loggers:
+        logging.getLogger(name).setLevel(logging.CRITICAL)
+
+
+def secret_bytes(value: str) -> bytes:
+    """Return a configured secret: the content of `file://PATH` or `env://NAME`, or else the value itself.
+
+    Raises:
+        TextError: the file cannot be read.
+        SealFailed: the variable is not set.
+    """
+    if value.startswith("file://"):
+        return read_file(Path(value.removeprefix("file://")), SECRET_BYTES_MAX)
+    if value.startswith("env://"):
+        name = value.removeprefix("env://")
+        if name not in os.environ:
+            raise SealFailed(f"the variable {name} is not set")
+        return os.fsencode(os.environ[name])
+    return os.fsencode(value)
+
+
+def secret_text(value: str, key: str) -> str:
+    """Return `secret_bytes` as a text without surrounding white space; `key` names it in errors."""
+    return clean_value(decode_text(secret_bytes(value), key))

@@ -18,6 +18,8 @@ PGP_KEYS: Final = Flag(
     "pgp-keys",
     "Comma-separated files with one public key per share, to encrypt the shares. Conclave's server refuses them.",
 )
+_KEY_NUMBERS: Final = {"secret_shares": "key-shares", "secret_threshold": "key-threshold"}
+_RECOVERY_NUMBERS: Final = {"recovery_shares": "recovery-shares", "recovery_threshold": "recovery-threshold"}
 
 
 @command(
@@ -36,26 +38,26 @@ def init(call: Call) -> int:
     """Initialise a new cluster.
 
     Creates the keys and the first root token, and shows them once. The holders of enough key shares can unseal the nodes; the
-    server stores none of the shares.
+    server stores none of the shares. With an automatic seal, the shares are recovery keys.
 
         $ conclave operator init -key-shares=5 -key-threshold=3
+        $ conclave operator init -recovery-shares=5 -recovery-threshold=3
     """
     if call.flags.boolean("status"):
         return _init_status(call)
-    body = {
-        "secret_shares": call.flags.integer("key-shares"),
-        "secret_threshold": call.flags.integer("key-threshold"),
-        "pgp_keys": public_keys(call.flags.text("pgp-keys")),
-        "root_token_pgp_key": (public_keys(call.flags.text("root-token-pgp-key")) or [""])[0],
+    flags = call.flags
+    body: dict[str, Any] = {
+        "pgp_keys": public_keys(flags.text("pgp-keys")),
+        "recovery_pgp_keys": public_keys(flags.text("recovery-pgp-keys")),
+        "root_token_pgp_key": (public_keys(flags.text("root-token-pgp-key")) or [""])[0],
     }
     with doing("Error initializing"):
         if _seal_is_automatic(call):
-            body = {
-                "recovery_shares": call.flags.integer("recovery-shares"),
-                "recovery_threshold": call.flags.integer("recovery-threshold"),
-                "recovery_pgp_keys": public_keys(call.flags.text("recovery-pgp-keys")),
-                "root_token_pgp_key": body["root_token_pgp_key"],
-            }
+            body |= {name: flags.integer(flag) for name, flag in _RECOVERY_NUMBERS.items()}
+            # The server refuses these; dropping them would create other shares than the operator expects.
+            body |= {name: flags.integer(flag) for name, flag in _KEY_NUMBERS.items() if flags.is_given(flag)}
+        else:
+            body |= {name: flags.integer(flag) for name, flag in _KEY_NUMBERS.items()}
         answer = call.client.fetch("PUT", "sys/init", {name: value for name, value in body.items() if value})
     return _show_init(call, answer, body)
 
@@ -97,8 +99,8 @@ def _show_init(call: Call, answer: dict[str, Any], sent: dict[str, Any]) -> int:
     shown = record(
         unseal_keys_b64=answer.get("keys_base64") or [],
         unseal_keys_hex=answer.get("keys") or [],
-        unseal_shares=sent.get("secret_shares", 0),
-        unseal_threshold=sent.get("secret_threshold", 0),
+        unseal_shares=sent.get("secret_shares", 1),
+        unseal_threshold=sent.get("secret_threshold", 1),
         recovery_keys_b64=answer.get("recovery_keys_base64"),
         recovery_keys_hex=answer.get("recovery_keys"),
         recovery_keys_shares=sent.get("recovery_shares", 0),
@@ -119,6 +121,18 @@ def _show_init(call: Call, answer: dict[str, Any], sent: dict[str, Any]) -> int:
             f"The shares are stored nowhere else. With fewer than {threshold} left, the data can never be read again.\n"
             '"conclave operator rotate-keys" creates new shares with the old ones.'
         )
+    elif shown["recovery_keys_b64"]:
+        call.out(
+            "Success! Vault is initialized\n\n"
+            f"Nodes unseal themselves. Give each recovery key to a different person: {shown['recovery_keys_threshold']} "
+            "of them authorise\na new root token or a seal migration. They cannot replace the seal's key: if it is lost, "
+            "so is the data."
+        )
+    else:
+        call.out(
+            "Success! Vault is initialized\n\n"
+            'There are no recovery keys yet. Create them with "conclave operator rotate-keys -target=recovery -init".'
+        )
     return EXIT_OK
 
 
@@ -133,7 +147,8 @@ def unseal(call: Call) -> int:
     """Enter one share of the unseal key.
 
     Without KEY, the share is prompted for, without echo; "-" reads it from stdin. Shares may be base64 or hex, in any order.
-    The node is unsealed once the required number of shares was entered.
+    The node is unsealed once the required number of shares was entered. With an automatic seal, enter recovery keys: after
+    `operator seal`, and with -migrate.
 
         $ conclave operator unseal
     """

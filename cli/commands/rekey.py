@@ -20,7 +20,7 @@ _FLAGS: Final = (
     Flag("cancel", "Cancel it, and discard the entered shares.", Kind.BOOLEAN),
     Flag("verify", "Verify a new share; with -init: require this verification.", Kind.BOOLEAN),
     Flag("nonce", "Nonce of the ceremony."),
-    Flag("target", "barrier or recovery.", default="barrier"),
+    Flag("target", "barrier, or recovery for the recovery keys of an automatic seal.", default="barrier"),
     Flag("backup", "Store an encrypted copy of the new shares on the server; needs -pgp-keys.", Kind.BOOLEAN),
     Flag("backup-retrieve", "Print that copy.", Kind.BOOLEAN),
     Flag("backup-delete", "Delete that copy.", Kind.BOOLEAN),
@@ -77,6 +77,8 @@ def _run(call: Call, words: _Words, base: str, backup: str) -> int:
     if flags.boolean("init"):
         with doing(f"Error initializing {words.noun}"):
             data = fetch_data(call, "POST", state, _start_body(call))
+        if data.get("complete"):  # the first recovery keys need no quorum
+            return _show_keys(call, data)
         if not data.get("pgp_fingerprints"):
             call.warn(_WARNING)
         return _show_state(call, data)

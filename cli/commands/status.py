@@ -67,8 +67,12 @@ def seal_document(seal: dict[str, Any], leadership: dict[str, Any]) -> Fields:
         if seal.get(name):
             shown[name] = seal[name]
     shown["recovery_seal"] = bool(seal.get("recovery_seal"))
+    if seal.get("recovery_seal_type"):
+        shown["recovery_seal_type"] = seal["recovery_seal_type"]
     shown["storage_type"] = seal.get("storage_type", "")
     shown["build_date"] = seal.get("build_date", "")
+    if seal.get("warnings"):
+        shown["warnings"] = seal["warnings"]
     shown["ha_enabled"] = bool(leadership.get("ha_enabled"))
     no_time = leadership.get("active_time", "").startswith("0001-")
     for name in ("is_self", "active_time", "leader_address", "leader_cluster_address"):
@@ -85,6 +89,7 @@ def status_rows(shown: dict[str, Any]) -> list[list[str]]:
     is_sealed = shown["sealed"]
     rows = [
         ["Seal Type", shown["type"]],
+        *([["Recovery Seal Type", shown["recovery_seal_type"]]] if "recovery_seal_type" in shown else []),
         ["Initialized", scalar(shown["initialized"], none="")],
         ["Sealed", scalar(is_sealed, none="")],
         ["Total Recovery Shares" if shown["recovery_seal"] else "Total Shares", cell(shown["n"])],

@@ -1,14 +1,14 @@
 """`seal "pkcs11"`: AES-GCM or RSA-OAEP with a key that stays in a hardware security module.
 
-Each call initialises the library and logs in, so that a module that was away needs no restart of the node. A refused PIN is
-not sent again, because modules lock the user after a few attempts. Source: PKCS #11 version 2.40.
+The node logs in once. After a failure it initialises the library again, so that a module that was away needs no restart. A
+refused PIN is not sent again, because modules lock the user after a few attempts. Source: PKCS #11 version 2.40.
 """
 
 import contextlib
 import os
 import threading
-from collections.abc import Iterator
-from typing import Any, Final
+from collections.abc import Callable, Iterator
+from typing import Any, Final, TypeVar
 
 import pkcs11
 from pkcs11 import MGF, Attribute, KeyType, Mechanism, ObjectClass
@@ -17,6 +17,8 @@ from conclave.config_seals import Pkcs11Seal
 from conclave.storage.keyring import NONCE_BYTES
 from conclave.storage.seal import StoredKey
 from conclave.system.seals.service import BlockingService, SealFailed, secret_text
+
+T = TypeVar("T")
 
 _GCM: Final = "gcm"
 _CLASSES: Final = {Mechanism.AES_GCM: ObjectClass.SECRET_KEY, Mechanism.RSA_PKCS_OAEP: ObjectClass.PUBLIC_KEY}
@@ -29,8 +31,33 @@ _HASHES: Final = {
     "sha512": (Mechanism.SHA512, MGF.SHA512, None),
 }
 _WRONG_PIN: Final = "the token refused the PIN; it is not tried again until it changes or the node restarts"
-_library_lock = threading.Lock()
-"""A library's state belongs to the process, and both seals of a migration may use it."""
+
+
+class _Login:
+    """The process's one session. A library's state is global, so the two seals of a migration take turns."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._open = contextlib.ExitStack()
+        self._owner: Hsm | None = None
+        self._session: Any = None
+
+    def run(self, owner: "Hsm", work: Callable[[Any], T]) -> T:
+        """Run `work` in the seal's session; in a new one if there is none, or if it fails there."""
+        with self._lock:
+            if self._owner is owner:
+                with contextlib.suppress(pkcs11.PKCS11Error):
+                    self._session.generate_random(8)  # a search in a dead session would print a traceback
+                    return work(self._session)
+            self._owner = None
+            with contextlib.suppress(pkcs11.PKCS11Error):  # a broken session cannot log out
+                self._open.close()
+            self._session = self._open.enter_context(owner.session())
+            self._owner = owner
+            return work(self._session)
+
+
+_login = _Login()
 
 
 class Hsm(BlockingService):
@@ -52,19 +79,24 @@ class Hsm(BlockingService):
         self._refused_pin: str | None = None
 
     def _encrypt_blocking(self, plaintext: bytes) -> tuple[str, bytes]:
-        with self._session() as session:
+        def encrypt(session: Any) -> tuple[str, bytes]:
             key = self._encryption_key(session)
             is_aes = key.object_class == ObjectClass.SECRET_KEY
             method, nonce = (_GCM, os.urandom(NONCE_BYTES)) if is_aes else (self._block.rsa_oaep_hash, b"")
             ciphertext = key.encrypt(plaintext, **_parameters(method, nonce))
-        return f"{method}:{self._id.hex()}:{self._block.key_label}", nonce + ciphertext
+            return f"{method}:{self._id.hex()}:{self._block.key_label}", nonce + ciphertext
+
+        return _login.run(self, encrypt)
 
     def _decrypt_blocking(self, stored: StoredKey) -> bytes:
         method, key_id, label = stored.key_id.split(":", 2)
         kind, start = (ObjectClass.SECRET_KEY, NONCE_BYTES) if method == _GCM else (ObjectClass.PRIVATE_KEY, 0)
-        with self._session() as session:
+
+        def decrypt(session: Any) -> bytes:
             key = session.get_key(kind, label=label or None, id=bytes.fromhex(key_id) or None)
             return bytes(key.decrypt(stored.ciphertext[start:], **_parameters(method, stored.ciphertext[:start])))
+
+        return _login.run(self, decrypt)
 
     def _encryption_key(self, session: Any) -> Any:
         names = {"label": self._block.key_label or None, "id": self._id or None}
@@ -77,20 +109,20 @@ class Hsm(BlockingService):
         return session.generate_key(KeyType.AES, 256, store=True, template=template, **names)
 
     @contextlib.contextmanager
-    def _session(self) -> Iterator[Any]:
+    def session(self) -> Iterator[Any]:
+        """Initialise the library, and log in."""
         pin = secret_text(self._block.pin, "pin")
         if pin == self._refused_pin:
             raise SealFailed(_WRONG_PIN)
-        with _library_lock:
-            library = pkcs11.lib(self._block.lib)
-            try:
-                with self._token(library).open(user_pin=pin, rw=self._block.generate_key) as session:
-                    yield session
-            except pkcs11.PinIncorrect:
-                self._refused_pin = pin
-                raise SealFailed(_WRONG_PIN) from None
-            finally:
-                library.finalize()
+        library = pkcs11.lib(self._block.lib)
+        try:
+            with self._token(library).open(user_pin=pin, rw=self._block.generate_key) as session:
+                yield session
+        except pkcs11.PinIncorrect:
+            self._refused_pin = pin
+            raise SealFailed(_WRONG_PIN) from None
+        finally:
+            library.finalize()
 
     def _token(self, library: Any) -> Any:
         for slot in library.get_slots(token_present=True):

@@ -1,0 +1,1 @@
+"""Automatic unseal: key services on loopback, and drills with real processes (`make seals`)."""

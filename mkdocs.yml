@@ -22,6 +22,7 @@ nav:
   - Quick start: quickstart.md
   - Run it:
       - Set up a production cluster: setup.md
+      - Automatic unseal: auto-unseal.md
       - Secrets engines and auth methods: engines.md
       - Who can read this secret?: access.md
       - Accounts in databases: databases.md
@@ -57,3 +58,4 @@ nav:
       - "0014: a new root key": adr/0014-a-new-root-key.md
       - "0015: one reader of HTTP": adr/0015-one-reader-of-http.md
       - "0016: a lease before the work": adr/0016-a-lease-before-the-work.md
+      - "0017: automatic unseal": adr/0017-automatic-unseal.md

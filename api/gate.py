@@ -17,7 +17,7 @@ from conclave.core.errors import NotFound, PermissionDenied, RequestError, Unsup
 from conclave.core.outcomes import Outcome
 
 METRICS_PATH: Final = "sys/metrics"
-REKEY_PREFIX: Final = "sys/rekey/"
+REKEY_PREFIX: Final = "sys/rekey"  # also sys/rekey-recovery-key/
 ROOT_GENERATION_PREFIX: Final = "sys/generate-root/"
 
 

@@ -10,6 +10,7 @@ import msgspec
 
 from conclave.addresses import Addresses
 from conclave.config import InmemStorage, RaftStorage, ServerConfig, UnixListener
+from conclave.config_seals import ShamirSeal
 
 LABEL_CHARACTERS: Final = 24
 """The width of the labels in the banner."""
@@ -34,6 +35,7 @@ def banner(config: ServerConfig, where: Addresses, environment: Mapping[str, str
     rows |= {"Log Level": config.log_level, "Storage": storage_name(config)}
     if isinstance(config.storage, RaftStorage):
         rows["Data Folder"] = config.storage.path
+    rows |= {"Old Seal" if seal.disabled else "Seal": seal.type for seal in config.seal}
     rows |= environment
     lines = [f"{label:>{LABEL_CHARACTERS}}: {value}" for label, value in sorted(rows.items())]
     return "==> Conclave server configuration:\n\n" + "\n".join(lines) + "\n"
@@ -55,7 +57,8 @@ def sanitized(config: ServerConfig, where: Addresses) -> dict[str, Any]:
     listeners = [
         {"type": kind, "config": listener} for kind, listener in zip(kinds, plain.pop("listener"), strict=True)
     ]
-    plain["seal"] = {"type": "shamir"}
+    plain["seal"] = {"type": next((seal.type for seal in config.seal if not seal.disabled), "shamir")}
+    plain["seals"] = [{"type": seal.type, "disabled": seal.disabled} for seal in config.seal or (ShamirSeal(),)]
     kind = storage_name(config)
     return {
         **plain,

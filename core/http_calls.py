@@ -47,6 +47,7 @@ class HttpSettings(Struct, frozen=True):
         is_insecure: whether any certificate will do.
         username: for basic authentication.
         password: likewise.
+        server_name: the name to expect in its certificate; empty: that of the address.
     """
 
     address: str
@@ -55,6 +56,7 @@ class HttpSettings(Struct, frozen=True):
     is_insecure: bool = False
     username: str = ""
     password: str = ""
+    server_name: str = ""
 
     def __repr__(self) -> str:
         return f"HttpSettings({self.address!r})"
@@ -143,10 +145,13 @@ class HttpClient:
 
         content = None if value is None else msgspec.json.encode(value)
         sent = dict(headers or {}) | ({} if content is None else {"Content-Type": "application/json"})
+        tls = {"sni_hostname": self._settings.server_name or None}
         try:
             async with (
                 asyncio.timeout(CALL_SECONDS_MAX),
-                client.stream(method, self._address + path, content=content, data=form, headers=sent) as reply,
+                client.stream(
+                    method, self._address + path, content=content, data=form, headers=sent, extensions=tls
+                ) as reply,
             ):
                 body = b""
                 async for piece in reply.aiter_bytes():

@@ -21,6 +21,7 @@ from conclave.cli.command import FORMAT, HTTP_FLAGS
 from conclave.cli.flags import Flag, Kind
 from conclave.cli.main import load
 from conclave.config_elsewhere import ELSEWHERE
+from conclave.config_seals import SEALS, Seal
 from conclave.config_values import plain_type
 from conclave.core.contract import Declaration, Engine, Operation
 from conclave.core.durations import format_duration
@@ -39,6 +40,8 @@ CONFIGURATION_BLOCKS: Final[tuple[tuple[str, type[Struct]], ...]] = (
     ('listener "tcp"', config.Listener),
     ('listener "unix"', config.UnixListener),
     ("telemetry, in listener", config.ListenerTelemetry),
+    ("seal", Seal),
+    *((f'seal "{name}"', kind) for name, kind in SEALS.items() if name != "shamir"),
     ("telemetry", config.Telemetry),
     ("snapshots", config.Snapshots),
     ('audit "TYPE" "PATH"', config.AuditDevice),
@@ -58,14 +61,11 @@ OTHER_SERVERS_FLAGS: Final = frozenset(
         "backup-delete",
         "backup-retrieve",
         "mfa",
-        "migrate",
         "namespace",
         "pgp-key",
         "pgp-keys",
         "policy-override",
         "recovery-pgp-keys",
-        "recovery-shares",
-        "recovery-threshold",
         "root-token-pgp-key",
         "unlock-key",
     }

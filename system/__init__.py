@@ -2,6 +2,9 @@
 
     routes/            the `sys/` backend: one file per topic
     lifecycle          the states of a node, from its start to its end
+    unsealer           gets the unseal key, from shares or from a key service
+    seals/             the key services of automatic seals
+    resealing, recovery_keys, retrying    migration and rotation of the seal
     opening            opens the state with an unseal key, again if necessary while the node catches up
     ceremonies         rekeying and generating root tokens, share by share
     joining, joiner, finder    how a node finds its cluster and becomes a member

@@ -45,6 +45,7 @@ from conclave.storage.transaction import Transaction
 from conclave.storage.tree import Directory
 from conclave.system.lifecycle import Allowances, Initialized, Lifecycle, NodeInfo
 from conclave.system.routes import System
+from conclave.system.seals.choice import Seals
 
 T = TypeVar("T")
 
@@ -308,7 +309,9 @@ class FakeReplica:
 class FakeVault:
     """A vault with everything around it, and short ways to use it."""
 
-    def __init__(self, node_id: str = "n1", engines: Mapping[str, Engine] | None = None) -> None:
+    def __init__(
+        self, node_id: str = "n1", engines: Mapping[str, Engine] | None = None, seals: Seals | None = None
+    ) -> None:
         self.clock = Clock()
         self.replica = FakeReplica(node_id)
         self.overlay = Overlay(MemoryState())
@@ -326,6 +329,7 @@ class FakeVault:
             self.vault,
             NodeInfo(node_id, "http://127.0.0.1:8200", cluster_name="test"),
             allowances=Allowances(audit_creation=True),
+            seals=seals,
         )
         self.pipeline.install_system(System(self.lifecycle))
         self.made: Initialized | None = None

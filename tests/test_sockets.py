@@ -86,7 +86,7 @@ def test_a_ceremony_without_a_token_is_closed_where_only_another_listener_allows
     )
 
     assert allowances(config).unauthed_rekey
-    assert [each.rules.closed_prefixes for each in listener_settings(config)] == [("sys/rekey/",), ()]
+    assert [each.rules.closed_prefixes for each in listener_settings(config)] == [("sys/rekey",), ()]
 
 
 def everywhere(storage: RaftStorage | InmemStorage, **keys: Any) -> ServerConfig:

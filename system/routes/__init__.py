@@ -5,7 +5,8 @@
     mounts      mounts, auth, remount, internal/ui       policies  policies, capabilities
     leases      leases                                   tools     wrapping, tools, plugins, loggers
     audit       audit, audit-hash                        usage     version-history, locked-users
-    ceremonies  rotate/root, rekey, generate-root        telemetry  metrics
+    ceremonies  generate-root                            telemetry  metrics
+    rekeying    rotate/root, rotate/recovery, rekey
     snapshots   storage/raft/snapshot                passwords  policies/password
     quotas      quotas                                  configuration  config/cors, reload, headers
     inspection  internal/inspect, raw                monitor   monitor, in-flight-req
@@ -32,6 +33,7 @@ from conclave.system.routes.passwords import PasswordOperations
 from conclave.system.routes.policies import PolicyOperations
 from conclave.system.routes.quotas import QuotaOperations
 from conclave.system.routes.raft import RaftOperations
+from conclave.system.routes.rekeying import RekeyOperations
 from conclave.system.routes.seal import SealOperations
 from conclave.system.routes.snapshots import SnapshotOperations
 from conclave.system.routes.specs import SpecOperations
@@ -54,6 +56,7 @@ class System(
     SpecOperations,
     AuditOperations,
     CeremonyOperations,
+    RekeyOperations,
     UsageOperations,
     TelemetryOperations,
     SnapshotOperations,

@@ -22,6 +22,7 @@ nav:
   - Quick start: quickstart.md
   - Run it:
       - Set up a production cluster: setup.md
+      - Automatic unseal: auto-unseal.md
       - Secrets engines and auth methods: engines.md
       - Single sign-on: single-sign-on.md
       - Let pods log in: pods.md
@@ -63,3 +64,4 @@ nav:
       - "0015: one reader of HTTP": adr/0015-one-reader-of-http.md
       - "0016: a lease before the work": adr/0016-a-lease-before-the-work.md
       - "0017: client certificates": adr/0017-client-certificates.md
+      - "0017: automatic unseal": adr/0017-automatic-unseal.md

@@ -51,6 +51,7 @@ class HttpSettings(Struct, frozen=True):
         is_insecure: whether any certificate will do.
         username: for basic authentication.
         password: likewise.
+        server_name: the name to expect in its certificate; empty: that of the address.
     """
 
     address: str
@@ -59,6 +60,7 @@ class HttpSettings(Struct, frozen=True):
     is_insecure: bool = False
     username: str = ""
     password: str = ""
+    server_name: str = ""
 
     def __repr__(self) -> str:
         return f"HttpSettings({self.address!r})"
@@ -151,11 +153,14 @@ class HttpClient:
         content, sent = value, dict(headers or {})
         if value is not None and not isinstance(value, bytes):
             content, sent["Content-Type"] = msgspec.json.encode(value), "application/json"
+        tls = {"sni_hostname": self._settings.server_name or None}
         try:
             async with (
                 asyncio.timeout(CALL_SECONDS_MAX),
                 self._places,
-                client.stream(method, self._address + path, content=content, data=form, headers=sent) as reply,
+                client.stream(
+                    method, self._address + path, content=content, data=form, headers=sent, extensions=tls
+                ) as reply,
             ):
                 body = b""
                 async for piece in reply.aiter_bytes():

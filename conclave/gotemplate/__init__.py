@@ -13,9 +13,10 @@
 * `times`      times in Go's layouts
 
 Data are Python's: dict (Go's map[string]interface {}), list, str, bytes, int, float, bool and None. A `Record` is a dict with
-fixed fields, like a Go struct: a name that it lacks is an error, while a missing key of a map prints as `<no value>`.
+fixed fields, like a Go struct: a name that it lacks is an error, while a missing key of a map prints as `<no value>`. A
+`Receiver` has methods.
 
-Not supported: complex numbers, channels and method calls. Steps and output are limited, so every template ends.
+Not supported: complex numbers and channels. Steps and output are limited, so every template ends.
 
 Source: the documentation of Go's packages text/template and fmt.
 """

@@ -12,7 +12,7 @@ from conclave.gotemplate import nodes
 from conclave.gotemplate.errors import TemplateError
 from conclave.gotemplate.functions import BUILTINS, LAZY, Declared, declare, fitted
 from conclave.gotemplate.parser import parse
-from conclave.gotemplate.values import MISSING, Record, is_nothing, is_true, printed, type_name
+from conclave.gotemplate.values import MISSING, Receiver, Record, is_nothing, is_true, printed, type_name
 
 STEPS_MAX: Final = 500_000
 OUTPUT_CHARACTERS_MAX: Final = 16 * 1024 * 1024
@@ -223,7 +223,9 @@ class _Run:
             return self._function(first, arguments, dot, last, command)
         if arguments or last is not _NONE_GIVEN:
             if isinstance(first, (nodes.Field, nodes.Variable, nodes.Chain)) and first.names:
-                self._fail(first, f"{first.names[-1]} is not a method but has arguments")
+                name = first.names[-1]
+                receiver = self._fields(first, self._base(first, dot), first.names[:-1])
+                return self._apply(name, self._method(first, receiver, name), first, arguments, dot, last, command)
             self._fail(first, f"can't give argument to non-function {first}")
         if isinstance(first, nodes.Nil):
             self._fail(first, "nil is not a command")
@@ -237,19 +239,31 @@ class _Run:
                 return None
             case nodes.Constant():
                 return node.value
-            case nodes.Field():
-                return self._fields(node, dot, node.names)
-            case nodes.Variable():
-                value = next(value for name, value in reversed(self._variables) if name == node.name)
-                return self._fields(node, value, node.names)
+            case nodes.Field() | nodes.Variable() | nodes.Chain():
+                return self._fields(node, self._base(node, dot), node.names)
             case nodes.Function():
                 return self._function(node, [], dot, _NONE_GIVEN, node)
-            case nodes.Chain():
-                return self._fields(node, self._operand(node.inner, dot), node.names)
         return self._pipe(node, dot)
+
+    def _base(self, node: nodes.Field | nodes.Variable | nodes.Chain, dot: Any) -> Any:
+        """Return the value in front of the node's field names."""
+        if isinstance(node, nodes.Variable):
+            return next(value for name, value in reversed(self._variables) if name == node.name)
+        return self._operand(node.inner, dot) if isinstance(node, nodes.Chain) else dot
+
+    def _method(self, node: nodes.Operand, receiver: Any, name: str) -> Declared:
+        if not isinstance(receiver, Receiver):
+            self._fail(node, f"{name} is not a method but has arguments")
+        method = receiver.methods().get(name)
+        if method is None:
+            self._fail(node, f"can't evaluate field {name} in type {type_name(receiver)}")
+        return declare({name: method})[name]
 
     def _fields(self, node: nodes.Operand, value: Any, names: tuple[str, ...]) -> Any:
         for depth, name in enumerate(names):
+            if isinstance(value, Receiver) and name in value.methods():
+                value = self._apply(name, self._method(node, value, name), node, [], None, _NONE_GIVEN, node)
+                continue
             if value is MISSING or (value is None and not depth):
                 if self._is_strict:
                     self._fail(node, f'nil data; no entry for key "{name}"')
@@ -273,11 +287,22 @@ class _Run:
     ) -> Any:
         if node.name in LAZY:
             return self._decide(node, arguments, dot, last)
-        function = self._functions[node.name]
+        return self._apply(node.name, self._functions[node.name], node, arguments, dot, last, whole)
+
+    def _apply(
+        self,
+        name: str,
+        function: Declared,
+        node: nodes.Operand,
+        arguments: list[nodes.Operand],
+        dot: Any,
+        last: Any,
+        whole: nodes.Command | nodes.Operand,
+    ) -> Any:
         given = len(arguments) + (last is not _NONE_GIVEN)
         if given < function.required or (given > len(function.parameters) and function.rest is None):
             wanted = f"at least {function.required}" if function.rest is not None else f"{len(function.parameters)}"
-            self._fail(node, f"wrong number of args for {node.name}: want {wanted} got {given}")
+            self._fail(node, f"wrong number of args for {name}: want {wanted} got {given}")
         kinds = function.parameters + (function.rest,) * (given - len(function.parameters))
         values = []
         for argument, kind in zip(arguments, kinds, strict=False):
@@ -287,7 +312,7 @@ class _Run:
         try:
             return function.call(*values)
         except ValueError as error:
-            self._fail(whole, f"error calling {node.name}: {error}")
+            self._fail(whole, f"error calling {name}: {error}")
 
     def _fitted(self, node: nodes.Operand, value: Any, kind: Any) -> Any:
         try:

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from conclave.gotemplate.values import MISSING, Record, float_text, printed, type_name
+from conclave.gotemplate.values import MISSING, Record, bytes_of, float_text, printed, type_name
 
 WIDTH_MAX: Final = 100_000
 """A larger width or precision is an error, as in Go, where the limit is a million."""
@@ -181,7 +181,7 @@ def _float(value: float, form: _Form) -> str:
 
 def _text(value: str | bytes, form: _Form) -> str:
     if form.verb in "xX":
-        data = value.encode() if isinstance(value, str) else value
+        data = bytes_of(value) if isinstance(value, str) else value
         data = data if form.precision < 0 else data[: form.precision]
         separator = " " if " " in form.flags else ""
         prefix = "0x" if "#" in form.flags and data else ""

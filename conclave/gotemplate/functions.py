@@ -9,13 +9,23 @@ A function is a Python function with annotated parameters, whose types are check
 import inspect
 from collections.abc import Callable, Mapping
 from types import CodeType
-from typing import Any, Final
+from typing import Any, Final, get_origin
 from urllib.parse import quote_plus
 
 from msgspec import Struct, structs
 
 from conclave.gotemplate.formatting import sprint, sprintf
-from conclave.gotemplate.values import MISSING, Record, is_equal, is_less, is_nothing, is_true, printed, type_name
+from conclave.gotemplate.values import (
+    MISSING,
+    Record,
+    bytes_of,
+    is_equal,
+    is_less,
+    is_nothing,
+    is_true,
+    printed,
+    type_name,
+)
 
 _GO_TYPES: Final[dict[Any, str]] = {
     int: "int", float: "float64", str: "string", bool: "bool", list: "[]interface {}", dict: "map[string]interface {}",
@@ -66,7 +76,8 @@ def _inspected(function: Callable[..., Any]) -> Declared:
     rest = None
     required = 0
     for parameter in inspect.signature(function, eval_str=True).parameters.values():
-        kind = parameter.annotation if parameter.annotation in _GO_TYPES else Any
+        annotated = get_origin(parameter.annotation) or parameter.annotation
+        kind = annotated if annotated in _GO_TYPES else Any
         if parameter.kind is parameter.VAR_POSITIONAL:
             rest = kind
         elif parameter.kind is not parameter.KEYWORD_ONLY:
@@ -113,7 +124,7 @@ def _at_most(first: Any, second: Any) -> bool:
 
 def _length(value: Any) -> int:
     if isinstance(value, str):
-        return len(value.encode())
+        return len(bytes_of(value))
     if isinstance(value, (bytes, list, tuple, dict)) and not isinstance(value, Record):
         return len(value)
     raise ValueError("len of nil pointer" if is_nothing(value) else f"len of type {type_name(value)}")
@@ -134,7 +145,7 @@ def _index(value: Any, *keys: Any) -> Any:
             raise unfit(f"can't index item of type {type_name(value)}")
         if type(key) is not int:
             raise ValueError(f"cannot index slice/array with type {type_name(key)}")
-        items = value.encode() if isinstance(value, str) else value
+        items = bytes_of(value) if isinstance(value, str) else value
         if not 0 <= key < len(items):
             raise ValueError(f"index out of range: {key}")
         value = items[key]
@@ -148,7 +159,7 @@ def _slice(value: Any, *bounds: Any) -> Any:
         raise ValueError(
             f"too many slice indexes: {len(bounds)}" if len(bounds) > 3 else "cannot 3-index slice a string"
         )
-    items = value.encode() if isinstance(value, str) else value
+    items = bytes_of(value) if isinstance(value, str) else value
     start = bounds[0] if bounds else 0
     end = bounds[1] if len(bounds) > 1 else len(items)
     for bound in bounds:

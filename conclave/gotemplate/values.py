@@ -4,11 +4,26 @@ Go's rules, for Python's types. `MISSING` is the value of a key that a map lacks
 """
 
 import math
+from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 
 class Record(dict[str, Any]):
     """A map with fixed fields, like a Go struct: accessing an unknown field is an error, not a missing value."""
+
+
+class Number(str):
+    """A number of a JSON document, like Go's json.Number: it is printed and compared as its text."""
+
+    __slots__ = ()
+
+
+class Receiver:
+    """A value with methods, which templates call by name: `scratch.Set "a" 1`."""
+
+    def methods(self) -> Mapping[str, Callable[..., Any]]:
+        """Return the methods by name; they are declared like functions."""
+        raise NotImplementedError
 
 
 class Missing:
@@ -24,6 +39,7 @@ _TYPES: Final[dict[type, str]] = {
     int: "int",
     float: "float64",
     str: "string",
+    Number: "json.Number",
     bytes: "[]uint8",
     list: "[]interface {}",
     tuple: "[]interface {}",
@@ -33,6 +49,16 @@ _TYPES: Final[dict[type, str]] = {
 }
 _EXPONENT_MIN: Final = -4
 _EXPONENT_MAX: Final = 6
+
+
+def bytes_of(text: str) -> bytes:
+    """Return the bytes of a text. Go's strings may hold any bytes; those outside UTF-8 are surrogates here."""
+    return text.encode(errors="surrogateescape")
+
+
+def text_of(data: bytes) -> str:
+    """Return any bytes as a text; the reverse of `bytes_of`."""
+    return data.decode(errors="surrogateescape")
 
 
 def type_name(value: object) -> str:

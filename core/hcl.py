@@ -99,13 +99,14 @@ class Document(Struct, frozen=True):
     source: str
 
 
-def parse(text: str, source: str = "", *, allows_colons: bool = True) -> Document:
+def parse(text: str, source: str = "", *, allows_colons: bool = True, reads_octal: bool = False) -> Document:
     """Parse a text: JSON if its first character is a brace, else HCL.
 
     Args:
         text: the whole text.
         source: the file's name, for messages.
         allows_colons: whether to accept `key: value` as `key = value` outside JSON, which HCL does not allow.
+        reads_octal: whether a number with a leading zero is octal, as in `mode = 0600`.
 
     Raises:
         HclError: it is neither.
@@ -114,7 +115,8 @@ def parse(text: str, source: str = "", *, allows_colons: bool = True) -> Documen
     if not _is_unicode(text):
         raise HclError("the text is not valid Unicode", 1, source)
     is_json = text.lstrip(_BLANK).startswith("{")
-    return Document(_Parser(text, source, is_json=is_json, allows_colons=is_json or allows_colons).document(), source)
+    parser = _Parser(text, source, is_json=is_json, allows_colons=is_json or allows_colons, reads_octal=reads_octal)
+    return Document(parser.document(), source)
 
 
 def _labelled(item: Item, wanted: int, source: str) -> Iterator[Item]:
@@ -193,11 +195,12 @@ class _Parser:
         _start, _end: its position.
     """
 
-    def __init__(self, text: str, source: str, *, is_json: bool, allows_colons: bool) -> None:
+    def __init__(self, text: str, source: str, *, is_json: bool, allows_colons: bool, reads_octal: bool) -> None:
         self._text = text
         self._source = source
         self._is_json = is_json
         self._allows_colons = allows_colons
+        self._reads_octal = reads_octal
         self._line_ends: list[int] = []
         self._depth = 0
         self._end = 0
@@ -375,6 +378,8 @@ class _Parser:
         try:
             if "x" in digits:
                 return int(digits, 16)
+            if self._reads_octal and re.fullmatch("0[0-7]+", digits):
+                return int(digits, 8)
             return _finite(digits) if set(digits) & set(".e") else int(digits)
         except OverflowError:
             raise self._error(f"number too large: {self._value}") from None

@@ -12,10 +12,11 @@ import re
 import socket
 import ssl
 import time
+from base64 import b64encode
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from typing import IO, Any, Final, NamedTuple
-from urllib.parse import SplitResult, quote, urlencode, urljoin, urlsplit
+from urllib.parse import SplitResult, quote, unquote, urlencode, urljoin, urlsplit
 
 from conclave.cli.document import compact_json, parse_json
 from conclave.cli.errors import CommandError, OutputOnly, Refused, ServerError, Unreachable
@@ -317,15 +318,33 @@ class Client:
         return connection.getresponse()
 
     def _connect(self, sent: _Request) -> http.client.HTTPConnection:
-        settings = self.settings
-        if settings.address.startswith("unix://"):
-            return _UnixConnection(settings.address.removeprefix("unix://"), settings.timeout_seconds)
-        parts = _parts(sent.url)
-        if parts.scheme not in ("http", "https") or not parts.hostname:
-            raise Unreachable(f'{sent.method.capitalize()} "{sent.url}": unsupported protocol scheme "{parts.scheme}"')
-        if parts.scheme == "http":
-            return http.client.HTTPConnection(parts.hostname, parts.port, timeout=settings.timeout_seconds)
-        return _TlsConnection(parts.hostname, parts.port, settings)
+        return connection_to(sent.method, sent.url, self.settings, lambda: tls_context(self.settings))
+
+
+def connection_to(
+    method: str, url: str, settings: Settings, context: Callable[[], ssl.SSLContext], proxy: str = ""
+) -> http.client.HTTPConnection:
+    """Return a connection that opens with its first request; HTTPS goes through the HTTP proxy at `proxy`, if given.
+
+    Raises:
+        Unreachable: the URL is invalid.
+    """
+    if settings.address.startswith("unix://"):
+        return _UnixConnection(settings.address.removeprefix("unix://"), settings.timeout_seconds)
+    parts = _parts(url)
+    if parts.scheme not in ("http", "https") or not parts.hostname:
+        raise Unreachable(f'{method.capitalize()} "{url}": unsupported protocol scheme "{parts.scheme}"')
+    if parts.scheme == "http":
+        return http.client.HTTPConnection(parts.hostname, parts.port, timeout=settings.timeout_seconds)
+    name = settings.tls_server_name or parts.hostname
+    if not proxy:
+        return _TlsConnection(parts.hostname, parts.port, name, settings.timeout_seconds, context())
+    via = _parts(proxy)
+    connection = _TlsConnection(via.hostname or "", via.port or 80, name, settings.timeout_seconds, context())
+    login = b64encode(unquote(f"{via.username}:{via.password or ''}").encode()).decode()
+    headers = {"Proxy-Authorization": f"Basic {login}"} if via.username else {}
+    connection.set_tunnel(parts.hostname, parts.port or 443, headers)
+    return connection
 
 
 class Feed:
@@ -371,17 +390,18 @@ class _UnixConnection(http.client.HTTPConnection):
 
 
 class _TlsConnection(http.client.HTTPSConnection):
-    """HTTP over TLS, with the certificates and server name of the settings."""
+    """HTTP over TLS, to a server whose certificate may have another name than its address."""
 
-    def __init__(self, host: str, port: int | None, settings: Settings) -> None:
-        self._context_of_settings = tls_context(settings)
-        super().__init__(host, port, timeout=settings.timeout_seconds, context=self._context_of_settings)
-        self._name = settings.tls_server_name or host
+    def __init__(
+        self, host: str, port: int | None, name: str, timeout_seconds: float | None, context: ssl.SSLContext
+    ) -> None:
+        super().__init__(host, port, timeout=timeout_seconds, context=context)
+        self._tls = context
+        self._name = name
 
     def connect(self) -> None:
-        plain = socket.create_connection((self.host, self.port), self.timeout)
-        plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self.sock = self._context_of_settings.wrap_socket(plain, server_hostname=self._name)
+        http.client.HTTPConnection.connect(self)
+        self.sock = self._tls.wrap_socket(self.sock, server_hostname=self._name)
 
 
 def _parts(url: str) -> SplitResult:

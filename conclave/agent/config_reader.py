@@ -1,0 +1,234 @@
+"""Reads the configuration from HCL and JSON files, and checks that its blocks fit together.
+
+A block's label may be written as its key `type`. Lists of blocks are combined from all files; otherwise the last value
+applies. Unknown keys are warnings, but errors in templates and `exec`, as in Vault.
+"""
+
+import re
+import signal
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Any, Final, get_args, get_origin
+
+from msgspec import Struct, structs
+
+from conclave.agent import config as blocks
+from conclave.agent.config import METHODS, Config
+from conclave.agent.errors import AgentError
+from conclave.config_values import WrongValue, convert, is_empty
+from conclave.core.hcl import HclError, Item, Object, parse
+from conclave.text import TextError, decode_text, read_file
+
+_LABELS: Final[Mapping[type, str]] = {
+    **dict.fromkeys((blocks.Method, blocks.Sink, blocks.Listener, blocks.Persist), "type"),
+    blocks.EnvTemplate: "name",
+}
+_ALIASES: Final[Mapping[type, Mapping[str, str]]] = {
+    Config: {"templates": "template", "openbao": "vault"},
+    blocks.AutoAuth: {"sinks": "sink"},
+    blocks.SinkFile: {"uid": "owner", "gid": "group"},
+    blocks.FileTemplate: {"uid": "user", "gid": "group", "function_blacklist": "function_denylist"},
+    blocks.Listener: {"proxy_api": "agent_api"},
+}
+_STRICT: Final = (blocks.FileTemplate, blocks.EnvTemplate, blocks.Exec)
+_AGENT_ONLY: Final = ("template", "env_template", "exec")
+_PARTS: Final = frozenset({"auto-auth", "caching", "proxying", "templating"})
+
+
+def load(paths: Sequence[Path], overrides: Mapping[str, object], *, is_proxy: bool = False) -> tuple[Config, list[str]]:
+    """Return the configuration in files or folders, and its warnings; `overrides` replaces top-level keys.
+
+    Raises:
+        AgentError: a file cannot be read or is invalid.
+    """
+    values: dict[str, Any] = {}
+    warnings: list[str] = []
+    try:
+        for file in _files(paths):
+            body = parse(decode_text(read_file(file), str(file)), str(file), reads_octal=True).body
+            _Reader(str(file), warnings).collect(Config, body.items, values)
+        for field in structs.fields(Config):
+            if field.encode_name in overrides:
+                values[field.name] = convert(field, overrides[field.encode_name])
+    except (HclError, TextError, WrongValue, OSError) as error:
+        raise AgentError(str(error)) from error
+    if is_proxy:
+        warnings += [f"{key} is ignored: it needs `conclave agent`" for key in _AGENT_ONLY if values.pop(key, None)]
+    config = Config(**values)
+    for conflict in _conflicts(config):
+        raise AgentError("; ".join([conflict, *warnings[:3]]))
+    return config, warnings
+
+
+def _files(paths: Sequence[Path]) -> Iterator[Path]:
+    for path in paths:
+        yield from sorted([*path.glob("[!.#]*.hcl"), *path.glob("[!.#]*.json")]) if path.is_dir() else [path]
+
+
+class _Reader:
+    """Converts the items of one file."""
+
+    def __init__(self, source: str, warnings: list[str]) -> None:
+        self._source = source
+        self._warnings = warnings
+
+    def collect(self, kind: type[Struct], items: Sequence[Item], values: dict[str, Any]) -> None:
+        """Add the items to `values`, by the field names of `kind`."""
+        fields = {field.encode_name: field for field in structs.fields(kind)}
+        for item in sorted(items, key=lambda item: item.key != "type"):
+            field = fields.get(_ALIASES.get(kind, {}).get(item.key, item.key))
+            if field is None and kind in _STRICT:
+                raise HclError(f"unknown key {item.key!r}", item.line, self._source)
+            if field is None:
+                self._warnings.append(f"{self._source}:{item.line}: {item.key} is not supported and has no effect")
+            elif not is_empty(item.value):
+                try:
+                    self._take(field, item, values)
+                except WrongValue as error:
+                    raise HclError(str(error), item.line, self._source) from error
+
+    def _take(self, field: structs.FieldInfo, item: Item, values: dict[str, Any]) -> None:
+        kind = next(iter(get_args(field.type)), field.type)  # of a list's elements, or without None
+        if kind is Struct:
+            kind = _method_config(values.get("type", ""))
+        if kind in _CONVERSIONS:
+            try:
+                values[field.name] = _CONVERSIONS[kind](item.value)
+            except WrongValue as error:
+                raise WrongValue(f"{item.key}: {error}") from error
+        elif not (isinstance(kind, type) and issubclass(kind, Struct)):
+            values[field.name] = convert(field, item.value)
+        elif get_origin(field.type) is tuple:
+            values[field.name] = (*values.get(field.name, ()), *self._blocks(kind, item))
+        else:
+            for block in self._blocks(kind, item):
+                if kind is blocks.Method and field.name in values:
+                    raise WrongValue("auto_auth takes exactly one method")
+                values[field.name] = block
+
+    def _blocks(self, kind: type[Struct], item: Item) -> Iterator[Struct]:
+        """Yield the blocks of an item in any of their spellings."""
+        if kind is blocks.Wait and isinstance(item.value, str):
+            pairs = zip(("min", "max"), item.value.split(":", 1), strict=False)
+            yield self._block(kind, item, [Item(key, (), value, item.line) for key, value in pairs])
+            return
+        for body in item.value if isinstance(item.value, list) else [item.value]:
+            if not isinstance(body, Object) or len(item.labels) > (kind in _LABELS):
+                raise WrongValue(f"{item.key} must be a block with {'one' if kind in _LABELS else 'no'} label")
+            is_nested = all(isinstance(each.value, Object | list) and each.key != "config" for each in body.items)
+            if item.labels:
+                yield self._block(kind, item, [Item(_LABELS[kind], (), item.labels[0], item.line), *body.items])
+            elif kind in _LABELS and body.items and is_nested:  # JSON: {"LABEL": {…}}, or "sinks": [{"sink": {…}}]
+                for inner in body.items:
+                    labels = inner.labels if inner.key == "sink" else (inner.key,)
+                    yield from self._blocks(kind, Item(item.key, labels, inner.value, inner.line))
+            else:
+                yield self._block(kind, item, body.items)
+
+    def _block(self, kind: type[Struct], item: Item, items: Sequence[Item]) -> Struct:
+        if kind is blocks.Method and not any(each.key == "config" and each.value for each in items):
+            items = [*items, Item("config", (), Object((), item.line), item.line)]
+        values: dict[str, Any] = {}
+        self.collect(kind, items, values)
+        for field in structs.fields(kind):
+            if field.required and not values.get(field.name):
+                raise WrongValue(f"{item.key}: {field.encode_name} is missing")
+        block = kind(**values)
+        if fault := _fault(block):
+            raise WrongValue(f"{item.key}: {fault}")
+        return block
+
+
+def _method_config(name: str) -> type[Struct]:
+    if name not in METHODS:
+        raise WrongValue(f"the method's type {name!r} is not one of {', '.join(METHODS)}")
+    return METHODS[name]
+
+
+def _fault(block: Struct) -> str:
+    """Describe a contradiction between the keys of a block; "" if there is none."""
+    match block:
+        case blocks.AnyTemplate() if bool(block.source) == bool(block.contents):
+            return "set either source or contents"
+        case blocks.FileTemplate() if block.command and block.exec:
+            return "set either command or exec"
+        case blocks.Wait() if 0 < block.max_seconds < block.min_seconds:
+            return "min is greater than max"
+        case blocks.Method() if block.min_backoff_seconds > block.max_backoff_seconds:
+            return "min_backoff is greater than max_backoff"
+        case blocks.Method(config=blocks.TokenFile()) if block.wrap_seconds:
+            return "token_file has no login to wrap; set wrap_ttl in the sink"
+        case blocks.Sink() if bool(block.dh_type) != bool(block.dh_path):
+            return "dh_type and dh_path must be set together"
+        case blocks.Sink(dh_type="") if block.aad or block.aad_env_var or block.derive_key:
+            return "aad, aad_env_var and derive_key need dh_type"
+        case blocks.Listener(type="unix", place=""):
+            return "address is missing"
+        case blocks.Listener(type="tcp", tls_disable=False, tls_cert_file=""):
+            return "set tls_cert_file and tls_key_file, or tls_disable"
+    return ""
+
+
+def _conflicts(config: Config) -> Iterator[str]:
+    auth = config.auto_auth
+    uses_token = bool(config.template or config.env_template or config.lending != "false")
+    if not (auth or config.cache or config.listener):
+        yield "there is no auto_auth, cache or listener block"
+    if bool(config.exec) != bool(config.env_template):
+        yield "exec and env_template must be used together"
+    if config.env_template and (config.template or config.api_proxy):
+        yield "env_template cannot be combined with template or api_proxy"
+    if not auth and (uses_token or config.exit_after_auth):
+        yield "templates, use_auto_auth_token and exit_after_auth need an auto_auth block"
+    if auth and not (auth.sink or uses_token):
+        yield "auto_auth needs a sink, a template or use_auto_auth_token"
+    if auth and auth.method.wrap_seconds and (uses_token or len(auth.sink) != 1 or auth.sink[0].wrap_seconds):
+        yield "a method with wrap_ttl needs exactly one sink without wrap_ttl, and no template or use_auto_auth_token"
+    if config.api_proxy and not config.listener:
+        yield "api_proxy needs a listener"
+    if config.cache and not (config.listener or config.template or config.env_template):
+        yield "cache needs a listener or a template"
+    for part in {*config.disable_idle_connections, *config.disable_keep_alives} - _PARTS:
+        yield f"disable_idle_connections, disable_keep_alives: {part!r} is not one of {', '.join(sorted(_PARTS))}"
+    targets = [each.destination for each in config.template] + [each.name for each in config.env_template]
+    yield from (f"several templates write {target}" for target in targets if targets.count(target) > 1)
+
+
+def _verbatim(value: object) -> str:
+    if not isinstance(value, str):
+        raise WrongValue("expected a text")
+    return value
+
+
+def _mode(value: object) -> int:
+    if isinstance(value, str) and re.fullmatch("0*[0-7]{1,4}", value.strip()):
+        return int(value, 8)
+    if type(value) is not int or not 0 <= value <= 0o777:
+        raise WrongValue('expected a file mode like "0640"')
+    return value
+
+
+def _command(value: object) -> tuple[str, ...]:
+    return tuple(map(_verbatim, value if isinstance(value, list) else [value]))
+
+
+def _share(value: object) -> float:
+    if not re.fullmatch(r"0?\.0*[1-9][0-9]*|1(\.0*)?", str(value)):
+        raise WrongValue("expected a number above 0 and up to 1")
+    return float(str(value))
+
+
+def _signal(value: object) -> signal.Signals:
+    try:
+        return signal.Signals[str(value).strip().upper()]
+    except KeyError:
+        raise WrongValue('expected the name of a signal, like "SIGTERM"') from None
+
+
+_CONVERSIONS: Final[Mapping[object, Callable[[object], object]]] = {
+    blocks.Verbatim: _verbatim,
+    blocks.Mode: _mode,
+    blocks.Command: _command,
+    blocks.Share: _share,
+    signal.Signals: _signal,
+}

@@ -1,0 +1,18 @@
+"""The agent's errors. Each message is one line without secrets."""
+
+
+class AgentError(Exception):
+    """A step failed; the message says why."""
+
+
+class Rejected(AgentError):
+    """The server answered with an error status."""
+
+    def __init__(self, text: str, status: int) -> None:
+        super().__init__(text)
+        self.status = status
+
+
+def is_final(error: AgentError) -> bool:
+    """Tell whether the server refused the request itself, as opposed to being unavailable or busy."""
+    return isinstance(error, Rejected) and error.status < 500 and error.status not in (408, 412, 429)

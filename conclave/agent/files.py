@@ -1,0 +1,108 @@
+"""Reads credentials, and replaces files atomically: a reader sees the old or the new content, with its final permissions."""
+
+import grp
+import os
+import pwd
+import stat
+from contextlib import suppress
+from pathlib import Path
+
+from conclave.agent.errors import AgentError
+from conclave.text import TextError, clean_value, decode_text, read_file
+
+
+def read_text(path: str) -> str:
+    """Return the text of a file in any common encoding.
+
+    Raises:
+        AgentError: it cannot be read.
+    """
+    try:
+        return decode_text(read_file(Path(path)), path)
+    except TextError as error:
+        raise AgentError(str(error)) from error
+
+
+def read_value(path: str) -> str:
+    """Return a file's text without surrounding white space.
+
+    Raises:
+        AgentError: it cannot be read, or is empty.
+    """
+    value = clean_value(read_text(path))
+    if not value:
+        raise AgentError(f"{path}: the file is empty")
+    return value
+
+
+def write(
+    path: Path,
+    content: bytes,
+    mode: int | None = None,
+    user: str = "",
+    group: str = "",
+    *,
+    makes_folders: bool = False,
+    keeps_backup: bool = False,
+) -> bool:
+    """Give a file this content; return whether the content changed. Mode and owner default to the old file's.
+
+    Raises:
+        AgentError: it cannot be written; the old file is intact.
+    """
+    owner = owner_ids(user, group)
+    try:
+        old = path.stat() if path.exists() else None
+        if old and not stat.S_ISREG(old.st_mode):  # /dev/null or a pipe must not be replaced
+            path.write_bytes(content)
+            return True
+        mode = mode or (stat.S_IMODE(old.st_mode) if old else 0o644)
+        previous = path.read_bytes() if old and os.access(path, os.R_OK) else None
+        if old and previous == content and _has_access(old, mode, owner):
+            return False
+        if makes_folders:
+            path.parent.mkdir(0o755, parents=True, exist_ok=True)
+        if keeps_backup and previous is not None and previous != content:
+            _replace(path.with_name(path.name + ".bak"), previous, mode, owner, old)
+        _replace(path, content, mode, owner, old)
+    except OSError as error:
+        raise AgentError(f"cannot write {path}: {error.strerror}") from error
+    return previous != content
+
+
+def owner_ids(user: str, group: str) -> tuple[int, int]:
+    """Return the numbers of a user and a group, given by name or number; -1 for an empty one.
+
+    Raises:
+        AgentError: a name is unknown.
+    """
+    try:
+        return (
+            int(user or -1) if not user or user.isdecimal() else pwd.getpwnam(user).pw_uid,
+            int(group or -1) if not group or group.isdecimal() else grp.getgrnam(group).gr_gid,
+        )
+    except KeyError:
+        raise AgentError(f"unknown user or group: {user}:{group}") from None
+
+
+def _has_access(old: os.stat_result, mode: int, owner: tuple[int, int]) -> bool:
+    return stat.S_IMODE(old.st_mode) == mode and owner[0] in (-1, old.st_uid) and owner[1] in (-1, old.st_gid)
+
+
+def _replace(path: Path, content: bytes, mode: int, owner: tuple[int, int], old: os.stat_result | None) -> None:
+    fresh = path.with_name(f".conclave-{os.urandom(8).hex()}")
+    descriptor = os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+    try:
+        with os.fdopen(descriptor, "wb") as file:
+            file.write(content)
+            file.flush()
+            if old:
+                with suppress(OSError):  # only root may give a file away
+                    os.fchown(descriptor, old.st_uid, old.st_gid)
+            if owner != (-1, -1):
+                os.fchown(descriptor, *owner)
+            os.fchmod(descriptor, mode)
+            os.fsync(descriptor)
+        fresh.replace(path)
+    finally:
+        fresh.unlink(missing_ok=True)

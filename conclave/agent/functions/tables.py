@@ -1,0 +1,48 @@
+"""Declares the parameter types of short functions, and limits the size of their results."""
+
+from collections.abc import Callable
+from typing import Any, Final, TypeAlias
+
+Function: TypeAlias = Callable[..., Any]
+Table: TypeAlias = dict[str, Function]
+
+SIZE_MAX: Final = 100_000
+"""The most elements or characters that a function generates from a number."""
+
+
+def bounded(size: int) -> int:
+    """Return a size.
+
+    Raises:
+        ValueError: it is negative or too large.
+    """
+    if not 0 <= size <= SIZE_MAX:
+        raise ValueError(f"the size must be between 0 and {SIZE_MAX}")
+    return size
+
+
+def of_text(function: Callable[[str], object]) -> Function:
+    """Declare a function of one text."""
+
+    def call(text: str) -> object:
+        return function(text)
+
+    return call
+
+
+def of_texts(function: Callable[[str, str], object]) -> Function:
+    """Declare a function of two texts. It gets the piped one first, like a method of `str`."""
+
+    def call(argument: str, text: str) -> object:
+        return function(text, argument)
+
+    return call
+
+
+def of_list(function: Callable[[list[Any]], object]) -> Function:
+    """Declare a function of one list."""
+
+    def call(items: list[Any]) -> object:
+        return function(items)
+
+    return call

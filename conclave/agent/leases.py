@@ -1,0 +1,81 @@
+"""Renews tokens and leases, and decides when they must be replaced.
+
+A lease is renewed after two thirds of its time. Once renewals no longer extend it, it is replaced while a fifth of its usual
+time is left. While the server is unavailable, the renewal is retried until that point.
+"""
+
+import logging
+import random
+import time
+from typing import Final
+
+from msgspec import Struct, structs
+
+from conclave.agent.errors import AgentError, is_final
+from conclave.agent.upstream import Document, Upstream
+
+log = logging.getLogger(__name__)
+
+RESERVE_SHARE: Final = 0.2
+RETRY_SECONDS_MAX: Final = 30.0
+
+
+class Lease(Struct, frozen=True):
+    """The lifetime of a token or secret.
+
+    Attributes:
+        token: the token itself, or the one that obtained the secret.
+        lease_id: "" for a token.
+        namespace: of the request that obtained it; None for the configured one.
+        seconds: the first duration.
+        due_at: the time of the next renewal, or of the replacement if it is not renewable.
+    """
+
+    token: str
+    lease_id: str
+    namespace: str | None
+    seconds: float
+    ends_at: float = 0.0
+    due_at: float = 0.0
+    is_renewable: bool = False
+
+
+def lease_of(answer: Document, token: str, now: float, namespace: str | None = None) -> Lease | None:
+    """Return the lease in the answer to a request with `token`; None if nothing in it expires."""
+    auth = answer.get("auth") or {}
+    seconds = (auth or answer).get("lease_duration")
+    if not seconds or not (auth or answer.get("lease_id")):
+        return None
+    lease = Lease(auth.get("client_token") or token, "" if auth else answer["lease_id"], namespace, seconds)
+    return extended(lease, answer, now)
+
+
+def extended(lease: Lease, answer: Document, now: float) -> Lease:
+    """Return a lease with the times that an answer grants."""
+    terms = answer.get("auth") or answer
+    seconds = terms.get("lease_duration") or 0
+    renew_at = now + seconds * random.uniform(0.6, 2 / 3)
+    return _scheduled(
+        structs.replace(lease, ends_at=now + seconds, is_renewable=bool(terms.get("renewable"))), renew_at
+    )
+
+
+def renewed(lease: Lease, upstream: Upstream) -> Lease | None:
+    """Renew a lease that is due; None if it must be replaced now."""
+    if not lease.is_renewable:
+        return None
+    path, body = ("sys/leases/renew", {"lease_id": lease.lease_id}) if lease.lease_id else ("auth/token/renew-self", {})
+    now = time.time()
+    try:
+        answer = upstream.ask("PUT", path, lease.token, {**body, "increment": 0}, namespace=lease.namespace)
+    except AgentError as error:
+        log.warning("renewal failed", extra={"reason": str(error)})
+        return None if is_final(error) else _scheduled(lease, time.time() + min(lease.seconds / 30, RETRY_SECONDS_MAX))
+    return extended(lease, answer, now)
+
+
+def _scheduled(lease: Lease, renew_at: float) -> Lease:
+    replace_at = lease.ends_at - lease.seconds * RESERVE_SHARE
+    if lease.is_renewable and renew_at < replace_at:
+        return structs.replace(lease, due_at=renew_at)
+    return structs.replace(lease, due_at=replace_at, is_renewable=False)

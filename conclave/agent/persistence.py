@@ -1,0 +1,111 @@
+"""Hands the token and the leases to the next agent in a pod: from the init container to the sidecar.
+
+The file is a version byte, a nonce, and JSON under AES-GCM. Its key is derived from the service account's token, and is not
+stored.
+"""
+
+import logging
+import threading
+import time
+from pathlib import Path
+from typing import Final
+
+import msgspec
+from msgspec import Struct
+
+from conclave.agent import files
+from conclave.agent.auto_auth import AutoAuth
+from conclave.agent.cache import Cache, Entry
+from conclave.agent.config import Persist
+from conclave.agent.encryption import decrypt, derive, encrypt
+from conclave.agent.errors import AgentError
+from conclave.agent.leases import Lease
+from conclave.agent.queries import Query, Result
+from conclave.agent.sources import Sources
+from conclave.agent.workers import Worker
+
+log = logging.getLogger(__name__)
+
+FILE_NAME: Final = "conclave-agent-cache"
+SAVE_SECONDS: Final = 1.0
+"""How often to look for changes."""
+_VERSION: Final = b"\x01"
+
+
+class _State(Struct, frozen=True):
+    token: str
+    accessor: str
+    lease: Lease | None
+    results: list[tuple[Query, Result]]
+    entries: list[Entry]
+
+
+class Persistence(Worker):
+    """Restores the state at the start, and saves its changes."""
+
+    def __init__(self, settings: Persist, auth: AutoAuth | None, sources: Sources | None, cache: Cache) -> None:
+        super().__init__()
+        self._settings = settings
+        self._auth = auth
+        self._sources = sources
+        self._cache = cache
+        self._path = Path(settings.path) / FILE_NAME
+        self._is_saving = True
+        self._saved: tuple[bytes, _State] | None = None
+        self._fault = ""
+        self._lock = threading.Lock()
+
+    def restore(self) -> None:
+        """Take over the state in the file, if there is one.
+
+        Raises:
+            AgentError: it cannot be used, and `exit_on_err` is set.
+        """
+        try:
+            key = self._key()
+            content = self._path.read_bytes()
+            state = msgspec.json.decode(decrypt(key, content.removeprefix(_VERSION), _VERSION), type=_State)
+            if not self._settings.keep_after_import:
+                self._path.unlink()
+                self._is_saving = False
+        except FileNotFoundError:
+            return
+        except (AgentError, OSError, msgspec.DecodeError) as error:
+            self._fail(error)
+            return
+        if self._auth and state.token:
+            self._auth.resume(state.token, state.accessor, state.lease)
+            if self._sources and self._auth.token:
+                self._sources.resume(state.results)
+        self._cache.resume(state.entries)
+        log.info("restored the persistent cache")
+
+    def step(self) -> float:
+        """See `Worker`. The main thread takes a last step at the exit."""
+        with self._lock:
+            try:
+                if self._is_saving:
+                    self._save()
+            except AgentError as error:
+                self._fail(error)
+        return time.time() + SAVE_SECONDS
+
+    def _save(self) -> None:
+        auth, key = self._auth, self._key()
+        token, accessor, lease = (auth.token, auth.accessor, auth.lease) if auth else ("", "", None)
+        state = _State(token, accessor, lease, self._sources.leased() if self._sources else [], self._cache.entries())
+        if (key, state) != self._saved:
+            nonce, ciphertext = encrypt(key, msgspec.json.encode(state, enc_hook=float), _VERSION)
+            files.write(self._path, _VERSION + nonce + ciphertext, 0o600)
+            self._saved = (key, state)
+
+    def _key(self) -> bytes:
+        return derive(files.read_value(self._settings.service_account_token_file).encode(), b"", FILE_NAME.encode())
+
+    def _fail(self, error: Exception) -> None:
+        fault = f"persistent cache {self._path}: {error}"
+        if self._settings.exit_on_err:
+            raise AgentError(fault)
+        if fault != self._fault:
+            self._fault = fault
+            log.warning("cannot use the persistent cache", extra={"reason": fault})

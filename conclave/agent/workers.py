@@ -1,0 +1,66 @@
+"""The threads of the agent. Each repeats one step, and sleeps until that step's next time or until it is woken."""
+
+import logging
+import math
+import random
+import threading
+import time
+import traceback
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+from conclave.agent.errors import AgentError
+
+log = logging.getLogger(__name__)
+
+NEVER: Final = math.inf
+SLEEP_SECONDS_MAX: Final = 10.0
+"""Times are those of the wall clock, because leases also expire while a machine is suspended. This bounds the delay."""
+
+
+class Worker:
+    """A part of the agent with its own thread."""
+
+    def __init__(self) -> None:
+        self._woken = threading.Event()
+
+    def step(self) -> float:
+        """Do the work that is due, and return the time of the next step. It may be called earlier.
+
+        Raises:
+            AgentError: the agent must exit.
+        """
+        raise NotImplementedError
+
+    def wake(self) -> None:
+        """Ask for a step; from any thread."""
+        self._woken.set()
+
+    def start(self, stepped: Callable[[], object], failed: Callable[[], object]) -> None:
+        """Run steps until the process ends or one fails."""
+        threading.Thread(target=self._run, args=(stepped, failed), name=type(self).__name__, daemon=True).start()
+
+    def _run(self, stepped: Callable[[], object], failed: Callable[[], object]) -> None:
+        try:
+            while True:
+                self._woken.clear()
+                due_at = self.step()
+                stepped()
+                self._woken.wait(min(due_at - time.time(), SLEEP_SECONDS_MAX))
+        except Exception as error:  # noqa: BLE001  (the thread's edge: the agent must not run on without one of its parts)
+            log.error("giving up", extra={"reason": described(error)})  # noqa: TRY400  (a traceback could show a secret)
+            failed()
+
+
+def described(error: Exception) -> str:
+    """Return an error's message; for an unexpected one only its type and place, as it may quote a secret."""
+    if isinstance(error, AgentError):
+        return str(error)
+    frame = traceback.extract_tb(error.__traceback__)[-1]
+    return f"unexpected {type(error).__name__} at {Path(frame.filename).name}:{frame.lineno}"
+
+
+def backoff_seconds(failures: int, first_seconds: float = 0.25, longest_seconds: float = 60.0) -> float:
+    """Return the pause after failures in a row: it doubles each time, less up to a quarter to spread agents out."""
+    return min(first_seconds * 2.0 ** min(failures - 1, 32), longest_seconds) * random.uniform(0.75, 1)

@@ -27,7 +27,15 @@ BYTES_MAX: Final = 4 << 20
 """Beyond these limits, answers are forwarded without being cached or renewed."""
 _REVOCATION: Final = re.compile(r"/(auth/token|sys(?:/leases)?)/revoke(-\w+)?(?:/(.*))?$")
 _NEVER_CACHED: Final = re.compile(r"/(auth/token/renew|sys/(leases/)?renew|sys/wrapping/)")
-_KEY_HEADERS: Final = ("x-vault-token", "x-vault-namespace", "x-vault-wrap-ttl", "x-vault-mfa", "authorization")
+_NOT_IN_KEY: Final = (
+    "traceparent",
+    "tracestate",
+    "x-request-id",
+    "x-vault-forward",
+    "x-vault-inconsistent",
+    "x-vault-index",
+)
+"""Headers that vary between identical requests. Any other one may hold credentials."""
 
 
 class Entry(Struct, frozen=True):
@@ -69,7 +77,11 @@ class Cache(Worker):
         Raises:
             AgentError: the server does not answer.
         """
-        head = [request.method, request.target, *(request.headers.get(name) for name in _KEY_HEADERS)]
+        head = [
+            request.method,
+            request.target,
+            sorted(each for each in request.headers.items() if each[0] not in _NOT_IN_KEY),
+        ]
         key = hashlib.sha256(repr(head).encode() + request.body).digest()
         own = threading.Event()
         first = self._in_flight.setdefault(key, own)
@@ -174,7 +186,8 @@ class Cache(Worker):
         area, variant, rest = found.groups("")
         fields = document(request.body)
         if variant in ("-prefix", "-force"):
-            self._evict(lambda entry: (entry.lease.lease_id or entry.path.removeprefix("/v1/")).startswith(rest))
+            folder = rest.rstrip("/") + "/"
+            self._evict(lambda entry: f"{entry.lease.lease_id or entry.path.removeprefix('/v1/')}/".startswith(folder))
             return
         if area != "auth/token":
             kind, value = "lease", rest or fields.get("lease_id")

@@ -1,5 +1,6 @@
 """Finds the certificate that `pkiCert` rendered earlier, so that a restart does not issue a new one."""
 
+import datetime as dt
 import re
 import ssl
 from contextlib import suppress
@@ -11,6 +12,8 @@ from conclave.agent.upstream import Document
 from conclave.text import read_file
 
 _CERTIFICATE: Final = re.compile(r"-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----")
+_VALIDITY: Final = re.compile(rb"\x30[\x1e\x20\x22]" + rb"(?:\x17\x0d|\x18\x0f)(\d{12,14})Z" * 2)
+"""A DER sequence of two times, with years of two or four digits (RFC 5280, section 4.1.2.5)."""
 
 
 def rendered_certificate(path: str) -> tuple[Document, float] | None:
@@ -39,7 +42,14 @@ def _is_authority(text: str) -> bool:
 
 
 def _validity(text: str) -> tuple[float, float]:
-    from cryptography import x509  # noqa: PLC0415  (memory)
+    """Return the two times of a certificate that OpenSSL has accepted; an X.509 library would take 9 MB for this."""
+    found = _VALIDITY.search(ssl.PEM_cert_to_DER_cert(text))
+    if found is None:
+        raise ValueError("the certificate has no validity")
+    return _seconds(found[1].decode()), _seconds(found[2].decode())
 
-    certificate = x509.load_pem_x509_certificate(text.encode())
-    return certificate.not_valid_before_utc.timestamp(), certificate.not_valid_after_utc.timestamp()
+
+def _seconds(digits: str) -> float:
+    if len(digits) == 12:
+        digits = ("19" if digits >= "50" else "20") + digits
+    return dt.datetime.fromisoformat(f"{digits[:8]}T{digits[8:]}Z").timestamp()

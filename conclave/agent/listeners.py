@@ -139,7 +139,10 @@ class Listener:
         try:
             while request := connection.receive():
                 self._busy.add(line)
-                connection.send(self._answer(self._settings, request), has_body=request.method != "HEAD")
+                reply = self._answer(self._settings, request)
+                if reply.stream:  # it may never end, so `close` does not wait for it
+                    self._busy.discard(line)
+                connection.send(reply, has_body=request.method != "HEAD")
                 self._busy.discard(line)
         except h11.RemoteProtocolError as error:
             status = error.error_status_hint
@@ -184,14 +187,14 @@ class _Connection:
     def send(self, reply: Reply, *, has_body: bool = True) -> None:
         """Send an answer; a stream is passed on as it arrives."""
         headers = [
-            (name, value.strip().encode("latin-1"))
+            (name.encode(), value.strip().encode("latin-1"))
             for name, value in reply.headers
             if name.lower() not in _NOT_FORWARDED
         ]
         if reply.stream is None and has_body and reply.status not in (204, 304):
-            headers.append(("Content-Length", b"%d" % len(reply.body)))
+            headers.append((b"Content-Length", b"%d" % len(reply.body)))
         if self._http.their_state is not h11.DONE:
-            headers.append(("Connection", b"close"))
+            headers.append((b"Connection", b"close"))
         head = h11.Response(
             status_code=reply.status, headers=headers, reason=http.client.responses.get(reply.status, "")
         )

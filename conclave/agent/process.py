@@ -103,7 +103,8 @@ class _Process:
                 self._reload()
             elif exits_early and self._metrics.is_authenticated and all(each.is_complete for each in self._outputs):
                 return 0
-        log.info("stopping")
+        if event == 0:
+            log.info("stopping")
         return event
 
     def _assemble(self) -> None:

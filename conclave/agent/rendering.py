@@ -188,7 +188,7 @@ def _secret_record(answer: Document) -> Record:
         LeaseDuration=answer.get("lease_duration", 0),
         Renewable=answer.get("renewable", False),
         Data=_with_numbers(answer.get("data") or {}),
-        Warnings=answer.get("warnings"),
+        Warnings=answer.get("warnings") or [],
         Auth=None,
         WrapInfo=None,
     )

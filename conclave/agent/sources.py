@@ -41,7 +41,7 @@ class Sources:
         self._upstream = upstream
         self._metrics = metrics
         self._fetcher = Fetcher(upstream, config.template_config)
-        self._retries_max = config.vault.retry.retries_max
+        self._retries_max = upstream.settings.retries_max or config.vault.retry.retries_max
         self._entries: dict[Query, _Entry] = {}
 
     @property

@@ -4,6 +4,7 @@ Templates are independent: one that fails or waits for a secret does not hold ba
 """
 
 import logging
+import os
 import time
 from pathlib import Path
 
@@ -33,6 +34,11 @@ class _Job:
         self.failures = 0
         self.due_at = 0.0
         self.deadline = NEVER
+
+    def has_lost_file(self) -> bool:
+        """Tell whether the destination was deleted, and no rendering is scheduled yet."""
+        is_settled = isinstance(self.settings, FileTemplate) and self.is_delivered and self.due_at == NEVER
+        return is_settled and not os.access(self.target, os.F_OK)
 
     def note_change(self, now: float) -> None:
         """Schedule a rendering: when the inputs were quiet for `wait.min`, but after `wait.max` at the latest."""
@@ -80,7 +86,7 @@ class Templates(Worker):
             return NEVER
         changed = self._sources.refresh()
         for job in self._jobs:
-            if job.used & changed:
+            if job.used & changed or job.has_lost_file():
                 job.note_change(time.time())
         updated = [job.settings for job in self._jobs if time.time() >= job.due_at and self._render(job)]
         self._commands.add([each for each in updated if isinstance(each, FileTemplate)])

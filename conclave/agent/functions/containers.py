@@ -120,7 +120,8 @@ def _pluck(key: str, *sources: dict[str, Any]) -> list[Any]:
 
 
 def _dig(first: str, second: Any, third: Any, *rest: Any) -> Any:
-    *keys, default, value = [first, second, third, *rest]
+    arguments: list[Any] = [first, second, third, *rest]
+    *keys, default, value = arguments
     for key in keys:
         if not isinstance(value, dict) or key not in value:
             return default

@@ -1,0 +1,45 @@
+"""The way to the server: redirects, proxies, and errors."""
+
+import pytest
+
+from conclave.agent.errors import AgentError
+from conclave.agent.server_settings import proxy_for
+from conclave.agent.upstream import Trust, Upstream
+from conclave.cli.client import Settings
+from tests.agent.stand import Server, upstream
+from tests.outside import OutsideServer
+
+
+def test_a_redirect_to_the_leader_is_followed(stub: OutsideServer, server: Server) -> None:
+    stub.answer = lambda asked: (307, None, {"Location": server.address + asked.path})
+
+    assert upstream(stub.address).ask("GET", "auth/token/lookup-self", "root")["data"]["policies"] == ["root"]
+
+
+def test_an_unknown_authority_is_refused(peer: Server) -> None:
+    with pytest.raises(AgentError, match="failed to verify certificate"):
+        upstream(peer.address).ask("GET", "sys/health")
+
+
+def test_a_token_with_a_line_break_is_not_shown(stub: OutsideServer) -> None:
+    with pytest.raises(AgentError, match=r"^the token, a header or the path has characters that HTTP does not allow$"):
+        upstream(stub.address).ask("GET", "a", "one\ntwo")
+
+
+def test_a_proxy_is_asked_for_a_tunnel(stub: OutsideServer, peer: Server) -> None:
+    stub.answer = lambda _: (403, None)
+
+    with pytest.raises(AgentError, match="Tunnel connection failed: 403"):
+        Upstream(Trust(Settings(peer.address)), proxy=stub.address.replace("//", "//a:b@")).ask("GET", "a", "root")
+    (asked,) = stub.asked
+    assert (asked.method, asked.headers["proxy-authorization"]) == ("CONNECT", "Basic YTpi")
+
+
+@pytest.mark.parametrize(
+    ("host", "is_direct"),
+    [("a.svc", True), ("asvc", False), ("192.0.2.1", True), ("127.0.0.1", True), ("b:8200", True)],
+)
+def test_exceptions_bypass_the_proxy(host: str, is_direct: bool) -> None:
+    variables = {"HTTPS_PROXY": "proxy:3128", "no_proxy": ".svc, 192.0.2.0/24,b:8200,"}
+
+    assert proxy_for(f"https://{host}", variables) == ("" if is_direct else "http://proxy:3128")

@@ -1,0 +1,48 @@
+"""docs/agent.md: its commands work, and its reference is complete."""
+
+import os
+import re
+import signal
+import subprocess
+from contextlib import suppress
+from pathlib import Path
+
+from msgspec import Struct, structs
+
+from conclave.agent import config
+from conclave.agent.config_reader import load
+from conclave.agent.functions import FUNCTIONS
+from conclave.agent.metrics import COUNTERS
+from tests.agent.stand import Server
+from tests.processes.nodes import environment
+
+PAGE = (Path(__file__).resolve().parents[2] / "docs" / "agent.md").read_text(encoding="utf-8")
+
+
+def test_the_commands_work_as_they_stand(server: Server, tmp_path: Path) -> None:
+    script = "\n".join(["set -eu", *re.findall(r"^```sh\n(.*?)^```", PAGE, re.DOTALL | re.MULTILINE), "wait $!"])
+    variables = environment(tmp_path, VAULT_ADDR=server.address, VAULT_TOKEN="root")
+
+    with subprocess.Popen(
+        ["bash", "-c", script], cwd=tmp_path, env=variables, stdout=subprocess.PIPE, text=True, process_group=0
+    ) as shell:
+        try:
+            output = shell.communicate(timeout=110)[0]
+        finally:
+            with suppress(ProcessLookupError):
+                os.killpg(shell.pid, signal.SIGKILL)
+
+    assert shell.returncode == 0
+    assert "postgres://shop:opensesame@db/shop\nconnecting as shop\n" in output
+    assert output.endswith("opensesame")
+    generated, _ = load([tmp_path / "generated.hcl"], {})
+    assert [each.name for each in generated.env_template] == ["DB_PASSWORD", "DB_USER"]
+
+
+def test_every_key_function_and_metric_is_named() -> None:
+    spans = set(re.findall(r"`([\w.]+)", PAGE))
+    blocks = [each for each in vars(config).values() if isinstance(each, type) and issubclass(each, Struct)]
+    keys = {field.encode_name for block in blocks for field in structs.fields(block)}
+    functions = {name.removeprefix("sprig_") for name in FUNCTIONS if not name.startswith("sprig_must")}
+
+    assert {*keys, *functions, *COUNTERS, *config.METHODS} - spans - set(".".join(spans).split(".")) == set()

@@ -11,7 +11,7 @@ STEADY_MINUTES ?= 30
 BURNERS ?= 6
 GROWTH ?= secrets=1000,10000,100000,1000000 connections=1,4,16,64,256,1024 nodes=1,3,5 values=100,1000,10000,65536 leases=100,10000,100000,1000000
 
-.PHONY: install tools demo demo-stop test check docs simulate chaos kills failover orphans steady replay test-compose test-systemd test-setup bench bench-peer bench-growth bench-floors bench-check stress clean
+.PHONY: install tools demo demo-stop test check docs simulate chaos kills failover orphans steady replay test-compose test-systemd test-setup bench bench-peer bench-growth bench-floors bench-agent bench-check stress clean
 
 install: $(VENV)/.installed
 
@@ -85,6 +85,9 @@ bench-growth: tools
 bench-floors: tools
 	scripts/bench --floors
 	$(BIN)/python -m bench.pages
+
+bench-agent: tools
+	$(BIN)/python -m bench.agent
 
 bench-check: tools
 	$(BIN)/python -m bench.check

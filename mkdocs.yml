@@ -25,6 +25,7 @@ nav:
       - Secrets engines and auth methods: engines.md
       - Who can read this secret?: access.md
       - Accounts in databases: databases.md
+      - Agent and proxy: agent.md
       - Operations: operations.md
       - When something goes wrong: troubleshooting.md
       - Security: security.md

@@ -10,8 +10,6 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from cryptography import x509
-from cryptography.hazmat.primitives import serialization
 from msgspec import Struct
 
 from conclave.pem import as_file, certificates, private_key
@@ -128,6 +126,9 @@ def _load_pair(context: ssl.SSLContext, settings: TlsSettings, files: TlsFiles) 
 
 
 def _cause(error: ssl.SSLError, settings: TlsSettings, files: TlsFiles) -> str:
+    from cryptography import x509  # noqa: PLC0415  (9 MB that an agent with a TLS listener does not need)
+    from cryptography.hazmat.primitives import serialization  # noqa: PLC0415  (the same)
+
     reason = (error.reason or "unknown").lower().replace("_", " ")
     try:
         chain = x509.load_pem_x509_certificates(files.certificates.encode())

@@ -34,6 +34,8 @@ GROUPS: Final = {
 """Groups of commands, with a description of each."""
 
 REGISTRY: Final = {
+    "agent": _AT + "agent:agent",
+    "agent generate-config": _AT + "agent_config:generate_config",
     "audit disable": _AT + "audit:disable",
     "audit enable": _AT + "audit:enable",
     "audit list": _AT + "audit:list_devices",
@@ -104,6 +106,7 @@ REGISTRY: Final = {
     "policy test": _AT + "policy:test",
     "policy write": _AT + "policy:write",
     "print token": _AT + "status:print_token",
+    "proxy": _AT + "agent:proxy",
     "read": _AT + "generic:read",
     "scan": _AT + "generic:scan",
     "secrets disable": _AT + "secrets_engines:disable",

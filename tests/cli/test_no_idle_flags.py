@@ -40,6 +40,8 @@ WORDS = {
 }
 """Words behind the flag that let each flag of a command matter; for others, as many arguments as it takes, two at most."""
 NOT_HERE = {
+    "agent": "runs until it is stopped: tests/agent/",
+    "proxy": "runs until it is stopped: tests/agent/",
     "debug": "takes its time: tests/cli/test_debug.py",
     "server": "starts one: tests/cli/test_server.py",
     "operator raft recover": "works on a node's data: tests/test_recover.py",

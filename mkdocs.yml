@@ -31,6 +31,7 @@ nav:
       - Quotas: quotas.md
       - Identity: identity.md
       - Accounts in databases: databases.md
+      - Agent and proxy: agent.md
       - Operations: operations.md
       - When something goes wrong: troubleshooting.md
       - Security: security.md

@@ -117,7 +117,7 @@ def run(
         items: each has a `reference`, which is returned with its result.
         perform: raises InvalidRequest if an item fails; may be called in a thread.
         item_microseconds: estimated time per item.
-        failure_code: HTTP status if an item fails; 0 for that of a success.
+        failure_code: HTTP status if some items fail; it is 400 if all fail. 0 for that of a success in both cases.
         on_error: additional fields in the result of a failed item.
     """
 
@@ -129,8 +129,9 @@ def run(
         return done | {"reference": getattr(item, "reference", "")}
 
     def answer(results: list[dict[str, Any]]) -> Response:
-        has_failed = any("error" in each for each in results)
-        return Response({"batch_results": results}, status=failure_code if has_failed else 0)
+        failures = sum("error" in each for each in results)
+        status = 400 if failure_code and failures == len(results) else failure_code
+        return Response({"batch_results": results}, status=status if failures else 0)
 
     async def later() -> Response:
         results: list[dict[str, Any]] = []
@@ -171,6 +172,6 @@ def decoded(text: str, prefix: str = "") -> bytes:
         InvalidRequest: it is not base64; `prefix` precedes the message.
     """
     try:
-        return primitives.decode_base64(text)
+        return primitives.decode_base64(text) if text else b""
     except ValueError as error:
         raise InvalidRequest(f"{prefix}{error}") from None

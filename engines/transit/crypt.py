@@ -6,7 +6,7 @@ other operations change nothing, and any node answers them.
 
 import base64
 from functools import partial
-from typing import Annotated, Any, Final
+from typing import Annotated, Any, Final, TypeAlias
 
 from cryptography.hazmat.primitives.asymmetric import rsa
 from msgspec import Meta, Raw, Struct
@@ -17,9 +17,11 @@ from conclave.engines.transit import batches, keyset, primitives
 from conclave.engines.transit.batches import MISSING
 from conclave.engines.transit.keys import mount_config
 from conclave.engines.transit.keyset import Key
-from conclave.engines.transit.primitives import KEY_TYPES
 
 DATA_KEY_BITS: Final = (128, 256, 512)
+Padding: TypeAlias = Annotated[
+    str, Meta(description="For an RSA key: oaep (the default), or pkcs1v15 for old systems.")
+]
 
 
 class Item(Struct):
@@ -31,6 +33,9 @@ class Item(Struct):
     associated_data: str = ""
     key_version: int = 0
     reference: str = ""
+    padding_scheme: str = ""
+    decrypt_padding_scheme: str = ""
+    encrypt_padding_scheme: str = ""
 
 
 class Encrypt(Struct):
@@ -44,6 +49,7 @@ class Encrypt(Struct):
     type: Annotated[str, Meta(description="Type of a new key.")] = "aes256-gcm96"
     convergent_encryption: Annotated[bool, Meta(description="For a new key.")] = False
     partial_failure_response_code: Annotated[int, Meta(description="HTTP code if some of a batch fail.")] = 0
+    padding_scheme: Padding = ""
 
 
 class Decrypt(Struct):
@@ -54,6 +60,7 @@ class Decrypt(Struct):
     associated_data: Annotated[str, Meta(description="The same as for the encryption; base64.")] = ""
     batch_input: Annotated[Raw, Meta(description="Several values at once, each with the fields above.")] = Raw(b"")
     partial_failure_response_code: Annotated[int, Meta(description="HTTP code if some of a batch fail.")] = 0
+    padding_scheme: Padding = ""
 
 
 class Rewrap(Struct):
@@ -64,6 +71,8 @@ class Rewrap(Struct):
     associated_data: Annotated[str, Meta(description="The same as for the encryption; base64.")] = ""
     key_version: Annotated[int, Meta(description="The version to use; 0 for the latest.")] = 0
     batch_input: Annotated[Raw, Meta(description="Several values at once, each with the fields above.")] = Raw(b"")
+    decrypt_padding_scheme: Padding = ""
+    encrypt_padding_scheme: Padding = ""
 
 
 class DataKey(Struct):
@@ -73,6 +82,7 @@ class DataKey(Struct):
     context: Annotated[str, Meta(description="For a derived key: its context, base64.")] = ""
     associated_data: Annotated[str, Meta(description="Authenticated together with the ciphertext; base64.")] = ""
     key_version: Annotated[int, Meta(description="The version to encrypt it with; 0 for the latest.")] = 0
+    padding_scheme: Padding = ""
 
 
 class CryptOperations(Engine):
@@ -96,7 +106,7 @@ class CryptOperations(Engine):
         found = keyset.find(ctx, name)
         if found is not None or mount_config(ctx).disables_upsert:
             return _encrypted(ctx, body, items, keyset.checked(found))
-        key = _new_key(ctx, name, body)
+        key = _new_key(ctx, name, body, items)
         answered = _encrypted(ctx, body, items, key)
         if isinstance(answered, Response):
             keyset.save(ctx, key)
@@ -113,10 +123,16 @@ class CryptOperations(Engine):
         key = keyset.usable(ctx, name)
         each = key.kind.private_microseconds
         if items is not None:
-            failure_code = body.partial_failure_response_code or 400
-            return batches.run(ctx, items, partial(_decrypt, key), item_microseconds=each, failure_code=failure_code)
+            failure_code = _failure_code(ctx, body)
+            return batches.run(
+                ctx,
+                items,
+                partial(_decrypt, key, body.padding_scheme),
+                item_microseconds=each,
+                failure_code=failure_code,
+            )
         item = Item(ciphertext=body.ciphertext, context=body.context, associated_data=body.associated_data)
-        return batches.run_one(ctx, lambda: _decrypt(key, item), microseconds=each)
+        return batches.run_one(ctx, lambda: _decrypt(key, body.padding_scheme, item), microseconds=each)
 
     @operation("rewrap/{name}", update=Rewrap, writes=False)
     def rewrap(self, ctx: Context, name: str, body: Rewrap) -> Response | Later:
@@ -127,14 +143,14 @@ class CryptOperations(Engine):
         key = keyset.usable(ctx, name)
         each = key.kind.private_microseconds + key.kind.public_microseconds
         if items is not None:
-            return batches.run(ctx, items, partial(_rewrap, ctx, key), item_microseconds=each)
+            return batches.run(ctx, items, partial(_rewrap, ctx, key, body), item_microseconds=each)
         item = Item(
             ciphertext=body.ciphertext,
             context=body.context,
             associated_data=body.associated_data,
             key_version=body.key_version,
         )
-        return batches.run_one(ctx, lambda: _rewrap(ctx, key, item), microseconds=each)
+        return batches.run_one(ctx, lambda: _rewrap(ctx, key, body, item), microseconds=each)
 
     @operation("datakey/{form}/{name}", update=DataKey, writes=False)
     def data_key(self, ctx: Context, form: str, name: str, body: DataKey) -> Response:
@@ -148,18 +164,21 @@ class CryptOperations(Engine):
         item = Item(
             plaintext=drawn, context=body.context, associated_data=body.associated_data, key_version=body.key_version
         )
-        data = _encrypt(ctx, key, item)
+        data = _encrypt(ctx, key, body.padding_scheme, item)
         if form == "plaintext":
             data["plaintext"] = drawn
         return Response(data)
 
 
-def _new_key(ctx: Context, name: str, body: Encrypt) -> Key:
+def _new_key(ctx: Context, name: str, body: Encrypt, items: list[Item] | None) -> Key:
     """Return the new key for an encryption; it is not stored yet."""
-    kind = KEY_TYPES.get(body.type)
-    if kind is None or not kind.encrypts or kind.is_slow:
-        raise InvalidRequest(f"unknown key type {body.type}" if kind is None else keyset.NOT_FOUND)
-    is_derived = bool(body.context)
+    kind = keyset.kind_named(ctx, body.type)
+    if not kind.encrypts or kind.is_slow:
+        raise InvalidRequest(keyset.NOT_FOUND)
+    contexts = [body.context] if items is None else [item.context for item in items]
+    is_derived = any(contexts)
+    if is_derived and not all(contexts):
+        raise InvalidRequest("context should be set either in all the request blocks or in none")
     if body.convergent_encryption and not is_derived:
         raise InvalidRequest("convergent encryption requires derivation to be enabled, so context is required")
     return Key(
@@ -168,17 +187,33 @@ def _new_key(ctx: Context, name: str, body: Encrypt) -> Key:
         {1: keyset.new_version(ctx, kind)},
         is_derived=is_derived,
         is_convergent=body.convergent_encryption,
+        derives_like_vault=is_derived and ctx.is_upgraded,
     )
+
+
+def _failure_code(ctx: Context, body: Encrypt | Decrypt) -> int:
+    """Return the HTTP status of a batch in which some items fail; it must be one that allows a body."""
+    code = body.partial_failure_response_code or 400
+    if not 200 <= code <= 599 or code in (204, 205, 304):
+        ctx.warn("invalid HTTP response code override from partial_failure_response_code, reverting to 400")
+        return 400
+    return code
 
 
 def _encrypted(ctx: Context, body: Encrypt, items: list[Item] | None, key: Key) -> Response | Later:
     """Answer a request with the values encrypted by this key."""
     each = key.kind.public_microseconds
     if items is not None:
-        failure_code = body.partial_failure_response_code or 400
-        return batches.run(ctx, items, partial(_encrypt, ctx, key), item_microseconds=each, failure_code=failure_code)
+        failure_code = _failure_code(ctx, body)
+        return batches.run(
+            ctx,
+            items,
+            partial(_encrypt, ctx, key, body.padding_scheme),
+            item_microseconds=each,
+            failure_code=failure_code,
+        )
     item = Item(body.plaintext, MISSING, body.context, body.associated_data, body.key_version)
-    return batches.run_one(ctx, partial(_encrypt, ctx, key, item), microseconds=each)
+    return batches.run_one(ctx, partial(_encrypt, ctx, key, body.padding_scheme, item), microseconds=each)
 
 
 async def _encrypted_later(ctx: Context, body: Encrypt, items: list[Item] | None, new: Key) -> Response:
@@ -199,12 +234,12 @@ async def _encrypted_later(ctx: Context, body: Encrypt, items: list[Item] | None
     return answered if isinstance(answered, Response) else await answered
 
 
-def _encrypt(ctx: Context, key: Key, item: Item) -> dict[str, Any]:
+def _encrypt(ctx: Context, key: Key, padding: str, item: Item) -> dict[str, Any]:
     plaintext = batches.decoded(item.plaintext)
-    return _seal(ctx, key, plaintext, item)
+    return _seal(ctx, key, plaintext, item, item.padding_scheme or padding)
 
 
-def _seal(ctx: Context, key: Key, plaintext: bytes, item: Item) -> dict[str, Any]:
+def _seal(ctx: Context, key: Key, plaintext: bytes, item: Item, padding: str) -> dict[str, Any]:
     kind = key.kind
     if not kind.encrypts:
         raise InvalidRequest(f"message encryption not supported for key type {key.type}")
@@ -213,24 +248,24 @@ def _seal(ctx: Context, key: Key, plaintext: bytes, item: Item) -> dict[str, Any
         context = batches.decoded(item.context)
         associated = batches.decoded(item.associated_data)
         nonce = (
-            primitives.convergent_nonce(key.symmetric_key(number, context), plaintext, associated)
+            key.convergent_nonce(number, context, plaintext, associated)
             if key.is_convergent
-            else ctx.random(primitives.NONCE_BYTES)
+            else ctx.random(kind.nonce_bytes)
         )
         sealed = primitives.encrypt_symmetric(key.cipher(number, context), nonce, plaintext, associated)
     else:
         _refuse_associated(key, item)
         public = key.public_key(number)
         assert isinstance(public, rsa.RSAPublicKey), "all other encryption keys are symmetric"
-        sealed = primitives.encrypt_rsa(public, plaintext)
+        sealed = primitives.encrypt_rsa(public, plaintext, padding)
     return {"ciphertext": keyset.join(number, sealed), "key_version": number}
 
 
-def _decrypt(key: Key, item: Item) -> dict[str, Any]:
-    return {"plaintext": primitives.encode_base64(_open(key, item))}
+def _decrypt(key: Key, padding: str, item: Item) -> dict[str, Any]:
+    return {"plaintext": primitives.encode_base64(_open(key, item, item.padding_scheme or padding))}
 
 
-def _open(key: Key, item: Item) -> bytes:
+def _open(key: Key, item: Item, padding: str) -> bytes:
     kind = key.kind
     if not kind.encrypts:
         raise InvalidRequest(f"message decryption not supported for key type {key.type}")
@@ -243,17 +278,16 @@ def _open(key: Key, item: Item) -> bytes:
         _refuse_associated(key, item)
         private = key.private_key(number)
         assert isinstance(private, rsa.RSAPrivateKey), "all other encryption keys are symmetric"
-        return primitives.decrypt_rsa(private, sealed)
+        return primitives.decrypt_rsa(private, sealed, padding)
     cipher = key.cipher(number, batches.decoded(item.context))
-    return primitives.decrypt_symmetric(cipher, sealed, batches.decoded(item.associated_data))
+    return primitives.decrypt_symmetric(cipher, sealed, batches.decoded(item.associated_data), kind.nonce_bytes)
 
 
-def _rewrap(ctx: Context, key: Key, item: Item) -> dict[str, Any]:
-    return _seal(ctx, key, _open(key, item), item)
+def _rewrap(ctx: Context, key: Key, body: Rewrap, item: Item) -> dict[str, Any]:
+    plaintext = _open(key, item, item.decrypt_padding_scheme or body.decrypt_padding_scheme)
+    return _seal(ctx, key, plaintext, item, item.encrypt_padding_scheme or body.encrypt_padding_scheme)
 
 
 def _refuse_associated(key: Key, item: Item) -> None:
     if item.associated_data:
-        raise InvalidRequest(
-            f"associated_data cannot be used with a key of type {key.type}, which would not protect it"
-        )
+        raise InvalidRequest(f"'associated_data' provided for non-AEAD cipher suite {key.type}")

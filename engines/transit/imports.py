@@ -20,13 +20,12 @@ from conclave.core.contract import Context, Engine, MountContext, Response, Step
 from conclave.core.durations import Seconds
 from conclave.core.errors import InvalidRequest
 from conclave.engines.transit import batches, keyset, primitives
-from conclave.engines.transit.keys import refuse_outdated
 from conclave.engines.transit.keyset import HMAC_KEY_BYTES, Key, KeyVersion
 from conclave.engines.transit.primitives import KEY_TYPES, KeyType
 from conclave.engines.transit.rotation import check_period, keep
+from conclave.key_wrapping import EPHEMERAL_BYTES
 
 WRAPPING_KEY_BITS: Final = 4096
-EPHEMERAL_BYTES: Final = 32
 CIPHERTEXT_CHARACTERS_MAX: Final = 16 << 10
 """The longest accepted wrapped key; that of RSA-4096 takes 4 KB."""
 _WRAPPING_KEY: Final = "wrapping-key"
@@ -107,7 +106,7 @@ class ImportOperations(Engine):
     @operation("keys/{name}/import", update=Import)
     async def import_key(self, ctx: Context, name: str, body: Import) -> Step:
         """Import a key."""
-        refuse_outdated(ctx)
+        keyset.refuse_outdated(ctx, "an imported key")
         kind = _checked(body)
         check_period(ctx, body.auto_rotate_period)
         _refuse_existing(ctx, name)
@@ -126,6 +125,7 @@ class ImportOperations(Engine):
                 is_imported=True,
                 allows_rotation=body.allow_rotation,
                 auto_rotate_period_seconds=body.auto_rotate_period,
+                derives_like_vault=body.derived,
             )
             keep(step, key)
             return Response()
@@ -135,7 +135,7 @@ class ImportOperations(Engine):
     @operation("keys/{name}/import_version", update=ImportVersion)
     async def import_version(self, ctx: Context, name: str, body: ImportVersion) -> Step:
         """Import a version of a key, or a missing private half."""
-        refuse_outdated(ctx)
+        keyset.refuse_outdated(ctx, "an imported key")
         kind = _imported(ctx, name).kind
         version = await _received(ctx, kind, body)
 
@@ -148,6 +148,18 @@ class ImportOperations(Engine):
             return Response()
 
         return add
+
+
+def oaep_hash(name: str) -> hashes.HashAlgorithm:
+    """Return the hash function for wrapping a key.
+
+    Raises:
+        InvalidRequest: the name is unknown.
+    """
+    algorithm = _OAEP_HASHES.get(name.upper())
+    if algorithm is None:
+        raise InvalidRequest(f"unknown hash function: {name}")
+    return algorithm
 
 
 def _new_wrapping_key() -> WrappingKey:
@@ -195,8 +207,7 @@ def _completed(key: Key, number: int, version: KeyVersion) -> Key:
         raise InvalidRequest("private key imported, key version cannot be updated")
     if not version.key or version.public_text != before.public_text:
         raise InvalidRequest("cannot import key, key pair does not match")
-    completed = msgspec.structs.replace(before, key=version.key)
-    return msgspec.structs.replace(key, versions={**key.versions, number: completed})
+    return key.with_changed(number, msgspec.structs.replace(before, key=version.key))
 
 
 async def _received(ctx: Context, kind: KeyType, body: Import | ImportVersion) -> KeyVersion:
@@ -207,9 +218,7 @@ async def _received(ctx: Context, kind: KeyType, body: Import | ImportVersion) -
     """
     if not body.ciphertext:
         return _public_version(ctx, kind, body.public_key)
-    algorithm = _OAEP_HASHES.get(body.hash_function.upper())
-    if algorithm is None:
-        raise InvalidRequest(f"unknown hash function: {body.hash_function}")
+    algorithm = oaep_hash(body.hash_function)
     wrapping_key = ctx.storage.recall(_WRAPPING_KEY, WrappingKey)
     if wrapping_key is None:
         raise InvalidRequest("this mount has no wrapping key yet; read its wrapping_key first")

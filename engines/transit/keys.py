@@ -1,9 +1,6 @@
-"""transit/keys and related paths: create, read, list, configure, trim, export, back up and delete keys."""
+"""transit/keys and related paths: create, read, list, configure, trim and delete keys."""
 
-import base64
-import binascii
-from collections.abc import Iterator, Sequence
-from typing import Annotated, Any, Final
+from typing import Annotated, Final
 
 import msgspec
 from msgspec import Meta, Struct
@@ -11,17 +8,14 @@ from msgspec import Meta, Struct
 from conclave.core.contract import Context, Engine, Later, MountContext, Response, Step, operation
 from conclave.core.durations import Seconds
 from conclave.core.errors import InvalidRequest, NotFound
+from conclave.core.idle_fields import idle
 from conclave.core.listing import Page, list_names
-from conclave.engines.transit import batches, keyset, primitives
-from conclave.engines.transit.keyset import Key, KeyVersion
-from conclave.engines.transit.primitives import HMAC_BYTES_MAX, HMAC_BYTES_MIN, KEY_TYPES, KeyType
+from conclave.engines.transit import batches, keyset
+from conclave.engines.transit.keyset import Key
+from conclave.engines.transit.primitives import HMAC_BYTES_MAX, HMAC_BYTES_MIN, KeyType
 from conclave.engines.transit.rotation import check_period, described, forget, keep
 
-BACKUP_VERSION: Final = 1
-BACKUP_CHARACTERS_MAX: Final = 2 << 20
-"""The longest accepted backup; a key with the maximum of versions is shorter."""
-EXPORT_MICROSECONDS: Final = 30
-"""Estimated time for exporting one version."""
+CACHE_SIZE_MIN: Final = 10
 
 
 class CreateKey(Struct):
@@ -44,6 +38,7 @@ class CreateKey(Struct):
     auto_rotate_period: Annotated[
         Seconds, Meta(description="Maximum age of a version before the next rotation; 0, or at least an hour.")
     ] = 0
+    context: Annotated[str, Meta(description="For a derived ed25519 key: shows the public key of this context.")] = ""
 
 
 class ReadKey(Struct):
@@ -77,21 +72,17 @@ class KeysConfig(Struct):
     disable_upsert: Annotated[bool | None, Meta(description="Do not create missing keys when encrypting.")] = None
 
 
-class Backup(Struct):
-    """The backup to restore."""
+class CacheConfig(Struct):
+    """The size of Vault's key cache."""
 
-    backup: Annotated[str, Meta(description="The result of `backup`.")] = ""
-    name: Annotated[str, Meta(description="Another name for the key.")] = ""
-    force: Annotated[bool, Meta(description="Replace an existing key.")] = False
-    auto_rotate_period: Annotated[Seconds | None, Meta(description="The rotation period, instead of the backup's.")] = (
-        None
-    )
+    size: Annotated[int, idle("all mounts share one cache of a fixed size")] = 0
 
 
 class MountConfig(Struct, array_like=True, frozen=True):
     """The stored settings of a mount. New fields go last, with defaults."""
 
     disables_upsert: bool = False
+    cache_size: int = 0  # only shown, for tools that compare it with their own settings
 
 
 def mount_config(ctx: Context) -> MountConfig:
@@ -121,7 +112,7 @@ class KeyOperations(Engine):
     @operation("keys/{name}", update=CreateKey)
     async def create_key(self, ctx: Context, name: str, body: CreateKey) -> Step:
         """Create a key; an existing one stays as it is."""
-        kind = _checked(body)
+        kind = _checked(ctx, body)
         check_period(ctx, body.auto_rotate_period)
         is_new = keyset.find(ctx, name) is None
         private = await ctx.in_thread(kind.generate) if is_new and kind.is_slow and kind.generate is not None else None
@@ -144,9 +135,10 @@ class KeyOperations(Engine):
                     allows_plaintext_backup=body.allow_plaintext_backup,
                     key_size=body.key_size if kind.name == "hmac" else 0,
                     auto_rotate_period_seconds=body.auto_rotate_period,
+                    derives_like_vault=body.derived and step.is_upgraded,
                 )
                 keep(step, key)
-            return described(step, key)
+            return described(step, key, batches.decoded(body.context))
 
         return make
 
@@ -168,7 +160,7 @@ class KeyOperations(Engine):
         if key is None:
             raise InvalidRequest(f"no existing key named {name} could be found")
         check_period(ctx, body.auto_rotate_period or 0)
-        key = _configured(key, body)
+        key = _configured(ctx, key, body)
         keep(ctx, key)
         return described(ctx, key)
 
@@ -194,39 +186,6 @@ class KeyOperations(Engine):
         """Restore a softly deleted key."""
         return _mark(ctx, name, is_soft_deleted=False)
 
-    @operation("export/{kind}/{name}", read=True)
-    def export(self, ctx: Context, kind: str, name: str) -> Response | Later:
-        """Return all usable versions of an exportable key."""
-        return _export(ctx, kind, name, "")
-
-    @operation("export/{kind}/{name}/{version}", read=True)
-    def export_version(self, ctx: Context, kind: str, name: str, version: str) -> Response | Later:
-        """Return one version of an exportable key, or the `latest`."""
-        return _export(ctx, kind, name, version)
-
-    @operation("backup/{name}", read=True)
-    def backup(self, ctx: Context, name: str) -> Response:
-        """Return a key with all its versions, unencrypted."""
-        key = keyset.find(ctx, name)
-        if key is None:
-            raise NotFound("1 error occurred:\n\t* key not found\n\n")
-        if not key.is_exportable:
-            raise InvalidRequest("1 error occurred:\n\t* exporting is disallowed on the policy\n\n")
-        if not key.allows_plaintext_backup:
-            raise InvalidRequest("1 error occurred:\n\t* plaintext backup is disallowed on the policy\n\n")
-        packed = bytes([BACKUP_VERSION]) + msgspec.msgpack.encode(key)
-        return Response({"backup": base64.b64encode(packed).decode()})
-
-    @operation("restore", update=Backup)
-    async def restore(self, ctx: Context, body: Backup) -> Step:
-        """Restore a key from a backup, under its own name or another one."""
-        return await _restore(ctx, body, body.name)
-
-    @operation("restore/{name}", update=Backup)
-    async def restore_as(self, ctx: Context, name: str, body: Backup) -> Step:
-        """Restore a key from a backup under this name."""
-        return await _restore(ctx, body, name)
-
     @operation("config/keys", read=True)
     def read_config(self, ctx: Context) -> Response:
         """Show the configuration of this mount."""
@@ -236,14 +195,25 @@ class KeyOperations(Engine):
     def write_config(self, ctx: Context, body: KeysConfig) -> Response:
         """Configure this mount."""
         if body.disable_upsert is not None:
-            ctx.storage.put("config", MountConfig(body.disable_upsert))
+            ctx.storage.put("config", MountConfig(body.disable_upsert, mount_config(ctx).cache_size))
         return self.read_config(ctx)
 
+    @operation("cache-config", read=True)
+    def read_cache_config(self, ctx: Context) -> Response:
+        """Show the cache size that was set."""
+        return Response({"size": mount_config(ctx).cache_size})
 
-def _checked(body: CreateKey) -> KeyType:
-    kind = KEY_TYPES.get(body.type)
-    if kind is None:
-        raise InvalidRequest(f"unknown key type {body.type}")
+    @operation("cache-config", update=CacheConfig)
+    def write_cache_config(self, ctx: Context, body: CacheConfig) -> Response:
+        """Store a cache size, for tools that set one."""
+        if body.size and body.size < CACHE_SIZE_MIN:
+            raise InvalidRequest(f"size must be 0 or a value greater or equal to {CACHE_SIZE_MIN}")
+        ctx.storage.put("config", MountConfig(mount_config(ctx).disables_upsert, body.size))
+        return self.read_cache_config(ctx)
+
+
+def _checked(ctx: Context, body: CreateKey) -> KeyType:
+    kind = keyset.kind_named(ctx, body.type)
     if body.convergent_encryption and not body.derived:
         raise InvalidRequest("convergent encryption requires derivation to be enabled")
     if body.derived and not kind.derives:
@@ -253,7 +223,9 @@ def _checked(body: CreateKey) -> KeyType:
         )
     if body.convergent_encryption and not kind.encrypts:
         raise InvalidRequest(f"convergent encryption not supported for keys of type {kind.name}")
-    if kind.name == "hmac" and not HMAC_BYTES_MIN <= body.key_size <= HMAC_BYTES_MAX:
+    if kind.name == "hmac" and body.key_size and not HMAC_BYTES_MIN <= body.key_size <= HMAC_BYTES_MAX:
+        raise InvalidRequest(f"invalid key_size {body.key_size}")
+    if kind.name == "hmac" and not body.key_size:
         raise InvalidRequest(
             f"1 error occurred:\n\t* invalid key size {body.key_size} for HMAC key, must be between {HMAC_BYTES_MIN} and "
             f"{HMAC_BYTES_MAX} bytes\n\n"
@@ -263,17 +235,7 @@ def _checked(body: CreateKey) -> KeyType:
     return kind
 
 
-def refuse_outdated(ctx: Context) -> None:
-    """Refuse to store an imported key while a node does not support it.
-
-    Raises:
-        InvalidRequest: there is such a node.
-    """
-    if not ctx.is_upgraded:
-        raise InvalidRequest("nodes of an earlier version could not use an imported key; upgrade them first")
-
-
-def _configured(key: Key, body: Config) -> Key:
+def _configured(ctx: Context, key: Key, body: Config) -> Key:
     lowest = key.min_decryption_version if body.min_decryption_version is None else max(1, body.min_decryption_version)
     floor = key.min_encryption_version if body.min_encryption_version is None else body.min_encryption_version
     if (body.min_decryption_version or 0) < 0:
@@ -300,7 +262,7 @@ def _configured(key: Key, body: Config) -> Key:
         ("allow_plaintext_backup", key.allows_plaintext_backup, body.allow_plaintext_backup),
     ):
         if before and wanted is False:
-            raise InvalidRequest(f"{name} cannot be disabled once it is enabled")
+            ctx.warn(f"{name} cannot be disabled once it is enabled")
     period_seconds = key.auto_rotate_period_seconds if body.auto_rotate_period is None else body.auto_rotate_period
     return msgspec.structs.replace(
         key,
@@ -335,116 +297,3 @@ def _mark(ctx: MountContext, name: str, *, is_soft_deleted: bool) -> Response:
     key = msgspec.structs.replace(key, is_soft_deleted=is_soft_deleted)
     keep(ctx, key)
     return described(ctx, key)
-
-
-def _export(ctx: Context, kind: str, name: str, wanted: str) -> Response | Later:
-    if kind not in ("encryption-key", "signing-key", "hmac-key", "public-key"):
-        raise InvalidRequest(f"invalid export type: {kind}")
-    key = keyset.find(ctx, name)
-    if key is None:
-        raise NotFound
-    if not key.is_exportable and kind != "public-key":
-        raise InvalidRequest("private key material is not exportable")
-    if kind == "encryption-key" and not key.kind.encrypts:
-        raise InvalidRequest("encryption not supported for the key")
-    if kind == "signing-key" and not key.kind.signs:
-        raise InvalidRequest("signing not supported for the key")
-    if kind == "public-key" and key.kind.is_symmetric:
-        raise InvalidRequest(f"unknown key type {key.type} for export type public-key")
-    numbers = [_wanted_version(key, wanted)] if wanted else key.usable_versions()
-
-    def exported() -> dict[str, Any]:
-        keys = {str(number): _exported(key, number, kind) for number in numbers}
-        return {"keys": keys, "name": name, "type": key.type}
-
-    return batches.run_one(ctx, exported, microseconds=len(numbers) * EXPORT_MICROSECONDS)
-
-
-def _wanted_version(key: Key, wanted: str) -> int:
-    if wanted == "latest":
-        return key.latest_version
-    if not (wanted.isascii() and wanted.isdecimal()) or len(wanted) > 9:
-        raise InvalidRequest("invalid key version")
-    number = int(wanted)
-    if number < key.min_decryption_version:
-        raise InvalidRequest("version for export is below minimum decryption version")
-    if number not in key.versions:
-        raise InvalidRequest("version does not exist or cannot be found")
-    return number
-
-
-def _exported(key: Key, number: int, kind: str) -> str:
-    version = key.versions[number]
-    if kind == "hmac-key":
-        return base64.b64encode(version.hmac_key).decode()
-    if kind == "public-key":
-        return version.public_text
-    if key.kind.is_symmetric:
-        return base64.b64encode(version.key).decode()
-    if not version.key:
-        raise InvalidRequest(f"version {number} of this key has no private part that could be exported")
-    return primitives.private_text(version.private)
-
-
-async def _restore(ctx: Context, body: Backup, name: str) -> Step:
-    key = await ctx.in_thread(lambda: _unpacked(body))
-    name = name or key.name
-    highest_minimum = max(key.min_decryption_version, key.min_encryption_version, key.min_available_version)
-    is_whole = key.latest_version in key.versions and highest_minimum <= key.latest_version
-    if "/" in name or key.type not in KEY_TYPES or not is_whole:
-        raise InvalidRequest("the backup is damaged, or the name is invalid")
-    keyset.check_room(list(key.versions.values()))
-    if key.is_imported or not key.allows_rotation:
-        refuse_outdated(ctx)
-    if body.auto_rotate_period is not None:
-        key = msgspec.structs.replace(key, auto_rotate_period_seconds=body.auto_rotate_period)
-    check_period(ctx, key.auto_rotate_period_seconds)
-    for versions in _pieces(key):
-        await ctx.in_thread(lambda versions=versions: _check_versions(key, versions))  # type: ignore[misc]  # bound now
-
-    def put(step: MountContext) -> Response:
-        if keyset.find(step, name) is not None and not body.force:
-            raise InvalidRequest(f"1 error occurred:\n\t* key {name!r} already exists\n\n")
-        keep(step, msgspec.structs.replace(key, name=name))
-        return Response()
-
-    return put
-
-
-def _pieces(key: Key) -> Iterator[list[KeyVersion]]:
-    """Yield the versions to check without a pause: checking an RSA key takes up to half a second of a shared thread."""
-    versions = list(key.versions.values())
-    length = 1 if key.kind.is_slow else len(versions)
-    return (versions[start : start + length] for start in range(0, len(versions), length))
-
-
-def _check_versions(key: Key, versions: Sequence[KeyVersion]) -> None:
-    """Check the restored versions: the backup may have been changed, and later uses rely on valid keys."""
-    try:
-        for version in versions:
-            if version.key or key.kind.is_symmetric:
-                is_sound = primitives.check_kept(key.kind, version.key) == version.public_text
-            else:
-                primitives.check_type(key.kind, version.public)
-                is_sound = not key.is_derived
-            if not is_sound:
-                raise ValueError("the two halves do not match")  # noqa: TRY301  (as if it had been found there)
-    except ValueError:
-        raise InvalidRequest("the backup contains an invalid key") from None
-
-
-def _unpacked(body: Backup) -> Key:
-    if not body.backup:
-        raise InvalidRequest("'backup' must be supplied")
-    if len(body.backup) > BACKUP_CHARACTERS_MAX:
-        raise InvalidRequest(f"a backup has at most {BACKUP_CHARACTERS_MAX} characters")
-    try:
-        packed = primitives.decode_base64(body.backup)
-    except ValueError as error:
-        raise InvalidRequest(f"1 error occurred:\n\t* {error}\n\n") from None
-    try:
-        if packed[:1] != bytes([BACKUP_VERSION]):
-            raise InvalidRequest("the backup comes from an unknown version of this server")
-        return msgspec.msgpack.decode(packed[1:], type=Key)
-    except (msgspec.MsgspecError, binascii.Error):
-        raise InvalidRequest("the backup is damaged") from None

@@ -5,16 +5,18 @@ usable versions, `min_available_version` the existing ones. Only `export` reveal
 """
 
 import base64
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import cached_property
 from typing import Any, Final
 
 import msgspec
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from msgspec import Struct
 
 from conclave.core.contract import Context
 from conclave.core.durations import NANOSECONDS
 from conclave.core.errors import InvalidRequest
+from conclave.core.private_keys import ed25519_signer
 from conclave.core.timestamps import rfc3339
 from conclave.engines.transit import primitives
 from conclave.engines.transit.primitives import KEY_TYPES, Cipher, KeyType, PrivateKey, PublicKey
@@ -43,11 +45,17 @@ class KeyVersion(Struct, array_like=True, frozen=True, dict=True):
     key: bytes  # symmetric: the key; else the private key, PKCS #8, or nothing if only the public half was imported
     hmac_key: bytes
     public_text: str = ""
+    certificate_chain: str = ""  # PEM, leaf first
 
     @cached_property
     def private(self) -> PrivateKey:
         """The private key of an asymmetric version; loading it takes as long as signing with it."""
         return primitives.load_private(self.key)
+
+    @cached_property
+    def quick_signer(self) -> Callable[[bytes], bytes] | None:
+        """The fastest way to sign a short message with an Ed25519 key; None for other keys."""
+        return ed25519_signer(self.private) if isinstance(self.private, Ed25519PrivateKey) else None
 
     @cached_property
     def public(self) -> PublicKey:
@@ -57,7 +65,8 @@ class KeyVersion(Struct, array_like=True, frozen=True, dict=True):
     @property
     def size_bytes(self) -> int:
         """The approximate size in the key's record."""
-        return len(self.key) + len(self.hmac_key) + len(self.public_text) + _VERSION_OVERHEAD_BYTES
+        texts = len(self.public_text) + len(self.certificate_chain)
+        return len(self.key) + len(self.hmac_key) + texts + _VERSION_OVERHEAD_BYTES
 
 
 class Key(Struct, array_like=True, frozen=True, dict=True):
@@ -80,6 +89,7 @@ class Key(Struct, array_like=True, frozen=True, dict=True):
     key_size: int = 0
     is_imported: bool = False  # its latest version was imported
     allows_rotation: bool = True
+    derives_like_vault: bool = False  # convergent nonces and derived Ed25519 keys; False: as in release 0.1.0
 
     @property
     def kind(self) -> KeyType:
@@ -131,7 +141,7 @@ class Key(Struct, array_like=True, frozen=True, dict=True):
         if self.kind.is_symmetric:
             return version.created_ns // NANOSECONDS
         return {
-            "certificate_chain": "",
+            "certificate_chain": version.certificate_chain,
             "creation_time": rfc3339(version.created_ns),
             "name": self.kind.label,
             "public_key": self._shown_public(number, context),
@@ -151,6 +161,16 @@ class Key(Struct, array_like=True, frozen=True, dict=True):
         check_room([*self.versions.values(), version])
         latest = self.latest_version + 1
         return msgspec.structs.replace(self, latest_version=latest, versions={**self.versions, latest: version})
+
+    def with_changed(self, number: int, version: KeyVersion) -> "Key":
+        """Return this key with one version replaced.
+
+        Raises:
+            InvalidRequest: the versions would be too large.
+        """
+        versions = {**self.versions, number: version}
+        check_room(list(versions.values()))
+        return msgspec.structs.replace(self, versions=versions)
 
     # -- selection of a version --
 
@@ -230,6 +250,18 @@ class Key(Struct, array_like=True, frozen=True, dict=True):
             return version.key
         return primitives.derive(version.key, self._context(context), self.kind.key_bytes)
 
+    def convergent_nonce(self, number: int, context: bytes, plaintext: bytes, associated: bytes) -> bytes:
+        """Return the nonce of a convergent encryption.
+
+        Raises:
+            InvalidRequest: the context is missing.
+        """
+        if not self.derives_like_vault:
+            return primitives.older_convergent_nonce(self.symmetric_key(number, context), plaintext, associated)
+        kind = self.kind
+        both = primitives.derive(self.versions[number].key, self._context(context), kind.key_bytes + HMAC_KEY_BYTES)
+        return primitives.convergent_nonce(both[kind.key_bytes :], plaintext, associated, kind.nonce_bytes)
+
     def private_key(self, number: int, context: bytes = b"") -> PrivateKey:
         """Return the private key of a version.
 
@@ -240,7 +272,9 @@ class Key(Struct, array_like=True, frozen=True, dict=True):
         if not version.key:
             raise InvalidRequest(f"version {number} of this key does not have a private part")
         if self.is_derived:
-            return primitives.derive_ed25519(version.key, self._context(context))
+            return primitives.derive_ed25519(
+                version.private, self._context(context), is_like_vault=self.derives_like_vault
+            )
         return version.private
 
     def public_key(self, number: int, context: bytes = b"") -> PublicKey:
@@ -270,6 +304,30 @@ def check_room(versions: Sequence[KeyVersion]) -> None:
         raise InvalidRequest(
             f"the versions of a key take at most {VERSIONS_BYTES_MAX} bytes, and {len(versions)} take more; trim it first"
         )
+
+
+def refuse_outdated(ctx: Context, feature: str) -> None:
+    """Refuse to store a key with a feature that a node of the cluster does not support.
+
+    Raises:
+        InvalidRequest: there is such a node.
+    """
+    if not ctx.is_upgraded:
+        raise InvalidRequest(f"nodes of an earlier version could not use {feature}; upgrade them first")
+
+
+def kind_named(ctx: Context, name: str) -> KeyType:
+    """Return the type for a new key.
+
+    Raises:
+        InvalidRequest: it is unknown, to this node or another one.
+    """
+    kind = KEY_TYPES.get(name)
+    if kind is None:
+        raise InvalidRequest(f"unknown key type {name}")
+    if kind.is_recent:
+        refuse_outdated(ctx, f"a key of type {name}")
+    return kind
 
 
 def new_version(ctx: Context, kind: KeyType, key_size: int = 0) -> KeyVersion:

@@ -11,10 +11,11 @@ from msgspec import Meta, Raw, Struct
 from conclave.core.base64_text import Data
 from conclave.core.contract import Context, Engine, Later, Response, operation
 from conclave.core.errors import InvalidRequest
-from conclave.engines.transit import batches, keyset, primitives
+from conclave.engines.transit import batches, keyset, primitives, signatures
 from conclave.engines.transit.batches import MISSING
 from conclave.engines.transit.keyset import Key
-from conclave.engines.transit.primitives import HASHES, NO_HASH, SALT_AS_HASH, SALT_AUTO, SignatureRules
+from conclave.engines.transit.primitives import HASHES
+from conclave.engines.transit.signatures import MU, NO_HASH, SALT_AS_HASH, SALT_AUTO, SignatureRules
 
 RANDOM_BYTES_MAX: Final = 131_072
 HMAC_MICROSECONDS: Final = 15
@@ -23,6 +24,7 @@ SALT_DIGITS_MAX: Final = 4
 _SALTS: Final = {"auto": SALT_AUTO, "0": SALT_AUTO, "hash": SALT_AS_HASH, "-1": SALT_AS_HASH}
 _BAD_INPUT: Final = "unable to decode input as base64: "
 _JWS_ALPHABET: Final = "-_"
+_SOURCES: Final = ("platform", "seal", "all")
 
 
 class Item(Struct):
@@ -47,7 +49,7 @@ class Sign(Struct):
         bool,
         Meta(
             description="Whether the input is already a hash. With hash_algorithm=none and signature_algorithm=pkcs1v15 "
-            "it is signed without the identifier of a hash function."
+            "it is signed without the identifier of a hash function. For ML-DSA, set hash_algorithm=mldsa-mu."
         ),
     ] = False
     marshaling_algorithm: Annotated[str, Meta(description="Form of ECDSA signatures: asn1 or jws.")] = "asn1"
@@ -87,6 +89,7 @@ class RandomBytes(Struct):
 
     bytes: Annotated[int, Meta(description="How many.")] = 32
     format: Annotated[str, Meta(description="hex or base64.")] = "base64"
+    source: Annotated[str, Meta(description="platform, seal or all; each is the system's source.")] = "platform"
 
 
 class SignOperations(Engine):
@@ -102,7 +105,7 @@ class SignOperations(Engine):
         key = keyset.usable(ctx, name, missing="signing key not found")
         if not key.kind.signs:
             raise InvalidRequest(f"key type {key.type} does not support signing")
-        rules = _rules(key, body, algorithm)
+        rules = _rules(ctx, key, body, algorithm)
         each = key.kind.private_microseconds
         sign = partial(_sign, key, body.key_version, rules)
         if items is not None:
@@ -136,7 +139,7 @@ class SignOperations(Engine):
         else:
             if not key.kind.signs:
                 raise InvalidRequest(f"key type {key.type} does not support verification")
-            check = partial(_check_signature, key, _rules(key, body, algorithm))
+            check = partial(_check_signature, key, _rules(ctx, key, body, algorithm))
             each = key.kind.public_microseconds
         if items is not None:
             return batches.run(ctx, items, check, item_microseconds=each, on_error={"valid": False})
@@ -164,7 +167,7 @@ class SignOperations(Engine):
         hash_name = algorithm or body.algorithm
         if body.format not in ("hex", "base64"):
             raise InvalidRequest(f'unsupported encoding format {body.format}; must be "hex" or "base64"')
-        if hash_name not in HASHES:
+        if hash_name not in HASHES or hash_name == "sha1":
             raise InvalidRequest(f"unsupported algorithm {hash_name}")
 
         def hashed() -> dict[str, Any]:
@@ -178,9 +181,12 @@ class SignOperations(Engine):
     @operation("random/{first}/{second}", update=RandomBytes, writes=False)
     def random(self, ctx: Context, body: RandomBytes, first: str = "", second: str = "") -> Response:
         """Return random bytes. The path can contain their number, or a source (all sources are the system's)."""
-        count_text = second or (first if first not in ("platform", "seal", "all", "") else "")
-        if second and first not in ("platform", "seal", "all"):
-            raise InvalidRequest(f'unsupported entropy source "{first}"; must be "platform" or "seal", or "all"')
+        is_source_first = second or first in _SOURCES
+        source, count_text = (first, second) if is_source_first else (body.source or "platform", first)
+        if source not in _SOURCES:
+            raise InvalidRequest(f'unsupported entropy source "{source}"; must be "platform" or "seal", or "all"')
+        if source == "seal":
+            ctx.warn("no seal/entropy augmentation available, using platform entropy source")
         count = body.bytes
         if count_text:
             if not (count_text.isascii() and count_text.isdecimal()) or len(count_text) > 9:
@@ -209,19 +215,22 @@ def _known_hash(name: str) -> str:
     return name
 
 
-def _rules(key: Key, body: Sign, algorithm: str) -> SignatureRules:
+def _rules(ctx: Context, key: Key, body: Sign, algorithm: str) -> SignatureRules:
     hash_name = algorithm or body.hash_algorithm or body.algorithm or "sha2-256"
-    if hash_name != NO_HASH and hash_name not in HASHES:
+    if hash_name not in HASHES and hash_name not in (NO_HASH, MU):
         raise InvalidRequest(f'invalid hash algorithm "{hash_name}"')
     if body.marshaling_algorithm not in ("asn1", "jws"):
         raise InvalidRequest(f'invalid marshaling type "{body.marshaling_algorithm}"')
     scheme = body.signature_algorithm or "pss"
     if key.type.startswith("rsa-") and scheme not in ("pss", "pkcs1v15"):
         raise InvalidRequest(f"1 error occurred:\n\t* unsupported rsa signature algorithm {scheme}\n\n")
-    if key.type == "ed25519" and body.prehashed:
-        raise InvalidRequest("only Pure Ed25519 signatures supported, prehashed must be false")
-    is_plain = body.prehashed and scheme == "pkcs1v15" and key.type.startswith("rsa-")
-    if hash_name == NO_HASH and not is_plain and key.type != "ed25519":
+    if hash_name == MU:
+        if not (body.prehashed and key.type.startswith("mldsa-")):
+            raise InvalidRequest(f"hash_algorithm={MU} requires prehashed=true and an ML-DSA key")
+    elif key.type.startswith(("ed25519", "mldsa-")):
+        if body.prehashed:
+            ctx.warn(f"'prehashed' has no effect: a key of type {key.type} signs the input as it is")
+    elif hash_name == NO_HASH and not (body.prehashed and scheme == "pkcs1v15" and key.type.startswith("rsa-")):
         raise InvalidRequest("hash_algorithm=none requires both prehashed=true and signature_algorithm=pkcs1v15")
     return SignatureRules(
         hash_name, body.prehashed, body.marshaling_algorithm, scheme, _salt_bytes(body.salt_length.strip())
@@ -244,7 +253,9 @@ def _sign(key: Key, wanted: int, rules: SignatureRules, item: Item) -> dict[str,
     number = key.for_making(wanted, "signing")
     message = _message(item)
     private = key.private_key(number, batches.decoded(item.context))
-    signature = primitives.sign(private, message, rules)
+    is_plain = not key.is_derived and len(message) <= batches.AT_ONCE_BYTES_MAX
+    quick = key.versions[number].quick_signer if is_plain else None
+    signature = quick(message) if quick else signatures.sign(private, message, rules)
     is_jws = rules.marshaling == "jws"
     data: dict[str, Any] = {
         "key_version": number,
@@ -268,7 +279,7 @@ def _check_signature(key: Key, rules: SignatureRules, item: Item) -> dict[str, A
     except ValueError:
         raise InvalidRequest("invalid base64 signature value") from None
     public = key.public_key(number, batches.decoded(item.context))
-    return {"valid": primitives.verifies(public, message, signature, rules)}
+    return {"valid": signatures.verifies(public, message, signature, rules)}
 
 
 def _message(item: Item) -> bytes:

@@ -4,11 +4,19 @@ import msgspec
 import pytest
 from msgspec import Struct
 
+from conclave.core.one_time_codes import CodeKey
+from conclave.engines import totp
 from conclave.engines.kv_records import Secret, Version
+from conclave.engines.ssh.issuers import Issuer, Issuers
+from conclave.engines.ssh.passwords import Password
+from conclave.engines.ssh.roles import Role
 from conclave.engines.transit.imports import WrappingKey
 from conclave.engines.transit.keyset import Key, KeyVersion
 
 VERSIONS = "82" + "01" + "9405c4046b6b6b6bc40468686868a0" + "02" + "9406c4046c6c6c6cc40469696969a3707562"
+VERSIONS_WITH_CHAINS = (
+    "82" + "01" + "9505c4046b6b6b6bc40468686868a0a0" + "02" + "9506c4046c6c6c6cc40469696969a3707562a0"
+)
 KEY_FIELDS = "a16b" + "ac6165733235362d67636d3936" + VERSIONS + "02010000" + "c3c3c2c2c2c2" + "cd0e10" + "00"
 KEY = Key(
     "k",
@@ -40,7 +48,15 @@ SECRET_BYTES = "9d01020302" + "8202930500c203930607c3" + "04c30881a161a16209c3" 
 @pytest.mark.parametrize(
     ("record", "written"),
     [
-        (KEY, "dc0011" + KEY_FIELDS + "c2c3"),
+        (KEY, "dc0012" + KEY_FIELDS.replace(VERSIONS, VERSIONS_WITH_CHAINS) + "c2c3c2"),
+        (Issuers({"i": Issuer("i", "n", b"k", "p")}, "i"), "92" + "81a169" + "94a169a16ec4016ba170" + "a169"),
+        (
+            Role("ca", "u", "*", ttl=1, max_ttl=2, allow_user_certificates=True, allow_subdomains=True),
+            "dc001ea26361a175a12aa0a016" + "a764656661756c74" * 2 + "01021e" + "c3c2c2a0c2c3c2a080a080a080" + "c2" * 6,
+        ),
+        (Password("u", "i", "r", 5), "94a175a169a17205"),
+        (totp.Key(CodeKey(b"k"), "i", "a", 1), "94" + "94c4016ba453484131061e" + "a169a16101"),
+        (totp.UsedCodes({"1": 2}), "9181a13102"),
         (SECRET, SECRET_BYTES),
         (WrappingKey(b"der", "pem"), "92" + "c403646572" + "a370656d"),
     ],

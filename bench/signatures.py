@@ -1,0 +1,118 @@
+"""`python -m bench.signatures`: signatures, encryptions and SSH certificates per second, beside OpenBao in the same run.
+
+Each server runs as a cluster of three nodes, and they take turns. Every operation is measured twice: with all clients at the
+leader, and with the clients spread over all nodes, as a load balancer does. The processor time is that of all three nodes.
+"""
+
+import argparse
+import json
+import statistics
+import tempfile
+from collections.abc import Sequence
+from contextlib import ExitStack
+from functools import partial
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+
+from bench import load
+from bench.load import Target, Way
+from bench.nodes import BESIDE_PORTS_LATER, CONCLAVE, OPENBAO, Cluster
+from bench.preparing import until_done
+from conclave.engines.ssh.keys import public_line
+
+BASE_PORT: Final = 22_520
+CLIENTS: Final = 48
+SIGNING_KEYS: Final = ("ed25519", "ecdsa-p256", "rsa-2048")
+SSH_ISSUERS: Final = {"ed25519": {"key_type": "ed25519"}, "rsa-4096": {"key_type": "rsa", "key_bits": 4096}}
+_USER_KEY: Final = json.dumps({"public_key": public_line(Ed25519PrivateKey.generate())})
+OPERATIONS: Final = {
+    "transit encrypt aes256-gcm96": Target("PUT", "transit/encrypt/aes256-gcm96", '{"plaintext":"aGVsbG8="}'),
+    **{f"transit sign {kind}": Target("PUT", f"transit/sign/{kind}", '{"input":"aGVsbG8="}') for kind in SIGNING_KEYS},
+    **{f"ssh sign {kind}": Target("PUT", f"ssh/sign/{kind}", _USER_KEY) for kind in SSH_ISSUERS},
+}
+
+
+class Figures(NamedTuple):
+    """Requests per second, and processor time per request."""
+
+    rate: float
+    cpu_microseconds: float
+
+
+def _prepare(cluster: Cluster) -> None:
+    for engine in ("transit", "ssh"):
+        cluster.request("POST", f"sys/mounts/{engine}", {"type": engine})
+    for kind in ("aes256-gcm96", *SIGNING_KEYS):
+        until_done(cluster, "POST", f"transit/keys/{kind}", {"type": kind})
+    role = {"key_type": "ca", "allow_user_certificates": True, "allowed_users": "deploy", "default_user": "deploy"}
+    for kind, fields in SSH_ISSUERS.items():
+        until_done(cluster, "POST", f"ssh/issuers/import/{kind}", fields)
+        cluster.request(
+            "POST", f"ssh/roles/{kind}", role | {"issuer_ref": kind, "default_extensions": {"permit-pty": ""}}
+        )
+    for target in OPERATIONS.values():
+        cluster.wait(f"{target.path} on all nodes", partial(_is_served, cluster, target))
+
+
+def _is_served(cluster: Cluster, target: Target) -> bool:
+    fields = json.loads(target.body)
+    return all(
+        node.request("PUT", target.path, fields, token=cluster.root_token).status == 200 for node in cluster.nodes
+    )
+
+
+def _measure(cluster: Cluster, target: Target, seconds: int, *, is_spread: bool) -> Figures:
+    nodes = cluster.nodes if is_spread else [cluster.leader]
+    way = Way(CLIENTS // len(nodes), seconds)
+    before = cluster.usage().cpu_seconds
+    with ExitStack() as stack:
+        started = [
+            stack.enter_context(load.running(node.address, [target], way, token=cluster.root_token)) for node in nodes
+        ]
+        loads = [each.wait(seconds + 60) for each in started]
+    used = cluster.usage().cpu_seconds - before
+    _is_served(cluster, target)  # waits behind abandoned requests, which would slow down the next turn
+    return Figures(sum(each.rate for each in loads), used * 1e6 / sum(each.requests for each in loads))
+
+
+def _median(rounds: Sequence[Figures]) -> Figures:
+    return Figures(*map(statistics.median, zip(*rounds, strict=True)))
+
+
+def _row(clusters: Sequence[Cluster], name: str, seconds: int, rounds: int, *, is_spread: bool) -> str:
+    turns = [
+        [_measure(each, OPERATIONS[name], seconds, is_spread=is_spread) for each in clusters] for _ in range(rounds)
+    ]
+    own, peer = map(_median, zip(*turns, strict=True))
+    return (
+        f"| {name} | {'all nodes' if is_spread else 'leader'} | {own.rate:,.0f} | {peer.rate:,.0f} "
+        f"| {own.rate / peer.rate:.1f} | {own.cpu_microseconds:,.0f} / {peer.cpu_microseconds:,.0f} |"
+    )
+
+
+def main() -> None:
+    """Measure the operations, and print a table."""
+    parser = argparse.ArgumentParser(prog="python -m bench.signatures", description="Compare signing with OpenBao.")
+    parser.add_argument("--seconds", type=int, default=2, help="length of each measurement (2)")
+    parser.add_argument("--rounds", type=int, default=1, help="measurements, of which the median counts (1)")
+    parser.add_argument("--only", default="", help="only operations with this text in their name")
+    chosen = parser.parse_args()
+    with (
+        tempfile.TemporaryDirectory(prefix="conclave-bench-") as own_folder,
+        tempfile.TemporaryDirectory(prefix="conclave-bench-") as peer_folder,
+        Cluster(CONCLAVE, Path(own_folder), base_port=BASE_PORT) as own,
+        Cluster(OPENBAO, Path(peer_folder), base_port=BASE_PORT + BESIDE_PORTS_LATER) as peer,
+    ):
+        _prepare(own)
+        _prepare(peer)
+        print("| operation | clients at | Conclave, per s | OpenBao, per s | ratio | processor, µs each |")
+        print("|---|---|--:|--:|--:|--:|")
+        for name in (name for name in OPERATIONS if chosen.only in name):
+            for is_spread in (False, True):
+                print(_row((own, peer), name, chosen.seconds, chosen.rounds, is_spread=is_spread), flush=True)
+
+
+if __name__ == "__main__":
+    main()

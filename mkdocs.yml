@@ -25,6 +25,8 @@ nav:
       - Secrets engines and auth methods: engines.md
       - Who can read this secret?: access.md
       - Accounts in databases: databases.md
+      - SSH without permanent keys: ssh.md
+      - Encrypt a database column: encryption.md
       - Operations: operations.md
       - When something goes wrong: troubleshooting.md
       - Security: security.md

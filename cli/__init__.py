@@ -30,6 +30,7 @@ GROUPS: Final = {
     "print": "Print what the command line would use",
     "secrets": "Manage secrets engines",
     "token": "Create, look up, renew and revoke tokens",
+    "transit": "Import keys into a transit engine",
 }
 """Groups of commands, with a description of each."""
 
@@ -112,12 +113,15 @@ REGISTRY: Final = {
     "secrets move": _AT + "secrets_engines:move",
     "secrets tune": _AT + "secrets_engines:tune",
     "server": _AT + "server:server",
+    "ssh": _AT + "ssh:ssh",
     "status": _AT + "status:status",
     "token capabilities": _AT + "tokens:capabilities",
     "token create": _AT + "tokens:create",
     "token lookup": _AT + "tokens:lookup",
     "token renew": _AT + "tokens:renew",
     "token revoke": _AT + "tokens:revoke",
+    "transit import": _AT + "transit:import_key",
+    "transit import-version": _AT + "transit:import_version",
     "unwrap": _AT + "generic:unwrap",
     "version": _AT + "version:version",
     "version-history": _AT + "status:version_history",

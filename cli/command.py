@@ -58,6 +58,7 @@ class Command(NamedTuple):
         help: a summary in the first line; then details, with examples.
         flags: its own; `is_http` adds those of the client.
         arguments: minimum and maximum of their number.
+        passes_arguments: whether they are for another program, so that none of them is read as a flag.
     """
 
     usage: str
@@ -66,6 +67,7 @@ class Command(NamedTuple):
     arguments: tuple[int, int]
     is_http: bool
     run: "Callable[[Call], int]"
+    passes_arguments: bool = False
 
     @property
     def synopsis(self) -> str:
@@ -79,14 +81,14 @@ class Command(NamedTuple):
 
 
 def command(
-    usage: str, *flags: Flag, arguments: tuple[int, int] = (0, 0), is_http: bool = True
+    usage: str, *flags: Flag, arguments: tuple[int, int] = (0, 0), is_http: bool = True, passes_arguments: bool = False
 ) -> "Callable[[Callable[[Call], int]], Command]":
     """Turn a function into a command; its docstring becomes the help."""
 
     def declare(function: "Callable[[Call], int]") -> Command:
         lines = (function.__doc__ or "").strip().split("\n")
         text = "\n".join(line.removeprefix("    ") for line in lines)
-        return Command(usage, text, flags, arguments, is_http, function)
+        return Command(usage, text, flags, arguments, is_http, function, passes_arguments)
 
     return declare
 
@@ -191,7 +193,7 @@ def doing(what: str) -> Iterator[None]:
 
 def run(declared: Command, words: Sequence[str], environment: Mapping[str, str] = os.environ) -> int:
     """Parse a command line and run the command; the caller prints errors."""
-    parsed = parse_flags(declared.all_flags, words, environment)
+    parsed = parse_flags(declared.all_flags, words, environment, passes_arguments=declared.passes_arguments)
     call = Call(
         parsed.values,
         parsed.arguments,

@@ -107,8 +107,10 @@ class Parsed(NamedTuple):
     overlooked: list[str]
 
 
-def parse_flags(flags: Sequence[Flag], words: Sequence[str], environment: Mapping[str, str]) -> Parsed:
-    """Parse a command line.
+def parse_flags(
+    flags: Sequence[Flag], words: Sequence[str], environment: Mapping[str, str], *, passes_arguments: bool = False
+) -> Parsed:
+    """Parse a command line; with `passes_arguments`, all words from the first argument on stay unchanged.
 
     Raises:
         UsageError: an unknown flag, a missing value, or a value of the wrong kind.
@@ -128,6 +130,8 @@ def parse_flags(flags: Sequence[Flag], words: Sequence[str], environment: Mappin
         if not word.startswith("-") or word == "-":
             break
         rest = _take(by_name, rest, values, given)
+    if passes_arguments:
+        return Parsed(Values(values, frozenset(given)), rest, [])
     arguments: list[str] = []
     while rest:
         name = rest[0].lstrip("-").partition("=")[0]

@@ -40,6 +40,16 @@ def certificates(content: bytes, source: str) -> str:
     return "".join(found)
 
 
+def public_key(content: bytes, source: str) -> str:
+    """Return the first public key of a PEM text; arguments and errors as for `certificates`."""
+    return _first(content, source, "PUBLIC KEY", "pkey -pubin -inform der -in FILE")
+
+
+def signing_request(content: bytes, source: str) -> str:
+    """Return the first certificate signing request of a PEM text; arguments and errors as for `certificates`."""
+    return _first(content, source, "CERTIFICATE REQUEST", "req -inform der -in FILE")
+
+
 def private_key(content: bytes, source: str) -> str:
     """Return the first private key of a PEM text.
 
@@ -71,6 +81,13 @@ def as_file(text: str) -> Iterator[str]:
         yield f"/proc/self/fd/{descriptor}"
     finally:
         os.close(descriptor)
+
+
+def _first(content: bytes, source: str, kind: str, command: str) -> str:
+    for label, body in _blocks(content, source):
+        if label.endswith(kind):
+            return _written(label, body, source)
+    raise TextError(source, _missing(content, kind.lower(), command))
 
 
 def _blocks(content: bytes, source: str) -> Iterator[tuple[str, str]]:

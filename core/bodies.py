@@ -397,7 +397,9 @@ def _to_map(value: Any) -> dict[str, Any]:
 
 
 def _to_string_map(value: Any) -> dict[str, str]:
-    """Accept an object, or "k=v" texts: one, several separated by commas, or a list."""
+    """Accept an object, a list of objects, or "k=v" texts: one, several separated by commas, or a list."""
+    if isinstance(value, list) and all(isinstance(each, dict) for each in value):
+        value = {key: text for each in value for key, text in each.items()}
     if isinstance(value, dict):
         return {key: _to_string(each) for key, each in value.items()}
     pairs = [_to_string(each).partition("=") for each in _to_list(value)]

@@ -328,8 +328,7 @@ class Pipeline:
         declared = plan.declaration
         if declared is None or self.known_token(plan, request, services) is None:
             return
-        if 0 < declared.body_bytes_max < len(request.body):
-            bounded(request.body)
+        _check_size(declared, request.body)
         if declared.fields is not None:
             refuse_long(request.body, declared.fields)
 
@@ -617,6 +616,12 @@ def _tells_something(response: Response) -> bool:
     return any(part is not None for part in (response.data, response.auth, response.login, response.lease))
 
 
+def _check_size(declared: Declaration, body: bytes) -> None:
+    if 0 < declared.body_bytes_max < len(body):
+        bounded(body)  # Vault's words for a value that is too large
+        raise TooLarge(f"a request to this path has at most {declared.body_bytes_max} bytes")
+
+
 def _call(
     engine: Engine,
     declaration: Declaration,
@@ -625,6 +630,7 @@ def _call(
     context: RequestContext | NodeContext,
 ) -> Response | Coroutine[Any, Any, Response | Step]:
     """Call a handler with the path's placeholders and its declared fields; warn of unknown fields."""
+    _check_size(declaration, request.body)
     handler = getattr(engine, declaration.handler_name)
     if declaration.fields is None:
         return handler(context, **arguments)  # type: ignore[no-any-return]  # checked by whoever declares an operation

@@ -14,6 +14,8 @@ from conclave.engines.kv import Kv
 from conclave.engines.kv1 import KvV1
 from conclave.engines.ldap import Ldap
 from conclave.engines.rabbitmq import RabbitMq
+from conclave.engines.ssh import Ssh
+from conclave.engines.totp import Totp
 from conclave.engines.transit import Transit
 
 REGISTRY: Final[dict[str, type[Engine]]] = {
@@ -25,5 +27,7 @@ REGISTRY: Final[dict[str, type[Engine]]] = {
     "kv-v2": Kv,
     "ldap": Ldap,
     "rabbitmq": RabbitMq,
+    "ssh": Ssh,
+    "totp": Totp,
     "transit": Transit,
 }

@@ -36,7 +36,7 @@ def test_no_command_of_the_client_imports_another_room() -> None:
     shown = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout
 
     rooms = {name.split(".")[1] for name in shown.split() if name.startswith("conclave.")}
-    assert rooms == {"cli", "revision", "text", "pem"}
+    assert rooms == {"cli", "revision", "text", "pem", "key_wrapping"}
 
 
 @pytest.mark.parametrize("name", sorted(REGISTRY))

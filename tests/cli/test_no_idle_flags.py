@@ -42,6 +42,7 @@ WORDS = {
 NOT_HERE = {
     "debug": "takes its time: tests/cli/test_debug.py",
     "server": "starts one: tests/cli/test_server.py",
+    "ssh": "looks up a host and runs ssh: tests/cli/test_ssh.py",
     "operator raft recover": "works on a node's data: tests/test_recover.py",
 }
 

@@ -32,6 +32,8 @@ nav:
       - Identity: identity.md
       - Accounts in databases: databases.md
       - Agent and proxy: agent.md
+      - SSH without permanent keys: ssh.md
+      - Encrypt a database column: encryption.md
       - Operations: operations.md
       - When something goes wrong: troubleshooting.md
       - Security: security.md

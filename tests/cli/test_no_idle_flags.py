@@ -44,6 +44,7 @@ NOT_HERE = {
     "proxy": "runs until it is stopped: tests/agent/",
     "debug": "takes its time: tests/cli/test_debug.py",
     "server": "starts one: tests/cli/test_server.py",
+    "ssh": "looks up a host and runs ssh: tests/cli/test_ssh.py",
     "operator raft recover": "works on a node's data: tests/test_recover.py",
 }
 

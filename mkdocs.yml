@@ -66,5 +66,5 @@ nav:
       - "0014: a new root key": adr/0014-a-new-root-key.md
       - "0015: one reader of HTTP": adr/0015-one-reader-of-http.md
       - "0016: a lease before the work": adr/0016-a-lease-before-the-work.md
-      - "0017: client certificates": adr/0017-client-certificates.md
       - "0017: automatic unseal": adr/0017-automatic-unseal.md
+      - "0018: client certificates": adr/0018-client-certificates.md

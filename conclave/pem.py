@@ -51,14 +51,21 @@ def private_key(content: bytes, source: str) -> str:
         TextError: there is none, or it is encrypted.
     """
     for label, body in _blocks(content, source):
-        if not label.endswith("PRIVATE KEY"):
-            continue
-        if label.startswith("ENCRYPTED") or "ENCRYPTED" in body:
-            raise TextError(
-                source, "this private key is encrypted; decrypt it with `openssl pkey -in FILE -out NEW`, mode 0600"
-            )
-        return _written(label, body, source)
+        if label.endswith("PRIVATE KEY"):
+            return _written(label, body, source)
     raise TextError(source, _missing(content, "private key", "pkey -inform der -in FILE"))
+
+
+def objects(content: bytes, source: str) -> list[tuple[str, str]]:
+    """Return the label and the text of every object in a PEM text, in order; arguments as for `certificates`.
+
+    Raises:
+        TextError: an object is damaged, truncated or encrypted.
+    """
+    found = [(label, _written(label, body, source)) for label, body in _blocks(content, source)]
+    if content.count(b"-----BEGIN ") > len(found):
+        raise TextError(source, "truncated: a BEGIN line has no matching END line")
+    return found
 
 
 @contextmanager
@@ -86,6 +93,10 @@ def _blocks(content: bytes, source: str) -> Iterator[tuple[str, str]]:
 
 def _written(label: str, body: str, source: str) -> str:
     """Return an object in OpenSSL's form."""
+    if label.endswith("PRIVATE KEY") and (label.startswith("ENCRYPTED") or "ENCRYPTED" in body):
+        raise TextError(
+            source, "this private key is encrypted; decrypt it with `openssl pkey -in FILE -out NEW`, mode 0600"
+        )
     base64 = _WITHIN.sub("", body)
     try:
         binascii.a2b_base64(base64, strict_mode=True)

@@ -1,0 +1,52 @@
+"""A certificate authority: X.509 certificates, their revocation, CRLs and OCSP.
+
+Operations:
+
+* `authorities`, `imports`   create and import roots and intermediates
+* `issuers`, `keys`          manage them
+* `config`, `roles`          settings and roles
+* `issuing`                  issue, sign, sign-verbatim
+* `revocation`               revoke, leases, rotation of CRLs
+* `downloads`, `ocsp`        certificates, CRLs and status, without a token
+* `listings`, `tidy`         list certificates, remove expired ones
+* `external_crls`            sign CRLs whose entries come from the client
+
+A request becomes a certificate in `leaves`: `names` reads the names, `rules` and `validity` apply the role, `extensions` and
+`drafts` build the result. `catalog`, `settings`, `inventory` and `ledger` hold the records, and `crl` builds CRLs from the
+ledger. `algorithms`, `formats` and `der` adapt the library; `fields` and `authority_fields` declare shared fields.
+
+Sources: RFC 5280; Vault's page "PKI secrets engine (API)"; answers and messages measured on a real server.
+"""
+
+from conclave.core.contract import Ending, MountContext
+from conclave.engines.pki import crl
+from conclave.engines.pki.authorities import AuthorityOperations
+from conclave.engines.pki.config import ConfigOperations
+from conclave.engines.pki.imports import ImportOperations
+from conclave.engines.pki.issuers import IssuerOperations
+from conclave.engines.pki.issuing import IssuingOperations
+from conclave.engines.pki.keys import KeyOperations
+from conclave.engines.pki.revocation import RevocationOperations
+from conclave.engines.pki.roles import RoleOperations
+
+
+class Pki(
+    RevocationOperations,
+    ConfigOperations,
+    KeyOperations,
+    IssuerOperations,
+    ImportOperations,
+    AuthorityOperations,
+    RoleOperations,
+    IssuingOperations,
+):
+    """A certificate authority for X.509 certificates."""
+
+    type = "pki"
+
+    def run_task(self, ctx: MountContext, task: str) -> Ending:
+        """Build a CRL, or tidy."""
+        return crl.run_task(ctx, task.removeprefix(crl.TASK_PREFIX))
+
+
+__all__ = ["Pki"]

@@ -1,0 +1,95 @@
+"""Drafts: certificates that have passed all checks and lack only their public key and signature.
+
+Signing a draft needs no storage, so it can run in a thread.
+"""
+
+from collections.abc import Iterable
+from typing import Any
+
+from cryptography import x509
+from msgspec import Struct
+
+from conclave.core.contract import Context
+from conclave.core.errors import InvalidRequest
+from conclave.engines.pki import extensions
+from conclave.engines.pki.algorithms import PrivateKey, PublicKey, Scheme, kind_of, scheme_for
+from conclave.engines.pki.catalog import Issuer, locations_of, private_key_of
+from conclave.engines.pki.extensions import Extension, extension
+from conclave.engines.pki.fields import CertificateFields
+from conclave.engines.pki.formats import expiry_of, moment, serial_text, written, written_key
+from conclave.engines.pki.roles import Role
+
+
+class Draft(Struct):
+    """The content of a certificate, and the key that will sign it."""
+
+    serial: int
+    subject: x509.Name
+    validity: tuple[int, int]
+    extensions: list[Extension]  # of two with the same OID, the later one counts
+    issuer_name: x509.Name
+    signing_key: PrivateKey
+    scheme: Scheme
+
+    def sign(self, key: PublicKey) -> x509.Certificate:
+        """Return the certificate for a key."""
+        listed = [extension(x509.SubjectKeyIdentifier.from_public_key(key)), *self.extensions]
+        builder = x509.CertificateBuilder(
+            issuer_name=self.issuer_name,
+            subject_name=self.subject,
+            public_key=key,
+            serial_number=self.serial,
+            not_valid_before=moment(self.validity[0]),
+            not_valid_after=moment(self.validity[1]),
+            extensions=list({each.oid: each for each in listed}.values()),
+        )
+        try:
+            return builder.sign(self.signing_key, self.scheme.hash, rsa_padding=self.scheme.pss)
+        except (ValueError, NotImplementedError) as error:  # the library reads some extensions that it cannot write
+            raise InvalidRequest(f"unable to create certificate: {error}") from None
+
+
+def new_draft(
+    ctx: Context, issuer: Issuer, role: Role, subject: x509.Name, validity: tuple[int, int], own: Iterable[Extension]
+) -> Draft:
+    """Return a draft with its own extensions and the issuer's; the role chooses the signature algorithm."""
+    urls = extensions.locations(locations_of(ctx.storage, issuer.id, issuer.settings))
+    return Draft(
+        new_serial(ctx),
+        subject,
+        validity,
+        [*own, extension(issuer.key_identifier), *urls],
+        issuer.subject,
+        private_key_of(ctx.storage, issuer.key_id),
+        scheme_for(issuer.kind, role.signature_bits, role.use_pss),
+    )
+
+
+def new_serial(ctx: Context) -> int:
+    """Return a random positive serial number of exactly 20 bytes, the most that RFC 5280 allows."""
+    random = ctx.random(20)
+    return int.from_bytes(bytes([random[0] >> 1 or 1]) + random[1:], "big")
+
+
+def certificate_data(
+    certificate: x509.Certificate, issuer: Issuer, chain: Iterable[Issuer], form: str
+) -> dict[str, Any]:
+    """Return the fields of an answer that describe a new certificate."""
+    issuing, *shown = [written(each.certificate, form) if form == "der" else each.pem for each in (issuer, *chain)]
+    own = written(certificate, form)
+    return {
+        "certificate": "\n".join([own, *shown]) if form == "pem_bundle" else own,
+        "issuing_ca": issuing,
+        "serial_number": serial_text(certificate.serial_number),
+        "expiration": expiry_of(certificate),
+    } | ({"ca_chain": shown} if shown else {})
+
+
+def add_private_key(
+    data: dict[str, Any], key: PrivateKey, fields: CertificateFields, bundle: str = "certificate"
+) -> None:
+    """Add a private key to an answer; with the format `pem_bundle`, also at the start of the field `bundle`."""
+    data["private_key"] = written_key(key, fields.format, fields.private_key_format)
+    data["private_key_type"] = kind_of(key.public_key()).type
+    if fields.format == "pem_bundle":
+        data[bundle] = f"{data['private_key']}\n{data[bundle]}"

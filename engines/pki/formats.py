@@ -1,0 +1,185 @@
+"""Certificates, requests, keys, serial numbers and times as they appear in fields and answers. Pure.
+
+Everything from a client is parsed completely here, so that later code meets no parsing errors.
+"""
+
+import re
+from base64 import b64encode
+from datetime import UTC, datetime
+from typing import Final
+
+from cryptography import x509
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
+from cryptography.hazmat.primitives.asymmetric import ed25519, rsa
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, load_pem_private_key
+
+from conclave import pem
+from conclave.core.errors import InvalidRequest
+from conclave.engines.pki.algorithms import PrivateKey, supported
+from conclave.text import TextError, clean_value
+
+OBJECT_CHARACTERS_MAX: Final = 64 * 1024
+"""The longest certificate, request or key in PEM form; one with 256 usual names has a fifth of that."""
+PARSING_ERRORS: Final = (
+    ValueError,
+    TypeError,
+    KeyError,
+    UnsupportedAlgorithm,
+    x509.DuplicateExtension,
+    x509.InvalidVersion,
+    x509.UnsupportedGeneralNameType,
+)
+"""The exceptions of `cryptography` for malformed input."""
+_SERIAL: Final = re.compile(r"[0-9a-fA-F]{1,64}")
+_LAST_SECOND: Final = 253_402_300_799  # 9999-12-31T23:59:59Z
+
+
+def pem_objects(text: str, field: str, characters_max: int = OBJECT_CHARACTERS_MAX) -> list[tuple[str, bytes]]:
+    """Return the label and the PEM text of each object in a field."""
+    if len(text) > characters_max:
+        raise InvalidRequest(f"{field} has at most {characters_max >> 10} KiB")
+    try:
+        return [(label, block.encode()) for label, block in pem.objects(text.encode(), field)]
+    except TextError as error:
+        raise InvalidRequest(str(error)) from None
+
+
+def first_object(text: str, field: str, label: str, characters_max: int = OBJECT_CHARACTERS_MAX) -> bytes:
+    """Return the first object in a field whose label ends with `label`."""
+    for found, block in pem_objects(text, field, characters_max):
+        if found.endswith(label):
+            return block
+    raise InvalidRequest(f"{field} contains no data: expected a block that starts with -----BEGIN {label}-----")
+
+
+def parse_csr(text: str) -> x509.CertificateSigningRequest:
+    """Return the signing request in a field, after `check_csr`."""
+    if not text:
+        raise InvalidRequest('"csr" is empty')
+    try:
+        return check_csr(x509.load_pem_x509_csr(first_object(text, "csr", "CERTIFICATE REQUEST")))
+    except PARSING_ERRORS as error:
+        raise InvalidRequest(f"certificate request could not be parsed: {error}") from None
+
+
+def check_csr(csr: x509.CertificateSigningRequest) -> x509.CertificateSigningRequest:
+    """Return a signing request if all its parts are readable and its own key has signed it."""
+    try:
+        _ = csr.subject, csr.extensions, supported(csr.public_key())
+        is_signed = csr.is_signature_valid
+    except PARSING_ERRORS as error:
+        raise InvalidRequest(f"certificate request could not be parsed: {error}") from None
+    if not is_signed:
+        raise InvalidRequest("request signature invalid: it must be made by the request's key, without SHA-1 or MD5")
+    return csr
+
+
+def load_certificate(block: bytes) -> x509.Certificate:
+    """Return the certificate in a PEM block if all its parts are readable."""
+    try:
+        certificate = x509.load_pem_x509_certificate(block)
+        _ = certificate.subject, certificate.issuer, certificate.extensions, certificate.not_valid_before_utc
+        supported(certificate.public_key())
+        if not 0 <= certificate.serial_number < 2**256 or expiry_of(certificate) < 0:
+            raise InvalidRequest("error parsing certificate: its serial number or its expiry is out of range")
+    except PARSING_ERRORS as error:
+        raise InvalidRequest(f"error parsing certificate: {error}") from None
+    return certificate
+
+
+def load_private_key(block: bytes) -> PrivateKey:
+    """Return the key in a PEM block if its private part matches its public part."""
+    try:
+        # OpenSSL's check of RSA keys holds the interpreter's lock for up to seconds, even in a thread.
+        key = load_pem_private_key(block, None, unsafe_skip_rsa_key_validation=True)
+    except PARSING_ERRORS:
+        raise InvalidRequest("failed to parse the private key: expected PKCS#1, SEC 1 or PKCS#8") from None
+    supported(key.public_key())
+    assert isinstance(key, PrivateKey), "its public key is supported"
+    if isinstance(key, rsa.RSAPrivateKey) and not _is_consistent(key.private_numbers()):
+        raise InvalidRequest("failed to parse the private key: its numbers do not belong together")
+    return key
+
+
+def _is_consistent(key: rsa.RSAPrivateNumbers) -> bool:
+    """Check the relations of RFC 8017, section 3.2, except that the factors are prime."""
+    n, e = key.public_numbers.n, key.public_numbers.e
+    if n % 2 == 0 or not all(1 < part < n for part in (key.p, key.q, key.d, key.iqmp)) or key.p * key.q != n:
+        return False
+    return key.q * key.iqmp % key.p == 1 and all(
+        exponent == key.d % (prime - 1) and e * exponent % (prime - 1) == 1
+        for prime, exponent in ((key.p, key.dmp1), (key.q, key.dmq1))
+    )
+
+
+def is_signed_by(certificate: x509.Certificate, issuer: x509.Certificate) -> bool:
+    """Whether a certificate has the issuer's name and signature."""
+    try:
+        certificate.verify_directly_issued_by(issuer)
+    except (InvalidSignature, *PARSING_ERRORS):
+        return False
+    return True
+
+
+def check_formats(form: str, private_key_format: str = "") -> None:
+    """Refuse unknown values of the fields `format` and `private_key_format`."""
+    if form not in ("pem", "der", "pem_bundle"):
+        raise InvalidRequest('the "format" path parameter must be "pem", "der", or "pem_bundle"')
+    if private_key_format not in ("", "der", "pem", "pkcs8"):
+        raise InvalidRequest('"private_key_format" must be "der", "pem" or "pkcs8"')
+
+
+def written(signed: x509.Certificate | x509.CertificateSigningRequest, form: str = "pem") -> str:
+    """Return a certificate or request as Base64 of DER, or as PEM without the last newline."""
+    if form == "der":
+        return b64encode(signed.public_bytes(Encoding.DER)).decode()
+    return signed.public_bytes(Encoding.PEM).decode().rstrip()
+
+
+def written_key(key: PrivateKey, form: str = "pem", private_key_format: str = "") -> str:
+    """Return a private key like `written`. Ed25519 keys exist only as PKCS#8."""
+    is_pkcs8 = private_key_format == "pkcs8" or isinstance(key, ed25519.Ed25519PrivateKey)
+    layout = PrivateFormat.PKCS8 if is_pkcs8 else PrivateFormat.TraditionalOpenSSL
+    if form == "der":
+        return b64encode(key.private_bytes(Encoding.DER, layout, NoEncryption())).decode()
+    return key.private_bytes(Encoding.PEM, layout, NoEncryption()).decode().rstrip()
+
+
+def serial_text(number: int) -> str:
+    """Return a serial number as "1a:2b:…"."""
+    return number.to_bytes((number.bit_length() + 7) // 8 or 1, "big").hex(":")
+
+
+def serial_number(text: str) -> int | None:
+    """Return the value of a hexadecimal serial number with colons, dashes or no separators; None for any other text."""
+    digits = clean_value(text).replace(":", "").replace("-", "")
+    return int(digits, 16) if _SERIAL.fullmatch(digits) else None
+
+
+def moment(seconds: int) -> datetime:
+    """Return seconds since 1970 as a time in UTC."""
+    return datetime.fromtimestamp(seconds, UTC)
+
+
+def expiry_of(certificate: x509.Certificate) -> int:
+    """Return the end of a certificate's validity, in seconds since 1970."""
+    return int(certificate.not_valid_after_utc.timestamp())
+
+
+def parse_time(text: str, field: str) -> int:
+    """Return an RFC 3339 time as seconds since 1970."""
+    try:
+        parsed = datetime.fromisoformat(clean_value(text))
+    except ValueError:
+        parsed = None
+    if parsed is None or parsed.tzinfo is None or not 0 <= parsed.timestamp() <= _LAST_SECOND:
+        raise InvalidRequest(f"{field} must be a time from 1970 to 9999 in the form YYYY-MM-DDTHH:MM:SSZ")
+    return int(parsed.timestamp())
+
+
+def parse_oid(text: str, field: str) -> x509.ObjectIdentifier:
+    """Return an object identifier such as "1.3.6.1"."""
+    try:
+        return x509.ObjectIdentifier(clean_value(text))
+    except ValueError:
+        raise InvalidRequest(f'{field}: "{text}" could not be parsed as a valid oid') from None

@@ -1,0 +1,169 @@
+"""The operations `issue`, `sign` and `sign-verbatim`.
+
+With P-256 and Ed25519 keys, a request is one atomic step. Larger keys are generated and used in a thread.
+"""
+
+from collections.abc import Callable, Coroutine
+from typing import Annotated, Any, Final, TypeAlias
+
+from cryptography import x509
+from msgspec import Meta, field, structs
+
+from conclave.core.contract import Context, Engine, MountContext, Response, Step, operation
+from conclave.core.durations import NANOSECONDS
+from conclave.core.errors import InvalidRequest
+from conclave.engines.pki import fields
+from conclave.engines.pki.algorithms import KeyKind, PrivateKey, key_kind, supported
+from conclave.engines.pki.catalog import Issuer, catalog_of
+from conclave.engines.pki.drafts import Draft, add_private_key, certificate_data
+from conclave.engines.pki.extensions import LEAF_USAGES, usage_warnings
+from conclave.engines.pki.formats import check_formats, parse_csr
+from conclave.engines.pki.leaves import draft_leaf, draft_verbatim, keep
+from conclave.engines.pki.revocation import LeasedCertificate
+from conclave.engines.pki.roles import Role, role_of
+
+Answer: TypeAlias = Response | Coroutine[Any, Any, Step]
+_NAME_FIELDS: Final = ("common_name", "alt_names", "ip_sans", "uri_sans", "other_sans", "serial_number", "user_ids")
+
+
+class LeafFields(fields.CertificateFields):
+    """The fields of all three operations."""
+
+    remove_roots_from_chain: Annotated[bool, Meta(description="Omit self-signed issuers from `ca_chain`.")] = False
+
+
+class Issue(LeafFields):
+    """The fields of `issue`."""
+
+    key_type: Annotated[str, Meta(description="`rsa`, `ec` or `ed25519`, if the role's type is `any`.")] = ""
+    key_bits: fields.KeyBits = 0
+
+
+class Sign(LeafFields):
+    """The fields of `sign`."""
+
+    csr: fields.Csr = ""
+
+
+class SignVerbatim(Sign):
+    """The fields of `sign-verbatim`. Usages in the CSR override those given here."""
+
+    issuer_ref: fields.IssuerRef = ""
+    role: Annotated[fields.Text, Meta(description="A role for the issuer, the lifetimes, leases and storage.")] = ""
+    key_usage: fields.KeyUsages = field(default_factory=lambda: list(LEAF_USAGES))
+    ext_key_usage: fields.Purposes = []
+    ext_key_usage_oids: fields.PurposeOids = []
+    signature_bits: fields.SignatureBits = 0
+    use_pss: fields.UsePss = False
+    basic_constraints_valid_for_non_ca: fields.MarksLeaf = False
+
+
+class IssuingOperations(Engine):
+    """The operations that create leaf certificates."""
+
+    @operation("issuer/{issuer_ref}/issue/{role}", update=Issue)
+    @operation("issue/{role}", update=Issue)
+    def issue(self, ctx: MountContext, role: str, body: Issue, issuer_ref: str = "") -> Answer:
+        """Generate a private key and its certificate under a role; the key is not stored."""
+        rules = role_of(ctx.storage, role)
+        check_formats(body.format, body.private_key_format)
+        issuer = catalog_of(ctx.storage).signer(issuer_ref or rules.issuer_ref)
+        kind = _kind_to_generate(ctx, rules, body)
+        draft = draft_leaf(ctx, issuer, rules, body)
+
+        def create() -> Step:
+            key = kind.generate()
+            return _hand_out(issuer, rules, body, draft.sign(key.public_key()), key)
+
+        return _run(ctx, create, is_quick=kind.is_quick and issuer.kind.is_quick)
+
+    @operation("issuer/{issuer_ref}/sign/{role}", update=Sign)
+    @operation("sign/{role}", update=Sign)
+    def sign(self, ctx: MountContext, role: str, body: Sign, issuer_ref: str = "") -> Answer:
+        """Issue a certificate for the key of a signing request, under a role."""
+        return _sign(ctx, role_of(ctx.storage, role), body, issuer_ref, draft_leaf)
+
+    @operation("issuer/{issuer_ref}/sign-verbatim/{role}", update=SignVerbatim)
+    @operation("issuer/{issuer_ref}/sign-verbatim", update=SignVerbatim)
+    @operation("sign-verbatim/{role}", update=SignVerbatim)
+    @operation("sign-verbatim", update=SignVerbatim)
+    def sign_verbatim(self, ctx: MountContext, body: SignVerbatim, role: str = "", issuer_ref: str = "") -> Answer:
+        """Issue a certificate with the subject and extensions of a signing request, without checking its names."""
+        role = role or body.role
+        base = role_of(ctx.storage, role) if role else Role(issuer_ref=body.issuer_ref or "default")
+        if body.issuer_ref not in ("", issuer_ref or base.issuer_ref):
+            ctx.warn("issuer_ref has no effect: the path or the role names the issuer")
+        if ignored := [name for name in _NAME_FIELDS if getattr(body, name)]:
+            ctx.warn(f"sign-verbatim takes all names from the CSR, and ignores {', '.join(ignored)}")
+        for warning in usage_warnings(body.key_usage, body.ext_key_usage):
+            ctx.warn(warning)
+        return _sign(ctx, _verbatim_role(base, body), body, issuer_ref, draft_verbatim)
+
+
+def _verbatim_role(base: Role, body: SignVerbatim) -> Role:
+    return structs.replace(
+        base,
+        key_type="any",
+        key_usage=body.key_usage,
+        ext_key_usage=body.ext_key_usage,
+        ext_key_usage_oids=body.ext_key_usage_oids,
+        server_flag=False,
+        client_flag=False,
+        code_signing_flag=False,
+        email_protection_flag=False,
+        policy_identifiers=[],
+        signature_bits=body.signature_bits,
+        use_pss=body.use_pss,
+        basic_constraints_valid_for_non_ca=body.basic_constraints_valid_for_non_ca
+        or base.basic_constraints_valid_for_non_ca,
+    )
+
+
+def _kind_to_generate(ctx: Context, role: Role, body: Issue) -> KeyKind:
+    if role.key_type != "any":
+        if body.key_type or body.key_bits:
+            ctx.warn("key_type and key_bits have no effect: the role determines them")
+        return KeyKind(role.key_type, role.key_bits)
+    if not body.key_type:
+        raise InvalidRequest('role key type "any" not allowed for issuing certificates without the field key_type')
+    return key_kind(body.key_type, body.key_bits)
+
+
+def _sign(
+    ctx: MountContext,
+    role: Role,
+    body: Sign,
+    issuer_ref: str,
+    make_draft: Callable[[MountContext, Issuer, Role, Sign, x509.CertificateSigningRequest], Draft],
+) -> Answer:
+    check_formats(body.format)
+    issuer = catalog_of(ctx.storage).signer(issuer_ref or role.issuer_ref)
+    csr = parse_csr(body.csr)
+    draft, key = make_draft(ctx, issuer, role, body, csr), supported(csr.public_key())
+    return _run(ctx, lambda: _hand_out(issuer, role, body, draft.sign(key)), is_quick=issuer.kind.is_quick)
+
+
+def _run(ctx: MountContext, create: Callable[[], Step], *, is_quick: bool) -> Answer:
+    return create()(ctx) if is_quick else ctx.in_thread(create)
+
+
+def _hand_out(
+    issuer: Issuer, role: Role, body: LeafFields, certificate: x509.Certificate, key: PrivateKey | None = None
+) -> Step:
+    """Return the step that stores a certificate and answers with it."""
+
+    def step(ctx: MountContext) -> Response:
+        chain = keep(ctx, issuer, role, certificate)
+        if body.remove_roots_from_chain:
+            chain = [each for each in chain if not each.is_root]
+        data = certificate_data(certificate, issuer, chain, body.format)
+        data["not_before"] = int(certificate.not_valid_before_utc.timestamp())
+        if key is not None:
+            add_private_key(data, key, body)
+        if not role.generate_lease:
+            return Response(data)
+        seconds = max(1, data["expiration"] - ctx.now_ns // NANOSECONDS)
+        lease = ctx.lease(LeasedCertificate(data["serial_number"]), ttl_seconds=seconds, is_renewable=False)
+        return Response(data, lease=lease)
+
+    return step

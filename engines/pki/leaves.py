@@ -1,0 +1,113 @@
+"""Certificates for servers, clients and people: from a request and a role to a checked draft, and into storage."""
+
+from cryptography import x509
+from cryptography.x509.oid import NameOID
+
+from conclave.core.contract import Context, MountContext
+from conclave.core.errors import InvalidRequest
+from conclave.engines.pki.algorithms import supported
+from conclave.engines.pki.catalog import Issuer, catalog_of
+from conclave.engines.pki.drafts import Draft, new_draft
+from conclave.engines.pki.extensions import find
+from conclave.engines.pki.fields import CertificateFields
+from conclave.engines.pki.inventory import store_certificate
+from conclave.engines.pki.names import Names, attribute_of, names_in
+from conclave.engines.pki.roles import Role
+from conclave.engines.pki.rules import NameRules, check_key
+from conclave.engines.pki.validity import validity
+
+
+def sign_csr(
+    ctx: MountContext,
+    issuer: Issuer,
+    role: Role,
+    fields: CertificateFields,
+    csr: x509.CertificateSigningRequest,
+    behavior: str = "",
+) -> tuple[x509.Certificate, list[Issuer]]:
+    """Sign and store a certificate within one step; return it and its chain. Arguments as for `draft_leaf`."""
+    certificate = draft_leaf(ctx, issuer, role, fields, csr, behavior).sign(supported(csr.public_key()))
+    return certificate, keep(ctx, issuer, role, certificate)
+
+
+def draft_leaf(
+    ctx: MountContext,
+    issuer: Issuer,
+    role: Role,
+    fields: CertificateFields,
+    csr: x509.CertificateSigningRequest | None = None,
+    behavior: str = "",
+) -> Draft:
+    """Return the draft of a certificate under a role.
+
+    Args:
+        ctx: of the request.
+        issuer: from `Catalog.signer`.
+        role: decides everything but the names and the lifetime.
+        fields: the requested names and lifetime.
+        csr: from `parse_csr` or `check_csr`. Only its names are used.
+        behavior: as for `validity`.
+
+    Raises:
+        InvalidRequest: the role or the issuer does not allow the request.
+    """
+    if csr is None:
+        names = names_in(fields)
+        names.add_fields(fields, ctx.warn)
+    else:
+        check_key(role, supported(csr.public_key()))
+        names = _names_with_csr(ctx, role, fields, csr)
+    if role.require_cn and not names.common_name:
+        raise InvalidRequest(
+            'the common_name field is required, or must be provided in a CSR with "use_csr_common_name" set to true, '
+            'unless "require_cn" is set to false'
+        )
+    NameRules(ctx, role).check(names, "CSR" if csr is not None and role.use_csr_sans else "the API")
+    subject = names.subject(role)
+    own = role.fixed_extensions + names.alternatives(subject)
+    return new_draft(ctx, issuer, role, subject, validity(ctx, role, fields, issuer, behavior), own)
+
+
+def draft_verbatim(
+    ctx: Context, issuer: Issuer, role: Role, fields: CertificateFields, csr: x509.CertificateSigningRequest
+) -> Draft:
+    """Return a draft with the subject and the extensions of a signing request. It never becomes an authority."""
+    check_key(role, supported(csr.public_key()))
+    constraints = find(csr, x509.BasicConstraints)
+    if constraints is not None and constraints.ca:
+        ctx.warn("the CSR asks for a CA certificate, which only sign-intermediate issues; this was ignored")
+    copied = [each for each in csr.extensions if each.oid != x509.BasicConstraints.oid]
+    return new_draft(
+        ctx, issuer, role, csr.subject, validity(ctx, role, fields, issuer), role.fixed_extensions + copied
+    )
+
+
+def keep(ctx: Context, issuer: Issuer, role: Role, certificate: x509.Certificate) -> list[Issuer]:
+    """Store a new certificate, unless the role says `no_store`, and return its chain.
+
+    Raises:
+        InvalidRequest: the issuer was deleted or revoked while a thread signed the certificate.
+    """
+    catalog = catalog_of(ctx.storage)
+    issuer = catalog.signer(issuer.id)
+    if not role.no_store:
+        store_certificate(ctx.storage, certificate, issuer.authority)
+    return catalog.chain(issuer)
+
+
+def _names_with_csr(ctx: Context, role: Role, fields: CertificateFields, csr: x509.CertificateSigningRequest) -> Names:
+    subject = csr.subject
+    common_name = attribute_of(subject, NameOID.COMMON_NAME) if role.use_csr_common_name else ""
+    if common_name and fields.common_name not in ("", common_name):
+        ctx.warn('the common_name field was provided but the role is set with "use_csr_common_name" set to true')
+    names = names_in(fields, common_name)
+    if not names.serial_number and role.serial_number_source != "json":
+        names.serial_number = attribute_of(subject, NameOID.SERIAL_NUMBER)
+    if not role.use_csr_sans:
+        names.add_fields(fields, ctx.warn)
+        return names
+    names.add_csr(csr, ctx.warn)
+    for field in ("alt_names", "ip_sans", "uri_sans"):
+        if getattr(fields, field):
+            ctx.warn(f'the {field} field was provided but the role is set with "use_csr_sans" set to true')
+    return names

@@ -8,7 +8,7 @@ Operations:
 * `issuing`                  issue, sign, sign-verbatim
 * `revocation`               revoke, leases, rotation of CRLs
 * `downloads`, `ocsp`        certificates, CRLs and status, without a token
-* `listings`, `tidy`         list certificates, remove expired ones
+* `listings`, `tidy`         list certificates, remove expired ones (`tidy_runs`)
 * `external_crls`            sign CRLs whose entries come from the client
 
 A request becomes a certificate in `leaves`: `names` reads the names, `rules` and `validity` apply the role, `extensions` and
@@ -19,18 +19,27 @@ Sources: RFC 5280; Vault's page "PKI secrets engine (API)"; answers and messages
 """
 
 from conclave.core.contract import Ending, MountContext
-from conclave.engines.pki import crl
+from conclave.engines.pki import crl, tidy, tidy_runs
 from conclave.engines.pki.authorities import AuthorityOperations
 from conclave.engines.pki.config import ConfigOperations
+from conclave.engines.pki.downloads import DownloadOperations
+from conclave.engines.pki.external_crls import ExternalCrlOperations
 from conclave.engines.pki.imports import ImportOperations
 from conclave.engines.pki.issuers import IssuerOperations
 from conclave.engines.pki.issuing import IssuingOperations
 from conclave.engines.pki.keys import KeyOperations
+from conclave.engines.pki.listings import ListingOperations
+from conclave.engines.pki.ocsp import OcspOperations
 from conclave.engines.pki.revocation import RevocationOperations
 from conclave.engines.pki.roles import RoleOperations
 
 
 class Pki(
+    tidy.TidyOperations,
+    ExternalCrlOperations,
+    ListingOperations,
+    OcspOperations,
+    DownloadOperations,
     RevocationOperations,
     ConfigOperations,
     KeyOperations,
@@ -46,6 +55,11 @@ class Pki(
 
     def run_task(self, ctx: MountContext, task: str) -> Ending:
         """Build a CRL, or tidy."""
+        if task == tidy.AUTOMATIC_TASK:
+            tidy.start_automatically(ctx)
+            return None
+        if task == tidy_runs.TASK:
+            return tidy_runs.run_task(ctx)
         return crl.run_task(ctx, task.removeprefix(crl.TASK_PREFIX))
 
 

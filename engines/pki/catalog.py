@@ -6,7 +6,8 @@
 Issuers with the same subject and key (reissued or cross-signed ones) form one *authority*. It has one CRL. Certificates refer
 to their authority, so their revocations survive the deletion and a later import of an issuer.
 
-Parsed certificates and keys are cached on the recalled records. They leave memory when a record changes or the node is sealed.
+Parsed certificates and keys are cached on the recalled records. They leave memory when a record changes or the node is
+sealed.
 """
 
 import re

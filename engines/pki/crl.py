@@ -95,7 +95,7 @@ def crl_extensions(issuer: Issuer, number: int, base: int) -> list[Extension]:
 
 
 def refresh(ctx: MountContext, authorities: Iterable[str], cutoff: int = 0) -> None:
-    """Replace the CRLs of authorities whose issuers or settings have changed, or drop entries that expired before `cutoff`."""
+    """Replace the CRLs of authorities after a change; the new ones omit entries that expired before `cutoff`."""
     builds = 0
     for authority in dict.fromkeys(authorities):
         book = Book(ctx.storage, authority)

@@ -1,7 +1,7 @@
 """The DER that `cryptography` does not write for us: CRLs from entries that are already encoded. Pure.
 
-The library's builder needs an object for each entry, and holds the interpreter's lock while it encodes them all. Here an entry
-is encoded once, at its revocation. Sources: RFC 5280, section 5.1; RFC 4055, 5758 and 8410 for the algorithms.
+The library's builder needs an object for each entry, and holds the interpreter's lock while it encodes them all. Here an
+entry is encoded once, at its revocation. Sources: RFC 5280, section 5.1; RFC 4055, 5758 and 8410 for the algorithms.
 """
 
 from collections.abc import Sequence

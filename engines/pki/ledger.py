@@ -4,8 +4,8 @@
     ledgers/<authority>/pages/<n>    the encoded entries of 128 consecutive positions
     ledgers/<authority>/full, delta  a `Published` CRL
 
-A published CRL holds no copy of its entries, only a `Selection` of them and the signed bytes around them. So publishing writes
-about a kilobyte to the log, whatever the size of the CRL.
+A published CRL holds no copy of its entries, only a `Selection` of them and the signed bytes around them. So publishing
+writes about a kilobyte to the log, whatever the size of the CRL.
 
 Invariant: the entries of a published selection never change. New entries get later positions, and tidy removes an entry only
 after CRLs with a later cutoff are published.

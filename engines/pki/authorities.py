@@ -124,9 +124,12 @@ class AuthorityOperations(Engine):
             ctx.warn("this certificate expires after its issuer; clients will reject it once the issuer has expired")
         draft = new_draft(ctx, issuer, role, subject, period, listed)
         certificate = await ctx.in_thread(lambda: draft.sign(key))
-        return lambda step: Response(
-            certificate_data(certificate, issuer, keep(step, issuer, role, certificate), body.format)
-        )
+
+        def store(step: Context) -> Response:
+            data = certificate_data(certificate, issuer, keep(step, issuer, role, certificate), body.format)
+            return Response(data | {"ca_chain": [written(certificate, body.format), *data["ca_chain"]]})
+
+        return store
 
     @operation("issuer/{issuer_ref}/sign-self-issued", update=SignSelfIssued)
     @operation("root/sign-self-issued", update=SignSelfIssued, sudo=True)

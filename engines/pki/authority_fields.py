@@ -130,6 +130,8 @@ class SignIntermediate(ConstrainedFields):
 
 
 def _subtrees(domains: list[str], ranges: list[str], emails: list[str], uris: list[str]) -> list[x509.GeneralName]:
+    if any("*" in domain for domain in domains):
+        raise InvalidRequest("invalid name constraint: omit the wildcard; a domain includes its subdomains")
     try:
         return [
             *map(x509.DNSName, domains),

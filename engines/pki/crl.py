@@ -1,8 +1,8 @@
 """Builds the full and delta CRLs of each authority, and decides when.
 
 A small CRL is built in the step that makes it necessary. A large one is read in turns and signed in a thread, by the task
-`crl/<authority>`; revocations that arrive meanwhile share the next build. Of two concurrent builds, only the first to finish is
-published, so CRL numbers never repeat.
+`crl/<authority>`; revocations that arrive meanwhile share the next build. Of two concurrent builds, only the first to
+finish is published, so CRL numbers never repeat.
 """
 
 from collections.abc import Iterable, Sequence

@@ -24,6 +24,7 @@ JSON_CRL_BYTES_MAX: Final = 4 << 20
 """The largest CRL within JSON, about 100,000 entries: an answer is encoded in one step. Files have no limit."""
 _CERTIFICATE_TYPES: Final = {"der": "application/pkix-cert", "pem": "application/pem-certificate-chain"}
 _CRL_TYPES: Final = {"der": "application/pkix-crl", "pem": "application/x-pem-file"}
+_TRIMMED: Final = "trimmed pem"  # of the paths without an issuer
 _PEM_PIECE_BYTES: Final = 48 * 1024  # whole lines
 
 
@@ -121,13 +122,13 @@ class DownloadOperations(Engine):
         return _file(stored.der if form == "der" else written(stored.certificate).encode(), _CERTIFICATE_TYPES[form])
 
 
-def crl_pem(der: bytes) -> Iterator[bytes]:
-    """Yield a CRL in PEM form, in pieces."""
+def crl_pem(der: bytes, form: str = "pem") -> Iterator[bytes]:
+    """Yield a CRL in PEM form, in pieces; the form `_TRIMMED` has no newline at its end."""
     yield b"-----BEGIN X509 CRL-----\n"
     for start in range(0, len(der), _PEM_PIECE_BYTES):
         text = b64encode(der[start : start + _PEM_PIECE_BYTES])
         yield b"\n".join([text[at : at + 64] for at in range(0, len(text), 64)]) + b"\n"
-    yield b"-----END X509 CRL-----\n"
+    yield b"-----END X509 CRL-----" + (b"" if form == _TRIMMED else b"\n")
 
 
 def _chosen(ctx: Context, issuer_ref: str) -> Issuer | None:
@@ -161,7 +162,8 @@ def _crl_file(ctx: MountContext, issuer_ref: str, kind: str) -> Response | Later
     issuer, form = _chosen(ctx, issuer_ref), _form(ctx)
     if issuer is None:
         return _file(b"", _CRL_TYPES[form])
-    return _with_crl(ctx, Book(ctx.storage, issuer.authority), kind, form, lambda crl: _file(crl, _CRL_TYPES[form]))
+    exact = _TRIMMED if form == "pem" and not issuer_ref else form
+    return _with_crl(ctx, Book(ctx.storage, issuer.authority), kind, exact, lambda crl: _file(crl, _CRL_TYPES[form]))
 
 
 def _crl_json(ctx: MountContext, issuer_ref: str, kind: str) -> Response | Later:
@@ -184,14 +186,14 @@ def _with_crl(
 ) -> Response | Later:
     crl = book.published(kind)
     if crl is None:
-        return show(b"")
+        raise InvalidRequest("unable to find CRL for issuer: it lacks its key or the usage crl-signing, or is very new")
     if unmodified := _unmodified(ctx, crl.this_update):
         return unmodified
     if form not in crl.assembled:
         if not crl.selection.is_small:
             return _assemble_later(ctx, book, crl, form, show)
         der = b"".join([crl.before, *book.read(crl.selection), crl.after])
-        crl.assembled[form] = der if form == "der" else b"".join(crl_pem(der))
+        crl.assembled[form] = der if form == "der" else b"".join(crl_pem(der, form))
     return show(crl.assembled[form])
 
 
@@ -205,6 +207,6 @@ async def _assemble_later(
                 raise Unavailable("tidy has replaced this CRL while it was being read; try again")
             crl.assembled["der"] = await ctx.in_thread(lambda: b"".join([crl.before, *pages, crl.after]))
         if form not in crl.assembled:
-            pieces = [piece async for piece in in_turns(crl_pem(crl.assembled["der"]), 8)]
+            pieces = [piece async for piece in in_turns(crl_pem(crl.assembled["der"], form), 8)]
             crl.assembled[form] = await ctx.in_thread(lambda: b"".join(pieces))
     return show(crl.assembled[form])

@@ -103,6 +103,7 @@ def _names_with_csr(ctx: Context, role: Role, fields: CertificateFields, csr: x5
     names = names_in(fields, common_name)
     if not names.serial_number and role.serial_number_source != "json":
         names.serial_number = attribute_of(subject, NameOID.SERIAL_NUMBER)
+    names.user_ids = names.user_ids or [str(each.value) for each in subject.get_attributes_for_oid(NameOID.USER_ID)]
     if not role.use_csr_sans:
         names.add_fields(fields, ctx.warn)
         return names

@@ -25,8 +25,9 @@ from conclave.text import clean_value
 
 HOST_CHARACTERS_MAX: Final = 253
 _LABEL: Final = r"(?!-)[A-Za-z0-9-]{1,63}(?<!-)"
-_HOST: Final = re.compile(rf"(?:\*\.)?(?:{_LABEL}\.)*{_LABEL}\.?")
+_HOST: Final = re.compile(rf"(?:\*\.)?(?:{_LABEL}\.)*{_LABEL}")
 _PRINTABLE: Final = re.compile(r"[A-Za-z0-9 '()+,./:=?-]*")
+_SCHEME: Final = re.compile(r"^[A-Za-z][A-Za-z0-9+.-]*:")
 _CONTROL: Final = re.compile(r"[\x00-\x1f\x7f]")
 
 # Vault accepts common names above 64 bytes, as services in Kubernetes have them. The library warns of each one.
@@ -65,6 +66,8 @@ class Names(Struct):
         host = host_name(name)
         if host:
             self.hosts.append(host)
+        elif " " not in name and not all(0 < len(label) < 64 for label in name.split(".")):
+            raise InvalidRequest(f'invalid label in "{name}": each part between dots has 1 to 63 characters')
         return bool(host)
 
     def add_fields(self, fields: CertificateFields, warn: Callable[[str], None]) -> None:
@@ -73,7 +76,7 @@ class Names(Struct):
             if not self.add(name):
                 warn(f'alt_names: "{name}" was left out, because it is neither a host name nor an email address')
         self.addresses += map(_address, _cleaned(fields.ip_sans))
-        self.uris += [quote(uri, safe="%/:?#[]@!$&'()*+,;=") for uri in _cleaned(fields.uri_sans)]
+        self.uris += map(_uri, _cleaned(fields.uri_sans))
 
     def add_csr(self, csr: x509.CertificateSigningRequest, warn: Callable[[str], None]) -> None:
         """Add the alternative names in a signing request."""
@@ -85,7 +88,7 @@ class Names(Struct):
             elif isinstance(name, x509.IPAddress):
                 self.addresses.append(_address(str(name.value)))
             elif isinstance(name, x509.UniformResourceIdentifier):
-                self.uris.append(name.value)
+                self.uris.append(_uri(name.value))
             elif isinstance(name, x509.OtherName):
                 self.others.append((name.type_id.dotted_string, der.read_text(name.value)))
             else:
@@ -94,8 +97,8 @@ class Names(Struct):
     def check_form(self) -> None:
         """Refuse too many names, and names that other programs could misread, such as "a.org", NUL, ".example.com"."""
         texts = [*dict.fromkeys(self.hosts), *self.emails, *self.uris, *(value for _, value in self.others)]
-        if len(texts) + len(self.addresses) > NAMES_MAX:
-            raise InvalidRequest(f"a certificate has at most {NAMES_MAX} alternative names")
+        if max(len(texts) + len(self.addresses), len(self.user_ids)) > NAMES_MAX:
+            raise InvalidRequest(f"a certificate has at most {NAMES_MAX} alternative names, and as many user ids")
         for text in (self.common_name, self.serial_number, *self.user_ids, *texts):
             if len(text) > TEXT_CHARACTERS_MAX:
                 raise InvalidRequest(f"a name has at most {TEXT_CHARACTERS_MAX} characters")
@@ -152,7 +155,7 @@ def host_name(name: str) -> str:
     """Return a host name in ASCII, international labels as Punycode; empty if it is not one. It may start with "*."."""
     if len(name) <= HOST_CHARACTERS_MAX and not name.isascii():
         name = ".".join(map(_ascii_label, name.split(".")))
-    return name if len(name.removesuffix(".")) <= HOST_CHARACTERS_MAX and _HOST.fullmatch(name) else ""
+    return name if len(name) <= HOST_CHARACTERS_MAX and _HOST.fullmatch(name) else ""
 
 
 def folded(name: str) -> str:
@@ -179,6 +182,11 @@ def _ascii_label(label: str) -> str:
 
 def _cleaned(texts: Sequence[str]) -> list[str]:
     return [text for text in map(clean_value, texts) if text] if texts else []
+
+
+def _uri(text: str) -> str:
+    """Return a URI in its normal form (RFC 3986, section 6.2.2): escaped, and with its scheme in lower case."""
+    return _SCHEME.sub(lambda scheme: scheme[0].lower(), quote(text, safe="%/:?#[]@!$&'()*+,;="))
 
 
 def _address(text: str) -> IPv4Address | IPv6Address:

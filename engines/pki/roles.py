@@ -216,8 +216,6 @@ def _complete(ctx: Context, role: Role) -> None:
     role.cn_validations = [kind.lower() for kind in role.cn_validations] or Role().cn_validations
     if role.key_type != "any":
         role.key_bits = key_kind(role.key_type, role.key_bits).bits
-    if role.key_type == "rsa":
-        role.signature_bits = role.signature_bits or 256
     if role.no_store and role.generate_lease:
         ctx.warn("no_store and generate_lease exclude each other; no_store takes priority")
         role.generate_lease = False

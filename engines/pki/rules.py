@@ -48,7 +48,9 @@ class NameRules:
             if "@" not in email or not self.allows_name(email):
                 raise _forbidden(f"email address {email}")
         for user_id in names.user_ids:
-            if not _matches(role.allowed_user_ids, user_id):
+            if folded(user_id) not in map(folded, role.allowed_user_ids) and not _matches(
+                role.allowed_user_ids, user_id
+            ):
                 raise _forbidden(f"user_id {user_id} is")
         if names.others:
             self._check_others(names.others)

@@ -17,7 +17,6 @@ from typing import Final
 from conclave.text import TextError, decode_text
 
 _MARKER: Final = re.compile(r"-----(BEGIN|END) ([A-Z0-9 ]{1,64})-----")
-_WITHIN: Final = re.compile(r"\s|\\r|\\n")
 _LINE_CHARACTERS: Final = 64
 _DER_SEQUENCE: Final = re.compile(rb"\x30[\x80-\x84]")
 """The first bytes of DER and PKCS#12 files: a sequence whose length takes more than a byte."""
@@ -97,7 +96,7 @@ def _written(label: str, body: str, source: str) -> str:
         raise TextError(
             source, "this private key is encrypted; decrypt it with `openssl pkey -in FILE -out NEW`, mode 0600"
         )
-    base64 = _WITHIN.sub("", body)
+    base64 = "".join(body.replace("\\r", " ").replace("\\n", " ").split())
     try:
         binascii.a2b_base64(base64, strict_mode=True)
     except (binascii.Error, ValueError):

@@ -8,7 +8,7 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from conclave.pem import as_file, certificates, private_key
+from conclave.pem import as_file, certificates, objects, private_key
 from conclave.text import TextError
 
 KEY = ec.generate_private_key(ec.SECP256R1())
@@ -85,3 +85,11 @@ def test_a_key_can_be_read_as_a_file_that_no_disk_has() -> None:
     with as_file(KEY_PEM) as name:
         assert Path(name).read_text() == KEY_PEM
         assert Path(name).resolve().name.startswith("memfd:pem")
+
+
+def test_all_objects_of_a_bundle_are_returned_and_a_truncated_one_is_named() -> None:
+    first, second = (f"-----BEGIN {label}-----\nAAAA\n-----END {label}-----\n" for label in ("X509 CRL", "CERTIFICATE"))
+
+    assert objects(f"{first}note\n{second}".encode(), "bundle") == [("X509 CRL", first), ("CERTIFICATE", second)]
+    with pytest.raises(TextError, match="truncated"):
+        objects((first + second[:-10]).encode(), "bundle")

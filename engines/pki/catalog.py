@@ -116,11 +116,12 @@ class Issuer(Struct, array_like=True, dict=True):
         return kind_of(supported(self.certificate.public_key()))
 
     @cached_property
-    def key_identifier(self) -> x509.AuthorityKeyIdentifier:
+    def key_identifier(self) -> extensions.Extension:
         """The extension by which certificates and CRLs refer to its key."""
         own = extensions.find(self.certificate, x509.SubjectKeyIdentifier)
         own = own or x509.SubjectKeyIdentifier.from_public_key(self.certificate.public_key())
-        return x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(own)
+        identifier = x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(own)
+        return extensions.encoded(extensions.extension(identifier))
 
     @property
     def revocation_scheme(self) -> Scheme:

@@ -90,7 +90,7 @@ class _Build:
 
 def crl_extensions(issuer: Issuer, number: int, base: int) -> list[Extension]:
     """Return the extensions that every CRL has; `base` is the number of a delta CRL's full CRL, or negative."""
-    listed = [extension(issuer.key_identifier), extension(x509.CRLNumber(number))]
+    listed = [issuer.key_identifier, extension(x509.CRLNumber(number))]
     return listed if base < 0 else [*listed, extension(x509.DeltaCRLIndicator(base), is_critical=True)]
 
 

@@ -58,7 +58,7 @@ def new_draft(
         new_serial(ctx),
         subject,
         validity,
-        [*own, extension(issuer.key_identifier), *urls],
+        [*own, issuer.key_identifier, *urls],
         issuer.subject,
         private_key_of(ctx.storage, issuer.key_id),
         scheme_for(issuer.kind, role.signature_bits, role.use_pss),

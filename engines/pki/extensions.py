@@ -58,6 +58,11 @@ def extension(value: x509.ExtensionType, *, is_critical: bool = False) -> Extens
     return x509.Extension(value.oid, is_critical, value)
 
 
+def encoded(each: Extension) -> Extension:
+    """Return an extension that many certificates share, in a form that the library only has to copy."""
+    return extension(x509.UnrecognizedExtension(each.oid, each.value.public_bytes()), is_critical=each.critical)
+
+
 def find(signed: x509.Certificate | x509.CertificateSigningRequest, kind: type[E]) -> E | None:
     """Return the value of an extension, if it is present."""
     return next((each.value for each in signed.extensions if type(each.value) is kind), None)
@@ -127,6 +132,8 @@ def _policy(entry: str) -> x509.PolicyInformation:
 
 def locations(urls: Locations) -> list[Extension]:
     """Return the extensions that tell clients where the issuer, its CRLs and its OCSP responder are."""
+    if not urls.by_field():
+        return []
     access = [
         x509.AccessDescription(method, x509.UniformResourceIdentifier(url))
         for method, listed in (

@@ -10,7 +10,8 @@ from typing import Final
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
-from cryptography.hazmat.primitives.asymmetric import ed25519, rsa
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ed25519, padding, rsa
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, load_pem_private_key
 
 from conclave import pem
@@ -66,12 +67,24 @@ def check_csr(csr: x509.CertificateSigningRequest) -> x509.CertificateSigningReq
     """Return a signing request if all its parts are readable and its own key has signed it."""
     try:
         _ = csr.subject, csr.extensions, supported(csr.public_key())
-        is_signed = csr.is_signature_valid
+        is_signed = csr.is_signature_valid or _is_signed_with_sha1(csr)
     except PARSING_ERRORS as error:
         raise InvalidRequest(f"certificate request could not be parsed: {error}") from None
     if not is_signed:
-        raise InvalidRequest("request signature invalid: it must be made by the request's key, without SHA-1 or MD5")
+        raise InvalidRequest("request signature invalid: the request is damaged, or was not signed by its own key")
     return csr
+
+
+def _is_signed_with_sha1(csr: x509.CertificateSigningRequest) -> bool:
+    """Verify the signature of older devices, which the library rejects. It only proves that the client has the key."""
+    key, digest = csr.public_key(), csr.signature_hash_algorithm
+    if not isinstance(key, rsa.RSAPublicKey) or not isinstance(digest, hashes.SHA1):
+        return False
+    try:
+        key.verify(csr.signature, csr.tbs_certrequest_bytes, padding.PKCS1v15(), digest)
+    except InvalidSignature:
+        return False
+    return True
 
 
 def load_certificate(block: bytes) -> x509.Certificate:

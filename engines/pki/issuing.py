@@ -61,6 +61,8 @@ class SignVerbatim(Sign):
 class IssuingOperations(Engine):
     """The operations that create leaf certificates."""
 
+    costly = frozenset({"issue", "sign", "sign_verbatim"})
+
     @operation("issuer/{issuer_ref}/issue/{role}", update=Issue)
     @operation("issue/{role}", update=Issue)
     def issue(self, ctx: MountContext, role: str, body: Issue, issuer_ref: str = "") -> Answer:

@@ -24,6 +24,8 @@ from conclave.engines.pki.formats import parse_oid
 from conclave.text import clean_value
 
 HOST_CHARACTERS_MAX: Final = 253
+INTERNATIONAL_CHARACTERS_MAX: Final = 1024
+"""Of all names that one request converts to Punycode, which is slow."""
 _LABEL: Final = r"(?!-)[A-Za-z0-9-]{1,63}(?<!-)"
 _HOST: Final = re.compile(rf"(?:\*\.)?(?:{_LABEL}\.)*{_LABEL}")
 _PRINTABLE: Final = re.compile(r"[A-Za-z0-9 '()+,./:=?-]*")
@@ -72,6 +74,10 @@ class Names(Struct):
 
     def add_fields(self, fields: CertificateFields, warn: Callable[[str], None]) -> None:
         """Add the host names, addresses and URIs in a request's fields."""
+        if sum(len(name) for name in fields.alt_names if not name.isascii()) > INTERNATIONAL_CHARACTERS_MAX:
+            raise InvalidRequest(
+                f"international names have at most {INTERNATIONAL_CHARACTERS_MAX} characters together; use Punycode"
+            )
         for name in _cleaned(fields.alt_names):
             if not self.add(name):
                 warn(f'alt_names: "{name}" was left out, because it is neither a host name nor an email address')
@@ -80,7 +86,10 @@ class Names(Struct):
 
     def add_csr(self, csr: x509.CertificateSigningRequest, warn: Callable[[str], None]) -> None:
         """Add the alternative names in a signing request."""
-        for name in find(csr, x509.SubjectAlternativeName) or ():
+        alternatives = find(csr, x509.SubjectAlternativeName) or ()
+        if len(alternatives) > NAMES_MAX:
+            raise InvalidRequest(f"a CSR has at most {NAMES_MAX} alternative names")
+        for name in alternatives:
             if isinstance(name, x509.DNSName):
                 self.hosts.append(name.value)
             elif isinstance(name, x509.RFC822Name):

@@ -129,7 +129,7 @@ class Role(Struct, dict=True):
         found = extensions.key_usage(self.key_usage) + extensions.purposes(purposes, self.ext_key_usage_oids)
         if self.basic_constraints_valid_for_non_ca:
             found.append(extensions.extension(x509.BasicConstraints(ca=False, path_length=None), is_critical=True))
-        return found + extensions.policies(self.policy_identifiers)
+        return [extensions.encoded(each) for each in found + extensions.policies(self.policy_identifiers)]
 
     @cached_property
     def domains(self) -> Domains:

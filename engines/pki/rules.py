@@ -13,10 +13,11 @@ from conclave.core.contract import MountContext
 from conclave.core.errors import InvalidRequest
 from conclave.core.globs import matches_glob
 from conclave.engines.pki.algorithms import RSA_BITS, PublicKey, kind_of
-from conclave.engines.pki.names import Names, folded, host_name, other_name
+from conclave.engines.pki.names import HOST_CHARACTERS_MAX, Names, folded, host_name, other_name
 from conclave.engines.pki.roles import Domains, Role
 
 _LOCAL: Final = frozenset({"localhost", "localdomain"})
+_DOT: Final = re.compile(r"\.")
 _WILDCARD_LABEL: Final = re.compile(r"(?:(?!-)[a-z0-9-]+(?<!-))?\*(?:(?!-)[a-z0-9-]+(?<!-))?")
 
 
@@ -42,7 +43,8 @@ class NameRules:
         if names.serial_number and not _matches(role.allowed_serial_numbers, names.serial_number):
             raise _forbidden(f"serial_number {names.serial_number}")
         for host in dict.fromkeys(names.hosts):
-            if "@" in host or not self.allows_name(host):
+            is_checked = host and host == names.common_name and "disabled" not in role.cn_validations
+            if "@" in host or not (is_checked or self.allows_name(host)):
                 raise _forbidden(f"subject alternate name {host}")
         for email in names.emails:
             if "@" not in email or not self.allows_name(email):
@@ -67,8 +69,9 @@ class NameRules:
             return False
         if role.allow_any_name:
             return True
-        labels = host.split(".") if role.allow_subdomains else []
-        parents = [".".join(labels[start:]) for start in range(1, len(labels))]
+        if len(host) > HOST_CHARACTERS_MAX:
+            return False
+        parents = [host[dot.end() :] for dot in _DOT.finditer(host)] if role.allow_subdomains else []
         if not self._own.isdisjoint((name, host, *parents)):
             return True
         candidates = [name, host, *parents] if role.allow_bare_domains else parents

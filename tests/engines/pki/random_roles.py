@@ -89,6 +89,9 @@ def _reason(peer: Server, asked: Case, ours: Result, theirs: Result) -> str:
 def _reason_of_their_refusal(peer: Server, asked: Case, message: str) -> str:
     if "IPv4-mapped" in message:
         return "mapped address"
+    if message.startswith("URI"):
+        fields = asked.fields | {"uri_sans": [uri.replace("SPIFFE:", "spiffe:") for uri in asked.fields["uri_sans"]]}
+        return "URI scheme" if isinstance(_theirs(peer, asked._replace(fields=fields)), set) else UNEXPLAINED
     if re.fullmatch(r'idna: invalid label ".* .*"', message):
         return "text as name"
     refused = re.fullmatch(

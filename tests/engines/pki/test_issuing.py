@@ -5,9 +5,12 @@ from collections.abc import Callable
 from random import Random
 from typing import Any
 
+import asn1crypto.csr
+import asn1crypto.pem
 import pytest
 from cryptography import x509
-from cryptography.hazmat.primitives.asymmetric import ec, rsa
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ec, padding, rsa
 from cryptography.hazmat.primitives.serialization import load_der_private_key, load_pem_private_key
 
 from conclave.core.contract import Operation, Response
@@ -102,6 +105,7 @@ def test_the_end_of_the_validity(pki: Mount, role: Any, fields: Any, end: int) -
         ({"not_after_bound": "2027-01-16T00:00:00Z"}, {}, "cannot end after"),
         ({"not_before_bound": "duration"}, {"not_before": "2027-01-01T00:00:00Z"}, "cannot be before"),
         ({}, {"alt_names": [f"h{number}" for number in range(256)]}, "at most 256"),
+        ({}, {"alt_names": ["ü" * 50] * 21}, "use Punycode"),
         ({"enforce_hostnames": False}, {"alt_names": "a\0b@example.com"}, "control character"),
     ],
 )
@@ -175,6 +179,19 @@ def test_a_pasted_request_is_signed(pki: Mount, paste: Callable[[str], str]) -> 
     assert parsed(pki.write("sign/any", csr=paste(csr("CN=a")))).subject.rfc4514_string() == "CN=a"
 
 
+def test_a_request_with_sha1_is_signed_only_if_its_signature_is_right(pki: Mount) -> None:
+    key = rsa.generate_private_key(65537, 2048)
+    label, _, der = asn1crypto.pem.unarmor(csr("CN=a", key=key).encode())
+    request = asn1crypto.csr.CertificationRequest.load(der)
+    request["signature_algorithm"] = {"algorithm": "sha1_rsa"}
+    wrong = asn1crypto.pem.armor(label, request.dump()).decode()
+    request["signature"] = key.sign(request["certification_request_info"].dump(), padding.PKCS1v15(), hashes.SHA1())
+    right = asn1crypto.pem.armor(label, request.dump()).decode()
+
+    assert "signature invalid" in pki.refusal("sign-verbatim", csr=wrong)
+    assert parsed(pki.write("sign-verbatim", csr=right)).public_key() == key.public_key()
+
+
 def test_unfit_keys_are_not_signed(pki: Mount) -> None:
     weak = csr("CN=a", key=rsa.generate_private_key(65537, 1024))
 
@@ -206,9 +223,6 @@ def test_a_damaged_request_is_never_signed(pki: Mount) -> None:
     random, request = Random(0), csr("CN=a", x509.SubjectAlternativeName([x509.DNSName("a")]))
 
     assert "truncated" in pki.refusal("sign/any", csr=request[:-40])
-    assert "request signature invalid" in pki.refusal(
-        "sign/any", csr=request.replace(request.splitlines()[-3][-12:], "A" * 12)
-    )
     for _ in range(200):
         outcome = pki.vault.write("pki/sign/any", {"csr": damaged(request, random)})
         # A flip in the count of a signature's unused bits can leave the request intact.

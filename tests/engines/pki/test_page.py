@@ -1,0 +1,20 @@
+"""docs/pki.md states the limits that the code enforces."""
+
+from pathlib import Path
+
+from conclave.engines.pki import catalog, downloads, fields, formats, imports, listings, roles, settings
+
+
+def test_the_table_of_limits() -> None:
+    page = (Path(__file__).parents[3] / "docs" / "pki.md").read_text(encoding="utf-8")
+    limits = [
+        f"{catalog.ISSUERS_MAX} issuers",
+        f"{fields.NAMES_MAX} alternative names of {fields.TEXT_CHARACTERS_MAX:,} characters; {settings.URLS_MAX} URLs",
+        f"{roles.DOMAINS_MAX:,} domains, of which {roles.PATTERNS_MAX} globs",
+        f"{formats.OBJECT_CHARACTERS_MAX >> 10} KiB for a CSR",
+        f"{imports.BUNDLE_CHARACTERS_MAX >> 10} KiB and {imports.BUNDLE_OBJECTS_MAX} objects",
+        f"{listings.SERIALS_MAX:,} serial numbers in one answer, {listings.DETAILED_MAX:,} with details",
+        f"{downloads.JSON_CRL_BYTES_MAX >> 20} MiB within JSON",
+    ]
+
+    assert [limit for limit in limits if limit not in page] == []

@@ -9,6 +9,7 @@
 import argparse
 import json
 import tempfile
+import time
 from pathlib import Path
 from typing import Final
 
@@ -59,9 +60,11 @@ def measure(program: Program, issuer_type: str, way: Way) -> Figures:
             result = load.run(address, [target], way, token=token)
             figures.rates[name] = result.rate
             figures.cpu_microseconds[name] = (cluster.usage().cpu_seconds - before) / result.requests * 1e6
-        with load.running(address, [targets[ISSUE]], Way(CLIENTS, way.seconds + 10), token=token) as issuing:
-            figures.busy_p99_ms = load.run(address, reads, reading, token=token).p99_ms
-            figures.rate_beside_reads = issuing.end().rate
+        # The readers connect first, as they did for the quiet figure; otherwise their p99 includes the wait for accept.
+        with load.running(address, reads, Way(CLIENTS, way.seconds + 10), token=token) as readers:
+            time.sleep(0.05)
+            figures.rate_beside_reads = load.run(address, [targets[ISSUE]], reading, token=token).rate
+            figures.busy_p99_ms = readers.end().p99_ms
     return figures
 
 

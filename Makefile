@@ -11,7 +11,7 @@ STEADY_MINUTES ?= 30
 BURNERS ?= 6
 GROWTH ?= secrets=1000,10000,100000,1000000 connections=1,4,16,64,256,1024 nodes=1,3,5 values=100,1000,10000,65536 leases=100,10000,100000,1000000
 
-.PHONY: install tools demo demo-stop test check docs simulate chaos kills failover orphans steady replay test-compose test-systemd test-setup bench bench-peer bench-growth bench-floors bench-check stress clean
+.PHONY: install tools demo demo-stop test check docs simulate chaos kills failover orphans steady replay pki-roles test-compose test-systemd test-setup bench bench-peer bench-growth bench-floors bench-check stress clean
 
 install: $(VENV)/.installed
 
@@ -46,6 +46,9 @@ simulate: tools
 
 replay: tools
 	$(BIN)/python -m tests.compat.replay
+
+pki-roles: tools
+	$(BIN)/python -m tests.engines.pki.random_roles
 
 chaos: tools
 	scripts/chaos --minutes $(MINUTES)

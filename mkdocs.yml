@@ -33,6 +33,7 @@ nav:
       - Configuration: configuration.md
       - Command line: cli.md
       - API: api.md
+      - The pki engine: pki.md
       - Metrics: metrics.md
       - Compatibility: compatibility.md
   - Understand and extend it:

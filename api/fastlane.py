@@ -48,6 +48,9 @@ FORM_BYTES_MAX: Final = 512 << 10
 """Decoding of escaped forms is slow; policies and certificates are far smaller than this."""
 
 BODY_TOO_LARGE: Final = "http: request body too large"
+OCSP_REQUEST: Final = "application/ocsp-request"
+_OCSP_IN_PATH: Final = re.compile(rb"/ocsp/M[A-Za-z0-9+/=%]{80,4096}\Z")
+"""An OCSP request in Base64 (RFC 6960, appendix A.1). It may contain "//", which is not an empty segment."""
 MERGE_PATCH: Final = "application/merge-patch+json"
 FORM: Final = "application/x-www-form-urlencoded"
 
@@ -147,6 +150,8 @@ def take_body(request: Request, body: bytes, *, is_counted: bool = False) -> Non
     if request.operation is Operation.UPDATE:
         if request.content_type and is_form(request, body):
             body = _form(body)
+        elif request.path.endswith("/ocsp") and media_type(request) == OCSP_REQUEST:
+            body = b'{"request":"%b"}' % base64.b64encode(body[:FORM_BYTES_MAX])  # the engine refuses far shorter ones
         request.body = check_body(body, is_counted=is_counted)
     elif request.operation is Operation.PATCH:
         if media_type(request) != MERGE_PATCH:
@@ -183,6 +188,8 @@ def path_of(raw: bytes, query: bytes = b"") -> str:
     plain = _PLAIN_PATH.fullmatch(raw)
     if plain is not None:
         return plain[1].decode()
+    if ocsp := _OCSP_IN_PATH.search(raw, max(0, len(raw) - 4200)):
+        raw = raw[: ocsp.start()] + re.sub(rb"(?:/|%2[Ff]){2}", b"__", ocsp[0])  # Base64's alphabet for URLs
     if _UNCLEAN.search(raw):
         clean = clean_path(raw) + (b"?" + query if query else b"")
         raise Redirected(clean.decode("utf-8", "replace"))

@@ -430,6 +430,13 @@ class MountContext(Context, Protocol):
     async def call(self, work: Callable[[], T]) -> T:
         """Run a blocking call to another system in a thread. It needs its own timeout, because threads cannot be stopped."""
 
+    def fill_identity(self, text: str, forbidden: str = "") -> str | None:
+        """Return a text with its `{{identity.…}}` templates filled for the client's entity; None if one has no value.
+
+        Raises:
+            InvalidRequest: a value contains one of the `forbidden` characters.
+        """
+
     def password(self, policy: str = "") -> str:
         """Return a new password that follows a password policy; by default, 20 letters, digits and dashes.
 
@@ -567,6 +574,8 @@ class Engine:
     type: ClassVar[str]
     swept: ClassVar[str] = ""
     """A directory of its storage ("secret/") with records that expire; empty for none."""
+    costly: ClassVar[frozenset[str]] = frozenset()
+    """The names of writing handlers that compute for much longer than a read takes; see `core/pacing.py`."""
     calls_outside: ClassVar[bool] = False
     """Whether it works with other systems. Its coroutines then have a time limit of `CALL_SECONDS_MAX`. If a mount with
     pending work in such a system is disabled, its records are kept until that is done."""

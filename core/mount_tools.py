@@ -15,6 +15,7 @@ from conclave.core.mounts import SYSTEM_PATH, MountTable
 from conclave.core.passwords import DEFAULT_POLICY, generate_password, parse_password_policy, stored_policy
 from conclave.core.secret_leases import Terms
 from conclave.core.services import AREA_MOUNTS
+from conclave.core.templates import fill_text, person_of
 
 if TYPE_CHECKING:
     from conclave.core.context import Attempt
@@ -91,6 +92,13 @@ class MountTools:
             for name, values in self.request.passed_headers.items()
             if name in allowed
         }
+
+    def fill_identity(self: Tooled, text: str, forbidden: str = "") -> str | None:
+        """Fill identity templates; see `MountContext.fill_identity`."""
+        if "{{" not in text:
+            return text
+        record = self.token_record
+        return fill_text(text, person_of(self.services, record.entity_id) if record else None, forbidden)
 
     # -- leases --
 

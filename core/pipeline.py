@@ -109,6 +109,7 @@ class Plan(Struct, frozen=True):
     times: Times | None = None
     is_local: bool = False
     is_authenticated: bool = True
+    is_costly: bool = False  # see `Engine.costly`
 
 
 class Pipeline:
@@ -246,6 +247,7 @@ class Pipeline:
             ),
             is_local=declaration.is_local,
             is_authenticated=declaration.authenticated,
+            is_costly=declaration.handler_name in engine.costly,
         )
 
     def place_of(self, request: Request, services: Services | None) -> tuple[str, str, str]:

@@ -17,7 +17,7 @@ from conclave.core.locations import Location
 from conclave.core.mount_tools import Helper
 from conclave.core.policies import Policy, PolicyStore, Rule
 from conclave.core.services import AREA_IDENTITY, AREA_POLICIES, AREA_TOKENS, Services
-from conclave.core.templates import ForbiddenValue, Person, fill
+from conclave.core.templates import ForbiddenValue, fill, person_of
 from conclave.core.tokens import BarrierSealer, TokenRecord, Tokens
 
 RESPONSE_WRAPPING: Final = "response-wrapping"
@@ -115,20 +115,11 @@ def grounds_of(services: Services, policies: tuple[str, ...], entity_id: str) ->
     templates = _templates(found)
     if not templates:
         return Grounds(found)
-    person = _person(services, entity_id)
+    person = person_of(services, entity_id)
     try:
         return Grounds(found, tuple(fill(path, person) for path in templates))
     except ForbiddenValue as error:
         raise PermissionDenied(f"1 error occurred:\n\t* error parsing templated policy: {error}\n\n") from None
-
-
-def _person(services: Services, entity_id: str) -> Person | None:
-    """Return the entity with this id, with its aliases and groups; None if there is none."""
-    identities = Identities(services.area(AREA_IDENTITY), services.random, services.now_ns)
-    entity = identities.bearer(entity_id)
-    if entity is None:
-        return None
-    return Person(entity, lambda: identities.aliases_of(entity), lambda: identities.groups_of(entity.id))
 
 
 def acl_of(services: Services, record: TokenRecord, rights: EntityRights) -> Acl:

@@ -1,4 +1,4 @@
-"""Templates in the paths of policies: `secret/data/{{identity.entity.name}}/*` is different for each entity. Pure.
+"""Templates in the paths of policies: `secret/data/{{identity.entity.name}}/*` is different for each entity.
 
     identity.entity.id | name | metadata.<key>
     identity.entity.aliases.<mount accessor>.id | name | metadata.<key> | custom_metadata.<key>
@@ -19,8 +19,10 @@ from typing import Final
 
 from msgspec import Struct
 
+from conclave.core.errors import InvalidRequest
 from conclave.core.groups import GroupHead
-from conclave.core.identity import Entity
+from conclave.core.identity import Entity, Identities
+from conclave.core.services import AREA_IDENTITY, Services
 from conclave.core.traits import Alias
 
 _TEMPLATE: Final = re.compile(r"\{\{([^{}]*(?:(?:\{(?!\{)|\}(?!\}))[^{}]*)*)\}\}")
@@ -76,6 +78,32 @@ def fill(path: str, person: Person | None) -> str | None:
         parts += (path[end : template.start()], value)
         end = template.end()
     return "".join([*parts, path[end:]])
+
+
+def fill_text(text: str, person: Person | None, forbidden: str) -> str | None:
+    """Return a text of an engine's role for an entity; None if a template has no value.
+
+    Raises:
+        InvalidRequest: a value contains one of the `forbidden` characters.
+    """
+    parts = _TEMPLATE.split(text)
+    for at in range(1, len(parts), 2):
+        value = _value(parts[at].strip(), person) if person else None
+        if not value:
+            return None
+        if mark := next((mark for mark in forbidden if mark in value), ""):
+            raise InvalidRequest(f"template '{text}' could not be rendered: a value contains the forbidden '{mark}'")
+        parts[at] = value
+    return "".join(parts)
+
+
+def person_of(services: Services, entity_id: str) -> Person | None:
+    """Return the entity with this id, with its aliases and groups; None if there is none."""
+    identities = Identities(services.area(AREA_IDENTITY), services.random, services.now_ns)
+    entity = identities.bearer(entity_id)
+    if entity is None:
+        return None
+    return Person(entity, lambda: identities.aliases_of(entity), lambda: identities.groups_of(entity.id))
 
 
 def _value(name: str, person: Person) -> str | None:

@@ -43,6 +43,7 @@ from conclave.core.forwarding import NO_LEADER, UNKNOWN_OUTCOME, Forwarder, Repl
 from conclave.core.http_rules import HttpRules
 from conclave.core.keys import Keys
 from conclave.core.outcomes import Outcome
+from conclave.core.pacing import Pacer
 from conclave.core.pipeline import NeedsLeader, Pipeline, Plan
 from conclave.core.quotas import RateLimiter, RateLimitTable
 from conclave.core.scrubber import Scrubber
@@ -118,6 +119,7 @@ class Vault:
         self.on_state_replaced: Callable[[], None] = lambda: None
         self.on_unknown_keyring: Callable[[], None] = self.seal  # this node has no root key for the state's keyring
         self._tasks: set[asyncio.Task[Any]] = set()
+        self._pacer = Pacer()
         self._reads: list[tuple[Request, Done]] = []
         self._barrier_task: asyncio.Task[None] | None = None
         pipeline.connect(self.execution)
@@ -295,9 +297,12 @@ class Vault:
             done(result)
         elif plan.is_local:
             self._answer(request, self._run_local(request), done)
+        elif plan.writes and plan.is_costly:
+            self._pacer.start(partial(self._write_in_turn, request, done), services.now_ns)
         elif plan.writes:
             self._write(request, done)
         elif self.replica.has_lease():
+            self._pacer.last_read_ns = services.now_ns
             outcome = self._try_read(plan, request, services)
             if outcome is None:
                 self._write(request, done)
@@ -538,6 +543,12 @@ class Vault:
             done(self.redirect(request))
         else:
             self.spawn(self._forward(request, done))
+
+    def _write_in_turn(self, request: Request, done: Done) -> None:
+        if self.is_sealed:  # while it waited
+            done(Sealed(VAULT_IS_SEALED))
+        else:
+            self._write(request, done)
 
     def redirect(self, request: Request) -> RequestError:
         """Redirect a client to the leader, if it does not want this node to forward its request."""

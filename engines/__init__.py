@@ -13,6 +13,7 @@ from conclave.engines.kubernetes import Kubernetes
 from conclave.engines.kv import Kv
 from conclave.engines.kv1 import KvV1
 from conclave.engines.ldap import Ldap
+from conclave.engines.pki import Pki
 from conclave.engines.rabbitmq import RabbitMq
 from conclave.engines.transit import Transit
 
@@ -24,6 +25,7 @@ REGISTRY: Final[dict[str, type[Engine]]] = {
     "kv": KvV1,
     "kv-v2": Kv,
     "ldap": Ldap,
+    "pki": Pki,
     "rabbitmq": RabbitMq,
     "transit": Transit,
 }

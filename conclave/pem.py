@@ -17,7 +17,6 @@ from typing import Final
 from conclave.text import TextError, decode_text
 
 _MARKER: Final = re.compile(r"-----(BEGIN|END) ([A-Z0-9 ]{1,64})-----")
-_WITHIN: Final = re.compile(r"\s|\\r|\\n")
 _LINE_CHARACTERS: Final = 64
 _DER_SEQUENCE: Final = re.compile(rb"\x30[\x80-\x84]")
 """The first bytes of DER and PKCS#12 files: a sequence whose length takes more than a byte."""
@@ -61,13 +60,8 @@ def private_key(content: bytes, source: str) -> str:
         TextError: there is none, or it is encrypted.
     """
     for label, body in _blocks(content, source):
-        if not label.endswith("PRIVATE KEY"):
-            continue
-        if label.startswith("ENCRYPTED") or "ENCRYPTED" in body:
-            raise TextError(
-                source, "this private key is encrypted; decrypt it with `openssl pkey -in FILE -out NEW`, mode 0600"
-            )
-        return _written(label, body, source)
+        if label.endswith("PRIVATE KEY"):
+            return _written(label, body, source)
     raise TextError(source, _missing(content, "private key", "pkey -inform der -in FILE"))
 
 
@@ -83,6 +77,18 @@ def revocation_list(content: bytes, source: str) -> str:
     if len(found) > 1:
         raise TextError(source, f"contains {len(found)} revocation lists; expected one")
     return found[0]
+
+
+def objects(content: bytes, source: str) -> list[tuple[str, str]]:
+    """Return the label and the text of every object in a PEM text, in order; arguments as for `certificates`.
+
+    Raises:
+        TextError: an object is damaged, truncated or encrypted.
+    """
+    found = [(label, _written(label, body, source)) for label, body in _blocks(content, source)]
+    if content.count(b"-----BEGIN ") > len(found):
+        raise TextError(source, "truncated: a BEGIN line has no matching END line")
+    return found
 
 
 @contextmanager
@@ -117,7 +123,11 @@ def _blocks(content: bytes, source: str) -> Iterator[tuple[str, str]]:
 
 def _written(label: str, body: str, source: str) -> str:
     """Return an object in OpenSSL's form."""
-    base64 = _WITHIN.sub("", body)
+    if label.endswith("PRIVATE KEY") and (label.startswith("ENCRYPTED") or "ENCRYPTED" in body):
+        raise TextError(
+            source, "this private key is encrypted; decrypt it with `openssl pkey -in FILE -out NEW`, mode 0600"
+        )
+    base64 = "".join(body.replace("\\r", " ").replace("\\n", " ").split())
     try:
         binascii.a2b_base64(base64, strict_mode=True)
     except (binascii.Error, ValueError):

@@ -583,6 +583,8 @@ class Engine:
     type: ClassVar[str]
     swept: ClassVar[str] = ""
     """A directory of its storage ("secret/") with records that expire; empty for none."""
+    costly: ClassVar[frozenset[str]] = frozenset()
+    """The names of writing handlers that compute for much longer than a read takes; see `core/pacing.py`."""
     calls_outside: ClassVar[bool] = False
     """Whether it works with other systems. Its coroutines then have a time limit of `CALL_SECONDS_MAX`. If a mount with
     pending work in such a system is disabled, its records are kept until that is done."""

@@ -9,4 +9,5 @@
 * `certificates` finalization, download and revocation      * `authority`    applies the role to an order
 * `records`      the stored types                           * `limits`       how much clients can store
 * `cleanup`      expiry and tidy                            * `problems`     errors
+* `management`   accounts as operators see them
 """

@@ -45,7 +45,7 @@ def register(call: Call) -> Response:
         raise Problem("accountDoesNotExist", "no account has this key")
     binding_id = bindings.verified_id(call, asked.external_account_binding)
     contact = _checked(asked.contact or [])
-    account = Account(new_uuid(ctx.random), call.directory.path, call.key, ctx.now_ns, contact, binding_id)
+    account = Account(new_uuid(ctx.random), call.directory.path, call.key, ctx.now_ns, ctx.now_ns, contact, binding_id)
     limits.count(ctx.storage, account, accounts=1)
     account.save(ctx.storage)
     ctx.storage.put(key_path(account.directory, account.key), account.id.encode())

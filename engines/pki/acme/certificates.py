@@ -109,7 +109,7 @@ def _may_revoke(call: Call, certificate: x509.Certificate) -> bool:
         return False
     return issued.account_id == call.signer.id or {
         each.identifier
-        for order in orders.recent(call)
+        for order in call.signer.orders(storage)
         for each in order.authorizations
         if order.status_of(each, now_ns) is Status.VALID
     }.issuperset(issued.identifiers)

@@ -72,14 +72,11 @@ def owned(call: Call, order_id: str) -> Order:
     return order
 
 
-def recent(call: Call) -> list[Order]:
-    """Return the latest orders of the signing account."""
-    return [order for each in call.account.recent_orders if (order := call.ctx.storage.get(ORDERS + each, Order))]
-
-
 def listed(call: Call) -> Response:
     """Return the URLs of the latest orders, without failed ones."""
-    usable = (order for order in recent(call) if order.status(call.ctx.now_ns) is not Status.INVALID)
+    usable = (
+        order for order in call.account.orders(call.ctx.storage) if order.status(call.ctx.now_ns) is not Status.INVALID
+    )
     return answer({"orders": [call.directory.url(f"order/{order.id}") for order in usable]})
 
 

@@ -44,6 +44,7 @@ class Account(Struct, array_like=True):
     id: str
     directory: str  # "roles/web/acme/"
     key: Key
+    created_ns: int
     since_ns: int  # when it got its status
     contact: list[str] = []
     binding_id: str = ""
@@ -56,6 +57,10 @@ class Account(Struct, array_like=True):
     def group(self) -> str:
         """Accounts with and without an external binding have separate limits and queues."""
         return "bound" if self.binding_id else "unbound"
+
+    def orders(self, storage: Storage) -> list["Order"]:
+        """Return its latest orders."""
+        return [order for each in self.recent_orders if (order := storage.get(ORDERS + each, Order))]
 
     def save(self, storage: Storage) -> None:
         """Store the account."""

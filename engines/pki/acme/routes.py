@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, Final, TypeVar
 
-from conclave.core.contract import Context, Ending, Engine, Handler, Later, MountContext, Response, Step, operation
+from conclave.core.contract import Context, Ending, Handler, Later, MountContext, Response, Step, operation
 from conclave.core.listing import Page, list_names
 from conclave.engines.pki.acme import (
     accounts,
@@ -21,6 +21,7 @@ from conclave.engines.pki.acme import (
     validation,
 )
 from conclave.engines.pki.acme.jws import Signed
+from conclave.engines.pki.acme.management import ManagementOperations
 from conclave.engines.pki.acme.problems import Problem
 from conclave.engines.pki.acme.records import BINDINGS
 
@@ -47,7 +48,7 @@ def _signed(name: str) -> Callable[[Handler], Handler]:
     return _in_directories(name, update=Signed, authenticated=False, body_bytes_max=BODY_BYTES_MAX)
 
 
-class AcmeOperations(Engine):
+class AcmeOperations(ManagementOperations):
     """The part of pki that speaks ACME."""
 
     @operation("config/acme", read=True)

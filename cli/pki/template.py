@@ -21,7 +21,7 @@ _SUBJECT_LISTS: Final = {
     "street_address": NameOID.STREET_ADDRESS,
     "postal_code": NameOID.POSTAL_CODE,
 }
-_CONSTRAINTS: Final = {
+_CONSTRAINTS: Final[dict[str, type[x509.GeneralName]]] = {
     "dns_domains": x509.DNSName,
     "ip_ranges": x509.IPAddress,
     "email_addresses": x509.RFC822Name,

@@ -1,0 +1,1 @@
+"""ACME: a small client, the hosts that answer challenges, and the tests."""

@@ -11,7 +11,7 @@ STEADY_MINUTES ?= 30
 BURNERS ?= 6
 GROWTH ?= secrets=1000,10000,100000,1000000 connections=1,4,16,64,256,1024 nodes=1,3,5 values=100,1000,10000,65536 leases=100,10000,100000,1000000
 
-.PHONY: install tools demo demo-stop test check docs simulate replay pki-roles chaos kills failover orphans seals steady test-compose test-systemd test-setup bench bench-peer bench-growth bench-floors bench-agent bench-check stress clean
+.PHONY: install tools demo demo-stop test check docs simulate replay pki-roles chaos kills failover orphans seals steady test-acme test-compose test-systemd test-setup bench bench-peer bench-growth bench-floors bench-agent bench-check stress clean
 
 install: $(VENV)/.installed
 
@@ -67,6 +67,9 @@ seals: tools
 
 steady: tools
 	$(BIN)/python -m tests.processes --steady $(STEADY_MINUTES) --burners $(BURNERS)
+
+test-acme: tools
+	tests/acme/run
 
 test-compose: tools
 	tests/compose/run

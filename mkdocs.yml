@@ -34,6 +34,8 @@ nav:
       - Agent and proxy: agent.md
       - SSH without permanent keys: ssh.md
       - Encrypt a database column: encryption.md
+      - Your own certificate authority in ten minutes: own-ca.md
+      - Automatic certificates with ACME: acme.md
       - Operations: operations.md
       - When something goes wrong: troubleshooting.md
       - Security: security.md

@@ -5,7 +5,7 @@ Refusals are raised as request errors; `api/envelope.py` knows their status code
 * The path: after `/v1/`, percent-decoded, UTF-8. An unclean raw path (`//`, `/./`, `/../`) is redirected to the clean one. An
   encoded dot segment (`%2e`), control characters and empty segments from `%2F` are refused.
 * The method: PUT equals POST. LIST and SCAN are methods, or a GET with `?list=true` or `?scan=true`. HEAD is only for
-  `sys/health`. A GET with `?help` reads the help of its path.
+  `sys/health` and the nonces of ACME. A GET with `?help` reads the help of its path.
 * Headers: `X-Vault-Token` or `Authorization: Bearer`, `X-Vault-Wrap-TTL`, `X-Vault-Namespace` (only the root namespace
   exists), `X-Vault-Index` (only checked, because every read is up to date), forwarding.
 * The body: one JSON object, whatever its content type; a form is converted into one.
@@ -255,6 +255,9 @@ def _operation(method: bytes, path: str, query: dict[str, str]) -> Operation:
     if operation is None:
         if method == b"HEAD":
             if path == HEALTH_PATH:
+                return Operation.READ
+            if path.endswith("/acme/new-nonce"):
+                query["method"] = "HEAD"  # RFC 8555, section 7.2: its status differs from that of a GET
                 return Operation.READ
             raise unsupported_operation()
         if method == b"OPTIONS":

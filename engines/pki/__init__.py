@@ -9,6 +9,7 @@ Operations:
 * `revocation`               revoke, leases, rotation of CRLs
 * `downloads`, `ocsp`        certificates, CRLs and status, without a token
 * `listings`, `tidy`         list certificates, remove expired ones (`tidy_runs`)
+* `acme/`                    certificates for clients that prove their names
 * `external_crls`            sign CRLs whose entries come from the client
 
 A request becomes a certificate in `leaves`: `names` reads the names, `rules` and `validity` apply the role, `extensions` and
@@ -20,6 +21,7 @@ Sources: RFC 5280; Vault's page "PKI secrets engine (API)"; answers and messages
 
 from conclave.core.contract import Ending, MountContext
 from conclave.engines.pki import crl, tidy, tidy_runs
+from conclave.engines.pki.acme import routes as acme
 from conclave.engines.pki.authorities import AuthorityOperations
 from conclave.engines.pki.config import ConfigOperations
 from conclave.engines.pki.downloads import DownloadOperations
@@ -35,6 +37,7 @@ from conclave.engines.pki.roles import RoleOperations
 
 
 class Pki(
+    acme.AcmeOperations,
     tidy.TidyOperations,
     ExternalCrlOperations,
     ListingOperations,
@@ -54,7 +57,9 @@ class Pki(
     type = "pki"
 
     def run_task(self, ctx: MountContext, task: str) -> Ending:
-        """Build a CRL, or tidy."""
+        """Build a CRL, tidy, or do the work of ACME."""
+        if task.startswith(acme.TASK_PREFIX):
+            return acme.run_task(ctx, task)
         if task == tidy.AUTOMATIC_TASK:
             tidy.start_automatically(ctx)
             return None

@@ -9,12 +9,18 @@ from conclave.core.durations import NANOSECONDS, Seconds
 from conclave.core.errors import InvalidRequest
 from conclave.core.idle_fields import idle
 from conclave.core.timestamps import rfc3339
+from conclave.engines.pki.acme import cleanup
 from conclave.engines.pki.fields import merged
 from conclave.engines.pki.settings import duration_seconds
 from conclave.engines.pki.tidy_runs import State, TidyOptions, last_run, start
 
 AUTOMATIC_TASK: Final = "auto-tidy"
-COUNTS: Final = ("cert_store_deleted_count", "revoked_cert_deleted_count", "missing_issuer_cert_count")
+COUNTS: Final = (
+    "cert_store_deleted_count",
+    "revoked_cert_deleted_count",
+    "missing_issuer_cert_count",
+    *cleanup.Progress().counts(),
+)
 _SETTINGS: Final = "config/auto-tidy"
 _NULL_BY_DEFAULT: Final = (
     "error",

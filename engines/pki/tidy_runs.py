@@ -9,12 +9,13 @@ from collections.abc import Callable
 from enum import Enum, StrEnum, auto
 from typing import Annotated, Final, TypeAlias
 
-from msgspec import Meta, Struct
+from msgspec import Meta, Struct, field
 
 from conclave.core.contract import MountContext, Response, Step, Storage
 from conclave.core.durations import NANOSECONDS, Seconds, parse_duration_ns
 from conclave.core.idle_fields import idle
 from conclave.engines.pki import crl
+from conclave.engines.pki.acme import cleanup
 from conclave.engines.pki.catalog import editable_catalog
 from conclave.engines.pki.fields import Text
 from conclave.engines.pki.inventory import CERTIFICATES, REVOCATIONS
@@ -41,6 +42,8 @@ class TidyOptions(Struct):
     )
     tidy_revocation_list: Annotated[bool, Meta(description="An older name of `tidy_revoked_certs`.")] = False
     tidy_expired_issuers: Annotated[bool, Meta(description="Remove expired issuers, except the default one.")] = False
+    tidy_acme: Annotated[bool, Meta(description="Remove old ACME orders, accounts and bindings.")] = False
+    acme_account_safety_buffer: Annotated[_Buffer, Meta(description="How long unused ACME accounts stay.")] = 30 * _DAY
     safety_buffer: Annotated[_Buffer, Meta(description="How long certificates stay after their expiry.")] = 3 * _DAY
     revoked_safety_buffer: Annotated[Seconds, Meta(description="The same for revocations; 0: `safety_buffer`.")] = 0
     issuer_safety_buffer: Annotated[_Buffer, Meta(description="The same for issuers.")] = 365 * _DAY
@@ -77,6 +80,7 @@ class Run(Struct, array_like=True):
     finished_ns: int = 0
     phase: int = 0  # an index of `PHASES`
     counts: dict[str, int] = {}  # by their names in `tidy-status`
+    acme: cleanup.Progress = field(default_factory=cleanup.Progress)
 
     def cutoff(self, buffer_seconds: int) -> int:
         """Return the second before which a record must have expired."""
@@ -198,9 +202,19 @@ def _tidy_issuers(ctx: MountContext, run: Run) -> Progress:
     return Progress.DONE
 
 
+def _tidy_acme(ctx: MountContext, run: Run) -> Progress:
+    options = run.options
+    if not options.tidy_acme:
+        return Progress.DONE
+    is_done = cleanup.tidy(ctx, run.acme, options.safety_buffer, options.acme_account_safety_buffer)
+    run.counts |= run.acme.counts()
+    return Progress.DONE if is_done else Progress.MORE
+
+
 PHASES: Final[tuple[Callable[[MountContext, Run], Progress], ...]] = (
     _tidy_certificates,
     _tidy_revocations,
     _tidy_issuers,
+    _tidy_acme,
 )
 """Runs store their position in this list, so new phases go last."""

@@ -33,6 +33,26 @@ MOUNTS: Final[dict[str, type[Engine]]] = {
 }
 """Each engine of the registries, at a path by its name."""
 OPEN: Final = {
+    *(
+        f"pki/{issuer}{role}acme/{resource}"
+        for issuer in ("", "issuer/{issuer_ref}/")
+        for role in ("", "roles/{role}/")
+        for resource in (
+            "account/{kid}",
+            "authorization/{auth_id}",
+            "challenge/{auth_id}/{challenge_type}",
+            "directory",
+            "key-change",
+            "new-account",
+            "new-nonce",
+            "new-order",
+            "order/{order_id}",
+            "order/{order_id}/cert",
+            "order/{order_id}/finalize",
+            "orders",
+            "revoke-cert",
+        )
+    ),
     "auth/approle/login",
     "auth/cert/login",
     "auth/jwt/login",

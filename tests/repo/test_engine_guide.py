@@ -137,7 +137,7 @@ def imports(file: Path) -> set[str]:
 def test_an_engine_imports_only_what_the_page_allows(file: Path) -> None:
     rows = re.findall(r"^\| (`(?:core\.|text|pem).*?) \|", PAGE, re.MULTILINE)
     allowed = {f"conclave.{name}" for row in rows for name in re.findall(r"`([\w.]+)`", row)}
-    own = f"conclave.{file.relative_to(ROOT).parent.as_posix().replace('/', '.')}."  # other files of its own folder
+    own = f"conclave.{'.'.join(file.relative_to(ROOT).parent.parts[:2])}."  # other files of the same engine
 
     assert {module for module in imports(file) if not module.startswith(own)} - allowed - {
         own.removesuffix(".")

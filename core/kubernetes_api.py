@@ -1,9 +1,11 @@
-"""Access to the API server of a Kubernetes cluster, shared by the secrets engine and the auth method.
+"""Access to the API server of a Kubernetes cluster, for the engine, the auth method, service registration and the injector.
 
 Source: the API reference of Kubernetes 1.24 and later; its page "Accessing the Kubernetes API from a Pod".
 """
 
+import asyncio
 import os
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final, Literal, TypeVar
 from urllib.parse import quote
@@ -12,7 +14,7 @@ import msgspec
 from msgspec import Struct
 
 from conclave.core.errors import InvalidRequest
-from conclave.core.http_calls import HttpClient, Reply, refused
+from conclave.core.http_calls import HttpClient, HttpSettings, Reply, refused
 from conclave.core.yaml_text import read_yaml
 
 T = TypeVar("T")
@@ -45,6 +47,7 @@ def pod_credentials() -> PodCredentials:
 def pod_address() -> str:
     """Return the address of the API server of this pod's cluster; empty outside of a cluster."""
     host, port = (os.environ.get(name, "") for name in HOST_VARIABLES)
+    port = port or os.environ.get("KUBERNETES_SERVICE_PORT", "")
     if not host or not port:
         return ""
     return f"https://[{host}]:{port}" if ":" in host else f"https://{host}:{port}"
@@ -57,8 +60,9 @@ class ApiServer:
         self._client, self._token = client, token
 
     async def call(self, method: str, path: str, value: Any = None) -> Reply:
-        """Send a request; arguments and errors as for `HttpClient.call`."""
-        return await self._client.call(method, path, value, headers={"Authorization": f"Bearer {self._token}"})
+        """Send a request; arguments and errors as for `HttpClient.call`. The value of a PATCH follows RFC 6902."""
+        kind = {"Content-Type": "application/json-patch+json"} if method == "PATCH" else {}
+        return await self._client.call(method, path, value, headers={"Authorization": f"Bearer {self._token}", **kind})
 
     async def metadata(self, path: str, what: str) -> dict[str, Any]:
         """Return the metadata of an object.
@@ -85,6 +89,77 @@ class ApiServer:
 
 class _Object(Struct):
     metadata: dict[str, Any]
+
+
+# -- the cluster of this pod --
+
+
+class Metadata(Struct, frozen=True, rename="camel"):
+    """The name, version and labels of an object."""
+
+    name: str
+    resource_version: str = ""
+    labels: dict[str, str] = {}
+
+
+class Secret(Struct, frozen=True):
+    """A Secret, with decoded values."""
+
+    metadata: Metadata
+    data: dict[str, bytes] = {}
+
+
+def object_path(namespace: str, resource: str, name: str = "") -> str:
+    """Return the path of an object of the core group; without a name, that of its collection."""
+    return f"/api/v1/namespaces/{quote(namespace, safe='')}/{resource}/{quote(name, safe='')}".removesuffix("/")
+
+
+class OwnCluster:
+    """Requests to this pod's API server, always with the pod's newest credentials.
+
+    Each raises `InvalidRequest` if it is refused, and `Unavailable` if there is no valid answer.
+    """
+
+    def __init__(self) -> None:
+        self._settings = HttpSettings("")
+        self._client = HttpClient(self._settings)
+
+    async def read(self, path: str, as_type: type[T]) -> T:
+        """Return an object or a collection."""
+        return (await self._call("GET", path)).read(as_type)
+
+    async def create_if_missing(self, path: str, value: Mapping[str, object]) -> None:
+        """Add an object to a collection, unless that has one of this name."""
+        await self._call("POST", path, value, tolerated=409)
+
+    async def patch(self, path: str, values: Mapping[str, object], *, unchanged: Metadata | None = None) -> None:
+        """Set fields of an object.
+
+        Args:
+            path: of the object.
+            values: by JSON pointer; bytes are sent in base64.
+            unchanged: refuse the patch if the object has changed since this was read.
+        """
+        if unchanged is not None:
+            values = {**values, "/metadata/resourceVersion": unchanged.resource_version}
+        await self._call("PATCH", path, [{"op": "add", "path": key, "value": value} for key, value in values.items()])
+
+    async def aclose(self) -> None:
+        """Close the connections."""
+        await self._client.aclose()
+
+    async def _call(self, method: str, path: str, value: object = None, *, tolerated: int = 0) -> Reply:
+        credentials = await asyncio.to_thread(pod_credentials)
+        settings = HttpSettings(pod_address(), credentials.authorities_pem)
+        if settings != self._settings:
+            await self._client.aclose()
+            self._settings, self._client = settings, HttpClient(settings)
+        reply = await ApiServer(self._client, credentials.token).call(method, path, value)
+        if not reply.is_success and reply.status != tolerated:
+            # The messages for an invalid object can quote it, and it may be a Secret.
+            shown = Reply(reply.status, reply.reason, b"") if reply.status in {400, 422} else reply
+            raise refused(shown, f"{method} {path}")
+        return reply
 
 
 # -- selectors --

@@ -1,27 +1,39 @@
-# Conclave in a small image: the package and its dependencies in one virtual environment, run by a user of its own.
+# Conclave's server, agent, injector and command line. The image runs as any user, also with a read-only root, and has the
+# commands and folders that manifests for Vault and OpenBao expect.
 #   docker build -t conclave --build-arg CONCLAVE_REVISION="$(git log -1 --format='%H %ct')" .
+#   docker buildx build --platform linux/amd64,linux/arm64 -t REGISTRY/conclave:0.1.0 --push .
 #   docker run --rm -p 127.0.0.1:8200:8200 conclave server -dev -dev-listen-address=0.0.0.0:8200
 FROM python:3.11-slim AS build
 WORKDIR /src
 COPY . .
 # What `conclave version` shows. The build does not see the repository; without this argument the image names no commit.
 ARG CONCLAVE_REVISION=
+# The extras of pyproject.toml. Fewer of them make a smaller image.
+ARG EXTRAS=databases,ldap,seals
 # A machine with a package index or authority of its own hands them in as secrets, which stay out of every layer.
 RUN --mount=type=secret,id=pip,target=/etc/pip.conf,required=false \
     --mount=type=secret,id=ca,target=/etc/ssl/pip-ca.pem,required=false \
-    python3 -m venv /opt/conclave && /opt/conclave/bin/pip install --no-cache-dir --disable-pip-version-check ".[databases,ldap]"
+    python3 -m venv --without-pip /opt/conclave \
+    && python3 -m pip --python /opt/conclave/bin/python install --no-cache-dir --disable-pip-version-check ".[$EXTRAS]" \
+    && sh deploy/image/add-commands.sh
 
 FROM python:3.11-slim
 LABEL org.opencontainers.image.title="Conclave" org.opencontainers.image.licenses="Apache-2.0"
-COPY --from=build /opt/conclave /opt/conclave
-RUN groupadd --gid 10001 conclave \
+# The base image has no byte code, and with a read-only root Python would compile the standard library at each start.
+RUN python3 -m compileall -q -x '/(tests?|idlelib|lib2to3|tkinter|site-packages)/' "$(python3 -c 'import os; print(os.path.dirname(os.__file__))')" \
+    && groupadd --gid 10001 conclave \
     && useradd --uid 10001 --gid conclave --no-create-home --home-dir /conclave --shell /usr/sbin/nologin conclave \
     && mkdir -p /conclave/data /conclave/config /conclave/keys \
-    && chown -R conclave:conclave /conclave && chmod 700 /conclave/data /conclave/keys
-ENV PATH=/opt/conclave/bin:$PATH PYTHONUNBUFFERED=1
+    && chown -R conclave:conclave /conclave && chmod 700 /conclave/data /conclave/keys \
+    && install -d -m 1777 /home/vault /vault/config /vault/data /vault/file /vault/logs \
+    && ln -s vault /openbao && ln -s vault /home/openbao \
+    && ln -s /opt/conclave/bin/vault /opt/conclave/bin/bao /bin/ \
+    && ln -s /opt/conclave/bin/docker-entrypoint.sh /usr/local/bin/
+COPY --from=build /opt/conclave /opt/conclave
+ENV PATH=/opt/conclave/bin:$PATH PYTHONUNBUFFERED=1 HOME=/home/vault
 USER 10001:10001
 WORKDIR /conclave
 VOLUME /conclave/data
 EXPOSE 8200 8201
-ENTRYPOINT ["conclave"]
+ENTRYPOINT ["docker-entrypoint.sh"]
 CMD ["server", "-config=/conclave/config"]

@@ -34,3 +34,20 @@ make_systemd_image() { # IMAGE: the base image with systemd
     printf 'FROM docker.io/library/python:3.11-slim\nRUN apt-get update -q && apt-get install -q -y --no-install-recommends systemd-sysv\n' |
         podman build -q --runtime runc --network=host --isolation=chroot -t "$1" -
 }
+
+pip_settings() { # what the build needs of this machine's pip: indexes that are reached by HTTP, and whom TLS trusts
+    printf '[global]\ncert = /etc/ssl/pip-ca.pem\n'
+    "$python" -m pip config get global.index-url 2>/dev/null | grep -E '^https?://' | sed 's/^/index-url = /' || true
+}
+
+build_image() { # the Dockerfile; uses `engine`, `image` and `python`
+    say "building the image"
+    pip_settings >"$work/pip.conf"
+    set -- --secret "id=pip,src=$work/pip.conf" --secret "id=ca,src=${PIP_CERT:-/etc/ssl/certs/ca-certificates.crt}"
+    set -- "$@" --build-arg "CONCLAVE_REVISION=$(git log -1 --format='%H %ct')"
+    if [ "$engine" = podman ]; then
+        podman build -q --runtime runc --network=host --isolation=chroot "$@" -t "$image" .
+    else
+        docker build -q "$@" -t conclave:local .
+    fi
+}

@@ -1,0 +1,97 @@
+{{/* The server's configuration: the text from the values, adapted to this release. */}}
+
+{{/* The text for the mode, rendered, without comment lines. */}}
+{{- define "conclave.givenConfig" -}}
+{{- $server := .Values.server }}
+{{- $text := $server.standalone.config }}
+{{- if include "conclave.isHa" . }}
+  {{- $text = ternary $server.ha.raft.config ($server.ha.config | default $server.ha.raft.config) $server.ha.raft.enabled }}
+{{- end }}
+{{- $text = $text | default (.Files.Get "files/server.hcl") }}
+{{- if not (kindIs "string" $text) }}
+  {{- fail "structured server config is not supported, value must be a string" }}
+{{- end }}
+{{- regexReplaceAll `(?m)^[ \t]*(#|//).*\n?` (tpl $text .) "" | trim }}
+{{- end }}
+
+{{- define "conclave.config" -}}
+{{- $text := include "conclave.givenConfig" . }}
+{{- include (ternary "conclave.jsonConfig" "conclave.hclConfig" (hasPrefix "{" $text)) (list . $text) }}
+{{- end }}
+
+{{/* JSON is not adapted, so values that need a change of the text are refused. */}}
+{{- define "conclave.jsonConfig" -}}
+{{- $root := first . }}
+{{- $config := mustFromJson (last .) }}
+{{- if or $root.Values.server.seal.staticKeySecret $root.Values.server.seal.config }}
+  {{- fail "server.seal needs a configuration in HCL; put the seal into your JSON instead" }}
+{{- end }}
+{{- if and (include "conclave.managesTls" $root) (not (contains "tls_cert_file" (last .))) }}
+  {{- fail "global.tlsDisable is false, but the configuration in JSON has no tls_cert_file" }}
+{{- end }}
+{{- if include "conclave.otherStorage" $root }}
+  {{- fail "the only storage is \"raft\": change the storage in your JSON" }}
+{{- end }}
+{{- set $config "disable_mlock" (dig "disable_mlock" true $config) | toJson }}
+{{- end }}
+
+{{- define "conclave.hclConfig" -}}
+{{- $root := first . }}
+{{- $text := last . }}
+{{- $server := $root.Values.server }}
+{{- if include "conclave.otherStorage" $root }}
+  {{- $raft := printf "storage \"raft\" {\n  path = %q\n}" $server.dataStorage.mountPath }}
+  {{- $text = regexReplaceAllLiteral `\b(storage|backend)\s+"?\w+"?\s*\{("(\\.|[^"\\])*"|[^"}])*\}` $text $raft }}
+{{- end }}
+{{- if and (include "conclave.isHa" $root) (not (contains "leader_api_addr" $text)) }}
+  {{- $text = include "conclave.withMembers" (list $root $text) }}
+{{- end }}
+{{- if and (include "conclave.managesTls" $root) (not (contains "tls_cert_file" $text)) }}
+  {{- $files := "\n  tls_cert_file = \"/vault/server-tls/tls.crt\"\n  tls_key_file = \"/vault/server-tls/tls.key\"\n  tls_auto_reload = true" }}
+  {{- $text = regexReplaceAll `\s*\btls_disable\s*=\s*"?\w+"?` $text "" }}
+  {{- $text = regexReplaceAll `\blistener\s+"?tcp"?\s*\{` $text (print "${0}" $files) }}
+{{- end }}
+{{- $text }}
+{{- if $server.seal.config }}
+{{ tpl $server.seal.config $root | trim }}
+{{- else if $server.seal.staticKeySecret }}
+seal "static" {
+  current_key_id = "key"
+  current_key = "file:///vault/seal/key"
+}
+{{- end }}
+{{- if not (regexMatch `\bdisable_mlock\s*=` $text) }}
+disable_mlock = true
+{{- end }}
+{{- end }}
+
+{{/* The type of the text's storage, if the server does not have it. */}}
+{{- define "conclave.otherStorage" -}}
+{{- $block := regexFind `\b(storage|backend)(\s+"?|"\s*:[\s\[]*\{\s*")\w+"?[\s:\[]*\{` (include "conclave.givenConfig" .) }}
+{{- without (regexFindAll `\w+` $block -1) "storage" "backend" "raft" "inmem" | join "" }}
+{{- end }}
+
+{{/* Add a retry_join for each pod. They replace blocks with auto_join, and keep the TLS settings of those. */}}
+{{- define "conclave.withMembers" -}}
+{{- $root := first . }}
+{{- $pattern := `\s*retry_join[\s=]*\{[^}]*\}` }}
+{{- $settings := regexFindAll `leader_\w+\s*=\s*"[^"]*"` (regexFind $pattern (last .)) -1 }}
+{{- $authority := get ($root.Values.server.extraEnvironmentVars | default dict) "VAULT_CACERT" }}
+{{- if include "conclave.managesTls" $root }}{{ $authority = "/vault/server-tls/ca.crt" }}{{ end }}
+{{- if and $authority (not $settings) }}{{ $settings = list (printf "leader_ca_cert_file = %q" $authority) }}{{ end }}
+{{- $blocks := "" }}
+{{- range include "conclave.members" $root | fromJsonArray }}
+  {{- $lines := prepend $settings (printf "leader_api_addr = %q" .) | join "\n    " }}
+  {{- $blocks = printf "%s\n  retry_join {\n    %s\n  }" $blocks $lines }}
+{{- end }}
+{{- regexReplaceAll `\bstorage\s+"?raft"?\s*\{` (regexReplaceAll $pattern (last .) "") (print "${0}" $blocks) }}
+{{- end }}
+
+{{/* The annotation that restarts pods after a change. It leaves out retry_join, so that scaling restarts no pod. */}}
+{{- define "conclave.checksum" -}}
+{{- $rolls := eq (include "conclave.updateStrategy" .) "RollingUpdate" }}
+{{- $isWanted := or .Values.server.configAnnotation (include "conclave.switch" (list .Values.server.includeConfigAnnotation $rolls)) }}
+{{- if and $isWanted (include "conclave.hasStorage" .) -}}
+vault.hashicorp.com/config-checksum: {{ regexReplaceAll `\s*retry_join \{[^}]*\}` (include "conclave.config" .) "" | sha256sum | quote }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,15 @@
+{{- if and (include "conclave.hasCsi" .) .Values.csi.agent.enabled }}
+apiVersion: v1
+kind: ConfigMap
+{{ include "conclave.metadata" (dict "root" . "part" "-csi-provider" "suffix" "-agent-config") }}
+data:
+  config.hcl: |
+    listener "unix" {
+      address = "/var/run/vault/agent.sock"
+      tls_disable = true
+    }
+    cache {}
+    vault {
+      address = {{ include "conclave.address" (list . false) | quote }}
+    }
+{{- end }}

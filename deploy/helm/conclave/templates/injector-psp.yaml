@@ -1,0 +1,3 @@
+{{- if and (include "conclave.hasInjector" .) .Values.global.psp.enable }}
+{{ include "conclave.psp" (dict "root" . "part" "-agent-injector") }}
+{{- end }}

@@ -1,0 +1,5 @@
+{{- if include "conclave.hasInjector" . }}
+apiVersion: v1
+kind: ServiceAccount
+{{ include "conclave.metadata" (dict "root" . "part" "-agent-injector" "annotations" (list .Values.injector.serviceAccount.annotations)) }}
+{{- end }}

@@ -1,0 +1,7 @@
+{{- if and (include "conclave.hasStorage" .) (not .Values.server.existingConfigSecret) }}
+apiVersion: v1
+kind: {{ .Values.server.configKind }}
+{{ include "conclave.metadata" (dict "root" . "suffix" "-config" "annotations" (list (include "conclave.checksum" .))) }}
+{{ ternary "stringData" "data" (eq .Values.server.configKind "Secret") }}:
+  extraconfig-from-values.hcl: |- {{- include "conclave.config" . | nindent 4 }}
+{{- end }}

@@ -1,0 +1,3 @@
+{{- if and (include "conclave.mode" .) .Values.global.psp.enable }}
+{{ include "conclave.pspRole" (dict "root" . "part" "") }}
+{{- end }}

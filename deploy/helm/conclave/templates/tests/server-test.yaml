@@ -1,0 +1,13 @@
+{{- if include "conclave.mode" . }}
+{{- /* Every member must answer. Exit code 2 means that it is sealed. */}}
+{{- $script := `for member; do vault status -address="$member" || [ $? = 2 ]; done` }}
+{{- $command := concat (list "/bin/sh" "-ec" $script "test") (include "conclave.members" . | fromJsonArray) }}
+apiVersion: v1
+kind: Pod
+metadata:
+  name: {{ include "conclave.fullname" . }}-server-test
+  namespace: {{ include "conclave.namespace" . | quote }}
+  {{- include "conclave.marks" (dict "root" . "labels" (list .Values.server.extraLabels) "annotations" (list (dict "helm.sh/hook" "test"))) | nindent 2 }}
+spec:
+  {{- include "conclave.clientPod" (dict "root" . "name" "server-test" "command" $command) | nindent 2 }}
+{{- end }}

@@ -60,22 +60,39 @@ def sidecar(agent: Agent) -> Json:
     notes, container = agent.notes, _container(agent, is_init=False)
     if notes.flag("agent-native-sidecar"):
         container["restartPolicy"] = "Always"
-    if notes.flag("agent-revoke-on-shutdown"):
-        settings = server_settings(notes) | filled({"namespace": notes.text("namespace")})
-        flags = shlex.join(f"-{key.replace('_', '-')}={value}" for key, value in settings.items())
-        script = f"/bin/sleep {notes.number('agent-revoke-grace')} && /bin/vault token revoke {flags} -self"
+    if notes.flag("agent-revoke-on-shutdown") and not _revokes_after_agent(notes):
+        script = f"/bin/sleep {notes.number('agent-revoke-grace')} && {_revocation(notes)}"
         container["lifecycle"] = {"preStop": {"exec": {"command": ["/bin/sh", "-c", script]}}}
     return _patched(container, notes, "agent-json-patch")
+
+
+def _revokes_after_agent(notes: Annotations) -> bool:
+    """A native sidecar outlives its preStop hook, and would log in again. It gets SIGTERM after the application has ended."""
+    return notes.flag("agent-revoke-on-shutdown") and notes.flag("agent-native-sidecar")
+
+
+def _revocation(notes: Annotations) -> str:
+    settings = server_settings(notes) | filled({"namespace": notes.text("namespace")})
+    flags = shlex.join(f"-{key.replace('_', '-')}={value}" for key, value in settings.items())
+    return f"/bin/vault token revoke {flags} -self"
+
+
+def _agent_script(notes: Annotations, file: str, *, is_init: bool) -> str:
+    if is_init or not _revokes_after_agent(notes):
+        return f"exec vault agent -config={file}"
+    stop = f"kill $!; wait; exec {_revocation(notes)}"
+    return f"vault agent -config={file} & trap {shlex.quote(stop)} TERM; wait $!"
 
 
 def _container(agent: Agent, *, is_init: bool) -> Json:
     notes = agent.notes
     if notes.text("agent-configmap"):
-        script = f"exec vault agent -config={CONFIG_FOLDER}/{'config-init' if is_init else 'config'}.hcl"
+        script = _agent_script(notes, f"{CONFIG_FOLDER}/{'config-init' if is_init else 'config'}.hcl", is_init=is_init)
         variables = {_SERVER_VARIABLES[key]: str(value) for key, value in server_settings(notes).items()}
         variables["VAULT_NAMESPACE"] = notes.text("namespace")
     else:
-        script = f'echo "$VAULT_CONFIG" | base64 -d >{HOME}/config.json && exec vault agent -config={HOME}/config.json'
+        file = f"{HOME}/config.json"
+        script = f'echo "$VAULT_CONFIG" | base64 -d >{file}; {_agent_script(notes, file, is_init=is_init)}'
         variables = {"VAULT_CONFIG": _encoded(agent_config(notes, agent.token_file, is_init=is_init))}
     resources = {
         kind: filled({name: notes.quantity(f"agent-{kind}-{short}") for name, short in _RESOURCES.items()})

@@ -139,7 +139,6 @@ def application(release: Release) -> Json:
         "agent-inject-secret-env": "secret/app",
         "agent-inject-default-template": "env",
         "template-static-secret-render-interval": "1s",
-        "agent-revoke-grace": "0",
     } | dict.fromkeys(("agent-inject-token", "agent-revoke-on-shutdown", "agent-cache-enable"), "true")
     pod = annotated_pod(annotations, securityContext={"runAsUser": 4711, "runAsGroup": 4711})
     script = """. /vault/secrets/env; test "$password" = "it's first" """

@@ -92,7 +92,9 @@ class Pod:
     def terminate(self, container: Json) -> int:
         """Run the preStop hook, send SIGTERM, and return the exit code."""
         self.is_terminating = True
-        run("podman", "exec", self._named(container), *container["lifecycle"]["preStop"]["exec"]["command"])
+        if "lifecycle" in container:
+            hook = ["podman", "exec", self._named(container), *container["lifecycle"]["preStop"]["exec"]["command"]]
+            assert subprocess.run(hook, check=False).returncode in {0, 137}  # 137: the container has ended first
         subprocess.run(["podman", "kill", "--signal=TERM", self._named(container)], capture_output=True, check=False)
         return self.wait(container)
 

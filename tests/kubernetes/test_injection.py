@@ -136,6 +136,12 @@ def test_the_agent_can_run_as_the_user_of_the_pod() -> None:
     assert agent["securityContext"]["runAsUser"] == 7
 
 
+def test_an_ordinary_sidecar_revokes_its_token_after_a_pause() -> None:
+    hook = sidecar({"agent-revoke-on-shutdown": "true", "ca-cert": "/a b"})["lifecycle"]["preStop"]["exec"]["command"]
+
+    assert hook[2] == "/bin/sleep 5 && /bin/vault token revoke -address=https://vault:8200 '-ca-cert=/a b' -self"
+
+
 def test_a_json_patch_changes_one_container_only() -> None:
     spec = injected({"agent-json-patch": '[{"op": "add", "path": "/volumeMounts/2/subPath", "value": "x"}]'})["spec"]
 

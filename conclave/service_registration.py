@@ -75,6 +75,7 @@ class PodLabels:
         self._condition = condition
         self._cluster = OwnCluster()
         self._task: asyncio.Task[None] | None = None
+        self._is_following = True
         self._failure = ""
 
     def start(self) -> None:
@@ -88,8 +89,7 @@ class PodLabels:
 
     def freeze(self) -> None:
         """Stop following. A leader does this before its last handover, so that the active Service is never empty."""
-        if self._task is not None:
-            self._task.cancel()
+        self._is_following = False
 
     async def linger(self) -> None:
         """Give the active Service time to move after that handover."""
@@ -101,10 +101,11 @@ class PodLabels:
         if self._task is None:
             return
         self.freeze()
-        await asyncio.wait([self._task])
         last = "uninitialized" if self._condition() == "uninitialized" else "sealed"
         try:
-            await asyncio.wait_for(self._show(last), LAST_PATCH_SECONDS_MAX)
+            async with asyncio.timeout(LAST_PATCH_SECONDS_MAX):
+                await self._task  # a patch in flight must not overtake the last one
+                await self._show(last)
         except TimeoutError:
             self._note("the API server did not answer in time")
         await self._cluster.aclose()
@@ -122,7 +123,7 @@ class PodLabels:
     async def _follow(self) -> None:
         clock = asyncio.get_running_loop().time
         shown, due = "", 0.0
-        while True:
+        while self._is_following:
             if self._condition() != shown or clock() >= due:
                 shown = self._condition()
                 await self._show(shown)
@@ -132,8 +133,8 @@ class PodLabels:
     async def _show(self, condition: str) -> None:
         try:
             own = await self._cluster.read(object_path(self._namespace, "pods", self._name), _Pod)
-            if condition == "active":
-                condition = self._condition()  # leadership may have ended during the request
+            if condition == "active" and self._condition() != "active":
+                return  # leadership has ended during the request
             await self._label(own.metadata, labels_for(condition))
             if condition == "active":
                 await self._clear_other_leaders()

@@ -41,11 +41,15 @@ def bootstrap(call: Call) -> int:
     """
     from conclave.key_secret import KeySecret, NotStored
 
+    shares, threshold = call.flags.integer("key-shares"), call.flags.integer("key-threshold")
+    wait_seconds = call.flags.integer("wait") / 1e9
+    if not 1 <= threshold <= shares:
+        raise UsageError("-key-threshold must be between 1 and -key-shares")
     namespace, _, name = call.flags.text("secret").partition("/")
     if not (namespace and name):
         raise UsageError("-secret must be NAMESPACE/NAME")
     members = [call.client.replaced(address=address.rstrip("/"), retries_max=0) for address in call.arguments]
-    if _retry(call, partial(_is_initialized, members)):
+    if _retry(wait_seconds, partial(_is_initialized, members)):
         print("The cluster is initialized already.", file=call.stdout)
         return 0
     secret = KeySecret(namespace, name)
@@ -53,11 +57,11 @@ def bootstrap(call: Call) -> int:
         secret.prepare()
     except NotStored as error:
         raise CommandError(f"Nothing was initialized: {error}") from error
-    keys = _initialize(call, members[0])
+    keys = _initialize(members[0], shares, threshold)
     _store(call, secret, keys)
     print(f"Initialized. The keys are in the Secret {namespace}/{name}.", file=call.stdout, flush=True)
     for member in members:
-        _retry(call, partial(_unseal, member, keys["unseal_keys_b64"]))
+        _retry(wait_seconds, partial(_unseal, member, keys["unseal_keys_b64"]))
         print(f"{member.settings.address} is unsealed.", file=call.stdout, flush=True)
     return 0
 
@@ -76,11 +80,10 @@ def _is_initialized(members: Sequence["Client"]) -> bool:
     return False
 
 
-def _initialize(call: Call, member: "Client") -> dict[str, Any]:
+def _initialize(member: "Client", shares: int, threshold: int) -> dict[str, Any]:
     """Return the new keys, under the names of `operator init -format=json`."""
     kind = "recovery" if member.fetch("GET", "sys/seal-status").get("recovery_seal") else "secret"
-    counts = {f"{kind}_{count}": call.flags.integer(f"key-{count}") for count in ("shares", "threshold")}
-    made = member.fetch("PUT", "sys/init", counts)
+    made = member.fetch("PUT", "sys/init", {f"{kind}_shares": shares, f"{kind}_threshold": threshold})
     return {
         "unseal_keys_b64": made.get("keys_base64") or [],
         "recovery_keys_b64": made.get("recovery_keys_base64") or [],
@@ -107,8 +110,8 @@ def _unseal(member: "Client", shares: Sequence[str]) -> None:
         raise ServerError(f"{member.settings.address} is still sealed")
 
 
-def _retry(call: Call, attempt: Callable[[], object]) -> object:
-    deadline = time.monotonic() + call.flags.integer("wait") / 1e9
+def _retry(seconds: float, attempt: Callable[[], object]) -> object:
+    deadline = time.monotonic() + seconds
     while True:
         try:
             return attempt()

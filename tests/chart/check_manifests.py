@@ -88,6 +88,7 @@ def test_a_configuration_for_vault_gets_every_member(file: str, scheme: str, nam
     [
         ("server.ha.replicas=3", "RollingUpdate"),
         ("server.ha.replicas=1", "OnDelete"),
+        ("server.dataStorage.enabled=false", "OnDelete"),
         ("server.readinessProbe.enabled=false", "OnDelete"),
         ("server.readinessProbe.readyWhen=running", "OnDelete"),
         ("server.readinessProbe.path=/v1/sys/health?sealedcode=204", "OnDelete"),

@@ -81,7 +81,8 @@ server:
     annotations: {}
     resources: {} # also for the pod of `helm test`
 
-  # Default: RollingUpdate if sealed pods are not ready, and there are three pods or automatic unseal; else OnDelete.
+  # Default: RollingUpdate if pods have a volume, are not ready while sealed, and are three or unseal automatically.
+  # Otherwise OnDelete.
   updateStrategyType: ""
   includeConfigAnnotation: "-" # a checksum that restarts pods when the configuration changes; "-": with RollingUpdate
   podManagementPolicy: Parallel

@@ -68,14 +68,15 @@
 {{- end }}
 {{- end }}
 
-{{/* Pods are replaced automatically only if that cannot leave all of them sealed. */}}
+{{/* Pods are replaced automatically only if that cannot leave all of them sealed or empty. */}}
 {{- define "conclave.updateStrategy" -}}
 {{- $probe := .Values.server.readinessProbe }}
-{{- $pathFailsSealed := and (contains "sys/health" $probe.path) (not (regexMatch "sealedcode=[23]" $probe.path)) }}
+{{- $pathFailsSealed := and (contains "sys/health" (toString $probe.path)) (not (regexMatch "sealedcode=[23]" $probe.path)) }}
 {{- $waitsForUnseal := and $probe.enabled (ternary (ne $probe.readyWhen "running") $pathFailsSealed (empty $probe.path)) }}
 {{- $hasOthers := gt (int (include "conclave.replicas" .)) 2 }}
-{{- if .Values.server.updateStrategyType }}{{ .Values.server.updateStrategyType }}
-{{- else if and $waitsForUnseal (or $hasOthers (include "conclave.unsealsItself" .)) }}RollingUpdate
+{{- $keepsData := include "conclave.switch" (list .Values.server.dataStorage.enabled true) }}
+{{- if .Values.server.updateStrategyType }}{{ trimAll `"` .Values.server.updateStrategyType }}
+{{- else if and $keepsData $waitsForUnseal (or $hasOthers (include "conclave.unsealsItself" .)) }}RollingUpdate
 {{- else }}OnDelete
 {{- end }}
 {{- end }}

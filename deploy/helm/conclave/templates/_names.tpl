@@ -90,7 +90,7 @@
 
 {{- define "conclave.externalAddress" -}}
 {{- with .Values }}
-{{- coalesce .global.externalBaoAddr .global.externalVaultAddr .injector.externalBaoAddr .injector.externalVaultAddr | default "" }}
+{{- coalesce .injector.externalBaoAddr .global.externalBaoAddr .global.externalVaultAddr .injector.externalVaultAddr | default "" }}
 {{- end }}
 {{- end }}
 

@@ -16,14 +16,16 @@
 {{- join "\n" $lines }}
 {{- end }}
 
-{{/* Merge labels or annotations into one map of strings; later ones win. Arguments: the root, then the values. */}}
+{{/* Merge labels or annotations into one map; later ones win. Templates stay as written; in YAML values, numbers and
+     booleans become strings. Arguments: the root, then the values. */}}
 {{- define "conclave.strings" -}}
 {{- $merged := dict }}
 {{- range compact (rest .) }}
   {{- $map := include "conclave.yaml" (list (first $) .) | fromYaml }}
+  {{- $isTemplate := kindIs "string" . }}
   {{- if $map.Error }}{{ fail (printf "labels and annotations must be a map, not %q" .) }}{{ end }}
   {{- range $key, $value := $map }}
-    {{- $_ := set $merged $key (ternary $value (toJson $value) (kindIs "string" $value)) }}
+    {{- $_ := set $merged $key (ternary $value (toJson $value) (or $isTemplate (kindIs "string" $value))) }}
   {{- end }}
 {{- end }}
 {{- if $merged }}{{ toYaml $merged }}{{ end }}
@@ -80,7 +82,8 @@ subjects:
   - {kind: ServiceAccount, name: {{ quote .account }}, namespace: {{ include "conclave.namespace" .root | quote }}}
 {{- end }}
 
-{{/* How a Service is exposed. Arguments: the root, and values with the names of a Service's fields. */}}
+{{/* How a Service is exposed. Arguments: the root, and values with the names of a Service's fields. Quotes that
+     --set has left in a value are removed. */}}
 {{- define "conclave.exposure" -}}
 {{- $values := last . }}
 {{- $keys := list "type" "clusterIP" }}
@@ -93,7 +96,7 @@ subjects:
 {{- end }}
 {{- range $key := $keys }}
 {{- with get $values $key }}
-  {{ $key }}: {{ toJson . }}
+  {{ $key }}: {{ toJson . | replace `\"` "" }}
 {{- end }}
 {{- end }}
 {{- end }}

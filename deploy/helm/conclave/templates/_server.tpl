@@ -29,7 +29,7 @@ exec vault server -dev {{ .Values.server.extraArgs }}
   {{- $host = print "$(HOSTNAME)." (include "conclave.podDomain" .) }}
   {{- $_ := set $texts "VAULT_CACERT" "/vault/server-tls/ca.crt" }}
 {{- end }}
-{{- $_ := set $texts "VAULT_API_ADDR" ($server.ha.apiAddr | default (printf "%s://%s:8200" $scheme $host)) }}
+{{- $_ := set $texts "VAULT_API_ADDR" ($server.ha.apiAddr | default (printf "%s://%s:8200" $scheme $host) | trimAll `"`) }}
 {{- $_ := set $texts "VAULT_CLUSTER_ADDR" ($server.ha.clusterAddr | default (printf "https://$(HOSTNAME).%s-internal:8201" (include "conclave.fullname" .))) }}
 {{- if eq (include "conclave.mode" .) "dev" }}
   {{- $texts = merge $texts (dict "VAULT_DEV_ROOT_TOKEN_ID" $server.dev.devRootToken "VAULT_DEV_LISTEN_ADDRESS" "[::]:8200") }}

@@ -14,7 +14,7 @@ ARG EXTRAS=databases,ldap,seals
 RUN --mount=type=secret,id=pip,target=/etc/pip.conf,required=false \
     --mount=type=secret,id=ca,target=/etc/ssl/pip-ca.pem,required=false \
     python3 -m venv --without-pip /opt/conclave \
-    && python3 -m pip --python /opt/conclave/bin/python install --no-cache-dir --disable-pip-version-check ".[$EXTRAS]" \
+    && python3 -m pip --python /opt/conclave/bin/python install --no-cache-dir --disable-pip-version-check ".${EXTRAS:+[$EXTRAS]}" \
     && sh deploy/image/add-commands.sh
 
 FROM python:3.11-slim

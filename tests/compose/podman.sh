@@ -40,10 +40,10 @@ pip_settings() { # what the build needs of this machine's pip: indexes that are 
     "$python" -m pip config get global.index-url 2>/dev/null | grep -E '^https?://' | sed 's/^/index-url = /' || true
 }
 
-build_image() { # the Dockerfile; uses `engine`, `image` and `python`
+build_image() { # [OPTIONS]: the Dockerfile; uses `engine`, `image` and `python`
     say "building the image"
     pip_settings >"$work/pip.conf"
-    set -- --secret "id=pip,src=$work/pip.conf" --secret "id=ca,src=${PIP_CERT:-/etc/ssl/certs/ca-certificates.crt}"
+    set -- "$@" --secret "id=pip,src=$work/pip.conf" --secret "id=ca,src=${PIP_CERT:-/etc/ssl/certs/ca-certificates.crt}"
     set -- "$@" --build-arg "CONCLAVE_REVISION=$(git log -1 --format='%H %ct')"
     if [ "$engine" = podman ]; then
         podman build -q --runtime runc --network=host --isolation=chroot "$@" -t "$image" .

@@ -11,7 +11,7 @@ STEADY_MINUTES ?= 30
 BURNERS ?= 6
 GROWTH ?= secrets=1000,10000,100000,1000000 connections=1,4,16,64,256,1024 nodes=1,3,5 values=100,1000,10000,65536 leases=100,10000,100000,1000000
 
-.PHONY: install tools demo demo-stop test check docs simulate chaos kills failover orphans steady replay test-compose test-systemd test-setup bench bench-peer bench-growth bench-floors bench-check stress clean
+.PHONY: install tools demo demo-stop test check docs simulate chaos kills failover orphans steady replay test-chart test-compose test-systemd test-setup bench bench-peer bench-growth bench-floors bench-check stress clean
 
 install: $(VENV)/.installed
 
@@ -61,6 +61,9 @@ orphans: tools
 
 steady: tools
 	$(BIN)/python -m tests.processes --steady $(STEADY_MINUTES) --burners $(BURNERS)
+
+test-chart: tools
+	CHART_VALUES="$(VALUES)" tests/chart/run
 
 test-compose: tools
 	tests/compose/run

@@ -22,6 +22,8 @@ nav:
   - Quick start: quickstart.md
   - Run it:
       - Set up a production cluster: setup.md
+      - Kubernetes in fifteen minutes: kubernetes.md
+      - Move from the Vault or OpenBao chart: kubernetes-migration.md
       - Secrets engines and auth methods: engines.md
       - Who can read this secret?: access.md
       - Accounts in databases: databases.md
@@ -34,6 +36,7 @@ nav:
       - Command line: cli.md
       - API: api.md
       - Metrics: metrics.md
+      - The injector: injector.md
       - Compatibility: compatibility.md
   - Understand and extend it:
       - Architecture: architecture.md

@@ -4,7 +4,7 @@ Source: Prometheus' "Exposition formats"; the form of the JSON was recorded from
 """
 
 import math
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
 import msgspec
@@ -28,7 +28,7 @@ _KINDS: Final = {
 PROMETHEUS_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 
 
-def prometheus(metrics: Metrics) -> bytes:
+def prometheus(metrics: Iterable[Metric]) -> bytes:
     """Return the page that a Prometheus server scrapes."""
     return "".join(_family(metric) for metric in metrics).encode()
 

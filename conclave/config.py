@@ -236,6 +236,17 @@ class AuditDevice(Struct, frozen=True):
     )
 
 
+class KubernetesRegistration(Struct, frozen=True):
+    """`service_registration "kubernetes"`: the node shows its state in the labels of its pod."""
+
+    namespace: Annotated[str, Meta(description="The pod's namespace; VAULT_K8S_NAMESPACE overrides it.")] = ""
+    pod_name: Annotated[str, Meta(description="The pod's name; VAULT_K8S_POD_NAME overrides it.")] = ""
+
+
+class ConsulRegistration(Struct, frozen=True):
+    """`service_registration "consul"`: loads with a warning, and has no effect."""
+
+
 class UserLockout(Struct, frozen=True):
     """`user_lockout "NAME"`: when failed logins lock a user; NAME is all, approle, ldap or userpass."""
 
@@ -275,6 +286,10 @@ class ServerConfig(Struct, frozen=True):
             description='When failed logins lock a user: for "all" auth methods, or for "approle", "ldap" or "userpass".'
         ),
     ] = field(default_factory=dict)
+    service_registration: Annotated[
+        KubernetesRegistration | ConsulRegistration | None,
+        Meta(description='Where the node shows its state: "kubernetes".'),
+    ] = None
     disable_user_lockout: Annotated[
         bool | None, Meta(description="Switch user lockouts off, whatever else is configured.")
     ] = None

@@ -17,8 +17,10 @@ from msgspec import NODEFAULT, Struct, structs
 from conclave.config import (
     ENVIRONMENT,
     AuditDevice,
+    ConsulRegistration,
     HeaderTable,
     InmemStorage,
+    KubernetesRegistration,
     Listener,
     RaftStorage,
     ServerConfig,
@@ -41,6 +43,7 @@ WARNINGS_MAX: Final = 50
 
 _Kinds: TypeAlias = Mapping[str, type[Struct]]
 _BLOCKS: Final[Mapping[str, _Kinds]] = {
+    "service_registration": {"kubernetes": KubernetesRegistration, "consul": ConsulRegistration},
     "storage": {"raft": RaftStorage, "inmem": InmemStorage},
     "listener": {"tcp": Listener, "unix": UnixListener},
     "seal": {"shamir": ShamirSeal},

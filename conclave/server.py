@@ -42,6 +42,7 @@ from conclave.process import StartFailed
 from conclave.recover import recover_stores, use_peers_file
 from conclave.reloading import in_use
 from conclave.runtime import CollectorWatch
+from conclave.service_registration import PodLabels
 from conclave.settings import (
     declared_devices,
     diagnostics,
@@ -148,6 +149,7 @@ class Server:
         self.metrics = pipeline.metrics
         self._collector = CollectorWatch(self.metrics)
         self.vault.on_active = _both(self.vault.on_active, Measuring(self.vault, self.metrics).start)
+        self._pod_labels = PodLabels(config.service_registration, os.environ, lambda: self.lifecycle.condition)
         self.system.watch_log = logs.watch
         self.listeners = Listeners(self.vault, listener_settings(config, node_id), self.metrics, self.vault.http_rules)
 
@@ -168,6 +170,7 @@ class Server:
             if self.scheduled_snapshots is not None:
                 self.scheduled_snapshots.start()
             await self.listeners.start()
+            self._pod_labels.start()
             if targets:
                 assert isinstance(self.config.storage, RaftStorage), "no other storage has anybody to join"
                 self.lifecycle.retry_join(targets, is_voter=not self.config.storage.retry_join_as_non_voter)
@@ -188,7 +191,10 @@ class Server:
 
     async def _stop_parts(self) -> None:
         if self.vault.is_active:
+            self._pod_labels.freeze()
             await _bounded("handing leadership over", self.node.step_down(), STEP_DOWN_SECONDS_MAX)
+            await self._pod_labels.linger()
+        await self._pod_labels.stop()
         await _bounded("the listeners", self.listeners.stop(), STOP_SECONDS_MAX)
         await _bounded("the vault", self.vault.stop(), STOP_SECONDS_MAX)
         await _bounded("the node", self.node.stop(hand_over=False), STOP_SECONDS_MAX)

@@ -13,6 +13,7 @@ Rules it enforces:
 """
 
 import asyncio
+import logging
 import os
 import ssl
 from collections.abc import Iterator, Mapping
@@ -142,7 +143,7 @@ class HttpClient:
         import httpx  # noqa: PLC0415
 
         content = None if value is None else msgspec.json.encode(value)
-        sent = dict(headers or {}) | ({} if content is None else {"Content-Type": "application/json"})
+        sent = ({} if content is None else {"Content-Type": "application/json"}) | dict(headers or {})
         try:
             async with (
                 asyncio.timeout(CALL_SECONDS_MAX),
@@ -169,6 +170,7 @@ def _new_client(settings: HttpSettings) -> "httpx.AsyncClient":
     """Return a client that is not connected yet. The first takes a second of a busy machine: not on the event loop."""
     import httpx  # noqa: PLC0415
 
+    logging.getLogger("httpx").setLevel(logging.WARNING)  # it would log every request
     return httpx.AsyncClient(
         auth=(settings.username, settings.password) if settings.username else None,
         verify=_tls_context(settings)

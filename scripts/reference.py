@@ -43,6 +43,7 @@ CONFIGURATION_BLOCKS: Final[tuple[tuple[str, type[Struct]], ...]] = (
     ("snapshots", config.Snapshots),
     ('audit "TYPE" "PATH"', config.AuditDevice),
     ('user_lockout "NAME"', config.UserLockout),
+    ('service_registration "kubernetes"', config.KubernetesRegistration),
 )
 """Each block of the configuration: its title and its keys."""
 EXAMPLE: Final = DOCS.parent / "deploy" / "conclave.hcl"

@@ -152,6 +152,7 @@ def test_an_unknown_key_in_a_block_is_a_warning_with_its_place(loading: Loader, 
 
 
 BLOCKS = {
+    "service_registration": MINIMAL + 'service_registration "consul" { KEY }',
     "storage": MINIMAL.replace('"inmem" {', '"raft" { path = "/d"\nKEY '),
     "storage.retry_join": MINIMAL.replace(
         '"inmem" {', '"raft" { path = "/d"\nretry_join { leader_api_addr = "http://a:1"\nKEY } '

@@ -23,6 +23,8 @@ nav:
   - Run it:
       - Set up a production cluster: setup.md
       - Automatic unseal: auto-unseal.md
+      - Kubernetes in fifteen minutes: kubernetes.md
+      - Move from the Vault or OpenBao chart: kubernetes-migration.md
       - Secrets engines and auth methods: engines.md
       - Single sign-on: single-sign-on.md
       - Let pods log in: pods.md
@@ -46,6 +48,7 @@ nav:
       - API: api.md
       - The pki engine: pki.md
       - Metrics: metrics.md
+      - The injector: injector.md
       - Compatibility: compatibility.md
   - Understand and extend it:
       - Architecture: architecture.md

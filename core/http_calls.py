@@ -13,6 +13,7 @@ Rules it enforces:
 """
 
 import asyncio
+import logging
 import os
 import re
 import ssl
@@ -152,7 +153,8 @@ class HttpClient:
 
         content, sent = value, dict(headers or {})
         if value is not None and not isinstance(value, bytes):
-            content, sent["Content-Type"] = msgspec.json.encode(value), "application/json"
+            content = msgspec.json.encode(value)
+            sent.setdefault("Content-Type", "application/json")
         tls = {"sni_hostname": self._settings.server_name or None}
         try:
             async with (
@@ -215,6 +217,7 @@ def _new_client(settings: HttpSettings) -> "httpx.AsyncClient":
     """Return a client that is not connected yet. The first takes a second of a busy machine: not on the event loop."""
     import httpx  # noqa: PLC0415
 
+    logging.getLogger("httpx").setLevel(logging.WARNING)  # it would log every request
     return httpx.AsyncClient(
         auth=(settings.username, settings.password) if settings.username else None,
         verify=_tls_context(settings)

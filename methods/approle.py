@@ -38,6 +38,7 @@ from conclave.core.listing import Page, list_names
 from conclave.core.policies import DEFAULT
 from conclave.core.timestamps import rfc3339
 from conclave.core.token_fields import TokenFields
+from conclave.methods.common import check_unchanged
 from conclave.text import clean_value
 
 ID_CHARACTERS_MAX: Final = 4096
@@ -210,7 +211,8 @@ class AppRole(Engine):
             metadata = secret.metadata | metadata
             if secret.token_bound_cidrs:
                 parameters = msgspec.structs.replace(parameters, bound_cidrs=secret.token_bound_cidrs)
-        return Response(login=Login(role.role_id, "", parameters, metadata, role=name))
+        confirm = partial(check_unchanged, path=_place(name), record=role)  # It may wait for a second factor.
+        return Response(login=Login(role.role_id, "", parameters, metadata, confirm=confirm, role=name))
 
     # roles
 

@@ -56,5 +56,10 @@ def check_same_policies(token: IssuedToken, parameters: TokenParameters) -> None
 
 def check_unchanged(storage: Storage, path: str, record: Struct) -> None:
     """Refuse a login if a record that it relies on was changed while the login waited."""
-    if storage.recall(path, type(record)) != record:
+    check_current(record, storage.recall(path, type(record)))
+
+
+def check_current(used: object, current: object) -> None:
+    """Refuse a login if settings that it has used differ from the current ones."""
+    if used != current:
         raise Unavailable("the role or the configuration has just been changed; try again")

@@ -17,7 +17,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Annotated, Final
 
-from msgspec import Meta, Struct, structs
+from msgspec import Meta, Struct
 
 from conclave.core import redirect_uris
 from conclave.core.bodies import decode_fields
@@ -165,7 +165,7 @@ class Jwt(RoleMethod):
             if provider is None or token.header.alg not in algorithms:
                 raise _unproven(error) from None
             proven = _proven_by_new_key(provider, token, algorithms)
-            return _login_later(proven, partial(_delayed_login, ctx, config, name, role))
+            return _login_later(proven, partial(_login, ctx, config, name, role))
         return Response(login=_login(ctx, config, name, role, claims))
 
     def login_role(self, ctx: Context, path: str) -> str:
@@ -217,7 +217,7 @@ class Jwt(RoleMethod):
         check_origin(ctx, role.parameters)
         try:
             claims = await _browser_claims(ctx, config, role, begun, body.code)
-            login = _delayed_login(ctx, config, name, role, claims)
+            login = _login(ctx, config, name, role, claims)
         except PermissionDenied:
             raise
         except RequestError as error:
@@ -338,17 +338,12 @@ def _login(ctx: Context, config: Config, name: str, role: Role, claims: Claims) 
     metadata = mapped(claims, role.claim_mappings) | {"role": name}
     groups = group_names(claims, role.groups_claim) if role.groups_claim else None
     check_bound(role.bound_claims, claims, are_globs=role.has_globs)
-    return Login(user, user, role.parameters, metadata, groups=groups, role=name)
 
-
-def _delayed_login(ctx: Context, config: Config, name: str, role: Role, claims: Claims) -> Login:
-    """Return a login that has waited for the provider, during which the role or the configuration may have changed."""
-
-    def confirm(storage: Storage) -> None:
+    def confirm(storage: Storage) -> None:  # Any login may wait: for the provider, or for a second factor.
         check_unchanged(storage, "config", config)
         check_unchanged(storage, role_path(name), role)
 
-    return structs.replace(_login(ctx, config, name, role, claims), confirm=confirm)
+    return Login(user, user, role.parameters, metadata, confirm=confirm, groups=groups, role=name)
 
 
 def _check_token(ctx: Context, config: Config, role: Role, claims: Claims) -> None:

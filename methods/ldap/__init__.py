@@ -26,11 +26,19 @@ from conclave.core.contract import (
     ParametersWithGroups,
     Response,
     Step,
+    Storage,
     operation,
 )
 from conclave.core.errors import InvalidCredentials, InvalidRequest, Unavailable
 from conclave.core.provider_health import health_of
-from conclave.methods.common import check_origin, check_same_policies, check_unchanged, shown_fields, with_policies
+from conclave.methods.common import (
+    check_current,
+    check_origin,
+    check_same_policies,
+    check_unchanged,
+    shown_fields,
+    with_policies,
+)
 from conclave.methods.ldap.accounts import Account, Misconfigured, log_in
 from conclave.methods.ldap.connection import Connector
 from conclave.methods.ldap.mappings import NAME_CHARACTERS_MAX, MappingOperations, groups_and_policies
@@ -56,31 +64,32 @@ class Ldap(MappingOperations):
     has_lockout = True
 
     @operation("login/{username...}", update=Credentials, authenticated=False)
-    async def login(self, ctx: MountContext, username: str, body: Credentials) -> Step:
+    async def login(self, ctx: MountContext, username: str, body: Credentials) -> Response:
         """Log in with a name and a password."""
         _check_credentials(username, body.password)
         config = _configured(ctx)
         check_origin(ctx, config.parameters)
-        name = config.canonical(username)
+        name = config.canonical(_normalized(username))
         account = await _account(ctx, config, name, body.password)
+        groups, policies = groups_and_policies(ctx.storage, config, name, account.groups)
 
-        def finish(step: Context) -> Response:
-            check_unchanged(step.storage, "config", config)
-            groups, policies = groups_and_policies(step.storage, config, name, account.groups)
-            login = Login(
-                alias_name=name if config.username_as_alias else account.name,
-                display_name=name,
-                parameters=with_policies(config.parameters, policies),
-                metadata={"username": name},
-                alias_metadata={"name": name},
-                groups=groups,
-                evidence=body.password,
-            )
-            return Response(login=login)
+        def confirm(storage: Storage) -> None:
+            check_unchanged(storage, "config", config)
+            check_current((groups, policies), groups_and_policies(storage, config, name, account.groups))
 
+        login = Login(
+            alias_name=name if config.username_as_alias else account.name,
+            display_name=name,
+            parameters=with_policies(config.parameters, policies),
+            metadata={"username": name},
+            alias_metadata={"name": name},
+            confirm=confirm,
+            groups=groups,
+            evidence=body.password,
+        )
         if not account.groups:
             ctx.warn("no LDAP groups found in groupDN; only policies from locally-defined groups available")
-        return finish
+        return Response(login=login)
 
     async def renewal(self, ctx: MountContext, token: IssuedToken) -> ParametersWithGroups:
         """Log in at the directory again, and return the current token parameters and groups."""
@@ -94,8 +103,7 @@ class Ldap(MappingOperations):
     def login_alias(self, ctx: Context, path: str) -> str:
         """Return the user name as directories compare it (RFC 4518), so that all its spellings share one count."""
         del ctx
-        name = unicodedata.normalize("NFKC", path.removeprefix("login/")[:NAME_CHARACTERS_MAX])
-        return " ".join(name.casefold().split())
+        return _normalized(path.removeprefix("login/")[:NAME_CHARACTERS_MAX]).casefold()
 
     @operation("config", update=WriteConfig)
     async def write_config(self, ctx: MountContext, body: WriteConfig) -> Step:
@@ -117,6 +125,11 @@ class Ldap(MappingOperations):
         """Return the configuration, without its secrets."""
         config = ctx.storage.get("config", Config) or Config()
         return Response(shown_fields(config, "bindpass", "client_tls_key"))
+
+
+def _normalized(name: str) -> str:
+    """Return one form for spellings that directories treat as equal. A second alias would escape the entity's MFA."""
+    return " ".join(unicodedata.normalize("NFKC", name).split())
 
 
 def _check_credentials(username: str, password: str) -> None:

@@ -22,7 +22,7 @@ from conclave.core.contract import (
     Login,
     MountContext,
     Response,
-    Step,
+    Storage,
     TokenParameters,
     operation,
 )
@@ -32,6 +32,7 @@ from conclave.core.listing import Page, list_names
 from conclave.core.provider_health import health_of
 from conclave.core.token_fields import TokenFields
 from conclave.methods.common import (
+    check_current,
     check_origin,
     check_same_policies,
     check_unchanged,
@@ -93,35 +94,36 @@ class Radius(Engine):
 
     @operation("login", update=Credentials, authenticated=False)
     @operation("login/{urlusername}", update=Credentials, authenticated=False)
-    async def login(self, ctx: MountContext, body: Credentials, urlusername: str = "") -> Step:
+    async def login(self, ctx: MountContext, body: Credentials, urlusername: str = "") -> Response:
         """Log in with a name and a password."""
         config, typed = _configured(ctx), (body.username or urlusername).strip()
         check_origin(ctx, config.parameters)
         _check_credential("username", typed, ATTRIBUTE_BYTES_MAX)
         _check_credential("password", body.password, PASSWORD_BYTES_MAX)
         await _authenticate(ctx, config, typed, body.password)
+        policies = _policies(ctx.storage, config, typed)
 
-        def finish(step: Context) -> Response:
-            check_unchanged(step.storage, "config", config)
-            policies = _policies(step, config, typed)
-            metadata = {"policies": ",".join(policies), "username": typed}
-            parameters = with_policies(config.parameters, policies)
-            return Response(login=Login(typed.lower(), typed, parameters, metadata, evidence=body.password))
+        def confirm(storage: Storage) -> None:
+            check_unchanged(storage, "config", config)
+            check_current(policies, _policies(storage, config, typed))
 
-        return finish
+        metadata = {"policies": ",".join(policies), "username": typed}
+        parameters = with_policies(config.parameters, policies)
+        login = Login(typed.lower(), typed, parameters, metadata, confirm=confirm, evidence=body.password)
+        return Response(login=login)
 
     async def renewal(self, ctx: MountContext, token: IssuedToken) -> TokenParameters:
         """Ask the server again, and return the current token parameters."""
         config, name = _configured(ctx), token.metadata["username"]
         await _authenticate(ctx, config, name, token.evidence)
-        parameters = with_policies(config.parameters, _policies(ctx, config, name))
+        parameters = with_policies(config.parameters, _policies(ctx.storage, config, name))
         check_same_policies(token, parameters)
         return parameters
 
     def exists(self, ctx: Context, path: str) -> bool | None:
         """Tell create from update for the configuration and for users."""
         if path.startswith("users/"):
-            return _user(ctx, path.removeprefix("users/")) is not None
+            return _user(ctx.storage, path.removeprefix("users/")) is not None
         return ctx.storage.exists("config") if path == "config" else None
 
     @operation("config", update=WriteConfig)
@@ -148,7 +150,7 @@ class Radius(Engine):
     @operation("users/{name}", read=True)
     def read_user(self, ctx: Context, name: str) -> Response:
         """Return the policies of a user."""
-        user = _user(ctx, name)
+        user = _user(ctx.storage, name)
         if user is None:
             raise NotFound
         return Response({"policies": user.policies})
@@ -213,13 +215,13 @@ def _configured(ctx: Context) -> Config:
     return config
 
 
-def _policies(ctx: Context, config: Config, name: str) -> list[str]:
-    user = _user(ctx, name)
+def _policies(storage: Storage, config: Config, name: str) -> list[str]:
+    user = _user(storage, name)
     return config.unregistered_user_policies if user is None else user.policies
 
 
-def _user(ctx: Context, name: str) -> User | None:
-    return ctx.storage.get(_place(name), User) if name and "/" not in name else None
+def _user(storage: Storage, name: str) -> User | None:
+    return storage.get(_place(name), User) if name and "/" not in name else None
 
 
 def _place(name: str) -> str:

@@ -188,7 +188,8 @@ class Login(Struct, frozen=True):
     metadata: dict[str, str] = {}
     is_renewable: bool = True
     confirm: Callable[[Storage], None] | None = None
-    """Called in the step that creates the token: raises if the result of the login is no longer valid."""
+    """Called in the step that creates the token: raises if the result of the login is no longer valid. A login that
+    waits for a second factor ends if a record that this function reads is changed."""
     groups: Sequence[str] | None = None
     """The user's groups in the other system; None if it has none. The entity becomes a member of the external groups with
     these aliases at the mount, and leaves that mount's other groups."""

@@ -1,10 +1,12 @@
 """The comparison of OAuth redirect URIs with the registered ones. Pure. Source: RFC 8252, section 7.3."""
 
+import re
 from collections.abc import Sequence
 from typing import Final
 from urllib.parse import urlsplit
 
-_LOOPBACK: Final = frozenset({"localhost", "127.0.0.1", "::1"})
+_LOOPBACK: Final = re.compile(r"(localhost|127\.0\.0\.1|\[::1\])(:[0-9]*)?")
+"""Matches the whole authority, because `urlsplit` and browsers find different hosts in a malformed one."""
 
 
 def is_allowed(address: str, allowed: Sequence[str]) -> bool:
@@ -19,9 +21,9 @@ def _without_port(address: str) -> tuple[str, ...] | None:
     """Return a loopback address without its port; None for other addresses."""
     try:
         parts = urlsplit(address)
-        host = parts.hostname
     except ValueError:
         return None
-    if host not in _LOOPBACK or parts.username is not None:
+    loopback = _LOOPBACK.fullmatch(parts.netloc.lower())
+    if loopback is None:
         return None
-    return parts.scheme, host, parts.path, parts.query, parts.fragment
+    return parts.scheme, loopback[1], parts.path, parts.query, parts.fragment

@@ -231,7 +231,11 @@ def _is_current(services: Services, mount: Mount, unfinished: UnfinishedLogin) -
 
 def _digests(services: Services, mount: Mount, paths: Iterable[str]) -> dict[str, bytes]:
     storage = services.mount_storage(mount.uuid)
-    return {path: hashlib.sha256(storage.get(path) or b"").digest() for path in paths}
+
+    def content(path: str) -> bytes:
+        return "\0".join(storage.list(path)).encode() if path.endswith("/") else storage.get(path) or b""
+
+    return {path: hashlib.sha256(content(path)).digest() for path in paths}
 
 
 class _WatchedRecords(Records):
@@ -250,3 +254,7 @@ class _WatchedRecords(Records):
     def recall(self, path: str, as_type: Any) -> Any:
         self.paths.append(path)
         return super().recall(path, as_type)
+
+    def list(self, path: str = "", *, after: str = "", limit: int | None = None) -> list[str]:
+        self.paths.append(path.rstrip("/") + "/")
+        return super().list(path, after=after, limit=limit)

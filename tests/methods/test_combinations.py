@@ -198,3 +198,13 @@ def test_an_odd_role_is_refused_under_a_rate_limit(user: User) -> None:
         fields = LOGINS[user.method][1] | dict.fromkeys(("role", "role_id", "name"), role)
 
         assert refusal(user.send("auth/m/login", fields)).startswith(("Invalid", "TooLarge", "PermissionDenied"))
+
+
+@pytest.mark.parametrize("method", ["cert"])
+def test_a_new_crl_ends_an_unfinished_login(user: User) -> None:
+    user.enroll()
+    begun = request_id(user.login())
+
+    user.put("auth/m/crls/root", crl=ROOT.revocation_list(WEB).decode())
+
+    assert CHANGED in refusal(user.validate(begun))

@@ -181,3 +181,11 @@ def test_the_page_is_served_for_registered_addresses_only(company: Company, app:
     nonce = page.raw.decode().split('<script nonce="')[1].partition('"')[0]
     assert f"script-src 'nonce-{nonce}'" in page.headers["Content-Security-Policy"]
     assert other["error"] == "invalid_redirect_uri"
+
+
+@pytest.mark.parametrize("authority", ["other.example\\[::1]", "[::1].other.example", "localhost:1\\other"])
+def test_only_the_port_of_a_loopback_address_may_differ(company: Company, app: Application, authority: str) -> None:
+    company.put(f"{OIDC}/client/app", redirect_uris=["http://[::1]/back", "http://localhost/back"])
+
+    assert app.authorize(redirect_uri="http://[::1]:8250/back")["code"]
+    assert app.authorize(redirect_uri=f"http://{authority}/back")["error"] == "invalid_redirect_uri"

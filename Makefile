@@ -1,6 +1,7 @@
 # `make demo` and `make test` do all the set-up by themselves. `make install` installs what running Conclave takes; the tools for
 # checking and testing it come with the first target that needs them.
-PYTHON ?= python3
+# Without PYTHON, scripts/install chooses an interpreter.
+PYTHON ?=
 VENV := .venv
 BIN := $(VENV)/bin
 SEEDS ?= 300

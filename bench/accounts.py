@@ -162,6 +162,7 @@ def _weigh(cluster: Cluster, leases: int) -> list[str]:
     """Return what leases take, and how long unsealing and a change of leaders last with them."""
     _write_role(cluster, "empty", "SELECT 1;", 12 * 3600)
     _lend(cluster, "empty", 1)
+    few = _interruptions(cluster)
     disk_before = [_disk_bytes(node) for node in cluster.nodes]
     memory_before = [node.usage().resident_bytes for node in cluster.nodes]
     count = 0
@@ -171,6 +172,16 @@ def _weigh(cluster: Cluster, leases: int) -> list[str]:
     memory = max(
         node.usage().resident_bytes - before for node, before in zip(cluster.nodes, memory_before, strict=True)
     )
+    many = _interruptions(cluster)
+    return [
+        f"{count} leases: {disk / count:.0f} bytes of disk each on a node, {memory / count:.0f} of memory",
+        f"a node serves {many[0]:.2f} s after it was unsealed; {few[0]:.2f} s without these leases",
+        f"credentials are given {many[1]:.2f} s after the leader was killed; {few[1]:.2f} s without these leases",
+    ]
+
+
+def _interruptions(cluster: Cluster) -> tuple[float, float]:
+    """Return the seconds that unsealing a standby and replacing the leader take."""
     standby = cluster.standbys[0]
     standby.stop()
     standby.start()
@@ -187,11 +198,7 @@ def _weigh(cluster: Cluster, leases: int) -> list[str]:
     cluster.wait("credentials", lambda: any(_gives_credentials(cluster, node) for node in others))
     failover_seconds = time.perf_counter() - began
     cluster.restart(leader)
-    return [
-        f"{count} leases: {disk / count:.0f} bytes of disk each on a node, {memory / count:.0f} of memory",
-        f"a node serves {unseal_seconds:.2f} s after it was unsealed",
-        f"credentials are given {failover_seconds:.2f} s after the leader was killed",
-    ]
+    return unseal_seconds, failover_seconds
 
 
 def _gives_credentials(cluster: Cluster, node: NodeProcess) -> bool:

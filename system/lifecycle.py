@@ -149,7 +149,7 @@ class Lifecycle:
         self._finder = Finder(vault.membership, vault.spawn)
         self.succession = Succession(vault, node.node_id)
         self._opening = Opening(vault, self.succession.stop_following)
-        self.resealing = Resealing(vault, self.seals, self.succession, self._cancel_ceremonies)
+        self.resealing = Resealing(vault, self.seals, self.succession, self._cancel_ceremonies, self._is_own_cluster)
         self._unsealer = Unsealer(vault, self.seals, self._joiner, self._opening, self.resealing)
         self._joiner.on_met = self._unsealer.automatic.wake
         vault.on_unknown_keyring = self.succession.follow
@@ -203,6 +203,10 @@ class Lifecycle:
         """Return the cluster's name and id; None while this node is sealed."""
         services = self._reading()
         return None if services is None else services.area(AREA_CLUSTER).recall(_INFO, ClusterInfo)
+
+    def _is_own_cluster(self, cluster_id: str) -> bool:
+        info = self.cluster_info()
+        return info is not None and info.id == cluster_id
 
     def seal_status(self) -> dict[str, Any]:
         """Return `sys/seal-status`, in Vault's order of keys."""

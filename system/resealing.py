@@ -29,7 +29,7 @@ from conclave.system.joiner import WRONG_KEY
 from conclave.system.recovery_keys import Recovery
 from conclave.system.retrying import Retrying
 from conclave.system.seals.choice import Seals
-from conclave.system.seals.service import KeyService
+from conclave.system.seals.service import KeyService, SealFailed
 from conclave.system.succession import CHANGING, RootKeyWriter, Succession
 
 log = logging.getLogger(__name__)
@@ -38,6 +38,10 @@ CHECK_SECONDS: Final = 600.0
 """How often the leader checks that the key service works, and whether its key was rotated."""
 MIGRATING: Final = "a seal migration is in progress; try again when it is complete"
 NOT_UPGRADED: Final = "the seal migration waits until every member has reported a version with automatic unseal"
+OWN_SERVICE: Final = (
+    "the new seal's key service is this cluster itself, so nothing could unseal it after a restart; "
+    "set the seal's address to another cluster"
+)
 
 
 def put_seal(services: Services, config: SealConfig, unseal_key: bytes, root_key: bytes) -> None:
@@ -65,19 +69,28 @@ class Resealing:
         seals: of this node's configuration.
         succession: commits the changes.
         on_migrated: called when the entry of a migration is built.
+        is_own_cluster: tells whether an id is that of this cluster.
 
     Attributes:
         migration_key: the key from the shares that were entered with `migrate`, until the migration is complete.
         upkeep: migrates, and follows rotations of the service's key.
     """
 
-    def __init__(self, vault: Vault, seals: Seals, succession: Succession, on_migrated: Callable[[], None]) -> None:
+    def __init__(
+        self,
+        vault: Vault,
+        seals: Seals,
+        succession: Succession,
+        on_migrated: Callable[[], None],
+        is_own_cluster: Callable[[str], bool],
+    ) -> None:
         self.migration_key: bytes | None = None
         self.upkeep = Retrying(self._keep_up, "cannot check or change the seal; will retry", CHECK_SECONDS)
         self._vault = vault
         self._seals = seals
         self._succession = succession
         self._on_migrated = on_migrated
+        self._is_own_cluster = is_own_cluster
 
     def verify(self, key: bytes) -> None:
         """Check the key from a quorum of shares against the newest state: the unseal key, or the recovery key.
@@ -136,6 +149,8 @@ class Resealing:
             config, unseal_key = SealConfig(before.secret_shares, before.secret_threshold), key
         else:
             config, unseal_key = await new_seal(self._seals.current, Recovery.of(key, before))
+            if self._is_own_cluster(await self._seals.current.cluster_id()):
+                raise SealFailed(OWN_SERVICE)
 
         def write(services: Services, root_key: bytes) -> None:
             self._replace(before, config, unseal_key, services, root_key)

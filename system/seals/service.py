@@ -75,6 +75,10 @@ class KeyService(ABC):
     async def maintain(self) -> None:  # noqa: B027  # most services need nothing
         """Keep the credentials valid while the node runs."""
 
+    async def cluster_id(self) -> str:
+        """Return the id of the service's cluster; empty if it is no vault, or does not show it."""
+        return ""
+
     @abstractmethod
     async def _encrypt(self, plaintext: bytes) -> tuple[str, bytes]:
         """Return the id of the key's newest version, and the ciphertext."""

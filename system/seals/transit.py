@@ -14,7 +14,7 @@ from urllib.parse import quote
 from msgspec import Struct
 
 from conclave.config_seals import TransitSeal
-from conclave.core.http_calls import HttpClient, HttpSettings, check_address
+from conclave.core.http_calls import HttpClient, HttpSettings, Reply, check_address
 from conclave.pem import certificates, private_key
 from conclave.storage.seal import StoredKey
 from conclave.system.seals.service import KeyService, SealFailed, secret_text, silence
@@ -40,6 +40,7 @@ class _Answer(Struct, frozen=True):
     data: _Data | None = None
     auth: _Auth | None = None
     errors: tuple[str, ...] = ()
+    cluster_id: str = ""
 
 
 class _BadRequest(SealFailed):
@@ -63,6 +64,11 @@ class Transit(KeyService):
 
     async def _decrypt(self, stored: StoredKey) -> bytes:
         return (await self._use_key("decrypt", {"ciphertext": stored.ciphertext.decode()})).plaintext
+
+    async def cluster_id(self) -> str:
+        """Return the id in the server's seal status. A proxy may hide that path."""
+        reply = await self._bounded("read the server's status", self._call("GET", "sys/seal-status"))
+        return reply.read(_Answer).cluster_id if reply.is_success else ""
 
     async def maintain(self) -> None:
         """Renew the token after each third of its lifetime."""
@@ -92,10 +98,13 @@ class Transit(KeyService):
             raise SealFailed(f"{self._address} has no transit engine at {self._mount}/")
         return data
 
-    async def _post(self, path: str, fields: dict[str, str]) -> _Answer:
+    async def _call(self, method: str, path: str, fields: dict[str, str] | None = None) -> Reply:
         settings, headers = await asyncio.to_thread(lambda: (self._settings(), self._headers()))
         async with contextlib.aclosing(HttpClient(settings)) as client:
-            reply = await client.call("PUT", f"/v1/{quote(path)}", fields, headers=headers)
+            return await client.call(method, f"/v1/{quote(path)}", fields, headers=headers)
+
+    async def _post(self, path: str, fields: dict[str, str]) -> _Answer:
+        reply = await self._call("PUT", path, fields)
         answer = reply.read(_Answer) if reply.body else _Answer()
         if not reply.is_success:
             failure = _BadRequest if reply.status == 400 else SealFailed

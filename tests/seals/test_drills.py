@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.processes.nodes import environment
-from tests.seals.drill import drilled
+from tests.processes.nodes import environment, wait_until
+from tests.seals.drill import COMPLETE, drilled
 from tests.seals.forked import ForkedNode
 from tests.seals.services import SERVICES, key_service
 
@@ -65,3 +65,21 @@ def test_the_command_line_handles_recovery_keys(program: str, tmp_path: Path) ->
 
         assert (made["unseal_keys_b64"], made["unseal_shares"], made["recovery_keys_b64"]) == ([], 1, None)
         assert {"Seal Type static", "Recovery Seal Type shamir", "Sealed false", "Total Recovery Shares 1"} <= set(rows)
+
+
+def test_a_vault_does_not_migrate_to_its_own_transit_engine(tmp_path: Path) -> None:
+    with drilled("static", tmp_path, names="a") as drill:
+        node = drill.nodes[0]
+        drill.must("POST", "sys/mounts/transit", {"type": "transit"})
+        own = f'address = "{node.address}"\ntoken = "{drill.token}"\nmount_path = "transit"\nkey_name = "unseal"'
+        drill.configure(drill.service.block(disabled="true") + f'seal "transit" {{\n{own}\n}}')
+        drill.restart([node])
+
+        for share in drill.shares[:2]:
+            drill.must("PUT", "sys/unseal", {"key": share, "migrate": True})
+        wait_until(lambda: COMPLETE in drill.logs() or "is this cluster itself" in drill.logs(), "the leader decides")
+
+        assert COMPLETE not in drill.logs()
+        drill.configure(drill.service.block())
+        drill.restart([node])
+        drill.check()

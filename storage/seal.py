@@ -58,6 +58,11 @@ class StoredKey(msgspec.Struct, frozen=True, array_like=True):
     key_id: str
     fingerprint: bytes
 
+    @property
+    def service_key(self) -> tuple[str, bytes]:
+        """The key id and the fingerprint, which together identify the service's key."""
+        return self.key_id, self.fingerprint
+
 
 class SealConfig(msgspec.Struct, frozen=True, array_like=True):
     """How the unseal key is protected. With an automatic seal, the shares are those of the recovery key.
@@ -69,6 +74,7 @@ class SealConfig(msgspec.Struct, frozen=True, array_like=True):
         nonce: identifies a rekey operation; empty outside of one.
         stored_key: only for automatic seals.
         recovery_hash: only for automatic seals; see `system/recovery_keys.py`.
+        retired_key: the `StoredKey.service_key` that another configuration has last replaced.
     """
 
     secret_shares: int
@@ -77,6 +83,7 @@ class SealConfig(msgspec.Struct, frozen=True, array_like=True):
     nonce: str = ""
     stored_key: StoredKey | None = None
     recovery_hash: bytes = b""
+    retired_key: tuple[str, bytes] | None = None
 
     @property
     def is_automatic(self) -> bool:

@@ -7,6 +7,7 @@ Rules it enforces:
 * The key service is called before the entry is built. The entry is refused if the seal has changed in the meantime.
 * A migration needs a quorum of the present shares, entered at this node with `migrate`. The shares stay the same: key shares
   become recovery keys, and recovery keys become key shares.
+* Only a migration returns to the key of the previous configuration, because the operator may be about to delete it.
 
 See docs/adr/0017-automatic-unseal.md.
 """
@@ -16,6 +17,8 @@ import os
 from collections.abc import Callable
 from functools import partial
 from typing import Final
+
+from msgspec import structs
 
 from conclave.core.errors import InvalidRequest, Unavailable
 from conclave.core.services import AREA_CLUSTER, Services
@@ -38,6 +41,7 @@ CHECK_SECONDS: Final = 600.0
 """How often the leader checks that the key service works, and whether its key was rotated."""
 MIGRATING: Final = "a seal migration is in progress; try again when it is complete"
 NOT_UPGRADED: Final = "the seal migration waits until every member has reported a version with automatic unseal"
+RETIRED_KEY: Final = "this node's seal block names the previous key; restart it with the new block, or return to that key with a migration"
 OWN_SERVICE: Final = (
     "the new seal's key service is this cluster itself, so nothing could unseal it after a restart; "
     "set the seal's address to another cluster"
@@ -59,6 +63,23 @@ async def new_seal(service: KeyService, recovery: Recovery) -> tuple[SealConfig,
     """
     unseal_key = os.urandom(KEY_BYTES)
     return recovery.seal_config(service.type, unseal_key, await service.store(unseal_key)), unseal_key
+
+
+def _with_retired_key(before: SealConfig, config: SealConfig) -> SealConfig:
+    old, new = before.stored_key, config.stored_key
+    if old is None or new is None:
+        return config
+    is_moved = old.fingerprint != new.fingerprint and old.key_id != new.key_id
+    return structs.replace(config, retired_key=old.service_key if is_moved else before.retired_key)
+
+
+async def _renewed_seal(before: SealConfig, service: KeyService, recovery: Recovery) -> tuple[SealConfig, bytes]:
+    """Return `new_seal`, unless it returns to the retired key."""
+    config, unseal_key = await new_seal(service, recovery)
+    assert config.stored_key is not None, "the seal has a service"
+    if config.key_id != before.key_id and config.stored_key.service_key == before.retired_key:
+        raise SealFailed(RETIRED_KEY)
+    return config, unseal_key
 
 
 class Resealing:
@@ -124,7 +145,7 @@ class Resealing:
         assert before.stored_key is not None, "the seal has a service"
         if service.fingerprint != before.stored_key.fingerprint:
             await service.fetch(before.stored_key)  # a node with an outdated configuration must not undo a change
-        return partial(self._replace, before, *await new_seal(service, recovery))
+        return partial(self._replace, before, *await _renewed_seal(before, service, recovery))
 
     async def _keep_up(self) -> None:
         if not self._vault.is_active:
@@ -163,7 +184,7 @@ class Resealing:
         """Check that the service still opens the state, and move to the newest version of its key."""
         recovery = self._recovery()
         await self._seals.unseal_key(before)
-        config, unseal_key = await new_seal(self._seals.service_for(before), recovery)
+        config, unseal_key = await _renewed_seal(before, self._seals.service_for(before), recovery)
         if config.key_id != before.key_id:
             await self._succession.change_in_background(partial(self._replace, before, config, unseal_key))
             log.info("the seal uses a new key", extra={"key_id": config.key_id})
@@ -173,7 +194,7 @@ class Resealing:
     ) -> None:
         if self._newest() != before:
             raise Unavailable(CHANGING)
-        put_seal(services, config, unseal_key, root_key)
+        put_seal(services, _with_retired_key(before, config), unseal_key, root_key)
 
     def _recovery(self) -> Recovery:
         vault = self._vault

@@ -121,8 +121,8 @@ async def warning_of(fake: FakeVault) -> str:
 
 
 def test_the_stored_form_stays_the_same() -> None:
-    config = SealConfig(3, 2, "static", "", StoredKey(b"c", "id", b"f"), b"h")
-    encoded = b"\x01\x96\x03\x02\xa6static\xa0\x93\xc4\x01c\xa2id\xc4\x01f\xc4\x01h"
+    config = SealConfig(3, 2, "static", "", StoredKey(b"c", "id", b"f"), b"h", ("o", b"g"))
+    encoded = b"\x01\x97\x03\x02\xa6static\xa0\x93\xc4\x01c\xa2id\xc4\x01f\xc4\x01h\x92\xa1o\xc4\x01g"
 
     assert (config.encode(), SealConfig.decode(encoded)) == (encoded, config)
 
@@ -247,6 +247,35 @@ async def test_the_leader_moves_to_a_new_key_of_the_service() -> None:
 
         async with restarted(rotating, Key("b")) as new:
             assert await opens(new)
+
+
+@on_loop
+async def test_a_leader_with_an_outdated_configuration_does_not_return_to_the_old_key() -> None:
+    async with founded(Key("a")) as old, restarted(old, Key("b", previous="a")) as new:
+        await come_true(lambda: config_of(new).key_id == "b")
+        assert is_done(await new.write("sys/rotate/root"))
+
+        # Like a module or a cloud, this seal also decrypts with keys other than its own.
+        async with restarted(new, Key("a", previous="b")) as outdated:
+            await come_true(lambda: config_of(outdated).key_id == "a" or "warnings" in outdated.lifecycle.seal_status())
+
+            assert config_of(outdated).key_id == "b"
+            assert "names the previous key" in refusal(await outdated.write("sys/rotate/root"))
+
+
+@on_loop
+async def test_only_another_migration_undoes_a_migration() -> None:
+    async with founded(Key("a")) as old, restarted(old, Key("b"), disabled=Key("a")) as new:
+        await enter(new, shares_of(old), migrate=True)
+        assert await opens(new)
+        async with restarted(new, Key("a", previous="b")) as outdated:
+            assert await opens(outdated)
+            assert "names the previous key" in refusal(await outdated.write("sys/rotate/root"))
+
+            async with restarted(outdated, Key("a"), disabled=Key("b")) as back:
+                await enter(back, shares_of(old), migrate=True)
+                assert await opens(back)
+                assert config_of(back).key_id == "a"
 
 
 @pytest.mark.parametrize(("source", "target"), [(None, Key("a")), (Key("a"), None), (Key("a"), Key("b"))])

@@ -8,7 +8,7 @@ import botocore.session
 
 from conclave.config_seals import AwsSeal
 from conclave.storage.seal import StoredKey
-from conclave.system.seals.service import NETWORK_SECONDS_MAX, BlockingService, SealFailed, secret_text, silence
+from conclave.system.seals.service import NETWORK_SECONDS_MAX, BlockingService, SealFailed, secret_header, silence
 
 DEFAULT_REGION: Final = "us-east-1"
 
@@ -42,9 +42,9 @@ class AwsKms(BlockingService):
             "kms",
             region_name=block.region or self._session.get_config_variable("region") or DEFAULT_REGION,
             endpoint_url=block.endpoint or None,
-            aws_access_key_id=secret_text(block.access_key, "access_key") or None,
-            aws_secret_access_key=secret_text(block.secret_key, "secret_key") or None,
-            aws_session_token=secret_text(block.session_token, "session_token") or None,
+            aws_access_key_id=secret_header(block.access_key, "access_key") or None,
+            aws_secret_access_key=secret_header(block.secret_key, "secret_key") or None,
+            aws_session_token=secret_header(block.session_token, "session_token") or None,
             config=botocore.config.Config(
                 connect_timeout=NETWORK_SECONDS_MAX, read_timeout=NETWORK_SECONDS_MAX, retries={"total_max_attempts": 1}
             ),

@@ -3,13 +3,14 @@
 Rules it enforces:
 
 * Every call has a time limit, and none blocks the event loop.
-* Every failure is a `SealFailed` with one line that names the seal and the cause.
+* Every failure is a `SealFailed` with one line that names the seal and the cause. A sealed node shows it to anyone.
 * A ciphertext is used only after the service has decrypted it again. Otherwise, a missing permission would lose the vault.
 """
 
 import asyncio
 import logging
 import os
+import re
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -31,6 +32,7 @@ NETWORK_SECONDS_MAX: Final = 8
 REASON_CHARACTERS_MAX: Final = 500
 SECRET_BYTES_MAX: Final = 64 * 1024
 """Limit of a file with a key, a token or a PIN."""
+_LOGIN_IN_URL: Final = re.compile(r"(?<=://)[^/\s]*@")
 
 
 class SealFailed(Unavailable):
@@ -94,7 +96,7 @@ class KeyService(ABC):
         except TimeoutError:
             reason = f"no answer within {CALL_SECONDS_MAX:g} seconds"
         except Exception as error:  # noqa: BLE001  # the edge of vendors' libraries, whose errors have no common base
-            reason = " ".join(str(error).split())[:REASON_CHARACTERS_MAX] or type(error).__name__
+            reason = " ".join(_LOGIN_IN_URL.sub("", str(error)).split())[:REASON_CHARACTERS_MAX] or type(error).__name__
         raise SealFailed(f'seal "{self.type}" cannot {action}: {reason}')
 
 
@@ -149,3 +151,11 @@ def secret_bytes(value: str) -> bytes:
 def secret_text(value: str, key: str) -> str:
     """Return `secret_bytes` as a text without surrounding white space; `key` names it in errors."""
     return clean_value(decode_text(secret_bytes(value), key))
+
+
+def secret_header(value: str, key: str) -> str:
+    """Return `secret_text` for an HTTP header. Libraries would quote an invalid value in their message."""
+    text = secret_text(value, key)
+    if not (text.isascii() and text.isprintable()):
+        raise SealFailed(f"{key} must be one line of ASCII characters")
+    return text

@@ -17,8 +17,8 @@ from conclave.config_seals import TransitSeal
 from conclave.core.http_calls import HttpClient, HttpSettings, Reply, check_address
 from conclave.pem import certificates, private_key
 from conclave.storage.seal import StoredKey
-from conclave.system.seals.service import KeyService, SealFailed, secret_text, silence
-from conclave.text import read_file
+from conclave.system.seals.service import KeyService, SealFailed, secret_header, silence
+from conclave.text import TextError, read_file
 
 log = logging.getLogger(__name__)
 
@@ -112,9 +112,7 @@ class Transit(KeyService):
         return answer
 
     def _headers(self) -> dict[str, str]:
-        token = secret_text(self._block.token, "token")
-        if not (token.isascii() and token.isprintable()):  # the library's own message would quote it
-            raise SealFailed("the token must be one line of ASCII characters")
+        token = secret_header(self._block.token, "token")
         headers = {"X-Vault-Token": token, "X-Vault-Namespace": self._block.namespace, "X-Vault-Request": "true"}
         return {name: value for name, value in headers.items() if value}
 
@@ -124,11 +122,19 @@ class Transit(KeyService):
         if block.tls_ca_cert:
             authorities = certificates(_pem(block.tls_ca_cert), "tls_ca_cert")
         if block.tls_client_cert:
-            key = private_key(_pem(block.tls_client_key or block.tls_client_cert), "tls_client_key")
+            key = _client_key(block.tls_client_key or block.tls_client_cert)
             own = f"{key}\n{certificates(_pem(block.tls_client_cert), 'tls_client_cert')}"
         return HttpSettings(
             self._address, authorities, own, is_insecure=bool(block.tls_skip_verify), server_name=block.tls_server_name
         )
+
+
+def _client_key(value: str) -> str:
+    try:
+        content = _pem(value)
+    except TextError:  # the message would quote the value, which may be an encoded key
+        raise SealFailed("tls_client_key must be a readable file, or PEM text") from None
+    return private_key(content, "tls_client_key")
 
 
 def _pem(value: str) -> bytes:

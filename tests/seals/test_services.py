@@ -156,6 +156,9 @@ def test_a_static_key_that_changes_under_its_id_is_not_used(start: Start) -> Non
         ("transit", {"token": "unknown"}, "403.*permission denied"),
         ("transit", {"token": f"{SECRET}\nmore"}, "one line"),
         ("transit", {"tls_server_name": "other.test"}, "certificate is not trusted"),
+        ("transit", {"tls_client_cert": "client.pem", "tls_client_key": SECRET}, "tls_client_key must be"),
+        ("awskms", {"session_token": f"{SECRET}\nmore"}, "session_token must be one line"),
+        ("awskms", {"access_key": f"id\n{SECRET}"}, "access_key must be one line"),
         ("pkcs11", {"pin": "wrong"}, "refused the PIN"),
         ("pkcs11", {"generate_key": "false"}, "no suitable key 'unseal'"),
         ("awskms", {"kms_key_id": "other"}, "NotFoundException"),
@@ -171,6 +174,14 @@ def test_a_refusal_names_the_seal_and_the_cause(start: Start, kind: str, keys: d
         asyncio.run(client.store(KEY))
 
     assert SECRET not in str(failure.value)
+
+
+def test_a_refusal_hides_the_password_in_an_address(start: Start) -> None:
+    service = start("transit")
+    client = client_of(service, address=service.keys["address"].replace("//", f"//user:{SECRET}@"), token="unknown")
+
+    with pytest.raises(SealFailed, match=f"{service.keys['address']} answered 403"):
+        asyncio.run(client.store(KEY))
 
 
 def test_transit_reports_the_version_of_its_key(start: Start) -> None:

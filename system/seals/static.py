@@ -2,6 +2,7 @@
 
 import base64
 import contextlib
+import re
 from typing import Final
 
 from conclave.config_seals import StaticSeal
@@ -12,6 +13,8 @@ from conclave.system.seals.service import BlockingService, SealFailed, secret_by
 from conclave.text import TextError, decode_text, one_word
 
 PURPOSE: Final = b"conclave unseal key under static key"
+_MISTYPED_SOURCE: Final = re.compile(r"[.~]*/[a-z0-9_.-]{3,}/[\w./-]+|(file|env):(?!//).*|\$(\{\w+\}|[A-Z0-9_]+)")
+"""A path or a variable. With 32 or 43 characters, it would pass as a key that anyone can guess."""
 
 
 class StaticKey(BlockingService):
@@ -48,6 +51,8 @@ class StaticKey(BlockingService):
 
 
 def _read(value: str, name: str) -> bytes:
+    if _MISTYPED_SOURCE.fullmatch(value):
+        raise SealFailed(f"{name} looks like a path or a variable; write file://PATH or env://NAME")
     content = secret_bytes(value)
     if len(content) == KEY_BYTES:
         return content

@@ -141,6 +141,29 @@ def test_a_static_key_is_the_same_in_every_form(tmp_path: Path, content: bytes) 
     assert asyncio.run(from_file.fetch(stored)) == b"value"
 
 
+@pytest.mark.parametrize(
+    "value",
+    [
+        "/run/secrets/conclave/unseal-key",
+        "/var/run/secrets/conclave/static-unseal-key",
+        "file:/run/secrets/the-unseal-key",
+        "${CONCLAVE_STATIC_UNSEAL_KEY_01}",
+    ],
+)
+def test_a_path_or_variable_with_the_length_of_a_key_is_not_the_key(value: str) -> None:
+    with pytest.raises(SealFailed, match="write file://PATH or env://NAME"):
+        loaded(StaticSeal(current_key=value, current_key_id="a"))
+
+
+def test_a_static_key_in_base64_may_start_with_a_slash() -> None:
+    key = b"\xff" + KEY[1:]
+    stored = asyncio.run(loaded(StaticSeal(current_key=key.hex(), current_key_id="a")).store(b"value"))
+
+    pasted = loaded(StaticSeal(current_key=base64.b64encode(key).decode(), current_key_id="a"))
+
+    assert asyncio.run(pasted.fetch(stored)) == b"value"
+
+
 def test_a_static_key_that_changes_under_its_id_is_not_used(start: Start) -> None:
     service = start("static")
     client = client_of(service)

@@ -264,6 +264,8 @@ class RekeyOperations(QuorumOperations):
             if self._rekey(ctx).nonce != ceremony:  # cancelled in the meantime
                 raise InvalidRequest(NOT_STARTED)
             write(inner.services, root_key)
+            if _is_recovery(ctx):
+                self.lifecycle.rekey.cancel()  # the old recovery keys may have authorised it
             if key:
                 keep_answer(inner.services, nonce, parse_share(key), complete.data)
             return complete

@@ -190,6 +190,20 @@ async def test_new_recovery_keys_replace_the_old_ones(base: str) -> None:
 
 
 @on_loop
+async def test_a_replaced_recovery_key_does_not_complete_an_earlier_ceremony() -> None:
+    key = Key("a")
+    async with founded(key) as fake:
+        key.is_down = True
+        earlier = data_of(await fake.write("sys/rotate/root/init"))["nonce"]
+        assert "cannot decrypt" in refusal(await give(fake, earlier, shares_of(fake)))
+        key.is_down = False
+        nonce = data_of(await fake.write(f"{RECOVERY}/init", NEW))["nonce"]
+        data_of(await give(fake, nonce, shares_of(fake), f"{RECOVERY}/update"))
+
+        assert "no rekey in progress" in refusal(await give(fake, earlier, shares_of(fake)[-1:]))
+
+
+@on_loop
 async def test_a_listener_that_refuses_rekeying_refuses_it_for_recovery_keys() -> None:
     async with founded(Key("a")) as fake:
         fake.lifecycle.allowances = Allowances(unauthed_rekey=True)

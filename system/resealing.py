@@ -41,7 +41,7 @@ CHECK_SECONDS: Final = 600.0
 """How often the leader checks that the key service works, and whether its key was rotated."""
 MIGRATING: Final = "a seal migration is in progress; try again when it is complete"
 NOT_UPGRADED: Final = "the seal migration waits until every member has reported a version with automatic unseal"
-RETIRED_KEY: Final = "this node's seal block names the previous key; restart it with the new block, or return to that key with a migration"
+RETIRED_KEY: Final = "this node's seal block names the previous key; restart it with the new block, or migrate back"
 OWN_SERVICE: Final = (
     "the new seal's key service is this cluster itself, so nothing could unseal it after a restart; "
     "set the seal's address to another cluster"

@@ -29,11 +29,13 @@ class LastAnswer(Struct, array_like=True, frozen=True):
         proof: a keyed hash of the nonce and the share.
         answer: JSON.
         until_ns: by the vault's clock.
+        join_key: the key of the proof, if the state has a newer one.
     """
 
     proof: bytes
     answer: bytes
     until_ns: int
+    join_key: bytes = b""
 
 
 def keep_answer(services: Services, nonce: str, share: bytes, answer: dict[str, Any]) -> None:
@@ -48,9 +50,17 @@ def answer_again(services: Services, nonce: str, share: bytes) -> dict[str, Any]
     kept = services.area(AREA_CLUSTER).get(LAST_ANSWER, LastAnswer)
     if kept is None or services.now_ns >= kept.until_ns:
         return None
-    if not hmac.compare_digest(kept.proof, _proof(services, nonce, share)):
+    if not hmac.compare_digest(kept.proof, _proof(services, nonce, share, kept.join_key)):
         return None
     return msgspec.json.decode(kept.answer, type=dict[str, Any])
+
+
+def carry_answer(services: Services) -> None:
+    """Keep the answer valid; call this before an automatic seal replaces its unseal key."""
+    cluster = services.area(AREA_CLUSTER)
+    kept = cluster.get(LAST_ANSWER, LastAnswer)
+    if kept is not None and not kept.join_key:
+        cluster.put(LAST_ANSWER, msgspec.structs.replace(kept, join_key=cluster.get(JOIN_KEY) or b""))
 
 
 def forget_answer(services: Services) -> int:
@@ -63,7 +73,7 @@ def forget_answer(services: Services) -> int:
     return 1
 
 
-def _proof(services: Services, nonce: str, share: bytes) -> bytes:
+def _proof(services: Services, nonce: str, share: bytes, join_key: bytes = b"") -> bytes:
     """Return a value that requires this share and nonce, and the present key shares."""
-    present = services.area(AREA_CLUSTER).get(JOIN_KEY) or b""
+    present = join_key or services.area(AREA_CLUSTER).get(JOIN_KEY) or b""
     return hmac.digest(present, b"conclave last answer v1\0" + nonce.encode() + b"\0" + share, "sha256")

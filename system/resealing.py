@@ -21,6 +21,7 @@ from typing import Final
 from msgspec import structs
 
 from conclave.core.errors import InvalidRequest, Unavailable
+from conclave.core.last_answers import carry_answer
 from conclave.core.services import AREA_CLUSTER, Services
 from conclave.core.unseal_lock import put_unseal_key
 from conclave.core.unsealing import JOIN_KEY
@@ -194,6 +195,8 @@ class Resealing:
     ) -> None:
         if self._newest() != before:
             raise Unavailable(CHANGING)
+        if before.is_automatic and config.is_automatic:
+            carry_answer(services)
         put_seal(services, _with_retired_key(before, config), unseal_key, root_key)
 
     def _recovery(self) -> Recovery:

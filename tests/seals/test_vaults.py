@@ -204,6 +204,19 @@ async def test_a_replaced_recovery_key_does_not_complete_an_earlier_ceremony() -
 
 
 @on_loop
+async def test_a_lost_answer_with_new_recovery_keys_survives_rotations() -> None:
+    async with founded(Key("a")) as old:
+        nonce = data_of(await old.write(f"{RECOVERY}/init", NEW))["nonce"]
+        lost = data_of(await give(old, nonce, shares_of(old), f"{RECOVERY}/update"))
+        async with restarted(old, Key("b", previous="a")) as new:
+            await come_true(lambda: config_of(new).key_id == "b")
+            assert is_done(await new.write("sys/rotate/root"))
+
+            assert data_of(await give(new, nonce, shares_of(old)[-1:], f"{RECOVERY}/update")) == lost
+            assert "no rekey" in refusal(await give(new, nonce, shares_of(old)[:1], f"{RECOVERY}/update"))
+
+
+@on_loop
 async def test_a_listener_that_refuses_rekeying_refuses_it_for_recovery_keys() -> None:
     async with founded(Key("a")) as fake:
         fake.lifecycle.allowances = Allowances(unauthed_rekey=True)

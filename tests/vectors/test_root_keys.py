@@ -33,7 +33,7 @@ def test_the_lock_of_an_unseal_key_stays_the_same() -> None:
     [
         (RootKeys((b"a", b"b"), ((1, 2),), (((3, 4),),)), "93" + "92c40161c40162" + "91920102" + "9191920304"),
         (UnsealLock(b"l", b"h"), "92" + "c4016c" + "c40168"),
-        (LastAnswer(b"p", b"{}", 5), "93" + "c40170" + "c4027b7d" + "05"),
+        (LastAnswer(b"p", b"{}", 5), "94" + "c40170" + "c4027b7d" + "05" + "c400"),
         (Note(1, Kind.TELL, b"s", b"n", 7), "95" + "01" + "01" + "c40173" + "c4016e" + "07"),
         (Reply(1, Verdict.REFUSED, b"s"), "93" + "01" + "02" + "c40173"),
     ],

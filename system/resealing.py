@@ -7,6 +7,7 @@ Rules it enforces:
 * The key service is called before the entry is built. The entry is refused if the seal has changed in the meantime.
 * A migration needs a quorum of the present shares, entered at this node with `migrate`. The shares stay the same: key shares
   become recovery keys, and recovery keys become key shares.
+* Only a migration returns to the key of the previous configuration, because the operator may be about to delete it.
 
 See docs/adr/0017-automatic-unseal.md.
 """
@@ -17,7 +18,10 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
+from msgspec import structs
+
 from conclave.core.errors import InvalidRequest, Unavailable
+from conclave.core.last_answers import carry_answer
 from conclave.core.services import AREA_CLUSTER, Services
 from conclave.core.unseal_lock import put_unseal_key
 from conclave.core.unsealing import JOIN_KEY
@@ -29,7 +33,7 @@ from conclave.system.joiner import WRONG_KEY
 from conclave.system.recovery_keys import Recovery
 from conclave.system.retrying import Retrying
 from conclave.system.seals.choice import Seals
-from conclave.system.seals.service import KeyService
+from conclave.system.seals.service import KeyService, SealFailed
 from conclave.system.succession import CHANGING, RootKeyWriter, Succession
 
 log = logging.getLogger(__name__)
@@ -38,6 +42,11 @@ CHECK_SECONDS: Final = 600.0
 """How often the leader checks that the key service works, and whether its key was rotated."""
 MIGRATING: Final = "a seal migration is in progress; try again when it is complete"
 NOT_UPGRADED: Final = "the seal migration waits until every member has reported a version with automatic unseal"
+RETIRED_KEY: Final = "this node's seal block names the previous key; restart it with the new block, or migrate back"
+OWN_SERVICE: Final = (
+    "the new seal's key service is this cluster itself, so nothing could unseal it after a restart; "
+    "set the seal's address to another cluster"
+)
 
 
 def put_seal(services: Services, config: SealConfig, unseal_key: bytes, root_key: bytes) -> None:
@@ -57,6 +66,23 @@ async def new_seal(service: KeyService, recovery: Recovery) -> tuple[SealConfig,
     return recovery.seal_config(service.type, unseal_key, await service.store(unseal_key)), unseal_key
 
 
+def _with_retired_key(before: SealConfig, config: SealConfig) -> SealConfig:
+    old, new = before.stored_key, config.stored_key
+    if old is None or new is None:
+        return config
+    is_moved = old.fingerprint != new.fingerprint and old.key_id != new.key_id
+    return structs.replace(config, retired_key=old.service_key if is_moved else before.retired_key)
+
+
+async def _renewed_seal(before: SealConfig, service: KeyService, recovery: Recovery) -> tuple[SealConfig, bytes]:
+    """Return `new_seal`, unless it returns to the retired key."""
+    config, unseal_key = await new_seal(service, recovery)
+    assert config.stored_key is not None, "the seal has a service"
+    if config.key_id != before.key_id and config.stored_key.service_key == before.retired_key:
+        raise SealFailed(RETIRED_KEY)
+    return config, unseal_key
+
+
 class Resealing:
     """Changes the seal while this node is active.
 
@@ -65,19 +91,28 @@ class Resealing:
         seals: of this node's configuration.
         succession: commits the changes.
         on_migrated: called when the entry of a migration is built.
+        is_own_cluster: tells whether an id is that of this cluster.
 
     Attributes:
         migration_key: the key from the shares that were entered with `migrate`, until the migration is complete.
         upkeep: migrates, and follows rotations of the service's key.
     """
 
-    def __init__(self, vault: Vault, seals: Seals, succession: Succession, on_migrated: Callable[[], None]) -> None:
+    def __init__(
+        self,
+        vault: Vault,
+        seals: Seals,
+        succession: Succession,
+        on_migrated: Callable[[], None],
+        is_own_cluster: Callable[[str], bool],
+    ) -> None:
         self.migration_key: bytes | None = None
         self.upkeep = Retrying(self._keep_up, "cannot check or change the seal; will retry", CHECK_SECONDS)
         self._vault = vault
         self._seals = seals
         self._succession = succession
         self._on_migrated = on_migrated
+        self._is_own_cluster = is_own_cluster
 
     def verify(self, key: bytes) -> None:
         """Check the key from a quorum of shares against the newest state: the unseal key, or the recovery key.
@@ -111,7 +146,7 @@ class Resealing:
         assert before.stored_key is not None, "the seal has a service"
         if service.fingerprint != before.stored_key.fingerprint:
             await service.fetch(before.stored_key)  # a node with an outdated configuration must not undo a change
-        return partial(self._replace, before, *await new_seal(service, recovery))
+        return partial(self._replace, before, *await _renewed_seal(before, service, recovery))
 
     async def _keep_up(self) -> None:
         if not self._vault.is_active:
@@ -136,6 +171,8 @@ class Resealing:
             config, unseal_key = SealConfig(before.secret_shares, before.secret_threshold), key
         else:
             config, unseal_key = await new_seal(self._seals.current, Recovery.of(key, before))
+            if self._is_own_cluster(await self._seals.current.cluster_id()):
+                raise SealFailed(OWN_SERVICE)
 
         def write(services: Services, root_key: bytes) -> None:
             self._replace(before, config, unseal_key, services, root_key)
@@ -148,7 +185,7 @@ class Resealing:
         """Check that the service still opens the state, and move to the newest version of its key."""
         recovery = self._recovery()
         await self._seals.unseal_key(before)
-        config, unseal_key = await new_seal(self._seals.service_for(before), recovery)
+        config, unseal_key = await _renewed_seal(before, self._seals.service_for(before), recovery)
         if config.key_id != before.key_id:
             await self._succession.change_in_background(partial(self._replace, before, config, unseal_key))
             log.info("the seal uses a new key", extra={"key_id": config.key_id})
@@ -158,7 +195,9 @@ class Resealing:
     ) -> None:
         if self._newest() != before:
             raise Unavailable(CHANGING)
-        put_seal(services, config, unseal_key, root_key)
+        if before.is_automatic and config.is_automatic:
+            carry_answer(services)
+        put_seal(services, _with_retired_key(before, config), unseal_key, root_key)
 
     def _recovery(self) -> Recovery:
         vault = self._vault

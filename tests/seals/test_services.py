@@ -141,6 +141,29 @@ def test_a_static_key_is_the_same_in_every_form(tmp_path: Path, content: bytes) 
     assert asyncio.run(from_file.fetch(stored)) == b"value"
 
 
+@pytest.mark.parametrize(
+    "value",
+    [
+        "/run/secrets/conclave/unseal-key",
+        "/var/run/secrets/conclave/static-unseal-key",
+        "file:/run/secrets/the-unseal-key",
+        "${CONCLAVE_STATIC_UNSEAL_KEY_01}",
+    ],
+)
+def test_a_path_or_variable_with_the_length_of_a_key_is_not_the_key(value: str) -> None:
+    with pytest.raises(SealFailed, match="write file://PATH or env://NAME"):
+        loaded(StaticSeal(current_key=value, current_key_id="a"))
+
+
+def test_a_static_key_in_base64_may_start_with_a_slash() -> None:
+    key = b"\xff" + KEY[1:]
+    stored = asyncio.run(loaded(StaticSeal(current_key=key.hex(), current_key_id="a")).store(b"value"))
+
+    pasted = loaded(StaticSeal(current_key=base64.b64encode(key).decode(), current_key_id="a"))
+
+    assert asyncio.run(pasted.fetch(stored)) == b"value"
+
+
 def test_a_static_key_that_changes_under_its_id_is_not_used(start: Start) -> None:
     service = start("static")
     client = client_of(service)
@@ -156,6 +179,9 @@ def test_a_static_key_that_changes_under_its_id_is_not_used(start: Start) -> Non
         ("transit", {"token": "unknown"}, "403.*permission denied"),
         ("transit", {"token": f"{SECRET}\nmore"}, "one line"),
         ("transit", {"tls_server_name": "other.test"}, "certificate is not trusted"),
+        ("transit", {"tls_client_cert": "client.pem", "tls_client_key": SECRET}, "tls_client_key must be"),
+        ("awskms", {"session_token": f"{SECRET}\nmore"}, "session_token must be one line"),
+        ("awskms", {"access_key": f"id\n{SECRET}"}, "access_key must be one line"),
         ("pkcs11", {"pin": "wrong"}, "refused the PIN"),
         ("pkcs11", {"generate_key": "false"}, "no suitable key 'unseal'"),
         ("awskms", {"kms_key_id": "other"}, "NotFoundException"),
@@ -171,6 +197,14 @@ def test_a_refusal_names_the_seal_and_the_cause(start: Start, kind: str, keys: d
         asyncio.run(client.store(KEY))
 
     assert SECRET not in str(failure.value)
+
+
+def test_a_refusal_hides_the_password_in_an_address(start: Start) -> None:
+    service = start("transit")
+    client = client_of(service, address=service.keys["address"].replace("//", f"//user:{SECRET}@"), token="unknown")
+
+    with pytest.raises(SealFailed, match=f"{service.keys['address']} answered 403"):
+        asyncio.run(client.store(KEY))
 
 
 def test_transit_reports_the_version_of_its_key(start: Start) -> None:

@@ -214,6 +214,33 @@ class Acl:
         return permissions
 
 
+class AclBelow(Acl):
+    """The permissions of a token in a namespace below its own, at `prefix` ("app/"), for paths within that namespace."""
+
+    __slots__ = ("_outer", "_prefix")
+
+    def __init__(self, outer: Acl, prefix: str) -> None:
+        super().__init__({}, {}, is_root=outer.is_root, ends_ns=outer.ends_ns)
+        self._outer = outer
+        self._prefix = prefix
+
+    def described(self) -> tuple[dict[str, list[str]], dict[str, list[str]]]:
+        """Return the rules that apply in the namespace, as `Acl.described` does."""
+        exact, prefixes = self._outer.described()
+        nearest = max(filter(self._prefix.startswith, prefixes), key=len, default=None)
+        return self._inside(exact), self._inside(prefixes) | ({} if nearest is None else {"": prefixes[nearest]})
+
+    def _inside(self, rules: dict[str, list[str]]) -> dict[str, list[str]]:
+        return {path.removeprefix(self._prefix): each for path, each in rules.items() if path.startswith(self._prefix)}
+
+    def reaches(self, prefix: str) -> bool:
+        """Whether anything is permitted at or below `prefix`."""
+        return self._outer.reaches(self._prefix + prefix)
+
+    def _find(self, path: str) -> Permissions | None:
+        return self._outer._find(self._prefix + path)  # noqa: SLF001  (of the base class)
+
+
 def _shown(permissions: Permissions) -> list[str]:
     return ["deny"] if permissions.is_denied or not permissions.capabilities else sorted(permissions.capabilities)
 

@@ -35,6 +35,7 @@ from conclave.core.errors import (
     kind_of,
 )
 from conclave.core.mounts import RUNNING_VERSION, Mount
+from conclave.core.namespaces import ROOT_NAME, ROOT_NAMESPACE, Namespace
 from conclave.core.timestamps import rfc3339
 from conclave.core.tokens import USES_SPENT, TokenRecord
 
@@ -104,6 +105,7 @@ class Subject(Struct, frozen=True):
     token: TokenRecord | None = None  # the record for `request.token`
     policies: tuple[str, ...] = ()  # of the token and its identity
     is_authenticated: bool = True
+    namespace: Namespace = ROOT_NAMESPACE
     shown: dict[tuple[Style, bool], Shown] = {}  # the common parts already computed, by device and by outcome
 
 
@@ -264,7 +266,8 @@ def _auth(subject: Subject, hidden_token: str, hidden_accessor: str, *, is_allow
         auth["entity_id"] = token.entity_id
     if is_allowed:
         granting = [
-            {"name": name, "namespace_id": "root", "type": "acl"} for name in subject.policies or token.policies
+            {"name": name, "namespace_id": token.namespace_id or ROOT_NAME, "type": "acl"}
+            for name in subject.policies or token.policies
         ]
         auth["policy_results"] = {"allowed": True, "granting_policies": granting}
     else:
@@ -308,7 +311,8 @@ def _request(subject: Subject, style: Style, bearer: Bearer, hashed: Hashed | No
         shown["client_token"] = bearer.token
     if bearer.accessor:
         shown["client_token_accessor"] = bearer.accessor
-    shown["namespace"] = {"id": "root"}
+    namespace = subject.namespace
+    shown["namespace"] = {"id": namespace.id, "path": namespace.path} if namespace.id else {"id": ROOT_NAME}
     is_list = subject.operation.is_listing
     shown["path"] = request.path if not is_list or request.path.endswith("/") else request.path + "/"
     clear = subject.mount.audit_non_hmac_request_keys if subject.mount is not None else ()

@@ -2,6 +2,7 @@
 
 * expired leases are revoked on time; children of ended tokens and directories to delete are removed
 * expired records of engines are removed (`core/sweeper.py`)
+* namespaces with such work are visited, and deleted ones are emptied (`core/namespace_chores.py`)
 * leases are counted after a change of the lease-count quotas
 * the keyring is rotated before a key has sealed too many records
 * records staged by an interrupted restore of a snapshot are dropped; during a restore, all background work pauses
@@ -27,6 +28,7 @@ from conclave.core.errands import AREA_ERRANDS
 from conclave.core.keys import Keys
 from conclave.core.lease_quotas import RULES
 from conclave.core.leases import COUNTED_MAX, leases_of
+from conclave.core.namespace_chores import NamespaceChores
 from conclave.core.revocation import (
     CLEARED_MAX,
     CLOSED_MAX,
@@ -39,7 +41,15 @@ from conclave.core.revocation import (
     next_clearing_ns,
 )
 from conclave.core.rotation import restore_count, rotation_step
-from conclave.core.services import AREA_DOOMED, AREA_LEASE_QUOTAS, AREA_TOKENS, TABLE_EXPIRY, Services, area_id
+from conclave.core.services import (
+    AREA_BUSY,
+    AREA_DOOMED,
+    AREA_LEASE_QUOTAS,
+    AREA_TOKENS,
+    TABLE_EXPIRY,
+    Services,
+    area_id,
+)
 from conclave.core.store import Settlement, settlement_of
 from conclave.core.sweeper import SWEPT_MAX, Sweeper
 from conclave.core.tokens import ENDED_PREFIXES
@@ -117,6 +127,7 @@ class Background:
         self._waking_keys: tuple[bytes, ...] = ()
         self._unsubscribe: list[Callable[[], None]] = []
         self._sweeper = Sweeper(0)
+        self._chores = NamespaceChores()
         self._duties = self._new_duties()
 
     def _new_duties(self) -> tuple[_Duty, ...]:
@@ -129,12 +140,14 @@ class Background:
             _Duty(_rotate, 1),
             _Duty(_note_version, 1),
             _Duty(self._sweep, SWEPT_MAX),
+            _Duty(self._do_chores, EMPTIED_MAX),
         )
 
     def start(self) -> None:
         """Start, after this node has become active."""
         self.stop()
         self._sweeper = Sweeper(self._vault.store.now_ns())
+        self._chores = NamespaceChores()
         self._duties = self._new_duties()
         keys = self._vault.keys
         assert keys is not None, "an active node is unsealed"
@@ -148,6 +161,7 @@ class Background:
         self._unsubscribe = [
             overlay.subscribe(area_id(keys.barrier, TABLE_EXPIRY), self._lease_changed),
             overlay.subscribe(area_id(keys.barrier, AREA_DOOMED), self._something_to_clear),
+            overlay.subscribe(area_id(keys.barrier, AREA_BUSY), self._something_to_clear),
             overlay.subscribe(
                 area_id(keys.barrier, AREA_ERRANDS), self._something_to_clear
             ),  # of a mount's first or last
@@ -169,6 +183,10 @@ class Background:
         if self._task is not None:
             self._task.cancel()
             self._task = None
+
+    def wake(self) -> None:
+        """Look for work that the feed does not report."""
+        self._wake.set()
 
     def _lease_changed(self, _index: int, key: bytes) -> None:
         if int.from_bytes(key[_TIME_BYTES], "big") < self._sleeps_until_ns:
@@ -255,6 +273,9 @@ class Background:
     def _sweep(self, services: Services, _keys: Keys, size: int, _skip: int) -> int:
         return self._sweeper.step(services, size)
 
+    def _do_chores(self, services: Services, _keys: Keys, size: int, _skip: int) -> int:
+        return self._chores.step(services, size)
+
     def _pause_seconds(self) -> float:
         """Return the time until something is due."""
         vault = self._vault
@@ -264,7 +285,7 @@ class Background:
         now_ns = vault.store.now_ns()
         services = vault.pipeline.services(vault.store.reading(), keys.barrier, now_ns)
         latest_ns = now_ns + int(SLEEP_SECONDS_MAX * NANOSECONDS)
-        due_ns = (leases_of(services).next_expiry_ns(), next_clearing_ns(services), latest_ns)
+        due_ns = (leases_of(services).next_expiry_ns(), next_clearing_ns(services), self._chores.due_ns, latest_ns)
         self._sleeps_until_ns = min(each_ns for each_ns in due_ns if each_ns is not None)
         return max(0.0, (self._sleeps_until_ns - now_ns) / NANOSECONDS)
 

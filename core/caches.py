@@ -9,6 +9,8 @@ records itself; `usable` decides that.
 
 Compiled policies, the most expensive ones, are also cached by their input (`Grounds`), which any transaction may use. So a
 change of one policy or one entity does not affect the permissions of others.
+
+Other namespaces than the root use only that cache, their routers, and the barrier's cache of decoded records.
 """
 
 from collections.abc import Callable, Mapping
@@ -19,10 +21,10 @@ from msgspec import Struct
 from conclave.core.acl import Acl
 from conclave.core.doorkeeper import RepeatCache
 from conclave.core.identity import NOBODY, EntityRights
-from conclave.core.privileged import Grounds, grounds_of, policies_of, rights_of
+from conclave.core.privileged import Grounds, acl_within, grounds_of, policies_of, rights_of
 from conclave.core.records import Records
 from conclave.core.router import Router
-from conclave.core.routes import Routes, new_router
+from conclave.core.routes import NamespaceRoutes, Routes, new_router
 from conclave.core.services import AREA_IDENTITY, AREA_MOUNTS, AREA_POLICIES, AREA_TOKENS, Services, area_id
 from conclave.core.tokens import ENDED_PREFIXES, TokenRecord
 from conclave.storage.barrier import Barrier
@@ -49,6 +51,7 @@ class Caches:
     def __init__(self) -> None:
         self.plans: RepeatCache[object, object] = RepeatCache(CACHED_PLANS_MAX)
         self._routes = Routes()
+        self._namespace_routes = NamespaceRoutes()
         self._acls: dict[tuple[tuple[str, ...], str], Acl] = {}
         self._compiled: dict[Grounds, Acl] = {}
         self._compiled_rules = 0
@@ -91,6 +94,7 @@ class Caches:
         """Empty the caches after a snapshot has replaced the state."""
         self.plans.clear()
         self._routes = Routes()
+        self._namespace_routes.clear()
         self._acls.clear()
         self._personal_acls.clear()
         self._compiled.clear()
@@ -119,8 +123,8 @@ class Caches:
     # -- cached data --
 
     def usable(self, services: Services, area: str) -> bool:
-        """Whether a transaction sees exactly the committed records of an area."""
-        if self._overlay is None:
+        """Whether a transaction sees exactly the committed records of an area of the root namespace."""
+        if self._overlay is None or services.namespace.id:
             return False
         transaction = services.transaction
         if not transaction.is_writable:
@@ -129,7 +133,11 @@ class Caches:
 
     def router(self, services: Services) -> Router:
         """Return the router of the mounts as seen by this transaction."""
-        return new_router(services) if self._overlay is None else self._routes.router(services)
+        if self._overlay is None:
+            return new_router(services)
+        if services.namespace.id:
+            return self._namespace_routes.router(services, self._overlay)
+        return self._routes.router(services)
 
     def rights(self, services: Services, entity_id: str) -> EntityRights:
         """Return the present state of an entity, for its tokens."""
@@ -147,10 +155,19 @@ class Caches:
         """Return the effective policies of a token."""
         if not record.entity_id:
             return tuple(record.policies)
-        return policies_of(record, self.rights(services, record.entity_id))
+        return policies_of(record, self.rights_of_token(services, record))
+
+    def rights_of_token(self, services: Services, record: TokenRecord) -> EntityRights:
+        """Return the present state of a token's entity, which is in the token's namespace."""
+        if record.namespace_id != services.namespace.id:
+            services = services.above(record.namespace_id)
+        return self.rights(services, record.entity_id)
 
     def acl(self, services: Services, record: TokenRecord) -> Acl:
-        """Return the permissions of a token."""
+        """Return the permissions of a token in the namespace of `services`."""
+        if record.namespace_id != services.namespace.id:
+            home = services.above(record.namespace_id)
+            return acl_within(self.acl(home, record), home.namespace, services.namespace)
         policies = self.policies(services, record)
         entity_id = record.entity_id
         if not self.usable(services, AREA_POLICIES) or (entity_id and not self.usable(services, AREA_IDENTITY)):

@@ -13,9 +13,8 @@ from conclave.core.errands import ErrandKind, Errands
 from conclave.core.leases import LeaseRecord
 from conclave.core.mounts import Mount
 from conclave.core.secret_leases import AREA_UNBORN
-from conclave.core.services import Services
+from conclave.core.services import AREA_CLOSING, Services
 
-AREA_CLOSING: Final = "closing-mounts"
 LISTED_MAX: Final = 1024
 """Limit of closing mounts, and of unborn leases, that are examined."""
 
@@ -23,6 +22,7 @@ LISTED_MAX: Final = 1024
 def close(services: Services, mount: Mount) -> None:
     """Keep the records of a mount that was removed from the table, until its work in other systems is done."""
     services.area(AREA_CLOSING).put(mount.uuid, mount)
+    services.note_chores()
 
 
 def closing_mount(services: Services, mount_uuid: str) -> Mount | None:
@@ -50,6 +50,6 @@ def has_to_undo(services: Services, mount: Mount) -> bool:
 
 
 def _has_unborn(services: Services, mount: Mount) -> bool:
-    unborn = services.area(AREA_UNBORN)
+    unborn = services.root.area(AREA_UNBORN)
     records = [unborn.get(name, LeaseRecord) for name in unborn.directory.list_piece(limit=LISTED_MAX)[0]]
     return any(record is not None and record.mount_uuid == mount.uuid for record in records)

@@ -18,7 +18,7 @@ from conclave.core.services import Services
 from conclave.core.tokens import TokenRecord
 
 if TYPE_CHECKING:
-    from conclave.core.pipeline import Plan
+    from conclave.core.plans import Plan
 
 T = TypeVar("T")
 
@@ -34,9 +34,19 @@ class Attempt:
         lease_ids: the leases that it has begun (`core/secret_leases.py`).
         handed_out: the lease in the answer of its last step.
         is_uncertain: whether the outcome of a step is unknown; it may still be committed.
+        is_confidential: whether its answer must stay out of the log, which a namespace's key does not encrypt.
     """
 
-    __slots__ = ("handed_out", "has_committed", "is_concluded", "is_uncertain", "lease_ids", "request_id", "term")
+    __slots__ = (
+        "handed_out",
+        "has_committed",
+        "is_concluded",
+        "is_confidential",
+        "is_uncertain",
+        "lease_ids",
+        "request_id",
+        "term",
+    )
 
     def __init__(self, request_id: bytes, term: int) -> None:
         self.request_id = request_id
@@ -44,6 +54,7 @@ class Attempt:
         self.is_concluded = False
         self.has_committed = False
         self.is_uncertain = False
+        self.is_confidential = False
         self.lease_ids: list[str] = []
         self.handed_out = ""
 
@@ -182,6 +193,11 @@ class RequestContext(MountTools):
     async def atomically(self, step: Step) -> Response:
         """Run one atomic step, and return its answer after the commit."""
         return await self._runtime.atomically(self, step)
+
+    def keep_answer_out_of_log(self) -> None:
+        """Do not record the answer for the node that has forwarded the request; it is lost if this leader fails."""
+        assert self.attempt is not None, "only answers of writes are recorded"
+        self.attempt.is_confidential = True
 
     async def conclude(self, step: Step) -> Response:
         """Run the last step now, and return its complete answer, which the handler must return.

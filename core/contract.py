@@ -99,6 +99,7 @@ class Request(Struct):
     headers: dict[str, AuditedHeader] = {}  # those in audit records, names in lower case
     passed_headers: dict[str, list[str]] = {}  # those that the vault or the engine of some mount reads, likewise
     client_certificates: tuple[bytes, ...] = ()  # DER; TLS has proven the key of the first, but not that it is trusted
+    namespace: str = ""  # "team/app/": that of the header; for handlers, the one that `path` is in
 
     def parameters(self) -> dict[str, Any]:
         """Return the fields as plain values: those of the body, where numbers keep their type, or of a read's query.

@@ -10,7 +10,7 @@ from conclave.core.context import Attempt, RequestContext
 from conclave.core.contract import Engine, Lease, Operation, Request, Response, Step
 from conclave.core.locations import Location
 from conclave.core.mounts import Mount
-from conclave.core.pipeline import Plan
+from conclave.core.plans import Plan
 from conclave.core.services import Services
 
 if TYPE_CHECKING:
@@ -40,8 +40,10 @@ class ErrandContext(RequestContext):
         """Return the context for a mount."""
         limits = services.limits
         info = mount.info(limits.default_lease_ttl_seconds, limits.max_lease_ttl_seconds)
-        plan = Plan(engine, None, {}, Location(mount.path, mount), info)
-        request = Request(id=str(uuid.uuid4()), operation=Operation.UPDATE, path=mount.path)
+        plan = Plan(engine, None, {}, Location(mount.path, mount, "", services.namespace), info)
+        request = Request(
+            id=str(uuid.uuid4()), operation=Operation.UPDATE, path=mount.path, namespace=services.namespace.path
+        )
         attempt = Attempt(b"", vault.leading_term)
         context = cls(plan, request, services, None, vault.pipeline.caches, vault.execution, attempt)
         context._run_step = run_step

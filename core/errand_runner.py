@@ -21,7 +21,7 @@ from msgspec import Struct
 
 from conclave.cluster.errors import ClusterError, NotLeader
 from conclave.core import secret_leases
-from conclave.core.closing import AREA_CLOSING, closing_mount, closing_mounts
+from conclave.core.closing import closing_mount, closing_mounts
 from conclave.core.contract import (
     CALL_SECONDS_MAX,
     Ending,
@@ -33,13 +33,16 @@ from conclave.core.contract import (
 from conclave.core.durations import NANOSECONDS
 from conclave.core.errand_context import ErrandContext
 from conclave.core.errands import TABLE_ERRANDS, Errand, ErrandKind, Errands
-from conclave.core.errors import InternalError, InvalidRequest, RequestError, Unavailable
+from conclave.core.errors import InternalError, InvalidRequest, RequestError, Sealed, Unavailable
 from conclave.core.leases import LeaseRecord, leases_of
+from conclave.core.mount_homes import AREA_HOMES, home_of_mount
 from conclave.core.mounts import Mount
+from conclave.core.namespace_storage import NAMESPACE_SEALED
+from conclave.core.namespaces import namespace_id_in
 from conclave.core.open_things import BlockingCalls, OpenThings
 from conclave.core.pipeline import NO_ANSWER
 from conclave.core.secret_leases import AREA_UNBORN
-from conclave.core.services import AREA_MOUNTS, Services, area_id
+from conclave.core.services import AREA_CLOSING, AREA_MOUNTS, AREA_UNSEALED, Services, area_id
 from conclave.core.store import Settlement, settlement_of
 from conclave.storage.errors import StorageError
 from conclave.storage.queues import queue_of, time_of
@@ -148,6 +151,8 @@ class ErrandRunner:
             subscribe(area_id(barrier, TABLE_ERRANDS), self._errand_changed),
             subscribe(area_id(barrier, AREA_MOUNTS), self._mounts_changed),
             subscribe(area_id(barrier, AREA_CLOSING), self._mounts_changed),
+            subscribe(area_id(barrier, AREA_HOMES), self._mounts_changed),
+            subscribe(area_id(barrier, AREA_UNSEALED), self._mounts_changed),
         ]
         self._task = self._vault.spawn(self._run())
 
@@ -178,11 +183,12 @@ class ErrandRunner:
         self._wake.set()
 
     def _close_what_is_over(self) -> None:
-        """Close the resources of removed mounts."""
+        """Close the resources of removed mounts, and of those in sealed namespaces."""
         if self._has_left and (opened := self._open_things.mounts()):
             services = self._services()
             for mount_uuid in opened:
-                if self._mount(mount_uuid, services) is None:
+                home = home_of_mount(services, mount_uuid)
+                if home.is_sealed or self._mount(mount_uuid, home) is None:
                     self._open_things.close(mount_uuid)
         self._has_left = False
 
@@ -352,7 +358,7 @@ class ErrandRunner:
             running = self._begin(found, _Queue(0))
         return await asyncio.shield(running)
 
-    async def finish_below(self, prefix: str, until_ns: int) -> tuple[list[tuple[str, str]], int]:
+    async def finish_below(self, namespace_id: str, prefix: str, until_ns: int) -> tuple[list[tuple[str, str]], int]:
         """Revert the leases of secrets below a prefix that were issued before a certain time.
 
         Returns:
@@ -360,8 +366,8 @@ class ErrandRunner:
         """
         count = 0
         while True:
-            services = self._services()
-            below = leases_of(services).secrets(prefix, until_ns, FINISHED_MAX)
+            services = self._services().of(namespace_id)
+            below = [] if services is None else leases_of(services).secrets(prefix, until_ns, FINISHED_MAX)
             ending = [lease for lease in below if lease.is_ending]
             errors = await asyncio.gather(*(self.finish(secret_leases.errand_of(lease)) for lease in ending))
             failed = [(lease.id, error) for lease, error in zip(ending, errors, strict=True) if error]
@@ -382,12 +388,14 @@ class ErrandRunner:
             log.info("an errand could not be written down", extra={"reason": str(error)})
             queue.unreachable(self._vault.store.now_ns())
             return NOT_WRITTEN
+        except Sealed:  # it waits, without writes
+            queue.unreachable(self._vault.store.now_ns())
+            return NAMESPACE_SEALED
         except Unavailable as error:
             return await self._failed(errand, ", ".join(error.messages), queue)
-        except TimeoutError:
-            return await self._failed(errand, NO_ANSWER, queue)
         except OSError as error:
-            return await self._failed(errand, str(error) or type(error).__name__, queue)
+            reason = NO_ANSWER if isinstance(error, TimeoutError) else str(error) or type(error).__name__
+            return await self._failed(errand, reason, queue)
         except RequestError as error:
             queue.reached()
             return await self._failed(errand, ", ".join(error.messages))
@@ -425,6 +433,8 @@ class ErrandRunner:
             Errands(context.services).remove(errand)  # the task may schedule itself again
             return engine.run_task(context, errand.name)
         record = _record_of(errand, context.services)
+        if record is not None and errand.kind is ErrandKind.UNBORN:
+            record = secret_leases.opened(context.services, record)
         return None if record is None else engine.end_lease(context, secret_leases.as_held(record))
 
     @staticmethod
@@ -433,7 +443,7 @@ class ErrandRunner:
         if errand.kind is ErrandKind.LEASE:
             record = _record_of(errand, services)
             if record is not None:
-                secret_leases.forget(services, record)
+                secret_leases.forget(services.above(namespace_id_in(record.id)), record)
             else:
                 Errands(services).remove(errand)
         elif errand.kind is ErrandKind.UNBORN:
@@ -487,11 +497,14 @@ class ErrandRunner:
     async def step(self, context: ErrandContext, step: Step) -> Response:
         """Run one atomic step of an engine that does an errand."""
         services = self._writing()
-        response = step(context.within(services))
+        response = step(context.within(home_of_mount(services, context.mount.uuid)))
         await self._commit(services)
         return response
 
     def _context(self, errand: Errand, services: Services) -> ErrandContext | None:
+        services = home_of_mount(services, errand.mount_uuid)
+        if services.is_sealed:
+            raise Sealed(NAMESPACE_SEALED)
         mount = self._mount(errand.mount_uuid, services)
         return None if mount is None else self.context(mount, services)
 
@@ -530,4 +543,5 @@ class ErrandRunner:
 def _record_of(errand: Errand, services: Services) -> LeaseRecord | None:
     if errand.kind is ErrandKind.UNBORN:
         return msgspec.msgpack.decode(errand.data, type=LeaseRecord)
-    return leases_of(services).lookup(errand.name)
+    home = services.home_of(errand.name)  # not that of the mount, if the mount has moved
+    return None if home is None else leases_of(home).lookup(errand.name)

@@ -10,7 +10,7 @@ is never given up. Finding due errands takes time proportional to their number, 
 `core/errand_runner.py` runs them.
 
 Area `errands`: `<mount uuid>/<ident>` the errands, `failing/<ident>` those of leases that fail repeatedly. The table
-`errand-queues` has a row for each errand.
+`errand-queues` has a row for each errand. All namespaces share both; `failing.<id>/` lists the failing errands of one.
 """
 
 from enum import StrEnum
@@ -21,6 +21,7 @@ from msgspec import Struct
 
 from conclave.core.crypto import hash_text
 from conclave.core.durations import NANOSECONDS
+from conclave.core.namespaces import namespace_id_in, qualified
 from conclave.core.services import Services, area_id
 from conclave.storage.queues import Queues
 
@@ -79,7 +80,7 @@ class Errands:
 
     def __init__(self, services: Services) -> None:
         self._services = services
-        self._storage = services.area(AREA_ERRANDS)
+        self._storage = services.root.area(AREA_ERRANDS)
         table_id = area_id(services.barrier, TABLE_ERRANDS)
         self._queues = Queues(services.transaction, services.barrier, table_id)
 
@@ -105,7 +106,8 @@ class Errands:
         self._storage.delete(errand.path)
         self._queues.delete(self._queue_of(found), found.due_ns, found.ident.encode())
         if found.is_irrevocable:
-            self._storage.delete(f"{_FAILING}/{found.ident}")
+            for path in _failing_paths(found):
+                self._storage.delete(path)
         return True
 
     def failed(self, errand: Errand, error: str, retry_seconds: int | None = None) -> Errand:
@@ -124,7 +126,8 @@ class Errands:
         again = msgspec.structs.replace(errand, attempts=attempts, error=error, due_ns=due_ns)
         self.plan(again)
         if again.is_irrevocable:
-            self._storage.put(f"{_FAILING}/{errand.ident}", errand.path.encode())
+            for path in _failing_paths(errand):
+                self._storage.put(path, errand.path.encode())
         return again
 
     def first(self, queue: bytes, limit: int) -> list[tuple[int, str]]:
@@ -151,11 +154,15 @@ class Errands:
         return self._storage.directory.count(_FAILING, limit=limit)
 
     def failing(self, limit: int) -> list[Errand]:
-        """Return repeatedly failing errands of leases, at most this many."""
-        names, _ = self._storage.directory.list_piece(_FAILING, limit=limit)
+        """Return repeatedly failing errands of leases, at most this many; the root namespace sees those of all."""
+        names, _ = self._storage.directory.list_piece(qualified(_FAILING, self._services.namespace.id), limit=limit)
         paths = [self._storage.get(f"{_FAILING}/{name}") for name in names]
         found = [self.at(path.decode()) for path in paths if path is not None]
         return [errand for errand in found if errand is not None]
 
     def _queue_of(self, errand: Errand) -> bytes:
         return self._queues.queue_id(f"{errand.mount_uuid}/{errand.target}")
+
+
+def _failing_paths(errand: Errand) -> set[str]:
+    return {f"{qualified(_FAILING, each)}/{errand.ident}" for each in ("", namespace_id_in(errand.name))}

@@ -118,17 +118,18 @@ class Execution:
         services = vault.services(self._leading_keys(), transaction)
         wrapped = Response(wrap_info=wrapping.wrap(services, response, request))
         attempt = Attempt(request_id, vault.leading_term)
-        self._commit(transaction, self._when_settled(wrapped, attempt, done), request_id, wrapped)
+        self._commit(transaction, self._when_settled(wrapped, attempt, done), attempt, wrapped)
 
     def _execute(self, request: Request, request_id: bytes, done: Settled) -> None:
         vault = self._vault
         keys = self._leading_keys()
         transaction = vault.store.writing()
-        services = vault.services(keys, transaction)
-        plan = vault.pipeline.plan(request, services)
+        plan, request, services = vault.pipeline.route(request, vault.services(keys, transaction))
         trail = Trail(vault.auditor, vault.pipeline, plan, request, services)
         done = self._recorded(request, trail, done)
         attempt = Attempt(request_id, vault.leading_term)
+        if services.namespace.seal_ids:
+            attempt.is_confidential = True
         outcome: Outcome
         try:
             result = vault.pipeline.perform(plan, request, services, trail.admit(), attempt)
@@ -143,11 +144,11 @@ class Execution:
             outcome = self._vault.failure(error)
         if not isinstance(outcome, Response):  # its changes are dropped, but it still counts as a use of its token
             transaction = vault.store.writing()
-            vault.pipeline.count_use(plan, request, vault.services(keys, transaction))
+            vault.pipeline.admission.count_use(plan, request, vault.services(keys, transaction))
         if not transaction.has_changes:
             done = self._kept(request, request_id, done)
         try:
-            self._commit(transaction, self._when_settled(outcome, attempt, done), request_id, outcome)
+            self._commit(transaction, self._when_settled(outcome, attempt, done), attempt, outcome)
         except RequestError as error:
             done(error)
 
@@ -191,17 +192,19 @@ class Execution:
         return kept
 
     def _commit(
-        self, transaction: Transaction, settled: Callable[[Settlement], None], request_id: bytes, outcome: Outcome
+        self, transaction: Transaction, settled: Callable[[Settlement], None], attempt: Attempt, outcome: Outcome
     ) -> None:
         """Propose a transaction; if that fails, the request is refused.
 
         Args:
             transaction: the changes.
             settled: called with the result.
-            request_id: of a forwarded request, else empty.
+            attempt: of the request.
             outcome: for the forwarding node, in case it asks another leader.
         """
-        commit = self._vault.store.commit
+        commit, request_id = self._vault.store.commit, attempt.request_id
+        if attempt.is_confidential and isinstance(outcome, Response) and outcome != Response():
+            outcome = Unavailable(ANSWER_LOST)
         try:
             if not request_id:
                 commit(transaction, settled)
@@ -368,7 +371,7 @@ class Execution:
             RequestError: it could not be proposed, or its outcome is unknown.
         """
         has_changes = transaction.has_changes
-        settlement = await settlement_of(lambda done: self._commit(transaction, done, attempt.request_id, outcome))
+        settlement = await settlement_of(lambda done: self._commit(transaction, done, attempt, outcome))
         if settlement is Settlement.UNKNOWN:
             attempt.is_uncertain = True
             raise Unavailable(UNKNOWN_OUTCOME)

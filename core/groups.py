@@ -23,6 +23,8 @@ from msgspec import Struct
 
 from conclave.core.crypto import Random, new_uuid
 from conclave.core.errors import InvalidRequest
+from conclave.core.namespace_storage import namespace_id_of
+from conclave.core.namespaces import qualified
 from conclave.core.records import Records
 from conclave.core.traits import ENTRIES_MAX, check_traits, name_key
 
@@ -126,7 +128,13 @@ class Groups:
     def new(self, name: str = "") -> Group:
         """Return a group that is not kept yet, with a name of its own if none is given."""
         name = name or f"group_{self._random(4).hex()}"
-        return Group(new_uuid(self._random), name, self._now_ns, self._now_ns, modify_index=0)
+        return Group(
+            qualified(new_uuid(self._random), namespace_id_of(self._storage)),
+            name,
+            self._now_ns,
+            self._now_ns,
+            modify_index=0,
+        )
 
     def save(self, group: Group) -> Group:
         """Keep a group, new or changed, and return it as it is kept.

@@ -25,6 +25,8 @@ from conclave.core.errors import InvalidRequest
 from conclave.core.group_aliases import GroupAliases
 from conclave.core.groups import EXTERNAL, GENERATION, GroupHead, Groups, is_id
 from conclave.core.mfa import MfaRecords
+from conclave.core.namespace_storage import namespace_id_of
+from conclave.core.namespaces import qualified
 from conclave.core.records import Records
 from conclave.core.traits import ENTRIES_MAX, Alias, check_metadata, check_name, check_traits, name_key
 
@@ -134,7 +136,12 @@ class Identities:
 
     def new_entity(self, name: str = "") -> Entity:
         """Return a new entity that is not stored yet; by default with a generated name."""
-        return Entity(new_uuid(self._random), name or f"entity_{self._random(4).hex()}", self._now_ns, self._now_ns)
+        return Entity(
+            qualified(new_uuid(self._random), namespace_id_of(self._storage)),
+            name or f"entity_{self._random(4).hex()}",
+            self._now_ns,
+            self._now_ns,
+        )
 
     def save_entity(self, entity: Entity) -> Entity:
         """Store a new or changed entity, and return its stored form.
@@ -262,7 +269,14 @@ class Identities:
 
     def new_alias(self, *, name: str, mount_accessor: str, entity_id: str) -> Alias:
         """Return a new alias that is not stored yet."""
-        return Alias(new_uuid(self._random), name, mount_accessor, entity_id, self._now_ns, self._now_ns)
+        return Alias(
+            qualified(new_uuid(self._random), namespace_id_of(self._storage)),
+            name,
+            mount_accessor,
+            entity_id,
+            self._now_ns,
+            self._now_ns,
+        )
 
     def save_alias(self, alias: Alias) -> Alias:
         """Store a new or changed alias, and return its stored form. Its id never changes.

@@ -33,6 +33,7 @@ class LeaseQuota(Struct, array_like=True, frozen=True):
     path: str
     role: str
     max_leases: int
+    inheritable: bool | None = None
 
 
 class _Rules(Struct, array_like=True, frozen=True, dict=True):
@@ -57,11 +58,13 @@ class LeaseQuotas:
 
     Args:
         storage: their directory.
+        namespace: the path of the namespace whose leases are counted.
     """
 
-    __slots__ = ("_rules", "_storage")
+    __slots__ = ("_namespace", "_rules", "_storage")
 
-    def __init__(self, storage: Records) -> None:
+    def __init__(self, storage: Records, namespace: str = "") -> None:
+        self._namespace = namespace
         self._storage = storage
         self._rules = storage.recall(RULES, _Rules) or _NO_RULES
 
@@ -69,7 +72,7 @@ class LeaseQuotas:
 
     def of(self, path: str, role: str) -> LeaseQuota | None:
         """Return the quota for the leases of a request."""
-        return None if self._rules is _NO_RULES else self._rules.scopes.narrowest(path, role)
+        return None if self._rules is _NO_RULES else self._rules.scopes.narrowest(path, role, self._namespace)
 
     def check_room(self, path: str, role: str = "") -> None:
         """Check that a request may create a lease.
@@ -146,7 +149,18 @@ class LeaseQuotas:
             self._storage.put(RULES, self._rules)
         else:
             self._storage.delete(RULES)
-        if [(each.path, each.role) for each in quotas] != [(each.path, each.role) for each in before.quotas]:
-            for path in before.count_paths.values():
-                self._storage.delete(path)
-            self.cursor = b"" if quotas else None
+        if _scopes_of(quotas) != _scopes_of(before.quotas):
+            self._reset(before)
+
+    def count_again(self) -> None:
+        """Start a new count of all leases."""
+        self._reset(self._rules)
+
+    def _reset(self, counted: _Rules) -> None:
+        for path in counted.count_paths.values():
+            self._storage.delete(path)
+        self.cursor = b"" if self._rules.quotas else None
+
+
+def _scopes_of(quotas: Sequence[LeaseQuota]) -> list[tuple[str, str, bool | None]]:
+    return [(each.path, each.role, each.inheritable) for each in quotas]

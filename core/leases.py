@@ -6,6 +6,9 @@ these rows (`core/lease_quotas.py`).
 
 A service token with an expiry has the lease `<path of its creation>/h<name of its record>`. `core/revocation.py` handles
 expired leases; `core/secret_leases.py` creates and ends the leases of secrets, which engines must revoke.
+Each namespace has its own records, but all share the table. Below the root namespace, a row has the lease's role after its
+id, so that it can be counted and removed while the namespace is sealed.
+
 Area `leases`: `<lease id>`. Source: Vault's page "Lease, renew, and revoke".
 """
 
@@ -18,8 +21,9 @@ from msgspec import Struct
 
 from conclave.core.durations import NANOSECONDS
 from conclave.core.lease_quotas import LeaseQuotas
+from conclave.core.namespaces import namespace_id_in
 from conclave.core.records import Records
-from conclave.core.services import AREA_LEASE_QUOTAS, AREA_LEASES, Services
+from conclave.core.services import AREA_LEASE_QUOTAS, AREA_LEASES, AREA_OVERDUE, Services
 from conclave.storage.tables import OrderedTable
 
 ID_CHARACTERS: Final = 24
@@ -73,17 +77,21 @@ class LeaseRecord(Struct, array_like=True, frozen=True):
 
 
 class Leases:
-    """The leases of the vault.
+    """The leases of one namespace.
 
     Args:
         storage: the directory of their records.
         expiry: the table of leases ordered by expiry.
         quotas: the limits on their number.
+        services: of that namespace, to find the others; None if there are no others.
     """
 
-    __slots__ = ("_expiry", "_storage", "quotas")
+    __slots__ = ("_expiry", "_services", "_storage", "quotas")
 
-    def __init__(self, storage: Records, expiry: OrderedTable, quotas: LeaseQuotas) -> None:
+    def __init__(
+        self, storage: Records, expiry: OrderedTable, quotas: LeaseQuotas, services: Services | None = None
+    ) -> None:
+        self._services = services
         self._storage = storage
         self._expiry = expiry
         self.quotas = quotas
@@ -103,13 +111,18 @@ class Leases:
 
     def _schedule(self, lease: LeaseRecord) -> None:
         self.keep(lease)
-        self._expiry.put(lease.expires_ns, lease.id.encode(), lease.id.encode())
+        row = f"{lease.id}\0{lease.role}" if namespace_id_in(lease.id) else lease.id
+        self._expiry.put(lease.expires_ns, lease.id.encode(), row.encode())
         self._count(lease, 1)
 
-    def _unschedule(self, lease: LeaseRecord) -> None:
-        if lease.expires_ns and not lease.is_ending:  # others have no row
-            self._expiry.delete(lease.expires_ns, lease.id.encode())
-            self._count(lease, -1)
+    def unschedule(self, lease: LeaseRecord) -> None:
+        """Remove the row of a lease, if it has one."""
+        if not lease.expires_ns or lease.is_ending:
+            return
+        if namespace_id_in(lease.id) and not self._expiry.has(lease.expires_ns, lease.id.encode()):
+            return  # it has expired while its namespace was sealed
+        self._expiry.delete(lease.expires_ns, lease.id.encode())
+        self._count(lease, -1)
 
     def _count(self, lease: LeaseRecord, change: int) -> None:
         quota = self.quotas.of(lease.path, lease.role)
@@ -125,12 +138,28 @@ class Leases:
         if cursor is None:
             return 0
         rows, self.quotas.cursor = self._expiry.piece(cursor, limit)
-        found = ((time_ns, self.lookup(lease_id.decode())) for time_ns, lease_id in rows)
-        leases = (lease for time_ns, lease in found if lease is not None and lease.expires_ns == time_ns)
-        for quota, count in Counter(self.quotas.of(lease.path, lease.role) for lease in leases).items():
+        found = filter(None, (self._of_row(time_ns, row) for time_ns, row in rows))
+        for quota, count in Counter(quotas.of(lease.path, lease.role) for lease, quotas in found).items():
             if quota is not None:
                 self.quotas.add(quota, count)
         return limit
+
+    def _of_row(self, time_ns: int, row: bytes) -> tuple[LeaseRecord, LeaseQuotas] | None:
+        """Return the lease of a row and the quotas of its namespace; None if it does not exist.
+
+        A lease of a sealed namespace has only the data of its row.
+        """
+        lease_id, _, role = row.decode().partition("\0")
+        leases = self
+        if self._services is not None and namespace_id_in(lease_id):
+            home = self._services.home_of(lease_id)
+            if home is None:
+                return None
+            leases = leases_of(home)
+            if home.is_sealed:
+                return LeaseRecord(lease_id, LeaseKind.SECRET, 0, time_ns, role=role), leases.quotas
+        lease = leases.lookup(lease_id)
+        return None if lease is None or lease.expires_ns != time_ns else (lease, leases.quotas)
 
     def lookup(self, lease_id: str) -> LeaseRecord | None:
         """Return a lease; None if it does not exist."""
@@ -140,7 +169,7 @@ class Leases:
 
     def renew(self, lease: LeaseRecord, expires_ns: int, now_ns: int) -> LeaseRecord:
         """Change the expiry of a lease, and return its new record."""
-        self._unschedule(lease)
+        self.unschedule(lease)
         renewed = msgspec.structs.replace(lease, expires_ns=expires_ns, renewed_ns=now_ns)
         self._schedule(renewed)
         return renewed
@@ -150,7 +179,7 @@ class Leases:
         lease = self.lookup(lease_id)
         if lease is not None:
             self._storage.delete(lease_id)
-            self._unschedule(lease)
+            self.unschedule(lease)
 
     def secrets(self, prefix: str, until_ns: int, limit: int) -> list[LeaseRecord]:
         """Return leases of secrets below a prefix that were issued before a certain time.
@@ -171,12 +200,12 @@ class Leases:
             if cursor:
                 walk.append((path, cursor))
             walk.extend((path + name, b"") for name in names if name.endswith("/"))
-            leases = [self.lookup(path + name) for name in names if len(name) == ID_CHARACTERS]
+            leases = [self.lookup(path + name) for name in names if len(name.partition(".")[0]) == ID_CHARACTERS]
             found += [lease for lease in leases if lease is not None and lease.is_secret(until_ns)]
         return found[:limit]
 
     def due(self, now_ns: int, limit: int, skip: int = 0) -> tuple[list[LeaseRecord], int]:
-        """Return expired leases, oldest first, and the number of examined rows of the table.
+        """Return expired leases of all namespaces, oldest first, and the number of examined rows of the table.
 
         Args:
             now_ns: the time.
@@ -185,12 +214,12 @@ class Leases:
         """
         over: list[LeaseRecord] = []
         rows = self._expiry.due(now_ns, limit, skip)
-        for time_ns, key, lease_id in rows:
-            lease = self.lookup(lease_id.decode())
-            if lease is None or lease.expires_ns != time_ns:
+        for time_ns, key, row in rows:
+            found = self._of_row(time_ns, row)
+            if found is None:
                 self._expiry.delete_key(key)  # otherwise, a row without a lease would be found again and again
             else:
-                over.append(lease)
+                over.append(found[0])
         return over, len(rows)
 
     def next_expiry_ns(self) -> int | None:
@@ -199,5 +228,12 @@ class Leases:
 
 
 def leases_of(services: Services) -> Leases:
-    """Return the leases of the vault, within this transaction."""
-    return Leases(services.area(AREA_LEASES), services.expiry, LeaseQuotas(services.area(AREA_LEASE_QUOTAS)))
+    """Return the leases of a namespace, within this transaction."""
+    quotas = LeaseQuotas(services.root.area(AREA_LEASE_QUOTAS), services.namespace.path)
+    return Leases(services.area(AREA_LEASES), services.expiry, quotas, services)
+
+
+def postpone(services: Services, name: str) -> None:
+    """Note the id of a lease, or the name of a token, that must end once its sealed namespace is unsealed."""
+    services.area(AREA_OVERDUE).put(name.rpartition("/")[2], name.encode())
+    services.note_chores()

@@ -7,17 +7,20 @@ The router finds the location of a path. Policies, leases, tokens and audit reco
 from msgspec import Struct
 
 from conclave.core.mounts import Mount
+from conclave.core.namespaces import ROOT_NAMESPACE, Namespace
 
 
 class Location(Struct, frozen=True):
-    """A mount, and a path in it.
+    """A namespace, a mount, and a path in it.
 
     Attributes:
-        path: the whole path: "auth/userpass/login/bob".
+        path: the path within the namespace: "auth/userpass/login/bob".
         mount: at "auth/userpass/"; None if nothing is mounted there.
         relative_path: the rest: "login/bob".
+        namespace: that of the mount.
     """
 
     path: str
     mount: Mount | None = None
     relative_path: str = ""
+    namespace: Namespace = ROOT_NAMESPACE

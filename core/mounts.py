@@ -36,6 +36,8 @@ RUNNING_VERSION: Final = "v0.1.0+builtin.conclave"
 _DEFAULT_HEADERS: Final = {SYSTEM_PATH: ["Accept"], IDENTITY_PATH: ["Authorization"]}
 GENERIC: Final = "generic"
 """The name of kv version 1 before Vault 0.10, which old configuration files still use; such a mount keeps its name."""
+NAMESPACE_TYPE_PREFIX: Final = "ns_"
+"""Starts the types of the built-in mounts below the root namespace."""
 BUILT_IN_TYPES: Final = frozenset({"system", "cubbyhole", "identity", "token"})
 """Types with a single mount, created with the vault. Vault reports no deprecation status for them."""
 
@@ -84,7 +86,11 @@ class Mount(Struct, array_like=True, frozen=True):
         """The key of its engine in the registry: its type, but "kv-v2" for a versioned kv."""
         if self.type == GENERIC:
             return "kv"
-        return "kv-v2" if self.type == "kv" and (self.options or {}).get("version") == "2" else self.type
+        return (
+            "kv-v2"
+            if self.type == "kv" and (self.options or {}).get("version") == "2"
+            else self.type.removeprefix(NAMESPACE_TYPE_PREFIX)
+        )
 
     def info(self, default_lease_ttl_seconds: int, max_lease_ttl_seconds: int) -> MountInfo:
         """Return the data for its engine, with the system's lifetimes if it has none of its own."""
@@ -115,7 +121,7 @@ class Mount(Struct, array_like=True, frozen=True):
             "type": self.type,
             "uuid": self.uuid,
         }
-        if self.type not in BUILT_IN_TYPES:
+        if self.engine_key not in BUILT_IN_TYPES:
             described["deprecation_status"] = "supported"
         return described
 
@@ -171,8 +177,8 @@ class MountTable:
     def __init__(self, storage: Storage) -> None:
         self._storage = storage
 
-    def create_defaults(self, random: Random, now_ns: int) -> None:
-        """Write the mounts of a new vault."""
+    def create_defaults(self, random: Random, now_ns: int, type_prefix: str = "") -> None:
+        """Write the mounts of a new vault or namespace."""
         for path, kind, description in (
             (SYSTEM_PATH, "system", "system endpoints used for control, policy and debugging"),
             (CUBBYHOLE_PATH, "cubbyhole", "per-token private secret storage"),
@@ -183,6 +189,7 @@ class MountTable:
             self.put(
                 msgspec.structs.replace(
                     mount,
+                    type=type_prefix + kind,
                     description=description,
                     local=path == CUBBYHOLE_PATH,
                     seal_wrap=path == SYSTEM_PATH,
@@ -210,23 +217,24 @@ class MountTable:
             InvalidRequest: its path is not available.
         """
         check_path(mount.path)
-        other = self._in_the_way(mount.path)
+        other = self.in_the_way(mount.path)
         if other:
             raise InvalidRequest(f"path is already in use at {other.removeprefix(AUTH_PREFIX)}")
         self.put(mount)
 
-    def _in_the_way(self, path: str) -> str:
+    def in_the_way(self, path: str) -> str:
         """Return the path of the first conflicting mount: above, below or at this path. No record is opened for this."""
         name = record_name(path)
         taken = [other for other in self._storage.list() if name.startswith(other) or other.startswith(name)]
         return min(map(unquote, taken), default="")
 
-    def move(self, source: str, target: str) -> Mount:
+    def move(self, source: str, target: str, into: "MountTable | None" = None) -> Mount:
         """Move a mount with all its data, and return its previous record.
 
         Args:
             source: full path of the mount ("secret/", "auth/approle/").
             target: its new full path.
+            into: the table of its new namespace; None for this one.
 
         Raises:
             InvalidRequest: it does not exist, cannot be moved, or the target is not available.
@@ -241,11 +249,12 @@ class MountTable:
         mount = self.at(source)
         if mount is None:
             raise InvalidRequest(f'no matching mount at "{source}"')
-        other = self._in_the_way(target)
+        into = into or self
+        other = into.in_the_way(target)
         if other:
             raise InvalidRequest(f'path already in use at "{other}"')
         self._storage.delete(record_name(source))
-        self.put(msgspec.structs.replace(mount, path=target))
+        into.put(msgspec.structs.replace(mount, path=target))
         return mount
 
     def remove(self, path: str) -> Mount | None:

@@ -1,7 +1,8 @@
 """The steps of a request, as small functions: route, token, policy, fields, engine, answer.
 
+    route       the namespace                              namespace_routing
     plan        the mount and the declared operation        Router, Engine.match
-    admit       the token, and whether its policies        Tokens, Acl
+    admit       the token, and whether its policies        Admission
                 permit the request
     perform     the engine's handler, with its fields        Engine
     complete    a login's token, a wrapped answer            second_factors, logins, wrapping
@@ -14,18 +15,17 @@ Messages and order recorded from a real server.
 """
 
 import asyncio
-import contextlib
 import os
 import time
 from collections.abc import Callable, Coroutine, Mapping
 from functools import partial
 from typing import Any, Final
 
-from msgspec import Struct, structs
+from msgspec import structs
 
-from conclave.core import logins, wrapping
+from conclave.core import logins, namespace_routing, wrapping
 from conclave.core.acl import CACHED_PATH_CHARACTERS_MAX
-from conclave.core.audit_records import Subject
+from conclave.core.admission import Admission
 from conclave.core.bodies import bounded, decode_fields, refuse_long
 from conclave.core.caches import Caches
 from conclave.core.context import Attempt, NodeContext, RequestContext, Runtime
@@ -46,13 +46,12 @@ from conclave.core.contract import (
 from conclave.core.errors import (
     InternalError,
     InvalidCredentials,
-    InvalidRequest,
     PermissionDenied,
     RequestError,
+    Sealed,
     TooLarge,
     Unavailable,
     UnsupportedOperation,
-    permission_denied,
     unsupported_path,
 )
 from conclave.core.idle_fields import idle_warnings
@@ -60,12 +59,12 @@ from conclave.core.locations import Location
 from conclave.core.lockout import DEFAULTS, NAME_UNKNOWN, Lockouts, LockoutSettings
 from conclave.core.metrics import Metrics, Times, ttl_label
 from conclave.core.mounts import IDENTITY_PATH, SYSTEM_PATH, TOKEN_PATH, Mount, MountTable
-from conclave.core.privileged import check_bearer
-from conclave.core.revocation import tokens_of
+from conclave.core.namespaces import ROOT_NAME
+from conclave.core.plans import Plan
 from conclave.core.router import no_handler
 from conclave.core.second_factors import SecondFactors, is_enforced
-from conclave.core.services import AREA_MOUNTS, AREA_TOKENS, Limits, Services
-from conclave.core.tokens import TokenRecord, is_good
+from conclave.core.services import AREA_MOUNTS, Limits, Services
+from conclave.core.tokens import TokenRecord
 from conclave.storage.barrier import Barrier
 from conclave.storage.errors import LimitExceeded
 from conclave.storage.transaction import Transaction
@@ -74,44 +73,6 @@ SYSTEM_ENGINE: Final = "system"
 DEFAULT_LEASE_TTL_SECONDS: Final = 2_764_800
 """32 days: Vault's default for both lifetimes."""
 NO_ANSWER: Final = f"the other system did not answer within {CALL_SECONDS_MAX} seconds"
-_WRAPPING_PATHS: Final = frozenset({"sys/wrapping/unwrap", "sys/wrapping/rewrap"})
-
-
-class NeedsLeader(Exception):
-    """Only a writing transaction can do this: the token counts its uses, or the named record must be created first.
-
-    Nothing was done or recorded.
-    """
-
-
-class Plan(Struct, frozen=True):
-    """The plan of a request; the same for all requests with this path and operation while the mounts do not change.
-
-    Attributes:
-        engine, declaration, arguments: the handler and the values of its path's placeholders; None if there is none.
-        location: the mount, and the path in it.
-        info: what the engine may know of the mount.
-        refusal: creates the refusal for permitted clients, if the request cannot be served.
-        writes: whether only the leader can serve it.
-        only_creates: whether it writes only if the named record does not exist; checked after the token, so that invalid
-            tokens learn nothing.
-        times: receives the duration of such requests.
-        is_local: whether it concerns the addressed node itself.
-        is_authenticated: whether it needs a token. Paths that do not exist need one, too, so that nobody can probe for them.
-    """
-
-    engine: Engine | None
-    declaration: Declaration | None
-    arguments: Mapping[str, str]
-    location: Location
-    info: MountInfo | None = None
-    refusal: Callable[[], RequestError] | None = None
-    writes: bool = False
-    only_creates: bool = False
-    times: Times | None = None
-    is_local: bool = False
-    is_authenticated: bool = True
-    is_costly: bool = False  # see `Engine.costly`
 
 
 class Pipeline:
@@ -136,6 +97,7 @@ class Pipeline:
         self.limits = limits or Limits(DEFAULT_LEASE_TTL_SECONDS, DEFAULT_LEASE_TTL_SECONDS)
         self.random = random
         self.caches = Caches()
+        self.namespace_keys: dict[str, bytes] = {}  # filled by `NamespaceKeys`
         self.lockouts = Lockouts()
         self.second_factors = SecondFactors()
         self.metrics = Metrics()
@@ -145,6 +107,7 @@ class Pipeline:
     def connect(self, runtime: Runtime) -> None:
         """Set the runtime for coroutines; once, before the first request."""
         self._runtime = runtime
+        self.admission = Admission(self.caches, runtime)
 
     def install_system(self, system: Engine) -> None:
         """Add the engine of `sys/`, which needs the vault and this pipeline."""
@@ -173,6 +136,7 @@ class Pipeline:
             engines=self.engines,
             methods=self.methods,
             router_of=self.caches.router,
+            namespace_keys=self.namespace_keys,
         )
 
     # -- operations that sealed nodes support, too --
@@ -184,7 +148,7 @@ class Pipeline:
             UnsupportedOperation: the path works in any state, but does not support this operation.
         """
         by_operation = self._while_sealed.get(request.path)
-        if by_operation is None:
+        if by_operation is None or request.namespace:
             return None
         declared = by_operation.get(request.operation)
         if declared is None:
@@ -200,6 +164,26 @@ class Pipeline:
         )
 
     # -- plan --
+
+    def route(self, request: Request, root: Services) -> tuple[Plan, Request, Services]:
+        """Return the plan of a request, the request with its path within its namespace, and that namespace's records."""
+        if not request.namespace:
+            plan = self.plan(request, root)
+            if not plan.may_leave or (plan.location.mount and not namespace_routing.target_id(request, request.path)):
+                return plan, request, root
+        services = root
+        try:
+            request, services = namespace_routing.locate(request, root)
+            namespace_routing.check_open(services, request.path)
+        except RequestError as error:
+            location, refusal = (
+                Location(request.path, namespace=services.namespace),
+                partial(type(error), *error.messages),
+            )
+            is_for_leader = isinstance(error, Sealed)  # it may have a key that this node still lacks
+            plan = Plan(None, None, {}, location, refusal=refusal, writes=is_for_leader, is_authenticated=False)
+            return plan, request, services
+        return self.plan(request, services), request, services
 
     def plan(self, request: Request, services: Services) -> Plan:
         """Return the plan of a request. Impossible ones are planned as refusals, because the token is checked first."""
@@ -217,10 +201,10 @@ class Pipeline:
 
     def _plan(self, request: Request, services: Services) -> Plan:
         router = services.router
-        location = router.locate(request.path)
+        location = router.locate(request.path, services.namespace)
         mount, relative_path = location.mount, location.relative_path
         if mount is None:
-            return Plan(None, None, {}, location, refusal=partial(no_handler, location.path))
+            return Plan(None, None, {}, location, refusal=partial(no_handler, location.path), may_leave=True)
         engine = self.engine_of(mount)
         info = router.info(mount, self.limits.default_lease_ttl_seconds, self.limits.max_lease_ttl_seconds)
         if engine is None:
@@ -251,6 +235,7 @@ class Pipeline:
             is_local=declaration.is_local,
             is_authenticated=declaration.authenticated,
             is_costly=declaration.handler_name in engine.costly,
+            may_leave=namespace_routing.may_move(request.path),
         )
 
     def place_of(self, request: Request, services: Services | None) -> tuple[str, str, str]:
@@ -264,14 +249,13 @@ class Pipeline:
         by_operation = self._while_sealed.get(request.path)
         if by_operation is not None:
             return SYSTEM_PATH, by_operation[next(iter(by_operation))].pattern, operation
-        plan = self.plan(request, services) if services is not None else None
+        plan = self.route(request, services)[0] if services is not None else None
         if plan is None or plan.location.mount is None:
             return "", "", operation
         return plan.location.mount.path, plan.declaration.pattern if plan.declaration is not None else "", operation
 
-    def login_role(self, request: Request, services: Services) -> str:
+    def login_role(self, plan: Plan, request: Request, services: Services) -> str:
         """Return the role that a login asks for; empty for other requests."""
-        plan = self.plan(request, services)
         if plan.is_authenticated or plan.engine is None or not plan.engine.has_roles:
             return ""
         context = RequestContext(plan, request, services, None, self.caches, self.runtime)
@@ -285,53 +269,6 @@ class Pipeline:
         registry = self.methods if mount.is_auth else self.engines
         return registry.get(mount.engine_key)
 
-    # -- admit --
-
-    def admit(self, plan: Plan, request: Request, services: Services) -> TokenRecord | None:
-        """Check the token, and count its use if the transaction writes; return its record, or None if no token is needed.
-
-        Raises:
-            PermissionDenied: there is no valid token, or its policies do not permit the request.
-            InvalidRequest: the operation needs a wrapping token, and this is not one.
-            NeedsLeader: this transaction cannot count the token's use, or create the named record.
-        """
-        if not plan.is_authenticated:
-            return None
-        record = self._identify(request, services)
-        if record.num_uses > 0 and not services.transaction.is_writable:
-            raise NeedsLeader
-        self._authorize(plan, request, services, record)
-        is_left = plan.only_creates and not services.transaction.is_writable
-        if is_left and not self._exists(plan, request, services, record):
-            raise NeedsLeader
-        if record.num_uses > 0:
-            record = tokens_of(services).use(services.area(AREA_TOKENS), record)
-        return record
-
-    def readmit(
-        self, plan: Plan, request: Request, services: Services, admitted: TokenRecord | None
-    ) -> TokenRecord | None:
-        """Check a token again in a later step of the same request, without counting another use.
-
-        `admitted` is the result of `admit`.
-
-        Raises:
-            PermissionDenied: it has ended in the meantime, or its policies no longer permit the request.
-        """
-        if not plan.is_authenticated:
-            return None
-        if admitted is None or admitted.num_uses >= 0:
-            record = self._identify(request, services)
-        else:
-            # This is its last use. Its record may already be deleted, but its parents must still be valid.
-            record = admitted
-            unspent = structs.replace(admitted, num_uses=0)
-            if not is_good(services.area(AREA_TOKENS), unspent, services.now_ns):
-                raise PermissionDenied("permission denied")
-            self._check_bearer(request, services, record)
-        self._authorize(plan, request, services, record)
-        return record
-
     def refuse_long(self, request: Request, services: Services) -> None:
         """Refuse a long body that the leader would refuse, instead of forwarding it.
 
@@ -340,78 +277,13 @@ class Pipeline:
         Raises:
             TooLarge: the operation does not accept such a body.
         """
-        plan = self.plan(request, services)
+        plan, request, services = self.route(request, services)
         declared = plan.declaration
-        if declared is None or self.known_token(plan, request, services) is None:
+        if declared is None or self.admission.known_token(plan, request, services) is None:
             return
         _check_size(declared, request.body)
         if declared.fields is not None:
             refuse_long(request.body, declared.fields)
-
-    def count_use(self, plan: Plan, request: Request, services: Services) -> None:
-        """Count the use of a refused request's token.
-
-        Requests that need no token do not count, and neither do attempts from forbidden addresses: otherwise others could use
-        it up.
-        """
-        record = self.known_token(plan, request, services)
-        if record is None:
-            return
-        with contextlib.suppress(PermissionDenied):
-            self._check_bearer(request, services, record)
-            tokens_of(services).use(services.area(AREA_TOKENS), record)
-
-    def _find_token(self, request: Request, services: Services) -> TokenRecord | None:
-        return tokens_of(services).lookup(self.caches.tokens(services), request.token, services.now_ns)
-
-    def _identify(self, request: Request, services: Services) -> TokenRecord:
-        record = self._find_token(request, services) if request.token else None
-        if record is None:
-            if request.path in _WRAPPING_PATHS and request.token:
-                raise InvalidRequest(wrapping.NOT_VALID)
-            if request.path in _WRAPPING_PATHS and not request.parameters().get("token"):
-                raise PermissionDenied(wrapping.NOTHING_GIVEN)
-            raise PermissionDenied("permission denied")
-        self._check_bearer(request, services, record)
-        return record
-
-    def _check_bearer(self, request: Request, services: Services, record: TokenRecord) -> None:
-        if record.entity_id or record.bound_cidrs:  # any other token is good in all hands
-            check_bearer(record, request.remote_address, self.caches.rights(services, record.entity_id))
-
-    def _authorize(self, plan: Plan, request: Request, services: Services, record: TokenRecord) -> None:
-        acl = self.caches.acl(services, record)
-        if acl.is_root:
-            return
-        is_allowed = acl.check(
-            plan.location.path,
-            request.operation,
-            parameters=request.parameters,
-            sudo_needed=plan.declaration is not None and plan.declaration.sudo,
-            exists=partial(self._exists, plan, request, services, record),
-            wrap_ttl_seconds=request.wrap_ttl_seconds or None,
-        )
-        if not is_allowed:
-            raise permission_denied()
-
-    def _exists(self, plan: Plan, request: Request, services: Services, record: TokenRecord) -> bool | None:
-        """Distinguish create from update for policies; None if the engine does not."""
-        if request.operation is not Operation.UPDATE or plan.engine is None or plan.declaration is None:
-            return None
-        context = RequestContext(plan, request, services, record, self.caches, self.runtime)
-        return plan.engine.exists(context, plan.location.relative_path)
-
-    def known_token(self, plan: Plan, request: Request, services: Services) -> TokenRecord | None:
-        """Return the record of a refused request's token, if it is valid."""
-        return self._find_token(request, services) if plan.is_authenticated and request.token else None
-
-    def subject(self, plan: Plan, request: Request, services: Services, token: TokenRecord | None) -> Subject:
-        """Return the data of a request for the audit log, in addition to the request itself."""
-        operation = request.operation
-        if token is not None and self._exists(plan, request, services, token) is False:
-            operation = Operation.CREATE
-        policies = () if token is None else self.caches.policies(services, token)
-        return Subject(request, operation, plan.location.mount, token, policies, plan.is_authenticated)
 
     # -- perform --
 
@@ -526,9 +398,10 @@ class Pipeline:
         return DEFAULTS if mount is None else self.lockouts.rules(mount.type, mount.lockout)
 
     def locked_names(self, services: Services) -> dict[str, list[str]]:
-        """Return the locked names by their mount's accessor, sorted."""
+        """Return the locked names of a namespace by their mount's accessor, sorted."""
         mounts = {mount.accessor: mount for mount in MountTable(services.area(AREA_MOUNTS)).all()}
-        return self.lockouts.locked(services.now_ns, lambda accessor: self._lockout_rules(mounts.get(accessor)))
+        locked = self.lockouts.locked(services.now_ns, lambda accessor: self._lockout_rules(mounts.get(accessor)))
+        return {accessor: names for accessor, names in locked.items() if accessor in mounts}
 
     def perform_step(self, step: Step, context: RequestContext, services: Services, *, is_last: bool) -> Response:
         """Run one atomic step of a coroutine in a transaction of its own.
@@ -543,8 +416,8 @@ class Pipeline:
             RequestError: its token or mount has ended in the meantime, or the step refused.
         """
         request = context.request
-        plan = self._replan(context, services)
-        record = self.readmit(plan, request, services, context.token_record)
+        plan, services = self._replan(context, services)
+        record = self.admission.readmit(plan, request, services, context.token_record)
         inner = RequestContext(plan, request, services, record, self.caches, self.runtime, context.attempt)
         inner.warnings = context.warnings  # of the whole request
         try:
@@ -553,22 +426,26 @@ class Pipeline:
         except LimitExceeded as error:
             raise TooLarge(str(error)) from error
 
-    def _replan(self, context: RequestContext, services: Services) -> Plan:
+    def _replan(self, context: RequestContext, root: Services) -> tuple[Plan, Services]:
         """Plan a coroutine's request again, with the present mounts.
 
         Raises:
-            UnsupportedPath: its mount no longer exists.
+            RequestError: its mount no longer exists, or its namespace no longer serves requests.
         """
-        plan, before = self.plan(context.request, services), context.plan.location.mount
+        plan, _, services = self.route(context.request, root)
+        if plan.refusal is not None and plan.location.mount is None:
+            raise plan.refusal()
+        before = context.plan.location.mount
         if before is not None and (plan.location.mount is None or plan.location.mount.uuid != before.uuid):
             raise no_handler(context.request.path)
-        return plan
+        return plan, services
 
     # -- complete --
 
-    def _count_token(self, auth: Auth, mount: Mount) -> None:
+    def _count_token(self, auth: Auth, mount: Mount, services: Services) -> None:
         lifetime = ttl_label(auth.lease_duration)
-        self.metrics.token_creation.add(mount.type, lifetime, mount.path, "root", auth.token_type)
+        namespace = services.namespace.path.rstrip("/") or ROOT_NAME
+        self.metrics.token_creation.add(mount.type, lifetime, mount.path, namespace, auth.token_type)
 
     def complete(self, response: Response, plan: Plan, request: Request, services: Services) -> Response:
         """Complete an answer: create the token of a login, and wrap the answer on request."""
@@ -579,7 +456,7 @@ class Pipeline:
             self._complete_login(response, response.login, plan, request, services)
         elif response.auth is not None and _makes_token(plan):
             assert plan.location.mount is not None, "tokens come from a mount"
-            self._count_token(response.auth, plan.location.mount)
+            self._count_token(response.auth, plan.location.mount, services)
         if plan.is_local or not request.wrap_ttl_seconds or not wrapping.is_wrappable(response):
             return response  # the leader wraps another node's answer about itself later
         return Response(wrap_info=wrapping.wrap(services, response, request))
@@ -607,7 +484,7 @@ class Pipeline:
         """Create the token of a login that has passed all checks; see `logins.complete_login`."""
         rights_of = partial(self.caches.rights, services)
         auth, warnings = logins.complete_login(services, info, mount.token_type, login, path, remote_address, rights_of)
-        self._count_token(auth, mount)
+        self._count_token(auth, mount, services)
         return auth, warnings
 
 

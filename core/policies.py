@@ -29,6 +29,7 @@ from conclave.core import hcl
 from conclave.core.contract import Storage
 from conclave.core.durations import NANOSECONDS, parse_seconds
 from conclave.core.errors import InvalidRequest
+from conclave.core.namespace_storage import namespace_id_of
 from conclave.core.templates import check_template
 
 ROOT: Final = "root"
@@ -402,7 +403,7 @@ class PolicyStore:
 
     def _find(self, name: str) -> StoredPolicy | None:
         if name == ROOT:
-            return StoredPolicy(ROOT, "", 0, 0)
+            return None if namespace_id_of(self._storage) else StoredPolicy(ROOT, "", 0, 0)
         stored = self._storage.recall(_record_name(name), StoredPolicy) if name else None
         return None if stored is None or 0 < stored.ends_ns <= self._now_ns else stored
 

@@ -8,17 +8,19 @@ from typing import Final, Protocol
 
 from msgspec import Struct
 
-from conclave.core.acl import Acl
+from conclave.core.acl import Acl, AclBelow
 from conclave.core.cidrs import contains
 from conclave.core.contract import MountContext, Response, Step
 from conclave.core.errors import PermissionDenied
 from conclave.core.identity import NOBODY, EntityRights, Identities
 from conclave.core.locations import Location
 from conclave.core.mount_tools import Helper
+from conclave.core.namespaces import Namespace
 from conclave.core.policies import Policy, PolicyStore, Rule
 from conclave.core.services import AREA_IDENTITY, AREA_POLICIES, AREA_TOKENS, Services
 from conclave.core.templates import ForbiddenValue, fill, person_of
 from conclave.core.tokens import BarrierSealer, TokenRecord, Tokens
+from conclave.text import clean_value
 
 RESPONSE_WRAPPING: Final = "response-wrapping"
 """The policy of wrapping tokens. It has no document, cannot be changed, and no other token can have it."""
@@ -58,6 +60,9 @@ class VaultContext(MountContext, Protocol):
     @property
     def acl(self) -> Acl | None:
         """The permissions of that token; None in an unauthenticated operation."""
+
+    def keep_answer_out_of_log(self) -> None:
+        """See `RequestContext.keep_answer_out_of_log`."""
 
     async def conclude(self, step: Step) -> Response:
         """Run the last step now; see `RequestContext.conclude`."""
@@ -127,23 +132,53 @@ def grounds_of(services: Services, policies: tuple[str, ...], entity_id: str) ->
 
 
 def acl_of(services: Services, record: TokenRecord, rights: EntityRights) -> Acl:
-    """Return the present permissions of a token, for this state of its entity."""
-    return grounds_of(services, policies_of(record, rights), record.entity_id).compile(services.now_ns)
+    """Return the present permissions of a token in the namespace of `services`, for this state of its entity."""
+    home = services.above(record.namespace_id)
+    acl = grounds_of(home, policies_of(record, rights), record.entity_id).compile(services.now_ns)
+    return acl_within(acl, home.namespace, services.namespace)
 
 
-def acl_of_caller(ctx: VaultContext) -> Acl | None:
+def acl_within(acl: Acl, home: Namespace, namespace: Namespace) -> Acl:
+    """Return the permissions in a namespace of a token from `home`: none above or beside it."""
+    if not namespace.is_within(home.id):
+        return Acl.compile(())
+    return acl if namespace.id == home.id else AclBelow(acl, namespace.path.removeprefix(home.path))
+
+
+def is_known_to_caller(ctx: VaultContext, record: TokenRecord) -> bool:
+    """Whether the client may ask about a token: one from the namespace of its own token, or from below."""
+    own = ctx.token_record
+    return own is not None and ctx.services.above(record.namespace_id).namespace.is_within(own.namespace_id)
+
+
+def has_sudo(ctx: VaultContext) -> bool:
+    """Whether the client's token has `sudo` at the path of the request."""
+    acl = ctx.acl
+    return acl is not None and not {"root", "sudo"}.isdisjoint(acl.capabilities(ctx.request.path))
+
+
+def acl_of_caller(ctx: VaultContext, below: Services | None = None) -> Acl | None:
     """Return the permissions of the token that was sent with an unauthenticated operation; None without one.
+
+    They are those in the request's namespace, or in the one of `below`.
 
     Raises:
         PermissionDenied: the token is invalid, or not allowed from this address.
     """
     if not ctx.request.token:
         return None
-    services = ctx.services
-    tokens = Tokens(services.random, BarrierSealer(services.barrier))
-    record = tokens.lookup(services.area(AREA_TOKENS), ctx.request.token, ctx.now_ns)
-    if record is None:
+    services = below or ctx.services
+    record = find_token(services, ctx.request.token)
+    if record is None or not services.namespace.is_within(record.namespace_id):
         raise PermissionDenied("permission denied")
-    rights = rights_of(services, record.entity_id)
+    rights = rights_of(ctx.services.above(record.namespace_id), record.entity_id)
     check_bearer(record, ctx.request.remote_address, rights)
     return acl_of(services, record, rights)
+
+
+def find_token(services: Services, text: str) -> TokenRecord | None:
+    """Return the record of a valid token of any namespace that is neither sealed nor being deleted; otherwise None."""
+    home = services.home_of(clean_value(text))
+    if home is None or home.is_sealed or home.namespace.is_deleting:
+        return None
+    return Tokens(home.random, BarrierSealer(home.barrier)).lookup(home.area(AREA_TOKENS), text, home.now_ns)

@@ -92,5 +92,5 @@ class _Method(Struct, frozen=True):
 def health_of(ctx: MountContext, method: str) -> ProviderHealth:
     """Return the health of a mount's providers; `method` is their name in `sys/health`."""
     health = ctx.resource("health", _Method(method), lambda settings: ProviderHealth(settings.type))
-    health.mount_path = ctx.mount.path  # The mount may have moved.
+    health.mount_path = ctx.request.namespace + ctx.mount.path  # The mount may have moved.
     return health

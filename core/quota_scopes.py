@@ -1,7 +1,8 @@
 """The scopes of quotas: which one of several quotas applies to a request. Pure.
 
 Only the narrowest quota applies: that of a login's role, of the path, of a prefix (`secret/data/*`), of the mount
-(`secret/`), or of all requests. Source: Vault's page "Resource quotas".
+(`secret/`), of the namespace (`team/`), or an inheritable one from above. Paths start at the root namespace.
+Source: Vault's page "Resource quotas".
 """
 
 from collections.abc import Collection, Iterable
@@ -28,6 +29,15 @@ class Scoped(Protocol):
     def role(self) -> str:
         """A role of the auth method at `path`, in lower case; empty for all its requests."""
 
+    @property
+    def inheritable(self) -> bool | None:
+        """Whether it also applies in the namespaces below `path`; None: only if the path is empty."""
+
+
+def is_inheritable(quota: Scoped) -> bool:
+    """Whether a quota also applies in the namespaces below its own."""
+    return not quota.path if quota.inheritable is None else quota.inheritable
+
 
 Q = TypeVar("Q", bound=Scoped)
 
@@ -48,8 +58,12 @@ class Scopes(Generic[Q]):
         self._lengths = sorted({len(prefix) for prefix in self._by_prefix}, reverse=True)
         self.has_roles = bool(self._by_role)
 
-    def narrowest(self, path: str, role: str = "") -> Q | None:
-        """Return the quota of a request, with one lookup per length of a prefix; `role` is that of a login."""
+    def narrowest(self, path: str, role: str = "", namespace: str = "") -> Q | None:
+        """Return the quota of a request, with one lookup per length of a prefix.
+
+        `role` is that of a login; `namespace` is the path of the namespace that `path` is in.
+        """
+        path = namespace + path
         for of_role in self._by_role.get(role.lower(), ()):
             if path.startswith(of_role.path):
                 return of_role
@@ -58,9 +72,10 @@ class Scopes(Generic[Q]):
             return quota
         for length in self._lengths:
             quota = self._by_prefix.get(path[:length])
-            if quota is not None:
+            if quota is not None and (length >= len(namespace) or is_inheritable(quota)):
                 return quota
-        return self._by_path.get("")
+        quota = self._by_path.get("")
+        return None if namespace and quota is not None and not is_inheritable(quota) else quota
 
 
 def check_fits(quota: Scoped, others: Collection[Scoped], kind: str) -> None:

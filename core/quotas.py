@@ -39,6 +39,7 @@ class RateLimit(Struct, array_like=True, frozen=True):
     interval_seconds: int = 1
     block_interval_seconds: int = 0  # how long an address is refused after exceeding it
     role: str = ""
+    inheritable: bool | None = None
 
 
 class RateLimitTable:
@@ -140,7 +141,7 @@ class RateLimiter:
         """
         if self._is_exempt(request.path):
             return NO_HEADERS
-        limit = self._scopes.narrowest(request.path, role)
+        limit = self._scopes.narrowest(request.path, role, request.namespace)
         if limit is None:
             return NO_HEADERS
         window = self._window(limit, request.remote_address, now_ns)

@@ -15,9 +15,19 @@ from conclave.core.cubbyholes import cubbyhole_of
 from conclave.core.errands import ErrandKind, Errands
 from conclave.core.errors import TooManyRequests
 from conclave.core.identity import Identities
-from conclave.core.leases import LeaseKind, LeaseRecord, leases_of
+from conclave.core.leases import LeaseKind, LeaseRecord, leases_of, postpone
+from conclave.core.mount_homes import forget_home
 from conclave.core.mounts import CUBBYHOLE_PATH, Mount, MountTable
-from conclave.core.services import AREA_DOOMED, AREA_IDENTITY, AREA_LEASES, AREA_MOUNTS, AREA_TOKENS, Services
+from conclave.core.namespaces import namespace_id_in, qualified
+from conclave.core.services import (
+    AREA_DOOMED,
+    AREA_IDENTITY,
+    AREA_LEASES,
+    AREA_MOUNTS,
+    AREA_OVERDUE,
+    AREA_TOKENS,
+    Services,
+)
 from conclave.core.tokens import ENDED_PREFIXES, BarrierSealer, EndedPrefix, EndedPrefixes, TokenRecord, Tokens, is_good
 
 EXPIRED_MAX: Final = 16
@@ -35,6 +45,8 @@ ENDED_PREFIXES_MAX: Final = 64
 
 MOVE_PAUSE_NS: Final = 10**9
 """Pause before the leases of a moved mount are deleted, so that a client that asks at once sees the move in progress."""
+
+_CUBBYHOLE: Final = "cubbyhole-"
 
 
 class Doomed(Struct, array_like=True, frozen=True):
@@ -111,6 +123,22 @@ def _note_held(services: Services, record: TokenRecord) -> None:
     """Revoke the leases of secrets that belong to a token."""
     if secret_leases.holds_leases(services, record.name):
         services.area(AREA_TOKENS).put(f"ending/{record.name}", b"")
+    if services.namespace.id and services.area(AREA_TOKENS).exists(f"ending/{record.name}"):
+        services.note_chores()
+
+
+def use_token(services: Services, record: TokenRecord) -> TokenRecord:
+    """Count one use of a token of any namespace, and return its new record."""
+    home = services.above(record.namespace_id)
+    if record.num_uses == 1:
+        home.note_chores()
+    return tokens_of(home).use(home.area(AREA_TOKENS), record)
+
+
+def note_cubbyhole(services: Services, record: TokenRecord) -> None:
+    """List the cubbyhole of a token from above among that token's children, so that it is deleted with the token."""
+    name = qualified(_CUBBYHOLE + cubbyhole_of(record.accessor), services.namespace.id)
+    services.above(record.namespace_id).area(AREA_TOKENS).put(f"child/{record.name}/{name}", b"")
 
 
 def revoke_lease(services: Services, lease: LeaseRecord) -> None:
@@ -183,6 +211,11 @@ def revoke_moved(services: Services, prefix: str) -> None:
     _end_prefix(services, EndedPrefix(prefix, services.now_ns, [(prefix, b"")], services.now_ns + MOVE_PAUSE_NS))
 
 
+def revoke_all(services: Services) -> None:
+    """Revoke all leases of a namespace; raises like `revoke_prefix`."""
+    _end_prefix(services, EndedPrefix("", services.now_ns, [("", b"")]))
+
+
 def is_clearing(services: Services, prefix: str) -> bool:
     """Return whether leases below exactly this prefix still wait for deletion."""
     ended = services.area(AREA_TOKENS).get(ENDED_PREFIXES, EndedPrefixes)
@@ -202,14 +235,20 @@ def _end_prefix(services: Services, ending: EndedPrefix) -> None:
     if len(others) >= ENDED_PREFIXES_MAX:
         raise TooManyRequests("too many revocations by prefix are in progress; try again later")
     storage.put(ENDED_PREFIXES, EndedPrefixes([ending, *others]))
+    services.note_chores()
 
 
 def _forget(services: Services, record: TokenRecord) -> None:
     """Remove the data of a token other than its record."""
     leases_of(services).remove(record.lease_id)
+    if record.accessor:
+        _doom_cubbyhole(services, cubbyhole_of(record.accessor))
+
+
+def _doom_cubbyhole(services: Services, directory: str) -> None:
     mount = MountTable(services.area(AREA_MOUNTS)).at(CUBBYHOLE_PATH)
-    if mount is not None and record.accessor:
-        doom(services, mount.uuid, cubbyhole_of(record.accessor) + "/")
+    if mount is not None:
+        doom(services, mount.uuid, directory + "/")
 
 
 def doom(services: Services, mount_uuid: str, path: str = "") -> None:
@@ -218,11 +257,15 @@ def doom(services: Services, mount_uuid: str, path: str = "") -> None:
         return
     name = mount_uuid + "." + path.rstrip("/").replace("/", ".")
     services.area(AREA_DOOMED).put(name, Doomed(mount_uuid, path))
+    services.note_chores()
+    if not path:
+        forget_home(services, mount_uuid)
 
 
 def doom_aliases(services: Services, mount_accessor: str) -> None:
     """Mark the aliases of a removed auth mount for deletion in the background."""
     services.area(AREA_DOOMED).put(mount_accessor, Doomed("", alias_accessor=mount_accessor))
+    services.note_chores()
 
 
 def is_clearing_token(services: Services, name: str) -> bool:
@@ -244,8 +287,26 @@ def expire_due(services: Services, limit: int = EXPIRED_MAX, skip: int = 0) -> i
     """End expired leases."""
     over, looked_at = leases_of(services).due(services.now_ns, limit, skip)
     for lease in over:
-        revoke_lease(services, lease)
+        home = services.above(namespace_id_in(lease.id))
+        if home.is_sealed:
+            leases_of(home).unschedule(lease)
+            postpone(home, lease.id)
+        else:
+            revoke_lease(home, lease)
     return looked_at
+
+
+def overdue_step(services: Services, limit: int) -> int:
+    """Revoke the leases and tokens that have ended while their namespace was sealed."""
+    overdue = services.area(AREA_OVERDUE)
+    names, _ = overdue.directory.list_piece(limit=limit)
+    for name in names:
+        if (lease := leases_of(services).lookup((overdue.get(name) or b"").decode())) is not None:
+            revoke_lease(services, lease)
+        elif (token := services.area(AREA_TOKENS).get(name, TokenRecord)) is not None:
+            revoke_token(services, token)
+        overdue.delete(name)
+    return len(names)
 
 
 def clear_step(services: Services, limit: int = CLEARED_MAX, skip: int = 0) -> int:
@@ -276,14 +337,18 @@ def clear_token(services: Services, name: str, limit: int = CLEARED_MAX) -> int:
 
 
 def _end_child(services: Services, name: str, parent: str, *, is_spared: bool) -> None:
-    storage = services.area(AREA_TOKENS)
-    child = storage.get(name, TokenRecord)
-    if is_spared:
-        tokens_of(services).make_orphan(storage, name, parent)
-    elif child is not None:
-        revoke_token(services, child)
-    else:
-        storage.delete(f"child/{parent}/{name}")
+    services.area(AREA_TOKENS).delete(f"child/{parent}/{name}")
+    home = services.home_of(name)
+    if home is None:
+        return
+    if name.startswith(_CUBBYHOLE):
+        _doom_cubbyhole(home, name.removeprefix(_CUBBYHOLE).partition(".")[0])
+    elif home.is_sealed:  # its record cannot be changed, so it cannot become an orphan
+        postpone(home, name)
+    elif is_spared:
+        tokens_of(home).make_orphan(home.area(AREA_TOKENS), name, parent)
+    elif (child := home.area(AREA_TOKENS).get(name, TokenRecord)) is not None:
+        revoke_token(home, child)
 
 
 def _clear_prefix(services: Services, limit: int, skip: int = 0) -> int:
@@ -333,7 +398,10 @@ def _is_emptied(services: Services, doomed: Doomed, limit: int) -> bool:
     """Delete some records, and return whether none is left."""
     if doomed.alias_accessor:
         identities = Identities(services.area(AREA_IDENTITY), services.random, services.now_ns)
-        return identities.mount_removed(doomed.alias_accessor, min(limit, CLEARED_MAX)) == 0
+        return (
+            services.namespace.is_deleting
+            or identities.mount_removed(doomed.alias_accessor, min(limit, CLEARED_MAX)) == 0
+        )
     return services.mount_storage(doomed.mount_uuid).directory.walk_delete(doomed.path, limit=limit)
 
 

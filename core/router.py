@@ -6,6 +6,7 @@ from conclave.core.contract import MountInfo
 from conclave.core.errors import NotFound
 from conclave.core.locations import Location
 from conclave.core.mounts import FIXED_PATHS, Mount
+from conclave.core.namespaces import ROOT_NAMESPACE, Namespace
 
 
 class Router:
@@ -53,19 +54,19 @@ class Router:
         mounts: dict[str, Mount | None] = {**self._by_path, **changes}
         return Router(mount for mount in mounts.values() if mount is not None)
 
-    def locate(self, path: str) -> Location:
-        """Return the location of a path ("secret/data/app").
+    def locate(self, path: str, namespace: Namespace = ROOT_NAMESPACE) -> Location:
+        """Return the location of a path ("secret/data/app") in the namespace of these mounts.
 
         The path of a mount itself may lack its slash ("secret").
         """
-        found = Location(path)
+        found = Location(path, None, "", namespace)
         end = -1
         for _ in range(self._segments_max):
             end = path.find("/", end + 1)
             prefix = path[: end + 1] if end >= 0 else path + "/"
             mount = self._by_path.get(prefix)
             if mount is not None:
-                found = Location(path, mount, path[len(prefix) :])
+                found = Location(path, mount, path[len(prefix) :], namespace)
             if end < 0:
                 break
         return found

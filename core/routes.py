@@ -4,11 +4,17 @@ It contains the committed mounts; the feed reports changes. A transaction that s
 own router, with those mounts replaced.
 """
 
-from collections.abc import Iterable
+from collections import OrderedDict
+from collections.abc import Callable, Iterable
+from typing import Final
 
 from conclave.core.mounts import Mount, MountTable, record_name
 from conclave.core.router import Router
 from conclave.core.services import AREA_MOUNTS, Services
+from conclave.storage.overlay import Overlay
+
+NAMESPACES_MAX: Final = 2048
+"""Limit of the namespaces with a cached router: about 10 KB each, with a few mounts."""
 
 
 class Routes:
@@ -57,6 +63,33 @@ class Routes:
             elif key in self._paths:
                 found[self._paths[key]] = None
         return found
+
+
+class NamespaceRoutes:
+    """The routers of recently used namespaces below the root; each is built at its first request."""
+
+    def __init__(self) -> None:
+        self._known: OrderedDict[str, tuple[Routes, Callable[[], None]]] = OrderedDict()
+
+    def router(self, services: Services, overlay: Overlay) -> Router:
+        """Return a router with the mounts of a namespace, as seen by the transaction of `services`."""
+        uuid = services.namespace.uuid
+        if uuid not in self._known:
+            if len(self._known) >= NAMESPACES_MAX:
+                self._drop_oldest()
+            routes, area = Routes(), services.area(AREA_MOUNTS).directory.id
+            self._known[uuid] = routes, overlay.subscribe(area, lambda _index, key: routes.mount_changed(key))
+        self._known.move_to_end(uuid)
+        return self._known[uuid][0].router(services)
+
+    def clear(self) -> None:
+        """Drop all routers."""
+        while self._known:
+            self._drop_oldest()
+
+    def _drop_oldest(self) -> None:
+        _, (_, unsubscribe) = self._known.popitem(last=False)
+        unsubscribe()
 
 
 def new_router(services: Services) -> Router:

@@ -10,6 +10,7 @@ begun but not answered is revoked at once, and again when no operation can be in
 execute a failed leader's request late.
 
 Area `held-leases`: `<name of a token>/<last part of a lease id>` the ids of the leases that end with a token.
+It is in the token's namespace, which may be above that of the lease. All namespaces share `unborn-leases`.
 """
 
 from collections.abc import Iterable
@@ -23,14 +24,15 @@ from conclave.core.crypto import new_base62
 from conclave.core.durations import NANOSECONDS
 from conclave.core.errands import Errand, ErrandKind, Errands
 from conclave.core.errors import InvalidRequest, Unavailable
-from conclave.core.leases import ID_CHARACTERS, LeaseKind, LeaseRecord, leases_of
+from conclave.core.leases import ID_CHARACTERS, LeaseKind, LeaseRecord, leases_of, postpone
 from conclave.core.lifetimes import Lifetime, lifetime
 from conclave.core.locations import Location
-from conclave.core.services import Services
+from conclave.core.namespaces import namespace_id_in, qualified
+from conclave.core.records import Records
+from conclave.core.services import AREA_HELD, Services
 from conclave.core.tokens import USES_SPENT, TokenRecord
 
 AREA_UNBORN: Final = "unborn-leases"
-AREA_HELD: Final = "held-leases"
 SETTLE_SECONDS: Final = CALL_SECONDS_MAX + 2
 """How long after its beginning the secret of a lease can still be created."""
 LAST_USE: Final = "a token with one use left cannot get credentials, because they would end with it"
@@ -76,7 +78,7 @@ def new_lease(
         expires_ns = min(lives.expires_ns, token.expires_ns)
         lives = Lifetime((expires_ns - now_ns) // NANOSECONDS, expires_ns, lives.warnings)
     record = LeaseRecord(
-        id=f"{location.path}/{new_base62(services.random, ID_CHARACTERS)}",
+        id=qualified(f"{location.path}/{new_base62(services.random, ID_CHARACTERS)}", services.namespace.id),
         kind=LeaseKind.SECRET,
         issued_ns=now_ns,
         expires_ns=lives.expires_ns,
@@ -99,7 +101,9 @@ def begin(services: Services, record: LeaseRecord) -> None:
         TooManyRequests: its quota is full.
     """
     leases_of(services).quotas.check_room(record.path)
-    services.area(AREA_UNBORN).put(last_part(record.id), record)
+    if services.cipher is not None:
+        record = msgspec.structs.replace(record, data=services.cipher.encrypt(record.id.encode(), record.data))
+    services.root.area(AREA_UNBORN).put(last_part(record.id), record)
 
 
 def make_live(services: Services, lease: Lease) -> None:
@@ -109,7 +113,7 @@ def make_live(services: Services, lease: Lease) -> None:
         Unavailable: it no longer exists.
         TooManyRequests: other requests have filled its quota since it was begun.
     """
-    unborn = services.area(AREA_UNBORN)
+    unborn = services.root.area(AREA_UNBORN)
     record = unborn.get(last_part(lease.lease_id), LeaseRecord)
     if record is None or record.id != lease.lease_id:
         raise Unavailable(LOST)
@@ -117,14 +121,21 @@ def make_live(services: Services, lease: Lease) -> None:
     if lease.expires_ns < record.expires_ns:
         seconds = max(0, lease.expires_ns - record.issued_ns) // NANOSECONDS
         record = msgspec.structs.replace(record, expires_ns=lease.expires_ns, ttl_seconds=seconds)
-    register(services, record)
+    register(services, opened(services, record))
+
+
+def opened(services: Services, unborn: LeaseRecord) -> LeaseRecord:
+    """Return a lease that was begun with the engine's data in clear."""
+    if services.cipher is None:
+        return unborn
+    return msgspec.structs.replace(unborn, data=services.cipher.decrypt(unborn.id.encode(), unborn.data))
 
 
 def register(services: Services, record: LeaseRecord) -> None:
     """Store an active lease."""
     leases_of(services).register(record)
     if record.token:
-        services.area(AREA_HELD).put(f"{record.token}/{last_part(record.id)}", record.id.encode())
+        _held(services, record).put(f"{record.token}/{last_part(record.id)}", record.id.encode())
 
 
 def as_answered(record: LeaseRecord, now_ns: int) -> Lease:
@@ -170,10 +181,12 @@ def end_held(services: Services, token: str, limit: int) -> int:
     held = services.area(AREA_HELD)
     names, _ = held.directory.list_piece(token, limit=limit)
     for name in names:
-        lease_id = held.get(f"{token}/{name}")
-        record = None if lease_id is None else leases_of(services).lookup(lease_id.decode())
-        if record is not None:
-            end(services, record)
+        lease_id = (held.get(f"{token}/{name}") or b"").decode()
+        home = services.home_of(lease_id)
+        if home is not None and home.is_sealed:
+            postpone(home, lease_id)
+        elif home is not None and (record := leases_of(home).lookup(lease_id)) is not None:
+            end(home, record)
         held.delete(f"{token}/{name}")
     return len(names)
 
@@ -190,7 +203,7 @@ def undo_unborn(services: Services, names: Iterable[str]) -> list[Errand]:
         services: in a transaction that writes.
         names: the last parts of the leases' ids; active leases are ignored.
     """
-    unborn = services.area(AREA_UNBORN)
+    unborn = services.root.area(AREA_UNBORN)
     planned: list[Errand] = []
     for name in names:
         record = unborn.get(name, LeaseRecord)
@@ -216,7 +229,12 @@ def renewed(lease: HeldLease, mount: MountInfo, terms: Terms, now_ns: int) -> Li
 
 def _let_go(services: Services, record: LeaseRecord) -> None:
     if record.token:
-        services.area(AREA_HELD).delete(f"{record.token}/{last_part(record.id)}")
+        _held(services, record).delete(f"{record.token}/{last_part(record.id)}")
+
+
+def _held(services: Services, record: LeaseRecord) -> Records:
+    home = services.above(namespace_id_in(record.token)) if services.namespace.id else services
+    return home.area(AREA_HELD)
 
 
 def last_part(lease_id: str) -> str:

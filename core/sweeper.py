@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 
 from conclave.core.contract import Engine
 from conclave.core.durations import NANOSECONDS
+from conclave.core.mount_homes import AREA_HOMES, SWEPT, home_of_mount
 from conclave.core.mounts import Mount
 from conclave.core.services import AREA_MOUNTS, Services
 
@@ -43,6 +44,7 @@ class Sweeper:
     def __init__(self, now_ns: int) -> None:
         self._places: list[_Place] = []
         self._mounts_cursor: bytes | None = None  # None: no round in progress; empty: all mounts were found
+        self._homes_cursor: bytes | None = None  # the same for the mounts in other namespaces
         self._started_ns = 0
         self._next_ns = now_ns + PAUSE_SECONDS * NANOSECONDS
 
@@ -57,7 +59,9 @@ class Sweeper:
             return self._find_mounts(services, b"")
         if self._mounts_cursor:
             return self._find_mounts(services, self._mounts_cursor)
-        self._mounts_cursor = None
+        if self._homes_cursor != b"":
+            return self._find_in_namespaces(services, self._homes_cursor or b"")
+        self._mounts_cursor = self._homes_cursor = None
         rest_ns = max(PAUSE_SECONDS * NANOSECONDS, REST_FACTOR * (services.now_ns - self._started_ns))
         self._next_ns = services.now_ns + rest_ns
         return 0
@@ -66,15 +70,32 @@ class Sweeper:
         """Find the next mounts with an engine that has records to sweep."""
         area = services.area(AREA_MOUNTS)
         names, self._mounts_cursor = area.directory.list_piece("", cursor, limit=MOUNTS_MAX)
-        for mount in filter(None, (area.get(name, Mount) for name in names)):
+        for name in names:
+            self._add(services, area.get(name, Mount))
+        return 1 + len(names)
+
+    def _find_in_namespaces(self, services: Services, cursor: bytes) -> int:
+        """Find the next such mounts below the root namespace; only namespaces with such records are opened."""
+        homes = services.area(AREA_HOMES)
+        uuids, self._homes_cursor = homes.directory.list_piece(SWEPT, cursor, limit=MOUNTS_MAX)
+        for uuid in uuids:
+            directory = homes.get(SWEPT + uuid)
+            if directory and services.mount_storage(uuid).exists(directory.decode()):
+                self._add(services, home_of_mount(services, uuid).router.by_uuid.get(uuid))
+        return 1 + len(uuids)
+
+    def _add(self, services: Services, mount: Mount | None) -> None:
+        if mount is not None:
             engine = (services.methods if mount.is_auth else services.engines).get(mount.engine_key)
             if engine is not None and engine.swept:
                 self._places.append(_Place(engine, mount.uuid, engine.swept))
-        return 1 + len(names)
 
     def _sweep(self, services: Services, limit: int) -> int:
         place = self._places.pop()
-        storage = services.mount_storage(place.mount_uuid)
+        home = home_of_mount(services, place.mount_uuid)
+        if home.is_sealed or place.mount_uuid not in home.router.by_uuid:
+            return 1
+        storage = home.mount_storage(place.mount_uuid)
         names, cursor = storage.directory.list_piece(place.path, place.cursor, limit=limit)
         if cursor:
             self._places.append(place._replace(cursor=cursor))

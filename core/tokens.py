@@ -10,6 +10,7 @@ indexes: accessor → name, and parent → children. A batch token has no record
   have become orphans.
 * One record, `ended-prefixes`, ends all tokens of a mount at once: every token that was issued before its time, with a lease
   below its prefix, is invalid.
+* A token's parent may be in a namespace above. The index of children is always in the parent's namespace.
 
 Area `tokens`: `<name>` the records, `accessor/<accessor>`, `child/<parent>/<name>`, `ending/<name>` tokens to delete,
 `ended-prefixes`.
@@ -29,6 +30,8 @@ from conclave.core.contract import Storage, TokenView
 from conclave.core.crypto import Random, hash_text, new_base62
 from conclave.core.durations import NANOSECONDS
 from conclave.core.errors import InvalidRequest
+from conclave.core.namespace_storage import NamespaceRecords, namespace_id_of
+from conclave.core.namespaces import namespace_id_in, qualified
 from conclave.core.policies import DEFAULT, ROOT
 from conclave.core.records import Records
 from conclave.storage.barrier import Barrier
@@ -59,7 +62,7 @@ USES_SPENT: Final = -1
 class TokenRecord(Struct, array_like=True, frozen=True):
     """A stored token. New fields go last, with defaults."""
 
-    name: str  # hash of the token, 64 hex digits; empty for a batch token
+    name: str  # hash of the token, 64 hex digits, and its suffix; empty for a batch token
     accessor: str
     policies: list[str]
     path: str  # of its creation: "auth/token/create"
@@ -82,6 +85,7 @@ class TokenRecord(Struct, array_like=True, frozen=True):
     max_ttl_seconds: int = 0  # its maximum age with renewals; 0: the system's
     has_lease: bool = False  # even without an expiry; tokens of release 0.1.0 without one have none
     evidence: str = ""  # confidential data of the auth method, for renewals
+    namespace_id: str = ""
 
     @property
     def is_root(self) -> bool:
@@ -205,7 +209,9 @@ class Tokens:
         if not text or len(text) > TEXT_CHARACTERS_MAX:
             return None
         if text.startswith(BATCH_PREFIX):
-            return self._open_batch(text)
+            namespace_id = namespace_id_of(storage)
+            record = self._open_batch(text.removesuffix(qualified("", namespace_id)))
+            return record if record is not None and record.namespace_id == namespace_id else None
         return storage.recall(name_of(text), TokenRecord)
 
     def lookup_accessor(self, storage: Storage, accessor: str, now_ns: int) -> TokenRecord | None:
@@ -289,11 +295,12 @@ class Tokens:
             InvalidRequest: the token already exists, or the chain of parents is too long.
         """
         is_batch = token_type == BATCH
+        namespace_id = namespace_id_of(storage)
         if not is_batch and not text:
-            text = SERVICE_PREFIX + new_base62(self._random, TEXT_CHARACTERS)
+            text = SERVICE_PREFIX + qualified(new_base62(self._random, TEXT_CHARACTERS), namespace_id)
         record = TokenRecord(
             name="" if is_batch else name_of(text),
-            accessor="" if is_batch else new_base62(self._random, TEXT_CHARACTERS),
+            accessor="" if is_batch else qualified(new_base62(self._random, TEXT_CHARACTERS), namespace_id),
             policies=list(policies),
             path=path,
             created_ns=now_ns,
@@ -313,11 +320,13 @@ class Tokens:
             max_ttl_seconds=max_ttl_seconds,
             has_lease=not (ttl_seconds or is_batch or path == FIRST_ROOT_PATH),
             evidence="" if is_batch else evidence,
+            namespace_id=namespace_id,
         )
         _check_size(record)
         _check_chain(storage, record)
         if is_batch:
             text = BATCH_PREFIX + base64.urlsafe_b64encode(self._sealer.seal(_encode(record))).rstrip(b"=").decode()
+            text = qualified(text, namespace_id)
             if len(text) > TEXT_CHARACTERS_MAX:
                 raise InvalidRequest(
                     f"a batch token with so many policies or so much metadata has {len(text)} characters; the most is "
@@ -329,7 +338,7 @@ class Tokens:
         storage.put(record.name, record)
         storage.put(f"accessor/{record.accessor}", record.name.encode())
         if parent:
-            storage.put(f"child/{parent}/{record.name}", b"")
+            _home(storage, parent).put(f"child/{parent}/{record.name}", b"")
         return text, record
 
     # -- changing --
@@ -359,7 +368,7 @@ class Tokens:
         storage.delete(record.name)
         storage.delete(f"accessor/{record.accessor}")
         if record.parent:
-            storage.delete(f"child/{record.parent}/{record.name}")
+            _home(storage, record.parent).delete(f"child/{record.parent}/{record.name}")
         if storage.directory.exists(f"child/{record.name}/"):
             storage.put(f"ending/{record.name}", b"")
 
@@ -371,7 +380,7 @@ class Tokens:
 
     def make_orphan(self, storage: Storage, name: str, parent: str) -> None:
         """Detach a child from its parent."""
-        storage.delete(f"child/{parent}/{name}")
+        _home(storage, parent).delete(f"child/{parent}/{name}")
         child = storage.get(name, TokenRecord)
         if child is not None:
             storage.put(name, msgspec.structs.replace(child, parent=""))
@@ -386,8 +395,17 @@ class Tokens:
 
 
 def name_of(text: str) -> str:
-    """Return the name of a token's record: a hash of the token."""
-    return hash_text(text, "conclave-token")
+    """Return the name of a token's record: a hash of the token, and the token's suffix."""
+    name = hash_text(text, "conclave-token")
+    namespace_id = namespace_id_in(text)
+    return f"{name}.{namespace_id}" if namespace_id else name
+
+
+def _home(storage: Storage, parent: str) -> Storage:
+    """Return the directory with the record of a token's parent."""
+    if isinstance(storage, NamespaceRecords) and namespace_id_in(parent) != storage.namespace_id:
+        return storage.above(namespace_id_in(parent))
+    return storage
 
 
 def is_good(storage: Storage, record: TokenRecord, now_ns: int) -> bool:
@@ -400,6 +418,9 @@ def is_good(storage: Storage, record: TokenRecord, now_ns: int) -> bool:
             return False
         if not record.parent:
             return True
+        if record.namespace_id:
+            storage = _home(storage, record.parent)
+            ended = storage.recall(ENDED_PREFIXES, EndedPrefixes)
         parent = storage.recall(record.parent, TokenRecord)
         if parent is None or parent.created_ns > record.created_ns:  # the latter: another token with the same text
             return False
@@ -435,7 +456,7 @@ def _check_chain(storage: Storage, record: TokenRecord) -> None:
     length = 1
     parent = record.parent
     while parent:
-        above = storage.recall(parent, TokenRecord)
+        above = _home(storage, parent).recall(parent, TokenRecord)
         parent = above.parent if above is not None else ""
         length += 1
     if length >= ANCESTORS_MAX:

@@ -15,7 +15,8 @@ from conclave.core.audit_records import Subject
 from conclave.core.contract import Request, Response
 from conclave.core.errors import RequestError, forget_frames
 from conclave.core.outcomes import Outcome
-from conclave.core.pipeline import Pipeline, Plan
+from conclave.core.pipeline import Pipeline
+from conclave.core.plans import Plan
 from conclave.core.services import Services
 from conclave.core.tokens import TokenRecord
 
@@ -70,11 +71,11 @@ class Trail:
         plan, request, services: the request, within its transaction.
     """
 
-    __slots__ = ("_auditor", "_is_admitted", "_pipeline", "_plan", "_request", "_services", "_subject")
+    __slots__ = ("_admission", "_auditor", "_is_admitted", "_plan", "_request", "_services", "_subject")
 
     def __init__(self, auditor: Auditor, pipeline: Pipeline, plan: Plan, request: Request, services: Services) -> None:
         self._auditor = auditor
-        self._pipeline = pipeline
+        self._admission = pipeline.admission
         self._plan = plan
         self._request = request
         self._services = services
@@ -89,10 +90,10 @@ class Trail:
             NeedsLeader: only the leader can check it; nothing was recorded.
         """
         try:
-            token = self._pipeline.admit(self._plan, self._request, self._services)
+            token = self._admission.admit(self._plan, self._request, self._services)
         except RequestError as error:
             if not self._auditor.is_idle:
-                known = self._pipeline.known_token(self._plan, self._request, self._services)
+                known = self._admission.known_token(self._plan, self._request, self._services)
                 self._auditor.refused(self._subject_of(known), error)
             raise
         self._is_admitted = True
@@ -130,4 +131,4 @@ class Trail:
         return outcome
 
     def _subject_of(self, token: TokenRecord | None) -> Subject:
-        return self._pipeline.subject(self._plan, self._request, self._services, token)
+        return self._admission.subject(self._plan, self._request, self._services, token)

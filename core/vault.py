@@ -24,6 +24,7 @@ from urllib.parse import quote, urlencode
 
 from conclave.cluster.errors import ClusterError, NoQuorum, NotLeader
 from conclave.cluster.replica import Membership, Peers, Replica, Standing
+from conclave.core.admission import NeedsLeader
 from conclave.core.audit import Auditor, AuditTable
 from conclave.core.background import Background
 from conclave.core.bodies import FIELDS_BYTES_MAX
@@ -42,12 +43,23 @@ from conclave.core.execution import Execution
 from conclave.core.forwarding import NO_LEADER, UNKNOWN_OUTCOME, Forwarder, Reply
 from conclave.core.http_rules import OWN_HEADERS, HttpRules
 from conclave.core.keys import Keys
+from conclave.core.namespace_keys import NamespaceKeys
 from conclave.core.outcomes import Outcome
 from conclave.core.pacing import Pacer
-from conclave.core.pipeline import NeedsLeader, Pipeline, Plan
+from conclave.core.pipeline import Pipeline
+from conclave.core.plans import Plan
 from conclave.core.quotas import RateLimiter, RateLimitTable
 from conclave.core.scrubber import Scrubber
-from conclave.core.services import AREA_AUDIT, AREA_MOUNTS, AREA_QUOTAS, AREA_SETTINGS, Services, area_id
+from conclave.core.services import (
+    AREA_AUDIT,
+    AREA_MOUNTS,
+    AREA_NAMESPACES,
+    AREA_QUOTAS,
+    AREA_SETTINGS,
+    AREA_UNSEALED,
+    Services,
+    area_id,
+)
 from conclave.core.settings import Settings
 from conclave.core.slowness import Place, Slowness
 from conclave.core.store import Store
@@ -109,6 +121,7 @@ class Vault:
         self.background = Background(self)
         self.errands = ErrandRunner(self)
         self.scrubber = Scrubber(self)
+        self.namespace_keys = NamespaceKeys(self)
         self.auditor = Auditor(forbidden_folders, store.now_ns)
         self.rate_limiter = RateLimiter()
         self.http_rules = HttpRules()
@@ -147,6 +160,10 @@ class Vault:
         self._follow(keys, AREA_QUOTAS, self._use_rate_limits)
         self._follow(keys, AREA_SETTINGS, self._use_settings)
         self._follow(keys, AREA_MOUNTS, self._use_mounts)
+        self._follow(keys, AREA_NAMESPACES, self._use_mounts)
+        unsealed = area_id(keys.barrier, AREA_UNSEALED)
+        self._unsubscribe.append(self.store.overlay.subscribe(unsealed, self.namespace_keys.record_changed))
+        self.namespace_keys.fetch()
         self.scrubber.start()
         log.info("unsealed")
         self.on_sealed_changed()
@@ -159,6 +176,7 @@ class Vault:
         self.background.stop()
         self.errands.stop()
         self.scrubber.stop()
+        self.namespace_keys.forget()
         self.active_since_ns = None
         self.keys = None
         self.on_standby()
@@ -203,10 +221,13 @@ class Vault:
 
     def _use_mounts(self, keys: Keys) -> None:
         try:
-            router = self.services(keys, self.store.reading()).router
-            self.http_rules.passed_headers = OWN_HEADERS | router.passed_headers()
+            services = self.services(keys, self.store.reading())
+            router, below = services.router, services.namespaces
+            self.http_rules.passed_headers = OWN_HEADERS | router.passed_headers() | below.passed_headers()
             engines = filter(None, map(self.pipeline.engine_of, router.mounts))
-            self.http_rules.wants_certificates = any(engine.reads_certificates for engine in engines)
+            self.http_rules.wants_certificates = below.wants_certificates or any(
+                each.reads_certificates for each in engines
+            )
         except StorageError as error:  # see above; the old ones remain
             self.failure(error)
 
@@ -239,6 +260,7 @@ class Vault:
             self._use_rate_limits(self.keys)
             self._use_settings(self.keys)
             self._use_mounts(self.keys)
+            self.namespace_keys.state_replaced()
             self.scrubber.start()
         if self.active_since_ns is not None:
             self.background.start()  # restart, because the next expiry belongs to the old state
@@ -250,6 +272,7 @@ class Vault:
             self.active_since_ns = self.store.now_ns()
             self.background.start()
             self.errands.start()
+            self.namespace_keys.fetch()
             log.info("active")
             self.on_active()
         elif not self.is_active and self.active_since_ns is not None:
@@ -290,10 +313,9 @@ class Vault:
                 self._answer(request, result, done)
             return
         keys = self.serving_keys()
-        services = self.services(keys, self.store.reading())
+        plan, routed, services = self.pipeline.route(request, self.services(keys, self.store.reading()))
         if self.rate_limiter.has_limits:
-            done = _with_headers(done, self._within_limits(request, services))
-        plan = self.pipeline.plan(request, services)
+            done = _with_headers(done, self._within_limits(plan, routed, services))
         if plan.is_local and not plan.is_authenticated:
             result = self.pipeline.perform(plan, request, services, None)
             assert isinstance(result, Response), "unauthenticated operations on a node never wait"
@@ -306,7 +328,7 @@ class Vault:
             self._write(request, done)
         elif self.replica.has_lease():
             self._pacer.last_read_ns = services.now_ns
-            outcome = self._try_read(plan, request, services)
+            outcome = self._try_read(plan, routed, services)
             if outcome is None:
                 self._write(request, done)
             elif not isinstance(outcome, (Response, RequestError)):
@@ -318,20 +340,19 @@ class Vault:
         else:
             self._read_later(request, done)
 
-    def _within_limits(self, request: Request, services: Services) -> Mapping[str, str]:
+    def _within_limits(self, plan: Plan, request: Request, services: Services) -> Mapping[str, str]:
         """Count a request, and return headers with the client's remaining rate.
 
         Raises:
             TooManyRequests: the address has exceeded its limit.
         """
-        role = self.pipeline.login_role(request, services) if self.rate_limiter.has_roles else ""
+        role = self.pipeline.login_role(plan, request, services) if self.rate_limiter.has_roles else ""
         try:
             return self.rate_limiter.admit(request, services.now_ns, role)
         except TooManyRequests as error:
             if self.rate_limiter.settings.is_refusal_audited and not self.auditor.is_idle:
-                plan = self.pipeline.plan(request, services)
-                token = self.pipeline.known_token(plan, request, services)
-                self.auditor.request(self.pipeline.subject(plan, request, services, token), error)
+                token = self.pipeline.admission.known_token(plan, request, services)
+                self.auditor.request(self.pipeline.admission.subject(plan, request, services, token), error)
             raise
 
     def _if_led(self, request: Request, done: Done) -> Done:
@@ -503,14 +524,14 @@ class Vault:
         """Answer after a barrier; plan again, because mounts and tokens may have changed."""
         try:
             services = self.services(self.serving_keys(), self.store.reading())
-            plan = self.pipeline.plan(request, services)
+            plan, routed, services = self.pipeline.route(request, services)
         except RequestError as error:
             done(error)
             return
         except Exception as error:  # noqa: BLE001  # as in handle(): the other reads that wait must get their answers, too
             done(self.failure(error))
             return
-        outcome = None if plan.writes else self._try_read(plan, request, services)
+        outcome = None if plan.writes else self._try_read(plan, routed, services)
         if outcome is None:
             self._write(request, done)
         else:

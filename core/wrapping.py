@@ -17,8 +17,9 @@ from conclave.core.contract import Auth, Lease, Request, Response, WrapInfo
 from conclave.core.cubbyholes import cubbyhole_of
 from conclave.core.errors import InvalidRequest, PermissionDenied
 from conclave.core.mounts import CUBBYHOLE_PATH, MountTable
+from conclave.core.namespace_routing import UNWRAPPING_PATHS, check_open
 from conclave.core.outcomes import json_text
-from conclave.core.privileged import RESPONSE_WRAPPING, VaultContext
+from conclave.core.privileged import RESPONSE_WRAPPING, VaultContext, find_token
 from conclave.core.records import Records
 from conclave.core.revocation import register_token, revoke_token, tokens_of
 from conclave.core.services import AREA_MOUNTS, AREA_TOKENS, Services
@@ -126,8 +127,8 @@ def unwrap(ctx: VaultContext, text: str = "") -> Response:
     Raises:
         InvalidRequest: it is not a wrapping token, or the answer was already unwrapped.
     """
-    record = _find(ctx, text)
-    wrapped = msgspec.json.decode(_take(ctx.services, record), type=_Wrapped)
+    home, record = _find(ctx, text)
+    wrapped = msgspec.json.decode(_take(home, record), type=_Wrapped)
     lease = Lease(wrapped.lease_id, wrapped.lease_duration, wrapped.renewable)
     return Response(
         data=None if bytes(wrapped.data) == b"null" else wrapped.data,
@@ -150,10 +151,10 @@ def rewrap(ctx: VaultContext, text: str = "") -> Response:
     Raises:
         InvalidRequest: as for `unwrap`.
     """
-    record = _find(ctx, text)
-    info = _info(ctx.services, record)
-    text_of_answer = _take(ctx.services, record)
-    moved = _put_away(ctx.services, text_of_answer, ttl_seconds=info.creation_ttl, creation_path=info.creation_path)
+    home, record = _find(ctx, text)
+    info = _info(home, record)
+    text_of_answer = _take(home, record)
+    moved = _put_away(home, text_of_answer, ttl_seconds=info.creation_ttl, creation_path=info.creation_path)
     return Response(wrap_info=moved)
 
 
@@ -166,19 +167,24 @@ def lookup(ctx: VaultContext, text: str = "") -> dict[str, Any]:
     """
     if not text and not ctx.request.token:
         raise PermissionDenied(NOTHING_GIVEN)
-    return msgspec.to_builtins(_info(ctx.services, _find(ctx, text)))  # type: ignore[no-any-return]  # a Struct gives a dict
+    return msgspec.to_builtins(_info(*_find(ctx, text)))  # type: ignore[no-any-return]  # a Struct gives a dict
 
 
-def _find(ctx: VaultContext, text: str) -> TokenRecord:
+def _find(ctx: VaultContext, text: str) -> tuple[Services, TokenRecord]:
+    """Return the namespace and the record of a wrapping token; its holder can open it from any namespace."""
     used = ctx.token_record
     if used is not None and text in ("", ctx.request.token):
         record: TokenRecord | None = used  # its only use is in progress
     else:
         wanted = text or ctx.request.token
-        record = tokens_of(ctx.services).lookup(ctx.services.area(AREA_TOKENS), wanted, ctx.now_ns)
+        record = find_token(ctx.services, wanted)
     if record is None or record.policies != [RESPONSE_WRAPPING]:
         raise InvalidRequest(NOT_VALID)
-    return record
+    home = ctx.services.above(record.namespace_id)
+    check_open(home)
+    if home.namespace.seal_ids and ctx.request.path in UNWRAPPING_PATHS:
+        ctx.keep_answer_out_of_log()
+    return home, record
 
 
 def _take(services: Services, record: TokenRecord) -> str:

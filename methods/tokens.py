@@ -9,7 +9,7 @@ from typing import Annotated, Any, Final, cast
 
 from msgspec import Meta, Struct
 
-from conclave.core import token_renewal
+from conclave.core import privileged, token_renewal
 from conclave.core.contract import Context, Engine, Later, Response, Step, TokenParameters, operation
 from conclave.core.durations import NANOSECONDS, Seconds, parse_seconds
 from conclave.core.errors import InvalidRequest, NotFound, PermissionDenied, unsupported_path
@@ -294,6 +294,8 @@ def _create_once_free(
     ctx: VaultContext, body: Create, *, is_orphan: bool, path: str, role: TokenRole | None = None
 ) -> token_renewal.Answer:
     """Create a token, after removing the remains of an earlier one with the same chosen id."""
+    if body.id and ctx.services.namespace.id:
+        raise InvalidRequest("token IDs can only be manually specified in the root namespace")
     name = name_of(body.id) if body.id else ""
     if not name or not is_clearing_token(ctx.services, name):
         return _create(ctx, body, is_orphan=is_orphan, path=path, role=role)
@@ -327,10 +329,15 @@ def _create(ctx: VaultContext, body: Create, *, is_orphan: bool, path: str, role
     parent = _used(ctx)
     _check_parent(parent)
     token_type = _check_fields(body, role)
-    has_sudo = _has_sudo(ctx)
+    has_sudo = privileged.has_sudo(ctx)
+    is_from_above = parent.namespace_id != ctx.services.namespace.id
+    if is_from_above and not has_sudo:
+        raise InvalidRequest("root or sudo privileges required to directly generate a token in a child namespace")
     _check_rights(body, role, has_sudo=has_sudo)
     policies = _policies(parent, body, role, has_sudo=has_sudo)
     is_root = ROOT in policies
+    if is_root and is_from_above:
+        raise InvalidRequest("root tokens may not be created from a parent namespace")
     if token_type == BATCH and is_root:
         raise InvalidRequest("batch tokens cannot be root tokens")
     warnings = [_ROLE_DECIDES] if role is not None and body.no_parent and not role.is_orphan else []
@@ -358,7 +365,7 @@ def _create(ctx: VaultContext, body: Create, *, is_orphan: bool, path: str, role
         is_renewable=_is_renewable(body, role) and token_type == SERVICE,
         display_name=_display_name(body.display_name),
         meta=body.meta or None,
-        entity_id=_entity_id(ctx, body, role, parent.entity_id if parent_name else ""),
+        entity_id=_entity_id(ctx, body, role, parent.entity_id if parent_name and not is_from_above else ""),
         role=role.name if role is not None else "",
         bound_cidrs=_bound_cidrs(role, parent if parent_name else None) if lived.expires_ns else [],
         text=body.id if token_type == SERVICE else "",
@@ -435,12 +442,6 @@ def _check_rights(body: Create, role: TokenRole | None, *, has_sudo: bool) -> No
         raise InvalidRequest("root or sudo privileges required to create orphan token")
     if _positive("period", body.period):
         raise InvalidRequest("root or sudo privileges required to create periodic token")
-
-
-def _has_sudo(ctx: VaultContext) -> bool:
-    acl = ctx.acl
-    assert acl is not None, "these operations are authenticated"
-    return not {"root", "sudo"}.isdisjoint(acl.capabilities(ctx.request.path))
 
 
 def _policies(parent: TokenRecord, body: Create, role: TokenRole | None, *, has_sudo: bool) -> list[str]:
@@ -556,7 +557,10 @@ def _describe(ctx: VaultContext, record: TokenRecord, text: str) -> Response:
         data["role"] = record.role
     if record.bound_cidrs:
         data["bound_cidrs"] = record.bound_cidrs
-    identity_policies = rights_of(ctx.services, record.entity_id).policies
+    home = ctx.services.above(record.namespace_id)
+    if record.namespace_id:
+        data["namespace_path"] = home.namespace.path
+    identity_policies = rights_of(home, record.entity_id).policies
     if identity_policies:
         data["identity_policies"] = list(identity_policies)
     return Response(data)

@@ -55,7 +55,7 @@ class AliasOperations(Engine):
         alias = identities(ctx).alias(alias_id)
         if alias is None:
             raise NotFound
-        return Response(described_alias(alias, auth_mounts(ctx)) | {"namespace_id": "root"})
+        return Response(described_alias(alias, auth_mounts(ctx)) | {"namespace_id": ctx.services.namespace.shown_id})
 
     @operation("alias/id/{alias_id}", update=WriteAlias)
     @operation("entity-alias/id/{alias_id}", update=WriteAlias)

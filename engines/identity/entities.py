@@ -11,6 +11,7 @@ from conclave.core.contract import Engine, Later, Response, operation
 from conclave.core.errors import InvalidRequest
 from conclave.core.identity import Entity
 from conclave.core.mounts import Mount
+from conclave.core.namespaces import ROOT_NAME, namespace_id_in
 from conclave.core.privileged import VaultContext
 from conclave.core.timestamps import rfc3339
 from conclave.engines.identity.aliases import described_alias, place
@@ -105,7 +106,7 @@ class Entities(Records[Entity, WriteEntity]):
             "merged_entity_ids": record.merged_entity_ids or None,
             "metadata": record.metadata,
             "name": record.name,
-            "namespace_id": "root",
+            "namespace_id": namespace_id_in(record.id) or ROOT_NAME,
             "policies": record.policies,
         }
 

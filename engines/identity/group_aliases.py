@@ -43,7 +43,7 @@ class GroupAliasOperations(Engine):
         alias = group_aliases(ctx).find(alias_id)
         if alias is None:
             raise NotFound
-        return Response(described_alias(alias, auth_mounts(ctx)) | {"namespace_id": "root"})
+        return Response(described_alias(alias, auth_mounts(ctx)) | {"namespace_id": ctx.services.namespace.shown_id})
 
     @operation("group-alias/id/{alias_id}", update=WriteGroupAlias)
     def change_group_alias(self, ctx: VaultContext, alias_id: str, body: WriteGroupAlias) -> Response:

@@ -12,6 +12,7 @@ from conclave.core.errors import InvalidRequest
 from conclave.core.group_aliases import GroupAliases
 from conclave.core.groups import EXTERNAL, INTERNAL, Group
 from conclave.core.mounts import Mount
+from conclave.core.namespaces import ROOT_NAME, namespace_id_in
 from conclave.core.privileged import VaultContext
 from conclave.core.timestamps import rfc3339
 from conclave.engines.identity.aliases import described_alias, place
@@ -98,7 +99,7 @@ class Groups(Records[Group, WriteGroup]):
             "metadata": record.metadata,
             "modify_index": record.modify_index,
             "name": record.name,
-            "namespace_id": "root",
+            "namespace_id": namespace_id_in(record.id) or ROOT_NAME,
             "parent_group_ids": self.store.groups.parent_ids(record.id) or None,
             "policies": record.policies,
             "type": record.type,

@@ -12,7 +12,7 @@ from conclave.core.mfa import Enforcement
 from conclave.core.mounts import TOKEN_PATH
 from conclave.core.privileged import VaultContext
 from conclave.core.traits import check_name
-from conclave.engines.identity.records import IN_ROOT, auth_mounts, identities, listed
+from conclave.engines.identity.records import auth_mounts, identities, listed, namespace_fields
 from conclave.engines.identity.settings import Names, shown, updated
 
 
@@ -32,7 +32,7 @@ class MfaEnforcementOperations(Engine):
     @operation("mfa/login-enforcement", list=True)
     def list_enforcements(self, ctx: VaultContext) -> Response:
         """List the enforcements, with their settings."""
-        return listed({name: _described(name, each) for name, each in identities(ctx).mfa.enforcements().items()})
+        return listed({name: _described(ctx, name, each) for name, each in identities(ctx).mfa.enforcements().items()})
 
     @operation("mfa/login-enforcement/{name}", read=True)
     def read_enforcement(self, ctx: VaultContext, name: str) -> Response:
@@ -40,7 +40,7 @@ class MfaEnforcementOperations(Engine):
         enforcement = identities(ctx).mfa.enforcements().get(name)
         if enforcement is None:
             raise NotFound
-        return Response(_described(name, enforcement))
+        return Response(_described(ctx, name, enforcement))
 
     @operation("mfa/login-enforcement/{name}", update=WriteEnforcement)
     def write_enforcement(self, ctx: VaultContext, name: str, body: WriteEnforcement) -> Response:
@@ -86,5 +86,5 @@ def _check(ctx: VaultContext, before: Enforcement, after: Enforcement) -> None:
                 raise InvalidRequest(f'invalid {field}: "{entry}" does not exist')
 
 
-def _described(name: str, enforcement: Enforcement) -> dict[str, Any]:
-    return shown(enforcement, WriteEnforcement) | IN_ROOT | {"id": enforcement.id, "name": name}
+def _described(ctx: VaultContext, name: str, enforcement: Enforcement) -> dict[str, Any]:
+    return shown(enforcement, WriteEnforcement) | namespace_fields(ctx) | {"id": enforcement.id, "name": name}

@@ -15,7 +15,7 @@ from conclave.core.errors import InvalidRequest, NotFound
 from conclave.core.mfa import TOTP, Authenticator, Method
 from conclave.core.one_time_codes import DIGITS, QR_PIXELS_MAX, CodeKey, qr_png
 from conclave.core.privileged import VaultContext
-from conclave.engines.identity.records import IN_ROOT, Pasted, caller, identities, listed
+from conclave.engines.identity.records import Pasted, caller, identities, listed, namespace_fields
 from conclave.engines.identity.settings import Duration, Name, shown, updated
 
 KEY_BYTES_MIN: Final = 10
@@ -94,7 +94,7 @@ class MfaMethodOperations(Engine):
     @operation("mfa/method/totp", list=True)
     def list_methods(self, ctx: VaultContext) -> Response:
         """List the MFA methods, with their settings."""
-        return listed({method.id: _described(method) for method in identities(ctx).mfa.methods().values()})
+        return listed({method.id: _described(ctx, method) for method in identities(ctx).mfa.methods().values()})
 
     @operation("mfa/method/{method_id}", read=True)
     @operation("mfa/method/totp/{method_id}", read=True)
@@ -103,7 +103,7 @@ class MfaMethodOperations(Engine):
         method = identities(ctx).mfa.methods().get(method_id)
         if method is None:
             raise NotFound
-        return Response(_described(method))
+        return Response(_described(ctx, method))
 
     @operation("mfa/method/totp/{method_id}", delete=True)
     def delete_method(self, ctx: VaultContext, method_id: str) -> Response:
@@ -145,10 +145,10 @@ def _save(ctx: VaultContext, method: Method) -> None:
     identities(ctx).mfa.set_method(method.id, method)
 
 
-def _described(method: Method) -> dict[str, Any]:
+def _described(ctx: VaultContext, method: Method) -> dict[str, Any]:
     fields = shown(method, WriteMethod)
     fields["name"] = fields.pop("method_name")
-    return fields | IN_ROOT | {"id": method.id, "type": TOTP}
+    return fields | namespace_fields(ctx) | {"id": method.id, "type": TOTP}
 
 
 def _method_for(ctx: VaultContext, body: EntitySecret) -> Method:

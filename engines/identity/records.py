@@ -28,7 +28,6 @@ from conclave.text import clean_value
 PIECE: Final = 128
 """Records read between two turns for other requests; fewer if they are large."""
 
-IN_ROOT: Final = {"namespace_id": "root", "namespace_path": ""}
 
 _IDS: Final = frozenset(
     {
@@ -207,6 +206,11 @@ def _policies(policies: list[str]) -> list[str]:
     for reserved in RESERVED.intersection(cleaned):
         raise InvalidRequest(f"policies cannot contain {reserved}")
     return cleaned
+
+
+def namespace_fields(ctx: VaultContext) -> dict[str, str]:
+    """Return the fields of an answer that name the request's namespace."""
+    return {"namespace_id": ctx.services.namespace.shown_id, "namespace_path": ctx.services.namespace.path}
 
 
 def identities(ctx: VaultContext) -> Identities:

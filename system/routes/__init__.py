@@ -10,7 +10,7 @@
     snapshots   storage/raft/snapshot                passwords  policies/password
     quotas      quotas                                  configuration  config/cors, reload, headers
     inspection  internal/inspect, raw                monitor   monitor, in-flight-req
-    mfa         mfa/validate
+    mfa         mfa/validate                            namespaces, namespace_seals  namespaces
 
 For a new topic, add a file with a class of operations, and a line in the bases of `System`.
 """
@@ -31,6 +31,8 @@ from conclave.system.routes.leases import LeaseOperations
 from conclave.system.routes.mfa import MfaOperations
 from conclave.system.routes.monitor import MonitorOperations, Watch, no_log
 from conclave.system.routes.mounts import MountOperations
+from conclave.system.routes.namespace_seals import NamespaceSealOperations
+from conclave.system.routes.namespaces import NamespaceLockOperations, NamespaceOperations
 from conclave.system.routes.passwords import PasswordOperations
 from conclave.system.routes.policies import PolicyOperations
 from conclave.system.routes.quotas import QuotaOperations
@@ -68,6 +70,9 @@ class System(
     InspectionOperations,
     MonitorOperations,
     MfaOperations,
+    NamespaceOperations,  # its paths take any name, and the paths of later classes are tried first
+    NamespaceSealOperations,
+    NamespaceLockOperations,
 ):
     """The engine of `sys/`.
 

@@ -10,9 +10,18 @@ from msgspec import Meta, Struct
 
 from conclave.core.contract import Engine, Operation, Request, Response, operation
 from conclave.core.errors import InvalidRequest
-from conclave.core.explanations import Question, explain
+from conclave.core.explanations import Explanation, Question, explain
+from conclave.core.namespaces import Namespace
 from conclave.core.policies import ROOT, ROOT_POLICY, parse_policy
-from conclave.core.privileged import Grounds, VaultContext, grounds_of, policies_of, rights_of
+from conclave.core.privileged import (
+    Grounds,
+    VaultContext,
+    find_token,
+    grounds_of,
+    is_known_to_caller,
+    policies_of,
+    rights_of,
+)
 from conclave.core.revocation import tokens_of
 from conclave.core.services import AREA_TOKENS
 from conclave.core.tokens import TokenRecord
@@ -51,18 +60,23 @@ class ExplainOperations(Engine):
         if not path:
             raise InvalidRequest("missing path")
         asked = _operation(body.operation)
-        grounds = _grounds(ctx, body)
+        grounds, home = _grounds(ctx, body)
+        whole_path = ctx.services.namespace.path + path
         filled = dict(zip((path for each in grounds.policies for path in each.templates), grounds.filled, strict=True))
         question = Question(
             grounds.policies,
-            path,
+            whole_path.removeprefix(home.path),
             asked,
             filled.get,
             ctx.now_ns,
             self._needs_sudo(ctx, path, asked),
             body.parameters or {},
         )
-        found = explain(question)
+        if whole_path.startswith(home.path):
+            found = explain(question)
+        else:
+            reason = f"the token belongs to the namespace {home.path!r}, and works only there and below"
+            found = Explanation(is_allowed=False, reason=reason, deciding=[], outranked=[])
         return Response(
             {
                 "allowed": found.is_allowed,
@@ -78,7 +92,8 @@ class ExplainOperations(Engine):
 
     def _needs_sudo(self, ctx: VaultContext, path: str, asked: Operation) -> bool:
         usual = Operation.UPDATE if asked is Operation.CREATE else asked
-        plan = self.lifecycle.vault.pipeline.plan(Request("", usual, path), ctx.services)
+        request = Request("", usual, path, namespace=ctx.services.namespace.path)
+        plan, _, _ = self.lifecycle.vault.pipeline.route(request, ctx.services.root)
         return plan.declaration is not None and plan.declaration.sudo
 
 
@@ -90,8 +105,8 @@ def _operation(name: str) -> Operation:
         raise InvalidRequest(f"unknown operation {name!r}; there are {', '.join(Operation)}") from None
 
 
-def _grounds(ctx: VaultContext, body: Explain) -> Grounds:
-    """Return the policies that apply to the caller in question."""
+def _grounds(ctx: VaultContext, body: Explain) -> tuple[Grounds, Namespace]:
+    """Return the policies that apply to the caller in question, and their namespace."""
     given = [name for name in ("token", "accessor", "entity_id") if getattr(body, name)]
     given += ["policies"] if body.policies is not None or body.document else []
     if len(given) > 1:
@@ -101,18 +116,19 @@ def _grounds(ctx: VaultContext, body: Explain) -> Grounds:
         if len(names) > POLICIES_MAX:
             raise InvalidRequest(f"at most {POLICIES_MAX} policies can be asked about at once")
         grounds = _with_root(grounds_of(ctx.services, names, ""), names)
-        return _with_document(grounds, body.document) if body.document else grounds
+        return _with_document(grounds, body.document) if body.document else grounds, ctx.services.namespace
     if body.entity_id:
         rights = rights_of(ctx.services, body.entity_id)
         if not rights.is_good:
             raise InvalidRequest("there is no such entity, or it is disabled")
-        return grounds_of(ctx.services, tuple(rights.policies), body.entity_id)
+        return grounds_of(ctx.services, tuple(rights.policies), body.entity_id), ctx.services.namespace
     record = _token(ctx, body)
-    rights = rights_of(ctx.services, record.entity_id)
+    home = ctx.services.above(record.namespace_id)
+    rights = rights_of(home, record.entity_id)
     if not rights.is_good:
         raise InvalidRequest("the token's entity is disabled or gone: every request is refused")
     names = policies_of(record, rights)
-    return _with_root(grounds_of(ctx.services, names, record.entity_id), names)
+    return _with_root(grounds_of(home, names, record.entity_id), names), home.namespace
 
 
 def _with_root(grounds: Grounds, names: Any) -> Grounds:
@@ -132,7 +148,7 @@ def _token(ctx: VaultContext, body: Explain) -> TokenRecord:
     if body.accessor:
         record = tokens.lookup_accessor(storage, body.accessor, ctx.now_ns)
     else:
-        record = tokens.lookup(storage, body.token or ctx.request.token, ctx.now_ns)
-    if record is None:
+        record = find_token(ctx.services, body.token or ctx.request.token)
+    if record is None or not is_known_to_caller(ctx, record):
         raise InvalidRequest("the token is unknown, or it has ended")
     return record

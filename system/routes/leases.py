@@ -164,7 +164,9 @@ class LeaseOperations(Engine):
         await ctx.atomically(end)  # type: ignore[arg-type]  # as above
         try:
             async with asyncio.timeout(CALL_SECONDS_MAX):
-                failed, count = await self.lifecycle.vault.errands.finish_below(prefix, ctx.now_ns)
+                failed, count = await self.lifecycle.vault.errands.finish_below(
+                    ctx.services.namespace.id, prefix, ctx.now_ns
+                )
         except TimeoutError:
             return Response(status=202, warnings=["There are many leases; their revocation goes on."])
         if failed:
@@ -229,6 +231,8 @@ def _describe(ctx: VaultContext, lease: LeaseRecord) -> dict[str, Any]:
         "renewable": lease.is_renewable and not lease.is_ending,
         "ttl": lease.ttl_left_seconds(ctx.now_ns),
     }
+    if ctx.services.namespace.id:
+        described["namespace_path"] = ctx.services.namespace.path
     errand = Errands(ctx.services).at(secret_leases.errand_of(lease).path) if lease.is_ending else None
     if errand is not None and errand.error:
         described["revoke_error"] = errand.error

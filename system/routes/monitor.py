@@ -122,7 +122,7 @@ class MonitorOperations(Engine):
                 "client_id": hash_text(each.request.token, "conclave-client") if each.request.token else "",
                 "client_remote_address": _address(each.request),
                 "request_method": each.method,
-                "request_path": f"/v1/{each.request.path}",
+                "request_path": f"/v1/{each.request.namespace}{each.request.path}",
                 "start_time": rfc3339(ctx.now_ns - int(each.seconds * NANOSECONDS)),
             }
             for each in self.lifecycle.vault.http_rules.in_flight()

@@ -13,14 +13,16 @@ from typing import Annotated, Any, Final
 import msgspec
 from msgspec import Meta, Struct
 
+from conclave.core import namespace_routing
 from conclave.core.bodies import convert_fields
-from conclave.core.contract import Context, Engine, Later, Response, operation
+from conclave.core.contract import Engine, Later, Response, operation
 from conclave.core.crypto import new_uuid
 from conclave.core.durations import parse_seconds
 from conclave.core.errors import InvalidRequest, NotFound, PermissionDenied, Unavailable, unsupported_path
 from conclave.core.idle_fields import idle, idle_warnings
 from conclave.core.leases import leases_of
 from conclave.core.lockout import LockoutFields, tuned
+from conclave.core.mount_homes import set_home
 from conclave.core.mounts import (
     BUILT_IN_TYPES,
     CUBBYHOLE_PATH,
@@ -38,7 +40,7 @@ from conclave.core.mounts import (
 from conclave.core.privileged import VaultContext, acl_of_caller
 from conclave.core.quotas import RateLimitTable
 from conclave.core.revocation import doom_aliases, end_mount, is_clearing, revoke_moved
-from conclave.core.services import AREA_MOUNTS, AREA_QUOTAS, Limits
+from conclave.core.services import AREA_MOUNTS, AREA_QUOTAS, Limits, Services
 from conclave.core.turns import in_turns
 
 DESCRIBED_AT_ONCE: Final = 128
@@ -198,14 +200,11 @@ class MountOperations(Engine):
 
     @operation("remount", update=Remount, sudo=True)
     def remount(self, ctx: VaultContext, body: Remount) -> Response:
-        """Move a mount to another path; its leases end."""
+        """Move a mount to another path, also into or out of a namespace below; its leases end."""
         source, target = body.from_.strip("/"), body.to.strip("/")
         if not source or not target:
             raise InvalidRequest("both 'from' and 'to' path must be specified as a string")
-        _table(ctx).move(f"{source}/", f"{target}/")
-        revoke_moved(ctx.services, f"{source}/")
-        RateLimitTable(ctx.services.area(AREA_QUOTAS)).move_mount(f"{source}/", f"{target}/")
-        leases_of(ctx.services).quotas.move_mount(f"{source}/", f"{target}/")
+        _move(ctx.services, f"{source}/", f"{target}/")
         move = Migration(new_uuid(ctx.random), f"{source}/", f"{target}/")
         before = ctx.storage.get(_MIGRATIONS, Migrations) or Migrations()
         ctx.storage.put(_MIGRATIONS, Migrations([*before.moves, move][-MIGRATIONS_MAX:]))
@@ -222,7 +221,7 @@ class MountOperations(Engine):
         move = next((move for move in moves if move.id == migration_id), None)
         if move is None:
             raise NotFound
-        status = "in-progress" if is_clearing(ctx.services, move.source) else "success"
+        status = "in-progress" if is_clearing(*namespace_routing.descend(ctx.services, move.source)) else "success"
         info = {"source_mount": move.source, "target_mount": move.target, "status": status}
         return Response({"migration_id": move.id, "migration_info": info})
 
@@ -250,22 +249,18 @@ class MountOperations(Engine):
     @operation("internal/ui/mounts/{path...}", read=True, authenticated=False)
     def preflight(self, ctx: VaultContext, path: str) -> Response:
         """Describe the mount that a path belongs to, if the caller's token reaches anything in it."""
-        acl = acl_of_caller(ctx)
+        services, within = namespace_routing.descend(ctx.services, path.strip("/"))
+        acl = acl_of_caller(ctx, services)
         if acl is None:
             raise PermissionDenied("permission denied")
-        mount = ctx.services.router.locate(path.strip("/")).mount
+        mount = services.router.locate(within).mount
         if mount is None or not acl.reaches(mount.path):
             raise PermissionDenied(
                 "preflight capability check returned 403, please ensure client's policies grant access to path "
                 f'"{path.strip("/")}/"'
             )
-        return Response(mount.describe() | {"path": mount.table_path})
-
-    @operation("internal/ui/namespaces", read=True)
-    def visible_namespaces(self, ctx: Context) -> Response:
-        """List the namespaces that the caller may know of: there are none but the root."""
-        del ctx
-        return Response({})
+        below = services.namespace.path.removeprefix(ctx.services.namespace.path)
+        return Response(mount.describe() | {"path": below + mount.table_path})
 
 
 def _table(ctx: VaultContext) -> MountTable:
@@ -350,7 +345,11 @@ def _enable(ctx: VaultContext, path: str, body: Enable, known: Mapping[str, Engi
     _check_new_lifetimes(mount, ctx.services.limits)
     if mount.engine_key not in _RELEASED_ENGINES and not ctx.is_upgraded:
         raise Unavailable(f"an engine of type {kind} can be enabled once every node of the cluster is upgraded")
+    child = ctx.services.namespaces.child(ctx.services.namespace, path.partition("/")[0])
+    if child is not None:
+        raise InvalidRequest(f"existing mount at {child.name}/, which is a namespace")
     _table(ctx).enable(mount)
+    set_home(ctx.services, mount)
     return Response()
 
 
@@ -394,11 +393,26 @@ def _disable(ctx: VaultContext, path: str) -> Response:
     mount = _table(ctx).remove(path)
     if mount is not None:
         end_mount(ctx.services, mount)
-        RateLimitTable(ctx.services.area(AREA_QUOTAS)).remove_mount(path)
-        leases_of(ctx.services).quotas.remove_mount(path)
+        RateLimitTable(ctx.services.root.area(AREA_QUOTAS)).remove_mount(ctx.services.namespace.path + path)
+        leases_of(ctx.services).quotas.remove_mount(ctx.services.namespace.path + path)
         if mount.is_auth:
             doom_aliases(ctx.services, mount.accessor)
     return Response()
+
+
+def _move(services: Services, source: str, target: str) -> None:
+    old, old_path = namespace_routing.descend(services, source)
+    new, new_path = namespace_routing.descend(services, target)
+    if old.namespace.seal_ids != new.namespace.seal_ids:
+        raise InvalidRequest("a mount cannot move between namespaces with different keys")
+    mount = MountTable(old.area(AREA_MOUNTS)).move(old_path, new_path, MountTable(new.area(AREA_MOUNTS)))
+    revoke_moved(old, old_path)
+    set_home(new, mount)
+    if mount.is_auth and old.namespace.id != new.namespace.id:
+        doom_aliases(old, mount.accessor)
+    here = services.namespace.path
+    RateLimitTable(services.root.area(AREA_QUOTAS)).move_mount(here + source, here + target)
+    leases_of(services).quotas.move_mount(here + source, here + target)
 
 
 # -- tuning --
@@ -422,6 +436,7 @@ def _tune(ctx: VaultContext, path: str, body: Tune) -> Response:
     if body.options:
         changed = msgspec.structs.replace(changed, options=_merged_options(ctx, mount, body.options))
     _table(ctx).put(changed)
+    set_home(ctx.services, changed)
     return Response()
 
 

@@ -5,6 +5,7 @@ answers. Source: Vault's API pages "sys/policies", "sys/policy", "sys/capabiliti
 """
 
 from collections.abc import AsyncIterator, Callable, Iterable
+from functools import partial
 from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
@@ -15,9 +16,10 @@ from conclave.core.durations import NANOSECONDS, Seconds
 from conclave.core.errors import InvalidRequest, NotFound
 from conclave.core.policies import ROOT, PolicyStore, StoredPolicy, is_read_by_earlier_versions, parse_time_ns
 from conclave.core.policy_warnings import warnings_for
-from conclave.core.privileged import VaultContext, acl_of, rights_of
+from conclave.core.privileged import VaultContext, acl_of, find_token, is_known_to_caller, rights_of
 from conclave.core.revocation import tokens_of
-from conclave.core.services import AREA_POLICIES, AREA_TOKENS
+from conclave.core.router import Router
+from conclave.core.services import AREA_POLICIES, AREA_TOKENS, Services
 from conclave.core.timestamps import rfc3339
 from conclave.core.tokens import TokenRecord
 from conclave.core.turns import in_turns
@@ -124,7 +126,9 @@ class PolicyOperations(Engine):
         stored = _read(ctx, name)
         described = _describe(stored, "policy")
         if body.check:  # not part of a write, for which clients expect status 204
-            described["findings"] = warnings_for(stored.parsed, ctx.services.router, needs_mounts=body.check == "all")
+            described["findings"] = warnings_for(
+                stored.parsed, ctx.services.router, partial(_below, ctx.services), needs_mounts=body.check == "all"
+            )
         return Response(described)
 
     @operation("policies/acl/{name...}", update=PolicyWrite)
@@ -203,7 +207,7 @@ class PolicyOperations(Engine):
         """Show the capabilities of a token at some paths."""
         if not body.token:
             raise InvalidRequest("1 error occurred:\n\t* no token found\n\n")
-        record = tokens_of(ctx.services).lookup(ctx.services.area(AREA_TOKENS), body.token, ctx.now_ns)
+        record = find_token(ctx.services, body.token)
         return _capabilities(_acl_of_good(ctx, record), body.paths or body.path)
 
     @operation("capabilities-accessor", update=AccessorPaths, writes=False)
@@ -224,6 +228,14 @@ class PolicyOperations(Engine):
             return Response({"root": True})
         exact, prefixes = ctx.acl.described()
         return Response({"exact_paths": _capability_map(exact), "glob_paths": _capability_map(prefixes), "root": False})
+
+
+def _below(services: Services, start: str, *, is_open: bool) -> tuple[Router, str] | None:
+    """Find the namespace of a rule; see `policy_warnings.Below`."""
+    namespace, rest = services.namespaces.descend(services.namespace, start)
+    if is_open and "/" not in rest and services.namespaces.has_children(namespace):
+        return None
+    return services.within(namespace).router, rest
 
 
 def _store(ctx: VaultContext) -> PolicyStore:
@@ -256,7 +268,8 @@ async def _list(ctx: VaultContext, prefix: str, show: Callable[[list[str]], Resp
 
 async def _list_in_detail(ctx: VaultContext, prefix: str) -> Response:
     found = {stored.name: _describe(stored, "policy") async for stored in _existing(ctx, prefix)}
-    found |= {ROOT: _describe(_read(ctx, ROOT), "policy")}  # as measured, regardless of the prefix
+    if not ctx.services.namespace.id:
+        found |= {ROOT: _describe(_read(ctx, ROOT), "policy")}  # as measured, regardless of the prefix
     return Response({"keys": list(found), "key_info": found})
 
 
@@ -298,8 +311,8 @@ def _acl_of_good(ctx: VaultContext, record: TokenRecord | None) -> Acl:
     Raises:
         InvalidRequest: it is not usable: it has expired, or its entity is disabled or removed.
     """
-    rights = rights_of(ctx.services, record.entity_id) if record is not None else None
-    if record is None or rights is None or not rights.is_good:
+    rights = rights_of(ctx.services.above(record.namespace_id), record.entity_id) if record is not None else None
+    if record is None or rights is None or not rights.is_good or not is_known_to_caller(ctx, record):
         raise InvalidRequest("1 error occurred:\n\t* invalid token\n\n")
     return acl_of(ctx.services, record, rights)
 

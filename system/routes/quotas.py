@@ -12,10 +12,11 @@ from msgspec import Meta, Struct, structs
 from conclave.core.contract import Engine, Response, operation
 from conclave.core.durations import parse_seconds
 from conclave.core.errors import InvalidRequest, NotFound, Unavailable
-from conclave.core.idle_fields import idle
 from conclave.core.lease_quotas import LeaseQuota
 from conclave.core.leases import leases_of
+from conclave.core.locations import Location
 from conclave.core.privileged import VaultContext
+from conclave.core.quota_scopes import is_inheritable
 from conclave.core.quotas import RateLimit, RateLimitTable
 from conclave.core.services import AREA_QUOTAS, AREA_SETTINGS
 from conclave.core.settings import QuotaSettings, Settings
@@ -27,7 +28,12 @@ INTERVAL_SECONDS_MAX: Final = 366 * 24 * 3600
 LEASES_MAX: Final = 2**53
 TEXT_BYTES_MAX: Final = 1024
 """Limit of the name, the path and the role of a lease-count quota, because all such quotas share one record."""
-_PATH: Final = Meta(description="A mount, a path in one, or a prefix that ends in `*`; nothing: all requests.")
+_PATH: Final = Meta(
+    description="A namespace, a mount, a path in one, or a prefix that ends in `*`; nothing: all requests."
+)
+_INHERITABLE: Final = Meta(
+    description="Whether a namespace's quota also applies below it; by default only without a path."
+)
 _ROLE: Final = Meta(description="A role of the auth method at `path`: only its logins count.")
 
 
@@ -52,7 +58,7 @@ class RateLimitWrite(Struct):
     block_interval: Annotated[str, Meta(description="How long a client is refused after exceeding the rate.")] = ""
     type: Annotated[str, Meta(description="Always `rate-limit`.")] = ""
     role: Annotated[str, _ROLE] = ""
-    inheritable: Annotated[bool | None, idle("there are no namespaces")] = None
+    inheritable: Annotated[bool | None, _INHERITABLE] = None
 
 
 class LeaseQuotaWrite(Struct):
@@ -62,7 +68,7 @@ class LeaseQuotaWrite(Struct):
     path: Annotated[str, _PATH] = ""
     role: Annotated[str, _ROLE] = ""
     type: Annotated[str, Meta(description="Always `lease-count`.")] = ""
-    inheritable: Annotated[bool | None, idle("there are no namespaces")] = None
+    inheritable: Annotated[bool | None, _INHERITABLE] = None
 
 
 class QuotaOperations(Engine):
@@ -118,7 +124,7 @@ class QuotaOperations(Engine):
             raise InvalidRequest(f'quota type "{body.type}" is not rate-limit')
         if body.role:
             _check_upgraded(ctx, "rate limits of roles")
-        path = _checked_path(ctx, body.path)
+        path = _checked_path(ctx, body)
         interval_seconds = _interval("interval", body.interval)
         limit = RateLimit(
             name,
@@ -127,6 +133,7 @@ class QuotaOperations(Engine):
             interval_seconds or 1,
             _interval("block_interval", body.block_interval),
             _checked_role(ctx, path, body.role),
+            body.inheritable,
         )
         _table(ctx).put(limit)
         return Response()
@@ -154,7 +161,7 @@ class QuotaOperations(Engine):
             raise NotFound
         if quotas.cursor is not None:
             ctx.warn("Existing leases are still being counted; the counter may be too low.")
-        more = {"counter": quotas.count(quota), "inheritable": not quota.path, "type": "lease-count"}
+        more = {"counter": quotas.count(quota), "inheritable": is_inheritable(quota), "type": "lease-count"}
         return Response(structs.asdict(quota) | more)
 
     @operation("quotas/lease-count/{name}", update=LeaseQuotaWrite)
@@ -167,9 +174,11 @@ class QuotaOperations(Engine):
         if any(len(text.encode()) > TEXT_BYTES_MAX for text in (name, body.path, body.role)):
             raise InvalidRequest(f"the name, path and role of a quota can have {TEXT_BYTES_MAX} bytes each")
         _check_upgraded(ctx, "lease-count quotas")
-        path = _checked_path(ctx, body.path)
+        path = _checked_path(ctx, body)
         leases = leases_of(ctx.services)
-        leases.quotas.put(LeaseQuota(name, path, _checked_role(ctx, path, body.role), body.max_leases))
+        leases.quotas.put(
+            LeaseQuota(name, path, _checked_role(ctx, path, body.role), body.max_leases, body.inheritable)
+        )
         leases.count_step()
         return Response()
 
@@ -191,11 +200,12 @@ def _checked_role(ctx: VaultContext, path: str, role: str) -> str:
     role = clean_value(role).lower()
     if not role:
         return ""
-    mount = ctx.services.router.locate(path).mount
+    location = _locate(ctx, path)
+    mount = location.mount
     method = ctx.services.methods.get(mount.engine_key) if mount is not None and mount.is_auth else None
     if mount is None or method is None or not method.has_roles:
         raise InvalidRequest(f'Mount path "{path}" does not support use with role-based quotas')
-    if path != mount.path:
+    if location.path != mount.path:
         raise InvalidRequest("a quota cannot have both a role and a path within the mount")
     return role
 
@@ -204,14 +214,22 @@ def _table(ctx: VaultContext) -> RateLimitTable:
     return RateLimitTable(ctx.services.area(AREA_QUOTAS))
 
 
-def _checked_path(ctx: VaultContext, path: str) -> str:
-    path = path.lstrip("/")
-    if not path:
-        return ""
-    mount = ctx.services.router.locate(path.rstrip("*")).mount
+def _locate(ctx: VaultContext, path: str) -> Location:
+    namespace, within = ctx.services.namespaces.descend(ctx.services.namespace, path)
+    return ctx.services.within(namespace).router.locate(within, namespace)
+
+
+def _checked_path(ctx: VaultContext, body: RateLimitWrite | LeaseQuotaWrite) -> str:
+    path = body.path.lstrip("/")
+    namespace, within = ctx.services.namespaces.descend(ctx.services.namespace, path.removesuffix("/") + "/")
+    if not path or not within:
+        return namespace.path
+    mount = _locate(ctx, path.rstrip("*")).mount
     if mount is None:
         raise InvalidRequest(f'invalid mount path "{path}"')
-    return f"{path}/" if f"{path}/" == mount.path else path
+    if body.inheritable:
+        ctx.warn("'inheritable' has no effect: only the quota of a namespace is inherited")
+    return namespace.path + within if within == mount.path else path
 
 
 def _interval(name: str, given: str) -> int:
@@ -227,7 +245,7 @@ def _interval(name: str, given: str) -> int:
 def _describe(limit: RateLimit) -> dict[str, Any]:
     return {
         "block_interval": limit.block_interval_seconds,
-        "inheritable": not limit.path,
+        "inheritable": is_inheritable(limit),
         "interval": limit.interval_seconds,
         "name": limit.name,
         "path": limit.path,

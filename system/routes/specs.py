@@ -11,6 +11,7 @@ import msgspec
 from msgspec import Meta, Struct
 
 import conclave
+from conclave.core import namespace_routing
 from conclave.core.acl import Acl
 from conclave.core.contract import Engine, Later, Response, operation
 from conclave.core.errors import NotFound, PermissionDenied, unsupported_path
@@ -52,9 +53,10 @@ class SpecOperations(Engine):
     @operation("internal/help/{path...}", read=True, authenticated=False)
     def help_on_path(self, ctx: VaultContext, path: str) -> Response:
         """Describe one path."""
-        if acl_of_caller(ctx) is None:
+        services, within = namespace_routing.descend(ctx.services, path)
+        if acl_of_caller(ctx, services) is None:
             raise PermissionDenied("permission denied")
-        location = ctx.services.router.locate(path)
+        location = services.router.locate(within)
         if location.mount is None:
             raise no_handler(path)
         engine = _engine_of(ctx, location.mount)

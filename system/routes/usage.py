@@ -36,7 +36,7 @@ class UsageOperations(Engine):
     @operation("version-history", list=True)
     def version_history(self, ctx: VaultContext) -> Response:
         """List the versions that have led this cluster."""
-        found = versions.history(ctx.services)
+        found = versions.history(ctx.services.root)
         if not found:
             raise NotFound
         shown = {
@@ -59,14 +59,20 @@ class UsageOperations(Engine):
             if body.mount_accessor in ("", accessor)
         ]
         total = sum(entry["counts"] for entry in accessors)
-        namespace = {"namespace_id": "root", "namespace_path": "", "counts": total, "mount_accessors": accessors}
+        here = ctx.services.namespace
+        namespace = {
+            "namespace_id": here.shown_id,
+            "namespace_path": here.path,
+            "counts": total,
+            "mount_accessors": accessors,
+        }
         return Response({"by_namespace": [namespace] if total else [], "total": total})
 
     @operation("locked-users/{mount_accessor}/unlock/{alias_identifier...}", update=True)
     def unlock(self, ctx: VaultContext, mount_accessor: str, alias_identifier: str) -> Response:
         """Unlock a user."""
-        del ctx
-        self.lifecycle.vault.pipeline.lockouts.succeeded(mount_accessor, alias_identifier)
+        if mount_accessor in ctx.services.router.auth_mounts:
+            self.lifecycle.vault.pipeline.lockouts.succeeded(mount_accessor, alias_identifier)
         return Response()
 
     @operation("internal/counters/tokens", read=True, writes=True)

@@ -21,6 +21,7 @@ from conclave.core.bodies import decode_object
 from conclave.core.durations import NANOSECONDS, parse_seconds
 from conclave.core.errors import InvalidRequest
 from conclave.core.identity import Entity
+from conclave.core.namespaces import ROOT_NAME, namespace_id_in
 from conclave.core.templates import Person
 from conclave.core.traits import Alias
 from conclave.text import TextError, clean_value, decode_text, one_word
@@ -89,7 +90,14 @@ def filled(templates: Iterable[str], person: Person, now_ns: int) -> dict[str, A
 def standard_claims(issuer: str, subject: str, audience: str, now_ns: int, ttl_seconds: int) -> dict[str, Any]:
     """Return the claims that every token has."""
     now = now_ns // NANOSECONDS
-    return {"iss": issuer, "sub": subject, "aud": audience, "iat": now, "exp": now + ttl_seconds, "namespace": "root"}
+    return {
+        "iss": issuer,
+        "sub": subject,
+        "aud": audience,
+        "iat": now,
+        "exp": now + ttl_seconds,
+        "namespace": namespace_id_in(subject) or ROOT_NAME,
+    }
 
 
 def _json(value: object) -> str:

@@ -19,7 +19,6 @@ from conclave.engines.identity.oidc.signing import ALGORITHMS
 from conclave.engines.identity.settings import Name
 from conclave.text import clean_value
 
-_PATH: Final = "/v1/identity/oidc"
 _ORIGIN: Final = re.compile(r"https?://(?:[\w.-]+|\[[0-9A-Fa-f:.]+\])(?::\d{1,5})?", re.ASCII)
 
 
@@ -62,7 +61,7 @@ class DiscoveryOperations(Engine):
         provider = Provider.at_path(ctx, name)
         issuer = provider_issuer(ctx, provider)
         more = {
-            "authorization_endpoint": issuer.replace(_PATH, "/ui/vault/identity/oidc", 1) + "/authorize",
+            "authorization_endpoint": issuer.replace(_path(ctx), _path(ctx, "/ui/vault/"), 1) + "/authorize",
             "token_endpoint": f"{issuer}/token",
             "userinfo_endpoint": f"{issuer}/userinfo",
             "request_parameter_supported": False,
@@ -99,20 +98,24 @@ def checked_origin(text: str) -> str:
     return origin
 
 
+def _path(ctx: Context, prefix: str = "/v1/") -> str:
+    return f"{prefix}{quote(ctx.request.namespace)}identity/oidc"
+
+
 def token_issuer(ctx: VaultContext) -> str:
     """Return the issuer of identity tokens."""
-    return (_configured_origin(ctx) or ctx.leader_address) + _PATH
+    return (_configured_origin(ctx) or ctx.leader_address) + _path(ctx)
 
 
 def is_token_issuer(ctx: Context, issuer: str) -> bool:
     """Whether a token with our signature is an identity token. By default, it may name an earlier leader."""
     origin = _configured_origin(ctx)
-    return issuer == origin + _PATH if origin else issuer.endswith(_PATH)
+    return issuer == origin + _path(ctx) if origin else issuer.endswith(_path(ctx))
 
 
 def provider_issuer(ctx: VaultContext, provider: Provider) -> str:
     """Return the issuer of a provider's tokens."""
-    return f"{provider.issuer or ctx.leader_address}{_PATH}/provider/{quote(provider.name)}"
+    return f"{provider.issuer or ctx.leader_address}{_path(ctx)}/provider/{quote(provider.name)}"
 
 
 def keys_used_by(ctx: Context, kind: type[Role | Client]) -> list[dict[str, str]]:

@@ -57,6 +57,7 @@ _EPOCH_SECONDS: Final = range(1_700_000_000, 2_100_000_000)
 """Numbers that are points in time: late 2023 to 2036."""
 
 _SHAPES: Final = (
+    (re.compile(r"(?<=[\w-]{24})\.[0-9A-Za-z]{6}$"), ".<namespace>"),
     (re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:\d\d)"), "<time>"),
     (re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}"), "<uuid>"),
     (re.compile(r"\b(hv)?[sb]\.[A-Za-z0-9_-]{16,}"), "<token>"),
@@ -82,6 +83,8 @@ class Masks:
             return {self._text(key): self.neutral(each, key) for key, each in value.items()}
         if isinstance(value, list):
             return [self.neutral(each, name) for each in value]
+        if name == "namespace_id" and value != "root":
+            return "<namespace>"
         if name in BY_NAME and value not in (None, ""):
             return f"<{name}>"
         if isinstance(value, int) and value in _EPOCH_SECONDS:

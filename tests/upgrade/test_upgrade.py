@@ -38,6 +38,15 @@ def let_lead(cluster: Cluster, node: Node) -> None:
     wait_until(leads, f"{node.name} leads")
 
 
+def use_a_namespace(cluster: Cluster) -> None:
+    """Create a namespace with a secret through a standby, and read it on every node with the release's root token."""
+    writes = {"sys/namespaces/first": {}, "first/sys/mounts/kv": {"type": "kv"}, "first/kv/a": {"k": "v"}}
+    for path, fields in writes.items():
+        assert ask(cluster.standbys()[0], "POST", path, fields, cluster.token)[0] in (200, 204)
+    for node in cluster.nodes:
+        assert ask(node, "GET", "first/kv/a", None, cluster.token)[1]["data"] == {"k": "v"}
+
+
 @pytest.mark.parametrize("packed", packs(), ids=lambda path: path.name.partition(".")[0])
 def test_a_released_cluster_is_upgraded_node_by_node_under_load(packed: Path, tmp_path: Path) -> None:
     pack, cluster = unpacked(packed, tmp_path), cluster_in(tmp_path)
@@ -63,13 +72,15 @@ def test_a_released_cluster_is_upgraded_node_by_node_under_load(packed: Path, tm
                     run.cluster.wait_whole()
                 let_lead(cluster, node)  # by turns an old node follows a new one, and a new one an old one
                 assert [differing(pack, each) for each in cluster.nodes] == [[], [], []]
+            with run.fault("first namespace", cluster.leader()):
+                use_a_namespace(cluster)
             verdict = run.finish()
         assert differing(pack, cluster.leader(), last=True) == []
     finally:
         cluster.stop()
 
     assert verdict.complaints == []
-    assert [event.failed for event in verdict.events] == [[], [], []]
+    assert [event.failed for event in verdict.events] == [[], [], [], []]
 
 
 def restore(node: Node, snapshot: bytes, token: str) -> tuple[int, bytes]:

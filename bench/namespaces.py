@@ -1,0 +1,81 @@
+"""Compares a cluster with one namespace and with many, each with three mounts: requests, unsealing and failover."""
+
+import argparse
+import statistics
+import tempfile
+import time
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from bench import events, load
+from bench.load import Target, Way
+from bench.nodes import CONCLAVE, Cluster, NodeProcess
+
+BASE_PORT: Final = 23_700
+CONNECTIONS: Final = 32
+MOUNTS: Final = {"mounts/secret": "kv-v2", "mounts/transit": "transit", "auth/approle": "approle"}
+
+
+def _fill(cluster: Cluster, leader: NodeProcess, number: int) -> None:
+    cluster.request("POST", f"sys/namespaces/n{number}", {}, node=leader)
+    for path, kind in MOUNTS.items():
+        cluster.request("POST", f"n{number}/sys/{path}", {"type": kind}, node=leader)
+
+
+def _measure(cluster: Cluster, count: int, seconds: int, rounds: int) -> dict[str, float]:
+    targets = {
+        "read in the root namespace": Target("GET", "secret/data/a"),
+        "read in one namespace": Target("GET", "n0/secret/data/a"),
+        "write in one namespace": Target("POST", "n0/secret/data/b", '{"data":{"k":"v"}}'),
+        "read of settings in a random namespace": Target("GET", "n{n}/secret/config", count=count),
+    }
+    leader, figures = cluster.leader, {}
+    for name, target in targets.items():
+        before = leader.usage().cpu_seconds
+        done = load.run(leader.address, [target], Way(CONNECTIONS, seconds), token=cluster.root_token)
+        figures[f"{name}, µs of the leader's CPU"] = (leader.usage().cpu_seconds - before) / done.requests * 1e6
+    figures["standby unsealed, until it serves, ms"] = statistics.median(_unseal(cluster) for _ in range(rounds)) * 1e3
+    for each in events.fail_over([cluster], rounds, lambda _: None):
+        figures[f"{each.name}, ms"] = each.median_seconds * 1e3
+    return figures
+
+
+def _unseal(cluster: Cluster) -> float:
+    node = cluster.standbys[0]
+    node.stop()
+    cluster.restart(node, unseal=False)
+    began = time.monotonic()
+    cluster.unseal(node)
+    cluster.wait("a read", lambda: node.request("GET", "n0/secret/data/a", token=cluster.root_token).status == 200)
+    return time.monotonic() - began
+
+
+def main() -> None:
+    """Measure, and print a table."""
+    parser = argparse.ArgumentParser(prog="python -m bench.namespaces", description=__doc__)
+    parser.add_argument("--count", type=int, default=10_000, help="namespaces (10000)")
+    parser.add_argument("--seconds", type=int, default=2, help="duration of each load (2)")
+    parser.add_argument("--rounds", type=int, default=2, help="unsealings and failovers (2)")
+    parser.add_argument("--base-port", type=int, default=BASE_PORT, help=f"the first loopback port ({BASE_PORT})")
+    chosen = parser.parse_args()
+    with (
+        tempfile.TemporaryDirectory(prefix="conclave-bench-") as folder,
+        Cluster(CONCLAVE, Path(folder), base_port=chosen.base_port) as cluster,
+    ):
+        cluster.request("POST", "sys/mounts/secret", {"type": "kv-v2"})
+        _fill(cluster, cluster.leader, 0)
+        for namespace in ("", "n0/"):
+            cluster.request("POST", f"{namespace}secret/data/a", {"data": {"k": "v"}})
+        few = _measure(cluster, 1, chosen.seconds, chosen.rounds)
+        with ThreadPoolExecutor(CONNECTIONS) as threads:
+            list(threads.map(partial(_fill, cluster, cluster.leader), range(1, chosen.count)))
+        many = _measure(cluster, chosen.count, chosen.seconds, chosen.rounds)
+    print(f"| | 1 namespace | {chosen.count:,} namespaces |\n|---|---|---|")
+    for name, figure in few.items():
+        print(f"| {name} | {figure:.0f} | {many[name]:.0f} |")
+
+
+if __name__ == "__main__":
+    main()

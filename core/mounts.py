@@ -177,8 +177,9 @@ class MountTable:
     def __init__(self, storage: Storage) -> None:
         self._storage = storage
 
-    def create_defaults(self, random: Random, now_ns: int, type_prefix: str = "") -> None:
-        """Write the mounts of a new vault or namespace."""
+    def create_defaults(self, random: Random, now_ns: int, type_prefix: str = "") -> list[Mount]:
+        """Write the mounts of a new vault or namespace, and return them."""
+        mounts = []
         for path, kind, description in (
             (SYSTEM_PATH, "system", "system endpoints used for control, policy and debugging"),
             (CUBBYHOLE_PATH, "cubbyhole", "per-token private secret storage"),
@@ -186,7 +187,7 @@ class MountTable:
             (TOKEN_PATH, "token", "token based credentials"),
         ):
             mount = new_mount(path, kind, random, now_ns)
-            self.put(
+            mounts.append(
                 msgspec.structs.replace(
                     mount,
                     type=type_prefix + kind,
@@ -196,6 +197,8 @@ class MountTable:
                     passthrough_request_headers=_DEFAULT_HEADERS.get(path, []),
                 )
             )
+            self.put(mounts[-1])
+        return mounts
 
     def all(self) -> list[Mount]:
         """Return every mount, sorted by path."""

@@ -67,8 +67,7 @@ def create(
     parent.namespaces.put(namespace)
     services = parent.within(namespace) if seal is None else NamespaceServices(parent.root, namespace, key)
     mounts = MountTable(services.area(AREA_MOUNTS))
-    mounts.create_defaults(services.random, services.now_ns, NAMESPACE_TYPE_PREFIX)
-    for mount in mounts.all():
+    for mount in mounts.create_defaults(services.random, services.now_ns, NAMESPACE_TYPE_PREFIX):
         set_home(services, mount)
     PolicyStore(services.area(AREA_POLICIES)).create_defaults(services.now_ns)
     return namespace

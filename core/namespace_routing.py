@@ -57,6 +57,7 @@ def locate(request: Request, root: Services) -> tuple[Request, Services]:
 
     Raises:
         NotFound: the namespace in the header does not exist.
+        RequestError: the request would leave a namespace that is not open; see `check_open`.
     """
     table = root.namespaces
     namespace, unknown = table.descend(ROOT_NAMESPACE, request.namespace)
@@ -65,6 +66,8 @@ def locate(request: Request, root: Services) -> tuple[Request, Services]:
     namespace, path = table.descend(namespace, request.path)
     target = table.get(target_id(request, path)) if may_move(path) else None
     if target is not None and not target.is_deleting and (path in _OWN_PATHS or target.is_within(namespace.id)):
+        if not target.is_within(namespace.id):
+            check_open(root.within(namespace))
         namespace = target
     return structs.replace(request, path=path, namespace=namespace.path), root.within(namespace)
 

@@ -62,6 +62,7 @@ from conclave.core.mounts import IDENTITY_PATH, SYSTEM_PATH, TOKEN_PATH, Mount, 
 from conclave.core.namespaces import ROOT_NAME
 from conclave.core.plans import Plan
 from conclave.core.router import no_handler
+from conclave.core.routes import router_for
 from conclave.core.second_factors import SecondFactors, is_enforced
 from conclave.core.services import AREA_MOUNTS, Limits, Services
 from conclave.core.tokens import TokenRecord
@@ -200,7 +201,7 @@ class Pipeline:
         return plan
 
     def _plan(self, request: Request, services: Services) -> Plan:
-        router = services.router
+        router = router_for(services, request.path) if services.namespace.id else services.router
         location = router.locate(request.path, services.namespace)
         mount, relative_path = location.mount, location.relative_path
         if mount is None:

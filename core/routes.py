@@ -15,6 +15,8 @@ from conclave.storage.overlay import Overlay
 
 NAMESPACES_MAX: Final = 2048
 """Limit of the namespaces with a cached router: about 10 KB each, with a few mounts."""
+LOOKED_UP_SEGMENTS_MAX: Final = 3
+"""Segments of a path that `router_for` tries one by one."""
 
 
 class Routes:
@@ -66,7 +68,7 @@ class Routes:
 
 
 class NamespaceRoutes:
-    """The routers of recently used namespaces below the root; each is built at its first request."""
+    """The routers of recently used namespaces below the root; each is built when it is first needed."""
 
     def __init__(self) -> None:
         self._known: OrderedDict[str, tuple[Routes, Callable[[], None]]] = OrderedDict()
@@ -90,6 +92,17 @@ class NamespaceRoutes:
     def _drop_oldest(self) -> None:
         _, (_, unsubscribe) = self._known.popitem(last=False)
         unsubscribe()
+
+
+def router_for(services: Services, path: str) -> Router:
+    """Return a router that is sufficient for one path, so that a rarely used namespace reads one mount instead of all."""
+    table, prefix = MountTable(services.area(AREA_MOUNTS)), ""
+    for segment in path.split("/", LOOKED_UP_SEGMENTS_MAX)[:LOOKED_UP_SEGMENTS_MAX]:
+        prefix += segment + "/"
+        mount = table.at(prefix)
+        if mount is not None:  # mounts are not nested, so it is the only one
+            return Router([mount])
+    return services.router
 
 
 def new_router(services: Services) -> Router:

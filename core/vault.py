@@ -608,7 +608,7 @@ class Vault:
 
     async def _forward(self, request: Request, done: Done) -> None:
         try:
-            if request.operation is Operation.SCAN:
+            if request.operation is Operation.SCAN or request.namespace:
                 self._check_leader_knows()
             if len(request.body) > FIELDS_BYTES_MAX:
                 self.pipeline.refuse_long(request, self.services(self.serving_keys(), self.store.reading()))

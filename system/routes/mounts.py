@@ -347,7 +347,7 @@ def _enable(ctx: VaultContext, path: str, body: Enable, known: Mapping[str, Engi
         raise Unavailable(f"an engine of type {kind} can be enabled once every node of the cluster is upgraded")
     child = ctx.services.namespaces.child(ctx.services.namespace, path.partition("/")[0])
     if child is not None:
-        raise InvalidRequest(f"existing mount at {child.name}/, which is a namespace")
+        raise InvalidRequest(f"existing mount at {child.name}/")
     _table(ctx).enable(mount)
     set_home(ctx.services, mount)
     return Response()

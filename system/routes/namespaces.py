@@ -14,6 +14,7 @@ from conclave.core import namespace_lifecycle
 from conclave.core.contract import Engine, Later, Response, operation
 from conclave.core.crypto import hash_text, new_base62
 from conclave.core.errors import InvalidRequest, NotFound, Sealed, Unavailable
+from conclave.core.namespace_routing import NOT_FOUND
 from conclave.core.namespace_storage import NAMESPACE_SEALED
 from conclave.core.namespaces import PIECE_NAMES, Namespace
 from conclave.core.privileged import VaultContext, has_sudo
@@ -109,7 +110,7 @@ class NamespaceOperations(Engine):
         """Change entries of a child namespace's metadata."""
         namespace = child_named(ctx, path)
         if namespace is None:
-            raise InvalidRequest(ABSENT)
+            raise InvalidRequest(NOT_FOUND)
         merged = namespace.metadata | (body.custom_metadata or {})
         return _with_metadata(
             ctx, namespace, _checked({name: text for name, text in merged.items() if text is not None})

@@ -4,7 +4,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from conclave.core.contract import Response
+from conclave.core.contract import Operation, Response
+from conclave.core.outcomes import Outcome
 from tests.clients import Client, auth_of, client
 from tests.core.accounts import Accounts, Outside
 from tests.core.test_secret_leases import World
@@ -19,6 +20,17 @@ def token_for(vault: Client, namespace: str, *paths: str, **fields: Any) -> str:
     policy = "\n".join(f'path "{path}" {{ capabilities = {ALL} }}' for path in paths)
     data_of(vault.write(f"{namespace}sys/policies/acl/granted", {"policy": policy}))
     return auth_of(vault.write(f"{namespace}auth/token/create", {"policies": ["granted"], **fields})).client_token
+
+
+class Within(Client):
+    """A client that sends the header of a namespace."""
+
+    def __init__(self, vault: Client, namespace: str) -> None:
+        super().__init__(vault.fake, vault._loop)
+        self.namespace = namespace
+
+    def ask(self, operation: Operation, path: str, fields: Any = None, **more: Any) -> Outcome:
+        return super().ask(operation, path, fields, namespace=self.namespace, **more)
 
 
 class Teams(World):

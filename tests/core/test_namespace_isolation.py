@@ -19,7 +19,7 @@ from conclave.core.outcomes import Outcome
 from conclave.core.records import Records
 from conclave.core.services import NAMESPACE_AREAS
 from tests.clients import Client, auth_of, client
-from tests.core.teams import token_for
+from tests.core.teams import Within, token_for
 from tests.core.test_all_routes import MOUNTS, routes, with_every_mount
 from tests.fakes import data_of
 
@@ -46,15 +46,8 @@ RELATIONS: Final = {
 """The namespaces of the owner and of the outsider."""
 
 
-class Within(Client):
-    """A client that sends the header of a namespace."""
-
-    def __init__(self, vault: Client, namespace: str) -> None:
-        super().__init__(vault.fake, vault._loop)
-        self.namespace = namespace
-
-    def ask(self, operation: Operation, path: str, fields: Any = None, **more: Any) -> Outcome:
-        return super().ask(operation, path, fields, namespace=self.namespace, **more)
+class Party(Within):
+    """The owner or the outsider."""
 
     def call(self, declared: Declaration, path: str, fields: dict[str, str], token: str) -> Outcome:
         if declared.operation in (Operation.UPDATE, Operation.PATCH):
@@ -120,7 +113,7 @@ def test_an_outsider_neither_reads_nor_changes_anything(relation: str) -> None:
     with client() as vault:
         for path in ("sys/namespaces/team", "sys/namespaces/rival", "team/sys/namespaces/app"):
             vault.write(path)
-        owner, outsider = (Within(vault, namespace) for namespace in RELATIONS[relation])
+        owner, outsider = (Party(vault, namespace) for namespace in RELATIONS[relation])
         for each in (vault, *(each for each in (owner, outsider) if each.namespace)):
             with_every_mount(each)
         objects = objects_of(owner)

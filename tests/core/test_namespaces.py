@@ -67,12 +67,12 @@ def test_the_depth_is_limited(teams: Teams) -> None:
 def test_a_dropped_router_is_built_again_with_the_present_mounts(teams: Teams, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(routes, "NAMESPACES_MAX", 1)
     teams.vault.fake.pipeline.caches.clear()
-    teams.vault.data("team/kv/a")
+    teams.vault.data("team/sys/mounts")
 
-    teams.vault.data("team/app/kv/a")
+    teams.vault.data("team/app/sys/mounts")
     teams.vault.write("sys/remount", {"from": "team/kv", "to": "team/moved"})
 
-    assert teams.vault.data("team/moved/a") == {"where": "team/"}
+    assert teams.vault.data("team/sys/mounts").keys() & {"kv/", "moved/"} == {"moved/"}
 
 
 @pytest.mark.parametrize("kind", ["service", "batch"])
@@ -235,12 +235,25 @@ def test_the_audit_log_names_the_namespaces_of_request_and_policies(teams: Teams
     assert token.endswith(record["auth"]["policy_results"]["granting_policies"][0]["namespace_id"])
 
 
+def test_locked_users_are_seen_and_unlocked_in_their_namespace_only(teams: Teams) -> None:
+    vault = teams.vault
+    vault.write("team/sys/auth/approle", {"type": "approle"})
+    vault.write("team/auth/approle/role/r", {"role_id": "r"})
+    for _ in range(5):
+        vault.write("team/auth/approle/login", {"role_id": "r", "secret_id": "wrong"})
+
+    vault.write(f"team/app/sys/locked-users/{vault.data('team/sys/auth/approle')['accessor']}/unlock/r")
+
+    assert [vault.data(f"{each}sys/locked-users")["total"] for each in ("team/", "team/app/")] == [1, 0]
+
+
 def test_a_team_needs_the_key_to_lift_its_own_lock(teams: Teams) -> None:
     vault, token = teams.vault, token_for(teams.vault, "team/", "*")
     key = data_of(vault.write("sys/namespaces/api-lock/lock/team"))
 
     assert isinstance(vault.read("team/app/kv/a"), Unavailable)
     assert isinstance(vault.read("auth/token/lookup-self", token=token), Unavailable)
+    assert isinstance(vault.read("team/auth/token/lookup-self"), Unavailable)
     assert isinstance(vault.write("team/sys/namespaces/api-lock/unlock", token=token), InvalidRequest)
     assert is_done(vault.write("team/sys/namespaces/api-lock/unlock", key, token=token))
     assert isinstance(vault.read("team/app/kv/a"), Response)

@@ -173,4 +173,4 @@ class Admission:
 
 
 def _fills_cubbyhole(plan: Plan) -> bool:
-    return plan.writes and plan.location.path.startswith(CUBBYHOLE_PATH)
+    return plan.writes and plan.location.mount is not None and plan.location.mount.path == CUBBYHOLE_PATH

@@ -321,6 +321,11 @@ def is_auth_path(path: str) -> bool:
     return path.startswith(AUTH_PREFIX)
 
 
+def is_system_path(path: str) -> bool:
+    """Whether a path within a namespace belongs to `sys/`."""
+    return path.startswith(SYSTEM_PATH)
+
+
 def table_path_of(path: str) -> str:
     """Return the path of a mount within its table: "approle/" for "auth/approle/"."""
     return path.removeprefix(AUTH_PREFIX)

@@ -13,7 +13,7 @@ from msgspec import structs
 
 from conclave.core.contract import Request
 from conclave.core.errors import InvalidRequest, NotFound, Sealed, Unavailable
-from conclave.core.mounts import SYSTEM_PATH
+from conclave.core.mounts import is_system_path
 from conclave.core.namespace_storage import NAMESPACE_SEALED
 from conclave.core.namespaces import ROOT_NAMESPACE, namespace_id_in
 from conclave.core.services import Services
@@ -112,7 +112,7 @@ def check_open(services: Services, path: str = "") -> None:
             )
     if services.is_sealed:
         raise Sealed(NAMESPACE_SEALED)
-    if path.startswith(SYSTEM_PATH) and not _IN_NAMESPACES.match(path):
+    if is_system_path(path) and not _IN_NAMESPACES.match(path):
         raise InvalidRequest(ONLY_IN_ROOT)
 
 

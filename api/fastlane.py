@@ -6,8 +6,8 @@ Refusals are raised as request errors; `api/envelope.py` knows their status code
   encoded dot segment (`%2e`), control characters and empty segments from `%2F` are refused.
 * The method: PUT equals POST. LIST and SCAN are methods, or a GET with `?list=true` or `?scan=true`. HEAD is only for
   `sys/health` and the nonces of ACME. A GET with `?help` reads the help of its path.
-* Headers: `X-Vault-Token` or `Authorization: Bearer`, `X-Vault-Wrap-TTL`, `X-Vault-Namespace` (only the root namespace
-  exists), `X-Vault-Index` (only checked, because every read is up to date), forwarding.
+* Headers: `X-Vault-Token` or `Authorization: Bearer`, `X-Vault-Wrap-TTL`, `X-Vault-Namespace`,
+  `X-Vault-Index` (only checked, because every read is up to date), forwarding.
 * The body: one JSON object, whatever its content type; a form is converted into one.
 
 Source: Vault's API documentation; features measured on a real server; RFC 3986.
@@ -23,6 +23,7 @@ from urllib.parse import parse_qsl, unquote_to_bytes
 import msgspec
 from msgspec import Struct
 
+from conclave.core import namespace_routing
 from conclave.core.bodies import FIELDS_BYTES_MAX
 from conclave.core.body_check import check_body
 from conclave.core.contract import Operation, Request
@@ -73,8 +74,6 @@ _OPERATIONS: Final = {
 }
 _TRUE: Final = frozenset({"1", "t", "T", "true", "TRUE", "True"})
 _FALSE: Final = frozenset({"0", "f", "F", "false", "FALSE", "False"})
-_ROOT_NAMESPACES: Final = frozenset({b"", b"/", b"root", b"root/"})
-
 _PLAIN_SEGMENT: Final = rb"[A-Za-z0-9_~!$&'()*+,;=:@-][A-Za-z0-9_.~!$&'()*+,;=:@-]*"
 _PLAIN_PATH: Final = re.compile(rb"/v1/(" + _PLAIN_SEGMENT + rb"(?:/" + _PLAIN_SEGMENT + rb")*/?)")
 """A path that needs no decoding or cleaning: no empty segments, and none that starts with a dot."""
@@ -113,8 +112,6 @@ def request_of(
         RequestError: the request is invalid.
     """
     path = path_of(raw_path, raw_query)
-    if terms.namespace not in _ROOT_NAMESPACES:
-        raise _foreign_namespace(path)
     query = query_of(raw_query) if raw_query else {}
     operation = _operation(method, path, query)
     if "help" in query and operation is Operation.READ:
@@ -134,6 +131,7 @@ def request_of(
         remote_port=remote[1],
         is_forwarding_refused=terms.is_forwarding_refused,
         is_for_leader=terms.is_for_leader,
+        namespace=namespace_routing.selected(_text(terms.namespace), path) if terms.namespace else "",
     )
 
 
@@ -342,12 +340,6 @@ def _check_index(header: bytes) -> None:
         msgspec.json.decode(base64.b64decode(header, validate=True), type=_Index)
     except (binascii.Error, msgspec.DecodeError, UnicodeDecodeError):
         raise InvalidRequest('failed to decode "X-Vault-Index"') from None
-
-
-def _foreign_namespace(path: str) -> RequestError:
-    if path == HEALTH_PATH:
-        return InvalidRequest("operation unavailable in namespaces")
-    return NotFound("namespace not found")
 
 
 # -- the body --

@@ -77,7 +77,7 @@ _FALSE: Final = frozenset({"0", "f", "F", "false", "FALSE", "False"})
 _PLAIN_SEGMENT: Final = rb"[A-Za-z0-9_~!$&'()*+,;=:@-][A-Za-z0-9_.~!$&'()*+,;=:@-]*"
 _PLAIN_PATH: Final = re.compile(rb"/v1/(" + _PLAIN_SEGMENT + rb"(?:/" + _PLAIN_SEGMENT + rb")*/?)")
 """A path that needs no decoding or cleaning: no empty segments, and none that starts with a dot."""
-_SIGN_IN: Final = re.compile(rb"/ui/vault/(identity/oidc/provider/[^/]+)/authorize")
+_SIGN_IN: Final = re.compile(rb"/ui/vault/((?:[^/]+/)*?identity/oidc/provider/[^/]+)/authorize")
 """Vault's address of the page to which OpenID Connect clients send browsers."""
 _UNCLEAN: Final = re.compile(rb"//|/\.\.?(?:/|\Z)")
 _BAD_ESCAPE: Final = re.compile(rb"%(?![0-9A-Fa-f]{2}).{0,2}", re.DOTALL)

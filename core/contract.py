@@ -35,14 +35,20 @@ from __future__ import annotations
 
 import inspect
 import re
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator, Mapping, Sequence
-from enum import StrEnum
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping, Sequence
 from typing import Any, ClassVar, Final, Protocol, TypeAlias, TypeVar, overload
 
 import msgspec
-from msgspec import UNSET, Struct, UnsetType
+from msgspec import Struct
 
 from conclave.core.errors import InvalidRequest, unsupported_operation
+from conclave.core.messages import AuditedHeader as AuditedHeader  # noqa: PLC0414  (part of the contract)
+from conclave.core.messages import Auth as Auth  # noqa: PLC0414  (part of the contract)
+from conclave.core.messages import Download as Download  # noqa: PLC0414  (part of the contract)
+from conclave.core.messages import Lease as Lease  # noqa: PLC0414  (part of the contract)
+from conclave.core.messages import Operation as Operation  # noqa: PLC0414  (part of the contract)
+from conclave.core.messages import Request as Request  # noqa: PLC0414  (part of the contract)
+from conclave.core.messages import WrapInfo as WrapInfo  # noqa: PLC0414  (part of the contract)
 
 CALL_SECONDS_MAX: Final = 10
 """Time limit for an engine that calls other systems: slightly less than a standby waits for the leader."""
@@ -53,76 +59,6 @@ R = TypeVar("R", bound="Open")
 Handler = TypeVar("Handler", bound=Callable[..., Any])
 Step: TypeAlias = Callable[["MountContext"], "Response"]
 """One atomic step of a coroutine, with a new context for the latest state."""
-
-
-class Operation(StrEnum):
-    """The requested operation. POST and PUT arrive as UPDATE; for policies, existence decides between create and update."""
-
-    READ = "read"
-    CREATE = "create"
-    UPDATE = "update"
-    PATCH = "patch"
-    DELETE = "delete"
-    LIST = "list"
-    SCAN = "scan"  # a recursive listing; OpenBao's method, or `?scan=true`
-
-    @property
-    def is_listing(self) -> bool:
-        """Whether it lists names: the path is a directory, with or without a trailing slash."""
-        return self is Operation.LIST or self is Operation.SCAN
-
-
-class AuditedHeader(Struct, array_like=True, frozen=True):
-    """A request header in audit records. New fields go last, with defaults."""
-
-    values: list[str]
-    is_hashed: bool
-
-
-class Request(Struct):
-    """One request, as passed on by the API, or forwarded by a standby."""
-
-    id: str  # UUID; becomes the envelope's request_id
-    operation: Operation
-    path: str  # after /v1/, percent-decoded and clean: "secret/data/app"
-    token: str = ""
-    body: bytes = b""  # the JSON text of an object, or nothing
-    query: dict[str, str] = {}
-    remote_address: str = ""
-    content_type: str = ""
-    forwarded_by: str = ""  # node id of the standby that received it from the client
-    wrap_ttl_seconds: int = 0  # lifetime of the wrapping token; 0: no wrapping
-    remote_port: int = 0
-    is_forwarding_refused: bool = False  # X-Vault-No-Request-Forwarding: redirect to the leader instead of forwarding
-    is_for_leader: bool = False  # X-Vault-Forward: active-node: let the leader answer in any case
-    upload: AsyncIterator[bytes] | None = None  # a streamed body; only for operations about one node
-    headers: dict[str, AuditedHeader] = {}  # those in audit records, names in lower case
-    passed_headers: dict[str, list[str]] = {}  # those that the vault or the engine of some mount reads, likewise
-    client_certificates: tuple[bytes, ...] = ()  # DER; TLS has proven the key of the first, but not that it is trusted
-    namespace: str = ""  # "team/app/": that of the header; for handlers, the one that `path` is in
-
-    def parameters(self) -> dict[str, Any]:
-        """Return the fields as plain values: those of the body, where numbers keep their type, or of a read's query.
-
-        Raises:
-            InvalidRequest: the body is not a JSON object.
-        """
-        from conclave.core.bodies import decode_object  # noqa: PLC0415  (bodies needs the types of this file)
-
-        return dict(self.query) if self.operation is Operation.READ else decode_object(self.body)
-
-
-class Lease(Struct, frozen=True):
-    """The lifetime of the secret in an answer."""
-
-    lease_id: str
-    duration_seconds: int
-    renewable: bool
-    expires_ns: int = 0  # for the engine, which may pass it to the other system
-
-    def ending(self, expires_ns: int, now_ns: int) -> Lease:
-        """Return this lease with an earlier expiry."""
-        return Lease(self.lease_id, max(0, (expires_ns - now_ns) // 10**9), self.renewable, expires_ns)
 
 
 class HeldLease(Struct, frozen=True):
@@ -138,24 +74,6 @@ class HeldLease(Struct, frozen=True):
     def read(self, as_type: type[T]) -> T:
         """Return the data that the engine stored at the beginning of the lease."""
         return msgspec.msgpack.decode(self.data, type=as_type)
-
-
-class Auth(Struct, frozen=True, kw_only=True):
-    """A new or renewed token, with the order and names of Vault's `auth` block."""
-
-    client_token: str
-    accessor: str
-    policies: list[str] | None  # this and the next are absent while a login waits for a second factor
-    token_policies: list[str] | UnsetType = UNSET
-    identity_policies: list[str] | UnsetType = UNSET  # shown only where there are any
-    metadata: dict[str, str] | None
-    lease_duration: int
-    renewable: bool
-    entity_id: str
-    token_type: str
-    orphan: bool
-    mfa_requirement: dict[str, Any] | None = None
-    num_uses: int = 0
 
 
 class TokenParameters(Struct, frozen=True, array_like=True):
@@ -215,27 +133,6 @@ Ending: TypeAlias = "Awaitable[Step | None] | None"
 """The result of an engine's work without a request: an ordinary function returns None, a coroutine may return a last step."""
 Renewal: TypeAlias = "TokenParameters | Awaitable[TokenParameters | None] | None"
 """The new settings of a token; None if the method cannot renew it. A method that asks another system returns a coroutine."""
-
-
-class WrapInfo(Struct, frozen=True):
-    """The location of a wrapped answer, with the order and names of Vault's `wrap_info` block."""
-
-    token: str
-    accessor: str
-    ttl: int
-    creation_time: str
-    creation_path: str
-    wrapped_accessor: str = ""  # shown only if the wrapped answer has an `auth` block
-
-
-class Download(Protocol):
-    """A body that is read piece by piece. The receiver must close it."""
-
-    def __aiter__(self) -> AsyncIterator[bytes]:
-        """Yield the pieces; an empty one allows the receiver to check whether the client is still connected."""
-
-    def close(self) -> None:
-        """Release the source of the pieces, at the end or earlier."""
 
 
 class Response(Struct):

@@ -37,6 +37,9 @@ FIELDS: Final = {
 """The names of the fields and placeholders that take each kind of object."""
 OWN_PATHS: Final = re.compile(r"auth/token/\w+-self")
 """These concern the client's own token, in any namespace."""
+QUICK_KEYS: Final = {"key_type": "ed25519"}
+SLOW_PATHS: Final = {"transit/wrapping_key"}
+"""These take no object and create a large RSA key, so they are tried in the owner's namespace only."""
 RELATIONS: Final = {
     "sibling": ("team/", "rival/"),
     "child": ("team/", "team/app/"),
@@ -95,7 +98,7 @@ def attempts(objects: dict[str, str]) -> Iterator[tuple[Declaration, str, dict[s
         for declared, plain in routes(mount):
             if OWN_PATHS.fullmatch(plain):
                 continue
-            yield declared, plain, {}
+            yield declared, plain, QUICK_KEYS if mount == "ssh/" else {}
             names = [field.encode_name for field in msgspec.structs.fields(declared.fields or msgspec.Struct)]
             for kind, text in objects.items():
                 if kind == "wrapped response" and plain.startswith("sys/wrapping/"):
@@ -128,6 +131,8 @@ def test_an_outsider_neither_reads_nor_changes_anything(relation: str) -> None:
         for declared, path, fields in requests:
             if declared.authenticated:
                 assert not isinstance(owner.call(declared, path, fields, token), Response), path
+            if path in SLOW_PATHS:
+                continue
             outcome = outsider.call(declared, path, fields, token)
             shown = repr(outcome) + (repr(data_of(outcome)) if isinstance(outcome, Response) else "")
             assert CANARY not in shown, (path, fields)

@@ -122,6 +122,18 @@ def test_the_account_of_a_failed_request_is_removed(teams: Teams) -> None:
     assert (teams.outside.calls[0], teams.outside.accounts) == ("create", {})
 
 
+def test_a_certificate_is_revoked_with_its_lease(teams: Teams) -> None:
+    write = teams.vault.write
+    write("safe/sys/mounts/pki", {"type": "pki"})
+    write("safe/pki/root/generate/internal", {"common_name": "Team", "key_type": "ec"})
+    write("safe/pki/roles/r", {"allow_any_name": True, "key_type": "ec", "generate_lease": True, "ttl": "1h"})
+    serial = data_of(write("safe/pki/issue/r", {"common_name": "app.example"}))["serial_number"]
+
+    write("safe/sys/leases/revoke-prefix/pki")
+
+    assert teams.vault.data(f"safe/pki/cert/{serial}", token="")["revocation_time"] > 0
+
+
 def test_a_mount_cannot_leave_its_key(teams: Teams) -> None:
     assert "different keys" in refusal(teams.vault.write("sys/remount", {"from": "safe/kv", "to": "team/moved"}))
 

@@ -102,6 +102,10 @@ bench-floors: tools
 bench-agent: tools
 	$(BIN)/python -m bench.agent
 
+.PHONY: bench-namespaces
+bench-namespaces: tools
+	$(BIN)/python -m bench.namespaces
+
 bench-check: tools
 	$(BIN)/python -m bench.check
 

@@ -30,6 +30,7 @@ nav:
       - Let pods log in: pods.md
       - Log in with a certificate: certificate-logins.md
       - Who can read this secret?: access.md
+      - Namespaces: namespaces.md
       - Quotas: quotas.md
       - Identity: identity.md
       - Accounts in databases: databases.md
@@ -74,3 +75,4 @@ nav:
       - "0016: a lease before the work": adr/0016-a-lease-before-the-work.md
       - "0017: automatic unseal": adr/0017-automatic-unseal.md
       - "0018: client certificates": adr/0018-client-certificates.md
+      - "0019: namespaces": adr/0019-namespaces.md

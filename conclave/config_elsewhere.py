@@ -39,7 +39,6 @@ _ACME: Final = (
     "get certificates with an ACME client such as certbot, and set tls_cert_file, tls_key_file and tls_auto_reload"
 )
 _CERT_METHOD: Final = "the cert auth method takes certificates from the TLS connection only"
-_NO_NAMESPACES: Final = "there is the root namespace only"
 _AGENT: Final = "this belongs to the configuration of an agent or a proxy"
 _NO_HMAC: Final = "AES-GCM and RSA-OAEP need no HMAC key"
 _AWS_ROLES: Final = "set AWS_ROLE_ARN and AWS_WEB_IDENTITY_TOKEN_FILE, or use a profile with the role"
@@ -69,9 +68,9 @@ ELSEWHERE: Final[Mapping[str, Elsewhere]] = {
     "log_requests_level": Elsewhere("requests are recorded by audit devices"),
     "allow_audit_log_prefixing": Elsewhere("audit devices may always have a prefix", YES),
     "allow_unauthenticated_workflows": Elsewhere("there are no workflows", NO),
-    "unsafe_cross_namespace_identity": Elsewhere(_NO_NAMESPACES, NO),
+    "unsafe_cross_namespace_identity": Elsewhere("groups have members of their own namespace only", NO),
     "unsafe_relative_paths": Elsewhere("paths with /../ are always refused", NO),
-    "administrative_namespace_path": Elsewhere(_NO_NAMESPACES),
+    "administrative_namespace_path": Elsewhere("only the root namespace administers the cluster"),
     "license_path": Elsewhere("there is no licence to be loaded"),
     "license": Elsewhere("there is no licence to be loaded"),
     "entropy": Elsewhere("randomness comes from the operating system"),
@@ -120,7 +119,7 @@ ELSEWHERE: Final[Mapping[str, Elsewhere]] = {
     "listener.redact_*": Elsewhere("addresses, cluster name and version are always shown", NO),
     "listener.profiling": Elsewhere("there is no sys/pprof"),
     "listener.inflight_requests_logging": Elsewhere("sys/in-flight-req always needs a token"),
-    "listener.chroot_namespace": Elsewhere(_NO_NAMESPACES),
+    "listener.chroot_namespace": Elsewhere("every listener serves all namespaces"),
     "listener.disable_replication_status_endpoints": Elsewhere("there is no replication", YES),
     "listener.purpose": Elsewhere(_AGENT),
     "listener.role": Elsewhere(_AGENT, ("default", "")),

@@ -53,7 +53,6 @@ EXAMPLE: Final = DOCS.parent / "deploy" / "conclave.hcl"
 ABSENT: Final = ("there is no", "there are no", "there is one ", "there is the ", "no traces", "nothing is reported")
 ABSENT_HERE: Final = "there is nothing of the kind to configure"
 """How keys without a replacement are summed up; the server's warning has the reason of each."""
-OTHER_SERVERS_COMMANDS: Final = ("namespace",)
 OTHER_SERVERS_FLAGS: Final = frozenset(
     {
         "auto-join-port",
@@ -61,16 +60,14 @@ OTHER_SERVERS_FLAGS: Final = frozenset(
         "backup",
         "backup-delete",
         "backup-retrieve",
-        "namespace",
         "pgp-key",
         "pgp-keys",
         "policy-override",
         "recovery-pgp-keys",
         "root-token-pgp-key",
-        "unlock-key",
     }
 )
-"""Commands and flags that the command line has for Vault and OpenBao servers, and that Conclave refuses or ignores."""
+"""Flags that the command line has for Vault and OpenBao servers, and that Conclave refuses or ignores."""
 METHODS_OF_OPERATIONS: Final = {
     Operation.READ: "GET",
     Operation.CREATE: "POST",
@@ -225,15 +222,13 @@ def commands() -> Iterator[str]:
     yield from ["## Flags of every command that talks to a server", ""]
     yield from _flags([*HTTP_FLAGS, FORMAT])
     for name in sorted(cli.REGISTRY):
-        if name.split()[0] in OTHER_SERVERS_COMMANDS:
-            continue
         declared = load(name)
         yield from [f"## conclave {name}", "", f"`conclave {declared.usage}`", ""]
         yield from [*_prose(declared.help), ""]
         yield from _flags([flag for flag in declared.flags if flag is not FORMAT])
     yield from ["## For other servers", ""]
     yield "These are for Vault and OpenBao servers. Conclave refuses or ignores them."
-    yield from ["", *(f"* `conclave {name}`" for name in OTHER_SERVERS_COMMANDS)]
+    yield ""
     yield "* " + ", ".join(f"`-{name}`" for name in sorted(OTHER_SERVERS_FLAGS))
 
 

@@ -147,10 +147,14 @@ class Barrier:
         if earlier is not None:
             self._derived_bytes -= len(earlier[0])
         if len(self._derived) >= DERIVED_CACHED_MAX or self._derived_bytes + len(record) > DERIVED_BYTES_CACHED_MAX:
-            self._derived.clear()
-            self._derived_bytes = 0
+            self.forget_derived()
         self._derived[location] = (record, derived)
         self._derived_bytes += len(record)
+
+    def forget_derived(self) -> None:
+        """Empty the cache of decoded records."""
+        self._derived.clear()
+        self._derived_bytes = 0
 
     def descend(self, directory_id: bytes, path: str) -> bytes:
         """Return the id of the directory at `path` below another; `path` is "" or ends in a slash."""

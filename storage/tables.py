@@ -31,6 +31,10 @@ class OrderedTable:
         key = self._barrier.row_key(self.id, time_ns, ident)
         self._view.put(key, self._barrier.seal_record(key, value))
 
+    def has(self, time_ns: int, ident: bytes) -> bool:
+        """Whether `ident` has a row at a time."""
+        return self._view.get(self.key_of(time_ns, ident)) is not None
+
     def delete(self, time_ns: int, ident: bytes) -> None:
         """Remove the row of `ident` at a time, if it is there."""
         self._view.delete(self._barrier.row_key(self.id, time_ns, ident))

@@ -37,6 +37,7 @@ from conclave.core import rotation
 from conclave.core.contract import Response
 from conclave.core.errors import InvalidRequest, Unavailable
 from conclave.core.keys import Keys
+from conclave.core.namespace_keys import MESSAGE_PREFIX
 from conclave.core.privileged import VaultContext
 from conclave.core.services import AREA_CLUSTER, Services
 from conclave.core.store import Settlement, settlement_of
@@ -302,6 +303,8 @@ class Succession:
     # -- receiving messages --
 
     async def _serve(self, body: bytes, asker: str) -> bytes:
+        if body.startswith(MESSAGE_PREFIX):
+            return await self._vault.namespace_keys.serve(body)
         try:
             note = _note.decode(body)
         except msgspec.MsgspecError as error:

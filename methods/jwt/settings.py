@@ -67,7 +67,7 @@ class WriteConfig(Struct):
     provider_config: Annotated[
         dict[str, Any], Meta(description="Settings for specific providers; none are supported.")
     ] = {}
-    namespace_in_state: Annotated[bool, idle("there is one namespace")] = False
+    namespace_in_state: Annotated[bool, idle("the callback is sent to the namespace of the mount")] = False
 
 
 def checked(sent: WriteConfig, state_key: bytes) -> Config:

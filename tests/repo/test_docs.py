@@ -58,7 +58,7 @@ def test_every_configuration_key_has_a_row_in_the_table_of_its_block() -> None:
 
 
 def test_every_command_has_a_heading() -> None:
-    assert {f"conclave {name}" for name in COMMANDS if not name.startswith("namespace ")} <= headings("cli.md")
+    assert {f"conclave {name}" for name in COMMANDS} <= headings("cli.md")
 
 
 def test_every_example_of_a_command_is_a_block() -> None:

@@ -368,6 +368,8 @@ class _Parser:
             value = self._number()
         elif self._kind == "name" and self._value in _WORDS:
             value = _WORDS[self._value]
+        elif self._kind == "name":  # It may be a password, so the message does not repeat it.
+            raise self._error("expected a value, found a word without quotation marks")
         else:
             raise self._error(f"expected a value, found {self._value!r}")
         self._next()

@@ -187,7 +187,7 @@ def test_nothing_is_said_of_a_key_whose_value_asks_for_what_is_so_anyway(loading
 @pytest.mark.parametrize(
     ("content", "line", "problem"),
     [
-        (MINIMAL + "disable_mlock = maybe", 3, "expected a value, found 'maybe'"),
+        (MINIMAL + "disable_mlock = maybe", 3, "expected a value, found a word without quotation marks"),
         (
             MINIMAL + 'unsafe_allow_api_audit_creation = "maybe"',
             3,

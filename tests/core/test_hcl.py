@@ -109,7 +109,7 @@ def test_a_value_is_read_as_written(text: str, value: object) -> None:
         ("a = [1 2]", "line 1: error parsing list, expected comma or list end, got: 2"),
         ("a = [1", "line 1: error parsing list, expected comma or list end, got: EOF"),
         ("a {\n b = 1", "line 2: object expected closing RBRACE got: EOF"),
-        ("a = read", "line 1: expected a value, found 'read'"),
+        ("a = read", "line 1: expected a value, found a word without quotation marks"),
         ("a = 1 }", "line 1: expected a key, found '}'"),
         ("{} {}", "line 1: unexpected '{'"),
         ("/* a", "line 1: comment not terminated"),

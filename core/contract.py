@@ -492,12 +492,13 @@ class Engine:
     reads_certificates: ClassVar[bool] = False
     """Whether it needs `Request.client_certificates`. Listeners provide them while such an engine is mounted."""
     has_lockout: ClassVar[bool] = False
-    """Whether failed logins lock a user of this auth method. It then implements `login_alias`."""
+    """Whether failed logins lock a user of this auth method: true if it implements `login_alias`."""
     _routes: ClassVar[list[tuple[re.Pattern[str], dict[Operation, Declaration]]]]
 
     def __init_subclass__(cls) -> None:
         """Collect the declared operations, in the order of the source; the first matching pattern applies."""
         super().__init_subclass__()
+        cls.has_lockout = cls.login_alias is not Engine.login_alias
         routes: dict[str, dict[Operation, Declaration]] = {}
         for base in reversed(cls.__mro__):
             for member in vars(base).values():

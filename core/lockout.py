@@ -1,6 +1,6 @@
 """Lockout: after too many failed logins, a user name is refused for a while, even with the right password.
 
-A method declares it with `Engine.has_lockout`.
+A method gets it by implementing `Engine.login_alias`.
 
 The leader counts failures in memory, as in Vault: failed logins write nothing to the log, so attackers cannot fill the disk.
 A new leader starts from zero. Each setting comes from the first of these places that has it:

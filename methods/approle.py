@@ -151,7 +151,6 @@ class AppRole(Engine):
 
     type = "approle"
     has_roles = True
-    has_lockout = True
     swept = "secret/"
 
     def sweep(self, storage: Storage, path: str, now_ns: int) -> None:

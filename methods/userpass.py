@@ -74,7 +74,6 @@ class Userpass(Engine):
     """Users with passwords."""
 
     type = "userpass"
-    has_lockout = True
 
     def exists(self, ctx: Context, path: str) -> bool | None:
         """Tell create from update for users."""

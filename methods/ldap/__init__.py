@@ -61,7 +61,6 @@ class Ldap(MappingOperations):
 
     type = "ldap"
     calls_outside = True
-    has_lockout = True
 
     @operation("login/{username...}", update=Credentials, authenticated=False)
     async def login(self, ctx: MountContext, username: str, body: Credentials) -> Response:

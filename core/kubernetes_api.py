@@ -53,6 +53,12 @@ def pod_address() -> str:
     return f"https://[{host}]:{port}" if ":" in host else f"https://{host}:{port}"
 
 
+def is_pod_cluster(address: str) -> bool:
+    """Whether an address is that of the API server of this pod's cluster."""
+    known = (pod_address(), "https://kubernetes.default.svc", "https://kubernetes.default.svc.cluster.local")
+    return address.rstrip("/").removesuffix(":443") in {each.removesuffix(":443") for each in known if each}
+
+
 class ApiServer:
     """Requests to an API server with a certain token."""
 

@@ -57,7 +57,7 @@ class Database(Engine):
         """Create or change a connection."""
         connection = changed_connection(ctx.storage.get(connection_path(name), Connection), body)
         try:
-            opened = open_plugin(settings_of(connection))
+            opened = open_plugin(settings_of(ctx, connection))
         except InvalidRequest as error:
             raise InvalidRequest(f"error creating database object: {error}") from None
         if connection.password_policy:

@@ -41,6 +41,8 @@ class MySql:
         found = _ADDRESS.match(url)
         if found is None:
             raise InvalidRequest("connection_url must have the form {{username}}:{{password}}@tcp(HOST:PORT)/")
+        if settings.is_confined and found["net"] == "unix":
+            raise InvalidRequest("in a namespace, connection_url cannot name a Unix socket")
         self._settings, self._parts = settings, found.groupdict("")
         self._password = ""
         self._tls = _tls(settings.details, self._parts["more"])

@@ -21,6 +21,7 @@ class Settings(Struct, frozen=True):
         username: of the engine's account.
         passwords: of that account; the first that opens the database counts.
         opened: see `records.Connection`.
+        is_confined: whether it is in a namespace, and so must not use the node's files, sockets and passwords.
     """
 
     plugin: str
@@ -28,6 +29,7 @@ class Settings(Struct, frozen=True):
     username: str
     passwords: tuple[str, ...]
     opened: int = 0
+    is_confined: bool = False
 
     def __repr__(self) -> str:
         return f"Settings({self.plugin!r})"

@@ -15,7 +15,7 @@ import os
 import unicodedata
 from collections.abc import Sequence
 from typing import Any, ClassVar, Final
-from urllib.parse import parse_qsl, quote, urlencode, urlsplit, urlunsplit
+from urllib.parse import parse_qsl, quote, unquote, urlencode, urlsplit, urlunsplit
 
 from conclave.core.errors import InvalidRequest, Unavailable
 from conclave.engines.database.plugins import NotReached, Refused, Settings, driver, reason
@@ -47,6 +47,8 @@ GROUP BY pg_roles.oid
 """How many objects of the server name a role, and in which schemas of this database; no row if there is no such role."""
 _IGNORED: Final = frozenset({"connect_timeout"})
 """Parameters of an address that asyncpg would pass on to the server, which does not know them."""
+_OF_FILES: Final = frozenset({"passfile", "service", "sslcert", "sslcrl", "sslkey", "sslrootcert"})
+"""Parameters that make asyncpg read a file."""
 
 
 class PostgreSql:
@@ -66,6 +68,12 @@ class PostgreSql:
         self._is_scram = settings.details.get("password_authentication") == "scram-sha-256"
         self._password = ""
         self._pool: Pool[Any] = Pool(self._connect, _close, limits(settings.details), _is_lost)
+        if settings.is_confined:
+            try:
+                for password in settings.passwords:
+                    _check_confined(self._address(password))
+            except ValueError:
+                raise InvalidRequest("connection_url is not a valid address") from None
 
     async def _connect(self) -> Any:
         asyncpg = driver("asyncpg", "postgresql")
@@ -205,6 +213,19 @@ def _identifier(name: str) -> str:
 
 def _until(expires_ns: int) -> str:
     return expiration(expires_ns + GRACE_NS)
+
+
+def _check_confined(url: str) -> None:
+    """Refuse an address for which asyncpg would use the node's files, sockets or passwords."""
+    parts = urlsplit(url)
+    query = dict(parse_qsl(parts.query))
+    account, hosts = parts.netloc.split("@", 1) if "@" in parts.netloc else ("", parts.netloc)  # as asyncpg splits it
+    if named := sorted(_OF_FILES.intersection(query)):
+        raise InvalidRequest(f"in a namespace, connection_url cannot name files of the node: remove {', '.join(named)}")
+    if not hosts or "/" in unquote(hosts):
+        raise InvalidRequest("in a namespace, connection_url must name a host, not a Unix socket")
+    if not (account.partition(":")[2] or query.get("password")):
+        raise InvalidRequest("in a namespace, a connection needs a password")
 
 
 def _url_of(text: str) -> str:

@@ -38,15 +38,18 @@ def static_path(name: str) -> str:
     return f"static-role/{name}"
 
 
-def settings_of(connection: Connection) -> Settings:
+def settings_of(ctx: Context, connection: Connection) -> Settings:
     """Return what a connection is opened with."""
     passwords = tuple(dict.fromkeys((connection.password, connection.next_password or connection.password)))
-    return Settings(connection.plugin, connection.details, connection.username, passwords, connection.opened)
+    is_confined = bool(ctx.request.namespace)
+    return Settings(
+        connection.plugin, connection.details, connection.username, passwords, connection.opened, is_confined
+    )
 
 
 def database(ctx: MountContext, name: str, connection: Connection) -> Plugin:
     """Return the open database of a connection."""
-    return ctx.resource(name, settings_of(connection), open_plugin)
+    return ctx.resource(name, settings_of(ctx, connection), open_plugin)
 
 
 def connection_of(ctx: Context, name: str, role: str) -> Connection:

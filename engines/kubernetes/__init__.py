@@ -211,6 +211,8 @@ class Kubernetes(Engine):
         if config is None:
             raise InvalidRequest("the engine is not configured: write config")
         authorities, token = config.authorities_pem, config.token
+        if ctx.request.namespace and not (token or config.ignores_pod):
+            raise InvalidRequest("in a namespace, the engine cannot use the node's token: set service_account_jwt")
         if not config.ignores_pod and not (authorities and token):
             local = await ctx.call(pod_credentials)
             authorities, token = authorities or local.authorities_pem, token or local.token

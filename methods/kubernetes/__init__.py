@@ -29,7 +29,7 @@ from conclave.core.contract import (
 )
 from conclave.core.errors import InvalidRequest, NotFound, PermissionDenied, RequestError, Unavailable
 from conclave.core.http_calls import HttpClient, HttpSettings, check_address
-from conclave.core.kubernetes_api import ApiServer, PodCredentials, pod_credentials
+from conclave.core.kubernetes_api import ApiServer, PodCredentials, is_pod_cluster, pod_credentials
 from conclave.core.provider_health import health_of
 from conclave.core.signed_tokens import (
     ALGORITHMS,
@@ -310,6 +310,8 @@ async def _asked(ctx: MountContext, config: Config, role: Role, text: str, claim
     pod = PodCredentials()
     if not config.ignores_pod and not (config.authorities_pem and config.reviewer_token):
         pod = await ctx.call(_pod_credentials)
+        if ctx.request.namespace and not is_pod_cluster(config.address):  # the address may be a team's own server
+            pod = PodCredentials(pod.authorities_pem)
     settings = HttpSettings(config.address, authorities_pem=config.authorities_pem or pod.authorities_pem)
     server = ApiServer(ctx.resource("cluster", settings, HttpClient), config.reviewer_token or pod.token or text)
     has_reviewer = bool(config.reviewer_token or pod.token)

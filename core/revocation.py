@@ -46,6 +46,9 @@ ENDED_PREFIXES_MAX: Final = 64
 MOVE_PAUSE_NS: Final = 10**9
 """Pause before the leases of a moved mount are deleted, so that a client that asks at once sees the move in progress."""
 
+AREA_MOVED: Final = "moved-mounts"
+"""Has the `_Origins` of mounts, by their ids."""
+
 _CUBBYHOLE: Final = "cubbyhole-"
 
 
@@ -58,6 +61,12 @@ class Doomed(Struct, array_like=True, frozen=True):
     mount_uuid: str
     path: str = ""
     alias_accessor: str = ""  # of a removed auth mount, whose aliases must be deleted
+
+
+class _Origins(Struct, array_like=True, frozen=True):
+    """The earlier places of a moved mount that had leases: pairs of a namespace's id and a path."""
+
+    places: list[tuple[str, str]] = []
 
 
 def tokens_of(services: Services) -> Tokens:
@@ -200,15 +209,25 @@ def forget_unborn(services: Services, prefix: str) -> None:
             Errands(services).drop(mount.uuid, ErrandKind.UNBORN, prefix)
 
 
-def revoke_moved(services: Services, prefix: str) -> None:
+def revoke_moved(services: Services, mount: Mount) -> None:
     """Revoke all leases of a mount that has moved: they become invalid at once, and are deleted a little later.
 
-    `is_clearing` returns True until then, even without any leases.
+    `mount` is its previous record. `is_clearing` returns True until then, even without any leases.
 
     Raises:
         TooManyRequests: too many revoked prefixes wait for deletion.
     """
+    prefix = mount.path
+    if not mount.is_auth and services.area(AREA_LEASES).directory.exists(prefix):
+        places = {*_uncleared_origins(services, mount), (services.namespace.id, prefix)}
+        services.root.area(AREA_MOVED).put(mount.uuid, _Origins(sorted(places)))
     _end_prefix(services, EndedPrefix(prefix, services.now_ns, [(prefix, b"")], services.now_ns + MOVE_PAUSE_NS))
+
+
+def _uncleared_origins(services: Services, mount: Mount) -> list[tuple[str, str]]:
+    origins = services.root.area(AREA_MOVED).get(mount.uuid, _Origins) or _Origins()
+    homes = ((services.of(namespace_id), path) for namespace_id, path in origins.places)
+    return [(home.namespace.id, path) for home, path in homes if home is not None and is_clearing(home, path)]
 
 
 def revoke_all(services: Services) -> None:
@@ -260,6 +279,7 @@ def doom(services: Services, mount_uuid: str, path: str = "") -> None:
     services.note_chores()
     if not path:
         forget_home(services, mount_uuid)
+        services.root.area(AREA_MOVED).delete(mount_uuid)
 
 
 def doom_aliases(services: Services, mount_accessor: str) -> None:
@@ -408,17 +428,24 @@ def _is_emptied(services: Services, doomed: Doomed, limit: int) -> bool:
 def end_mount(services: Services, mount: Mount) -> None:
     """End the leases of a removed mount, and delete its storage once nothing needs it."""
     revoke_prefix(services, mount.path)
-    if is_clearing(services, mount.path) or has_to_undo(services, mount):
+    if _is_needed(services, mount):
         close(services, mount)
     else:
         doom(services, mount.uuid)
+
+
+def _is_needed(services: Services, mount: Mount) -> bool:
+    """Whether a removed mount still has leases to revoke, also from before a move."""
+    return bool(
+        is_clearing(services, mount.path) or _uncleared_origins(services, mount) or has_to_undo(services, mount)
+    )
 
 
 def close_step(services: Services, limit: int, skip: int = 0) -> int:
     """Delete the storage of disabled mounts without pending work in other systems; return their number."""
     count = 0
     for mount in closing_mounts(services)[skip : skip + limit]:
-        if not is_clearing(services, mount.path) and not has_to_undo(services, mount):
+        if not _is_needed(services, mount):
             closed(services, mount)
             doom(services, mount.uuid)
             count += 1

@@ -406,7 +406,7 @@ def _move(services: Services, source: str, target: str) -> None:
     if old.namespace.seal_ids != new.namespace.seal_ids:
         raise InvalidRequest("a mount cannot move between namespaces with different keys")
     mount = MountTable(old.area(AREA_MOUNTS)).move(old_path, new_path, MountTable(new.area(AREA_MOUNTS)))
-    revoke_moved(old, old_path)
+    revoke_moved(old, mount)
     set_home(new, mount)
     if mount.is_auth and old.namespace.id != new.namespace.id:
         doom_aliases(old, mount.accessor)

@@ -12,6 +12,7 @@ from conclave.core import routes
 from conclave.core.contract import Operation, Response
 from conclave.core.errors import InvalidRequest, NotFound, PermissionDenied, TooManyRequests, Unavailable
 from conclave.core.namespaces import DEPTH_MAX, Namespace, NamespaceSeal
+from conclave.core.revocation import AREA_MOVED
 from conclave.core.services import AREA_BUSY
 from tests.clients import auth_of, is_done, refusal
 from tests.core.teams import Teams, started_teams, token_for
@@ -159,6 +160,22 @@ def test_a_mount_that_leaves_its_namespace_ends_its_leases_and_keeps_its_tasks(t
     assert teams.outside.accounts == {}
     assert teams.vault.data(f"{target}/notes/n") == {"count": 1}
     assert teams.vault.fake.services().area(AREA_BUSY).list() == []
+
+
+@pytest.mark.parametrize(
+    ("target", "deleted"), [("team/app/moved", "team/sys/namespaces/app"), ("moved", "sys/mounts/moved")]
+)
+def test_a_deletion_just_after_a_move_leaves_no_account(teams: Teams, target: str, deleted: str) -> None:
+    teams.lease("team/")
+    data_of(teams.vault.write("sys/remount", {"from": "team/outside", "to": "between"}))
+    data_of(teams.vault.write("sys/remount", {"from": "between", "to": target}))
+
+    data_of(teams.vault.delete(deleted))
+    teams.settle()
+    teams.pass_time(11)
+
+    assert teams.outside.accounts == {}
+    assert teams.vault.fake.services().area(AREA_MOVED).list() == []
 
 
 def test_expired_records_of_engines_are_swept(teams: Teams) -> None:

@@ -26,7 +26,7 @@ def set_home(services: Services, mount: Mount) -> None:
     if engine is not None and engine.reads_certificates:
         services.namespaces.note_certificates(mount.uuid, are_wanted=True)
     if mount.path not in FIXED_PATHS:
-        services.namespaces.pass_headers(mount.passthrough_request_headers)
+        services.namespaces.pass_headers(mount.uuid, mount.passthrough_request_headers)
 
 
 def forget_home(services: Services, mount_uuid: str) -> None:
@@ -35,6 +35,7 @@ def forget_home(services: Services, mount_uuid: str) -> None:
     if homes.delete(mount_uuid):
         homes.delete(SWEPT + mount_uuid)
         services.namespaces.note_certificates(mount_uuid, are_wanted=False)
+        services.namespaces.pass_headers(mount_uuid, ())
 
 
 def home_of_mount(services: Services, mount_uuid: str) -> Services:

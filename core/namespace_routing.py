@@ -65,7 +65,9 @@ def locate(request: Request, root: Services) -> tuple[Request, Services]:
         raise NotFound(NOT_FOUND)
     namespace, path = table.descend(namespace, request.path)
     target = table.get(target_id(request, path)) if may_move(path) else None
-    if target is not None and not target.is_deleting and (path in _OWN_PATHS or target.is_within(namespace.id)):
+    if target is not None and target.is_deleting and not path.startswith(_LEASES_PATH):
+        target = None  # its tokens have ended, but its leases may remain
+    if target is not None and (path in _OWN_PATHS or target.is_within(namespace.id)):
         if not target.is_within(namespace.id):
             check_open(root.within(namespace))
         namespace = target
@@ -75,7 +77,7 @@ def locate(request: Request, root: Services) -> tuple[Request, Services]:
 def target_id(request: Request, path: str) -> str:
     """Return the namespace id of the token or lease that a request is about; `path` is one that `may_move`."""
     if path in _OWN_PATHS:
-        return namespace_id_in(request.token)
+        return namespace_id_in(clean_value(request.token))
     field = _OBJECT_FIELDS.get(path)
     if field is None:
         return namespace_id_in(path)

@@ -3,11 +3,12 @@
 Tokens, accessors and the ids of leases and identities end with a dot and the id of their namespace, so one lookup finds
 their records. Those of the root namespace have no suffix, and the root namespace has no record.
 
-Area `namespaces`: `id/<id>` the records, `child/<parent's id>/<name>` the ids; for listeners, `headers` and
-`certificates/<mount uuid>`.
+Area `namespaces`: `id/<id>` the records, `child/<parent's id>/<name>` the ids; for listeners, `headers`,
+`mount-headers/<mount uuid>` and `certificates/<mount uuid>`.
 Source: OpenBao's page "Namespaces"; messages recorded from a real server. Why: docs/adr/0019-namespaces.md.
 """
 
+from collections import Counter
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
@@ -29,6 +30,7 @@ ROOT_NAME: Final = "root"
 RESERVED_NAMES: Final = frozenset({ROOT_NAME, "api-lock", "audit", "auth", "cubbyhole", "identity", "sys"})
 
 _HEADERS: Final = "headers"
+_MOUNT_HEADERS: Final = "mount-headers/"
 _CERTIFICATES: Final = "certificates/"
 _DOT: Final = slice(-ID_CHARACTERS - 1, -ID_CHARACTERS)
 
@@ -87,6 +89,7 @@ ROOT_NAMESPACE: Final = Namespace("", "", "")
 
 class _Headers(Struct, array_like=True, frozen=True):
     names: frozenset[str] = frozenset()
+    mounts: dict[str, int] = {}  # in the shared record: the number of mounts that pass each one on
 
 
 class NamespaceTable:
@@ -166,20 +169,27 @@ class NamespaceTable:
         """Return the request headers that listeners keep for mounts in namespaces; each mount gets only its own."""
         return (self._storage.recall(_HEADERS, _Headers) or _Headers()).names
 
-    def pass_headers(self, names: Iterable[str]) -> None:
-        """Add to these headers.
+    def pass_headers(self, mount_uuid: str, names: Iterable[str]) -> None:
+        """Replace the headers of one mount.
 
         Raises:
             InvalidRequest: there are too many, or one is too long.
         """
-        before = self.passed_headers()
-        new = {name.lower() for name in names} - before
-        if len(before) + len(new) > HEADERS_MAX or any(len(name) > HEADER_CHARACTERS_MAX for name in new):
+        path, wanted = _MOUNT_HEADERS + mount_uuid, frozenset(name.lower() for name in names)
+        own = (self._storage.get(path, _Headers) or _Headers()).names
+        if wanted == own:
+            return
+        before = self._storage.get(_HEADERS, _Headers) or _Headers()
+        mounts = Counter(dict.fromkeys(before.names, 1) | before.mounts) + Counter(wanted) - Counter(own)
+        if len(mounts) > HEADERS_MAX or any(len(name) > HEADER_CHARACTERS_MAX for name in wanted):
             raise InvalidRequest(
                 f"namespaces can pass on {HEADERS_MAX} different headers, with names of {HEADER_CHARACTERS_MAX} characters"
             )
-        if new:
-            self._storage.put(_HEADERS, _Headers(before | new))
+        self._storage.put(_HEADERS, _Headers(frozenset(mounts), dict(mounts)))
+        if wanted:
+            self._storage.put(path, _Headers(wanted))
+        else:
+            self._storage.delete(path)
 
 
 def _children_of(parent_id: str) -> str:

@@ -71,6 +71,8 @@ def is_wrappable(response: Response) -> bool:
 
 def wrap(services: Services, response: Response, request: Request) -> WrapInfo:
     """Store the answer of a request for the requested lifetime, and return its location."""
+    if services.namespace.is_deleting:  # the deletion would wait for the new token
+        raise InvalidRequest("a namespace that is being deleted cannot wrap responses")
     lease = response.lease or Lease("", 0, renewable=False)
     wrapped = _Wrapped(
         request_id=request.id,

@@ -12,7 +12,7 @@ from conclave.core.contract import Engine, Operation, Request, Response, operati
 from conclave.core.errors import InvalidRequest
 from conclave.core.explanations import Explanation, Question, explain
 from conclave.core.namespaces import Namespace
-from conclave.core.policies import ROOT, ROOT_POLICY, parse_policy
+from conclave.core.policies import parse_policy
 from conclave.core.privileged import (
     Grounds,
     VaultContext,
@@ -115,7 +115,7 @@ def _grounds(ctx: VaultContext, body: Explain) -> tuple[Grounds, Namespace]:
         names = tuple(name.lower() for name in body.policies or ())
         if len(names) > POLICIES_MAX:
             raise InvalidRequest(f"at most {POLICIES_MAX} policies can be asked about at once")
-        grounds = _with_root(grounds_of(ctx.services, names, ""), names)
+        grounds = grounds_of(ctx.services, names, "")
         return _with_document(grounds, body.document) if body.document else grounds, ctx.services.namespace
     if body.entity_id:
         rights = rights_of(ctx.services, body.entity_id)
@@ -128,13 +128,7 @@ def _grounds(ctx: VaultContext, body: Explain) -> tuple[Grounds, Namespace]:
     if not rights.is_good:
         raise InvalidRequest("the token's entity is disabled or gone: every request is refused")
     names = policies_of(record, rights)
-    return _with_root(grounds_of(home, names, record.entity_id), names), home.namespace
-
-
-def _with_root(grounds: Grounds, names: Any) -> Grounds:
-    if ROOT in names and all(policy.name != ROOT for policy in grounds.policies):
-        return msgspec.structs.replace(grounds, policies=(*grounds.policies, ROOT_POLICY))
-    return grounds
+    return grounds_of(home, names, record.entity_id), home.namespace
 
 
 def _with_document(grounds: Grounds, text: str) -> Grounds:

@@ -403,6 +403,8 @@ def _disable(ctx: VaultContext, path: str) -> Response:
 def _move(services: Services, source: str, target: str) -> None:
     old, old_path = namespace_routing.descend(services, source)
     new, new_path = namespace_routing.descend(services, target)
+    if not old_path:
+        raise InvalidRequest(f'"{source}" is a namespace; only mounts can move')
     if old.namespace.seal_ids != new.namespace.seal_ids:
         raise InvalidRequest("a mount cannot move between namespaces with different keys")
     mount = MountTable(old.area(AREA_MOUNTS)).move(old_path, new_path, MountTable(new.area(AREA_MOUNTS)))

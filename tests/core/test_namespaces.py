@@ -11,7 +11,7 @@ import pytest
 from conclave.core import routes
 from conclave.core.contract import Operation, Response
 from conclave.core.errors import InvalidRequest, NotFound, PermissionDenied, TooManyRequests, Unavailable
-from conclave.core.namespaces import DEPTH_MAX, Namespace, NamespaceSeal
+from conclave.core.namespaces import DEPTH_MAX, HEADERS_MAX, Namespace, NamespaceSeal
 from conclave.core.revocation import AREA_MOVED
 from conclave.core.services import AREA_BUSY
 from tests.clients import auth_of, is_done, refusal
@@ -274,6 +274,46 @@ def test_a_team_needs_the_key_to_lift_its_own_lock(teams: Teams) -> None:
     assert isinstance(vault.write("team/sys/namespaces/api-lock/unlock", token=token), InvalidRequest)
     assert is_done(vault.write("team/sys/namespaces/api-lock/unlock", key, token=token))
     assert isinstance(vault.read("team/app/kv/a"), Response)
+
+
+def test_a_namespace_cannot_be_moved_like_a_mount(teams: Teams) -> None:
+    assert "is a namespace" in refusal(teams.vault.write("sys/remount", {"from": "team", "to": "other"}))
+
+
+def test_a_pasted_token_finds_its_namespace(teams: Teams) -> None:
+    token = token_for(teams.vault, "team/", "kv/*") + "\u200b"
+
+    assert teams.vault.data("team/auth/token/lookup-self", token=token)["namespace_path"] == "team/"
+
+
+@pytest.mark.parametrize(("namespace", "is_allowed"), [("", True), ("team/", False)])
+def test_only_the_root_namespace_explains_a_root_policy(teams: Teams, namespace: str, is_allowed: bool) -> None:
+    answer = teams.vault.write(f"{namespace}sys/policies/explain", {"policies": ["root"], "path": "kv/a"})
+
+    assert data_of(answer)["allowed"] is is_allowed
+
+
+def test_a_deletion_frees_the_headers_that_no_other_mount_passes_on(teams: Teams) -> None:
+    vault, field = teams.vault, "passthrough_request_headers"
+    data_of(vault.write("team/app/sys/mounts/kv/tune", {field: [f"x-{n}" for n in range(HEADERS_MAX)]}))
+    data_of(vault.write("team/sys/mounts/kv/tune", {field: ["x-0"]}))
+    assert "different headers" in refusal(vault.write("team/sys/mounts/outside/tune", {field: ["new"]}))
+
+    vault.delete("team/sys/namespaces/app")
+    teams.settle()
+
+    data_of(vault.write("team/sys/mounts/outside/tune", {field: ["new"]}))
+    assert vault.fake.services().namespaces.passed_headers() == {"x-0", "new"}
+
+
+def test_during_a_deletion_a_failed_revocation_is_reported_and_nothing_is_wrapped(teams: Teams) -> None:
+    vault, lease = teams.vault, {"lease_id": teams.lease("team/app/")}
+    teams.outside.is_down = True
+    vault.delete("team/sys/namespaces/app")
+    teams.settle()
+
+    assert "failed to revoke" in refusal(vault.write("sys/leases/revoke", lease))
+    assert "being deleted" in refusal(vault.write("team/app/sys/leases/lookup", lease, wrap_ttl_seconds=3600))
 
 
 def test_a_deletion_leaves_no_record_account_or_connection(teams: Teams) -> None:

@@ -12,6 +12,7 @@ from tests.core.teams import SEAL, Teams, started_teams, token_for
 from tests.core.test_secret_leases_failover import nodes
 from tests.core.test_three_vaults import come_true, trio
 from tests.fakes import data_of, on_loop
+from tests.system.snapshot_files import restore, saved
 
 
 @pytest.fixture
@@ -177,3 +178,22 @@ async def test_it_stays_unsealed_when_the_leader_dies_and_returns(monkeypatch: p
         assert await cluster.read(back, "safe/cubbyhole/a") == {"k": "v"}
         await write("sys/namespaces/safe/seal")
         await come_true(lambda: not any(member.pipeline.namespace_keys for member in cluster.members))
+
+
+def test_a_snapshot_restores_a_replaced_namespace_but_not_its_key(teams: Teams) -> None:
+    vault = teams.vault
+    teams.create("again", seal=SEAL)
+    first = token_for(vault, "again/", "*")
+    content = vault.run(saved(vault.fake))
+    vault.delete("sys/namespaces/again")
+    teams.settle()
+    teams.create("again")
+    second = token_for(vault, "again/", "*")
+    assert "permission denied" in refusal(vault.read("again/kv/a", token=first))
+
+    data_of(vault.run(restore(vault.fake, content)))
+
+    assert "sealed" in refusal(vault.read("again/kv/a", token=first))
+    teams.unseal("again")
+    assert vault.data("again/kv/a", token=first) == {"where": "again/"}
+    assert "permission denied" in refusal(vault.read("again/kv/a", token=second))

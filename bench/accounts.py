@@ -3,7 +3,7 @@
 * **Rates**: credentials, renewals and revocations a second, each beside what the database does alone with the same statement
   and as many connections, in the same round. A revocation counts when the account is gone.
 * **Weight** (`--leases`): what that number of leases takes of each node's disk and memory, and how long a node needs until it
-  serves again, and until credentials are given again after the leader was killed. These leases stand for no account.
+  serves again, and until credentials are given again after the leader was killed. `bulk_node.py` creates these leases.
 * **Expiry** (`--ending`): the p99 of reads while that number of leases ends within a second, beside the same reads before.
 
 PostgreSQL comes from Debian's packages (`scripts/servers`), wrk by `scripts/bench`.
@@ -12,6 +12,7 @@ PostgreSQL comes from Debian's packages (`scripts/servers`), wrk by `scripts/ben
 import argparse
 import asyncio
 import statistics
+import sys
 import tempfile
 import time
 from collections.abc import Awaitable, Callable, Iterable, Sequence
@@ -23,8 +24,9 @@ import asyncpg
 from msgspec import Struct
 
 from bench import load
+from bench.bulk_node import LEASES_AT_ONCE
 from bench.load import Target, Way
-from bench.nodes import CONCLAVE, Cluster, NodeProcess
+from bench.nodes import CONCLAVE, Cluster, NodeProcess, Program
 from bench.preparing import enable
 from tests.processes.load import Connection, Place
 from tests.servers import PostgresServer, postgres_server
@@ -40,7 +42,7 @@ OWN: Final = {
     "revocations": """DROP ROLE "own-{}";""",
 }
 """What the database is asked for when it is alone."""
-FILL_SECONDS: Final = 5
+BULK_NODE: Final = Program("conclave", (sys.executable, "-m", "bench.bulk_node", "server"))
 READ_SECONDS: Final = 5
 LEAD_SECONDS: Final = 10.0
 """How long before the leases end the reads are measured that nothing disturbs."""
@@ -165,9 +167,10 @@ def _weigh(cluster: Cluster, leases: int) -> list[str]:
     few = _interruptions(cluster)
     disk_before = [_disk_bytes(node) for node in cluster.nodes]
     memory_before = [node.usage().resident_bytes for node in cluster.nodes]
-    count = 0
+    count, leader = 0, cluster.leader
     while count < leases:
-        count += _lend(cluster, "empty", FILL_SECONDS)
+        cluster.request("POST", "database/creds/empty", {}, node=leader)
+        count += LEASES_AT_ONCE
     disk = max(_disk_bytes(node) - before for node, before in zip(cluster.nodes, disk_before, strict=True))
     memory = max(
         node.usage().resident_bytes - before for node, before in zip(cluster.nodes, memory_before, strict=True)
@@ -252,7 +255,7 @@ def main() -> None:
     with (
         tempfile.TemporaryDirectory(prefix="conclave-bench-") as folder,
         postgres_server() as server,
-        Cluster(CONCLAVE, Path(folder), base_port=BASE_PORT) as cluster,
+        Cluster(BULK_NODE if chosen.leases else CONCLAVE, Path(folder), base_port=BASE_PORT) as cluster,
     ):
         _configure(cluster, server)
         _say(_lines(asyncio.run(_measure_rates(cluster, server, chosen.count, chosen.rounds))))

@@ -14,7 +14,7 @@ import msgspec
 
 from tests.processes.nodes import Cluster
 from tests.upgrade.contents import fill
-from tests.upgrade.released import HERE, PROGRAM, QUESTIONS, SNAPSHOT, Pack, ask, cluster_in
+from tests.upgrade.released import HERE, PROGRAM, QUESTIONS, SNAPSHOT, Pack, ask, cluster_in, extract
 
 ROOMS: Final = ("conclave", "api", "cli", "cluster", "core", "engines", "methods", "storage")
 
@@ -43,7 +43,7 @@ def main(arguments: Sequence[str]) -> int:
 def _export(commit: str, folder: Path) -> None:
     done = subprocess.run(("git", "archive", commit, *ROOMS), capture_output=True, check=True)
     with tarfile.open(fileobj=io.BytesIO(done.stdout)) as archive:
-        archive.extractall(folder, filter="data")
+        extract(archive, folder)
 
 
 def _filled(cluster: Cluster, commit: str, folder: Path) -> Pack:

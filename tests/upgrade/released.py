@@ -50,10 +50,16 @@ def packs() -> list[Path]:
     return sorted(HERE.glob("format-*.tar.xz"))
 
 
+def extract(archive: tarfile.TarFile, folder: Path) -> None:
+    """Extract one of our own archives. Debian 12's Python has no extraction filters; later ones warn without a filter."""
+    archive.extraction_filter = getattr(tarfile, "data_filter", None)
+    archive.extractall(folder)
+
+
 def unpacked(pack: Path, folder: Path) -> Pack:
     """Unpack a release into a folder and return what is known of it."""
     with tarfile.open(pack) as archive:
-        archive.extractall(folder, filter="data")
+        extract(archive, folder)
     return msgspec.json.decode((folder / QUESTIONS).read_bytes(), type=Pack)
 
 

@@ -68,12 +68,14 @@ def test_a_rate_limit_has_this_layout_and_that_of_before() -> None:
 
     before = "a16e" + "a7" + b"secret/".hex() + "cb4004000000000000" + "01" + "3c"
 
-    assert msgspec.msgpack.encode(limit).hex() == "96" + before + "a0"
+    assert msgspec.msgpack.encode(limit).hex() == "97" + before + "a0" + "c0"
     assert msgspec.msgpack.decode(bytes.fromhex("95" + before), type=RateLimit) == limit
 
 
 def test_a_lease_quota_has_this_layout() -> None:
-    assert msgspec.msgpack.encode(LeaseQuota("n", "a/", "r", 3)).hex() == "94" + "a16e" + "a2612f" + "a172" + "03"
+    assert (
+        msgspec.msgpack.encode(LeaseQuota("n", "a/", "r", 3)).hex() == "95" + "a16e" + "a2612f" + "a172" + "03" + "c0"
+    )
 
 
 def test_ended_prefixes_have_this_layout_and_that_of_before() -> None:

@@ -66,7 +66,9 @@ def test_a_token_has_this_layout() -> None:
         "a16ea16191a170b1617574682f75702f6c6f67696e2f626f62010203040506a171a773657276696365c3a675702d626f62"
         "81a8757365726e616d65a3626f62a165a1720791a163c208"
     )
-    assert holds("dc0017" + fields + "c3" + "a178", structs.replace(record, has_lease=True, evidence="x"))
+    of_format_2 = structs.replace(record, has_lease=True, evidence="x")
+    assert holds("dc0018" + fields + "c3" + "a178" + "a16e", structs.replace(of_format_2, namespace_id="n"))
+    assert msgspec.msgpack.decode(bytes.fromhex("dc0017" + fields + "c3" + "a178"), type=TokenRecord) == of_format_2
     assert msgspec.msgpack.decode(bytes.fromhex("dc0015" + fields), type=TokenRecord) == record  # of the first release
 
 

@@ -43,6 +43,7 @@ OWN: Final = {
 }
 """What the database is asked for when it is alone."""
 BULK_NODE: Final = Program("conclave", (sys.executable, "-m", "bench.bulk_node", "server"))
+INTERRUPTIONS: Final = 5
 READ_SECONDS: Final = 5
 LEAD_SECONDS: Final = 10.0
 """How long before the leases end the reads are measured that nothing disturbs."""
@@ -184,7 +185,12 @@ def _weigh(cluster: Cluster, leases: int) -> list[str]:
 
 
 def _interruptions(cluster: Cluster) -> tuple[float, float]:
-    """Return the seconds that unsealing a standby and replacing the leader take."""
+    """Return the median seconds that unsealing a standby and replacing the leader take."""
+    unseals, failovers = zip(*(_interrupt(cluster) for _ in range(INTERRUPTIONS)), strict=True)
+    return statistics.median(unseals), statistics.median(failovers)
+
+
+def _interrupt(cluster: Cluster) -> tuple[float, float]:
     standby = cluster.standbys[0]
     standby.stop()
     standby.start()
@@ -215,11 +221,12 @@ def _expire(cluster: Cluster, leases: int) -> list[str]:
     """Return the p99 of reads while leases end within a second, and before."""
     count = 0
     began = time.time()
-    seconds = leases / 100  # until all of them are there, at 100 a second at least
+    seconds = leases / 250  # until all of them are there, at 250 a second at least
     ends_at = began + seconds + LEAD_SECONDS
     while count < leases:
         _write_role(cluster, "ending", "SELECT 1;", max(1, round(ends_at - time.time())))
         count += _lend(cluster, "ending", 1)
+    assert time.time() < ends_at - LEAD_SECONDS, "creating the leases took too long for this measurement"
     time.sleep(max(0.0, ends_at - LEAD_SECONDS - time.time()))  # the leases say when
     read = [Target("GET", "secret/data/ready")]
 

@@ -3,9 +3,10 @@
 * **Rates**: credentials, renewals and revocations a second, each beside what the database does alone with the same statement
   and as many connections, in the same round. A revocation counts when the account is gone.
 * **Weight** (`--leases`): what that number of leases takes of each node's disk and memory, and how long a node needs until it
-  serves again, and until credentials are given again after the leader was killed. `bulk_node.py` creates these leases.
+  serves again, and until credentials are given again after the leader was killed.
 * **Expiry** (`--ending`): the p99 of reads while that number of leases ends within a second, beside the same reads before.
 
+For the last two, `bulk_node.py` creates leases without accounts.
 PostgreSQL comes from Debian's packages (`scripts/servers`), wrk by `scripts/bench`.
 """
 
@@ -45,7 +46,7 @@ OWN: Final = {
 BULK_NODE: Final = Program("conclave", (sys.executable, "-m", "bench.bulk_node", "server"))
 INTERRUPTIONS: Final = 5
 READ_SECONDS: Final = 5
-LEAD_SECONDS: Final = 10.0
+LEAD_SECONDS: Final = 7.0
 """How long before the leases end the reads are measured that nothing disturbs."""
 Job = Callable[[int], Awaitable[None]]
 
@@ -150,10 +151,10 @@ def _write_role(cluster: Cluster, name: str, statement: str, ttl_seconds: int) -
 # -- many leases --
 
 
-def _lend(cluster: Cluster, role: str, seconds: int) -> int:
-    """Take leases of a role for so long, and return how many there were."""
-    target = Target("GET", f"database/creds/{role}")
-    return load.run(cluster.leader.address, [target], Way(CLIENTS, seconds), token=cluster.root_token).requests
+def _lend(cluster: Cluster, role: str) -> int:
+    """Create many leases of a role, and return their number."""
+    cluster.request("POST", f"database/creds/{role}", {})
+    return LEASES_AT_ONCE
 
 
 def _disk_bytes(node: NodeProcess) -> int:
@@ -164,14 +165,13 @@ def _disk_bytes(node: NodeProcess) -> int:
 def _weigh(cluster: Cluster, leases: int) -> list[str]:
     """Return what leases take, and how long unsealing and a change of leaders last with them."""
     _write_role(cluster, "empty", "SELECT 1;", 12 * 3600)
-    _lend(cluster, "empty", 1)
+    _lend(cluster, "empty")
     few = _interruptions(cluster)
     disk_before = [_disk_bytes(node) for node in cluster.nodes]
     memory_before = [node.usage().resident_bytes for node in cluster.nodes]
-    count, leader = 0, cluster.leader
+    count = 0
     while count < leases:
-        cluster.request("POST", "database/creds/empty", {}, node=leader)
-        count += LEASES_AT_ONCE
+        count += _lend(cluster, "empty")
     disk = max(_disk_bytes(node) - before for node, before in zip(cluster.nodes, disk_before, strict=True))
     memory = max(
         node.usage().resident_bytes - before for node, before in zip(cluster.nodes, memory_before, strict=True)
@@ -221,20 +221,20 @@ def _expire(cluster: Cluster, leases: int) -> list[str]:
     """Return the p99 of reads while leases end within a second, and before."""
     count = 0
     began = time.time()
-    seconds = leases / 250  # until all of them are there, at 250 a second at least
+    seconds = leases / 2000  # until all of them are there, at 2,000 a second at least
     ends_at = began + seconds + LEAD_SECONDS
     while count < leases:
         _write_role(cluster, "ending", "SELECT 1;", max(1, round(ends_at - time.time())))
-        count += _lend(cluster, "ending", 1)
+        count += _lend(cluster, "ending")
     assert time.time() < ends_at - LEAD_SECONDS, "creating the leases took too long for this measurement"
     time.sleep(max(0.0, ends_at - LEAD_SECONDS - time.time()))  # the leases say when
     read = [Target("GET", "secret/data/ready")]
 
-    def p99_ms() -> float:
-        return load.run(cluster.leader.address, read, Way(8, READ_SECONDS), token=cluster.root_token).p99_ms
+    def p99_ms(seconds: int = READ_SECONDS) -> float:
+        return load.run(cluster.leader.address, read, Way(8, seconds), token=cluster.root_token).p99_ms
 
     before = p99_ms()
-    time.sleep(max(0.0, ends_at - 1 - time.time()))  # likewise
+    p99_ms(max(1, int(ends_at - time.time())))  # the reads continue until the leases end
     during = p99_ms()
     return [
         f"p99 of reads {during:.1f} ms while {count} leases end, {before:.1f} ms before: {during / before:.1f} times"
@@ -262,7 +262,9 @@ def main() -> None:
     with (
         tempfile.TemporaryDirectory(prefix="conclave-bench-") as folder,
         postgres_server() as server,
-        Cluster(BULK_NODE if chosen.leases else CONCLAVE, Path(folder), base_port=BASE_PORT) as cluster,
+        Cluster(
+            BULK_NODE if chosen.leases or chosen.ending else CONCLAVE, Path(folder), base_port=BASE_PORT
+        ) as cluster,
     ):
         _configure(cluster, server)
         _say(_lines(asyncio.run(_measure_rates(cluster, server, chosen.count, chosen.rounds))))

@@ -12,7 +12,7 @@ from conclave.core.contract import MountContext, Response, operation
 from conclave.core.crypto import new_base62
 from conclave.engines import REGISTRY
 from conclave.engines.database import Database
-from conclave.engines.database.records import Account
+from conclave.engines.database.records import Account, Role
 
 LEASES_AT_ONCE: Final = 250
 
@@ -22,10 +22,14 @@ class BulkDatabase(Database):
 
     @operation("creds/{name}", update=True)
     def create_leases(self, ctx: MountContext, name: str) -> Response:
-        """Create leases of the connection `pg`, with account names of the usual length."""
+        """Create leases of a role, with account names of the usual length."""
+        role = ctx.storage.get(f"role/{name}", Role)
+        assert role is not None, "the benchmark writes the role first"
         for _ in range(LEASES_AT_ONCE):
-            account = Account("pg", f"v-root-{name}-{new_base62(ctx.random, 20)}-{ctx.now_ns // 10**9}", name, [])
-            ctx.lease(account, ttl_seconds=12 * 3600, max_ttl_seconds=24 * 3600, target="pg")
+            account = Account(
+                role.db_name, f"v-root-{name}-{new_base62(ctx.random, 20)}-{ctx.now_ns // 10**9}", name, []
+            )
+            ctx.lease(account, ttl_seconds=role.default_ttl, max_ttl_seconds=role.max_ttl, target=role.db_name)
         return Response()
 
 

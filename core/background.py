@@ -29,6 +29,7 @@ from conclave.core.keys import Keys
 from conclave.core.lease_quotas import RULES
 from conclave.core.leases import COUNTED_MAX, leases_of
 from conclave.core.namespace_chores import NamespaceChores
+from conclave.core.pacing import Throttle
 from conclave.core.revocation import (
     CLEARED_MAX,
     CLOSED_MAX,
@@ -124,6 +125,7 @@ class Background:
         self._task: asyncio.Task[None] | None = None
         self._wake = asyncio.Event()
         self._sleeps_until_ns = 0
+        self._throttle = Throttle(vault.pacer)
         self._waking_keys: tuple[bytes, ...] = ()
         self._unsubscribe: list[Callable[[], None]] = []
         self._sweeper = Sweeper(0)
@@ -204,7 +206,8 @@ class Background:
             self._wake.clear()
             try:
                 while await self.step():  # noqa: ASYNC110  (not polling: a turn for the requests that came meanwhile)
-                    await asyncio.sleep(0)
+                    await asyncio.sleep(self._throttle.pause_seconds)
+                self._throttle.caught_up()
                 pause_seconds = self._pause_seconds()
             except (ClusterError, StorageError) as error:
                 log.warning("background work is delayed", extra={"reason": str(error)})
@@ -258,7 +261,7 @@ class Background:
         return await self._commit(transaction) if transaction.has_changes else True
 
     def _expire(self, services: Services, _keys: Keys, size: int, skip: int) -> int:
-        count = expire_due(services, size, skip)
+        count = expire_due(services, self._throttle.share(size, services.now_ns), skip)
         if count:
             self.on_expired(count)
         return count

@@ -40,6 +40,7 @@ from conclave.core.mounts import Mount
 from conclave.core.namespace_storage import NAMESPACE_SEALED
 from conclave.core.namespaces import namespace_id_in
 from conclave.core.open_things import BlockingCalls, OpenThings
+from conclave.core.pacing import Throttle
 from conclave.core.pipeline import NO_ANSWER
 from conclave.core.secret_leases import AREA_UNBORN
 from conclave.core.services import AREA_CLOSING, AREA_MOUNTS, AREA_UNSEALED, Services, area_id
@@ -70,7 +71,7 @@ FINISHED_MAX: Final = 64
 """Leases that a revocation by prefix reverts at the same time."""
 CLEARING_SECONDS: Final = 0.01
 """Pause while a revocation by prefix waits for the leases to be marked."""
-READ_AHEAD: Final = 256
+READ_AHEAD: Final = 96
 """Errands of a queue that are read together."""
 QUEUES_MAX: Final = 256
 """How many queues are looked up between two requests."""
@@ -128,6 +129,7 @@ class ErrandRunner:
         self._calls = BlockingCalls()
         self._task: asyncio.Task[None] | None = None
         self._term = 0
+        self._throttle = Throttle(vault.pacer)
         self._wake = asyncio.Event()
         self._unsubscribe: list[Callable[[], None]] = []
         self._queues: dict[bytes, _Queue] = {}
@@ -251,6 +253,10 @@ class ErrandRunner:
                     await self._plan_unborn()
                 self._close_what_is_over()
                 pause_seconds = self._begin_due()
+                if not self._running:
+                    self._throttle.caught_up()
+                elif self._throttle.pause_seconds:
+                    await asyncio.sleep(self._throttle.pause_seconds)
             except (ClusterError, StorageError, RequestError) as error:
                 log.warning("errands are delayed", extra={"reason": str(error)})
                 pause_seconds = 1.0
@@ -292,19 +298,20 @@ class ErrandRunner:
         if self._vault.store.is_frozen:  # a snapshot is being restored, and nothing could be written down
             return FROZEN_SECONDS
         now_ns = self._vault.store.now_ns()
+        share = self._throttle.share(MOUNT_RUNNING_MAX, now_ns)
         errands: Errands | None = None
         for queue_id, queue in list(self._queues.items()):
             if queue.next_ns > now_ns or len(self._running) >= RUNNING_MAX:
                 continue
             errands = errands or Errands(self._services())
-            self._begin_in(queue_id, queue, errands, now_ns)
+            self._begin_in(queue_id, queue, errands, now_ns, share)
         next_ns = min((queue.next_ns for queue in self._queues.values()), default=now_ns + 2**62)
         if len(self._running) >= RUNNING_MAX:
             return SLEEP_SECONDS_MAX  # the end of an errand wakes it
         return min(SLEEP_SECONDS_MAX, max(0.0, (next_ns - now_ns) / NANOSECONDS))
 
-    def _begin_in(self, queue_id: bytes, queue: _Queue, errands: Errands, now_ns: int) -> None:
-        """Start the due errands of one queue, within the limits."""
+    def _begin_in(self, queue_id: bytes, queue: _Queue, errands: Errands, now_ns: int, share: int) -> None:
+        """Start up to `share` due errands of one queue, within the limits."""
         queue.due_ns = now_ns + int(SLEEP_SECONDS_MAX) * NANOSECONDS  # the end of an errand checks it again
         while not queue.ready:
             rows = errands.first(queue_id, READ_AHEAD)
@@ -324,6 +331,10 @@ class ErrandRunner:
                 if is_full or queue.running >= room or len(self._running) >= RUNNING_MAX:
                     self._crowded.append(queue)
                     return
+                if not share:  # the others start after the waiting reads
+                    queue.due_ns = now_ns
+                    return
+                share -= 1
                 self._begin(errand, queue)
             queue.ready.popleft()
         if not queue.running:  # none was due any more

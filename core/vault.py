@@ -118,6 +118,7 @@ class Vault:
         self.execution = Execution(self)
         self.forwarder = Forwarder(peers, self.execution, time.monotonic)
         self.uploads = self.forwarder.uploads = Uploads(peers, self.handle)
+        self.pacer = Pacer()
         self.background = Background(self)
         self.errands = ErrandRunner(self)
         self.scrubber = Scrubber(self)
@@ -132,7 +133,6 @@ class Vault:
         self.on_state_replaced: Callable[[], None] = lambda: None
         self.on_unknown_keyring: Callable[[], None] = self.seal  # this node has no root key for the state's keyring
         self._tasks: set[asyncio.Task[Any]] = set()
-        self._pacer = Pacer()
         self._reads: list[tuple[Request, Done]] = []
         self._barrier_task: asyncio.Task[None] | None = None
         pipeline.connect(self.execution)
@@ -323,11 +323,12 @@ class Vault:
         elif plan.is_local:
             self._answer(request, self._run_local(request), done)
         elif plan.writes and plan.is_costly:
-            self._pacer.start(partial(self._write_in_turn, request, done), services.now_ns)
+            self.pacer.start(partial(self._write_in_turn, request, done), services.now_ns)
         elif plan.writes:
             self._write(request, done)
         elif self.replica.has_lease():
-            self._pacer.last_read_ns = services.now_ns
+            self.pacer.last_read_ns = services.now_ns
+            self.pacer.read_count += 1
             outcome = self._try_read(plan, routed, services)
             if outcome is None:
                 self._write(request, done)

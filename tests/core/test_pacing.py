@@ -1,11 +1,11 @@
-"""Costly writes take turns with reads."""
+"""Costly writes and background work take turns with reads."""
 
 import asyncio
 from functools import partial
 
 from conclave.core.contract import Operation
 from conclave.core.errors import Sealed
-from conclave.core.pacing import READING_NS, Pacer
+from conclave.core.pacing import BUSY_READS, ITEM_NS, PATIENCE_NS, READING_NS, Pacer, Throttle
 from tests.fakes import on_loop, request_for, started_vault
 
 
@@ -32,3 +32,24 @@ async def test_a_waiting_write_is_refused_if_the_node_is_sealed_before_its_turn(
         fake.vault.seal()
 
         assert isinstance(await answer, Sealed)
+
+
+def test_background_work_is_slowed_only_while_the_leader_is_busy() -> None:
+    pacer = Pacer()
+    throttle, pacer.read_count = Throttle(pacer), BUSY_READS
+
+    assert [throttle.share(16, READING_NS + waited) for waited in (0, 3 * ITEM_NS)] == [1, 4]
+    assert throttle.pause_seconds > 0
+    pacer.read_count += BUSY_READS - 1
+    assert (throttle.share(16, 2 * READING_NS), throttle.pause_seconds) == (16, 0)
+
+
+def test_work_that_stays_behind_runs_at_full_speed_until_it_has_caught_up() -> None:
+    pacer, late_ns = Pacer(), READING_NS + PATIENCE_NS
+    throttle = Throttle(pacer)
+    throttle.share(16, READING_NS)
+    pacer.read_count = 10**9
+
+    assert [throttle.share(16, late_ns) for _ in range(2)] == [16, 16]
+    throttle.caught_up()
+    assert throttle.share(16, late_ns) == 1

@@ -11,11 +11,19 @@ from typing import Final
 
 from bench import events, load
 from bench.load import Target, Way
-from bench.nodes import CONCLAVE, Cluster, NodeProcess
+from bench.nodes import BESIDE_PORTS_LATER, CONCLAVE, Cluster, NodeProcess
 
 BASE_PORT: Final = 23_700
 CONNECTIONS: Final = 32
 MOUNTS: Final = {"mounts/secret": "kv-v2", "mounts/transit": "transit", "auth/approle": "approle"}
+
+
+def _prepare(cluster: Cluster, count: int) -> None:
+    cluster.request("POST", "sys/mounts/secret", {"type": "kv-v2"})
+    with ThreadPoolExecutor(CONNECTIONS) as threads:
+        list(threads.map(partial(_fill, cluster, cluster.leader), range(count)))
+    for namespace in ("", "n0/"):
+        cluster.request("POST", f"{namespace}secret/data/a", {"data": {"k": "v"}})
 
 
 def _fill(cluster: Cluster, leader: NodeProcess, number: int) -> None:
@@ -24,7 +32,7 @@ def _fill(cluster: Cluster, leader: NodeProcess, number: int) -> None:
         cluster.request("POST", f"n{number}/sys/{path}", {"type": kind}, node=leader)
 
 
-def _measure(cluster: Cluster, count: int, seconds: int, rounds: int) -> dict[str, float]:
+def _measure(cluster: Cluster, count: int, seconds: int) -> dict[str, float]:
     targets = {
         "read in the root namespace": Target("GET", "secret/data/a"),
         "read in one namespace": Target("GET", "n0/secret/data/a"),
@@ -36,8 +44,8 @@ def _measure(cluster: Cluster, count: int, seconds: int, rounds: int) -> dict[st
         before = leader.usage().cpu_seconds
         done = load.run(leader.address, [target], Way(CONNECTIONS, seconds), token=cluster.root_token)
         figures[f"{name}, µs of the leader's CPU"] = (leader.usage().cpu_seconds - before) / done.requests * 1e6
-    figures["standby unsealed, until it serves, ms"] = statistics.median(_unseal(cluster) for _ in range(rounds)) * 1e3
-    for each in events.fail_over([cluster], rounds, lambda _: None):
+    figures["standby unsealed, until it serves, ms"] = _unseal(cluster) * 1e3
+    for each in events.fail_over([cluster], 1, lambda _: None):
         figures[f"{each.name}, ms"] = each.median_seconds * 1e3
     return figures
 
@@ -56,25 +64,24 @@ def main() -> None:
     """Measure, and print a table."""
     parser = argparse.ArgumentParser(prog="python -m bench.namespaces", description=__doc__)
     parser.add_argument("--count", type=int, default=10_000, help="namespaces (10000)")
-    parser.add_argument("--seconds", type=int, default=2, help="duration of each load (2)")
-    parser.add_argument("--rounds", type=int, default=2, help="unsealings and failovers (2)")
+    parser.add_argument("--seconds", type=int, default=1, help="duration of each load (1)")
+    parser.add_argument("--rounds", type=int, default=5, help="rounds, in which the two clusters take turns (5)")
     parser.add_argument("--base-port", type=int, default=BASE_PORT, help=f"the first loopback port ({BASE_PORT})")
     chosen = parser.parse_args()
     with (
         tempfile.TemporaryDirectory(prefix="conclave-bench-") as folder,
-        Cluster(CONCLAVE, Path(folder), base_port=chosen.base_port) as cluster,
+        tempfile.TemporaryDirectory(prefix="conclave-bench-") as other_folder,
+        Cluster(CONCLAVE, Path(folder), base_port=chosen.base_port) as small,
+        Cluster(CONCLAVE, Path(other_folder), base_port=chosen.base_port + BESIDE_PORTS_LATER) as large,
     ):
-        cluster.request("POST", "sys/mounts/secret", {"type": "kv-v2"})
-        _fill(cluster, cluster.leader, 0)
-        for namespace in ("", "n0/"):
-            cluster.request("POST", f"{namespace}secret/data/a", {"data": {"k": "v"}})
-        few = _measure(cluster, 1, chosen.seconds, chosen.rounds)
-        with ThreadPoolExecutor(CONNECTIONS) as threads:
-            list(threads.map(partial(_fill, cluster, cluster.leader), range(1, chosen.count)))
-        many = _measure(cluster, chosen.count, chosen.seconds, chosen.rounds)
+        sized = ((small, 1), (large, chosen.count))
+        for cluster, count in sized:
+            _prepare(cluster, count)
+        rounds = [[_measure(cluster, count, chosen.seconds) for cluster, count in sized] for _ in range(chosen.rounds)]
     print(f"| | 1 namespace | {chosen.count:,} namespaces |\n|---|---|---|")
-    for name, figure in few.items():
-        print(f"| {name} | {figure:.0f} | {many[name]:.0f} |")
+    for name in rounds[0][0]:
+        few, many = (statistics.median(each[name] for each in side) for side in zip(*rounds, strict=True))
+        print(f"| {name} | {few:.0f} | {many:.0f} |")
 
 
 if __name__ == "__main__":

@@ -43,6 +43,7 @@ nav:
       - When something goes wrong: troubleshooting.md
       - Security: security.md
       - Performance: performance.md
+      - Performance of logins, certificates and signatures: engine-performance.md
   - Look it up:
       - Configuration: configuration.md
       - Command line: cli.md

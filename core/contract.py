@@ -498,7 +498,8 @@ class Engine:
     def __init_subclass__(cls) -> None:
         """Collect the declared operations, in the order of the source; the first matching pattern applies."""
         super().__init_subclass__()
-        cls.has_lockout = cls.login_alias is not Engine.login_alias
+        if cls.login_alias is not Engine.login_alias:
+            cls.has_lockout = True
         routes: dict[str, dict[Operation, Declaration]] = {}
         for base in reversed(cls.__mro__):
             for member in vars(base).values():

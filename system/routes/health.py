@@ -15,6 +15,7 @@ from conclave.core.contract import Context, Engine, Response, operation
 from conclave.core.durations import NANOSECONDS
 from conclave.core.provider_health import ProviderHealth
 from conclave.core.timestamps import rfc3339
+from conclave.storage.errors import Corrupt
 from conclave.system.health_codes import status_of
 from conclave.system.lifecycle import Lifecycle
 
@@ -48,9 +49,14 @@ class HealthOperations(Engine):
     def health(self, ctx: Context, body: HealthParameters) -> Response:
         """Show the health of this node."""
         del body
-        status = status_of(self.lifecycle.condition, ctx.request.query)
         lifecycle = self.lifecycle
+        try:
+            info = lifecycle.cluster_info()
+        except Corrupt as error:  # this path must report damage, not fail by it
+            lifecycle.vault.store.note_damage(error)
+            info = None
         condition = lifecycle.condition
+        status = status_of(condition, ctx.request.query)
         has_cluster = condition in ("active", "standby") and lifecycle.vault.replica.leader is not None
         data: dict[str, Any] = {
             "initialized": lifecycle.is_initialized,
@@ -61,7 +67,6 @@ class HealthOperations(Engine):
             "server_time_utc": ctx.now_ns // NANOSECONDS,
             "version": lifecycle.node.version,
         }
-        info = lifecycle.cluster_info()
         if info is not None:
             data |= {"cluster_name": info.name, "cluster_id": info.id}
         if lifecycle.fault:

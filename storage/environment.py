@@ -34,7 +34,7 @@ MAP_BYTES_MIN: int = 1 << 28
 SHORT_WRITE_BYTES_MAX: int = 1 << 20
 """With less free space than this, a failed write is taken for a full disk."""
 READERS_MAX: int = 126
-"""The most concurrent read transactions: the event loop's, the storage thread's and one per snapshot being sent."""
+"""The most concurrent read transactions: the event loop's, the storage thread's, one per worker and per snapshot."""
 
 LMDB_FILE: Final = "data.mdb"
 """LMDB's name for its data file."""
@@ -106,6 +106,11 @@ class Environment:
         with self._translated():
             return self._env.begin()
 
+    def forget_dead_readers(self) -> None:
+        """Release the read transactions of ended processes, which keep pages from being reused."""
+        with self._translated():
+            self._env.reader_check()
+
     def meaning(self, error: lmdb.Error) -> StorageError:
         """Translate an LMDB error of a read into one of ours."""
         return _translate(error, self.folder)
@@ -136,6 +141,22 @@ class Environment:
             if fence and isinstance(translated, Fenced):
                 self._fenced = str(translated)
             raise translated from error
+
+
+class GuestEnvironment(Environment):
+    """An environment that another process owns, opened for reading. It changes nothing but LMDB's table of readers."""
+
+    def __init__(self, folder: Path, tables: Sequence[str], *, map_bytes: int = MAP_BYTES) -> None:
+        self.folder = folder
+        self._fenced = "another process owns this environment"
+        # The owner may exchange the folder at any time. Data of one folder with the lock file of another would damage both.
+        self._lock = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+        with contextlib.ExitStack() as undo, self._translated():
+            undo.callback(os.close, self._lock)
+            self._env = _open(Path(f"/proc/self/fd/{self._lock}"), len(tables), map_bytes, is_read_only=True)
+            undo.callback(self._env.close)
+            self._tables = {name: self._env.open_db(name.encode(), create=False) for name in tables}
+            undo.pop_all()
 
 
 def make_private_folder(folder: Path) -> None:
@@ -178,14 +199,20 @@ def lock_folder(folder: Path) -> int:
     return descriptor
 
 
-def _open(folder: Path, table_count: int, map_bytes: int) -> lmdb.Environment:
+def _open(folder: Path, table_count: int, map_bytes: int, *, is_read_only: bool = False) -> lmdb.Environment:
     used = folder / LMDB_FILE
     size = max(map_bytes, 2 * used.stat().st_size if used.exists() else 0)
     while True:
         try:
             # readahead reads what lies beside a random key; metasync and sync stay on: every commit is durable.
             return lmdb.open(
-                str(folder), map_size=size, max_dbs=table_count, mode=0o600, max_readers=READERS_MAX, readahead=False
+                str(folder),
+                map_size=size,
+                max_dbs=table_count,
+                mode=0o600,
+                max_readers=READERS_MAX,
+                readahead=False,
+                readonly=is_read_only,
             )
         except lmdb.MemoryError:
             if size // 2 < MAP_BYTES_MIN:

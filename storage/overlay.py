@@ -152,8 +152,9 @@ class Overlay:
         swapped_at: the index of the last swap since this object was created or the state was replaced; 0 if there was none.
     """
 
-    def __init__(self, state: StateStore) -> None:
+    def __init__(self, state: StateStore, *, keeps_outcomes: bool = True) -> None:
         self._state = state
+        self._keeps_outcomes = keeps_outcomes
         self._key_callbacks: dict[bytes, list[KeyCallback]] = {}
         self._write_set_callbacks: list[WriteSetCallback] = []
         self._load()
@@ -180,8 +181,9 @@ class Overlay:
         self._remembered: dict[bytes, bytes] = {}  # a record of each directory that was asked for any; it may be gone
         self._outcomes = _Outcomes(applied.index + 1)
 
-    def reload(self) -> None:
-        """Drop all layers, because a snapshot has replaced the state. Subscriptions stay."""
+    def reload(self, state: StateStore | None = None) -> None:
+        """Drop all layers, because a snapshot or another store has replaced the state. Subscriptions stay."""
+        self._state = state or self._state
         self._load()
 
     # -- writing --
@@ -239,7 +241,7 @@ class Overlay:
 
     def _take(self, index: int, write_set: WriteSet) -> None:
         self._batch.take(self._live, write_set.puts, write_set.deletes)
-        if write_set.request_id:
+        if write_set.request_id and self._keeps_outcomes:
             self._outcomes.add(index, write_set.request_id, write_set.answer, self.now_ns)
         self._publish(index, write_set)
 

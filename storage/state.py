@@ -18,6 +18,7 @@ Layout (docs/storage.md): tables `data` and `staged`: storage key -> value; tabl
 """
 
 import contextlib
+import errno
 import threading
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
@@ -28,7 +29,7 @@ import msgspec
 from msgspec import structs
 
 from conclave.storage.checksums import checksum
-from conclave.storage.environment import MAP_BYTES, Environment, Table, Transaction, sync_folder
+from conclave.storage.environment import MAP_BYTES, Environment, GuestEnvironment, Table, Transaction, sync_folder
 from conclave.storage.errors import Corrupt, Misfit, StorageError
 
 FORMAT_VERSION: Final = 1
@@ -195,22 +196,26 @@ class StateStore(Protocol):
 class LmdbState:
     """A `StateStore` in one LMDB environment."""
 
-    def __init__(self, folder: Path, *, map_bytes: int = MAP_BYTES) -> None:
+    def __init__(self, folder: Path, *, map_bytes: int = MAP_BYTES, is_guest: bool = False) -> None:
         """Open the state in `folder`. Create it if it is missing, and finish a replacement that a crash interrupted.
+
+        A guest only reads the state of another process.
 
         Raises:
             Corrupt: the applied record is damaged, or the folder has another format.
             InUse: the folder is already open.
         """
-        self._folder = folder
+        self.folder = folder
         self._map_bytes = map_bytes
         self._guard = threading.Lock()  # readers are opened and counted by any thread
         self._reader_count = 0
-        recover(folder)
+        self._kind = GuestEnvironment if is_guest else Environment
+        if not is_guest:
+            recover(folder)
         self._open()
 
     def _open(self) -> None:
-        self._env = Environment(self._folder, TABLES, map_bytes=self._map_bytes)
+        self._env = self._kind(self.folder, TABLES, map_bytes=self._map_bytes)
         try:
             self._tables = tuple(self._env.table(name) for name in DATA_TABLES)
             self._meta = self._env.table("meta")
@@ -298,17 +303,17 @@ class LmdbState:
 
     def open_installer(self) -> StateInstaller:
         """See `StateStore`."""
-        return _LmdbInstaller(_new(self._folder), self._map_bytes)
+        return _LmdbInstaller(_new(self.folder), self._map_bytes)
 
     def install(self) -> None:
         """See `StateStore`."""
         assert self._reader_count == 0, "a reader of the old state is still open"
-        if not _is_complete(_new(self._folder), self._map_bytes):
+        if not _is_complete(_new(self.folder), self._map_bytes):
             raise Corrupt("state: there is no completed snapshot to install")
         self._view.abort()
         self._env.close()
         try:
-            replace_folder(self._folder)
+            replace_folder(self.folder)
         finally:
             self._open()
 
@@ -316,6 +321,10 @@ class LmdbState:
         """See `StateStore`."""
         self._view.abort()
         self._env.close()
+
+    def forget_dead_readers(self) -> None:
+        """Release the views of guests that have ended."""
+        self._env.forget_dead_readers()
 
     def _reader_closed(self) -> None:
         with self._guard:
@@ -476,10 +485,14 @@ def recover(folder: Path) -> None:
 
 def remove_folder(folder: Path) -> None:
     """Remove an environment's folder and files, if it exists."""
-    if folder.exists():
+    while folder.exists():
         for file in folder.iterdir():
             file.unlink()
-        folder.rmdir()
+        try:
+            folder.rmdir()
+        except OSError as error:
+            if error.errno != errno.ENOTEMPTY:  # a guest that was just opening it has created the lock file again
+                raise
 
 
 def _is_complete(folder: Path, map_bytes: int) -> bool:

@@ -31,6 +31,7 @@ from conclave.cluster.applied import AppliedLog, removes
 from conclave.cluster.compaction import TRAILING_BYTES, TRAILING_ENTRIES
 from conclave.cluster.core_settings import core_settings
 from conclave.cluster.errors import NoQuorum, NotLeader
+from conclave.cluster.frames import Frame, Lane
 from conclave.cluster.lease import ReadLease
 from conclave.cluster.membership import MembershipRecord
 from conclave.cluster.outbox import Outbox, Send
@@ -116,6 +117,8 @@ class Driver:
     Attributes:
         standing: this node's role for the vault.
         fault: why it does not lead or take part; empty if nothing is wrong.
+        on_lease: for other processes that read this node's state. It gets the end of the lease (0.0: none) and the commit
+            index before each frame is sent, before entries are applied, and at the end of each turn.
     """
 
     def __init__(
@@ -136,6 +139,8 @@ class Driver:
         self.fault = ""
         self.is_halted = False
         self.watch = Watch()
+        self.on_lease: Callable[[float, int], None] | None = None
+        self._send = send
         self._raft_id = raft_id
         self._timing = timing
         self._log = log
@@ -154,7 +159,7 @@ class Driver:
         self._has_disk_stalled = False
         self._leading_term = 0
         self._standing_term = 0
-        self._outbox = Outbox(lambda: self._raft, send, lambda: self.may_change)
+        self._outbox = Outbox(lambda: self._raft, self._send_frame, lambda: self.may_change)
         self._jobs = AppendJobs(writer, snapshot_offered=self._snapshot_offered, durable=self._durable)
         for index, size in newest_sizes(log, entries_max=TRAILING_ENTRIES, bytes_max=TRAILING_BYTES):
             self._jobs.trail.appended(index, (size,))
@@ -270,6 +275,19 @@ class Driver:
             and not raft.has_sent_timeout_now
             and (self._clock() < self._lease.until or raft.tracker.is_singleton)
         )
+
+    def _report_lease(self) -> None:
+        if self.on_lease is None:
+            return
+        until = 0.0
+        if self.is_leader and not self.is_halted and self._is_sole_leader():
+            is_alone = self._raft.tracker.is_singleton
+            until = self._clock() + self._timing.lease_seconds if is_alone else self._lease.until
+        self.on_lease(until, self._raft.log.committed)
+
+    def _send_frame(self, peer: int, lane: Lane, frame: Frame) -> bool:
+        self._report_lease()  # the frame may reveal a commit, or release the peer from its promise
+        return self._send(peer, lane, frame)
 
     # -- proposing --
 
@@ -418,6 +436,7 @@ class Driver:
         else:
             if self._proposals or self._inbox or self._raft.has_ready():
                 self.schedule()
+        self._report_lease()
         self.watch.look()
 
     def _may_look(self) -> bool:
@@ -515,6 +534,7 @@ class Driver:
     # -- committed entries --
 
     def _apply(self, job: ApplyJob) -> None:
+        self._report_lease()  # applying an entry sends its answer
         self._applied.apply(self._raft, job.entries)
         # Answers may have led to proposals, whose indexes are fixed: they come before the core's own entries.
         self._proposals.flush()
@@ -604,5 +624,6 @@ class Driver:
         self._end_waiting("this node is stopping")
 
     def _end_waiting(self, text: str) -> None:
+        self._report_lease()
         self._rounds.close(NoQuorum(text))
         self.watch.close(NotLeader(text))

@@ -125,6 +125,9 @@ class Node:
         use_threads: False accesses the storage on the event loop, for storage in memory.
         surroundings: time and randomness.
         open_writer: creates the writer of the log, with a callback for faults; None: depends on `use_threads`.
+
+    Attributes:
+        on_lease: see `Driver`; must be set before `start`.
     """
 
     def __init__(
@@ -141,6 +144,7 @@ class Node:
         surroundings: Surroundings = REAL,
         open_writer: OpenWriter | None = None,
     ) -> None:
+        self.on_lease: Callable[[float, int], None] | None = None
         self._node_id = node_id
         self._log = log
         self._state = state
@@ -236,6 +240,7 @@ class Node:
             await transport.close()
             return
         self._part = part
+        part.driver.on_lease = self.on_lease
         await part.start()
         if days_left(identity.certificate_pem, self._surroundings.utc_now()) < 0:
             log.warning("this node's certificate expired while it was away; unseal it to let it take part again")

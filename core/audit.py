@@ -145,6 +145,11 @@ class Auditor:
         self._failure_logged_seconds: dict[str, float] = {}
         self._tried_seconds: dict[str, float] = {}  # when devices that could not be opened were last tried
 
+    @property
+    def devices(self) -> list[AuditDevice] | None:
+        """The devices in use; None if their list cannot be read."""
+        return None if self._is_list_unknown else [opened.record for opened in self._open.values()]
+
     def refuse_all(self) -> None:
         """Refuse every request until the next call of `use`, because the list of devices cannot be read."""
         self._is_list_unknown = True
@@ -241,7 +246,7 @@ class Auditor:
         """
         now_ns, metrics = self._now_ns(), self.metrics
         self._write(
-            lambda style: encode(
+            lambda _path, style: encode(
                 request_record(subject, now_ns, style, error, self._hashed.get(subject.request, style))
             ),
             metrics.audit_request,
@@ -263,14 +268,22 @@ class Auditor:
         """
         now_ns, metrics = self._now_ns(), self.metrics
         self._write(
-            lambda style: (
+            lambda _path, style: (
                 lines.get(style) or encode(response_record(subject, now_ns, style, outcome, is_admitted=is_admitted))
             ),
             metrics.audit_response,
             metrics.audit_response_failure,
         )
 
-    def _write(self, line: Callable[[Style], bytes], times: Summary, failures: Counter) -> None:
+    def request_lines(self, lines: Mapping[str, bytes]) -> None:
+        """Do the same as `request` with a worker's records, by the paths of their devices."""
+        self._write(lambda path, _style: lines[path], self.metrics.audit_request, self.metrics.audit_request_failure)
+
+    def answer_lines(self, lines: Mapping[str, bytes]) -> None:
+        """Do the same as `response` with a worker's records."""
+        self._write(lambda path, _style: lines[path], self.metrics.audit_response, self.metrics.audit_response_failure)
+
+    def _write(self, line: Callable[[str, Style], bytes], times: Summary, failures: Counter) -> None:
         if self._is_list_unknown:
             raise Unavailable(UNKNOWN_DEVICES)
         if not self._open:
@@ -280,7 +293,7 @@ class Auditor:
         for path in self._open:
             opened = self._opened(path)
             try:
-                opened.take(line(opened.style) + b"\n")
+                opened.take(line(path, opened.style) + b"\n")
                 has_been_taken = True
             except DeviceFailed as error:
                 failures.add()

@@ -484,6 +484,9 @@ class Engine:
     """A directory of its storage ("secret/") with records that expire; empty for none."""
     costly: ClassVar[frozenset[str]] = frozenset()
     """The names of writing handlers that compute for much longer than a read takes; see `core/pacing.py`."""
+    preparable: ClassVar[frozenset[str]] = frozenset()
+    """The names of writing handlers that a worker process may execute. They must have no effect outside their transaction,
+    because they run a second time on the leader if a record that they have read changes before the commit."""
     calls_outside: ClassVar[bool] = False
     """Whether it works with other systems. Its coroutines then have a time limit of `CALL_SECONDS_MAX`. If a mount with
     pending work in such a system is disabled, its records are kept until that is done."""

@@ -39,7 +39,7 @@ from conclave.core.mount_homes import AREA_HOMES, home_of_mount
 from conclave.core.mounts import Mount
 from conclave.core.namespace_storage import NAMESPACE_SEALED
 from conclave.core.namespaces import namespace_id_in
-from conclave.core.open_things import BlockingCalls, OpenThings
+from conclave.core.open_things import BlockingCalls, Copy, OpenThings
 from conclave.core.pacing import Throttle
 from conclave.core.pipeline import NO_ANSWER
 from conclave.core.secret_leases import AREA_UNBORN
@@ -230,6 +230,10 @@ class ErrandRunner:
         if any(began < latest for holder, began in self._expected.values() if holder is task):
             raise Unavailable(NO_ANSWER)
         return self._open_things.get(mount.uuid, name, settings, make)
+
+    def copy_of(self, mount_uuid: str, name: str) -> Copy | None:
+        """Return a worker's substitute for an open resource, if it has one."""
+        return self._open_things.copy_of(mount_uuid, name)
 
     def resources(self, kind: type[R]) -> list[R]:
         """Return the open resources of one type, of all mounts."""

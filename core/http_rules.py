@@ -5,8 +5,8 @@ it for each request. Source: Vault's API pages "sys/config/cors", "sys/config/au
 "sys/in-flight-req".
 """
 
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from typing import Final
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from typing import Final, NamedTuple
 
 from msgspec import Struct
 
@@ -34,6 +34,16 @@ class InFlight(Struct, frozen=True):
     seconds: float  # since its last byte came
 
 
+class HttpSettings(NamedTuple):
+    """A copy of the settings in `HttpRules`, for another process."""
+
+    cors: CorsRules | None
+    audited_headers: Mapping[str, bool]
+    passed_headers: Collection[str]
+    ui_headers: Mapping[str, Sequence[str]]
+    wants_certificates: bool
+
+
 class HttpRules:
     """The settings as they are now.
 
@@ -44,9 +54,18 @@ class HttpRules:
         ui_headers: of answers below `/ui/`, with their values.
         wants_certificates: whether a mounted auth method reads client certificates.
         listeners: each returns its requests under way; listeners add themselves.
+        ask_workers: updates the requests of worker processes among these; None without workers.
     """
 
-    __slots__ = ("audited_headers", "cors", "listeners", "passed_headers", "ui_headers", "wants_certificates")
+    __slots__ = (
+        "ask_workers",
+        "audited_headers",
+        "cors",
+        "listeners",
+        "passed_headers",
+        "ui_headers",
+        "wants_certificates",
+    )
 
     def __init__(self) -> None:
         self.cors: CorsRules | None = None
@@ -55,6 +74,16 @@ class HttpRules:
         self.ui_headers: Mapping[str, Sequence[str]] = {}
         self.wants_certificates = False
         self.listeners: list[Callable[[], Iterable[InFlight]]] = []
+        self.ask_workers: Callable[[], Awaitable[None]] | None = None
+
+    @property
+    def settings(self) -> HttpSettings:
+        """All settings together."""
+        return HttpSettings._make(getattr(self, name) for name in HttpSettings._fields)
+
+    @settings.setter
+    def settings(self, settings: HttpSettings) -> None:
+        self.cors, self.audited_headers, self.passed_headers, self.ui_headers, self.wants_certificates = settings
 
     def in_flight(self) -> Iterator[InFlight]:
         """Yield the requests that wait for their answers."""

@@ -2,6 +2,7 @@
 
 import hashlib
 import logging
+from collections.abc import Callable
 from typing import Final, Protocol
 
 from conclave.core.unseal_lock import UnsealLock
@@ -36,12 +37,13 @@ class Keys:
         lock: that of the unseal key which unsealed this node; None if unknown.
     """
 
-    __slots__ = ("_others", "barrier", "lock", "root_key")
+    __slots__ = ("_others", "barrier", "lock", "on_changed", "root_key")
 
     def __init__(self, root_key: bytes, barrier: Barrier, lock: UnsealLock | None = None) -> None:
         self.root_key = root_key
         self.barrier = barrier
         self.lock = lock
+        self.on_changed: Callable[[], None] = lambda: None  # the barrier has another keyring
         self._others: list[bytes] = []
 
     def offer(self, root_key: bytes) -> None:
@@ -75,6 +77,7 @@ class Keys:
             before, self.root_key = self.root_key, root_key
             self._others = [before if each == root_key else each for each in self._others]
         self.barrier.replace_keyring(keyring)
+        self.on_changed()
 
     def refresh(self, store: HasOverlay) -> bool:
         """Adopt the newest keyring, even one that this leader has only proposed; return False if no key opens it.

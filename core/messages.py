@@ -33,7 +33,7 @@ class AuditedHeader(Struct, array_like=True, frozen=True):
     is_hashed: bool
 
 
-class Request(Struct):
+class Request(Struct, omit_defaults=True):
     """One request, as passed on by the API, or forwarded by a standby."""
 
     id: str  # UUID; becomes the envelope's request_id
@@ -54,6 +54,7 @@ class Request(Struct):
     passed_headers: dict[str, list[str]] = {}  # those that the vault or the engine of some mount reads, likewise
     client_certificates: tuple[bytes, ...] = ()  # DER; TLS has proven the key of the first, but not that it is trusted
     namespace: str = ""  # "team/app/": that of the header; for handlers, the one that `path` is in
+    is_counted: bool = False  # this node's rate limits have admitted it
 
     def parameters(self) -> dict[str, Any]:
         """Return the fields as plain values: those of the body, where numbers keep their type, or of a read's query.

@@ -8,8 +8,8 @@ increment takes well under a microsecond, without allocations. The names are Vau
 import re
 from array import array
 from bisect import bisect_left
-from collections.abc import Callable, Iterator, Mapping
-from typing import Final, Protocol, TypeAlias
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import Final, NamedTuple, Protocol, TypeAlias
 
 from conclave.storage.timings import Timing
 
@@ -122,6 +122,16 @@ class LabelledGauge:
         return self._read()
 
 
+class Samples(NamedTuple):
+    """The content of a worker's summary."""
+
+    name: str
+    help: str
+    observed: int
+    total: float
+    latest: list[float]
+
+
 class Summary:
     """Durations: their number, their sum, and quantiles of the latest.
 
@@ -147,6 +157,19 @@ class Summary:
         self._latest[self.count & self._mask] = duration
         self.count += 1
         self.total += duration
+
+    def take(self) -> Samples:
+        """Return the samples, and start again without any."""
+        samples = Samples(self.name, self.help, self.count, self.total, self._latest[: self.count].tolist())
+        self.count, self.total = 0, 0.0
+        return samples
+
+    def add(self, samples: Samples) -> None:
+        """Add the samples of another process."""
+        self.count += samples.observed
+        self.total += samples.total
+        for number, duration in enumerate(samples.latest, self.count - len(samples.latest)):
+            self._latest[number & self._mask] = duration
 
     def latest(self) -> list[float]:
         """Return the latest samples, sorted."""
@@ -219,14 +242,17 @@ class Routes:
 
     def to(self, operation: str, mount_path: str, *, is_login: bool = False) -> Times:
         """Return the receiver of the durations for one operation ("read") on a mount ("auth/userpass/")."""
-        name = f"{operation}.{mount_path.replace('/', '-')}"
-        if name not in self._found and len(self._found) >= SERIES_MAX:
-            name = OTHER
-        route = self._found.get(name)
-        if route is None:
-            help_text = f"Duration of {operation} requests below {mount_path}."
-            route = self._found[name] = Summary(f"route.{name}", help_text, samples=ROUTE_SAMPLES)
+        name = f"route.{operation}.{mount_path.replace('/', '-')}"
+        route = self.named(name, f"Duration of {operation} requests below {mount_path}.")
         return LoginTimes(route, self._logins) if is_login else route
+
+    def named(self, name: str, help_text: str) -> Summary:
+        """Return the summary with this name; create it if it is missing."""
+        if name not in self._found and len(self._found) >= SERIES_MAX:
+            name = f"route.{OTHER}"
+        if name not in self._found:
+            self._found[name] = Summary(name, help_text, samples=ROUTE_SAMPLES)
+        return self._found[name]
 
     def __iter__(self) -> Iterator[Summary]:
         """Yield the summaries of all routes in use."""
@@ -307,12 +333,25 @@ class Metrics:
         self.alloc_bytes = Gauge("runtime.alloc_bytes", "Memory in use by this process.")
         self.sys_bytes = Gauge("runtime.sys_bytes", "Memory reserved for this process, in use or not.")
         self.num_tasks = Gauge("runtime.num_goroutines", "Tasks of the event loop, and threads.")
+        self.workers = Gauge("runtime.workers", "Processes that take connections of clients.")
+        self.workers.set(1)
+        self.worker_restarts = Counter("runtime.worker_restarts", "Worker processes that have ended and were replaced.")
         self.gc_runs = Gauge("runtime.total_gc_runs", "Garbage collections since the start of the process.")
         self.gc_total_pause_ns = Gauge("runtime.total_gc_pause_ns", "Total duration of all garbage collections.")
         self.gc_pause_ns = Summary(
             "runtime.gc_pause_ns", "Duration of a collection; it stops all requests.", "nanoseconds"
         )
         self.failure_tolerance = Gauge("autopilot.failure_tolerance", "Voters that may fail without losing quorum.")
+
+    def take_requests(self) -> list[Samples]:
+        """Return the durations of a worker's requests since the last call."""
+        return [each.take() for each in (self.handle_request, self.handle_login_request, *self.routes) if each.count]
+
+    def add_requests(self, taken: Iterable[Samples]) -> None:
+        """Add the result of a worker's `take_requests`."""
+        overall = {each.name: each for each in (self.handle_request, self.handle_login_request)}
+        for samples in taken:
+            (overall.get(samples.name) or self.routes.named(samples.name, samples.help)).add(samples)
 
     def __iter__(self) -> Iterator[Metric]:
         """Yield every metric, sorted by name."""

@@ -70,6 +70,7 @@ class NamespaceKeys:
         """Handle the feed's report that a namespace was sealed or unsealed."""
         if self._vault.store.reading().get(storage_key) is None:
             self._drop(storage_key)
+            self._vault.on_rules_changed()
         else:
             self.fetch()
 
@@ -141,6 +142,7 @@ class NamespaceKeys:
                 self._held[namespace_id] = keys[namespace_id]
                 self._ids[self._keys().barrier.child_key(records.directory.id, namespace_id.encode())] = namespace_id
                 self._vault.background.wake()
+        self._vault.on_rules_changed()
 
     def _keys(self) -> Keys:
         if self._vault.keys is None:

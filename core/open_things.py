@@ -9,6 +9,7 @@ A blocking call has a thread of its own. Threads cannot be stopped: a hanging ca
 import asyncio
 import logging
 import threading
+from abc import ABC, abstractmethod
 from collections import OrderedDict
 from collections.abc import Callable, Coroutine
 from typing import Any, Final, NamedTuple, TypeVar
@@ -27,6 +28,22 @@ OPEN_MAX: Final = 1024
 """Limit of open resources; when it is exceeded, the least recently used one is closed."""
 CALLS_MAX: Final = 16
 """Limit of simultaneous blocking calls per mount; further ones wait."""
+
+
+class Copy(NamedTuple):
+    """A worker's substitute for a resource."""
+
+    settings: Struct
+    version: bytes
+    thing: object
+
+
+class Copyable(ABC):
+    """A resource with data that preparable handlers read (`Engine.preparable`)."""
+
+    @abstractmethod
+    def copy(self) -> tuple[bytes, object]:
+        """Return a version that changes with the data, and a picklable substitute. It is called for each write."""
 
 
 class _Opened(NamedTuple):
@@ -60,6 +77,14 @@ class OpenThings:
         elif len(self._opened) > OPEN_MAX:
             self._close(self._opened.popitem(last=False)[1])
         return thing
+
+    def copy_of(self, mount_uuid: str, name: str) -> Copy | None:
+        """Return the substitute for an open resource, if it has one."""
+        opened = self._opened.get((mount_uuid, name))
+        if opened is None or not isinstance(opened.thing, Copyable):
+            return None
+        self._opened.move_to_end((mount_uuid, name))
+        return Copy(opened.settings, *opened.thing.copy())
 
     def of_type(self, kind: type[R]) -> list[R]:
         """Return the open resources of one type, of all mounts."""

@@ -41,6 +41,7 @@ class _Wire(Struct, array_like=True, omit_defaults=True):
     content_type: str = ""
     location: str = ""
     headers: dict[str, str] = {}
+    retry_after_seconds: int = 1
 
 
 def encode(outcome: Outcome) -> bytes:
@@ -54,8 +55,10 @@ def encode(outcome: Outcome) -> bytes:
                 messages=list(outcome.messages),
                 location=location,
                 headers=dict(outcome.headers),
+                retry_after_seconds=outcome.retry_after_seconds if isinstance(outcome, errors.Unavailable) else 1,
             )
         )
+    as_text = msgspec.json.encode if outcome.is_bare else json_text  # a bare answer keeps the order of its keys
     flags = [
         outcome.is_bare,
         outcome.is_doubled,
@@ -65,7 +68,7 @@ def encode(outcome: Outcome) -> bytes:
     return msgspec.msgpack.encode(
         _Wire(
             VERSION,
-            data=b"" if outcome.data is None else json_text(outcome.data),
+            data=b"" if outcome.data is None else as_text(outcome.data),
             auth=outcome.auth,
             lease=outcome.lease,
             warnings=outcome.warnings,
@@ -93,6 +96,8 @@ def decode(encoded: bytes) -> Outcome:
     if wire.error:
         error = _KINDS.get(wire.error, errors.InternalError)(*wire.messages)
         error.headers = wire.headers
+        if isinstance(error, errors.Unavailable):
+            error.retry_after_seconds = wire.retry_after_seconds
         return error
     bare, doubled, absent, accepted = wire.flags
     return Response(

@@ -25,7 +25,7 @@ from msgspec import structs
 
 from conclave.core import logins, namespace_routing, wrapping
 from conclave.core.acl import CACHED_PATH_CHARACTERS_MAX
-from conclave.core.admission import Admission
+from conclave.core.admission import Admission, NeedsLeader
 from conclave.core.bodies import bounded, decode_fields, refuse_long
 from conclave.core.caches import Caches
 from conclave.core.context import Attempt, NodeContext, RequestContext, Runtime
@@ -236,6 +236,7 @@ class Pipeline:
             is_local=declaration.is_local,
             is_authenticated=declaration.authenticated,
             is_costly=declaration.handler_name in engine.costly,
+            is_preparable=declaration.handler_name in engine.preparable,
             may_leave=namespace_routing.may_move(request.path),
         )
 
@@ -338,6 +339,31 @@ class Pipeline:
         if claimed:
             self._count_login(claimed, context, has_failed=False)
         return response
+
+    def prepare(
+        self, plan: Plan, request: Request, services: Services, token: TokenRecord | None
+    ) -> tuple[Response, tuple[str, str] | None]:
+        """Do the same as `perform` for a preparable write, without using this process's memory of other requests.
+
+        Returns:
+            the answer; and for a login that can be locked, the mount's accessor and the user's name.
+
+        Raises:
+            NeedsLeader: the handler has to wait, or the login may need a second factor.
+            RequestError: the request was refused.
+        """
+        assert plan.engine is not None, "a preparable plan has an engine"
+        assert plan.declaration is not None, "and a handler"
+        context = RequestContext(plan, request, services, token, self.caches, self.runtime)
+        result = _call(plan.engine, plan.declaration, plan.arguments, request, context)
+        if not isinstance(result, Response):
+            result.close()
+            raise NeedsLeader
+        if result.login is not None and is_enforced(services):
+            raise NeedsLeader
+        claimed = self._claimed_name(plan, context)
+        response = self.complete(_warned(result, context.warnings), plan, request, services)
+        return response, (context.mount.accessor, claimed) if claimed else None
 
     async def _perform_later(
         self, work: Coroutine[Any, Any, Response | Step], context: RequestContext, claimed: str

@@ -45,4 +45,5 @@ class Plan(Struct, frozen=True):
     is_local: bool = False
     is_authenticated: bool = True
     is_costly: bool = False  # see `Engine.costly`
+    is_preparable: bool = False  # see `Engine.preparable`
     may_leave: bool = False

@@ -112,6 +112,7 @@ class RateLimiter:
 
     def __init__(self) -> None:
         self._scopes: Scopes[RateLimit] = Scopes()
+        self.limits: tuple[RateLimit, ...] = ()
         self.has_limits = False
         self._windows: OrderedDict[tuple[str, str], _Window] = OrderedDict()
         self.configure(QuotaSettings())
@@ -124,6 +125,7 @@ class RateLimiter:
     def use(self, limits: Collection[RateLimit]) -> None:
         """Use these limits from now on."""
         self._scopes = Scopes(limits)
+        self.limits = tuple(limits)
         self.has_limits = bool(limits)
         self._windows.clear()
 
@@ -139,9 +141,7 @@ class RateLimiter:
         Raises:
             TooManyRequests: the address has exceeded its limit.
         """
-        if self._is_exempt(request.path):
-            return NO_HEADERS
-        limit = self._scopes.narrowest(request.path, role, request.namespace)
+        limit = self.limit_of(request, role)
         if limit is None:
             return NO_HEADERS
         window = self._window(limit, request.remote_address, now_ns)
@@ -152,6 +152,10 @@ class RateLimiter:
         text = f'request path "{request.path}": rate limit quota exceeded'
         end_ns = max(window.blocked_until_ns, window.start_ns + limit.interval_seconds * NANOSECONDS)
         raise TooManyRequests(text, headers=headers and {**headers, "Retry-After": _seconds(end_ns - now_ns)})
+
+    def limit_of(self, request: Request, role: str) -> RateLimit | None:
+        """Return the limit that applies to a request, if there is one."""
+        return None if self._is_exempt(request.path) else self._scopes.narrowest(request.path, role, request.namespace)
 
     def _is_exempt(self, path: str) -> bool:
         return path in self._exempt or path.startswith((QUOTAS_PREFIX, *self._exempt_prefixes))

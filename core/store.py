@@ -110,6 +110,8 @@ class Store:
         self.on_standing: Callable[[Standing, int], None] = lambda _standing, _term: None
         self.on_committed: Callable[[float], None] = lambda milliseconds: None  # noqa: ARG005  (told how long it took)
         self.on_replaced: Callable[[], None] = lambda: None
+        self.on_applied: Callable[[int, bytes], None] | None = None  # gets each index with its write set, if it has one
+        self.on_reloaded: Callable[[], None] = lambda: None  # the state environment is another one
         self.on_damage: Callable[[], None] = lambda: None  # called when `is_in_need` may have changed
         self._wall_clock_ns = wall_clock_ns
         self.monotonic_seconds = monotonic_seconds
@@ -212,6 +214,16 @@ class Store:
         if self._freeze is not None or transaction.is_outdated:
             raise Unavailable(RESTORING)
         self._propose(write_set, done)
+
+    def commit_changes(
+        self, puts: list[tuple[bytes, bytes]], deletes: list[bytes], done: Callable[[Settlement], None]
+    ) -> None:
+        """Do the same as `commit` with the changes of another process's transaction, whose reads the caller has checked."""
+        assert self._freeze is None, "nothing else is proposed during a restore"
+        if puts or deletes:
+            self._propose(WriteSet(self.now_ns(), puts, deletes), done)
+        else:
+            self.settled(done)
 
     def _propose(self, write_set: WriteSet, done: Callable[[Settlement], None]) -> Ticket:
         ticket = self.replica.propose(write_set.encode())
@@ -348,11 +360,15 @@ class Store:
         if self.overlay.swapped_at == index:
             self._freeze = self._damage = None
             self.on_replaced()  # before the answer is sent
+        if self.on_applied is not None:
+            self.on_applied(index, data)
         self._settle(index, term)
 
     def apply_membership(self, index: int, term: int, membership: bytes) -> None:
         """Apply a committed membership change."""
         self.overlay.apply_membership(index, term, membership)
+        if self.on_applied is not None:
+            self.on_applied(index, b"")
         self._settle(index, term)
 
     def standing_changed(self, standing: Standing, term: int) -> None:
@@ -378,6 +394,7 @@ class Store:
                 self._finish(pending.take_all(), Settlement.UNKNOWN)
         self._lose_before(self.overlay.applied_term)
         self.on_replaced()
+        self.on_reloaded()
 
     def _settle(self, index: int, term: int) -> None:
         for pending in self._pending.pop(index, ()):

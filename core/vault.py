@@ -130,6 +130,7 @@ class Vault:
         self.on_active: Callable[[], None] = lambda: None
         self.on_standby: Callable[[], None] = lambda: None
         self.on_sealed_changed: Callable[[], None] = lambda: None
+        self.on_rules_changed: Callable[[], None] = lambda: None  # keys, audit devices, rate limits or settings of HTTP
         self.on_state_replaced: Callable[[], None] = lambda: None
         self.on_unknown_keyring: Callable[[], None] = self.seal  # this node has no root key for the state's keyring
         self._tasks: set[asyncio.Task[Any]] = set()
@@ -165,6 +166,8 @@ class Vault:
         self._unsubscribe.append(self.store.overlay.subscribe(unsealed, self.namespace_keys.record_changed))
         self.namespace_keys.fetch()
         self.scrubber.start()
+        keys.on_changed = self.on_rules_changed
+        self.on_rules_changed()
         log.info("unsealed")
         self.on_sealed_changed()
         self._consider_activity()
@@ -186,13 +189,18 @@ class Vault:
             unsubscribe()
         self._unsubscribe = []
         self.auditor.close()
+        self.on_rules_changed()
         log.info("sealed")
         self.on_sealed_changed()
 
     def _follow(self, keys: Keys, area: str, use: Callable[[Keys], None]) -> None:
         """Call `use` now, and again after each change in an area of records."""
-        prefix = area_id(keys.barrier, area)
-        self._unsubscribe.append(self.store.overlay.subscribe(prefix, lambda _index, _key: use(keys)))
+
+        def changed(_index: int, _key: bytes) -> None:
+            use(keys)
+            self.on_rules_changed()
+
+        self._unsubscribe.append(self.store.overlay.subscribe(area_id(keys.barrier, area), changed))
         use(keys)
 
     def _use_audit_devices(self, keys: Keys) -> None:
@@ -261,6 +269,7 @@ class Vault:
             self._use_settings(self.keys)
             self._use_mounts(self.keys)
             self.namespace_keys.state_replaced()
+            self.on_rules_changed()
             self.scrubber.start()
         if self.active_since_ns is not None:
             self.background.start()  # restart, because the next expiry belongs to the old state
@@ -314,8 +323,8 @@ class Vault:
             return
         keys = self.serving_keys()
         plan, routed, services = self.pipeline.route(request, self.services(keys, self.store.reading()))
-        if self.rate_limiter.has_limits:
-            done = _with_headers(done, self._within_limits(plan, routed, services))
+        if self.rate_limiter.has_limits and not request.is_counted:
+            done = with_headers(done, self._within_limits(plan, routed, services))
         if plan.is_local and not plan.is_authenticated:
             result = self.pipeline.perform(plan, request, services, None)
             assert isinstance(result, Response), "unauthenticated operations on a node never wait"
@@ -340,6 +349,11 @@ class Vault:
                 self._read_later(request, done)
         else:
             self._read_later(request, done)
+
+    def count(self, request: Request) -> Mapping[str, str]:
+        """Count a request that a worker answers; see `_within_limits`."""
+        services = self.services(self.serving_keys(), self.store.reading())
+        return self._within_limits(*self.pipeline.route(request, services))
 
     def _within_limits(self, plan: Plan, request: Request, services: Services) -> Mapping[str, str]:
         """Count a request, and return headers with the client's remaining rate.
@@ -629,7 +643,7 @@ class Vault:
             done(outcome)
 
 
-def _with_headers(done: Done, headers: Mapping[str, str]) -> Done:
+def with_headers(done: Done, headers: Mapping[str, str]) -> Done:
     """Add headers to an answer, if there are any."""
     if not headers:
         return done

@@ -17,6 +17,7 @@ class Cubbyhole(Engine):
     """Secrets that belong to one token."""
 
     type = "cubbyhole"
+    preparable = frozenset({"write"})
 
     def exists(self, ctx: Context, path: str) -> bool | None:
         """Tell create from update."""

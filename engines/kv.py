@@ -142,6 +142,7 @@ class Kv(Engine):
     """Versioned secrets by path."""
 
     type = "kv"
+    preparable = frozenset({"write", "patch"})
 
     def exists(self, ctx: Context, path: str) -> bool | None:
         """Tell create from update for secrets and their metadata."""

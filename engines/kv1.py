@@ -17,6 +17,7 @@ class KvV1(Engine):
     """Unversioned secrets by path."""
 
     type = "kv"
+    preparable = frozenset({"write"})
 
     def exists(self, ctx: Context, path: str) -> bool | None:
         """Tell create from update."""

@@ -150,6 +150,7 @@ class AppRole(Engine):
     """Roles for machines."""
 
     type = "approle"
+    preparable = frozenset({"login"})
     has_roles = True
     swept = "secret/"
 

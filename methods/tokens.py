@@ -121,6 +121,7 @@ class TokenMethod(Engine):
     """Tokens."""
 
     type = "token"
+    preparable = frozenset({"create", "create_orphan", "create_by_role"})
 
     @operation("create", update=Create)
     def create(self, ctx: VaultContext, body: Create) -> token_renewal.Answer:

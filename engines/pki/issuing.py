@@ -62,6 +62,7 @@ class IssuingOperations(Engine):
     """The operations that create leaf certificates."""
 
     costly = frozenset({"issue", "sign", "sign_verbatim"})
+    preparable = costly
 
     @operation("issuer/{issuer_ref}/issue/{role}", update=Issue)
     @operation("issue/{role}", update=Issue)

@@ -90,6 +90,7 @@ class Jwt(RoleMethod):
     """Login with signed tokens or through a browser."""
 
     type = "jwt"
+    preparable = frozenset({"login"})
     calls_outside = True
     swept = "ended/"
     role_type = Role

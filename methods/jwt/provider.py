@@ -8,13 +8,16 @@ Source: OpenID Connect Discovery 1.0, section 4; RFC 7517 (key sets).
 """
 
 import asyncio
+import hashlib
 from contextlib import AbstractContextManager, nullcontext
 from typing import Any, Final, TypeVar
 
+import msgspec
 from msgspec import Struct
 
 from conclave.core.errors import RequestError, Unavailable
 from conclave.core.http_calls import HttpClients, Reply
+from conclave.core.open_things import Copyable
 from conclave.core.provider_health import ProviderHealth
 from conclave.core.signed_tokens import PublicKey, read_key_set
 
@@ -61,7 +64,19 @@ class _KeySet(Struct):
     keys: list[dict[str, Any]]
 
 
-class Provider:
+class PublishedKeys:
+    """One version of a provider's keys; in a worker, the substitute for the provider."""
+
+    def __init__(self, entries: list[dict[str, Any]]) -> None:
+        self.keys = read_key_set(entries)
+        self.version = hashlib.sha256(msgspec.json.encode(entries)).digest()
+        self._entries = entries
+
+    def __reduce__(self) -> tuple[type, tuple[object]]:
+        return PublishedKeys, (self._entries,)
+
+
+class Provider(Copyable):
     """Connections to a provider, with its cached keys. All methods run on the event loop."""
 
     def __init__(self, settings: ProviderSettings, health: ProviderHealth | None = None) -> None:
@@ -69,7 +84,7 @@ class Provider:
         self._settings = settings
         self._clients = HttpClients(settings.authorities_pem)
         self._discovered: Discovered | None = None
-        self._keys: list[PublicKey] = []
+        self._published = PublishedKeys([])
         self._asked_seconds = float("-inf")
         self._asking: asyncio.Task[RequestError | None] | None = None
         self.status = "valid"
@@ -78,9 +93,13 @@ class Provider:
     @property
     def keys(self) -> list[PublicKey]:
         """The cached keys. Old ones are refreshed in the background."""
-        if self._keys and _now_seconds() - self._asked_seconds > KEYS_SECONDS_MAX:
+        return self.copy()[1].keys
+
+    def copy(self) -> tuple[bytes, PublishedKeys]:
+        """Return the cached keys with their version."""
+        if self._published.keys and _now_seconds() - self._asked_seconds > KEYS_SECONDS_MAX:
             self._ask()
-        return self._keys
+        return self._published.version, self._published
 
     async def newest_keys(self) -> list[PublicKey]:
         """Fetch the keys and return them.
@@ -95,7 +114,7 @@ class Provider:
         error = asking.result()
         if error is not None:
             raise Unavailable(*error.messages)
-        return self._keys
+        return self._published.keys
 
     async def endpoints(self) -> Discovered:
         """Return the discovery document, which is fetched once.
@@ -142,7 +161,7 @@ class Provider:
             self._asked_seconds = _now_seconds()
             with self.watching(KEY_SET):
                 address = (await self.endpoints()).jwks_uri if self._settings.is_discovered else self._settings.address
-                self._keys = read_key_set((await self._document(address, _KeySet)).keys[:PUBLISHED_KEYS_MAX])
+                self._published = PublishedKeys((await self._document(address, _KeySet)).keys[:PUBLISHED_KEYS_MAX])
         except RequestError as error:
             self._discovered = None
             self.status = ", ".join(error.messages)

@@ -115,8 +115,11 @@ class MonitorOperations(Engine):
     watchers: int
 
     @operation("in-flight-req", read=True, is_local=True)
-    def in_flight_requests(self, ctx: Context) -> Response:
+    async def in_flight_requests(self, ctx: Context) -> Response:
         """List this node's requests in progress; clients are identified by a hash."""
+        rules = self.lifecycle.vault.http_rules
+        if rules.ask_workers is not None:
+            await rules.ask_workers()
         shown = {
             each.request.id: {
                 "client_id": hash_text(each.request.token, "conclave-client") if each.request.token else "",
@@ -125,7 +128,7 @@ class MonitorOperations(Engine):
                 "request_path": f"/v1/{each.request.namespace}{each.request.path}",
                 "start_time": rfc3339(ctx.now_ns - int(each.seconds * NANOSECONDS)),
             }
-            for each in self.lifecycle.vault.http_rules.in_flight()
+            for each in rules.in_flight()
         }
         return Response(shown, is_bare=True)
 

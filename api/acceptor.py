@@ -76,6 +76,18 @@ class _NamedConnection(Connection):
         self.set_client(self._named)
 
 
+class OfferedConnection(Connection):
+    """A plain connection that a worker may take before its first byte is read."""
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Start, unless a worker takes it."""
+        hand_over = self._shared.hand_over
+        if hand_over is not None and hand_over(transport.get_extra_info("socket").fileno()):
+            transport.close()
+        else:
+            super().connection_made(transport)
+
+
 class Acceptor:
     """Accepts the connections of some sockets, and prepares them for HTTP.
 
@@ -125,12 +137,25 @@ class Acceptor:
                 log.warning("cannot accept a connection", extra={"reason": str(error)})
                 await asyncio.sleep(RETRY_SECONDS)
                 continue
-            if len(self._beginning) >= BEGINNING_MAX:
+            if self._shared.hand_over is not None and self._shared.hand_over(accepted.fileno()):
                 accepted.close()
-                continue
-            task = loop.create_task(self._begin(accepted, (str(address[0]), int(address[1]))), name="begin")
-            self._beginning.add(task)
-            task.add_done_callback(self._beginning.discard)
+            else:
+                self.adopt(accepted, address)
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether no connection is on its way to HTTP."""
+        return not self._beginning
+
+    def adopt(self, accepted: socket.socket, peer: object) -> None:
+        """Prepare an accepted, non-blocking connection with this peer name."""
+        if len(self._beginning) >= BEGINNING_MAX:
+            accepted.close()
+            return
+        address = (str(peer[0]), int(peer[1])) if isinstance(peer, tuple) else ("", 0)
+        task = asyncio.create_task(self._begin(accepted, address), name="begin")
+        self._beginning.add(task)
+        task.add_done_callback(self._beginning.discard)
 
     async def _begin(self, accepted: socket.socket, address: Address) -> None:
         """Prepare one connection for HTTP, or close it."""

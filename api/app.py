@@ -8,7 +8,6 @@ limit, but a client that reads nothing for `SEND_SECONDS_MAX` is disconnected.
 """
 
 import asyncio
-import datetime as dt
 import logging
 import re
 from collections.abc import AsyncIterator
@@ -111,11 +110,10 @@ class VaultEndpoint:
         wanted = request.query.get("format", "")
         accepted = http_request.headers.get("accept", "")
         if wanted != "prometheus" and (wanted or not _PROMETHEUS_TYPES.search(accepted)):
-            now = dt.datetime.now(dt.UTC)
-            return Answer(200, exposition.as_json(shared.metrics, f"{now:%Y-%m-%d %H:%M:%S} +0000 UTC"))
+            return Answer(200, await shared.metrics_page(is_prometheus=False))
         if not shared.has_prometheus:
             return Answer(400, b"prometheus is not enabled", b"text/plain")
-        return Answer(200, exposition.prometheus(shared.metrics), exposition.PROMETHEUS_TYPE.encode())
+        return Answer(200, await shared.metrics_page(is_prometheus=True), exposition.PROMETHEUS_TYPE.encode())
 
     async def _send_pieces(self, download: Download, content_type: str, http_request: HttpRequest, send: Send) -> None:
         """Send a file. A client recognizes an interrupted one by its missing last, empty chunk."""

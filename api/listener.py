@@ -16,25 +16,26 @@ import ssl
 import sys
 from collections.abc import Callable, Sequence
 from math import ceil
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec import Struct, field, structs
 
-from conclave.api.acceptor import Acceptor, ProxyRules
+from conclave.api.acceptor import Acceptor, OfferedConnection, ProxyRules
 from conclave.api.custom_headers import HeaderTable, headers_by_status
 from conclave.api.fastlane import REQUEST_BYTES_MAX
 from conclave.api.gate import Rules, gated
 from conclave.api.handler import Handler
 from conclave.api.listening import BACKLOG, UnixSocket, remove_socket, tcp_sockets, unix_socket
-from conclave.api.protocol import Connection
 from conclave.api.proxy_headers import ForwardedFor
 from conclave.api.shared import (
     HEAD_SECONDS_MAX,
     IDLE_SECONDS_MAX,
     REQUEST_SECONDS_MAX,
     WRITE_SECONDS_MAX,
+    MetricsPage,
     Shared,
     Unfinished,
+    Workers,
 )
 from conclave.api.tls import TlsFiles, TlsSettings, new_context, read_files
 from conclave.core.http_rules import HttpRules
@@ -68,6 +69,13 @@ class ListenerSettings(Struct, frozen=True):
     idle_seconds_max: float = IDLE_SECONDS_MAX
     has_open_metrics: bool = False  # telemetry { unauthenticated_metrics_access }
     has_prometheus: bool = True  # telemetry { prometheus_retention_time } above 0
+
+
+class ListenerState(NamedTuple):
+    """A listener as it is in use, for workers."""
+
+    settings: ListenerSettings
+    files: TlsFiles | None
 
 
 class Listeners:
@@ -153,6 +161,32 @@ class Listeners:
         if refusals:
             raise ValueError("; ".join(refusals))
 
+    # -- several processes --
+
+    def share(self, workers: Workers) -> None:
+        """Offer new connections to workers."""
+        for number, listener in enumerate(self._listeners):
+            listener.share(number, workers)
+
+    def states(self) -> list[ListenerState]:
+        """Return the settings and certificates in use."""
+        return [ListenerState(listener.settings, listener.files) for listener in self._listeners]
+
+    def use(self, states: Sequence[ListenerState]) -> None:
+        """Use the `states` of the main process, in a worker."""
+        for listener, state in zip(self._listeners, states, strict=True):
+            listener.use(state)
+
+    def start_as_worker(self, update_rules: Callable[[], object], metrics_page: MetricsPage) -> None:
+        """Start without listening sockets; connections come through `adopt`."""
+        for listener in self._listeners:
+            listener.start_as_worker(update_rules, metrics_page)
+        self._tasks.append(asyncio.create_task(self._sweep(), name="listeners"))
+
+    def adopt(self, number: int, accepted: socket.socket) -> None:
+        """Serve a connection that the main process has accepted on one of its listeners."""
+        self._listeners[number].adopt(accepted)
+
     async def _sweep(self) -> None:
         while True:
             await asyncio.sleep(SWEEP_SECONDS)
@@ -193,7 +227,8 @@ class _Listener:
         self._servers: list[asyncio.Server] = []
         self._acceptor: Acceptor | None = None
         self._context: ssl.SSLContext | None = None
-        self._files: TlsFiles | None = None  # the files behind the current context
+        self.files: TlsFiles | None = None  # the files behind the current context
+        self._changed: Callable[[], None] = lambda: None
 
     @property
     def port(self) -> int:
@@ -231,7 +266,36 @@ class _Listener:
             return
         create_server = loop.create_unix_server if self.settings.unix else loop.create_server
         for each in self._sockets:
-            self._servers.append(await create_server(lambda: Connection(self._shared), sock=each, backlog=BACKLOG))
+            self._servers.append(
+                await create_server(lambda: OfferedConnection(self._shared), sock=each, backlog=BACKLOG)
+            )
+
+    def share(self, number: int, workers: Workers) -> None:
+        def hand_over(descriptor: int) -> bool:
+            is_idle = not self._shared.connections and (self._acceptor is None or self._acceptor.is_idle)
+            return workers.hand_over(number, descriptor, is_idle=is_idle)
+
+        self._shared.hand_over, self._shared.metrics_page = hand_over, workers.metrics_page
+        self._changed = workers.brief
+
+    def start_as_worker(self, update_rules: Callable[[], object], metrics_page: MetricsPage) -> None:
+        self._shared.update_rules, self._shared.metrics_page = update_rules, metrics_page
+        self._shared.set_date(_date())
+        self._acceptor = Acceptor(self._shared, (), lambda: self._context, self.settings.proxy)
+
+    def adopt(self, accepted: socket.socket) -> None:
+        assert self._acceptor is not None, "start_as_worker() comes first"
+        try:
+            accepted.setblocking(False)
+            self._acceptor.adopt(accepted, accepted.getpeername())
+        except OSError:  # the client has already left
+            accepted.close()
+
+    def use(self, state: ListenerState) -> None:
+        if state.settings.tls is not None and state.files is not None:
+            self._use_tls(state.settings.tls, state.files)
+        self._shared.response_headers = _response_headers(state.settings)
+        self.settings = state.settings
 
     async def stop(self) -> None:
         if self._acceptor is not None:
@@ -263,13 +327,14 @@ class _Listener:
         self._shared.response_headers = _response_headers(settings)
         tls = settings.tls if settings.tls and self.settings.tls else self.settings.tls
         self.settings = structs.replace(self.settings, tls=tls, response_headers=settings.response_headers)
+        self._changed()
 
     async def watch_files(self) -> None:
         """Reload the TLS files when they have changed."""
         refusal = ""
         while True:
             await asyncio.sleep(self.settings.tls_reload_seconds)
-            before, known = self._files, refusal
+            before, known = self.files, refusal
             try:
                 await self._load_tls(self.settings)
                 refusal = ""
@@ -277,7 +342,8 @@ class _Listener:
                 refusal = str(error)
             if refusal not in ("", known):
                 log.warning("kept the old certificates", extra={"reason": refusal})
-            if self._files != before:
+            if self.files != before:
+                self._changed()
                 log.info("loaded new certificates", extra={"listener": self.settings.name})
 
     async def _load_tls(self, settings: ListenerSettings) -> None:
@@ -285,13 +351,15 @@ class _Listener:
         if settings.tls is None or self.settings.tls is None:
             return
         try:
-            files = await asyncio.to_thread(read_files, settings.tls)
-            if files != self._files or settings.tls != self.settings.tls:
-                self._context = new_context(settings.tls, files, lambda: self._shared.rules.wants_certificates)
-                self._shared.can_ask_for_certificates = not settings.tls.disable_client_certs
-                self._files = files
+            self._use_tls(settings.tls, await asyncio.to_thread(read_files, settings.tls))
         except ValueError as error:
             raise ValueError(f"{self.settings.name}: {error}") from error
+
+    def _use_tls(self, tls: TlsSettings, files: TlsFiles) -> None:
+        if files != self.files or tls != self.settings.tls:
+            self._context = new_context(tls, files, lambda: self._shared.rules.wants_certificates)
+            self._shared.can_ask_for_certificates = not tls.disable_client_certs
+            self.files = files
 
     def sweep(self) -> None:
         self._shared.set_date(_date())

@@ -277,6 +277,8 @@ class Connection(asyncio.Protocol):
             self._read_terms(head.headers)
         self._method = head.method
         self._is_last = head.headers.is_last
+        if self._shared.update_rules is not None:
+            self._shared.update_rules()
         asked = self._judge(head)
         if asked is None:
             self._received = b""

@@ -1,11 +1,14 @@
 """The shared state of a listener's connections: the handler, the limits, and the waiting answers."""
 
 import asyncio
+import datetime as dt
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any, Final
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from uvicorn.config import Config
 
+from conclave.api import exposition
 from conclave.api.envelope import HeaderList
 from conclave.api.fastlane import REQUEST_BYTES_MAX
 from conclave.api.handler import Handler
@@ -29,6 +32,33 @@ UNFINISHED_BYTES_MAX: Final = 128 << 20
 """Limit of all incomplete bodies together: four of the largest, or thousands of usual ones."""
 
 Address = tuple[str, int]
+
+
+class MetricsPage(Protocol):
+    """Renders the metrics of a node."""
+
+    async def __call__(self, *, is_prometheus: bool) -> bytes:
+        """Return them in Prometheus' format, or as JSON."""
+
+
+async def render_metrics(metrics: Metrics, *, is_prometheus: bool) -> bytes:
+    """Return the `MetricsPage` of one table."""
+    if is_prometheus:
+        return exposition.prometheus(metrics)
+    return exposition.as_json(metrics, f"{dt.datetime.now(dt.UTC):%Y-%m-%d %H:%M:%S} +0000 UTC")
+
+
+class Workers(Protocol):
+    """The other processes that serve a node's connections."""
+
+    def hand_over(self, listener: int, descriptor: int, *, is_idle: bool) -> bool:
+        """Offer a new connection; after True, the caller closes its descriptor. `is_idle`: it has no other connections."""
+
+    def brief(self) -> None:
+        """Pass on changed `Listeners.states`."""
+
+    async def metrics_page(self, *, is_prometheus: bool) -> bytes:
+        """Return the metrics of all processes."""
 
 
 class Unfinished:
@@ -105,6 +135,9 @@ class Shared:
         self.has_open_metrics = has_open_metrics
         self.has_prometheus = has_prometheus
         self.can_ask_for_certificates = False  # set with the TLS context
+        self.metrics_page: MetricsPage = partial(render_metrics, metrics)
+        self.hand_over: Callable[[int], bool] | None = None  # offers the descriptor of a new connection to the workers
+        self.update_rules: Callable[[], object] | None = None  # a worker calls it before each request
         self.connections: set[Connection] = set()
         self.tasks: set[asyncio.Task[Any]] = set()
         self.date = b""

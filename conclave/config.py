@@ -32,6 +32,8 @@ TLS_RELOAD_SECONDS: Final = 30.0
 TLS_RELOAD_SECONDS_MIN: Final = 5
 HOPS_MAX: Final = 100
 """More proxies than any request passes."""
+WORKERS_MAX: Final = 32
+"""Beyond this, the main process is the limit; each worker also takes a reader slot of LMDB."""
 LOG_FILES_MAX: Final = 10_000
 PROMETHEUS_SECONDS: Final = 24 * 3600.0
 SECONDS_MAX: Final = 100 * 366 * 24 * 3600
@@ -325,6 +327,9 @@ class ServerConfig(Struct, frozen=True):
         int,
         Meta(ge=-1, le=LOG_FILES_MAX, description="How many older log files are kept; 0: all of them; -1: none."),
     ] = 0
+    workers: Annotated[
+        str, Meta(description='Processes that serve clients: 1 to 32, or "auto" for one per usable core.')
+    ] = "1"
     pid_file: Annotated[str, Meta(description="Write this process's id here, and remove it at the end.")] = ""
     default_lease_ttl_seconds: Annotated[
         float, Meta(ge=1, le=SECONDS_MAX, description="Lifetime of tokens and leases for which nothing else is set.")
@@ -366,5 +371,6 @@ ENVIRONMENT: Final[Mapping[str, str]] = {
     "RAFT_NODE_ID": "storage.node_id",
     "RAFT_PATH": "storage.path",
     "RAFT_RETRY_JOIN_AS_NON_VOTER": "storage.retry_join_as_non_voter",
+    "WORKERS": "workers",
 }
 """Variables behind `BAO_` or `VAULT_`, and the key that each overrides."""

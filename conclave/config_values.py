@@ -13,7 +13,7 @@ from typing import Annotated, Any, Final, Literal, get_args, get_origin
 from msgspec import Meta, structs
 
 from conclave.address_templates import TemplateError, resolve
-from conclave.config import HeaderTable
+from conclave.config import WORKERS_MAX, HeaderTable
 from conclave.core.durations import NANOSECONDS, format_duration, parse_duration_ns
 from conclave.text import clean_value
 
@@ -221,6 +221,11 @@ def _check_mode(text: str) -> None:
         raise WrongValue(f'{text!r} is not a file mode like "0660"')
 
 
+def _check_workers(text: str) -> None:
+    if text not in ("auto", *map(str, range(1, WORKERS_MAX + 1))):
+        raise WrongValue(f'{text!r} is neither "auto" nor a number from 1 to {WORKERS_MAX}')
+
+
 _CONVERSIONS: Final[Mapping[Any, Callable[[Any], Any]]] = {
     bool: _boolean,
     int: _integer,
@@ -236,5 +241,6 @@ _CHECKS: Final[Mapping[str, Callable[[Any], None]]] = {
     "leader_api_addr": _check_url,
     "proxy_protocol_authorized_addrs": _check_networks,
     "socket_mode": _check_mode,
+    "workers": _check_workers,
     "x_forwarded_for_authorized_addrs": _check_networks,
 }

@@ -51,7 +51,7 @@ class TextFormatter(logging.Formatter):
 
     def format(self, record: logging.LogRecord) -> str:
         """Return the line of one event; a traceback follows, indented."""
-        fields = "".join(f" {key}={_quoted(value)}" for key, value in _extra(record).items())
+        fields = "".join(f" {key}={_quoted(value)}" for key, value in fields_of(record).items())
         level = f"[{_level(record).upper()}]"
         line = f"{_timestamp(record, digits=3)} {level:<7} {_module(record)}: {_one_line(record.getMessage())}"
         text = line + (":" + fields if fields else "")
@@ -72,7 +72,7 @@ class JsonFormatter(logging.Formatter):
             "@module": _module(record),
             "@timestamp": _timestamp(record, digits=6),
         }
-        fields |= _extra(record)
+        fields |= fields_of(record)
         if record.exc_info:
             fields["error"] = self.formatException(record.exc_info)
         return json.dumps(fields, ensure_ascii=False, separators=(",", ":"), default=str)
@@ -256,7 +256,8 @@ def _outputs() -> list[Output]:
     return [handler for handler in logging.getLogger().handlers if isinstance(handler, Output)]
 
 
-def _extra(record: logging.LogRecord) -> dict[str, object]:
+def fields_of(record: logging.LogRecord) -> dict[str, object]:
+    """Return the `extra` fields of a call."""
     return {key: value for key, value in record.__dict__.items() if key not in _STANDARD_ATTRIBUTES}
 
 

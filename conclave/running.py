@@ -25,6 +25,7 @@ from conclave.api import exposition
 from conclave.config import ServerConfig
 from conclave.config_reader import ENVIRONMENT_PREFIXES, ConfigError, Loaded, load
 from conclave.core.metrics import Metrics
+from conclave.cores import worker_count
 from conclave.dev import DevFailed
 from conclave.diagnosis import log_stacks
 from conclave.log_files import Rotation
@@ -35,6 +36,7 @@ from conclave.runtime import settle_memory, share_interpreter
 from conclave.server import Server
 from conclave.sockets import node_addresses
 from conclave.systemd import Notifier
+from conclave.workers.template import Template
 
 log = logging.getLogger(__name__)
 
@@ -50,11 +52,20 @@ def serve(options: Options, signals: Signals) -> int:
                 options = options._replace(dev=stack.enter_context(dev.prepared(options.dev)))
             loaded = _configuration(options)
             share_interpreter()
-            uvloop.run(run(loaded, options, signals))
+            resource.setrlimit(resource.RLIMIT_CORE, (0, 0))  # a core dump would hold the keys
+            template = _template(stack) if worker_count(loaded.config) > 1 else None
+            uvloop.run(run(loaded, options, signals, template))
     except (ConfigError, StartFailed, DevFailed) as error:
         print(f"Error starting the server: {error}", file=sys.stderr)  # noqa: T201  (before there is a log)
         return 1
     return 0
+
+
+def _template(stack: contextlib.ExitStack) -> Template:
+    try:
+        return stack.enter_context(contextlib.closing(Template()))
+    except OSError as error:
+        raise StartFailed(f"workers cannot be started: {error.strerror}; set workers = 1") from error
 
 
 def _configuration(options: Options) -> Loaded:
@@ -69,7 +80,7 @@ def _configuration(options: Options) -> Loaded:
     return load([Path(path) for path in options.config_paths], environment, base)
 
 
-async def run(loaded: Loaded, options: Options, signals: Signals) -> None:
+async def run(loaded: Loaded, options: Options, signals: Signals, template: Template | None = None) -> None:
     """Start a node, serve until SIGTERM or SIGINT, and stop it.
 
     Raises:
@@ -78,7 +89,6 @@ async def run(loaded: Loaded, options: Options, signals: Signals) -> None:
     """
     config, loop, stopped = loaded.config, asyncio.get_running_loop(), asyncio.Event()
     signals.obey(loop, {signal.SIGTERM: stopped.set, signal.SIGINT: stopped.set})
-    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))  # a core dump would hold the keys
     where = node_addresses(config)
     try:
         logs.configure(config.log_level, config.log_format, options.log_file or config.log_file, _rotation(config))
@@ -88,10 +98,13 @@ async def run(loaded: Loaded, options: Options, signals: Signals) -> None:
     version = f"Conclave v{conclave.__version__}, with the API of OpenBao {conclave.API_VERSION}"
     found = revision.find()
     commit = {} if found is None else {"Commit": f"{found.commit}, {found.date}"}
-    show(banner(config, where, {"Version": version, "Python": platform.python_version(), **commit}))
+    process = {"Version": version, "Python": platform.python_version(), "Workers": str(worker_count(config))}
+    show(banner(config, where, process | commit))
+    if template is None and config.workers not in ("1", "auto"):
+        log.warning("configuration", extra={"problem": 'several workers need storage "raft"; this node has one'})
     for warning in loaded.warnings:
         log.warning("configuration", extra={"problem": warning})
-    server = Server(config, where)
+    server = Server(config, where, template)
     manager = Notifier(os.environ, lambda: server.lifecycle.condition)
     with _pid_file(config.pid_file):
         await server.start()

@@ -35,6 +35,7 @@ from conclave.core.pipeline import Pipeline
 from conclave.core.services import Limits
 from conclave.core.store import WHAT_TO_DO_ABOUT_DAMAGE, Store
 from conclave.core.vault import Vault
+from conclave.cores import worker_count
 from conclave.engines import REGISTRY as ENGINES
 from conclave.methods import REGISTRY as METHODS
 from conclave.presentation import sanitized
@@ -73,6 +74,8 @@ from conclave.system.routes import System
 from conclave.system.seals import load_seals
 from conclave.system.seals.service import SealFailed
 from conclave.system.snapshot_schedule import ScheduledSnapshots, remove_unfinished
+from conclave.workers.pool import Pool
+from conclave.workers.template import Template
 
 log = logging.getLogger(__name__)
 
@@ -103,12 +106,13 @@ class Server:
     Args:
         config: what it is.
         where: its addresses.
+        template: forks its workers; None for a single process.
 
     Raises:
         StartFailed: its data cannot be opened, or a seal is misconfigured.
     """
 
-    def __init__(self, config: ServerConfig, where: Addresses) -> None:
+    def __init__(self, config: ServerConfig, where: Addresses, template: Template | None = None) -> None:
         self.config = config
         self.where = where
         try:
@@ -158,6 +162,11 @@ class Server:
         self._pod_labels = PodLabels(config.service_registration, os.environ, lambda: self.lifecycle.condition)
         self.system.watch_log = logs.watch
         self.listeners = Listeners(self.vault, listener_settings(config, node_id), self.metrics, self.vault.http_rules)
+        self._pool: Pool | None = None
+        if template is not None:
+            assert isinstance(self._state_store, LmdbState), "only LMDB can be shared"
+            self._pool = Pool(worker_count(config), template, self.vault, self.listeners, self._state_store)
+            self.node.on_lease = self._pool.feed.show_lease
 
     async def start(self) -> None:
         """Start every part; what cannot start stops those before it.
@@ -170,6 +179,8 @@ class Server:
             targets = [each for each in join_targets(self.config) if each.leader_api_address != self.where.api]
             require_free_addresses(self.config, self.where)
             await self.listeners.prepare()
+            if self._pool is not None:
+                await self._pool.start()
             self.store.start()
             await self.node.start()
             self.lifecycle.announce()
@@ -202,7 +213,8 @@ class Server:
             await _bounded("handing leadership over", self.node.step_down(), STEP_DOWN_SECONDS_MAX)
             await self._pod_labels.linger()
         await self._pod_labels.stop()
-        await _bounded("the listeners", self.listeners.stop(), STOP_SECONDS_MAX)
+        draining = [part.stop() for part in (self.listeners, self._pool) if part is not None]
+        await _bounded("the listeners", asyncio.gather(*draining), STOP_SECONDS_MAX)
         await _bounded("the vault", self.vault.stop(), STOP_SECONDS_MAX)
         await _bounded("the node", self.node.stop(hand_over=False), STOP_SECONDS_MAX)
         await _bounded("the store", self.store.stop(), STOP_SECONDS_MAX)
@@ -231,6 +243,7 @@ class Server:
         pipeline.limits.max_lease_ttl_seconds = int(config.max_lease_ttl_seconds)
         pipeline.lockouts = lockouts(config)
         pipeline.caches.clear()  # plans hold the effective lifetimes of their mount
+        self.vault.on_rules_changed()
         self.lifecycle.allowances = allowances(config)
         self.system.diagnostics = diagnostics(config)
         self.system.sanitized_config = sanitized(in_use(self.config, config), self.where)

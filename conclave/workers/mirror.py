@@ -1,0 +1,133 @@
+"""A worker's copy of the committed state: the main process's LMDB environment, and above it the entries of the ring.
+
+* Between two calls, an open mirror shows exactly the state at one log index.
+* A mirror that cannot follow closes itself: the ring has overtaken it, or a snapshot has replaced the state. It starts again
+  from LMDB.
+* A closed mirror costs nothing, and holds no LMDB pages.
+"""
+
+from collections.abc import Callable
+from typing import Final
+
+import msgspec
+
+from conclave.storage.errors import StorageError
+from conclave.storage.memory import MemoryState
+from conclave.storage.overlay import FLUSH_BYTES, FlushJob
+from conclave.storage.state import StateStore
+from conclave.workers.page import Memory, Page, Status
+from conclave.workers.premises import WatchedOverlay
+from conclave.workers.ring import Ring
+
+STEP_ENTRIES: Final = 512
+"""Entries applied without a pause: a few milliseconds."""
+PENDING_BYTES_MAX: Final = 4 * FLUSH_BYTES
+"""Limit of the entries in memory, for a main process that cannot flush."""
+
+_decode = msgspec.msgpack.Decoder(list[tuple[int, bytes]]).decode
+
+
+class Mirror:
+    """The reader of page and ring.
+
+    Args:
+        memory: shared with the main process.
+        open_state: opens the main process's state for reading.
+
+    Attributes:
+        resets: counts the times that the state has changed other than by a write set.
+        on_reset: called each time; cached records are invalid.
+    """
+
+    def __init__(self, memory: Memory, open_state: Callable[[], StateStore]) -> None:
+        self.page = Page(memory)
+        self.overlay = WatchedOverlay(MemoryState(), keeps_outcomes=False)
+        self.resets = 0
+        self.on_reset: Callable[[], None] = lambda: None
+        self._ring = Ring(memory)
+        self._open_state = open_state
+        self._state: StateStore | None = None
+        self._epoch = self._position = -1
+        self._job: FlushJob | None = None
+        self._failed_at: tuple[int, int] | None = None  # epoch and durable index
+
+    @property
+    def is_open(self) -> bool:
+        """Whether it has a state."""
+        return self._state is not None
+
+    def has_lease(self, status: Status, now_seconds: float) -> bool:
+        """Tell whether this state is the newest of the cluster. The clock must be read after the page."""
+        return now_seconds < status.lease_until_seconds and self.overlay.applied_index >= status.commit_index
+
+    def follow(self, status: Status) -> bool:
+        """Apply a limited number of entries; return whether all those of `status` are applied."""
+        if status.end == self._position and status.epoch == self._epoch:
+            return True
+        if self._failed_at == (status.epoch, status.durable_index):
+            return False  # another attempt needs the next flush
+        try:
+            if status.epoch != self._epoch:
+                self._open(status)
+            self._apply(status.end)
+        except (StorageError, OSError):
+            self._failed_at = (status.epoch, status.durable_index)
+            self.close()
+        return self._position >= status.end
+
+    def _open(self, status: Status) -> None:
+        self.close()
+        self._state = self._open_state()
+        self.overlay.reload(self._state)
+        self._epoch, self._position = status.epoch, status.start
+
+    def _apply(self, end: int) -> None:
+        overlay = self.overlay
+        last_index, swapped_at = overlay.applied_index + STEP_ENTRIES, overlay.swapped_at
+        while self._position < end and overlay.applied_index < last_index:
+            found = self._ring.read(self._position)
+            if found is None:
+                raise StorageError("the entries were overwritten")
+            record, self._position = found
+            for index, data in _decode(record):
+                if index > overlay.applied_index + 1:
+                    raise StorageError("entries are missing between LMDB and the ring")
+                if index > overlay.applied_index:
+                    overlay.apply(index, 0, data)
+        if overlay.swapped_at != swapped_at:
+            self._reset()
+
+    def trim(self, status: Status) -> None:
+        """Drop the entries that the main process has flushed, and release old LMDB pages; after a complete `follow`."""
+        if self._job is None:
+            self._job = self.overlay.begin_flush()
+        if self._job is not None and self._job.applied.index <= status.durable_index:
+            if not self._advance_state(self._job):
+                self.close()
+        elif self.overlay.pending_bytes > PENDING_BYTES_MAX:
+            self.close()
+
+    def _advance_state(self, job: FlushJob) -> bool:
+        """Show the newest flush. It may be ahead of the overlay, which must then reach it before the next read."""
+        self._job = None
+        try:
+            self.overlay.finish_flush(job)
+        except StorageError:
+            return False
+        status = self.page.read()
+        if status is not None:
+            self.follow(status)
+        return self._state is not None and self._state.applied[0] <= self.overlay.applied_index
+
+    def close(self) -> None:
+        """Release the state; the next `follow` opens it again."""
+        if self._state is not None:
+            self.overlay.reload(MemoryState())
+            self._state.close()
+            self._state = self._job = None
+            self._epoch = self._position = -1
+            self._reset()
+
+    def _reset(self) -> None:
+        self.resets += 1
+        self.on_reset()

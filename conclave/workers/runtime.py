@@ -1,0 +1,82 @@
+"""The services that handlers have in a worker. Those that need the main process raise `NeedsLeader`."""
+
+import asyncio
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from typing import NoReturn, TypeVar, cast
+
+from msgspec import Struct
+
+from conclave.core.admission import NeedsLeader
+from conclave.core.caches import bounded_put
+from conclave.core.contract import MountInfo, Open
+from conclave.core.execution import THREADS_MAX
+from conclave.core.open_things import OPEN_MAX, Copy
+from conclave.workers.briefing import from_main
+from conclave.workers.channel import Channel
+from conclave.workers.messages import Borrow, Reply, Verdict
+
+S = TypeVar("S", bound=Struct)
+R = TypeVar("R", bound=Open)
+T = TypeVar("T")
+
+
+class WorkerRuntime:
+    """A `context.Runtime` with its `mount_tools.Helper`.
+
+    Attributes:
+        borrowed: the copies of resources that the write in preparation has used; None during a read.
+    """
+
+    def __init__(self, channel: Channel) -> None:
+        self.borrowed: list[tuple[str, str, bytes]] | None = None
+        self._channel = channel
+        self._copies: dict[tuple[str, str], Copy] = {}
+        self._threads = ThreadPoolExecutor(THREADS_MAX, thread_name_prefix="arithmetic")
+
+    @property
+    def helper(self) -> "WorkerRuntime":
+        """This object."""
+        return self
+
+    @property
+    def is_upgraded(self) -> bool:
+        """True for a write, because the main process commits prepared writes only in an upgraded cluster."""
+        if self.borrowed is None:
+            raise NeedsLeader
+        return True
+
+    async def in_thread(self, work: Callable[[], T]) -> T:
+        """Run a computation in a thread."""
+        return await asyncio.get_running_loop().run_in_executor(self._threads, work)
+
+    def resource(self, mount: MountInfo, name: str, settings: S, make: Callable[[S], R]) -> R:
+        """Return the copy of a resource (`open_things.Copyable`); without one, ask for it for later requests."""
+        del make
+        if self.borrowed is None:
+            raise NeedsLeader
+        key = (mount.uuid, name)
+        copy = self._copies.get(key)
+        if copy is None or copy.settings != settings:
+            self._channel.ask(Borrow(*key), lambda reply: self._keep(key, reply))
+            raise NeedsLeader
+        self.borrowed.append((*key, copy.version))
+        return cast("R", copy.thing)
+
+    def _keep(self, key: tuple[str, str], reply: Reply) -> None:
+        if reply.verdict is Verdict.DONE:
+            bounded_put(self._copies, key, from_main(reply.data, Copy), OPEN_MAX)
+
+    def forget_copies(self) -> None:
+        """Drop the copies, which may be outdated."""
+        self._copies.clear()
+
+    @property
+    def leader_address(self) -> str:
+        """Only the main process knows the members."""
+        raise NeedsLeader
+
+    def _refuse(self, *_arguments: object, **_named: object) -> NoReturn:
+        raise NeedsLeader
+
+    atomically = expect = call = _refuse

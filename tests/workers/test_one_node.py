@@ -1,0 +1,228 @@
+"""A node with three workers behaves as one."""
+
+import base64
+import contextlib
+import http.client
+import json
+import os
+import re
+import signal
+import socket
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+
+from conclave.storage.keyring import unwrap_keyring
+from conclave.storage.seal import KEYRING_KEY, ROOT_KEY_KEY, unwrap_root_key
+from conclave.storage.state import LmdbState
+from tests.processes.nodes import wait_until
+from tests.processes.test_tls import Authority, TlsNode
+from tests.workers.processes import children, cluster_with, is_running, lines_to, open_files
+
+
+@pytest.fixture
+def cluster(tmp_path):
+    with cluster_with(tmp_path, workers=3) as running:
+        yield running
+        assert "Traceback" not in running.nodes[0].log.read_text()
+
+
+@pytest.fixture
+def node(cluster):
+    return cluster.nodes[0]
+
+
+@pytest.fixture
+def lines(cluster, node):
+    with lines_to(node, cluster.token, 3) as opened:
+        opened[0].ok("POST", "secret/data/a", {"data": {"v": "first"}})
+        yield opened
+
+
+def metric(line, name):
+    return float(
+        re.search(rf"^vault_{name} (\S+)", line.ok("GET", "sys/metrics?format=prometheus").decode(), re.MULTILINE)[1]
+    )
+
+
+def reads(lines):
+    return [line.ask("GET", "secret/data/a")[0] for line in lines]
+
+
+def test_check_and_set_through_all_workers_loses_no_update(lines):
+    def increment(line):
+        done = 0
+        while done < 40:
+            version = line.ok("GET", "secret/data/a")["data"]["metadata"]["version"]
+            done += line.ask("POST", "secret/data/a", {"data": {}, "options": {"cas": version}})[0] == 200
+
+    with ThreadPoolExecutor() as threads:
+        list(threads.map(increment, lines))
+
+    assert lines[1].ok("GET", "secret/data/a")["data"]["metadata"]["version"] == 121
+
+
+def test_a_seal_and_an_unseal_take_effect_everywhere_at_once(cluster, lines):
+    assert reads(lines) == [200] * 3
+    lines[1].ok("POST", "sys/seal")
+    assert reads(lines) == [503] * 3
+    lines[2].ok("POST", "sys/unseal", {"key": cluster.key})
+    assert reads(lines) == [200] * 3
+
+
+def test_every_worker_shows_the_metrics_of_all(lines):
+    reads(lines * 5)
+
+    assert [metric(line, "route_read_secret__count") for line in lines] == [15] * 3
+    assert metric(lines[1], "runtime_workers") == 3
+
+
+def test_a_rate_limit_counts_each_request_once(lines):
+    lines[1].ok("POST", "sys/quotas/rate-limit/q", {"path": "secret/", "rate": 9, "interval": "1h"})
+
+    statuses = [line.ask("POST", "secret/data/a", {"data": {}, "options": {"cas": 99}})[0] for line in lines]
+
+    assert statuses + reads(lines * 3) == [400] * 3 + [200] * 6 + [429] * 3
+
+
+def test_failed_logins_in_several_workers_lock_a_role_in_all(lines):
+    lines[0].ok("POST", "sys/auth/approle", {"type": "approle"})
+    lines[0].ok("POST", "auth/approle/role/r", {"role_id": "r"})
+    right = {"role_id": "r", "secret_id": lines[0].ok("POST", "auth/approle/role/r/secret-id")["data"]["secret_id"]}
+    for line in lines * 12:
+        line.ok("POST", "auth/approle/login", right)
+
+    for line in (lines * 2)[:5]:
+        assert line.ask("POST", "auth/approle/login", right | {"secret_id": "wrong"})[0] == 400
+
+    assert {line.ask("POST", "auth/approle/login", right)[0] for line in lines * 12} == {403}
+
+
+def test_the_audit_log_has_both_records_before_each_answer(lines, tmp_path):
+    file = tmp_path / "audit.log"
+    lines[1].ok("POST", "sys/audit/file", {"type": "file", "options": {"file_path": str(file)}})
+
+    for number, line in enumerate(lines * 4):
+        for method, body in (("POST", {"data": {"v": "classified"}}), ("GET", None)):
+            request_id = line.ok(method, f"secret/data/{number}", body)["request_id"]
+            records = [json.loads(text) for text in file.read_text().splitlines()]
+            assert [each["type"] for each in records if each["request"]["id"] == request_id] == ["request", "response"]
+    assert "classified" not in file.read_text()
+
+
+def test_new_cors_rules_apply_to_the_next_request_of_every_worker(lines):
+    lines[0].ok("POST", "sys/config/cors", {"allowed_origins": ["http://a.example"]})
+
+    assert [line.ask("GET", "secret/data/a", headers={"Origin": "http://b.example"})[0] for line in lines] == [403] * 3
+
+
+def test_a_snapshot_is_saved_and_restored_through_workers(lines):
+    saved = lines[1].ok("GET", "sys/storage/raft/snapshot")
+    lines[0].ok("POST", "sys/rotate")
+    lines[1].ok("POST", "secret/data/a", {"data": {"v": "second"}})
+    assert [line.ok("GET", "secret/data/a")["data"]["data"]["v"] for line in lines] == ["second"] * 3
+
+    lines[2].ok("POST", "sys/storage/raft/snapshot", saved)
+
+    assert [line.ok("GET", "secret/data/a")["data"]["data"]["v"] for line in lines[:2]] == ["first"] * 2
+
+
+def test_a_worker_lists_its_request_as_in_flight(lines):
+    listed = lines[2].ok("GET", "sys/in-flight-req")
+
+    assert [each["request_path"] for each in listed.values()] == ["/v1/sys/in-flight-req"]
+
+
+@pytest.mark.parametrize("loses_template", [False, True])
+def test_a_killed_worker_breaks_only_its_connections_and_is_replaced(cluster, node, lines, loses_template):
+    for pid in [*children(node.process.pid, "conclave-fork")[:loses_template], lines[2].pid]:
+        os.kill(pid, signal.SIGKILL)
+        wait_until(lambda pid=pid: not is_running(pid), "it has ended")
+
+    with pytest.raises((OSError, http.client.HTTPException)):
+        lines[2].ask("GET", "secret/data/a")
+    assert reads(lines[:2]) == [200] * 2
+    with lines_to(node, cluster.token, 3) as again:
+        assert reads(again) == [200] * 3
+    assert metric(lines[1], "runtime_worker_restarts") == 1
+
+
+def test_a_stopped_worker_gets_no_connections_and_no_old_data_afterwards(cluster, node, lines):
+    reads(lines)
+    os.kill(lines[2].pid, signal.SIGSTOP)
+    wait_until(lambda: metric(lines[0], "runtime_workers") == 2, "the worker is noticed")
+
+    statuses = [cluster.write(node, "a", v=number)[0] for number in range(6)]
+    lines[2].send("GET", "secret/data/a")
+    os.kill(lines[2].pid, signal.SIGCONT)
+
+    assert statuses == [200] * 6
+    assert lines[2].receive()[1]["data"]["data"] == {"v": 5}
+
+
+@pytest.mark.parametrize("ending", [signal.SIGKILL, signal.SIGTERM])
+def test_no_process_outlives_the_main_one(node, lines, ending):
+    others = [lines[1].pid, lines[2].pid, *children(node.process.pid, "conclave-fork")]
+
+    node.end(ending)
+
+    wait_until(lambda: not any(map(is_running, others)), "all have ended")
+
+
+def test_a_stopping_node_finishes_the_request_of_a_worker(node, lines):
+    lines[1].send("POST", "secret/data/b", headers={"Content-Length": "11", "Expect": "100-continue"})
+    lines[1].connection.sock.recv(1, socket.MSG_PEEK)
+
+    node.send(signal.SIGTERM)
+    assert lines[2].connection.sock.recv(1) == b""
+    lines[1].connection.sock.sendall(b'{"data":{}}')
+
+    assert lines[1].receive()[0] == 200
+    assert node.process.wait(30) == 0
+
+
+def test_no_secret_is_in_files_arguments_environments_or_shared_memory(cluster, node, lines):
+    value = os.urandom(16).hex()
+    for line in lines:
+        line.ok("POST", "secret/data/b", {"data": {"v": value}})
+    lines[0].ok("GET", "sys/storage/raft/snapshot")  # flushes the state
+    pids = [line.pid for line in lines] + children(node.process.pid, "conclave-fork")
+    places = [Path(f"/proc/{pid}/{name}") for pid in pids for name in ("cmdline", "environ")]
+    opened = {target: link for pid in pids for link, target in open_files(pid).items() if link.is_file()}
+    maps = "".join(Path(f"/proc/{pid}/maps").read_text() for pid in pids)
+    shared = {Path(name).name for name in re.findall(r" rw-s \S+ \S+ \S+ +(/.*)", maps)}
+
+    contents = [place.read_bytes() for place in (*places, *opened.values())]
+    node.end(signal.SIGTERM)
+
+    unseal_key = base64.b64decode(cluster.key)
+    for secret in (value.encode(), cluster.token.encode(), unseal_key, *keys_in(node.data, unseal_key)):
+        for form in (secret, secret.hex().encode(), base64.b64encode(secret)):
+            assert not any(form in content for content in contents)
+    assert shared == {"memfd:conclave-feed (deleted)", "lock.mdb"}
+
+
+def keys_in(folder, unseal_key):
+    with contextlib.closing(LmdbState(folder / "state")) as state:
+        root_key = unwrap_root_key(unseal_key, state.get(ROOT_KEY_KEY))
+        keyring = unwrap_keyring(root_key, state.get(KEYRING_KEY))
+    return root_key, keyring.name_key, keyring.terms[keyring.active].key
+
+
+def test_a_reloaded_certificate_is_shown_by_all_workers(tmp_path):
+    authority = Authority(tmp_path)
+    node = TlsNode(tmp_path, "a", authority)
+    node.more_environment = {"VAULT_WORKERS": "4"}
+    try:
+        node.start()
+        (before,) = {node.serial_number() for _ in range(8)}
+        authority.issue("a")
+
+        node.send(signal.SIGHUP)
+        wait_until(lambda: node.serial_number() != before, "one shows the new certificate")
+
+        assert before not in {node.serial_number() for _ in range(8)}
+        assert len(children(node.process.pid)) == 4
+    finally:
+        node.end()

@@ -1,0 +1,39 @@
+"""Three nodes with two workers each."""
+
+import contextlib
+import signal
+
+import pytest
+
+from tests.processes.nodes import wait_until
+from tests.workers.processes import ROUNDS, cluster_with, lines_to, revoke_in_rounds
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    with cluster_with(tmp_path_factory.mktemp("workers"), workers=2, nodes=3) as running:
+        yield running
+
+
+@pytest.mark.timeout(120 + ROUNDS // 10)
+def test_a_revoked_token_is_dead_in_every_worker_before_the_answer(cluster):
+    with contextlib.ExitStack() as stack:
+        lines = [line for node in cluster.nodes for line in stack.enter_context(lines_to(node, cluster.token, 2))]
+
+        revoke_in_rounds(lines, ROUNDS)
+
+
+def test_the_worker_of_a_frozen_leader_returns_no_old_data(cluster):
+    leader, others = cluster.leader(), cluster.standbys()
+    with lines_to(leader, cluster.token, 2) as (_, worker):
+        worker.ok("POST", "secret/data/a", {"data": {"v": "old"}})
+        worker.ok("GET", "secret/data/a")
+        leader.send(signal.SIGSTOP)
+        wait_until(lambda: cluster.write(others[0], "a", v="new")[0] == 200, "another node leads")
+
+        worker.send("GET", "secret/data/a")
+        cluster.read(others[1], "a")
+        leader.send(signal.SIGCONT)
+
+        status, answer = worker.receive()
+    assert status == 503 or answer["data"]["data"] == {"v": "new"}

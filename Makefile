@@ -102,6 +102,15 @@ bench-floors: tools
 bench-agent: tools
 	$(BIN)/python -m bench.agent
 
+.PHONY: bench-workers revocations
+bench-workers: tools
+	scripts/bench --help >/dev/null
+	$(BIN)/python -m bench.workers
+	$(BIN)/python -m bench.pages
+
+revocations: tools
+	REVOCATION_ROUNDS=10000 $(BIN)/pytest -q tests/workers/test_three_nodes.py -k revoked
+
 .PHONY: bench-namespaces
 bench-namespaces: tools
 	$(BIN)/python -m bench.namespaces

@@ -29,7 +29,7 @@ from bench.flame import BESIDE_SECONDS, record
 from bench.floors import floors
 from bench.growth import DIMENSIONS, Plan, Point, grow
 from bench.layers import LAYERS
-from bench.nodes import BESIDE_PORTS_LATER, CONCLAVE, OPENBAO, Cluster, Program, end_children
+from bench.nodes import ALL_CORES, BESIDE_PORTS_LATER, CONCLAVE, OPENBAO, Cluster, Program, end_children
 from bench.operations import (
     OPERATIONS,
     Idle,
@@ -44,6 +44,8 @@ from bench.preparing import Setting, prepare
 from bench.stress import ITEMS, stress
 
 BASE_PORT = 23000
+EARLIER = "earlier"
+EARLIER_PORTS_LATER = 75
 MOVED_PORTS_LATER = 100
 IDLE_SECONDS = 5
 LEASES = (1_000, 100_000)
@@ -121,6 +123,7 @@ def _was_quiet(arguments: argparse.Namespace, machine: dict[str, Any], watch: no
 def _arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m bench", description="Measure Conclave.")
     parser.add_argument("--peer", action="store_true", help="beside a real OpenBao, in alternating rounds")
+    parser.add_argument("--earlier", default="", metavar="PROGRAM", help="another build in the same rounds; not stored")
     parser.add_argument("--layers", default="", help=f"some of {','.join(LAYERS)}, and no operations")
     parser.add_argument("--operations", default="", help="only operations whose name contains this, and no events")
     parser.add_argument("--rounds", type=int, default=5, help="rounds of each operation and event (5)")
@@ -200,16 +203,17 @@ class _Taken(Struct):
 
 def _measure_operations(arguments: argparse.Namespace) -> _Taken:
     chosen = [operation for operation in OPERATIONS if arguments.operations in operation.name]
-    programs = [CONCLAVE, OPENBAO] if arguments.peer else [CONCLAVE]
+    programs = [ALL_CORES, OPENBAO] if arguments.peer else [ALL_CORES]
+    earlier = [Program(EARLIER, (arguments.earlier, "server"))] if arguments.earlier else []
     taken = _Taken()
     measured: dict[str, list[Measured]] = {}
     for setting in Setting:
         here = [operation for operation in chosen if operation.setting is setting]
         if not here:
             continue
-        with _clusters(programs, setting, arguments.base_port) as clusters:
+        with _clusters(programs + earlier, setting, arguments.base_port) as clusters:
             if setting is Setting.PLAIN:
-                taken.idle = [measure_idle(cluster, IDLE_SECONDS) for cluster in clusters]
+                taken.idle = [measure_idle(cluster, IDLE_SECONDS) for cluster in clusters[: len(programs)]]
             prepared = [(cluster, prepare(cluster, setting)) for cluster in clusters]
             for operation in here:
                 play = partial(
@@ -219,14 +223,14 @@ def _measure_operations(arguments: argparse.Namespace) -> _Taken:
             if setting is Setting.PLAIN:
                 taken.pauses = [measure_pauses(clusters[0])]
             if setting is Setting.PLAIN and not arguments.operations:
-                taken.events = fail_over(clusters, arguments.rounds, _say)
+                taken.events = fail_over(clusters[: len(programs)], arguments.rounds, _say)
                 ports = [arguments.base_port + MOVED_PORTS_LATER + 10 * number for number in range(arguments.rounds)]
                 taken.events.append(restart_elsewhere(clusters[0], ports, _say))
     if not arguments.operations:
         with _clusters(programs, Setting.PLAIN, arguments.base_port, size=1) as clusters:
             for leases in LEASES:
                 taken.events += unseal(clusters, leases, arguments.rounds, _say)
-    taken.operations = [each for operation in chosen for each in measured[operation.name]]
+    taken.operations = [each for operation in chosen for each in measured[operation.name] if each.program != EARLIER]
     return taken
 
 
@@ -236,7 +240,7 @@ def _clusters(
 ) -> Iterator[list[Cluster]]:
     """Yield a running cluster of each program."""
     with tempfile.TemporaryDirectory(prefix="conclave-bench-") as folder, contextlib.ExitStack() as running:
-        ports = (base_port, base_port + BESIDE_PORTS_LATER)
+        ports = (base_port, base_port + BESIDE_PORTS_LATER, base_port + EARLIER_PORTS_LATER)
         yield [
             running.enter_context(
                 Cluster(program, Path(folder) / program.name, base_port=port, size=size, has_tls=setting is Setting.TLS)

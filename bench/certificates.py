@@ -18,7 +18,7 @@ from msgspec import Struct
 
 from bench import load
 from bench.load import Target, Way
-from bench.nodes import CONCLAVE, OPENBAO, Cluster, Program
+from bench.nodes import ALL_CORES, OPENBAO, Cluster, Program
 from bench.preparing import enable
 from tests.engines.pki.world import csr
 
@@ -87,7 +87,7 @@ def main() -> None:
     )
     chosen = parser.parse_args()
     ours, theirs = (
-        measure(each, chosen.issuer, Way(chosen.connections, chosen.seconds)) for each in (CONCLAVE, OPENBAO)
+        measure(each, chosen.issuer, Way(chosen.connections, chosen.seconds)) for each in (ALL_CORES, OPENBAO)
     )
     for name, goal in GOALS.items():
         print(
@@ -95,7 +95,7 @@ def main() -> None:
             f"{ours.rates[name] / theirs.rates[name]:.1f} times (goal: {goal}); "
             f"{ours.cpu_microseconds[name]:.0f} µs of processor time each, OpenBao {theirs.cpu_microseconds[name]:.0f}"
         )
-    for program, each in ((CONCLAVE, ours), (OPENBAO, theirs)):
+    for program, each in ((ALL_CORES, ours), (OPENBAO, theirs)):
         print(
             f"{program.name}: p99 of reads {each.busy_p99_ms:.1f} ms while {CLIENTS} clients issue "
             f"{each.rate_beside_reads:.0f} a second, {each.quiet_p99_ms:.1f} ms alone: "

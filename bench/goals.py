@@ -40,6 +40,8 @@ GOALS: Final = (
     Goal("kv-v2 read, leader", RATE, 4),
     Goal("kv-v2 read, leader", "cpu_microseconds", 7),
     Goal("kv-v2 read, standby", RATE, 3),
+    Goal("kv-v2 read, leader, root token", RATE, 4),
+    Goal("kv-v2 read, standby, root token", RATE, 3),
     Goal("token lookup-self", RATE, 3),
     Goal("kv-v2 write, 1 connection", "p50_ms", 2.5),
     Goal("kv-v2 write, 16 connections", RATE, 4),

@@ -29,7 +29,7 @@ from urllib.parse import urlencode
 
 from bench import load
 from bench.load import Target, Way
-from bench.nodes import BESIDE_PORTS_LATER, CONCLAVE, OPENBAO, Cluster, Program
+from bench.nodes import ALL_CORES, BESIDE_PORTS_LATER, OPENBAO, Cluster, Program
 from tests.certificates import CA, issue
 from tests.identity_provider import IdentityProvider
 from tests.kubernetes_cluster import AUTHORITY
@@ -97,7 +97,7 @@ def _kubernetes(cluster: Cluster, seconds: int) -> Pace:
 
 def _cert(cluster: Cluster, seconds: int) -> Pace:
     authority = issue("CN=Staff", None, CA)
-    with _cluster(CONCLAVE, cluster.nodes[0].api_port + BESIDE_PORTS_LATER, has_tls=True) as secure:
+    with _cluster(ALL_CORES, cluster.nodes[0].api_port + BESIDE_PORTS_LATER, has_tls=True) as secure:
         _enable(secure, "cert", {"certs/staff": {"certificate": authority.pem}})
         context = ssl.create_default_context(cafile=secure.leader.certificate)
         context.load_cert_chain(issue("CN=web", authority).save(secure.folder / "client.pem"))
@@ -234,7 +234,7 @@ def main() -> None:
     parser.add_argument("--base-port", type=int, default=BASE_PORT, help=f"first port of the nodes ({BASE_PORT})")
     chosen = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda number, _frame: sys.exit(128 + number))  # ends the nodes as well
-    with _cluster(CONCLAVE, chosen.base_port) as cluster:
+    with _cluster(ALL_CORES, chosen.base_port) as cluster:
         for method in chosen.methods:
             print(f"{method}: {METHODS[method](cluster, chosen.seconds)}", flush=True)
 

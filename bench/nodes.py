@@ -77,6 +77,15 @@ CONCLAVE: Final = Program("conclave", (_beside_python("conclave"), "server"))
 OPENBAO: Final = Program("openbao", (_beside_python("bao"), "server"))
 
 
+def with_workers(workers: str) -> Program:
+    """Return Conclave with this value of `workers`."""
+    return Program(CONCLAVE.name, ("env", f"VAULT_WORKERS={workers}", *CONCLAVE.command))
+
+
+ALL_CORES: Final = with_workers(os.environ.get("VAULT_WORKERS", "auto"))
+"""For comparisons with OpenBao, which uses all cores."""
+
+
 class NotReady(Exception):
     """A cluster did not reach the expected state in time."""
 
@@ -97,6 +106,16 @@ def usage_of(pid: int) -> Usage:
     io = dict(line.split(": ") for line in proc.joinpath("io").read_text().splitlines())
     pages = int(proc.joinpath("statm").read_text().split()[1])
     return Usage(ticks / os.sysconf("SC_CLK_TCK"), int(io["write_bytes"]), pages * os.sysconf("SC_PAGE_SIZE"))
+
+
+def children_of(pid: int) -> list[int]:
+    """Return the processes of a node's workers and their template."""
+    return [int(child) for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
+
+
+def own_bytes(pid: int) -> int:
+    """Return the memory that a process has written to, and shares with no other."""
+    return int(Path(f"/proc/{pid}/smaps_rollup").read_text().partition("Private_Dirty:")[2].split()[0]) * 1024
 
 
 def written_to_disk(folder: Path) -> int | None:
@@ -262,9 +281,14 @@ class NodeProcess:
         return http.client.HTTPSConnection("127.0.0.1", self.api_port, timeout=seconds_max, context=trusting)
 
     def usage(self) -> Usage:
-        """Return the resource usage of the process."""
+        """Return the resource usage of the process and its workers."""
         assert self.process is not None, "start() comes first"
-        return usage_of(self.process.pid)
+        main, children = usage_of(self.process.pid), children_of(self.process.pid)
+        return Usage(
+            main.cpu_seconds + sum(usage_of(child).cpu_seconds for child in children),
+            main.written_bytes,
+            main.resident_bytes + sum(map(own_bytes, children)),
+        )
 
 
 def _make_certificate(folder: Path) -> None:

@@ -74,6 +74,8 @@ OPERATIONS: Final = (
     Operation("token lookup-self", (Target("GET", "auth/token/lookup-self"),), asks_as="service"),
     Operation("kv-v2 read, leader", _READ, asks_as="service"),
     Operation("kv-v2 read, standby", _READ, asks_as="service", on_standby=True),
+    Operation("kv-v2 read, leader, root token", _READ),
+    Operation("kv-v2 read, standby, root token", _READ, on_standby=True),
     Operation("kv-v2 read, 100,000 secrets", _READ_MANY, asks_as="service", setting=Setting.STOCKED),
     Operation("kv-v2 read, 1 KiB", (Target("GET", "secret/data/sized/1024"),), asks_as="service"),
     Operation("kv-v2 read, 64 KiB", (Target("GET", "secret/data/sized/65536"),), asks_as="service"),
@@ -87,6 +89,7 @@ OPERATIONS: Final = (
     Operation("kv-v2 write, 1 connection", _write("w1"), 1),
     Operation("kv-v2 write, 16 connections", _write("w16")),
     Operation("kv-v2 write, 64 connections", _write("w64"), 64),
+    Operation("kv-v2 write, 64 connections, token with a policy", _write("wp"), 64, asks_as="service"),
     Operation("kv-v2 write, 256 connections", _write("w256"), 256),
     Operation("kv-v2 write through a standby", _write("ws"), on_standby=True),
     Operation("kv-v2 write, TLS", _write("wt"), setting=Setting.TLS),
@@ -106,6 +109,7 @@ OPERATIONS: Final = (
     Operation("approle login", (Target("PUT", "auth/approle/login", APPROLE),), asks_as=""),
     Operation("userpass login", (Target("PUT", "auth/userpass/login/bench", USERPASS),), 4, asks_as=""),
     Operation("transit encrypt", (_ENCRYPT,)),
+    Operation("transit encrypt, token with a policy", (_ENCRYPT,), asks_as="service"),
     Operation("transit sign", (_SIGN,)),
 )
 

@@ -1,7 +1,7 @@
 """`python -m bench.pages`: write docs/performance.md, and the plots on it, from the results in `bench/results/`.
 
-Every figure on the page comes from `peer.json`, `growth.json`, `floors.json`, `stress.json`, and `failover.json`, which
-is a report of `make failover`.
+Every figure on the page comes from `peer.json`, `growth.json`, `floors.json`, `stress.json`, `workers.json` and
+`failover.json`, which is a report of `make failover`.
 """
 
 from collections.abc import Mapping, Sequence
@@ -10,6 +10,7 @@ from typing import Any, Final
 
 import msgspec
 
+from bench import workers_page
 from bench.floors import KINDS, SIZES, Floor
 from bench.growth import FEWEST_BESIDE
 from bench.plots import RATIOS, by_dimension, draw, plot_name
@@ -17,20 +18,21 @@ from bench.report import PAGE_BYTES, Table, read_results
 from bench.stress_report import Check
 
 PAGE: Final = Path(__file__).parent.parent / "docs" / "performance.md"
-SOURCES: Final = ("growth", "stress", "floors", "failover")
+SOURCES: Final = ("growth", "stress", "floors", "failover", "workers")
 _HEAD: Final = """\
 # Performance
 
 Three nodes of Conclave and three of OpenBao ran on **one** machine, in turns, together with the load generator. So compare
-the ratios; with a machine for each node both programs are faster. OpenBao uses every core it gets, a node of Conclave little
-more than one. With more cores the ratios of requests a second shrink, and those of CPU a request stay.
+the ratios; with a machine for each node both programs are faster. Beside OpenBao, Conclave has `workers = "auto"`; the
+sections on size, much data and a request's time use one worker.
 
 Every write is on the disks of two nodes before it is answered. Conclave's reads are linearizable on every node; OpenBao's
 standbys may answer with old data. Reads, lookups and the mixed load use a token that a policy limits; the rest uses the root
-token.
+token, unless the name says otherwise.
 
 ```text
 make bench-peer      requests, restarts, memory
+make bench-workers   workers
 make bench-growth    size
 make bench-floors    where a request's time goes
 make stress          much data
@@ -92,6 +94,9 @@ def page(results: dict[str, Any], more: Mapping[str, dict[str, Any]] | None = No
         machines["lost leaders"] = more["failover"]["machine"]
     if results.get("idle"):
         parts.append(_idle(results["idle"], results.get("pauses", ())))
+    if "workers" in more:
+        parts.append(workers_page.section(more["workers"]["workers"][0]))
+        machines["workers"] = more["workers"]["machine"]
     if "growth" in more:
         parts.append(_growth(more["growth"]["growth"]))
         machines["size"] = more["growth"]["machine"]
@@ -208,8 +213,8 @@ def _floors(floors: Sequence[dict[str, Any]]) -> str:
         rows.append((name, *_stage(alone)[:2], *_stage(three)))
     heads = ("operation", "one node, requests/s", "CPU, µs", "three nodes, requests/s", "CPU, µs", "of the others, µs")
     return (
-        "## Where a request's time goes\n\nA node's event loop is one thread, so it has 1,000,000 µs a second\n"
-        f"([ADR 0013](adr/0013-one-event-loop-a-node.md)). {bare}\n" + _table(heads, rows)
+        "## Where a request's time goes\n\nA worker's event loop is one thread, so it has 1,000,000 µs a second.\n"
+        f"{bare}\n" + _table(heads, rows)
     )
 
 

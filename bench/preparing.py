@@ -56,6 +56,7 @@ def prepare(cluster: Cluster, setting: Setting) -> Prepared:
     for method in ("approle", "userpass"):
         cluster.request("POST", f"sys/auth/{method}", {"type": method})
     policy = 'path "secret/*" { capabilities = ["read", "list", "create", "update"] }'
+    policy += '\npath "transit/encrypt/*" { capabilities = ["update"] }'
     cluster.request("PUT", "sys/policies/acl/bench", {"policy": policy})
     for size in SIZES:
         cluster.request("POST", f"secret/data/sized/{size}", {"data": {"k": "x" * size}})

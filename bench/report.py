@@ -128,6 +128,7 @@ def save(
     growth: Sequence[Point] = (),
     stress: Sequence[Check] = (),
     floors: Sequence[Floor] = (),
+    workers: Sequence[dict[str, Any]] = (),
 ) -> Path:
     """Write the results as JSON, and return the file."""
     RESULTS.mkdir(exist_ok=True)
@@ -142,6 +143,7 @@ def save(
         "growth": msgspec.to_builtins(list(growth)),
         "stress": msgspec.to_builtins(list(stress)),
         "floors": msgspec.to_builtins(list(floors)),
+        "workers": list(workers),
     }
     file.write_text(json.dumps(document, indent=2) + "\n")
     return file

@@ -18,7 +18,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from bench import load
 from bench.load import Target, Way
-from bench.nodes import BESIDE_PORTS_LATER, CONCLAVE, OPENBAO, Cluster
+from bench.nodes import ALL_CORES, BESIDE_PORTS_LATER, OPENBAO, Cluster
 from bench.preparing import until_done
 from conclave.engines.ssh.keys import public_line
 
@@ -102,7 +102,7 @@ def main() -> None:
     with (
         tempfile.TemporaryDirectory(prefix="conclave-bench-") as own_folder,
         tempfile.TemporaryDirectory(prefix="conclave-bench-") as peer_folder,
-        Cluster(CONCLAVE, Path(own_folder), base_port=BASE_PORT) as own,
+        Cluster(ALL_CORES, Path(own_folder), base_port=BASE_PORT) as own,
         Cluster(OPENBAO, Path(peer_folder), base_port=BASE_PORT + BESIDE_PORTS_LATER) as peer,
     ):
         _prepare(own)

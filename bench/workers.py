@@ -1,0 +1,160 @@
+"""`python -m bench.workers`: the gain and the cost of worker processes, on single nodes.
+
+* **Pairs**: one node with two workers, against two nodes with one each that run side by side.
+* **Scaling**: processor time and memory with more and more workers, on the cores that the machine has.
+* **Entries**: the time that a worker needs to follow the log, in this process.
+
+All candidates take turns, and each figure is the median of the rounds.
+"""
+
+import argparse
+import contextlib
+import mmap
+import os
+import statistics
+import tempfile
+import time
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+from bench import load, noise, report
+from bench.load import Way
+from bench.nodes import Cluster, children_of, own_bytes, usage_of, with_workers
+from bench.operations import OPERATIONS
+from bench.preparing import Prepared, Setting, prepare
+from bench.workers_page import READ, WRITE, section
+from conclave.storage.memory import MemoryState
+from conclave.storage.overlay import Overlay
+from conclave.storage.writeset import WriteSet
+from conclave.workers.feed import Feed
+from conclave.workers.mirror import Mirror
+from conclave.workers.ring import MEMORY_BYTES
+
+BASE_PORT: Final = 22_700
+COUNTS: Final = (1, 2, 4, 8, 16)
+PAIRED: Final = (READ, "token lookup-self", "transit encrypt")
+CONNECTIONS_PER_WORKER: Final = 16
+ENTRIES: Final = 16_000
+
+
+class Node(NamedTuple):
+    """A prepared cluster of one node."""
+
+    cluster: Cluster
+    prepared: Prepared
+
+    @property
+    def pid(self) -> int:
+        """Its main process."""
+        process = self.cluster.nodes[0].process
+        assert process is not None, "it was started"
+        return process.pid
+
+
+class Pace(NamedTuple):
+    """Requests per second, and processor time per request."""
+
+    rate: float
+    cpu_microseconds: float
+    main_microseconds: float
+
+
+@contextlib.contextmanager
+def _node(workers: int, port: int) -> Iterator[tuple[Node, int]]:
+    """Yield a node, and the memory that it took before its first request."""
+    with (
+        tempfile.TemporaryDirectory(prefix="conclave-bench-") as folder,
+        Cluster(with_workers(str(workers)), Path(folder), base_port=port, size=1) as cluster,
+    ):
+        idle_bytes = cluster.usage().resident_bytes
+        yield Node(cluster, prepare(cluster, Setting.PLAIN)), idle_bytes
+
+
+def _pace(nodes: Sequence[Node], name: str, way: Way) -> Pace:
+    """Run a load generator for each of the nodes at the same time; a node may be named twice."""
+    operation = next(each for each in OPERATIONS if each.name == name)
+    distinct = {node.pid: node.cluster for node in nodes}
+
+    def used() -> tuple[float, float]:
+        mains = sum(usage_of(pid).cpu_seconds for pid in distinct)
+        return sum(cluster.usage().cpu_seconds for cluster in distinct.values()), mains
+
+    before = used()
+    with contextlib.ExitStack() as stack:
+        started = [
+            stack.enter_context(
+                load.running(cluster.nodes[0].address, operation.targets, way, token=prepared.tokens[operation.asks_as])
+            )
+            for cluster, prepared in nodes
+        ]
+        loads = [each.wait(way.seconds + 60) for each in started]
+    requests = sum(each.requests for each in loads)
+    spent = ((now - then) * 1e6 / requests for now, then in zip(used(), before, strict=True))
+    return Pace(sum(each.rate for each in loads), *spent)
+
+
+def _in_turns(candidates: Sequence[tuple[Sequence[Node], Way]], name: str, rounds: int) -> list[dict[str, float]]:
+    turns = [[_pace(nodes, name, way) for nodes, way in candidates] for _ in range(rounds)]
+    return [Pace(*map(statistics.median, zip(*paces, strict=True)))._asdict() for paces in zip(*turns, strict=True)]
+
+
+def _scaling(nodes: Sequence[Node], name: str, rounds: int, seconds: int) -> list[dict[str, float]]:
+    ways = [Way(max(64, CONNECTIONS_PER_WORKER * count), seconds) for count in COUNTS]
+    paces = _in_turns([([node], way) for node, way in zip(nodes, ways, strict=True)], name, rounds)
+    return [
+        pace | {"worker_bytes": max(map(own_bytes, children_of(node.pid)), default=0)}
+        for node, pace in zip(nodes, paces, strict=True)
+    ]
+
+
+def _entry_microseconds() -> tuple[float, float]:
+    """Return the time to publish the entry of a small secret, and the time for one worker to apply it."""
+    entries = [WriteSet(0, [(bytes(16) + os.urandom(16), os.urandom(400))]).encode() for _ in range(ENTRIES)]
+    memory = mmap.mmap(-1, MEMORY_BYTES)
+    feed, mirror = Feed(memory, Overlay(MemoryState()), lambda: 0), Mirror(memory, MemoryState)
+    began = time.process_time()
+    for index, data in enumerate(entries, start=1):
+        feed.applied(index, data)
+        if index % CONNECTIONS_PER_WORKER == 0:
+            feed.show_lease(0.0, index)
+    published, status = time.process_time(), mirror.page.read()
+    assert status is not None, "nothing else writes the page"
+    while not mirror.follow(status):
+        assert mirror.is_open, "the ring holds all entries"
+    return (published - began) * 1e6 / ENTRIES, (time.process_time() - published) * 1e6 / ENTRIES
+
+
+def measure(rounds: int, seconds: int) -> dict[str, Any]:
+    """Return all figures."""
+    with contextlib.ExitStack() as stack:
+        started = [stack.enter_context(_node(count, BASE_PORT + 2 * n)) for n, count in enumerate((*COUNTS, 1))]
+        *nodes, twin = (node for node, _ in started)
+        way = Way(2 * CONNECTIONS_PER_WORKER, seconds)
+        pairs = {name: _in_turns([([nodes[1]] * 2, way), ([nodes[0], twin], way)], name, rounds) for name in PAIRED}
+        scaling = {name: _scaling(nodes, name, rounds, seconds) for name in (READ, WRITE)}
+    entry = [statistics.median(each) for each in zip(*(_entry_microseconds() for _ in range(rounds)), strict=True)]
+    idle_bytes = [size for _, size in started[:-1]]
+    return {"counts": COUNTS, "idle_bytes": idle_bytes, "pairs": pairs, "scaling": scaling, "entry_microseconds": entry}
+
+
+def main() -> None:
+    """Measure, print the results, and store them."""
+    parser = argparse.ArgumentParser(prog="python -m bench.workers", description="Measure worker processes.")
+    parser.add_argument("--rounds", type=int, default=5, help="measurements, of which the median counts (5)")
+    parser.add_argument("--seconds", type=int, default=2, help="length of each measurement (2)")
+    parser.add_argument("--noisy", action="store_true", help="measure although the machine is busy; store nothing")
+    chosen = parser.parse_args()
+    try:
+        if not chosen.noisy:
+            noise.demand_quiet()
+    except noise.TooNoisy as error:
+        raise SystemExit(str(error)) from None
+    figures = measure(chosen.rounds, chosen.seconds)
+    print(section(figures))
+    if not chosen.noisy:
+        print(f"written to {report.save('workers', report.machine(), workers=[figures])}")
+
+
+if __name__ == "__main__":
+    main()

@@ -40,6 +40,7 @@ nav:
       - Your own certificate authority in ten minutes: own-ca.md
       - Automatic certificates with ACME: acme.md
       - Operations: operations.md
+      - Use all cores: workers.md
       - When something goes wrong: troubleshooting.md
       - Security: security.md
       - Performance: performance.md
@@ -77,3 +78,4 @@ nav:
       - "0017: automatic unseal": adr/0017-automatic-unseal.md
       - "0018: client certificates": adr/0018-client-certificates.md
       - "0019: namespaces": adr/0019-namespaces.md
+      - "0020: worker processes": adr/0020-worker-processes.md

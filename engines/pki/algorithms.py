@@ -1,5 +1,6 @@
 """The types of keys and signatures: which exist, their names in the API, and which are too slow for the event loop."""
 
+from functools import cache
 from hashlib import sha256
 from typing import Final, NamedTuple, TypeAlias
 
@@ -118,6 +119,13 @@ def kind_of(key: PublicKey) -> KeyKind:
     return KeyKind("rsa", key.key_size) if isinstance(key, rsa.RSAPublicKey) else KeyKind("ed25519", 0)
 
 
+def type_of(key: PrivateKey) -> str:
+    """Return the type of a private key."""
+    if isinstance(key, ec.EllipticCurvePrivateKey):
+        return "ec"
+    return "rsa" if isinstance(key, rsa.RSAPrivateKey) else "ed25519"
+
+
 def fingerprint(key: PublicKey) -> bytes:
     """Return a hash that identifies a key."""
     return sha256(key.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)).digest()
@@ -129,6 +137,7 @@ def check_signature_bits(bits: int) -> None:
         raise InvalidRequest(f"unsupported hash signature algorithm: {bits}")
 
 
+@cache
 def scheme_for(kind: KeyKind, signature_bits: int = 0, use_pss: bool = False) -> Scheme:
     """Return the algorithm for a signing key. Only RSA has a choice: a curve determines its hash (RFC 5480, section 4)."""
     check_signature_bits(signature_bits)

@@ -25,8 +25,16 @@ from conclave.engines.pki.catalog import (
 from conclave.engines.pki.drafts import Draft, add_private_key, certificate_data, new_draft, new_serial
 from conclave.engines.pki.extensions import Extension, extension
 from conclave.engines.pki.fields import IssuerRef
-from conclave.engines.pki.formats import check_formats, expiry_of, first_object, load_certificate, parse_csr, written
-from conclave.engines.pki.inventory import store_certificate
+from conclave.engines.pki.formats import (
+    SigningRequest,
+    check_formats,
+    expiry_of,
+    first_object,
+    load_certificate,
+    parse_csr,
+    written,
+    written_der,
+)
 from conclave.engines.pki.leaves import keep
 from conclave.engines.pki.names import attribute_of
 from conclave.engines.pki.roles import Role
@@ -60,14 +68,14 @@ class AuthorityOperations(Engine):
         def store(step: MountContext) -> Response:
             catalog = editable_catalog(step.storage)
             key, _ = catalog.add_key(step, private, body.key_name)
-            issuer, _ = catalog.add_issuer(issuer_id, certificate, body.issuer_name)
+            issuer, _ = catalog.add_issuer(issuer_id, x509.load_der_x509_certificate(certificate.der), body.issuer_name)
             issuer.settings.revocation_signature_algorithm = next(
                 name for name in SCHEMES if SCHEMES[name] == draft.scheme
             )
             if catalog.default_follows_latest_issuer:
                 catalog.default_issuer = issuer.id
             catalog.save(step)
-            store_certificate(step.storage, certificate, issuer.authority)
+            certificate.store(step.storage, issuer.authority)
             crl.refresh(step, [each.authority for each in catalog.issuers.values() if each.key_id == key.id])
             data = certificate_data(certificate, issuer, [], body.format)
             data |= {"issuer_id": issuer.id, "issuer_name": issuer.name, "key_id": key.id, "key_name": key.name}
@@ -116,18 +124,18 @@ class AuthorityOperations(Engine):
         check_formats(body.format)
         issuer = catalog_of(ctx.storage).signer(issuer_ref or body.issuer_ref or DEFAULT)
         csr, role = parse_csr(body.csr), body.as_role()
-        key = supported(csr.public_key())
-        check_key(role, key)
+        check_key(role, csr.kind)
         subject, listed = _intermediate_content(ctx, issuer, body, csr)
         period = validity(ctx, role, body, issuer, "" if body.enforce_leaf_not_after_behavior else "permit")
         if period[1] > issuer.not_after:
             ctx.warn("this certificate expires after its issuer; clients will reject it once the issuer has expired")
         draft = new_draft(ctx, issuer, role, subject, period, listed)
-        certificate = await ctx.in_thread(lambda: draft.sign(key))
+        certificate = await ctx.in_thread(lambda: draft.sign(csr.key))
 
         def store(step: Context) -> Response:
-            data = certificate_data(certificate, issuer, keep(step, issuer, role, certificate), body.format)
-            return Response(data | {"ca_chain": [written(certificate, body.format), *data["ca_chain"]]})
+            chain = keep(step, catalog_of(step.storage), issuer, role, certificate)
+            data = certificate_data(certificate, issuer, chain, body.format)
+            return Response(data | {"ca_chain": [written_der(certificate.der, body.format), *data["ca_chain"]]})
 
         return store
 
@@ -147,9 +155,8 @@ class AuthorityOperations(Engine):
         period = int(given.not_valid_before_utc.timestamp()), expiry_of(given)
         draft = new_draft(ctx, issuer, Role(), given.subject, period, given.extensions)
         draft.serial = given.serial_number
-        return Response(
-            {"certificate": written(await ctx.in_thread(lambda: draft.sign(key))), "issuing_ca": issuer.pem}
-        )
+        certificate = await ctx.in_thread(lambda: draft.sign(key))
+        return Response({"certificate": written_der(certificate.der), "issuing_ca": issuer.pem})
 
 
 async def _key_for(ctx: Context, exported: str, body: GenerateRoot | GenerateCsr) -> PrivateKey:
@@ -183,7 +190,7 @@ async def _draft_root(ctx: Context, issuer_id: str, exported: str, body: Generat
 
 
 def _intermediate_content(
-    ctx: Context, issuer: Issuer, body: SignIntermediate, csr: x509.CertificateSigningRequest
+    ctx: Context, issuer: Issuer, body: SignIntermediate, csr: SigningRequest
 ) -> tuple[x509.Name, list[Extension]]:
     usages: list[str] = []
     if body.use_csr_values:

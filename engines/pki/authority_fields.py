@@ -15,7 +15,7 @@ from conclave.engines.pki import extensions, fields
 from conclave.engines.pki.catalog import DEFAULT
 from conclave.engines.pki.extensions import Extension, extension
 from conclave.engines.pki.fields import Text, Texts
-from conclave.engines.pki.names import names_in
+from conclave.engines.pki.names import names_in, organization_parts
 from conclave.engines.pki.roles import Role
 
 
@@ -38,7 +38,7 @@ class AuthorityFields(fields.CertificateFields):
         names = names_in(self, common_name)
         names.add_fields(self, ctx.warn)
         names.check_form()
-        subject = names.subject(self)
+        subject = names.subject(organization_parts(self))
         return subject, names.alternatives(subject)
 
 

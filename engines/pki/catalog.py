@@ -68,6 +68,11 @@ class IssuerSettings(Locations):
     enable_aia_url_templating: Annotated[bool, Meta(description="Replace templates, as in `config/urls`.")] = False
 
 
+class _References(Struct):
+    urls: Locations | None = None
+    encoded: list[extensions.Extension] = []
+
+
 class Issuer(Struct, array_like=True, dict=True):
     """The certificate of an authority. New fields go last, with defaults."""
 
@@ -122,6 +127,18 @@ class Issuer(Struct, array_like=True, dict=True):
         own = own or x509.SubjectKeyIdentifier.from_public_key(self.certificate.public_key())
         identifier = x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(own)
         return extensions.encoded(extensions.extension(identifier))
+
+    def references(self, urls: Locations) -> list[extensions.Extension]:
+        """Return the extensions by which certificates refer to its key and its URLs; cached while the URLs stay the same."""
+        known = self._references
+        if known.urls != urls:
+            known.encoded = [self.key_identifier, *map(extensions.encoded, extensions.locations(urls))]
+            known.urls = urls
+        return known.encoded
+
+    @cached_property
+    def _references(self) -> _References:
+        return _References()
 
     @property
     def revocation_scheme(self) -> Scheme:
@@ -223,9 +240,11 @@ class Catalog(Struct, array_like=True):
             return [self.issuers[each] for each in issuer.settings.manual_chain if each in self.issuers]
         chain, parents = [issuer], [issuer.parent]
         for parent in parents:
-            found = [each for each in self.issuers.values() if each.authority == parent and each.id != issuer.id]
-            chain += found
-            parents += dict.fromkeys(each.parent for each in found if each.parent not in parents)
+            for each in self.issuers.values():
+                if each.authority == parent and each.id != issuer.id:
+                    chain.append(each)
+                    if each.parent not in parents:
+                        parents.append(each.parent)
         return chain
 
     def add_key(self, ctx: Context, private: PrivateKey, name: str = "") -> tuple[Key, bool]:
@@ -302,7 +321,7 @@ def private_key_of(storage: Storage, key_id: str) -> PrivateKey:
 
 def locations_of(storage: Storage, issuer_id: str, own: IssuerSettings) -> Locations:
     """Return the URLs for an issuer's certificates: its own, or else the mount's."""
-    if own.by_field():
+    if own.has_urls:
         return own.filled(cluster_of(storage), issuer_id) if own.enable_aia_url_templating else own
     urls = urls_of(storage)
     return urls.filled(cluster_of(storage), issuer_id) if urls.enable_templating else urls

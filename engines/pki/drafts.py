@@ -7,17 +7,31 @@ from collections.abc import Iterable
 from typing import Any
 
 from cryptography import x509
+from cryptography.hazmat.primitives.serialization import Encoding
 from msgspec import Struct
 
-from conclave.core.contract import Context
+from conclave.core.contract import Context, Storage
 from conclave.core.errors import InvalidRequest
-from conclave.engines.pki import extensions
-from conclave.engines.pki.algorithms import PrivateKey, PublicKey, Scheme, kind_of, scheme_for
+from conclave.engines.pki.algorithms import PrivateKey, PublicKey, Scheme, scheme_for, type_of
 from conclave.engines.pki.catalog import Issuer, locations_of, private_key_of
 from conclave.engines.pki.extensions import Extension, extension
 from conclave.engines.pki.fields import CertificateFields
-from conclave.engines.pki.formats import expiry_of, moment, serial_text, written, written_key
+from conclave.engines.pki.formats import moment, serial_text, written_der, written_key
+from conclave.engines.pki.inventory import CERTIFICATES, StoredCertificate
 from conclave.engines.pki.roles import Role
+
+
+class Issued(Struct, frozen=True):
+    """A new certificate. It is encoded once, for both its record and the answer."""
+
+    serial: int
+    not_before: int  # seconds since 1970
+    not_after: int
+    der: bytes
+
+    def store(self, storage: Storage, authority: str) -> None:
+        """Store it as a certificate of this authority."""
+        CERTIFICATES.put(storage, self.serial, StoredCertificate(self.not_after, authority, self.der))
 
 
 class Draft(Struct):
@@ -31,7 +45,7 @@ class Draft(Struct):
     signing_key: PrivateKey
     scheme: Scheme
 
-    def sign(self, key: PublicKey) -> x509.Certificate:
+    def sign(self, key: PublicKey) -> Issued:
         """Return the certificate for a key."""
         listed = [extension(x509.SubjectKeyIdentifier.from_public_key(key)), *self.extensions]
         builder = x509.CertificateBuilder(
@@ -44,21 +58,22 @@ class Draft(Struct):
             extensions=list({each.oid: each for each in listed}.values()),
         )
         try:
-            return builder.sign(self.signing_key, self.scheme.hash, rsa_padding=self.scheme.pss)
+            signed = builder.sign(self.signing_key, self.scheme.hash, rsa_padding=self.scheme.pss)
         except (ValueError, NotImplementedError) as error:  # the library reads some extensions that it cannot write
             raise InvalidRequest(f"unable to create certificate: {error}") from None
+        return Issued(self.serial, *self.validity, signed.public_bytes(Encoding.DER))
 
 
 def new_draft(
     ctx: Context, issuer: Issuer, role: Role, subject: x509.Name, validity: tuple[int, int], own: Iterable[Extension]
 ) -> Draft:
     """Return a draft with its own extensions and the issuer's; the role chooses the signature algorithm."""
-    urls = extensions.locations(locations_of(ctx.storage, issuer.id, issuer.settings))
+    urls = locations_of(ctx.storage, issuer.id, issuer.settings)
     return Draft(
         new_serial(ctx),
         subject,
         validity,
-        [*own, issuer.key_identifier, *urls],
+        [*own, *issuer.references(urls)],
         issuer.subject,
         private_key_of(ctx.storage, issuer.key_id),
         scheme_for(issuer.kind, role.signature_bits, role.use_pss),
@@ -71,18 +86,19 @@ def new_serial(ctx: Context) -> int:
     return int.from_bytes(bytes([random[0] >> 1 or 1]) + random[1:], "big")
 
 
-def certificate_data(
-    certificate: x509.Certificate, issuer: Issuer, chain: Iterable[Issuer], form: str
-) -> dict[str, Any]:
+def certificate_data(certificate: Issued, issuer: Issuer, chain: Iterable[Issuer], form: str) -> dict[str, Any]:
     """Return the fields of an answer that describe a new certificate."""
-    issuing, *shown = [written(each.certificate, form) if form == "der" else each.pem for each in (issuer, *chain)]
-    own = written(certificate, form)
-    return {
+    issuing, *shown = [written_der(each.der, form) if form == "der" else each.pem for each in (issuer, *chain)]
+    own = written_der(certificate.der, form)
+    data: dict[str, Any] = {
         "certificate": "\n".join([own, *shown]) if form == "pem_bundle" else own,
         "issuing_ca": issuing,
-        "serial_number": serial_text(certificate.serial_number),
-        "expiration": expiry_of(certificate),
-    } | ({"ca_chain": shown} if shown else {})
+        "serial_number": serial_text(certificate.serial),
+        "expiration": certificate.not_after,
+    }
+    if shown:
+        data["ca_chain"] = shown
+    return data
 
 
 def add_private_key(
@@ -90,6 +106,6 @@ def add_private_key(
 ) -> None:
     """Add a private key to an answer; with the format `pem_bundle`, also at the start of the field `bundle`."""
     data["private_key"] = written_key(key, fields.format, fields.private_key_format)
-    data["private_key_type"] = kind_of(key.public_key()).type
+    data["private_key_type"] = type_of(key)
     if fields.format == "pem_bundle":
         data[bundle] = f"{data['private_key']}\n{data[bundle]}"

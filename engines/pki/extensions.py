@@ -9,7 +9,7 @@ from cryptography.x509.oid import AuthorityInformationAccessOID
 from msgspec import Struct
 
 from conclave.core.errors import InvalidRequest
-from conclave.engines.pki.formats import parse_oid
+from conclave.engines.pki.formats import SigningRequest, parse_oid
 from conclave.engines.pki.settings import Locations, check_url
 
 E = TypeVar("E", bound=x509.ExtensionType)
@@ -63,7 +63,7 @@ def encoded(each: Extension) -> Extension:
     return extension(x509.UnrecognizedExtension(each.oid, each.value.public_bytes()), is_critical=each.critical)
 
 
-def find(signed: x509.Certificate | x509.CertificateSigningRequest, kind: type[E]) -> E | None:
+def find(signed: x509.Certificate | SigningRequest, kind: type[E]) -> E | None:
     """Return the value of an extension, if it is present."""
     return next((each.value for each in signed.extensions if type(each.value) is kind), None)
 
@@ -74,7 +74,7 @@ def is_authority(certificate: x509.Certificate) -> bool:
     return constraints is not None and constraints.ca
 
 
-def key_usages_of(csr: x509.CertificateSigningRequest) -> list[str]:
+def key_usages_of(csr: SigningRequest) -> list[str]:
     """Return the names of the key usages that a signing request asks for."""
     usage = find(csr, x509.KeyUsage)
     if usage is None:
@@ -132,8 +132,6 @@ def _policy(entry: str) -> x509.PolicyInformation:
 
 def locations(urls: Locations) -> list[Extension]:
     """Return the extensions that tell clients where the issuer, its CRLs and its OCSP responder are."""
-    if not urls.by_field():
-        return []
     access = [
         x509.AccessDescription(method, x509.UniformResourceIdentifier(url))
         for method, listed in (

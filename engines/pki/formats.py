@@ -4,8 +4,8 @@ Everything from a client is parsed completely here, so that later code meets no 
 """
 
 import re
-from base64 import b64encode
 from datetime import UTC, datetime
+from functools import lru_cache
 from typing import Final
 
 from cryptography import x509
@@ -13,10 +13,12 @@ from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ed25519, padding, rsa
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, load_pem_private_key
+from msgspec import Struct
 
 from conclave import pem
+from conclave.core import base64_text
 from conclave.core.errors import InvalidRequest
-from conclave.engines.pki.algorithms import PrivateKey, supported
+from conclave.engines.pki.algorithms import KeyKind, PrivateKey, PublicKey, kind_of, supported
 from conclave.text import TextError, clean_value
 
 OBJECT_CHARACTERS_MAX: Final = 64 * 1024
@@ -31,8 +33,20 @@ PARSING_ERRORS: Final = (
     x509.UnsupportedGeneralNameType,
 )
 """The exceptions of `cryptography` for malformed input."""
+_CSR_BEGIN: Final = "-----BEGIN CERTIFICATE REQUEST-----\n"
+_CSR_END: Final = "\n-----END CERTIFICATE REQUEST-----"
+_PEM_LINE: Final = re.compile(r".{1,64}", re.DOTALL)
 _SERIAL: Final = re.compile(r"[0-9a-fA-F]{1,64}")
 _LAST_SECOND: Final = 253_402_300_799  # 9999-12-31T23:59:59Z
+
+
+class SigningRequest(Struct, frozen=True):
+    """The parts of a verified CSR. The library's own object would parse them again at each access."""
+
+    subject: x509.Name
+    extensions: x509.Extensions
+    key: PublicKey
+    kind: KeyKind
 
 
 def pem_objects(text: str, field: str, characters_max: int = OBJECT_CHARACTERS_MAX) -> list[tuple[str, bytes]]:
@@ -53,26 +67,43 @@ def first_object(text: str, field: str, label: str, characters_max: int = OBJECT
     raise InvalidRequest(f"{field} contains no data: expected a block that starts with -----BEGIN {label}-----")
 
 
-def parse_csr(text: str) -> x509.CertificateSigningRequest:
+def parse_csr(text: str) -> SigningRequest:
     """Return the signing request in a field, after `check_csr`."""
     if not text:
         raise InvalidRequest('"csr" is empty')
     try:
-        return check_csr(x509.load_pem_x509_csr(first_object(text, "csr", "CERTIFICATE REQUEST")))
+        return check_csr(_load_csr(text))
     except PARSING_ERRORS as error:
         raise InvalidRequest(f"certificate request could not be parsed: {error}") from None
 
 
-def check_csr(csr: x509.CertificateSigningRequest) -> x509.CertificateSigningRequest:
+def _load_csr(text: str) -> x509.CertificateSigningRequest:
+    """Programs send one clean block, which needs none of the repairs for pasted text."""
+    if len(text) <= OBJECT_CHARACTERS_MAX and text.startswith(_CSR_BEGIN):
+        lines, end, rest = text.removeprefix(_CSR_BEGIN).partition(_CSR_END)
+        if end and rest in ("", "\n") and (der := _exact_base64(lines.replace("\n", ""))):
+            return x509.load_der_x509_csr(der)
+    return x509.load_pem_x509_csr(first_object(text, "csr", "CERTIFICATE REQUEST"))
+
+
+def _exact_base64(text: str) -> bytes | None:
+    try:
+        data = base64_text.decode(text)
+    except ValueError:
+        return None
+    return data if base64_text.encode(data) == text else None
+
+
+def check_csr(csr: x509.CertificateSigningRequest) -> SigningRequest:
     """Return a signing request if all its parts are readable and its own key has signed it."""
     try:
-        _ = csr.subject, csr.extensions, supported(csr.public_key())
+        subject, extensions, key = csr.subject, csr.extensions, supported(csr.public_key())
         is_signed = csr.is_signature_valid or _is_signed_with_sha1(csr)
     except PARSING_ERRORS as error:
         raise InvalidRequest(f"certificate request could not be parsed: {error}") from None
     if not is_signed:
         raise InvalidRequest("request signature invalid: the request is damaged, or was not signed by its own key")
-    return csr
+    return SigningRequest(subject, extensions, key, kind_of(key))
 
 
 def _is_signed_with_sha1(csr: x509.CertificateSigningRequest) -> bool:
@@ -145,8 +176,17 @@ def check_formats(form: str, private_key_format: str = "") -> None:
 def written(signed: x509.Certificate | x509.CertificateSigningRequest, form: str = "pem") -> str:
     """Return a certificate or request as Base64 of DER, or as PEM without the last newline."""
     if form == "der":
-        return b64encode(signed.public_bytes(Encoding.DER)).decode()
+        return base64_text.encode(signed.public_bytes(Encoding.DER))
     return signed.public_bytes(Encoding.PEM).decode().rstrip()
+
+
+def written_der(der: bytes, form: str = "pem") -> str:
+    """Return an encoded certificate like `written`; the library would encode it again."""
+    text = base64_text.encode(der)
+    if form == "der":
+        return text
+    lines = "\n".join(_PEM_LINE.findall(text))
+    return f"-----BEGIN CERTIFICATE-----\n{lines}\n-----END CERTIFICATE-----"
 
 
 def written_key(key: PrivateKey, form: str = "pem", private_key_format: str = "") -> str:
@@ -154,7 +194,7 @@ def written_key(key: PrivateKey, form: str = "pem", private_key_format: str = ""
     is_pkcs8 = private_key_format == "pkcs8" or isinstance(key, ed25519.Ed25519PrivateKey)
     layout = PrivateFormat.PKCS8 if is_pkcs8 else PrivateFormat.TraditionalOpenSSL
     if form == "der":
-        return b64encode(key.private_bytes(Encoding.DER, layout, NoEncryption())).decode()
+        return base64_text.encode(key.private_bytes(Encoding.DER, layout, NoEncryption()))
     return key.private_bytes(Encoding.PEM, layout, NoEncryption()).decode().rstrip()
 
 
@@ -169,6 +209,7 @@ def serial_number(text: str) -> int | None:
     return int(digits, 16) if _SERIAL.fullmatch(digits) else None
 
 
+@lru_cache(maxsize=32)  # The certificates of one second and role have the same times.
 def moment(seconds: int) -> datetime:
     """Return seconds since 1970 as a time in UTC."""
     return datetime.fromtimestamp(seconds, UTC)

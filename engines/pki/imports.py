@@ -10,7 +10,7 @@ from conclave.core.contract import Context, Engine, MountContext, Response, Step
 from conclave.core.crypto import new_uuid
 from conclave.core.errors import InvalidRequest
 from conclave.engines.pki import crl
-from conclave.engines.pki.algorithms import PrivateKey
+from conclave.engines.pki.algorithms import PrivateKey, kind_of
 from conclave.engines.pki.catalog import ISSUING, Catalog, Issuer, Key, editable_catalog
 from conclave.engines.pki.extensions import is_authority
 from conclave.engines.pki.formats import load_certificate, load_private_key, pem_objects
@@ -67,7 +67,7 @@ def read_bundle(text: str, field: str) -> tuple[list[x509.Certificate], list[Pri
     if not certificates and not keys:
         raise InvalidRequest(f"{field} contains no certificate or key in PEM form; to send a file, write {field}=@FILE")
     for key in keys:
-        check_key(Role(key_type="any"), key.public_key())
+        check_key(Role(key_type="any"), kind_of(key.public_key()))
     return certificates, keys
 
 

@@ -6,18 +6,17 @@ With P-256 and Ed25519 keys, a request is one atomic step. Larger keys are gener
 from collections.abc import Callable, Coroutine
 from typing import Annotated, Any, Final, TypeAlias
 
-from cryptography import x509
-from msgspec import Meta, field, structs
+from msgspec import Meta, Struct, field, structs
 
 from conclave.core.contract import Context, Engine, MountContext, Response, Step, operation
 from conclave.core.durations import NANOSECONDS
 from conclave.core.errors import InvalidRequest
 from conclave.engines.pki import fields
-from conclave.engines.pki.algorithms import KeyKind, PrivateKey, key_kind, supported
-from conclave.engines.pki.catalog import Issuer, catalog_of
-from conclave.engines.pki.drafts import Draft, add_private_key, certificate_data
+from conclave.engines.pki.algorithms import KeyKind, PrivateKey, key_kind
+from conclave.engines.pki.catalog import Catalog, Issuer, catalog_of
+from conclave.engines.pki.drafts import Draft, Issued, add_private_key, certificate_data
 from conclave.engines.pki.extensions import LEAF_USAGES, usage_warnings
-from conclave.engines.pki.formats import check_formats, parse_csr
+from conclave.engines.pki.formats import SigningRequest, check_formats, parse_csr
 from conclave.engines.pki.leaves import draft_leaf, draft_verbatim, keep
 from conclave.engines.pki.revocation import LeasedCertificate
 from conclave.engines.pki.roles import Role, role_of
@@ -69,15 +68,13 @@ class IssuingOperations(Engine):
         """Generate a private key and its certificate under a role; the key is not stored."""
         rules = role_of(ctx.storage, role)
         check_formats(body.format, body.private_key_format)
-        issuer = catalog_of(ctx.storage).signer(issuer_ref or rules.issuer_ref)
+        catalog = catalog_of(ctx.storage)
+        issuer = catalog.signer(issuer_ref or rules.issuer_ref)
         kind = _kind_to_generate(ctx, rules, body)
-        draft = draft_leaf(ctx, issuer, rules, body)
-
-        def create() -> Step:
-            key = kind.generate()
-            return _hand_out(issuer, rules, body, draft.sign(key.public_key()), key)
-
-        return _run(ctx, create, is_quick=kind.is_quick and issuer.kind.is_quick)
+        draft, order = draft_leaf(ctx, issuer, rules, body), _Order(issuer, rules, body)
+        if kind.is_quick and issuer.kind.is_quick:
+            return order.hand_out(ctx, catalog, *_with_new_key(draft, kind))
+        return ctx.in_thread(lambda: order.last_step(*_with_new_key(draft, kind)))
 
     @operation("issuer/{issuer_ref}/sign/{role}", update=Sign)
     @operation("sign/{role}", update=Sign)
@@ -136,36 +133,47 @@ def _sign(
     role: Role,
     body: Sign,
     issuer_ref: str,
-    make_draft: Callable[[MountContext, Issuer, Role, Sign, x509.CertificateSigningRequest], Draft],
+    make_draft: Callable[[MountContext, Issuer, Role, Sign, SigningRequest], Draft],
 ) -> Answer:
     check_formats(body.format)
-    issuer = catalog_of(ctx.storage).signer(issuer_ref or role.issuer_ref)
+    catalog = catalog_of(ctx.storage)
+    issuer = catalog.signer(issuer_ref or role.issuer_ref)
     csr = parse_csr(body.csr)
-    draft, key = make_draft(ctx, issuer, role, body, csr), supported(csr.public_key())
-    return _run(ctx, lambda: _hand_out(issuer, role, body, draft.sign(key)), is_quick=issuer.kind.is_quick)
+    draft, order = make_draft(ctx, issuer, role, body, csr), _Order(issuer, role, body)
+    if issuer.kind.is_quick:
+        return order.hand_out(ctx, catalog, draft.sign(csr.key))
+    return ctx.in_thread(lambda: order.last_step(draft.sign(csr.key)))
 
 
-def _run(ctx: MountContext, create: Callable[[], Step], *, is_quick: bool) -> Answer:
-    return create()(ctx) if is_quick else ctx.in_thread(create)
+def _with_new_key(draft: Draft, kind: KeyKind) -> tuple[Issued, PrivateKey]:
+    key = kind.generate()
+    return draft.sign(key.public_key()), key
 
 
-def _hand_out(
-    issuer: Issuer, role: Role, body: LeafFields, certificate: x509.Certificate, key: PrivateKey | None = None
-) -> Step:
-    """Return the step that stores a certificate and answers with it."""
+class _Order(Struct, frozen=True):
+    """A request that its role and issuer allow."""
 
-    def step(ctx: MountContext) -> Response:
-        chain = keep(ctx, issuer, role, certificate)
-        if body.remove_roots_from_chain:
+    issuer: Issuer
+    role: Role
+    body: LeafFields
+
+    def hand_out(
+        self, ctx: MountContext, catalog: Catalog, certificate: Issued, key: PrivateKey | None = None
+    ) -> Response:
+        """Store its certificate and answer with it."""
+        chain = keep(ctx, catalog, self.issuer, self.role, certificate)
+        if self.body.remove_roots_from_chain:
             chain = [each for each in chain if not each.is_root]
-        data = certificate_data(certificate, issuer, chain, body.format)
-        data["not_before"] = int(certificate.not_valid_before_utc.timestamp())
+        data = certificate_data(certificate, self.issuer, chain, self.body.format)
+        data["not_before"] = certificate.not_before
         if key is not None:
-            add_private_key(data, key, body)
-        if not role.generate_lease:
+            add_private_key(data, key, self.body)
+        if not self.role.generate_lease:
             return Response(data)
-        seconds = max(1, data["expiration"] - ctx.now_ns // NANOSECONDS)
+        seconds = max(1, certificate.not_after - ctx.now_ns // NANOSECONDS)
         lease = ctx.lease(LeasedCertificate(data["serial_number"]), ttl_seconds=seconds, is_renewable=False)
         return Response(data, lease=lease)
 
-    return step
+    def last_step(self, certificate: Issued, key: PrivateKey | None = None) -> Step:
+        """Return `hand_out` as the step after a thread. The catalog may have changed in the meantime."""
+        return lambda ctx: self.hand_out(ctx, catalog_of(ctx.storage), certificate, key)

@@ -5,29 +5,15 @@ from cryptography.x509.oid import NameOID
 
 from conclave.core.contract import Context, MountContext
 from conclave.core.errors import InvalidRequest
-from conclave.engines.pki.algorithms import supported
-from conclave.engines.pki.catalog import Issuer, catalog_of
-from conclave.engines.pki.drafts import Draft, new_draft
+from conclave.engines.pki.catalog import Catalog, Issuer
+from conclave.engines.pki.drafts import Draft, Issued, new_draft
 from conclave.engines.pki.extensions import find
 from conclave.engines.pki.fields import CertificateFields
-from conclave.engines.pki.inventory import store_certificate
-from conclave.engines.pki.names import Names, attribute_of, names_in
+from conclave.engines.pki.formats import SigningRequest
+from conclave.engines.pki.names import Names, attributes_of, names_in
 from conclave.engines.pki.roles import Role
 from conclave.engines.pki.rules import NameRules, check_key
 from conclave.engines.pki.validity import validity
-
-
-def sign_csr(
-    ctx: MountContext,
-    issuer: Issuer,
-    role: Role,
-    fields: CertificateFields,
-    csr: x509.CertificateSigningRequest,
-    behavior: str = "",
-) -> tuple[x509.Certificate, list[Issuer]]:
-    """Sign and store a certificate within one step; return it and its chain. Arguments as for `draft_leaf`."""
-    certificate = draft_leaf(ctx, issuer, role, fields, csr, behavior).sign(supported(csr.public_key()))
-    return certificate, keep(ctx, issuer, role, certificate)
 
 
 def draft_leaf(
@@ -35,8 +21,7 @@ def draft_leaf(
     issuer: Issuer,
     role: Role,
     fields: CertificateFields,
-    csr: x509.CertificateSigningRequest | None = None,
-    behavior: str = "",
+    csr: SigningRequest | None = None,
 ) -> Draft:
     """Return the draft of a certificate under a role.
 
@@ -46,7 +31,6 @@ def draft_leaf(
         role: decides everything but the names and the lifetime.
         fields: the requested names and lifetime.
         csr: from `parse_csr` or `check_csr`. Only its names are used.
-        behavior: as for `validity`.
 
     Raises:
         InvalidRequest: the role or the issuer does not allow the request.
@@ -55,7 +39,7 @@ def draft_leaf(
         names = names_in(fields)
         names.add_fields(fields, ctx.warn)
     else:
-        check_key(role, supported(csr.public_key()))
+        check_key(role, csr.kind)
         names = _names_with_csr(ctx, role, fields, csr)
     if role.require_cn and not names.common_name:
         raise InvalidRequest(
@@ -63,16 +47,14 @@ def draft_leaf(
             'unless "require_cn" is set to false'
         )
     NameRules(ctx, role).check(names, "CSR" if csr is not None and role.use_csr_sans else "the API")
-    subject = names.subject(role)
+    subject = names.subject(role.fixed_subject)
     own = role.fixed_extensions + names.alternatives(subject)
-    return new_draft(ctx, issuer, role, subject, validity(ctx, role, fields, issuer, behavior), own)
+    return new_draft(ctx, issuer, role, subject, validity(ctx, role, fields, issuer), own)
 
 
-def draft_verbatim(
-    ctx: Context, issuer: Issuer, role: Role, fields: CertificateFields, csr: x509.CertificateSigningRequest
-) -> Draft:
+def draft_verbatim(ctx: Context, issuer: Issuer, role: Role, fields: CertificateFields, csr: SigningRequest) -> Draft:
     """Return a draft with the subject and the extensions of a signing request. It never becomes an authority."""
-    check_key(role, supported(csr.public_key()))
+    check_key(role, csr.kind)
     constraints = find(csr, x509.BasicConstraints)
     if constraints is not None and constraints.ca:
         ctx.warn("the CSR asks for a CA certificate, which only sign-intermediate issues; this was ignored")
@@ -82,28 +64,27 @@ def draft_verbatim(
     )
 
 
-def keep(ctx: Context, issuer: Issuer, role: Role, certificate: x509.Certificate) -> list[Issuer]:
-    """Store a new certificate, unless the role says `no_store`, and return its chain.
+def keep(ctx: Context, catalog: Catalog, issuer: Issuer, role: Role, certificate: Issued) -> list[Issuer]:
+    """Store a new certificate, unless the role says `no_store`, and return its chain; `catalog` is that of this step.
 
     Raises:
         InvalidRequest: the issuer was deleted or revoked while a thread signed the certificate.
     """
-    catalog = catalog_of(ctx.storage)
     issuer = catalog.signer(issuer.id)
     if not role.no_store:
-        store_certificate(ctx.storage, certificate, issuer.authority)
+        certificate.store(ctx.storage, issuer.authority)
     return catalog.chain(issuer)
 
 
-def _names_with_csr(ctx: Context, role: Role, fields: CertificateFields, csr: x509.CertificateSigningRequest) -> Names:
-    subject = csr.subject
-    common_name = attribute_of(subject, NameOID.COMMON_NAME) if role.use_csr_common_name else ""
+def _names_with_csr(ctx: Context, role: Role, fields: CertificateFields, csr: SigningRequest) -> Names:
+    subject = attributes_of(csr.subject)
+    common_name = subject.get(NameOID.COMMON_NAME, [""])[-1] if role.use_csr_common_name else ""
     if common_name and fields.common_name not in ("", common_name):
         ctx.warn('the common_name field was provided but the role is set with "use_csr_common_name" set to true')
     names = names_in(fields, common_name)
     if not names.serial_number and role.serial_number_source != "json":
-        names.serial_number = attribute_of(subject, NameOID.SERIAL_NUMBER)
-    names.user_ids = names.user_ids or [str(each.value) for each in subject.get_attributes_for_oid(NameOID.USER_ID)]
+        names.serial_number = subject.get(NameOID.SERIAL_NUMBER, [""])[-1]
+    names.user_ids = names.user_ids or subject.get(NameOID.USER_ID, [])
     if not role.use_csr_sans:
         names.add_fields(fields, ctx.warn)
         return names

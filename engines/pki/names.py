@@ -20,7 +20,7 @@ from conclave.core.errors import InvalidRequest
 from conclave.engines.pki import der
 from conclave.engines.pki.extensions import Extension, extension, find
 from conclave.engines.pki.fields import NAMES_MAX, TEXT_CHARACTERS_MAX, CertificateFields
-from conclave.engines.pki.formats import parse_oid
+from conclave.engines.pki.formats import SigningRequest, parse_oid
 from conclave.text import clean_value
 
 HOST_CHARACTERS_MAX: Final = 253
@@ -74,6 +74,8 @@ class Names(Struct):
 
     def add_fields(self, fields: CertificateFields, warn: Callable[[str], None]) -> None:
         """Add the host names, addresses and URIs in a request's fields."""
+        if not (fields.alt_names or fields.ip_sans or fields.uri_sans):
+            return
         if sum(len(name) for name in fields.alt_names if not name.isascii()) > INTERNATIONAL_CHARACTERS_MAX:
             raise InvalidRequest(
                 f"international names have at most {INTERNATIONAL_CHARACTERS_MAX} characters together; use Punycode"
@@ -84,7 +86,7 @@ class Names(Struct):
         self.addresses += map(_address, _cleaned(fields.ip_sans))
         self.uris += map(_uri, _cleaned(fields.uri_sans))
 
-    def add_csr(self, csr: x509.CertificateSigningRequest, warn: Callable[[str], None]) -> None:
+    def add_csr(self, csr: SigningRequest, warn: Callable[[str], None]) -> None:
         """Add the alternative names in a signing request."""
         alternatives = find(csr, x509.SubjectAlternativeName) or ()
         if len(alternatives) > NAMES_MAX:
@@ -114,32 +116,35 @@ class Names(Struct):
             if _CONTROL.search(text):
                 raise InvalidRequest(f"the name {text!r} contains a control character")
 
-    def subject(self, organization: Organization) -> x509.Name:
-        """Return the subject. Order and string types are Vault's, so that a reissued authority keeps its exact name."""
-        parts = (
-            (NameOID.COUNTRY_NAME, organization.country),
-            (NameOID.STATE_OR_PROVINCE_NAME, organization.province),
-            (NameOID.LOCALITY_NAME, organization.locality),
-            (NameOID.STREET_ADDRESS, organization.street_address),
-            (NameOID.POSTAL_CODE, organization.postal_code),
-            (NameOID.ORGANIZATION_NAME, organization.organization),
-            (NameOID.ORGANIZATIONAL_UNIT_NAME, organization.ou),
-            (NameOID.COMMON_NAME, [self.common_name]),
-            (NameOID.SERIAL_NUMBER, [self.serial_number]),
-            *[(NameOID.USER_ID, [user_id]) for user_id in self.user_ids],
-        )
-        return x509.Name([_subject_part(oid, values) for oid, values in parts if any(values)])
+    def subject(self, organization: Iterable[x509.RelativeDistinguishedName]) -> x509.Name:
+        """Return the subject, which starts with the result of `organization_parts`.
+
+        Order and string types are Vault's, so that a reissued authority keeps its exact name.
+        """
+        parts = list(organization)
+        if self.common_name:
+            parts.append(x509.RelativeDistinguishedName([_attribute(NameOID.COMMON_NAME, self.common_name)]))
+        if self.serial_number:
+            parts.append(x509.RelativeDistinguishedName([_attribute(NameOID.SERIAL_NUMBER, self.serial_number)]))
+        if self.user_ids:
+            parts += [
+                x509.RelativeDistinguishedName([_attribute(NameOID.USER_ID, each)]) for each in self.user_ids if each
+            ]
+        return x509.Name(parts)
 
     def alternatives(self, subject: x509.Name) -> list[Extension]:
         """Return the extension for the alternative names, if there are any. It is critical if the subject is empty."""
+        names: list[x509.GeneralName] = []
         try:
-            names: list[x509.GeneralName] = [
-                *[x509.OtherName(x509.ObjectIdentifier(oid), der.text(value)) for oid, value in self.others],
-                *map(x509.DNSName, dict.fromkeys(self.hosts)),
-                *map(x509.RFC822Name, dict.fromkeys(self.emails)),
-                *map(x509.IPAddress, dict.fromkeys(self.addresses)),
-                *map(x509.UniformResourceIdentifier, dict.fromkeys(self.uris)),
-            ]
+            for oid, value in self.others:
+                names.append(x509.OtherName(x509.ObjectIdentifier(oid), der.text(value)))
+            names += map(x509.DNSName, dict.fromkeys(self.hosts))
+            if self.emails:
+                names += map(x509.RFC822Name, dict.fromkeys(self.emails))
+            if self.addresses:
+                names += map(x509.IPAddress, dict.fromkeys(self.addresses))
+            if self.uris:
+                names += map(x509.UniformResourceIdentifier, dict.fromkeys(self.uris))
         except ValueError:
             raise InvalidRequest("an alternative name is malformed, or has characters outside ASCII") from None
         return [extension(x509.SubjectAlternativeName(names), is_critical=not subject.rdns)] if names else []
@@ -154,10 +159,35 @@ def names_in(fields: CertificateFields, common_name: str = "") -> Names:
     return names
 
 
+def organization_parts(organization: Organization) -> list[x509.RelativeDistinguishedName]:
+    """Return the parts of a subject before the common name."""
+    parts = (
+        (NameOID.COUNTRY_NAME, organization.country),
+        (NameOID.STATE_OR_PROVINCE_NAME, organization.province),
+        (NameOID.LOCALITY_NAME, organization.locality),
+        (NameOID.STREET_ADDRESS, organization.street_address),
+        (NameOID.POSTAL_CODE, organization.postal_code),
+        (NameOID.ORGANIZATION_NAME, organization.organization),
+        (NameOID.ORGANIZATIONAL_UNIT_NAME, organization.ou),
+    )
+    return [
+        x509.RelativeDistinguishedName([_attribute(oid, value) for value in dict.fromkeys(values) if value])
+        for oid, values in parts
+        if any(values)
+    ]
+
+
+def attributes_of(subject: x509.Name) -> dict[x509.ObjectIdentifier, list[str]]:
+    """Return the values of each attribute, in order."""
+    found: dict[x509.ObjectIdentifier, list[str]] = {}
+    for each in subject:
+        found.setdefault(each.oid, []).append(str(each.value))
+    return found
+
+
 def attribute_of(subject: x509.Name, oid: x509.ObjectIdentifier) -> str:
     """Return the last value of an attribute; empty if there is none."""
-    found = subject.get_attributes_for_oid(oid)
-    return str(found[-1].value) if found else ""
+    return attributes_of(subject).get(oid, [""])[-1]
 
 
 def host_name(name: str) -> str:
@@ -208,10 +238,6 @@ def _address(text: str) -> IPv4Address | IPv6Address:
     return (address.ipv4_mapped or address) if isinstance(address, IPv6Address) else address
 
 
-def _subject_part(oid: x509.ObjectIdentifier, values: Iterable[str]) -> x509.RelativeDistinguishedName:
-    kinds = {
-        value: _ASN1Type.PrintableString if _PRINTABLE.fullmatch(value) else _ASN1Type.UTF8String for value in values
-    }
-    return x509.RelativeDistinguishedName(
-        [x509.NameAttribute(oid, value, kind, _validate=False) for value, kind in kinds.items() if value]
-    )
+def _attribute(oid: x509.ObjectIdentifier, value: str) -> x509.NameAttribute[str]:
+    kind = _ASN1Type.PrintableString if _PRINTABLE.fullmatch(value) else _ASN1Type.UTF8String
+    return x509.NameAttribute(oid, value, kind, _validate=False)

@@ -21,7 +21,7 @@ from conclave.engines.pki.algorithms import check_signature_bits, key_kind
 from conclave.engines.pki.catalog import DEFAULT, NAME, catalog_of
 from conclave.engines.pki.fields import Text, Texts, merged
 from conclave.engines.pki.formats import parse_time
-from conclave.engines.pki.names import folded, other_name
+from conclave.engines.pki.names import folded, organization_parts, other_name
 from conclave.text import clean_value
 
 DOMAINS_MAX: Final = 4096
@@ -130,6 +130,11 @@ class Role(Struct, dict=True):
         if self.basic_constraints_valid_for_non_ca:
             found.append(extensions.extension(x509.BasicConstraints(ca=False, path_length=None), is_critical=True))
         return [extensions.encoded(each) for each in found + extensions.policies(self.policy_identifiers)]
+
+    @cached_property
+    def fixed_subject(self) -> list[x509.RelativeDistinguishedName]:
+        """The parts of the subject that all its certificates have."""
+        return organization_parts(self)
 
     @cached_property
     def domains(self) -> Domains:

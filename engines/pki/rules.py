@@ -12,12 +12,11 @@ from conclave.core import cidrs
 from conclave.core.contract import MountContext
 from conclave.core.errors import InvalidRequest
 from conclave.core.globs import matches_glob
-from conclave.engines.pki.algorithms import RSA_BITS, PublicKey, kind_of
+from conclave.engines.pki.algorithms import RSA_BITS, KeyKind
 from conclave.engines.pki.names import HOST_CHARACTERS_MAX, Names, folded, host_name, other_name
 from conclave.engines.pki.roles import Domains, Role
 
 _LOCAL: Final = frozenset({"localhost", "localdomain"})
-_DOT: Final = re.compile(r"\.")
 _WILDCARD_LABEL: Final = re.compile(r"(?:(?!-)[a-z0-9-]+(?<!-))?\*(?:(?!-)[a-z0-9-]+(?<!-))?")
 
 
@@ -71,14 +70,14 @@ class NameRules:
             return True
         if len(host) > HOST_CHARACTERS_MAX:
             return False
-        parents = [host[dot.end() :] for dot in _DOT.finditer(host)] if role.allow_subdomains else []
+        parents = _parents(host) if role.allow_subdomains else []
         if not self._own.isdisjoint((name, host, *parents)):
             return True
         candidates = [name, host, *parents] if role.allow_bare_domains else parents
-        return any(
-            not domains.names.isdisjoint(candidates) or (role.allow_glob_domains and _matches(domains.globs, name))
-            for domains in self._domains
-        )
+        for domains in self._domains:
+            if not domains.names.isdisjoint(candidates) or (role.allow_glob_domains and _matches(domains.globs, name)):
+                return True
+        return False
 
     def allows_address(self, address: str) -> bool:
         """Whether the role allows an IP address."""
@@ -141,15 +140,22 @@ class NameRules:
         ]
 
 
-def check_key(role: Role, key: PublicKey) -> None:
+def check_key(role: Role, kind: KeyKind) -> None:
     """Refuse the key of a signing request if it has another type than the role's, or is smaller."""
-    kind = kind_of(key)
     if role.key_type not in ("any", kind.type):
         raise InvalidRequest(f"role requires keys of type {role.key_type}")
     if role.key_type != "any" and kind.bits < role.key_bits:
         raise InvalidRequest(f"role requires a minimum of a {role.key_bits}-bit key, but CSR's key is {kind.bits} bits")
     if kind.type == "rsa" and kind.bits < RSA_BITS[0]:
         raise InvalidRequest("RSA keys < 2048 bits are unsafe and not supported")
+
+
+def _parents(host: str) -> list[str]:
+    parents = []
+    while "." in host:
+        host = host.partition(".")[2]
+        parents.append(host)
+    return parents
 
 
 def _matches(patterns: Iterable[str], text: str) -> bool:

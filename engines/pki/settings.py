@@ -4,6 +4,7 @@ Each type declares the fields of a write, and is stored as it is, with the names
 """
 
 import re
+from operator import attrgetter
 from typing import Annotated, Final, TypeAlias
 
 from msgspec import Meta, Struct
@@ -39,6 +40,11 @@ class Locations(Struct):
     delta_crl_distribution_points: Annotated[_UrlList, Meta(description="URLs of the delta CRL.")] = []
     ocsp_servers: Annotated[_UrlList, Meta(description="URLs of the OCSP responder.")] = []
 
+    @property
+    def has_urls(self) -> bool:
+        """Whether any list has an entry."""
+        return any(_url_lists(self))
+
     def by_field(self) -> dict[str, list[str]]:
         """Return the lists that are not empty."""
         return {name: urls for name in Locations.__struct_fields__ if (urls := getattr(self, name))}
@@ -70,6 +76,9 @@ class Locations(Struct):
         for name, urls in example.by_field().items():
             for url in urls:
                 check_url(url, f"Authority Information Access (AIA) parameter {name}")
+
+
+_url_lists: Final = attrgetter(*Locations.__struct_fields__)
 
 
 class Urls(Locations):

@@ -8,17 +8,16 @@ from collections.abc import Sequence
 from ipaddress import ip_address
 from typing import Final, NamedTuple
 
-from cryptography import x509
 from msgspec import structs
 
 from conclave.core.contract import Context, MountContext
 from conclave.core.durations import NANOSECONDS
 from conclave.core.errors import InvalidRequest
 from conclave.engines.pki.acme.identifiers import Identifier, common_names
-from conclave.engines.pki.algorithms import supported
 from conclave.engines.pki.catalog import Issuer, catalog_of
 from conclave.engines.pki.drafts import Draft, new_draft
 from conclave.engines.pki.fields import CertificateFields
+from conclave.engines.pki.formats import SigningRequest
 from conclave.engines.pki.names import Names
 from conclave.engines.pki.roles import Role, find_role
 from conclave.engines.pki.rules import NameRules, check_key
@@ -71,19 +70,17 @@ def check_names(ctx: MountContext, terms: Terms, identifiers: Sequence[Identifie
     NameRules(ctx, terms.role).check(_names(identifiers), "the order")
 
 
-def draft(
-    ctx: MountContext, terms: Terms, identifiers: Sequence[Identifier], request: x509.CertificateSigningRequest
-) -> Draft:
+def draft(ctx: MountContext, terms: Terms, identifiers: Sequence[Identifier], request: SigningRequest) -> Draft:
     """Return the draft of a certificate, for a request that asks for exactly these identifiers."""
     role = terms.role if terms.keeps_usages else _for_servers(terms.role)
-    check_key(role, supported(request.public_key()))
+    check_key(role, request.kind)
     rules, names = NameRules(ctx, terms.role), _names(identifiers)
     # Most clients send no common name. If the role wants one, it is the first identifier that fits.
     candidates = [each.value for each in (*common_names(request), *(identifiers if role.require_cn else ()))]
     fitting = (name for name in candidates if len(name) <= COMMON_NAME_CHARACTERS_MAX and rules.allows_name(name))
     names.common_name = next(fitting, "")
     rules.check(names, "the order")
-    subject = names.subject(role)
+    subject = names.subject(role.fixed_subject)
     return new_draft(
         ctx, terms.issuer, role, subject, _validity(ctx, terms), role.fixed_extensions + names.alternatives(subject)
     )

@@ -10,9 +10,9 @@ from conclave.engines.pki.acme.exchange import Call, Responder
 from conclave.engines.pki.acme.identifiers import read_request
 from conclave.engines.pki.acme.problems import Problem, missing, reported_as
 from conclave.engines.pki.acme.records import ORDERS, SERIALS, Order, Status
-from conclave.engines.pki.algorithms import supported
 from conclave.engines.pki.catalog import catalog_of
-from conclave.engines.pki.formats import PARSING_ERRORS, expiry_of, serial_text, written
+from conclave.engines.pki.drafts import Issued
+from conclave.engines.pki.formats import PARSING_ERRORS, serial_text, written
 from conclave.engines.pki.inventory import REVOCATIONS, find_certificate
 
 
@@ -30,21 +30,20 @@ async def finalize(call: Call, order_id: str) -> Responder:
     identifiers = _with_status(call, order_id, Status.READY).identifiers
     request = read_request(jws.decode(call.message.read(_Finalization).csr, "csr"), identifiers)
     with reported_as("badCSR"):
-        key = supported(request.public_key())
-        if key == call.key.public().key:
+        if request.key == call.key.public().key:
             raise Problem("badCSR", "the certificate's key must differ from the account's key")
         draft = authority.draft(call.ctx, call.directory.terms, identifiers, request)
-        certificate = await call.ctx.in_thread(lambda: draft.sign(key))
+        certificate = await call.ctx.in_thread(lambda: draft.sign(request.key))
     return lambda later: _keep(later, order_id, certificate)
 
 
-def _keep(call: Call, order_id: str, certificate: x509.Certificate) -> Response:
+def _keep(call: Call, order_id: str, certificate: Issued) -> Response:
     ctx, terms = call.ctx, call.directory.terms
     order = _with_status(call, order_id, Status.READY)  # Another request may have finalized it in the meantime.
     with reported_as("malformed"):
-        leaves.keep(ctx, terms.issuer, terms.role, certificate)
-    order.serial, order.issuer_id = serial_text(certificate.serial_number), terms.issuer.id
-    order.certificate_expires_seconds = expiry_of(certificate)
+        leaves.keep(ctx, catalog_of(ctx.storage), terms.issuer, terms.role, certificate)
+    order.serial, order.issuer_id = serial_text(certificate.serial), terms.issuer.id
+    order.certificate_expires_seconds = certificate.not_after
     order.save(ctx.storage)
     ctx.storage.put(SERIALS + order.serial, order.id.encode())
     limits.count(ctx.storage, call.account, open_names=-len(order.authorizations))

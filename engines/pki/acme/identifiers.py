@@ -13,7 +13,7 @@ from cryptography import x509
 from msgspec import Struct
 
 from conclave.engines.pki.acme.problems import Problem, reported_as
-from conclave.engines.pki.formats import PARSING_ERRORS, check_csr
+from conclave.engines.pki.formats import PARSING_ERRORS, SigningRequest, check_csr
 
 NAME_CHARACTERS_MAX: Final = 253
 _LABEL: Final = re.compile(r"(?!-)[a-z0-9-]{1,63}(?<!-)")
@@ -75,7 +75,7 @@ def _is_host_name(name: Identifier) -> bool:
     return is_short and all(map(_LABEL.fullmatch, labels)) and not _NUMBER.fullmatch(labels[-1])
 
 
-def read_request(der: bytes, ordered: Collection[Identifier]) -> x509.CertificateSigningRequest:
+def read_request(der: bytes, ordered: Collection[Identifier]) -> SigningRequest:
     """Parse a signing request, and check that it asks for exactly the ordered identifiers.
 
     Raises:
@@ -96,7 +96,7 @@ def read_request(der: bytes, ordered: Collection[Identifier]) -> x509.Certificat
     return request
 
 
-def common_names(request: x509.CertificateSigningRequest) -> list[Identifier]:
+def common_names(request: SigningRequest) -> list[Identifier]:
     """Return the common names of a signing request."""
     return [of_text(str(each.value)) for each in request.subject.get_attributes_for_oid(x509.NameOID.COMMON_NAME)]
 

@@ -150,6 +150,18 @@ def test_urls_come_from_templates_unless_the_issuer_has_its_own(pki: Mount) -> N
     assert url() == "http://own.test"
 
 
+def test_changed_urls_apply_to_the_next_certificate(pki: Mount) -> None:
+    def urls_after(path: str, **fields: Any) -> list[str]:
+        pki.write(path, **fields)
+        return [each.full_name[0].value for each in value_of(parsed(pki.issue()), x509.CRLDistributionPoints) or ()]
+
+    template = {"crl_distribution_points": "{{cluster_aia_path}}/crl", "enable_templating": True}
+    assert urls_after("config/cluster", aia_path="http://a.test") == []
+    assert urls_after("config/urls", **template) == ["http://a.test/crl"]
+    assert urls_after("config/cluster", aia_path="http://b.test") == ["http://b.test/crl"]
+    assert urls_after("config/urls", crl_distribution_points=[]) == []
+
+
 def test_a_revoked_issuer_is_on_the_crl_of_its_parent_and_stays_revoked(pki: Mount) -> None:
     request = pki.write("intermediate/generate/internal", common_name="child", key_type="ec")["csr"]
     signed = pki.write("root/sign-intermediate", csr=request)

@@ -40,6 +40,24 @@ def test_a_certificate_comes_with_its_key_and_is_stored(pki: Mount, kind: str, b
     assert parsed(pki.read(f"cert/{issued['serial_number'].upper().replace(':', '-')}")) == parsed(issued)
 
 
+def test_a_certificate_has_the_same_text_when_it_is_read_later(pki: Mount) -> None:
+    for length in range(1, 61):  # last lines of many lengths
+        issued = pki.issue(alt_names="a" * length)
+
+        assert pki.read(f"cert/{issued['serial_number']}")["certificate"] == issued["certificate"]
+
+
+def test_a_changed_role_applies_to_the_next_subject(pki: Mount) -> None:
+    pki.patch("roles/any", organization="Old", allowed_user_ids="*", allowed_serial_numbers="*")
+    first = pki.issue(common_name="a", serial_number="7", user_ids="x,y")
+    second = pki.issue(common_name="b")
+    pki.patch("roles/any", organization=["New", "", "New"], country="DE")
+
+    subjects = [parsed(each).subject.rfc4514_string() for each in (first, second, pki.issue(common_name="c"))]
+
+    assert subjects == ["UID=y,UID=x,2.5.4.5=7,CN=a,O=Old", "CN=b,O=Old", "CN=c,O=New,C=DE"]
+
+
 def test_der_and_bundles(pki: Mount) -> None:
     der, bundle = pki.issue(format="der"), pki.issue(format="pem_bundle", private_key_format="pkcs8")
 
@@ -173,6 +191,9 @@ def test_templates_allow_the_names_of_the_client_but_no_globs_in_them(pki: Mount
         lambda text: text.replace("\n", "\\n"),
         lambda text: "Subject: a\n  " + text.replace("\n", " "),
         lambda text: text.replace("CERTIFICATE", "NEW CERTIFICATE"),
+        lambda text: text.replace("-\n", "-\n  ", 1),
+        lambda text: text + csr("CN=b"),
+        str.rstrip,
     ],
 )
 def test_a_pasted_request_is_signed(pki: Mount, paste: Callable[[str], str]) -> None:

@@ -37,8 +37,8 @@ class Grant(Struct, frozen=True):
     principals: Sequence[str]
     valid_after: int
     valid_before: int
-    critical_options: Mapping[str, str]
-    extensions: Mapping[str, str]
+    critical_options: bytes  # from `encode_options`
+    extensions: bytes  # likewise
 
 
 class Signer:
@@ -49,8 +49,9 @@ class Signer:
     """
 
     def __init__(self, private: PrivateKey) -> None:
-        self._public = parse_public(public_line(private))
-        self._algorithms = _algorithms(private, self._public.kind.name)
+        public = parse_public(public_line(private))
+        self._last_fields = _string(b"") + _string(public.blob)  # the first one is reserved
+        self._algorithms = _algorithms(private, public.kind.name)
         self.is_slow = isinstance(private, rsa.RSAPrivateKey)
 
     def certify(self, key: PublicKey, grant: Grant, *, key_id: str, serial: int, nonce: bytes, algorithm: str) -> str:
@@ -71,10 +72,9 @@ class Signer:
             _string(key_id.encode()),
             _string(b"".join([_string(principal.encode()) for principal in grant.principals])),
             struct.pack(">QQ", grant.valid_after, grant.valid_before),
-            _options(grant.critical_options),
-            _options(grant.extensions),
-            _string(b""),  # reserved
-            _string(self._public.blob),
+            grant.critical_options,
+            grant.extensions,
+            self._last_fields,
         )
         content = b"".join(fields)
         signature = _string(algorithm.encode()) + _string(sign(content))
@@ -107,7 +107,7 @@ def _mpint(number: int) -> bytes:
     return _string(number.to_bytes(number.bit_length() // 8 + 1))
 
 
-def _options(options: Mapping[str, str]) -> bytes:
+def encode_options(options: Mapping[str, str]) -> bytes:
     """Encode options in the order of their names; a value is a string within a string, unless it is empty."""
     pairs = [
         _string(name.encode()) + _string(_string(value.encode()) if value else b"")

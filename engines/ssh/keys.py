@@ -60,7 +60,8 @@ def parse_public(text: str) -> PublicKey:
     Raises:
         InvalidRequest: it is not a supported public key.
     """
-    encoded = next((word for word in clean_value(text).split(maxsplit=2)[:2] if word.startswith("AAAA")), "")
+    words = [word for word in clean_value(text).split(maxsplit=2)[:2] if word.startswith("AAAA")]
+    encoded = words[0] if words else ""
     try:
         blob = binascii.a2b_base64(encoded, strict_mode=True)
         kind = KINDS[blob[4 : 4 + int.from_bytes(blob[:4])].decode()]

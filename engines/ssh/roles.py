@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncIterator
+from functools import cached_property
 from typing import Annotated, Any, Final
 
 import msgspec
@@ -13,7 +14,7 @@ from conclave.core.contract import Context, Engine, Later, Response, operation
 from conclave.core.durations import Seconds
 from conclave.core.errors import InvalidRequest, NotFound
 from conclave.core.listing import Page, list_names
-from conclave.engines.ssh.certificates import RSA_HASHES
+from conclave.engines.ssh.certificates import RSA_HASHES, encode_options
 from conclave.engines.ssh.issuers import DEFAULT
 from conclave.text import clean_value
 
@@ -66,8 +67,33 @@ class WriteRole(Struct, frozen=True):
     allow_wildcards_in_identity_templates: Annotated[bool, Meta(description="Let a template yield a *.")] = False
 
 
-class Role(WriteRole, frozen=True, array_like=True):
+class Role(WriteRole, frozen=True, array_like=True, dict=True):
     """A stored role. New fields of `WriteRole` go last, with defaults."""
+
+    @cached_property
+    def users(self) -> frozenset[str]:
+        """The entries of `allowed_users`."""
+        return frozenset(entries(self.allowed_users))
+
+    @cached_property
+    def domains(self) -> frozenset[str]:
+        """The entries of `allowed_domains`."""
+        return frozenset(entries(self.allowed_domains))
+
+    @cached_property
+    def default_users(self) -> list[str]:
+        """The entries of `default_user`."""
+        return entries(self.default_user)
+
+    @cached_property
+    def encoded_critical_options(self) -> bytes:
+        """Its default critical options, as a certificate contains them."""
+        return encode_options(self.default_critical_options)
+
+    @cached_property
+    def encoded_extensions(self) -> bytes:
+        """Its default extensions, likewise; templates are not filled."""
+        return encode_options(self.default_extensions)
 
 
 class WriteZeroAddress(Struct, frozen=True):
@@ -82,7 +108,7 @@ class ZeroAddress(WriteZeroAddress, frozen=True, array_like=True):
 
 def entries(text: str) -> list[str]:
     """Return the entries of a list with commas."""
-    return [entry for entry in map(clean_value, text.split(",")) if entry]
+    return [entry for entry in map(clean_value, text.split(",")) if entry] if text else []
 
 
 def find_role(ctx: Context, name: str) -> Role | None:

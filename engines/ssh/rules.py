@@ -14,7 +14,7 @@ from msgspec import Meta, Struct
 from conclave.core.contract import Context, MountContext
 from conclave.core.durations import NANOSECONDS, Seconds
 from conclave.core.errors import InvalidRequest
-from conclave.engines.ssh.certificates import Grant
+from conclave.engines.ssh.certificates import Grant, encode_options
 from conclave.engines.ssh.keys import KeyKind, PublicKey
 from conclave.engines.ssh.roles import Role, entries
 
@@ -95,10 +95,10 @@ def _principals(ctx: MountContext, role: Role, requested: str, *, is_host: bool)
         raise InvalidRequest("role is not configured to allow any principals")
     if len(names) > PRINCIPALS_MAX:
         raise InvalidRequest(f"a certificate has at most {PRINCIPALS_MAX} principals")
-    allowed = set(entries(listed))
+    allowed = role.domains if is_host else role.users
     if role.allowed_domains_template if is_host else role.allowed_users_template:
         filled = [_filled(ctx, role, entry) for entry in allowed]
-        allowed = {name for text in filled for name in text.split(",") if name}
+        allowed = frozenset(name for text in filled for name in text.split(",") if name)
         listed = ",".join(filled)
     for name in names:
         if len(name) > PRINCIPAL_CHARACTERS_MAX or not name.isprintable():
@@ -110,8 +110,8 @@ def _principals(ctx: MountContext, role: Role, requested: str, *, is_host: bool)
 
 def _default_users(ctx: MountContext, role: Role) -> list[str]:
     if not (role.default_user_template and role.default_user):
-        return entries(role.default_user)
-    names = [name for entry in entries(role.default_user) for name in _filled(ctx, role, entry).split(",") if name]
+        return role.default_users
+    names = [name for entry in role.default_users for name in _filled(ctx, role, entry).split(",") if name]
     if not names:
         raise InvalidRequest(f"template '{role.default_user}' could not be rendered: it has no value for this token")
     return names
@@ -124,7 +124,7 @@ def _filled(ctx: MountContext, role: Role, entry: str) -> str:
     return (ctx.fill_identity(entry, forbidden) or "").replace(", ", ",")
 
 
-def _is_allowed_host(role: Role, domains: set[str], name: str) -> bool:
+def _is_allowed_host(role: Role, domains: frozenset[str], name: str) -> bool:
     if role.allow_bare_domains and name in domains:
         return True
     parents = (name[at + 1 :] for at, character in enumerate(name) if character == ".")
@@ -138,19 +138,19 @@ def _ttl_seconds(ctx: Context, role: Role, requested: int) -> int:
     return requested or min(role.ttl or ctx.mount.default_lease_ttl_seconds, longest)
 
 
-def _critical_options(role: Role, requested: Mapping[str, str]) -> Mapping[str, str]:
+def _critical_options(role: Role, requested: Mapping[str, str]) -> bytes:
     if requested and role.allowed_critical_options and (refused := _unlisted(requested, role.allowed_critical_options)):
         raise InvalidRequest(f"critical options not on allowed list: {refused}")
-    return requested or role.default_critical_options
+    return encode_options(requested) if requested else role.encoded_critical_options
 
 
-def _extensions(ctx: MountContext, role: Role, requested: Mapping[str, str]) -> Mapping[str, str]:
+def _extensions(ctx: MountContext, role: Role, requested: Mapping[str, str]) -> bytes:
     if requested:
         if role.allowed_extensions != "*" and (refused := _unlisted(requested, role.allowed_extensions)):
             raise InvalidRequest(f"extensions {refused} are not on allowed list")
-        return requested
+        return encode_options(requested)
     if not role.default_extensions_template:
-        return role.default_extensions
+        return role.encoded_extensions
     extensions = {}
     for name, template in role.default_extensions.items():
         value = ctx.fill_identity(template)
@@ -158,7 +158,7 @@ def _extensions(ctx: MountContext, role: Role, requested: Mapping[str, str]) -> 
             ctx.warn(f"The extension {name} was left out: its template has no value for this token.")
         else:
             extensions[name] = value
-    return extensions
+    return encode_options(extensions)
 
 
 def _unlisted(requested: Mapping[str, str], allowed: str) -> str:

@@ -55,6 +55,6 @@ def _decoded(text: str) -> bytes:
 def encode(data: bytes) -> str:
     """Return bytes as base64."""
     if len(data) <= PIECE_BYTES:
-        return base64.b64encode(data).decode()
+        return binascii.b2a_base64(data, newline=False).decode()
     starts = range(0, len(data), PIECE_BYTES)
     return b"".join([base64.b64encode(data[start : start + PIECE_BYTES]) for start in starts]).decode()

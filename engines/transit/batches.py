@@ -48,7 +48,7 @@ def parse_items(raw: Raw, kind: type[Item], required: Sequence[tuple[str, str]] 
     Raises:
         InvalidRequest: the batch is empty, too long or malformed.
     """
-    if not bytes(raw):
+    if not raw:
         return None
     try:
         items = msgspec.json.decode(raw, type=list[kind], strict=False)  # type: ignore[valid-type]  # an argument

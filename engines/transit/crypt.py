@@ -212,8 +212,7 @@ def _encrypted(ctx: Context, body: Encrypt, items: list[Item] | None, key: Key) 
             item_microseconds=each,
             failure_code=failure_code,
         )
-    item = Item(body.plaintext, MISSING, body.context, body.associated_data, body.key_version)
-    return batches.run_one(ctx, partial(_encrypt, ctx, key, body.padding_scheme, item), microseconds=each)
+    return batches.run_one(ctx, partial(_encrypt, ctx, key, "", body), microseconds=each)
 
 
 async def _encrypted_later(ctx: Context, body: Encrypt, items: list[Item] | None, new: Key) -> Response:
@@ -234,12 +233,12 @@ async def _encrypted_later(ctx: Context, body: Encrypt, items: list[Item] | None
     return answered if isinstance(answered, Response) else await answered
 
 
-def _encrypt(ctx: Context, key: Key, padding: str, item: Item) -> dict[str, Any]:
+def _encrypt(ctx: Context, key: Key, padding: str, item: Item | Encrypt) -> dict[str, Any]:
     plaintext = batches.decoded(item.plaintext)
     return _seal(ctx, key, plaintext, item, item.padding_scheme or padding)
 
 
-def _seal(ctx: Context, key: Key, plaintext: bytes, item: Item, padding: str) -> dict[str, Any]:
+def _seal(ctx: Context, key: Key, plaintext: bytes, item: Item | Encrypt, padding: str) -> dict[str, Any]:
     kind = key.kind
     if not kind.encrypts:
         raise InvalidRequest(f"message encryption not supported for key type {key.type}")
@@ -288,6 +287,6 @@ def _rewrap(ctx: Context, key: Key, body: Rewrap, item: Item) -> dict[str, Any]:
     return _seal(ctx, key, plaintext, item, item.encrypt_padding_scheme or body.encrypt_padding_scheme)
 
 
-def _refuse_associated(key: Key, item: Item) -> None:
+def _refuse_associated(key: Key, item: Item | Encrypt) -> None:
     if item.associated_data:
         raise InvalidRequest(f"'associated_data' provided for non-AEAD cipher suite {key.type}")

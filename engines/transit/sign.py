@@ -107,14 +107,14 @@ class SignOperations(Engine):
             raise InvalidRequest(f"key type {key.type} does not support signing")
         rules = _rules(ctx, key, body, algorithm)
         each = key.kind.private_microseconds
-        sign = partial(_sign, key, body.key_version, rules)
         if items is not None:
+            sign = partial(_sign, key, body.key_version, rules)
             return batches.run(ctx, items, sign, item_microseconds=each, on_error={"key_version": 0})
         try:
             key.for_making(body.key_version, "signing")
         except InvalidRequest as error:
             raise InvalidRequest(f"1 error occurred:\n\t* {error.messages[0]}\n\n") from None
-        return batches.run_one(ctx, lambda: sign(Item(input=body.input, context=body.context)), microseconds=each)
+        return batches.run_one(ctx, partial(_sign, key, body.key_version, rules, body), microseconds=each)
 
     @operation("verify/{name}", update=Verify, writes=False)
     @operation("verify/{name}/{algorithm}", update=Verify, writes=False)
@@ -249,7 +249,7 @@ def _salt_bytes(text: str) -> int:
     return int(digits)
 
 
-def _sign(key: Key, wanted: int, rules: SignatureRules, item: Item) -> dict[str, Any]:
+def _sign(key: Key, wanted: int, rules: SignatureRules, item: Item | Sign) -> dict[str, Any]:
     number = key.for_making(wanted, "signing")
     message = _message(item)
     private = key.private_key(number, batches.decoded(item.context))
@@ -282,7 +282,7 @@ def _check_signature(key: Key, rules: SignatureRules, item: Item) -> dict[str, A
     return {"valid": signatures.verifies(public, message, signature, rules)}
 
 
-def _message(item: Item) -> bytes:
+def _message(item: Item | Sign) -> bytes:
     if item.input == MISSING:
         raise InvalidRequest("missing input")
     return batches.decoded(item.input, _BAD_INPUT)

@@ -41,11 +41,11 @@ def sign(key: PrivateKey, message: bytes, rules: SignatureRules) -> bytes:
         InvalidRequest: the options are invalid for the key or the message.
     """
     try:
-        if isinstance(key, ed25519.Ed25519PrivateKey):
-            return key.sign(message)
         if isinstance(key, ec.EllipticCurvePrivateKey):
             signature = key.sign(message, _ecdsa(rules, message))
             return _to_jws(signature, key.curve) if rules.marshaling == "jws" else signature
+        if isinstance(key, ed25519.Ed25519PrivateKey):
+            return key.sign(message)
         if not isinstance(key, rsa.RSAPrivateKey):
             return key.sign_mu(message) if rules.hash_name == MU else key.sign(message)
         algorithm = utils.NoDigestInfo() if rules.hash_name == NO_HASH else _hash(rules)

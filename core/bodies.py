@@ -10,13 +10,14 @@ Source: RFC 8259; features measured on a real server.
 """
 
 from collections.abc import Callable, Mapping
+from functools import cache
 from typing import Any, Final, TypeVar, get_type_hints
 
 import msgspec
 from msgspec import Raw, Struct
 
 from conclave.core.base64_text import DATA_KIND
-from conclave.core.body_check import COUNTED_BYTES_MIN, DEPTH_MAX, ValueCount, no_json, no_object
+from conclave.core.body_check import COUNTED_BYTES_MIN, ValueCount, may_be_too_deep, no_json, no_object
 from conclave.core.contract import Operation, Request
 from conclave.core.durations import SECONDS_KIND, SIGNED_SECONDS_KIND, parse_seconds
 from conclave.core.errors import InvalidRequest, TooLarge
@@ -35,6 +36,8 @@ _RAW_OBJECT = msgspec.json.Decoder(dict[str, Raw])
 _sorted_encoder = msgspec.json.Encoder(order="sorted")
 
 _SPACE: Final = b" \t\r\n"
+_LESS, _GREATER, _AMPERSAND = b"<>&"  # Bytes are searched several times faster for a number than for other bytes.
+_WITH_BODY: Final = (Operation.CREATE, Operation.UPDATE, Operation.PATCH)
 
 
 # -- JSON --
@@ -117,7 +120,7 @@ def _merge(target: Any, patch: Any) -> Any:
 
 def escape_html(text: bytes) -> bytes:
     """Escape the characters in JSON text that Go escapes; they only occur in strings."""
-    if b"<" in text or b">" in text or b"&" in text:
+    if _LESS in text or _GREATER in text or _AMPERSAND in text:
         text = text.replace(b"<", b"\\u003c").replace(b">", b"\\u003e").replace(b"&", b"\\u0026")
     if not text.isascii() and b"\xe2\x80" in text:
         text = text.replace(b"\xe2\x80\xa8", b"\\u2028").replace(b"\xe2\x80\xa9", b"\\u2029")
@@ -128,7 +131,7 @@ def _decode(decoder: msgspec.json.Decoder[Any], text: bytes) -> Any:
     """Decode a text; None for white space or `null`, which some clients send instead of no body."""
     if text.strip(_SPACE) in (b"", b"null"):
         return None
-    if len(text) <= COUNTED_BYTES_MIN and text.count(b"[") + text.count(b"{") > DEPTH_MAX:
+    if len(text) <= COUNTED_BYTES_MIN and may_be_too_deep(text):
         ValueCount().take(text)  # larger ones were counted on arrival
     try:
         return decoder.decode(text)
@@ -141,6 +144,10 @@ def _decode(decoder: msgspec.json.Decoder[Any], text: bytes) -> Any:
 # -- fields --
 
 
+_UNCONSTRAINED: Final = msgspec.inspect.multi_type_info([Raw, int, list[str], dict[str, str]])
+"""Types whose converters return only valid values."""
+
+
 class _Field(Struct, frozen=True):
     """One field of a declared Struct."""
 
@@ -149,11 +156,9 @@ class _Field(Struct, frozen=True):
     type: Any
     convert: Callable[[Any], Any]  # from plain JSON values, or the text of a query
     is_raw: bool
+    needs_check: bool  # whether a converted value can still violate the type
     is_required: bool
     exact_type: Any  # values of exactly this type need no conversion; None if there is no such type
-
-
-_fields: dict[type[Struct], dict[str, _Field]] = {}
 
 
 def decode_fields(struct_type: type[S], request: Request) -> tuple[S, list[str]]:
@@ -166,10 +171,9 @@ def decode_fields(struct_type: type[S], request: Request) -> tuple[S, list[str]]
         TooLarge: the body is longer than any valid one for this operation.
     """
     refuse_long(request.body, struct_type)
-    given: Mapping[str, Any]
-    is_body = request.operation in (Operation.CREATE, Operation.UPDATE, Operation.PATCH)
-    given = (_decode(_RAW_OBJECT, request.body) or {}) if is_body else request.query
-    return _fill(struct_type, given, is_json=is_body)
+    if request.operation not in _WITH_BODY:
+        return _fill(struct_type, request.query, is_json=False)
+    return _fill(struct_type, _decode(_RAW_OBJECT, request.body) or {}, is_json=True)
 
 
 def refuse_long(body: bytes, struct_type: type[Struct]) -> None:
@@ -198,9 +202,7 @@ def convert_fields(struct_type: type[S], given: Mapping[str, Any]) -> S:
 
 
 def _fill(struct_type: type[S], given: Mapping[str, Any], *, is_json: bool) -> tuple[S, list[str]]:
-    declared = _fields.get(struct_type)
-    if declared is None:
-        declared = _fields[struct_type] = _describe(struct_type)
+    declared, required = _describe(struct_type)
     values: dict[str, Any] = {}
     unknown: list[str] = []
     for name, value in given.items():
@@ -211,8 +213,8 @@ def _fill(struct_type: type[S], given: Mapping[str, Any], *, is_json: bool) -> t
         plain = _plain(field, value) if is_json and not field.is_raw else value
         if plain is not None:
             values[field.attribute] = _convert(field, plain)
-    for field in declared.values():
-        if field.is_required and field.attribute not in values:
+    for field in required:
+        if field.attribute not in values:
             raise InvalidRequest(f"missing required parameter {field.name!r}")
     return struct_type(**values), sorted(unknown)
 
@@ -229,13 +231,15 @@ def _convert(field: _Field, value: Any) -> Any:
         return value
     try:
         converted = field.convert(value)
-        return converted if field.is_raw else msgspec.convert(converted, field.type)
+        return msgspec.convert(converted, field.type) if field.needs_check else converted
     except (ValueError, TypeError) as error:  # msgspec's ValidationError is a ValueError
         problem = f'error converting input for field "{field.name}": {error}'
         raise InvalidRequest(f"Field validation failed: {problem}") from None
 
 
-def _describe(struct_type: type[Struct]) -> dict[str, _Field]:
+@cache
+def _describe(struct_type: type[Struct]) -> tuple[dict[str, _Field], list[_Field]]:
+    """Return all fields by their names, and the required ones."""
     hints = get_type_hints(struct_type, include_extras=True)
     described = {}
     for field in msgspec.structs.fields(struct_type):
@@ -247,10 +251,11 @@ def _describe(struct_type: type[Struct]) -> dict[str, _Field]:
             hint,
             _converter(kind),
             isinstance(_bare(kind), msgspec.inspect.RawType),
+            _bare(kind) not in _UNCONSTRAINED,
             field.required,
             _exact_type(kind),
         )
-    return described
+    return described, [field for field in described.values() if field.is_required]
 
 
 def _bare(kind: msgspec.inspect.Type) -> msgspec.inspect.Type:

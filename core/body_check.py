@@ -91,7 +91,7 @@ def check_body(body: bytes, *, is_counted: bool = False) -> bytes:
     text = body.removeprefix(_BYTE_ORDER_MARK)
     if not text:
         return b""
-    if not is_counted and (len(text) > COUNTED_BYTES_MIN or text.count(b"[") + text.count(b"{") > DEPTH_MAX):
+    if not is_counted and (len(text) > COUNTED_BYTES_MIN or may_be_too_deep(text)):
         ValueCount().take(text)
     try:
         value = _SYNTAX.decode(text)
@@ -109,6 +109,11 @@ def check_body(body: bytes, *, is_counted: bool = False) -> bytes:
     if text[:1] != b"{":
         raise no_object(text)
     return text
+
+
+def may_be_too_deep(text: bytes) -> bool:
+    """Whether a text has more opening brackets than `DEPTH_MAX`."""
+    return len(text) > DEPTH_MAX and len(text) - len(text.replace(b"[", b"").replace(b"{", b"")) > DEPTH_MAX
 
 
 def too_deep() -> InvalidRequest:

@@ -80,7 +80,11 @@ def root_lifetime(said: TokenParameters, mount: MountInfo, *, now_ns: int, has_m
 
 def least(*seconds: int) -> int:
     """Return the smallest number, ignoring 0; 0 if there is no other."""
-    return min(filter(None, seconds), default=0)
+    smallest = 0
+    for each in seconds:  # faster than `min` with a filter
+        if each and (each < smallest or not smallest):
+            smallest = each
+    return smallest
 
 
 def _capped(name: str, wanted: int, longest: int) -> str:

@@ -85,6 +85,9 @@ class Header(Struct, frozen=True):
     crit: Any = None
 
 
+_HEADER: Final = msgspec.json.Decoder(Header)
+
+
 class SignedToken(Struct, frozen=True):
     """A parsed token. Do not trust its claims before `verified_claims` has returned them."""
 
@@ -120,7 +123,7 @@ def read_token(text: str) -> SignedToken:
         raise BadToken(_MALFORMED)
     head, payload, signature = map(_unpacked, parts)
     try:
-        header = msgspec.json.decode(head, type=Header)
+        header = _HEADER.decode(head)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
         raise BadToken("the header of the token is invalid") from None
     if header.crit is not None:

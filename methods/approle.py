@@ -575,7 +575,7 @@ def _secret(ctx: Context, role: Role, text: str) -> tuple[str, SecretId | None]:
     hashed = ""
     for spelling in _spellings(text):
         hashed = _hash(spelling, role.key)
-        secret = ctx.storage.get(_secret_place(role, hashed), SecretId)
+        secret = ctx.storage.recall(_secret_place(role, hashed), SecretId)
         if secret is not None:
             return hashed, secret
     return hashed, None

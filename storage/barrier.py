@@ -41,6 +41,7 @@ DERIVED_CACHED_MAX: Final = 8_192
 """How many decoded records are cached; when the cache is full, it is emptied."""
 DERIVED_BYTES_CACHED_MAX: Final = 32 * 1024 * 1024
 """The most bytes of sealed records whose decoded form is cached. Decoded, they take several times that much memory."""
+NO_RECORD_PATH: Final = "a record's path must not be empty nor end in a slash"
 _PERSON_CHILD: Final = b"conclave.child"
 _PERSON_DIRECTORY: Final = b"conclave.dir"
 _PERSON_ROW: Final = b"conclave.row"
@@ -62,6 +63,7 @@ class Barrier:
         self._descend = lru_cache(DIRECTORIES_CACHED_MAX)(partial(_descend, keyring.name_key))
         self._marker_key = lru_cache(MARKERS_CACHED_MAX)(partial(_location, keyring.name_key))
         self._recalled = lru_cache(LOCATIONS_CACHED_MAX)(partial(_record_location, keyring.name_key))
+        self._child_hash = blake2b(digest_size=ID_BYTES, key=keyring.name_key, person=_PERSON_CHILD)
         self._names: dict[bytes, str] = {}
         self._derived: dict[bytes, tuple[bytes, object]] = {}
         self._derived_bytes = 0
@@ -71,9 +73,9 @@ class Barrier:
         self.keyring = keyring
         self.encryption_count = encryption_count
         self._name_key = keyring.name_key
-        self._ciphers = {key_term: AESGCM(data_key.key) for key_term, data_key in keyring.terms.items()}
-        self._active = self._ciphers[keyring.active]
-        self._prefix = bytes([RECORD_VERSION]) + keyring.active.to_bytes(4, "big")
+        self._ciphers = {_prefix_of(key_term): AESGCM(data_key.key) for key_term, data_key in keyring.terms.items()}
+        self._prefix = _prefix_of(keyring.active)
+        self._active = self._ciphers[self._prefix]
 
     def replace_keyring(self, keyring: Keyring) -> None:
         """Use a rotated keyring; the count of encryptions restarts if the active term is new."""
@@ -109,7 +111,7 @@ class Barrier:
         """
         if len(record) < RECORD_OVERHEAD_BYTES or record[0] != RECORD_VERSION:
             raise Corrupt("a record is cut short or of an unknown version")
-        cipher = self._ciphers.get(int.from_bytes(record[1:5], "big"))
+        cipher = self._ciphers.get(record[:5])
         if cipher is None:
             raise Corrupt("a record is sealed under a key term that the keyring lacks")
         try:
@@ -119,7 +121,9 @@ class Barrier:
 
     def child_key(self, directory_id: bytes, name: bytes) -> bytes:
         """Return the storage key of a directory's child: the directory's id and a keyed hash of the name; 32 bytes."""
-        return directory_id + _hash(self._name_key, directory_id, name, _PERSON_CHILD)
+        hashed = self._child_hash.copy()  # faster than a new one
+        hashed.update(directory_id + name)
+        return directory_id + hashed.digest()
 
     def directory_id(self, parent_id: bytes, name: bytes) -> bytes:
         """Return the 16-byte id of a sub-directory, derived from its parent's id and its name (which ends in "/")."""
@@ -185,6 +189,10 @@ class Barrier:
         return table_id + time_ns.to_bytes(8, "big") + _hash(self._name_key, table_id, ident, _PERSON_ROW)
 
 
+def _prefix_of(key_term: int) -> bytes:
+    return bytes([RECORD_VERSION]) + key_term.to_bytes(4, "big")
+
+
 def _descend(name_key: bytes, directory_id: bytes, path: str) -> bytes:
     for name in path.encode().split(b"/")[:-1]:
         directory_id = _hash(name_key, directory_id, name + b"/", _PERSON_DIRECTORY)
@@ -198,18 +206,9 @@ def _location(name_key: bytes, directory_id: bytes, path: str) -> bytes:
 
 
 def _record_location(name_key: bytes, directory_id: bytes, path: str) -> bytes:
-    return _location(name_key, directory_id, checked_path(path))
-
-
-def checked_path(path: str) -> str:
-    """Return the path of a record.
-
-    Raises:
-        ValueError: it is empty or ends in a slash.
-    """
     if not path or path.endswith("/"):
-        raise ValueError("a record's path must not be empty nor end in a slash")
-    return path
+        raise ValueError(NO_RECORD_PATH)
+    return _location(name_key, directory_id, path)
 
 
 def _hash(name_key: bytes, parent_id: bytes, name: bytes, person: bytes) -> bytes:

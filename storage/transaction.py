@@ -5,7 +5,6 @@ saw is committed once `overlay.last_proposed_index`, as of its end, has been app
 on the event loop, so its view cannot change.
 """
 
-from collections import defaultdict
 from collections.abc import Set as AbstractSet
 from typing import Final
 
@@ -30,7 +29,7 @@ class Transaction:
         self._overlay = overlay
         self.is_writable = uncommitted
         self._swapped_at = overlay.swapped_at
-        self._changes: defaultdict[bytes, dict[bytes, bytes | None]] = defaultdict(dict)  # by prefix; None: deleted
+        self._changes: dict[bytes, dict[bytes, bytes | None]] = {}  # by prefix; None: deleted
         self._last_put = b""
 
     @property
@@ -111,4 +110,4 @@ class Transaction:
     def _set(self, key: bytes, value: bytes | None) -> None:
         if not self.is_writable:
             raise NotWritable("a read-only transaction was asked to change something")
-        self._changes[key[:PREFIX_BYTES]][key] = value
+        self._changes.setdefault(key[:PREFIX_BYTES], {})[key] = value

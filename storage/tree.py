@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from time import perf_counter
 from typing import Final, Protocol, TypeAlias, TypeVar
 
-from conclave.storage.barrier import Barrier, checked_path
+from conclave.storage.barrier import NO_RECORD_PATH, Barrier
 from conclave.storage.errors import Corrupt, LimitExceeded
 from conclave.storage.timings import TIMED_MASK
 
@@ -56,15 +56,15 @@ class View(Protocol):
 class Directory:
     """One directory with everything below it. Paths are relative to it, without a leading slash."""
 
-    __slots__ = ("_barrier", "_read_location", "_read_path", "_view", "id")
+    __slots__ = ("_barrier", "_last_location", "_last_path", "_view", "id")
 
     def __init__(self, view: View, barrier: Barrier, directory_id: bytes) -> None:
         """Open the directory with this id (16 bytes); it may be empty."""
         assert len(directory_id) == 16, "a directory's id has 16 bytes"
         self._view = view
         self._barrier = barrier
-        self._read_path: str | None = None  # the path of the last read: often the next write is to the same record
-        self._read_location = (b"", b"")
+        self._last_path: str | None = None  # A write often follows a read of the same record.
+        self._last_location = (b"", b"")
         self.id = directory_id
 
     def directory(self, path: str) -> "Directory":
@@ -81,7 +81,7 @@ class Directory:
         timing = self._barrier.timings.get
         timing.count += 1
         began = perf_counter() if timing.count & TIMED_MASK == 1 else 0.0
-        key, name = self._look_for(path)
+        key, name = self._locate(path)
         sealed = self._view.get(key)
         value = None if sealed is None else self._open(key, sealed, name)
         if began:
@@ -95,7 +95,7 @@ class Directory:
 
         Args:
             path: as for `get`.
-            derive: a pure function, always the same one for a path. Its result must not be modified.
+            derive: a pure function, always the same one for a path. All callers share its result.
 
         Raises:
             Corrupt, ValueError: as `get`.
@@ -116,7 +116,7 @@ class Directory:
         Raises:
             ValueError: the path is empty.
         """
-        key, _ = self._locate_any(path) if path.endswith("/") else self._look_for(path)
+        key, _ = self._locate_marker(path) if path.endswith("/") else self._locate(path)
         return self._view.get(key) is not None
 
     def put(self, path: str, value: bytes) -> None:
@@ -133,11 +133,9 @@ class Directory:
         began = perf_counter() if timing.count & TIMED_MASK == 1 else 0.0
         key, name = self._locate(path)
         self._view.put(key, self._seal(key, name, value))
-        for directory_path in _ancestors(path):
-            if self._view.get(self._barrier.marker_key(self.id, directory_path)) is not None:
-                break  # and so are all above it
-            marker, name = self._locate_any(directory_path)
-            self._view.put(marker, self._seal(marker, name, b""))
+        parent = path[: path.rfind("/") + 1]
+        if parent and self._view.get(self._barrier.marker_key(self.id, parent)) is None:
+            self._mark(parent)
         if began:
             timing.took(perf_counter() - began)
 
@@ -234,6 +232,14 @@ class Directory:
         name_at = self._barrier.name_at
         return [name_at(key) or self._read_name(key) for key in keys]
 
+    def _mark(self, path: str) -> None:
+        """Add the missing markers of a directory and of those above it."""
+        for directory_path in _ancestors(path):
+            marker, name = self._locate_marker(directory_path)
+            if self._view.get(marker) is not None:
+                return  # and so are all above it
+            self._view.put(marker, self._seal(marker, name, b""))
+
     def _unmark_empty(self, path: str) -> None:
         """Remove the markers of empty directories on the way to `path`, from the deepest up."""
         for directory_path in _ancestors(path):
@@ -241,16 +247,19 @@ class Directory:
                 return
             self._view.delete(self._barrier.marker_key(self.id, directory_path))
 
-    def _look_for(self, path: str) -> tuple[bytes, bytes]:
-        self._read_location = self._locate(path)
-        self._read_path = path
-        return self._read_location
-
     def _locate(self, path: str) -> tuple[bytes, bytes]:
-        return self._read_location if path == self._read_path else self._locate_any(checked_path(path))
+        """Return storage key and name of a record ("a/b")."""
+        if path != self._last_path:
+            parent, slash, last = path.rpartition("/")
+            if not last:
+                raise ValueError(NO_RECORD_PATH)
+            parent_id = self._barrier.descend(self.id, parent + slash) if slash else self.id
+            name = last.encode()
+            self._last_path, self._last_location = path, (self._barrier.child_key(parent_id, name), name)
+        return self._last_location
 
-    def _locate_any(self, path: str) -> tuple[bytes, bytes]:
-        """Return storage key and name of a record ("a/b") or of a directory's marker ("a/b/")."""
+    def _locate_marker(self, path: str) -> tuple[bytes, bytes]:
+        """Return storage key and name of a directory's marker ("a/b/")."""
         cut = path.rfind("/", 0, len(path) - 1) + 1
         name = path[cut:].encode()
         return self._barrier.child_key(self._barrier.descend(self.id, path[:cut]), name), name

@@ -340,8 +340,9 @@ def _login(ctx: Context, config: Config, name: str, role: Role, claims: Claims) 
     check_bound(role.bound_claims, claims, are_globs=role.has_globs)
 
     def confirm(storage: Storage) -> None:  # Any login may wait: for the provider, or for a second factor.
-        check_unchanged(storage, "config", config)
-        check_unchanged(storage, role_path(name), role)
+        if storage is not ctx.storage:  # otherwise, this is the transaction that has read both
+            check_unchanged(storage, "config", config)
+            check_unchanged(storage, role_path(name), role)
 
     return Login(user, user, role.parameters, metadata, confirm=confirm, groups=groups, role=name)
 

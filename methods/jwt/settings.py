@@ -3,6 +3,7 @@
 A write replaces the whole configuration, as in Vault.
 """
 
+from functools import cached_property
 from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
@@ -16,7 +17,7 @@ from conclave.methods.jwt.provider import ProviderSettings
 _NO_SOURCE: Final = "exactly one of 'jwt_validation_pubkeys', 'jwks_url' or 'oidc_discovery_url' must be set"
 
 
-class Config(Struct, frozen=True, array_like=True):
+class Config(Struct, frozen=True, array_like=True, dict=True):
     """The configuration as it is stored. New fields come last, with defaults."""
 
     bound_issuer: str = ""
@@ -31,7 +32,7 @@ class Config(Struct, frozen=True, array_like=True):
     algorithms: list[str] = []
     state_key: bytes = b""  # encrypts the `state` of logins through a browser
 
-    @property
+    @cached_property
     def provider(self) -> ProviderSettings | None:
         """The settings of the provider; None with static keys."""
         if self.address:

@@ -42,6 +42,7 @@ _OTHER_VERSION: Final = re.compile(rb"[^ ]+ [^ ]+ HTTP/(?!1\.)[0-9](?:\.[0-9])?"
 _BLOCK: Final = re.compile(rb" HTTP/1\.[0-9]\r\n(?:" + FIELD + rb")*\r\n")
 _HOST: Final = re.compile(rb"[!$%&'()*+,.:;=\[\]_~0-9A-Za-z-]*")
 _LENGTH_DIGITS_MAX: Final = 18
+_LENGTH: Final = re.compile(rb"\r\n[Cc]ontent-[Ll]ength: ([1-9][0-9]{0,8})\r\n")
 
 _SINGULAR: Final = frozenset({b"content-length", b"host"})
 """Headers that must not be repeated, even with an equal value."""
@@ -65,13 +66,14 @@ class Headers(Struct, frozen=True):
 
     def all(self, name: bytes) -> list[bytes]:
         """Return every value of a header, in order; its name in lower case."""
-        return [value for each, value in self.fields() if each == name]
+        return [value for each, value in self.fields() if each == name] if name in self.values else []
 
     def texts(self, names: Iterable[str]) -> dict[str, list[str]]:
         """Return the values of those headers that are present, by their names in lower case."""
-        found = {name: self.all(name.encode()) for name in names}
         return {
-            name: [value.decode("utf-8", "replace") for value in values] for name, values in found.items() if values
+            name: [value.decode("utf-8", "replace") for value in self.all(name.encode())]
+            for name in names
+            if name.encode() in self.values
         }
 
 
@@ -109,7 +111,7 @@ def read_head(received: bytes, known: Headers | None = None) -> Head | Fault | N
     if known is not None and received.startswith(known.block, version_start):
         headers = known
     else:
-        read = _read_headers(received, version_start)
+        read = _with_other_length(received, version_start, known) or _read_headers(received, version_start)
         if not isinstance(read, Headers):
             return read
         headers = read
@@ -142,6 +144,22 @@ def _incomplete(received: bytes) -> Fault | None:
     if received.count(b"\n") != received.count(_END_OF_LINE):
         return Fault(400, "a line of the request ends in LF without CR")
     return None
+
+
+def _with_other_length(received: bytes, start: int, known: Headers | None) -> Headers | None:
+    """Return the headers if they differ from the previous ones only in the digits of a positive `Content-Length`."""
+    if known is None or known.body_bytes <= 0:
+        return None
+    old = _LENGTH.search(known.block)
+    new = None if old is None else _LENGTH.match(received, start + old.start())
+    if old is None or new is None:
+        return None
+    block = known.block.replace(old[0], new[0])
+    if start + len(block) > HEAD_BYTES_MAX or not received.startswith(block, start):
+        return None
+    return structs.replace(
+        known, block=block, values=known.values | {b"content-length": new[1]}, body_bytes=int(new[1])
+    )
 
 
 def _read_headers(received: bytes, start: int) -> Headers | Fault | None:

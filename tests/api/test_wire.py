@@ -221,3 +221,17 @@ def test_every_value_of_a_repeated_header_can_be_had() -> None:
     assert head.headers.values[b"x-a"] == b"1"
     assert head.headers.all(b"x-a") == [b"1", b"2"]
     assert head.headers.texts(["x-a", "x-b"]) == {"x-a": ["1", "2"]}
+
+
+@pytest.mark.parametrize("before", [b"0", b"5", b"05", b"123"])
+@pytest.mark.parametrize(
+    "length",
+    [b"0", b"7", b"07", b"4567", b"7x", b"", b"9" * 19, b"7\r\nContent-Length: 7", b"7\r\nTransfer-Encoding: chunked"],
+)
+def test_the_previous_length_does_not_change_how_a_head_is_read(before: bytes, length: bytes) -> None:
+    form = b"PUT /v1/a HTTP/1.1\r\nHost: a\r\nContent-Length: %b\r\nExpect: 100-continue\r\nX-Vault-Token: t\r\n\r\n"
+    previous, sent = read_head(form % before), form % length
+    assert isinstance(previous, Head)
+
+    for received in (sent, sent[:-1], sent.replace(b": t", b": u"), sent.replace(b": a", b": b")):
+        assert read_head(received, previous.headers) == read_head(received)

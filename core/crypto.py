@@ -8,6 +8,7 @@ import hmac
 import re
 import uuid
 from collections.abc import Callable
+from functools import cache
 from typing import Final
 
 import bcrypt
@@ -33,7 +34,7 @@ def new_base62(random: Random, length: int) -> str:
     """Return `length` characters of 0-9A-Za-z with equal probability: 5.95 bits per character."""
     characters = b""
     while len(characters) < length:  # with the spare bytes, once is nearly always enough
-        characters += random(length + SPARE_BYTES).translate(_DIGITS, delete=_UNFAIR)
+        characters += random(length + SPARE_BYTES).translate(_DIGITS, _UNFAIR)
     return characters[:length].decode()
 
 
@@ -46,7 +47,21 @@ def hash_text(text: str, purpose: str) -> str:
         text: the text to hash.
         purpose: at most 16 characters of ASCII; different purposes give unrelated names.
     """
-    return hashlib.blake2b(text.encode("utf-8", "surrogatepass"), digest_size=32, person=purpose.encode()).hexdigest()
+    hashed = _empty_hash(purpose, 32).copy()  # faster than a new one
+    hashed.update(text.encode("utf-8", "surrogatepass"))
+    return hashed.hexdigest()
+
+
+def hash_base62(text: str, purpose: str, length: int) -> str:
+    """Return a hash like `hash_text`, but in the form of `new_base62`, with at most 24 characters."""
+    hashed = _empty_hash(purpose, 64).copy()  # The chance of fewer than 24 usable bytes is below 2**-148.
+    hashed.update(text.encode("utf-8", "surrogatepass"))
+    return hashed.digest().translate(_DIGITS, _UNFAIR)[:length].decode()
+
+
+@cache
+def _empty_hash(purpose: str, digest_bytes: int) -> hashlib.blake2b:
+    return hashlib.blake2b(digest_size=digest_bytes, person=purpose.encode())
 
 
 def hmac_sha256(key: bytes, message: bytes) -> bytes:

@@ -16,7 +16,7 @@ import msgspec
 
 from conclave.core.crypto import hash_text
 from conclave.core.errors import InvalidRequest
-from conclave.core.groups import EXTERNAL, Group, is_id
+from conclave.core.groups import EXTERNAL, GENERATION, Group, is_id
 from conclave.core.records import Records
 from conclave.core.traits import Alias, check_name
 
@@ -74,6 +74,7 @@ class GroupAliases:
         self._storage.put(f"group_alias/{alias.id}", alias)
         self._storage.put(_key(alias.mount_accessor, alias.name), alias.id.encode())
         self._storage.put(f"group_alias_of/{group.id}", alias.id.encode())
+        self._changed()
         return alias
 
     def delete(self, alias: Alias) -> None:
@@ -81,6 +82,10 @@ class GroupAliases:
         self._storage.delete(f"group_alias/{alias.id}")
         self._storage.delete(_key(alias.mount_accessor, alias.name))
         self._storage.delete(f"group_alias_of/{alias.entity_id}")
+        self._changed()
+
+    def _changed(self) -> None:
+        self._storage.put(GENERATION, b"")  # Caches compare the sealed record, which differs after each write.
 
     def mount_removed(self, mount_accessor: str, limit: int) -> int:
         """Remove at most `limit` aliases of a removed auth mount; return their number."""

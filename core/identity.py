@@ -108,7 +108,8 @@ class Identities:
 
     def direct_group_ids(self, entity_id: str) -> list[str]:
         """Return the groups with an entity as a direct member."""
-        return self._storage.list(f"member/{entity_id}")
+        path = f"member/{entity_id}/"
+        return self._storage.list(path) if self._storage.exists(path) else []  # A listing costs more than a read.
 
     def groups_of(self, entity_id: str) -> list[GroupHead]:
         """Return all groups of an entity: its own, and their ancestors."""

@@ -4,7 +4,7 @@ A lease has a record under its id, for lookups and for listings by prefix, and a
 expired leases takes time proportional to their number. Renewing a lease moves its row. Lease-count quotas count
 these rows (`core/lease_quotas.py`).
 
-A service token with an expiry has the lease `<path of its creation>/h<name of its record>`. `core/revocation.py` handles
+A service token with an expiry has the lease `<path of its creation>/h<a hash>`. `core/revocation.py` handles
 expired leases; `core/secret_leases.py` creates and ends the leases of secrets, which engines must revoke.
 Each namespace has its own records, but all share the table. Below the root namespace, a row has the lease's role after its
 id, so that it can be counted and removed while the namespace is sealed.

@@ -7,21 +7,31 @@ Source: Vault's page "Tokens", "Token time-to-live, periodic tokens, and explici
 """
 
 from collections.abc import Callable
+from hashlib import blake2b
+from typing import Final, TypeAlias
 
-from msgspec import UNSET
+from msgspec import UNSET, msgpack
 
+from conclave.core.caches import bounded_put
 from conclave.core.cidrs import check_cidrs, contains
 from conclave.core.contract import Auth, Login, MountInfo, TokenParameters
 from conclave.core.errors import InvalidRequest, PermissionDenied
+from conclave.core.groups import GENERATION
 from conclave.core.identity import NOBODY, EntityRights, Identities
 from conclave.core.lifetimes import least, lifetime
 from conclave.core.mounts import table_path_of
 from conclave.core.policies import ROOT
 from conclave.core.privileged import RESPONSE_WRAPPING, policies_of
+from conclave.core.records import Records
 from conclave.core.revocation import register_token, tokens_of
 from conclave.core.services import AREA_IDENTITY, AREA_TOKENS, Services
 from conclave.core.tokens import BATCH, SERVICE, TokenRecord, with_default
 
+KNOWN_LOGINS_MAX: Final = 4096
+"""Limit of a namespace's logins whose entity is cached: about 1 MB."""
+
+_KnownLogins: TypeAlias = dict[bytes, tuple[str, EntityRights]]
+_encode = msgpack.Encoder().encode
 _TYPES = {"": SERVICE, "service": SERVICE, "default-service": SERVICE, "batch": BATCH, "default-batch": BATCH}
 _AS_THE_MOUNT_SAYS = ("", "default")
 
@@ -34,6 +44,8 @@ def complete_login(
     path: str,
     remote_address: str,
     rights_of: Callable[[str], EntityRights],
+    *,
+    is_upgraded: bool,
 ) -> tuple[Auth, list[str]]:
     """Create the token of a login; return its `auth` block and warnings.
 
@@ -45,6 +57,7 @@ def complete_login(
         path: of the request: "auth/userpass/login/bob".
         remote_address: where it came from.
         rights_of: returns the present state of an entity in this transaction.
+        is_upgraded: see `Context.is_upgraded`.
 
     Raises:
         InvalidRequest: such a token is not allowed.
@@ -77,6 +90,7 @@ def complete_login(
         evidence=login.evidence,
         entity_id=entity_id,
         bound_cidrs=_bound_cidrs(parameters, remote_address),
+        is_upgraded=is_upgraded,
     )
     register_token(services, record, login.role)
     return auth_of(record, text, lived.ttl_seconds, rights), list(lived.warnings)
@@ -107,18 +121,34 @@ def _longest(parameters: TokenParameters, mount: MountInfo) -> int:
 def entity_of(
     services: Services, mount_accessor: str, login: Login, rights_of: Callable[[str], EntityRights]
 ) -> tuple[str, EntityRights]:
-    """Return the entity of a login; a new one for an unknown name."""
+    """Return the entity of a login; a new one for an unknown name.
+
+    The result is cached until any identity changes, so a repeated login reads one record, whatever its groups.
+    """
     if not login.alias_name:
         return "", NOBODY
-    identities = Identities(services.area(AREA_IDENTITY), services.random, services.now_ns)
+    storage = services.area(AREA_IDENTITY)
     told = login.metadata if login.alias_metadata is None else dict(login.alias_metadata)
+    key = blake2b(_encode((mount_accessor, login.alias_name, told, login.groups)), digest_size=32).digest()
+    known = _known_logins(storage)
+    if key in known:
+        return known[key]
+    identities = Identities(storage, services.random, services.now_ns)
     entity = identities.logged_in(mount_accessor, login.alias_name, told)
     if login.groups is not None:
         identities.follow_groups(mount_accessor, entity.id, login.groups)
     rights = rights_of(entity.id)
     if not rights.is_good:
         raise PermissionDenied("permission denied")
+    if _known_logins(storage) is known:  # This login has changed nothing.
+        bounded_put(known, key, (entity.id, rights), KNOWN_LOGINS_MAX)
     return entity.id, rights
+
+
+def _known_logins(storage: Records) -> _KnownLogins:
+    """Return the cache of the identities' present generation; it is dropped with that record."""
+    known = storage.directory.derived(GENERATION, lambda _: _KnownLogins())
+    return {} if known is None else known
 
 
 def auth_of(record: TokenRecord, text: str, lease_seconds: int, rights: EntityRights = NOBODY) -> Auth:

@@ -87,10 +87,11 @@ def register_token(services: Services, record: TokenRecord, role: str = "") -> N
     """
     if record.is_batch:
         leases_of(services).quotas.check_room(record.path, role)
-    if not record.lease_id:
+    lease_id = record.lease_id
+    if not lease_id:
         return
     lease = LeaseRecord(
-        id=record.lease_id,
+        id=lease_id,
         kind=LeaseKind.TOKEN,
         issued_ns=record.created_ns,
         expires_ns=record.expires_ns,

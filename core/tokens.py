@@ -1,8 +1,10 @@
 """Tokens: creating, finding, renewing and ending them.
 
-A service token has a record. The token itself is never stored, only its hash, which is the name of the record. There are two
-indexes: accessor → name, and parent → children. A batch token has no record: its text is the sealed record.
+A service token has a record. The token itself is never stored, only its hash, which is the name of the record. An index leads
+from a parent to its children. A batch token has no record: its text is the sealed record.
 
+* The hash of a *long* token is also its accessor, which saves a record. Other tokens have a random accessor, and an index
+  from it to the name. Release 0.1.0 cannot find long tokens, so they are created only in an upgraded cluster.
 * A token is valid if its record exists, has not expired and has uses left, and its parent is valid, up to a token without a
   parent. So deleting one record ends a whole tree of tokens at once; `core/revocation.py` deletes the rest of the tree in
   limited steps.
@@ -27,7 +29,7 @@ import msgspec
 from msgspec import Struct
 
 from conclave.core.contract import Storage, TokenView
-from conclave.core.crypto import Random, hash_text, new_base62
+from conclave.core.crypto import Random, hash_base62, hash_text, new_base62
 from conclave.core.durations import NANOSECONDS
 from conclave.core.errors import InvalidRequest
 from conclave.core.namespace_storage import NamespaceRecords, namespace_id_of
@@ -44,6 +46,10 @@ RESERVED_PREFIXES: Final = ("hvs.", "hvb.", "hvr.", "s.", "b.", "r.")
 """Prefixes that a token chosen by a client must not have."""
 TEXT_CHARACTERS: Final = 24
 """Random characters of a token and of an accessor: 142 bits."""
+LONG_TEXT_CHARACTERS: Final = 28
+"""Random characters of a long token. Its length tells how to hash a token."""
+ACCESSOR_DIRECTORIES: Final = ("accessor", "")
+"""The directories with accessors among their names; see `is_listed_accessor`."""
 ANCESTORS_MAX: Final = 128
 """Limit of a chain of parents, because each lookup follows it."""
 TEXT_CHARACTERS_MAX: Final = 16_384
@@ -62,7 +68,7 @@ USES_SPENT: Final = -1
 class TokenRecord(Struct, array_like=True, frozen=True):
     """A stored token. New fields go last, with defaults."""
 
-    name: str  # hash of the token, 64 hex digits, and its suffix; empty for a batch token
+    name: str  # see `name_of`; empty for a batch token
     accessor: str
     policies: list[str]
     path: str  # of its creation: "auth/token/create"
@@ -100,7 +106,12 @@ class TokenRecord(Struct, array_like=True, frozen=True):
     @property
     def lease_id(self) -> str:
         """The lease of its expiry or revocation; empty if it has none."""
-        return f"{self.path}/h{self.name}" if (self.expires_ns or self.has_lease) and not self.is_batch else ""
+        if not (self.expires_ns or self.has_lease) or self.is_batch:
+            return ""
+        if self.name != self.accessor:
+            return f"{self.path}/h{self.name}"
+        # The right to list leases must not reveal accessors.
+        return qualified(f"{self.path}/h{hash_text(self.name, 'conclave-lease')}", self.namespace_id)
 
     @property
     def last_ttl_seconds(self) -> int:
@@ -217,10 +228,10 @@ class Tokens:
     def lookup_accessor(self, storage: Storage, accessor: str, now_ns: int) -> TokenRecord | None:
         """Return the record of the valid token with this accessor; None if there is none."""
         accessor = clean_value(accessor)
-        if not accessor or "/" in accessor:
+        if not _is_accessor(accessor):
             return None
         name = storage.get(f"accessor/{accessor}")
-        record = None if name is None else storage.get(name.decode(), TokenRecord)
+        record = storage.get(accessor if name is None else name.decode(), TokenRecord)
         return record if record is not None and is_good(storage, record, now_ns) else None
 
     def children(self, storage: Records, name: str, limit: int) -> Children:
@@ -264,6 +275,7 @@ class Tokens:
         text: str = "",
         max_ttl_seconds: int = 0,
         evidence: str = "",
+        is_upgraded: bool = False,
     ) -> tuple[str, TokenRecord]:
         """Create a token.
 
@@ -287,6 +299,7 @@ class Tokens:
             text: the token, if chosen by the client; empty for a random one.
             max_ttl_seconds: its maximum age with renewals; 0: the system's.
             evidence: confidential data of the auth method, for renewals.
+            is_upgraded: whether every member can find a long token.
 
         Returns:
             the token, which cannot be recovered later, and its record.
@@ -296,11 +309,10 @@ class Tokens:
         """
         is_batch = token_type == BATCH
         namespace_id = namespace_id_of(storage)
-        if not is_batch and not text:
-            text = SERVICE_PREFIX + qualified(new_base62(self._random, TEXT_CHARACTERS), namespace_id)
+        text, name, accessor = ("", "", "") if is_batch else self._new_ids(text, namespace_id, is_long=is_upgraded)
         record = TokenRecord(
-            name="" if is_batch else name_of(text),
-            accessor="" if is_batch else qualified(new_base62(self._random, TEXT_CHARACTERS), namespace_id),
+            name=name,
+            accessor=accessor,
             policies=list(policies),
             path=path,
             created_ns=now_ns,
@@ -333,13 +345,23 @@ class Tokens:
                     f"{TEXT_CHARACTERS_MAX}, so make a service token"
                 )
             return text, record
-        if storage.get(record.name) is not None:
+        if storage.exists(name):
             raise InvalidRequest("cannot create a token with a duplicate ID")
-        storage.put(record.name, record)
-        storage.put(f"accessor/{record.accessor}", record.name.encode())
+        storage.put(name, record)
+        if accessor != name:
+            storage.put(f"accessor/{accessor}", name.encode())
         if parent:
-            _home(storage, parent).put(f"child/{parent}/{record.name}", b"")
+            _home(storage, parent).put(f"child/{parent}/{name}", b"")
         return text, record
+
+    def _new_ids(self, chosen: str, namespace_id: str, *, is_long: bool) -> tuple[str, str, str]:
+        """Return the text, name and accessor of a new service token."""
+        length = LONG_TEXT_CHARACTERS if is_long else TEXT_CHARACTERS
+        text = chosen or SERVICE_PREFIX + qualified(new_base62(self._random, length), namespace_id)
+        name = name_of(text)
+        if _is_accessor(name):
+            return text, name, name
+        return text, name, qualified(new_base62(self._random, TEXT_CHARACTERS), namespace_id)
 
     # -- changing --
 
@@ -366,7 +388,8 @@ class Tokens:
     def remove(self, storage: Records, record: TokenRecord) -> None:
         """End a token and all its children: they become invalid at once, and are marked for deletion."""
         storage.delete(record.name)
-        storage.delete(f"accessor/{record.accessor}")
+        if record.accessor != record.name:
+            storage.delete(f"accessor/{record.accessor}")
         if record.parent:
             _home(storage, record.parent).delete(f"child/{record.parent}/{record.name}")
         if storage.directory.exists(f"child/{record.name}/"):
@@ -395,10 +418,24 @@ class Tokens:
 
 
 def name_of(text: str) -> str:
-    """Return the name of a token's record: a hash of the token, and the token's suffix."""
-    name = hash_text(text, "conclave-token")
+    """Return the name of a token's record: a hash of the token, and the token's suffix.
+
+    The hash of a long token has the form of an accessor; that of any other has 64 hex digits.
+    """
     namespace_id = namespace_id_in(text)
-    return f"{name}.{namespace_id}" if namespace_id else name
+    suffix = namespace_id and f".{namespace_id}"
+    if len(text) - len(suffix) == len(SERVICE_PREFIX) + LONG_TEXT_CHARACTERS and text.startswith(SERVICE_PREFIX):
+        return hash_base62(text, "conclave-token", TEXT_CHARACTERS) + suffix
+    return hash_text(text, "conclave-token") + suffix
+
+
+def is_listed_accessor(storage: Storage, name: str) -> bool:
+    """Whether a name in one of `ACCESSOR_DIRECTORIES` is an accessor, and not the remaining record of an ended token."""
+    return _is_accessor(name) and not storage.exists(f"ending/{name}")
+
+
+def _is_accessor(text: str) -> bool:
+    return len(text.partition(".")[0]) == TEXT_CHARACTERS and "/" not in text
 
 
 def _home(storage: Storage, parent: str) -> Storage:
@@ -442,10 +479,9 @@ def with_default(policies: Sequence[str], *, no_default: bool) -> list[str]:
 
 
 def _check_size(record: TokenRecord) -> None:
-    meta = record.meta or {}
-    length = (
-        len(record.display_name) + sum(map(len, record.policies)) + sum(map(len, meta)) + sum(map(len, meta.values()))
-    )
+    length = len(record.display_name) + len("".join(record.policies))
+    for name, value in (record.meta or {}).items():
+        length += len(name) + len(value)
     if length > RECORD_CHARACTERS_MAX:
         raise InvalidRequest(
             f"policies, metadata and display name of a token have at most {RECORD_CHARACTERS_MAX} characters together"

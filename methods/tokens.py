@@ -5,6 +5,7 @@ answers. Source: Vault's API page "Token auth method"; messages recorded from a 
 """
 
 import re
+from functools import partial
 from typing import Annotated, Any, Final, cast
 
 from msgspec import Meta, Struct
@@ -16,7 +17,7 @@ from conclave.core.errors import InvalidRequest, NotFound, PermissionDenied, uns
 from conclave.core.identity import Identities
 from conclave.core.idle_fields import idle
 from conclave.core.lifetimes import least, lifetime, root_lifetime
-from conclave.core.listing import Page, list_names
+from conclave.core.listing import Page, list_names, list_selected
 from conclave.core.logins import auth_of
 from conclave.core.policies import DEFAULT, ROOT, PolicyStore
 from conclave.core.privileged import RESPONSE_WRAPPING, VaultContext, rights_of
@@ -31,7 +32,17 @@ from conclave.core.revocation import (
 from conclave.core.services import AREA_IDENTITY, AREA_POLICIES, AREA_TOKENS
 from conclave.core.timestamps import rfc3339
 from conclave.core.token_roles import RoleFields, TokenRole, merged, role_warnings
-from conclave.core.tokens import BATCH, FIRST_ROOT_PATH, RESERVED_PREFIXES, SERVICE, TokenRecord, name_of, with_default
+from conclave.core.tokens import (
+    ACCESSOR_DIRECTORIES,
+    BATCH,
+    FIRST_ROOT_PATH,
+    RESERVED_PREFIXES,
+    SERVICE,
+    TokenRecord,
+    is_listed_accessor,
+    name_of,
+    with_default,
+)
 from conclave.text import clean_value
 
 TEXT_CHARACTERS_MAX: Final = 256
@@ -227,7 +238,8 @@ class TokenMethod(Engine):
     @operation("accessors", list=Page, sudo=True)
     def list_accessors(self, ctx: VaultContext, body: Page) -> Response | Later:
         """List the accessors of all tokens."""
-        return list_names(ctx.services.area(AREA_TOKENS), "accessor", body)
+        storage = ctx.services.area(AREA_TOKENS)
+        return list_selected(storage, ACCESSOR_DIRECTORIES, body, partial(is_listed_accessor, storage))
 
     @operation("tidy", update=True, writes=False)
     def tidy(self, ctx: VaultContext) -> Response:
@@ -369,6 +381,7 @@ def _create(ctx: VaultContext, body: Create, *, is_orphan: bool, path: str, role
         role=role.name if role is not None else "",
         bound_cidrs=_bound_cidrs(role, parent if parent_name else None) if lived.expires_ns else [],
         text=body.id if token_type == SERVICE else "",
+        is_upgraded=ctx.is_upgraded,
     )
     register_token(ctx.services, record)
     store = PolicyStore(ctx.services.area(AREA_POLICIES), ctx.now_ns)

@@ -1,6 +1,7 @@
 """core/tokens.py: making, finding and judging tokens, over a directory in memory."""
 
 import os
+import re
 
 import pytest
 from msgspec import msgpack
@@ -17,6 +18,7 @@ from conclave.core.tokens import (
     TokenRecord,
     Tokens,
     is_good,
+    is_listed_accessor,
     name_of,
     with_default,
 )
@@ -42,8 +44,11 @@ def make(tokens: Tokens, context: FakeContext, **more: object) -> tuple[str, Tok
     return tokens.create(context.storage, **wanted)  # type: ignore[arg-type]  # each test says what it needs
 
 
-def test_a_token_is_found_by_its_text_and_by_its_accessor(tokens: Tokens, context: FakeContext) -> None:
-    text, record = make(tokens, context)
+@pytest.mark.parametrize("is_upgraded", [False, True])
+def test_a_token_is_found_by_its_text_and_by_its_accessor(
+    tokens: Tokens, context: FakeContext, is_upgraded: bool
+) -> None:
+    text, record = make(tokens, context, is_upgraded=is_upgraded)
 
     assert text.startswith(SERVICE_PREFIX)
     assert tokens.lookup(context.storage, text, START_NS) == record
@@ -172,3 +177,42 @@ def test_stored_tokens_are_read_for_ever() -> None:
     record = msgpack.decode(stored, type=TokenRecord)
 
     assert (record.name, record.accessor, record.policies, record.path) == ("n", "a", ["default"], "a")
+
+
+def test_the_names_of_both_lengths_of_tokens_never_change() -> None:
+    assert name_of("hvs." + "a" * 24) == "3ba713254814ba2cfcea91cdc972f07e0d0548fe88bf84c02bea8f890644babf"
+    assert name_of("hvs." + "a" * 28) == "glzyYYcZWjZmu0SPIZJHCvJj"
+    assert len(name_of("a" * 32)) == 64  # chosen by a client
+
+
+@pytest.mark.parametrize(("is_upgraded", "indexes"), [(False, {"accessor/"}), (True, set())])
+def test_only_an_upgraded_cluster_needs_no_index_of_accessors(
+    tokens: Tokens, context: FakeContext, is_upgraded: bool, indexes: set[str]
+) -> None:
+    _, record = make(tokens, context, is_upgraded=is_upgraded)
+
+    assert set(context.storage.list()) == {record.name, *indexes}
+
+
+@pytest.mark.parametrize("is_upgraded", [False, True])
+def test_token_accessor_and_lease_id_do_not_replace_each_other(
+    tokens: Tokens, context: FakeContext, is_upgraded: bool
+) -> None:
+    text, record = make(tokens, context, ttl_seconds=60, is_upgraded=is_upgraded)
+
+    assert re.fullmatch("[0-9A-Za-z]{24}", record.accessor)
+    assert re.fullmatch("auth/token/create/h[0-9a-f]{64}", record.lease_id)
+    assert tokens.find(context.storage, record.accessor) is None
+    assert tokens.find(context.storage, SERVICE_PREFIX + record.accessor) is None
+    assert tokens.lookup_accessor(context.storage, text, START_NS) is None
+    assert tokens.lookup_accessor(context.storage, record.lease_id[-64:], START_NS) is None
+
+
+def test_the_accessor_of_a_released_long_token_is_gone_at_once(tokens: Tokens, context: FakeContext) -> None:
+    _, parent = make(tokens, context, is_upgraded=True)
+    _, child = make(tokens, context, parent=parent.name, is_upgraded=True)
+
+    tokens.release(context.storage, parent)
+
+    assert [name for name in context.storage.list() if is_listed_accessor(context.storage, name)] == [child.accessor]
+    assert tokens.lookup_accessor(context.storage, parent.accessor, START_NS) is None

@@ -6,6 +6,8 @@ import pytest
 
 from conclave.core.contract import Auth, Response
 from conclave.core.errors import PermissionDenied
+from conclave.core.execution import Execution
+from conclave.core.listing import PIECE_NAMES
 from conclave.core.revocation import clear_step
 from tests.clients import Client, auth_of, client, is_done, refusal
 from tests.fakes import data_of
@@ -788,3 +790,17 @@ def test_policies_of_the_entity_are_told_with_the_tokens_own() -> None:
 
         assert (renewed.policies, renewed.token_policies) == (["default", "own", "theirs"], ["default", "own"])
         assert (looked_up["policies"], looked_up["identity_policies"]) == (["default", "own"], ["theirs"])
+
+
+@pytest.mark.parametrize("count", [2, PIECE_NAMES + 1])
+def test_tokens_from_before_and_after_an_upgrade_are_listed_and_counted(
+    monkeypatch: pytest.MonkeyPatch, count: int
+) -> None:
+    with client() as vault:
+        accessors = [vault.data("auth/token/lookup-self")["accessor"]]
+        for is_upgraded in (False, True):
+            monkeypatch.setattr(Execution, "is_upgraded", is_upgraded)
+            accessors += [vault.new_token(ttl="1h").accessor for _ in range(count)]
+
+        assert vault.keys("auth/token/accessors") == sorted(accessors)
+        assert vault.data("sys/internal/counters/tokens")["counters"]["service_tokens"]["total"] == len(accessors)

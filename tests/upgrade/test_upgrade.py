@@ -38,6 +38,16 @@ def let_lead(cluster: Cluster, node: Node) -> None:
     wait_until(leads, f"{node.name} leads")
 
 
+def use_a_new_token(cluster: Cluster) -> str:
+    """Create a token, find it on every node by its text and by its accessor, and return it."""
+    auth = ask(cluster.leader(), "POST", "auth/token/create", {"ttl": "1h"}, cluster.token)[1]["auth"]
+    token, named = str(auth["client_token"]), {"accessor": auth["accessor"]}
+    for node in cluster.nodes:
+        assert ask(node, "POST", "auth/token/lookup-accessor", named, token)[0] == 200
+    assert ask(cluster.leader(), "POST", "auth/token/revoke-accessor", named, cluster.token)[0] == 204
+    return token
+
+
 def use_a_namespace(cluster: Cluster) -> None:
     """Create a namespace with a secret through a standby, and read it on every node with the release's root token."""
     writes = {"sys/namespaces/first": {}, "first/sys/mounts/kv": {"type": "kv"}, "first/kv/a": {"k": "v"}}
@@ -64,6 +74,7 @@ def test_a_released_cluster_is_upgraded_node_by_node_under_load(packed: Path, tm
             run = Run(cluster, load, None, Surroundings({}, {}, {}), random.Random(1))
             run.cluster.wait_whole()
             assert differing(pack, cluster.leader()) == []
+            lengths = []
             for node in [*cluster.standbys(), cluster.leader()]:
                 with run.fault("upgrade", node):
                     assert node.end(signal.SIGTERM) == 0
@@ -72,6 +83,8 @@ def test_a_released_cluster_is_upgraded_node_by_node_under_load(packed: Path, tm
                     run.cluster.wait_whole()
                 let_lead(cluster, node)  # by turns an old node follows a new one, and a new one an old one
                 assert [differing(pack, each) for each in cluster.nodes] == [[], [], []]
+                lengths.append(len(use_a_new_token(cluster)))
+            assert lengths == [28, 28, 32]  # long tokens only after the last node
             with run.fault("first namespace", cluster.leader()):
                 use_a_namespace(cluster)
             verdict = run.finish()

@@ -363,6 +363,10 @@ class Node:
 
     # -- Membership --
 
+    def is_upgraded(self) -> bool:
+        """See `replica.Membership`."""
+        return self._part is None or self._part.roster.is_upgraded(self._part.driver.leader)
+
     def peers(self) -> Sequence[Peer]:
         """See `replica.Membership`."""
         part = self._part

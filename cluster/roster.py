@@ -231,6 +231,14 @@ class Roster:
                 return Member(member.raft_id, member.node_id, *said, member.incarnation, member.may_vote)
         return None
 
+    def is_upgraded(self, leader: int) -> bool:
+        """Whether every member but the leader has announced a protocol of 1 or more."""
+        for member in self.record.members:
+            said = self._known[member.raft_id].announce
+            if member.raft_id != leader and (said is None or not said.protocol):
+                return False
+        return True
+
     def peers(self, leader: int, now: float) -> list[Peer]:
         """Return all members in order of their node ids, as of the last `assess`."""
         found = [self._peer(member, leader, now) for member in self.record.members]

@@ -35,6 +35,7 @@ _UNITS_NS: Final = {
     "d": 86_400 * NANOSECONDS,
 }
 _PART = re.compile(r"(\d*)(?:\.(\d*))?([^\d.]*)", re.ASCII)
+_USUAL = re.compile(r"(\d{1,5})([smh])", re.ASCII)
 _NUMBER = re.compile(r"[+-]?\d{1,18}", re.ASCII)
 
 
@@ -44,6 +45,8 @@ def parse_duration_ns(text: str) -> int:
     Raises:
         ValueError: the text is invalid; the message is Go's.
     """
+    if usual := _USUAL.fullmatch(text):
+        return int(usual[1]) * _UNITS_NS[usual[2]]
     text = clean_value(text)
     if not text:
         return 0

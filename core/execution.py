@@ -327,7 +327,7 @@ class Execution:
     @property
     def is_upgraded(self) -> bool:
         """Whether every member supports all data that this leader writes; see `Context.is_upgraded`."""
-        return all(peer.protocol for peer in self._vault.membership.peers() if not peer.is_leader)
+        return self._vault.membership.is_upgraded()
 
     async def in_thread(self, work: Callable[[], T]) -> T:
         """Run a computation in a thread."""

@@ -6,10 +6,10 @@ never existed; it is a consistent snapshot only if a single step is sufficient.
 """
 
 import asyncio
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from heapq import merge
 from itertools import islice
-from typing import Annotated, Final
+from typing import Annotated, Final, TypeAlias
 
 from msgspec import Meta, Struct
 
@@ -21,6 +21,8 @@ PIECE_NAMES: Final = 256
 """Names read in one step; reading one for the first time takes about 15 microseconds."""
 MERGED_AT_ONCE: Final = 4096
 """Names sorted in one step."""
+
+_Select: TypeAlias = Callable[[str], bool]
 
 
 class Page(Struct):
@@ -50,6 +52,12 @@ def list_names(
 ) -> Response | Later:
     """Answer like `list_page`, for a directory of any size; `show` creates the answer from the sorted names."""
     return _answer(_names(storage, directory, is_deep=False), page, show)
+
+
+def list_selected(storage: Storage, directories: Iterable[str], page: Page, select: _Select) -> Response | Later:
+    """Answer like `list_names`, with the selected names of several directories."""
+    pieces = (names for directory in directories for names in _names(storage, directory, is_deep=False))
+    return _answer(pieces, page, _listed, select)
 
 
 def scan_names(
@@ -83,22 +91,26 @@ def _names(storage: Storage, directory: str, *, is_deep: bool) -> Iterator[list[
         yield names
 
 
-def _answer(pieces: Iterator[list[str]], page: Page, show: Callable[[list[str]], Response]) -> Response | Later:
+def _answer(
+    pieces: Iterator[list[str]], page: Page, show: Callable[[list[str]], Response], select: _Select = bool
+) -> Response | Later:
     found: list[str] = []
-    for looked_at, names in enumerate(pieces, 1):
-        found += names
-        if looked_at + len(found) >= PIECE_NAMES:
-            return _answer_later(pieces, found, page, show)
+    looked_at = 0
+    for names in pieces:
+        found += filter(select, names)
+        looked_at += 1 + len(names)
+        if looked_at >= PIECE_NAMES:
+            return _answer_later(pieces, found, page, show, select)
     return show(list(_paged(iter(sorted(found)), page)))
 
 
 async def _answer_later(
-    pieces: Iterator[list[str]], found: list[str], page: Page, show: Callable[[list[str]], Response]
+    pieces: Iterator[list[str]], found: list[str], page: Page, show: Callable[[list[str]], Response], select: _Select
 ) -> Response:
     runs = [sorted(found)]
     found, looked_at = [], 0
     for names in pieces:
-        found += names
+        found += filter(select, names)
         looked_at += 1 + len(names)
         if looked_at >= PIECE_NAMES:
             runs.append(sorted(found))

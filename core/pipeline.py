@@ -484,7 +484,16 @@ class Pipeline:
     ) -> tuple[Auth, list[str]]:
         """Create the token of a login that has passed all checks; see `logins.complete_login`."""
         rights_of = partial(self.caches.rights, services)
-        auth, warnings = logins.complete_login(services, info, mount.token_type, login, path, remote_address, rights_of)
+        auth, warnings = logins.complete_login(
+            services,
+            info,
+            mount.token_type,
+            login,
+            path,
+            remote_address,
+            rights_of,
+            is_upgraded=self.runtime.is_upgraded,
+        )
         self._count_token(auth, mount, services)
         return auth, warnings
 

@@ -405,12 +405,15 @@ def _stage(transaction: Transaction, live: Table, other: Table, staging: Staging
 
 
 def _write(transaction: Transaction, table: Table, puts: Mapping[bytes, bytes | None]) -> None:
+    pairs: list[tuple[bytes, bytes]] = []
     for key in sorted(puts):  # in order: neighbours share a page, which is then copied once
         value = puts[key]
         if value is None:
             transaction.delete(key, db=table)
         else:
-            transaction.put(key, value, db=table)
+            pairs.append((key, value))
+    with transaction.cursor(table) as cursor:
+        cursor.putmulti(pairs)
 
 
 def encode_applied(applied: Applied) -> bytes:

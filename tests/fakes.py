@@ -222,6 +222,9 @@ class FakeReplica:
 
     # -- Membership --
 
+    def is_upgraded(self) -> bool:
+        return all(peer.protocol for peer in self.peers() if not peer.is_leader)
+
     def peers(self) -> Sequence[Peer]:
         return [
             Peer(

@@ -5,6 +5,8 @@ JSON recorded from a real server; source: Vault's API pages "sys/version-history
 """
 
 import asyncio
+from collections.abc import Callable
+from functools import partial
 from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
@@ -15,6 +17,7 @@ from conclave.core.errors import NotFound
 from conclave.core.privileged import VaultContext
 from conclave.core.services import AREA_IDENTITY, AREA_TOKENS
 from conclave.core.timestamps import rfc3339
+from conclave.core.tokens import ACCESSOR_DIRECTORIES, is_listed_accessor
 from conclave.system.lifecycle import Lifecycle
 
 COUNTED_MAX: Final = 1000
@@ -78,7 +81,8 @@ class UsageOperations(Engine):
     @operation("internal/counters/tokens", read=True, writes=True)
     async def count_tokens(self, ctx: VaultContext) -> Response:
         """Count the service tokens."""
-        total = await _count(ctx, AREA_TOKENS, "accessor")
+        select = partial(is_listed_accessor, ctx.services.area(AREA_TOKENS))
+        total = sum([await _count(ctx, AREA_TOKENS, path, select) for path in ACCESSOR_DIRECTORIES])
         return Response({"counters": {"service_tokens": {"total": total}}})
 
     @operation("internal/counters/entities", read=True, writes=True)
@@ -94,13 +98,13 @@ class UsageOperations(Engine):
         raise NotFound("The functionality has been removed on this path")
 
 
-async def _count(ctx: VaultContext, area: str, path: str) -> int:
-    """Count the names in a directory, in steps."""
+async def _count(ctx: VaultContext, area: str, path: str, select: Callable[[str], bool] = bool) -> int:
+    """Count the selected names in a directory, in steps."""
     directory = ctx.services.area(area).directory
     total, cursor = 0, b""
     while True:
         names, cursor = directory.list_piece(path, cursor, limit=COUNTED_MAX)
-        total += len(names)
+        total += sum(map(select, names))
         if not cursor:
             return total
         await asyncio.sleep(0)

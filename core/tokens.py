@@ -3,8 +3,8 @@
 A service token has a record. The token itself is never stored, only its hash, which is the name of the record. An index leads
 from a parent to its children. A batch token has no record: its text is the sealed record.
 
-* The hash of a *long* token is also its accessor, which saves a record. Other tokens have a random accessor, and an index
-  from it to the name. Release 0.1.0 cannot find long tokens, so they are created only in an upgraded cluster.
+* The hash of a *direct* token is also its accessor, which saves a record. *Indexed* tokens have a random accessor, and an
+  index from it to the name. Release 0.1.0 cannot find direct tokens, so they are created only in an upgraded cluster.
 * A token is valid if its record exists, has not expired and has uses left, and its parent is valid, up to a token without a
   parent. So deleting one record ends a whole tree of tokens at once; `core/revocation.py` deletes the rest of the tree in
   limited steps.
@@ -46,8 +46,8 @@ RESERVED_PREFIXES: Final = ("hvs.", "hvb.", "hvr.", "s.", "b.", "r.")
 """Prefixes that a token chosen by a client must not have."""
 TEXT_CHARACTERS: Final = 24
 """Random characters of a token and of an accessor: 142 bits."""
-LONG_TEXT_CHARACTERS: Final = 28
-"""Random characters of a long token. Its length tells how to hash a token."""
+DIRECT_PREFIX: Final = SERVICE_PREFIX + "A"
+"""Starts every direct token, which leaves 136 random bits; and by chance, one indexed token in 62."""
 ACCESSOR_DIRECTORIES: Final = ("accessor", "")
 """The directories with accessors among their names; see `is_listed_accessor`."""
 ANCESTORS_MAX: Final = 128
@@ -68,7 +68,7 @@ USES_SPENT: Final = -1
 class TokenRecord(Struct, array_like=True, frozen=True):
     """A stored token. New fields go last, with defaults."""
 
-    name: str  # see `name_of`; empty for a batch token
+    name: str  # see `name_of` and `direct_name_of`; empty for a batch token
     accessor: str
     policies: list[str]
     path: str  # of its creation: "auth/token/create"
@@ -223,7 +223,8 @@ class Tokens:
             namespace_id = namespace_id_of(storage)
             record = self._open_batch(text.removesuffix(qualified("", namespace_id)))
             return record if record is not None and record.namespace_id == namespace_id else None
-        return storage.recall(name_of(text), TokenRecord)
+        direct = storage.recall(direct_name_of(text), TokenRecord) if text.startswith(DIRECT_PREFIX) else None
+        return direct or storage.recall(name_of(text), TokenRecord)
 
     def lookup_accessor(self, storage: Storage, accessor: str, now_ns: int) -> TokenRecord | None:
         """Return the record of the valid token with this accessor; None if there is none."""
@@ -299,7 +300,7 @@ class Tokens:
             text: the token, if chosen by the client; empty for a random one.
             max_ttl_seconds: its maximum age with renewals; 0: the system's.
             evidence: confidential data of the auth method, for renewals.
-            is_upgraded: whether every member can find a long token.
+            is_upgraded: whether every member can find a direct token.
 
         Returns:
             the token, which cannot be recovered later, and its record.
@@ -309,7 +310,7 @@ class Tokens:
         """
         is_batch = token_type == BATCH
         namespace_id = namespace_id_of(storage)
-        text, name, accessor = ("", "", "") if is_batch else self._new_ids(text, namespace_id, is_long=is_upgraded)
+        text, name, accessor = ("", "", "") if is_batch else self._new_ids(text, namespace_id, is_direct=is_upgraded)
         record = TokenRecord(
             name=name,
             accessor=accessor,
@@ -354,14 +355,14 @@ class Tokens:
             _home(storage, parent).put(f"child/{parent}/{name}", b"")
         return text, record
 
-    def _new_ids(self, chosen: str, namespace_id: str, *, is_long: bool) -> tuple[str, str, str]:
+    def _new_ids(self, chosen: str, namespace_id: str, *, is_direct: bool) -> tuple[str, str, str]:
         """Return the text, name and accessor of a new service token."""
-        length = LONG_TEXT_CHARACTERS if is_long else TEXT_CHARACTERS
-        text = chosen or SERVICE_PREFIX + qualified(new_base62(self._random, length), namespace_id)
-        name = name_of(text)
-        if _is_accessor(name):
+        if is_direct and not chosen:
+            text = DIRECT_PREFIX + qualified(new_base62(self._random, TEXT_CHARACTERS - 1), namespace_id)
+            name = direct_name_of(text)
             return text, name, name
-        return text, name, qualified(new_base62(self._random, TEXT_CHARACTERS), namespace_id)
+        text = chosen or SERVICE_PREFIX + qualified(new_base62(self._random, TEXT_CHARACTERS), namespace_id)
+        return text, name_of(text), qualified(new_base62(self._random, TEXT_CHARACTERS), namespace_id)
 
     # -- changing --
 
@@ -418,15 +419,13 @@ class Tokens:
 
 
 def name_of(text: str) -> str:
-    """Return the name of a token's record: a hash of the token, and the token's suffix.
+    """Return the name of an indexed token's record: a hash of the token in 64 hex digits, and the token's suffix."""
+    return qualified(hash_text(text, "conclave-token"), namespace_id_in(text))
 
-    The hash of a long token has the form of an accessor; that of any other has 64 hex digits.
-    """
-    namespace_id = namespace_id_in(text)
-    suffix = namespace_id and f".{namespace_id}"
-    if len(text) - len(suffix) == len(SERVICE_PREFIX) + LONG_TEXT_CHARACTERS and text.startswith(SERVICE_PREFIX):
-        return hash_base62(text, "conclave-token", TEXT_CHARACTERS) + suffix
-    return hash_text(text, "conclave-token") + suffix
+
+def direct_name_of(text: str) -> str:
+    """Return the name of a direct token's record, which has the form of an accessor."""
+    return qualified(hash_base62(text, "conclave-token", TEXT_CHARACTERS), namespace_id_in(text))
 
 
 def is_listed_accessor(storage: Storage, name: str) -> bool:

@@ -9,7 +9,7 @@ from conclave.core.contract import Operation, Response
 from conclave.core.errors import NotFound, PermissionDenied
 from conclave.core.leases import leases_of
 from conclave.core.services import AREA_DOOMED, AREA_TOKENS
-from conclave.core.tokens import name_of
+from conclave.core.tokens import direct_name_of
 from conclave.core.versions import history
 from conclave.storage.errors import Corrupt, Full, Misfit
 from tests.fakes import FakeVault, data_of, on_loop, started_vault, until
@@ -212,7 +212,7 @@ async def test_an_ended_token_that_does_not_open_holds_up_no_other() -> None:
             await new_token(fake, token=parent)
         fake.vault.background.stop()
         services = fake.services()
-        tokens, first = services.area(AREA_TOKENS), name_of(parents[0])
+        tokens, first = services.area(AREA_TOKENS), direct_name_of(parents[0])
         tokens.put(tokens.list(f"child/{first}")[0], b"no token")
         await fake.commit(services)
         for parent in parents:

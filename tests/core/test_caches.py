@@ -6,7 +6,7 @@ import pytest
 from conclave.core.caches import bounded_put
 from conclave.core.contract import Response
 from conclave.core.services import AREA_POLICIES, AREA_TOKENS
-from conclave.core.tokens import TokenRecord, name_of
+from conclave.core.tokens import TokenRecord, direct_name_of, name_of
 from tests.clients import auth_of
 from tests.fakes import FakeVault, on_loop, started_vault
 
@@ -38,7 +38,7 @@ async def member(fake: FakeVault, *policies: str) -> TokenRecord:
     await fake.write("sys/auth/up", {"type": "userpass"})
     await fake.write("auth/up/users/ann", {"password": "secret", "token_policies": list(policies)})
     auth = auth_of(await fake.write("auth/up/login/ann", {"password": "secret"}))
-    record = fake.services().area(AREA_TOKENS).get(name_of(auth.client_token), TokenRecord)
+    record = fake.services().area(AREA_TOKENS).get(direct_name_of(auth.client_token), TokenRecord)
     assert record is not None
     return record
 

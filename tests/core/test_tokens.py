@@ -17,6 +17,7 @@ from conclave.core.tokens import (
     BarrierSealer,
     TokenRecord,
     Tokens,
+    direct_name_of,
     is_good,
     is_listed_accessor,
     name_of,
@@ -179,10 +180,15 @@ def test_stored_tokens_are_read_for_ever() -> None:
     assert (record.name, record.accessor, record.policies, record.path) == ("n", "a", ["default"], "a")
 
 
-def test_the_names_of_both_lengths_of_tokens_never_change() -> None:
+def test_the_names_of_both_kinds_of_tokens_never_change() -> None:
     assert name_of("hvs." + "a" * 24) == "3ba713254814ba2cfcea91cdc972f07e0d0548fe88bf84c02bea8f890644babf"
-    assert name_of("hvs." + "a" * 28) == "glzyYYcZWjZmu0SPIZJHCvJj"
-    assert len(name_of("a" * 32)) == 64  # chosen by a client
+    assert direct_name_of("hvs." + "a" * 28) == "glzyYYcZWjZmu0SPIZJHCvJj"
+
+
+def test_an_indexed_token_that_starts_like_a_direct_one_is_found(tokens: Tokens, context: FakeContext) -> None:
+    text, record = tokens.create(context.storage, now_ns=0, policies=[], path="a", text="hvs." + "A" * 24)
+
+    assert tokens.find(context.storage, text) == record
 
 
 @pytest.mark.parametrize(("is_upgraded", "indexes"), [(False, {"accessor/"}), (True, set())])
@@ -208,7 +214,7 @@ def test_token_accessor_and_lease_id_do_not_replace_each_other(
     assert tokens.lookup_accessor(context.storage, record.lease_id[-64:], START_NS) is None
 
 
-def test_the_accessor_of_a_released_long_token_is_gone_at_once(tokens: Tokens, context: FakeContext) -> None:
+def test_the_accessor_of_a_released_direct_token_is_gone_at_once(tokens: Tokens, context: FakeContext) -> None:
     _, parent = make(tokens, context, is_upgraded=True)
     _, child = make(tokens, context, parent=parent.name, is_upgraded=True)
 

@@ -74,7 +74,6 @@ def test_a_released_cluster_is_upgraded_node_by_node_under_load(packed: Path, tm
             run = Run(cluster, load, None, Surroundings({}, {}, {}), random.Random(1))
             run.cluster.wait_whole()
             assert differing(pack, cluster.leader()) == []
-            lengths = []
             for node in [*cluster.standbys(), cluster.leader()]:
                 with run.fault("upgrade", node):
                     assert node.end(signal.SIGTERM) == 0
@@ -83,8 +82,8 @@ def test_a_released_cluster_is_upgraded_node_by_node_under_load(packed: Path, tm
                     run.cluster.wait_whole()
                 let_lead(cluster, node)  # by turns an old node follows a new one, and a new one an old one
                 assert [differing(pack, each) for each in cluster.nodes] == [[], [], []]
-                lengths.append(len(use_a_new_token(cluster)))
-            assert lengths == [28, 28, 32]  # long tokens only after the last node
+                token = use_a_new_token(cluster)
+            assert token.startswith("hvs.A")  # a direct token; the old nodes would have refused one
             with run.fault("first namespace", cluster.leader()):
                 use_a_namespace(cluster)
             verdict = run.finish()

@@ -165,8 +165,8 @@ class Jwt(RoleMethod):
         except BadToken as error:
             if provider is None or token.header.alg not in algorithms:
                 raise _unproven(error) from None
-            proven = _proven_by_new_key(provider, token, algorithms)
-            return _login_later(proven, partial(_login, ctx, config, name, role))
+            prove = partial(_proven_by_new_key, provider, token, algorithms)
+            return _login_later(prove, partial(_login, ctx, config, name, role))
         return Response(login=_login(ctx, config, name, role, claims))
 
     def login_role(self, ctx: Context, path: str) -> str:
@@ -315,9 +315,9 @@ async def _proven_by_new_key(provider: Provider, token: SignedToken, algorithms:
     return verified_claims(token, _fitting(token, await provider.newest_keys()), algorithms)
 
 
-async def _login_later(proven: Awaitable[Claims], login: Callable[[Claims], Login]) -> Response:
+async def _login_later(prove: Callable[[], Awaitable[Claims]], login: Callable[[Claims], Login]) -> Response:
     try:
-        claims = await proven
+        claims = await prove()
     except BadToken as error:
         raise _unproven(error) from None
     except Unavailable as error:

@@ -66,12 +66,14 @@ class Mirror:
             return True
         if self._failed_at == (status.epoch, status.durable_index):
             return False  # another attempt needs the next flush
+        is_opening = status.epoch != self._epoch
         try:
-            if status.epoch != self._epoch:
+            if is_opening:
                 self._open(status)
             self._apply(status.end)
         except (StorageError, OSError):
-            self._failed_at = (status.epoch, status.durable_index)
+            if is_opening:  # otherwise LMDB may have the missed entries already
+                self._failed_at = (status.epoch, status.durable_index)
             self.close()
         return self._position >= status.end
 
@@ -117,7 +119,8 @@ class Mirror:
         status = self.page.read()
         if status is not None:
             self.follow(status)
-        return self._state is not None and self._state.applied[0] <= self.overlay.applied_index
+        # An environment that a snapshot has replaced lacks the job. The page may show the new index before the new epoch.
+        return self._state is not None and job.applied.index <= self._state.applied[0] <= self.overlay.applied_index
 
     def close(self) -> None:
         """Release the state; the next `follow` opens it again."""

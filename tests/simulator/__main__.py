@@ -15,6 +15,8 @@ from tests.simulator.accounts import play as play_accounts
 from tests.simulator.gate import judge_all
 from tests.simulator.nodes.mutations import judge_all as judge_nodes
 from tests.simulator.nodes.play import play as play_nodes
+from tests.simulator.nodes.with_workers import play as play_workers
+from tests.simulator.nodes.worker_mutations import judge_all as judge_workers
 from tests.simulator.nodes.world import faults_of as faults_of_nodes
 from tests.simulator.play import Outcome, play, summary
 from tests.simulator.vaults import play as play_vaults
@@ -44,14 +46,20 @@ def main(arguments: list[str] | None = None) -> int:
     parser.add_argument("--seed", type=int, metavar="S", help="only this seed")
     parser.add_argument("--trace", action="store_true", help="with --seed: print everything that happens")
     parser.add_argument("--nodes", action="store_true", help="play whole nodes instead of cores")
+    parser.add_argument("--workers", action="store_true", help="play whole nodes with lagging workers")
     parser.add_argument("--vaults", action="store_true", help="play whole vaults whose key shares are changed")
     parser.add_argument("--accounts", action="store_true", help="play whole vaults that manage accounts elsewhere")
     parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1, metavar="N", help="processes (all processors)")
     parser.add_argument("--mutations", action="store_true", help="break one rule after the other; each must be noticed")
     chosen = parser.parse_args(arguments)
     if chosen.mutations:
-        return judge_accounts() if chosen.accounts else judge_nodes() if chosen.nodes else judge_all()
-    kinds = {"accounts": play_accounts, "vaults": play_vaults, "nodes": play_nodes}
+        judges: dict[str, Callable[[], int]] = {
+            "accounts": judge_accounts,
+            "workers": judge_workers,
+            "nodes": judge_nodes,
+        }
+        return next((judge for name, judge in judges.items() if getattr(chosen, name)), judge_all)()
+    kinds = {"accounts": play_accounts, "vaults": play_vaults, "workers": play_workers, "nodes": play_nodes}
     playing = next((kind for name, kind in kinds.items() if getattr(chosen, name)), play)
     if chosen.seed is not None:
         return _play_one(chosen.seed, playing, is_traced=chosen.trace)
@@ -61,7 +69,7 @@ def main(arguments: list[str] | None = None) -> int:
 
 
 def _play_one(seed: int, playing: Traced, *, is_traced: bool) -> int:
-    if playing not in (play_vaults, play_accounts):
+    if playing in (play, play_nodes):
         print(f"seed {seed}: {faults_of_nodes(seed) if playing is play_nodes else World(seed).faults}")
     outcome = playing(seed, trace=print if is_traced else None)
     print(outcome.line if outcome.failure else f"seed {seed}: hash {outcome.hash:08x}, nothing broken")

@@ -120,4 +120,9 @@ _TOLD = (
     "SNAPSHOT",
     "TIMEOUT_NOW",
     "RESIGNED",
+    "stall",
+    "lease read",
+    "barrier read",
+    "overtaken",
+    "new epoch",
 )

@@ -2,5 +2,5 @@
 
 `loop` is time and processes, `network` connections, `disk` what survives a crash, `machine` what is replicated, `server` one
 node with its clients' door, `clients` who asks, `faults` and `disturbances` what goes wrong, `checkers` what must never
-happen, `play` a seed from beginning to end.
+happen, `play` a seed from beginning to end. `with_workers` adds worker processes (`worker`) and their feed (`sharing`).
 """

@@ -24,6 +24,8 @@ class Checkers:
         failure: the first broken promise; empty so far.
         history: what clients did, for the judge of histories.
         pending: what they are doing, by client, as if nobody would ever answer.
+        values_at: with workers, the true state at each index.
+        revealed_index: with workers, the newest entry that any client could know.
     """
 
     def __init__(self, now: Callable[[], float], note: Callable[[str, str], None]) -> None:
@@ -35,6 +37,8 @@ class Checkers:
         self.reads = 0
         self.snapshots = 0
         self.disks: dict[int, Disk] = {}
+        self.values_at: dict[int, dict[str, str]] = {0: {}}
+        self.revealed_index = 0
         self._now = now
         self._note = note
         self._entries: dict[int, tuple[int, int]] = {}
@@ -77,6 +81,23 @@ class Checkers:
             self._recorded_index = index
             self._records.append(decode_record(membership))
             self._removed |= set(self._records[-1].removed)
+
+    # -- workers --
+
+    def revealed(self, index: int) -> None:
+        """Record that a client may know an entry."""
+        self.revealed_index = max(self.revealed_index, index)
+
+    def mirrors(self, name: str, index: int, values: dict[str, str]) -> None:
+        """An open mirror has exactly the state at its index."""
+        if values != self.values_at.get(index):
+            self.fail(f"a worker of {name} has a wrong state at {index}")
+
+    def worker_reads(self, name: str, index: int, index_min: int) -> None:
+        """A read includes every entry that was revealed before it began."""
+        if index < index_min:
+            self.fail(f"a worker of {name} reads a stale state: at {index}, after entry {index_min} was revealed")
+        self.revealed(index)
 
     # -- who is what --
 

@@ -109,7 +109,7 @@ class Client:
         if not server.is_up:
             return REFUSED
         place, answer = self._place, asyncio.get_running_loop().create_future()
-        process = server.process
+        door = server.door()
 
         def arrived(reply: Reply) -> None:
             if not answer.done():
@@ -118,7 +118,7 @@ class Client:
         def answered(reply: Reply) -> None:
             place.loop.in_world(place.random.uniform(0.0002, 0.003), lambda: arrived(reply))
 
-        place.loop.in_world(place.random.uniform(0.0002, 0.003), lambda: process.post(server.ask, request, answered))
+        place.loop.in_world(place.random.uniform(0.0002, 0.003), lambda: door(request, answered))
         try:
             async with asyncio.timeout(PATIENCE_SECONDS):
                 reply: Reply = await answer

@@ -214,7 +214,7 @@ class _Connection:
         if self.is_closed or source.process.is_dead:
             return False
         data = encode(frame)
-        return way.send(lambda: self._deliver(data, source, to))
+        return source.emit(frame, lambda: way.send(lambda: self._deliver(data, source, to)))
 
     def _deliver(self, data: bytes, source: "SimulatedTransport", to: "SimulatedTransport") -> None:
         if self.is_closed or to.receiver is None:
@@ -246,6 +246,7 @@ class SimulatedTransport:
         self.local = local
         self.name = name
         self.process = process
+        self.emit: Callable[[Frame, Callable[[], bool]], bool] = lambda _, send: send()  # may hold a frame back
         self.network = network
         self.receiver: Receiver | None = None
         self._address = address

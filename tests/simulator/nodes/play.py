@@ -16,9 +16,15 @@ LIVE_SECONDS_MAX: Final = 12.0
 """How soon after healing a write must commit, and all members must hold the same."""
 
 
-def play(seed: int, *, play_seconds: float = PLAY_SECONDS, trace: Callable[[str], None] | None = None) -> Outcome:
+def play(
+    seed: int,
+    *,
+    play_seconds: float = PLAY_SECONDS,
+    trace: Callable[[str], None] | None = None,
+    kind: type[World] = World,
+) -> Outcome:
     """Play one seed: faults first, then healing."""
-    world = World(seed, trace=trace)
+    world = kind(seed, trace=trace)
     failure = ""
     try:
         world.run(_story(world, play_seconds))
@@ -35,7 +41,7 @@ def play(seed: int, *, play_seconds: float = PLAY_SECONDS, trace: Callable[[str]
         world.checkers.reads,
         len(world.checkers.leaders),
         {**world.happened, "snapshot": world.checkers.snapshots},
-        option="--nodes ",
+        option=world.option,
     )
 
 

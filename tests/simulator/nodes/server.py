@@ -3,6 +3,7 @@
 import asyncio
 import datetime as dt
 from collections.abc import Callable
+from functools import partial
 from random import Random
 from typing import Final
 
@@ -35,6 +36,8 @@ FORWARD_SECONDS_MAX: Final = 1.0
 APPLY_SECONDS_MAX: Final = 1.5
 CERTIFICATE_SECONDS: Final = 8.0
 """So short that it is renewed several times in each play."""
+
+Door = Callable[[Request, Callable[[Reply], None]], None]
 
 
 class Server:
@@ -199,6 +202,10 @@ class Server:
         return part is None or not part.driver.may_change
 
     # -- the door --
+
+    def door(self) -> Door:
+        """Return a new connection, which takes a request and the callback for its answer."""
+        return partial(self.process.post, self.ask)
 
     def ask(self, request: Request, answered: Callable[[Reply], None]) -> None:
         """Take in a client's request; called within its process."""

@@ -54,6 +54,7 @@ class World:
     """
 
     machines: type[Server] = Server
+    option = "--nodes "  # selects this world on the command line
     loggers: tuple[str, ...] = ("conclave.cluster",)
 
     def __init__(self, seed: int, trace: Callable[[str], None] | None = None) -> None:

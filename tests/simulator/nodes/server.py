@@ -3,7 +3,6 @@
 import asyncio
 import datetime as dt
 from collections.abc import Callable
-from functools import partial
 from random import Random
 from typing import Final
 
@@ -205,7 +204,8 @@ class Server:
 
     def door(self) -> Door:
         """Return a new connection, which takes a request and the callback for its answer."""
-        return partial(self.process.post, self.ask)
+        process = self.process
+        return lambda request, answered: process.post(self.ask, request, answered)
 
     def ask(self, request: Request, answered: Callable[[Reply], None]) -> None:
         """Take in a client's request; called within its process."""

@@ -18,7 +18,7 @@ from tests.simulator.nodes.machine import Register
 RING_BYTES: Final = (500, 2_000, 20_000)
 """An entry takes about 75 bytes."""
 
-Emit = Callable[[str, Callable[[], object]], None]
+Emit = Callable[[str, Callable[[], None]], None]
 """Performs an effect of some kind that other processes can see. The process may freeze after it."""
 
 

@@ -98,7 +98,7 @@ class WorkerServer(Server):
         self._emit("release" if is_release else "frame", lambda: results.append(send()))
         return all(results)
 
-    def _emit(self, kind: str, effect: Callable[[], object]) -> None:
+    def _emit(self, kind: str, effect: Callable[[], None]) -> None:
         process = self.process
         if process.is_frozen:
             process.held.append(effect)

@@ -52,7 +52,7 @@ pki-roles: tools
 	$(BIN)/python -m tests.engines.pki.random_roles
 
 chaos: tools
-	scripts/chaos --minutes $(MINUTES)
+	scripts/chaos --minutes $(MINUTES) $(if $(WORKERS),--workers $(WORKERS)) $(if $(SEED),--seed $(SEED))
 
 kills: tools
 	$(BIN)/python -m tests.processes --kills $(KILLS)

@@ -63,7 +63,12 @@ def _run(options: argparse.Namespace, folder: Path, *, has_wires: bool) -> Verdi
     has_small_disks = bool(options.chaos) and can_have_small_disks()
     _say(f"seed {options.seed}, nodes in {folder}")
     with running(
-        folder, options.seed, has_wires=has_wires, has_small_disks=has_small_disks, has_clocks=options.has_clocks
+        folder,
+        options.seed,
+        has_wires=has_wires,
+        has_small_disks=has_small_disks,
+        has_clocks=options.has_clocks,
+        workers=options.workers,
     ) as run:
         if options.kills:
             kills(run, options.kills)
@@ -103,6 +108,7 @@ def _options() -> argparse.Namespace:
     plan.add_argument(
         "--orphans", type=int, default=0, help="lend accounts of a PostgreSQL while both fail, for so many rounds"
     )
+    parser.add_argument("--workers", type=int, help="of each node; default: 2 with --minutes, otherwise 1")
     parser.add_argument("--burners", type=int, default=6, help="with --steady: processes that use the cores besides")
     parser.add_argument(
         "--without-clock-jumps", action="store_true", help="with --minutes: where there is no libfaketime"
@@ -111,6 +117,9 @@ def _options() -> argparse.Namespace:
     parser.add_argument("--report", type=Path, help="where the report is written, as text and as JSON; default: build/")
     options = parser.parse_args()
     options.has_clocks = bool(options.chaos) and not options.without_clock_jumps
+    if options.orphans and options.workers:
+        parser.error("--workers cannot be used with --orphans")
+    options.workers = options.workers or (2 if options.chaos else 1)
     return options
 
 

@@ -6,7 +6,8 @@ says which a run without a plan draws from. Beside what `history.judge` says, a 
 * fewer than `RATE_MIN` writes a second were accepted, all in all: a cluster that stands still proves nothing,
 * any log of a node holds a traceback, or any file of its data something that clients have sent,
 * a node's memory or files have grown beyond their bounds,
-* a token ended early, late or not for good because a clock jumped.
+* a token ended early, late or not for good because a clock jumped,
+* a worker process was not replaced or ended without a fault, or workers carried too little of the load.
 """
 
 import asyncio
@@ -32,6 +33,7 @@ from tests.processes.history import judge
 from tests.processes.load import MOUNT, Load, places_of, read_everything
 from tests.processes.nodes import Cluster, Node, wait_until
 from tests.processes.wires import Wires, both_ways
+from tests.processes.worker_watch import WorkerWatch, workers_of
 from tests.simulator.linearizability import Kind
 
 NAMES: Final = ("a", "b", "c")
@@ -100,10 +102,11 @@ class Surroundings(Struct, frozen=True):
     sick_disks: dict[str, SickDisk]
     small_disks: dict[str, SmallDisk]
     clocks: dict[str, WallClock]
+    workers: int = 1
 
     def environment(self, name: str) -> dict[str, str]:
         """Return what a node's process has to know of them."""
-        known = self.sick_disks[name].environment
+        known = {**self.sick_disks[name].environment, "BAO_WORKERS": str(self.workers)}
         return {**known, **self.clocks[name].environment} if self.clocks else known
 
 
@@ -125,6 +128,7 @@ class Run:
         self.load = load
         self.wires = wires
         self.surroundings = surroundings
+        self.workers = WorkerWatch(surroundings.workers, load)
         self.places = load.places
         self.chooser = chooser
         self.harm_seconds = HARM_SECONDS
@@ -139,12 +143,14 @@ class Run:
     @contextlib.contextmanager
     def fault(self, name: str, node: Node, *more: Node) -> Iterator[None]:
         """Measure what clients of the other nodes feel of a fault, and wait until writes are accepted again."""
+        self.workers.trace(self.cluster.nodes)
         has_led = node.health() == 200
         at = time.monotonic()
         self.observed_at = 0.0
         yield
         self.wait_accepted(time.monotonic())
         ended_at = time.monotonic()
+        self.workers.rebalance(self.cluster.nodes)
         history = self.load.history
         before = max((moment for moment in history.accepted_at if moment <= at), default=at)
         harmed = {each.name for each in (node, *more)}
@@ -471,6 +477,7 @@ class Run:
     def finish(self) -> Verdict:
         """End the load, read everything on every node, and judge."""
         self.cluster.wait_whole()
+        self._judge_workers()
         self.load.end()
         seconds = time.monotonic() - self.began_at
         history = self.load.history
@@ -494,12 +501,19 @@ class Run:
             [*self.notes, f"load average at the end: {os.getloadavg()[0]:.1f} on {os.cpu_count()} cores"],
         )
 
+    def _judge_workers(self) -> None:
+        if self.workers.count:
+            for node in self.cluster.nodes:
+                self.workers.wait_complete(node)
+            self.workers.trace(self.cluster.nodes)
+            is_enough, line = self.workers.share()
+            (self.notes if is_enough else self.complaints).append(line)
+
     def _bounds(self) -> list[str]:
         complaints = []
         for node in self.cluster.nodes:
             assert node.process is not None
-            status = Path(f"/proc/{node.process.pid}/status").read_text().splitlines()
-            memory = next(int(line.split()[1]) * 1024 for line in status if line.startswith("RssAnon:"))
+            memory = max(_memory_bytes(pid) for pid in (node.process.pid, *workers_of(node)))
             if memory > MEMORY_BYTES_MAX:
                 complaints.append(f"{node.name} holds {memory >> 20} MiB of memory")
             sizes = {file.relative_to(node.folder): file.stat().st_blocks * 512 for file in _files(node)}
@@ -520,7 +534,8 @@ class Run:
         return complaints
 
     def _logs(self, node: Node) -> list[str]:
-        return [f"{node.name} has logged a traceback"] if "Traceback" in node.log.read_text() else []
+        tracebacks = [f"{node.name} has logged a traceback"] if "Traceback" in node.log.read_text() else []
+        return tracebacks + self.workers.complaints(node)
 
     def _canaries(self, node: Node) -> list[str]:
         secret = (self.load.canary.encode(), self.cluster.token.encode(), self.cluster.key.encode())
@@ -529,6 +544,11 @@ class Run:
             for file in (*_files(node), node.log)
             if any(each in file.read_bytes() for each in secret)
         ]
+
+
+def _memory_bytes(pid: int) -> int:
+    status = Path(f"/proc/{pid}/status").read_text().splitlines()
+    return next(int(line.split()[1]) * 1024 for line in status if line.startswith("RssAnon:"))
 
 
 def _live_bytes(folder: Path) -> int:
@@ -568,7 +588,13 @@ RANDOM_FAULTS: Final[dict[str, Callable[[Run], None]]] = {
 
 @contextlib.contextmanager
 def running(
-    folder: Path, seed: int, *, has_wires: bool = True, has_small_disks: bool = False, has_clocks: bool = False
+    folder: Path,
+    seed: int,
+    *,
+    has_wires: bool = True,
+    has_small_disks: bool = False,
+    has_clocks: bool = False,
+    workers: int = 1,
 ) -> Iterator[Run]:
     """Yield a run on a new cluster, and end all of it.
 
@@ -582,6 +608,7 @@ def running(
             {name: SickDisk(folder / f"disk-{name}") for name in (*NAMES, FOURTH)},
             {},
             {name: WallClock(folder / f"clock-{name}") for name in (*NAMES, FOURTH)} if has_clocks else {},
+            workers,
         )
         for name in NAMES if has_small_disks else ():
             around.small_disks[name] = SmallDisk(folder / f"data-{name}")

@@ -18,6 +18,7 @@ from tests.processes.chaos import RANDOM_FAULTS, Event, Run, Verdict
 from tests.processes.faults import burning
 from tests.processes.load import UNREACHED, places_of
 from tests.processes.nodes import Node, wait_until
+from tests.processes.worker_faults import WORKER_FAULTS
 
 MOMENT_SECONDS_MAX: Final = 0.5
 """Faults come at any moment: so much later than the one before, at most."""
@@ -105,13 +106,14 @@ def chaos(run: Run, seconds: float) -> None:
     """Draw faults until the time is up, each kind once before any comes again."""
     around = run.surroundings
     absent = {"" if around.small_disks else "fill-disk", "" if around.clocks else "jump-clock"}
-    names = [name for name in RANDOM_FAULTS if name not in absent]
+    faults = RANDOM_FAULTS | (WORKER_FAULTS if run.workers.count else {})
+    names = [name for name in faults if name not in absent]
     ends_at, waiting = time.monotonic() + seconds, list[str]()
     while time.monotonic() < ends_at:
         if not waiting:
             waiting = run.chooser.sample(names, len(names))
         _wait_a_moment(run)
-        RANDOM_FAULTS[waiting.pop()](run)
+        faults[waiting.pop()](run)
 
 
 def steady(run: Run, seconds: float, burners: int) -> None:

@@ -65,11 +65,20 @@ def places_of(nodes: Iterable[Node]) -> list[Place]:
     return [Place(node.name, node.api_port) for node in nodes]
 
 
+class Tally(Struct, eq=False):
+    """The answers on one TCP connection, without server errors."""
+
+    ports: tuple[int, int]  # of the node and of the client
+    answers: int = 0
+    is_retired: bool = False  # the client opens another connection before its next operation
+
+
 class Connection:
     """One HTTP/1.1 connection that is kept, and opened again after an error."""
 
     def __init__(self) -> None:
         self.place: Place | None = None
+        self.tally: Tally | None = None
         self._reader: asyncio.StreamReader | None = None
         self._writer: asyncio.StreamWriter | None = None
 
@@ -115,6 +124,7 @@ class Connection:
                 self._reader, self._writer = await asyncio.open_connection("127.0.0.1", place.port)
             except OSError as error:
                 raise NotSent(type(error).__name__) from error
+            self.tally = Tally((place.port, self._writer.get_extra_info("sockname")[1]))
         return self._reader, self._writer
 
     async def close(self) -> None:
@@ -215,6 +225,7 @@ class Load:
 
     def __init__(self, places: list[Place], token: str, *, canary: str, seed: int, clients: int = CLIENTS) -> None:
         self.history = History()
+        self.connections = [Connection() for _ in range(clients)]
         self.places = places
         self.keys = [Keys(canary, f"g{number}") for number in range(GROUPS)]
         self.token = token
@@ -287,7 +298,7 @@ class Client:
         self.number = number
         self.keys = load.keys[number % GROUPS]
         self.chooser = chooser
-        self.connection = Connection()
+        self.connection = load.connections[number]
         self.away = 0
 
     async def run(self) -> None:
@@ -316,6 +327,8 @@ class Client:
 
     async def _choose_node(self) -> None:
         """Use this client's own node, or for a while another one."""
+        if self.connection.tally is not None and self.connection.tally.is_retired:
+            await self.connection.close()
         places = self.load.places
         home = places[self.number // GROUPS % len(places)]
         if self.away == OPERATIONS_AWAY:
@@ -415,6 +428,8 @@ class Client:
             if "sealed" in errors[0]:
                 raise NotSent(errors[0])
             raise Unanswered(f"503 {errors[0]}")
+        assert self.connection.tally is not None
+        self.connection.tally.answers += 1
         return status, answer
 
     def _surprised(self, what: str) -> None:

@@ -46,7 +46,7 @@ def free_ports(count: int) -> list[int]:
     """Return ports that nobody uses at this moment, nor is likely to before they are.
 
     None of those that the system gives to outgoing connections, none that this process was told before, and none that
-    another worker of pytest would be told.
+    another worker of pytest, or a run with another PORT_SET (0 to 7), would be told.
     """
     found: list[int] = []
     while len(found) < count:
@@ -59,7 +59,9 @@ def free_ports(count: int) -> list[int]:
 
 def _own_ports() -> Iterator[int]:
     outgoing = int(Path("/proc/sys/net/ipv4/ip_local_port_range").read_text().split()[0])
-    worker = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw")) % WORKERS_MAX
+    worker = (
+        int(os.environ.get("PYTEST_XDIST_WORKER", os.environ.get("PORT_SET", "0")).removeprefix("gw")) % WORKERS_MAX
+    )
     mine = list(range(PORT_MIN + worker, max(outgoing, PORT_MIN + PORTS_MIN), WORKERS_MAX))
     begin = random.SystemRandom().randrange(len(mine))  # a run before this one may have left ports behind
     return itertools.cycle(mine[begin:] + mine[:begin])

@@ -14,6 +14,7 @@ from pathlib import Path
 from tests.processes.chaos import NAMES, Run, running
 from tests.processes.chaos_plans import failover, kills
 from tests.processes.nodes import WAIT_SECONDS_MAX, wait_until
+from tests.processes.worker_faults import freeze_node, freeze_worker, kill_worker
 
 ROOT = Path(__file__).parents[2]
 
@@ -53,6 +54,16 @@ def test_members_wires_and_logs_may_fail_at_the_same_time_as_clients_write(tmp_p
             Run.rot_state,
             Run.kill_all,
         ):
+            fault(run)
+        verdict = run.finish()
+
+    assert verdict.complaints == []
+
+
+def test_workers_may_be_killed_and_frozen_while_clients_write(tmp_path: Path) -> None:
+    with running(tmp_path, seed=5, has_wires=False, workers=4) as run:
+        run.harm_seconds = HARM_SECONDS
+        for fault in (kill_worker, freeze_worker, freeze_node):
             fault(run)
         verdict = run.finish()
 

@@ -3,28 +3,36 @@
 While there is a file `hang` in the folder that CONCLAVE_TEST_DISK names, `os.fsync` and `os.fdatasync` wait until it is
 gone; while there is a file `fail`, they raise EIO and sync nothing. What C code syncs by itself (LMDB, for the state) is left
 alone.
+
+It also replaces `time.sleep` under libfaketime, where the original fails with EINVAL. A new worker calls it.
 """
 
 import errno
 import os
-import threading
+import select
+import time
 from collections.abc import Callable
 
 POLL_SECONDS = 0.01
 
 
 def _sick(sync: Callable[[int], None], hang: str, fail: str) -> Callable[[int], None]:
-    never = threading.Event()  # its waits are no `time.sleep`, which does not work under libfaketime
-
     def sync_if_well(file: int) -> None:
         while os.path.exists(hang):  # noqa: PTH110  (before every sync: what takes least)
-            never.wait(POLL_SECONDS)
+            time.sleep(POLL_SECONDS)
         if os.path.exists(fail):  # noqa: PTH110
             raise OSError(errno.EIO, os.strerror(errno.EIO))
         sync(file)
 
     return sync_if_well
 
+
+def _sleep(seconds: float) -> None:
+    select.select([], [], [], seconds)
+
+
+if "FAKETIME_TIMESTAMP_FILE" in os.environ:
+    time.sleep = _sleep  # type: ignore[assignment]  # narrower: takes floats only
 
 _folder = os.environ["CONCLAVE_TEST_DISK"]
 _paths = f"{_folder}/hang", f"{_folder}/fail"

@@ -36,7 +36,7 @@ def test_lagging_workers_break_no_promise_in_any_situation():
     for seed in takewhile(lambda _: missing, range(1, SEEDS_MAX + 1)):
         outcome = play(seed)
         assert not outcome.failure, outcome.line
-        missing -= outcome.happened.keys()
+        missing.difference_update(outcome.happened)
 
     assert not missing
 

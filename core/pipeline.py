@@ -67,7 +67,7 @@ from conclave.core.second_factors import SecondFactors, is_enforced
 from conclave.core.services import AREA_MOUNTS, Limits, Services
 from conclave.core.tokens import TokenRecord
 from conclave.storage.barrier import Barrier
-from conclave.storage.errors import LimitExceeded
+from conclave.storage.errors import LimitExceeded, StorageError
 from conclave.storage.transaction import Transaction
 
 SYSTEM_ENGINE: Final = "system"
@@ -251,7 +251,10 @@ class Pipeline:
         by_operation = self._while_sealed.get(request.path)
         if by_operation is not None:
             return SYSTEM_PATH, by_operation[next(iter(by_operation))].pattern, operation
-        plan = self.route(request, services)[0] if services is not None else None
+        try:
+            plan = self.route(request, services)[0] if services is not None else None
+        except StorageError:  # the request itself has reported the damage
+            plan = None
         if plan is None or plan.location.mount is None:
             return "", "", operation
         return plan.location.mount.path, plan.declaration.pattern if plan.declaration is not None else "", operation

@@ -7,6 +7,7 @@ import pytest
 
 from conclave.core.contract import Context, Engine, Operation, Response, operation
 from conclave.core.slowness import HARMFUL_SECONDS, QUIET_SECONDS, TURN_SECONDS_MAX
+from conclave.storage.errors import Corrupt
 from tests.fakes import Clock, FakeVault, on_loop, request_for, started_standby, started_vault
 
 SLOW_SECONDS = 2 * TURN_SECONDS_MAX
@@ -152,3 +153,14 @@ async def test_a_watched_coroutine_hears_of_its_cancellation() -> None:
         with pytest.raises(asyncio.CancelledError):
             await task
         assert heard == ["cancelled"]
+
+
+@on_loop
+async def test_a_slow_request_has_no_mount_if_the_mount_table_is_damaged(monkeypatch: pytest.MonkeyPatch) -> None:
+    def damaged(*_arguments: object) -> None:
+        raise Corrupt("a record was changed or moved")
+
+    async with started_vault() as fake:
+        monkeypatch.setattr(fake.pipeline, "route", damaged)
+
+        assert fake.vault._place_of(request_for(Operation.READ, "secret/a")) == ("", "", "read")

@@ -44,6 +44,7 @@ docs: tools
 simulate: tools
 	$(BIN)/python -m tests.simulator $(if $(HOURS),--hours $(HOURS),--seeds $(SEEDS))
 	$(BIN)/python -m tests.simulator --nodes $(if $(HOURS),--hours $$(awk 'BEGIN { print $(HOURS) / 20 }'),--seeds $$(( ($(SEEDS) + 19) / 20 )))
+	$(BIN)/python -m tests.simulator --workers $(if $(HOURS),--hours $$(awk 'BEGIN { print $(HOURS) / 20 }'),--seeds $$(( ($(SEEDS) + 19) / 20 )))
 
 replay: tools
 	$(BIN)/python -m tests.compat.replay
@@ -52,7 +53,7 @@ pki-roles: tools
 	$(BIN)/python -m tests.engines.pki.random_roles
 
 chaos: tools
-	scripts/chaos --minutes $(MINUTES)
+	scripts/chaos --minutes $(MINUTES) $(if $(WORKERS),--workers $(WORKERS)) $(if $(SEED),--seed $(SEED))
 
 kills: tools
 	$(BIN)/python -m tests.processes --kills $(KILLS)

@@ -36,6 +36,8 @@ APPLY_SECONDS_MAX: Final = 1.5
 CERTIFICATE_SECONDS: Final = 8.0
 """So short that it is renewed several times in each play."""
 
+Door = Callable[[Request, Callable[[Reply], None]], None]
+
 
 class Server:
     """One machine.
@@ -199,6 +201,11 @@ class Server:
         return part is None or not part.driver.may_change
 
     # -- the door --
+
+    def door(self) -> Door:
+        """Return a new connection, which takes a request and the callback for its answer."""
+        process = self.process
+        return lambda request, answered: process.post(self.ask, request, answered)
 
     def ask(self, request: Request, answered: Callable[[Reply], None]) -> None:
         """Take in a client's request; called within its process."""

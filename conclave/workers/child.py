@@ -71,15 +71,15 @@ class Child:
             return False
         return True
 
-    def send_signal(self, number: signal.Signals) -> None:
-        """Send a signal. The id cannot belong to another process, because only `end` reaps this one."""
-        if self.pid:
-            os.kill(self.pid, number)
+    def stop(self) -> None:
+        """Tell the worker that no more connections come; it finishes its requests and ends."""
+        self._connections.shutdown(socket.SHUT_WR)
 
     async def end(self) -> int:
         """Kill the process if it still runs; return its exit code, or minus the signal that ended it."""
         self.is_ready, status = False, 0
-        self.send_signal(signal.SIGKILL)
+        if self.pid:
+            os.kill(self.pid, signal.SIGKILL)  # the id cannot be reused before the process is reaped below
         self._open.close()
         while self.pid:
             ended, status = os.waitpid(self.pid, os.WNOHANG)  # noqa: ASYNC222  (it does not wait)

@@ -8,7 +8,6 @@ import asyncio
 import logging
 import mmap
 import os
-import signal
 from typing import Final
 
 import msgspec
@@ -89,7 +88,7 @@ class Pool:
         """Let the workers finish their requests, and end them."""
         self._is_stopping = True
         for child in self._children:
-            child.send_signal(signal.SIGTERM)
+            child.stop()
         await _until_set([child.channel.closed for child in self._children], DRAIN_SECONDS_MAX + 1)
         for keeper in self._keepers:
             keeper.cancel()
@@ -149,7 +148,8 @@ class Pool:
                 await self._host(child, ready)
             except OSError as error:
                 log.error("cannot start a worker", extra={"reason": str(error) or "timeout"})  # noqa: TRY400  (no trace)
-                self._template.close()
+                if isinstance(error, TimeoutError):  # the template hangs
+                    self._template.close()
             finally:
                 pid, code = child.pid, await child.end()
             self._state.forget_dead_readers()

@@ -1,4 +1,7 @@
-"""The process of a worker: it serves the connections that the main process hands over, until SIGTERM."""
+"""The process of a worker: it serves the connections that the main process hands over.
+
+It ignores SIGTERM. Service managers send that to all processes, and a node must serve until it has handed leadership over.
+"""
 
 import asyncio
 import contextlib
@@ -72,15 +75,14 @@ class Worker:
         self._use(generation, first)
 
     async def run(self) -> None:
-        """Serve until SIGTERM or the end of the main process; then finish the open requests."""
+        """Serve until the main process stops this worker, or ends; then finish the open requests."""
         loop, stopping = asyncio.get_running_loop(), asyncio.Event()
-        loop.add_signal_handler(signal.SIGTERM, stopping.set)
         signal.signal(signal.SIGUSR2, lambda _number, frame: log_stacks(frame))
         transport, _ = await loop.connect_accepted_socket(lambda: self._channel, self._socket)
         logging.getLogger().handlers = [LogSender(self._channel)]
         self._listeners.start_as_worker(self._view.status, self._metrics_page)
         loop.add_reader(self._briefings.fileno(), self._briefing_arrived)
-        loop.add_reader(self._connections.fileno(), self._adopt)
+        loop.add_reader(self._connections.fileno(), self._adopt, stopping)
         tasks = [
             loop.create_task(each) for each in (self._view.keep_up(), stopping.wait(), self._channel.closed.wait())
         ]
@@ -96,7 +98,7 @@ class Worker:
             with contextlib.suppress(asyncio.CancelledError):
                 await task
 
-    def _adopt(self) -> None:
+    def _adopt(self, stopping: asyncio.Event) -> None:
         try:
             number, received, _, _ = socket.recv_fds(self._connections, 8, 1, socket.MSG_CMSG_CLOEXEC)
         except BlockingIOError:
@@ -104,7 +106,9 @@ class Worker:
         self._view.status()  # the handshake needs the newest certificates
         for descriptor in received:
             self._listeners.adopt(int(number), socket.socket(fileno=descriptor))
-        if number and not received:
+        if not number:
+            stopping.set()
+        elif not received:
             log.warning("cannot accept a connection", extra={"reason": "too many open files"})
 
     def _briefing_arrived(self) -> None:

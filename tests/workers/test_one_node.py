@@ -6,6 +6,7 @@ import http.client
 import json
 import os
 import re
+import resource
 import signal
 import socket
 from concurrent.futures import ThreadPoolExecutor
@@ -16,7 +17,7 @@ import pytest
 from conclave.storage.keyring import unwrap_keyring
 from conclave.storage.seal import KEYRING_KEY, ROOT_KEY_KEY, unwrap_root_key
 from conclave.storage.state import LmdbState
-from tests.processes.nodes import wait_until
+from tests.processes.nodes import Node, wait_until
 from tests.processes.test_tls import Authority, TlsNode
 from tests.workers.processes import children, cluster_with, is_running, lines_to, open_files
 
@@ -180,6 +181,47 @@ def test_a_stopping_node_finishes_the_request_of_a_worker(node, lines):
 
     assert lines[1].receive()[0] == 200
     assert node.process.wait(30) == 0
+
+
+def test_workers_leave_sigterm_to_the_main_process(node, lines):
+    os.kill(lines[1].pid, signal.SIGTERM)
+    assert reads(lines * 5) == [200] * 15
+
+    os.killpg(node.process.pid, signal.SIGTERM)
+
+    assert node.process.wait(30) == 0
+    assert "is replaced" not in node.log.read_text()
+
+
+def test_the_template_outlasts_a_lack_of_descriptors(cluster, node, lines):
+    main = node.process.pid
+    template, limits = children(main, "conclave-fork"), resource.prlimit(main, resource.RLIMIT_NOFILE)
+
+    resource.prlimit(main, resource.RLIMIT_NOFILE, (3, limits[1]))
+    os.kill(lines[2].pid, signal.SIGKILL)
+    wait_until(lambda: "cannot start a worker" in node.log.read_text(), "a start has failed")
+    resource.prlimit(main, resource.RLIMIT_NOFILE, limits)
+
+    with lines_to(node, cluster.token, 3) as again:
+        assert reads(again) == [200] * 3
+    assert children(main, "conclave-fork") == template
+
+
+def test_workers_follow_the_rules_for_proxies(tmp_path):
+    node = Node(tmp_path, "a", more_environment={"VAULT_WORKERS": "4"})
+    rules = 'x_forwarded_for_authorized_addrs = "127.0.0.2"\nx_forwarded_for_reject_not_present = false\n'
+    node.config.write_text(node.config.read_text().replace("tls_disable", rules + "tls_disable"))
+
+    def status_from(source):
+        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", node.api_port, 30, (source, 0))) as connection:
+            connection.request("GET", "/v1/sys/seal-status", headers={"X-Forwarded-For": "127.0.0.9"})
+            return connection.getresponse().status
+
+    try:
+        node.start()
+        assert [status_from("127.0.0.2"), status_from("127.0.0.3")] == [200, 400]
+    finally:
+        node.end()
 
 
 def test_no_secret_is_in_files_arguments_environments_or_shared_memory(cluster, node, lines):

@@ -28,7 +28,7 @@ from conclave.core.pacing import Pacer
 from conclave.core.plans import Plan
 from conclave.core.services import Services
 from conclave.core.vault import Done, with_headers
-from conclave.storage.errors import StorageError
+from conclave.storage.errors import LimitExceeded, StorageError
 from conclave.workers.channel import Channel
 from conclave.workers.messages import Barrier, Count, Relay, Reply, Verdict
 from conclave.workers.preparing import Preparer
@@ -89,9 +89,9 @@ class Serving:
                 done(outcome)
 
     def _give_up(self, request: Request, done: Done, error: Exception) -> None:
-        if isinstance(error, StorageError):
+        if isinstance(error, StorageError) and not isinstance(error, LimitExceeded):
             self._view.mirror.close()
-        elif not isinstance(error, (NeedsLeader, RequestError)):
+        elif not isinstance(error, (NeedsLeader, RequestError, LimitExceeded)):
             log.error("a request failed in a worker", exc_info=error)
         self._relay(request, done)
 

@@ -52,8 +52,10 @@ class Validation:
             copy = vault.errands.copy_of(mount_uuid, name)
             if copy is None or copy.version != version:
                 return False
+        has_entry = bool(prepared.puts or prepared.deletes)
         return (
             vault.is_active
+            and (has_entry or vault.replica.has_lease())  # one of them must prove that this node leads
             and prepared.generation == self._feed.generation
             and not vault.store.is_frozen
             and 0 <= vault.store.now_ns() - prepared.time_ns <= AGE_NS_MAX
@@ -68,7 +70,7 @@ class Validation:
         if settlement is Settlement.UNKNOWN:
             reply(refusal(Unavailable(UNKNOWN_OUTCOME)))
             return
-        if settlement is Settlement.LOST or (settlement is Settlement.NOTHING and not vault.replica.has_lease()):
+        if settlement is Settlement.LOST:
             reply(REDO)
             return
         for labels in prepared.tokens:

@@ -1,0 +1,163 @@
+"""A vault in memory with one worker on the same event loop. The test sees the worker's messages, and can hold them."""
+
+import asyncio
+import contextlib
+import mmap
+from functools import partial
+
+import msgspec
+
+from conclave.api.handler import ask
+from conclave.api.shared import render_metrics
+from conclave.core.contract import Operation
+from conclave.core.pipeline import Pipeline
+from conclave.system.routes.policies import PolicyOperations
+from conclave.workers.briefing import rules_of
+from conclave.workers.channel import LENGTH_BYTES, Channel
+from conclave.workers.feed import Feed
+from conclave.workers.host import Host
+from conclave.workers.mirror import Mirror
+from conclave.workers.ring import MEMORY_BYTES
+from conclave.workers.serving import Serving
+from conclave.workers.validation import Validation
+from conclave.workers.view import View
+from tests.clients import Client, client
+from tests.fakes import request_for, until
+
+PREPARED = ["Commit"]
+REDONE = ["Commit", "Relay"]
+RELAYED = ["Relay"]
+
+
+class Wire:
+    """One direction of a channel."""
+
+    def __init__(self, receiver):
+        self.sent = []
+        self.held = None
+        self._receiver = receiver
+
+    def is_closing(self):
+        return self._receiver.closed.is_set()
+
+    def write(self, frame):
+        self.sent += [message[0] for _, message in msgspec.msgpack.decode(frame[LENGTH_BYTES:])]
+        if self.held is None:
+            self._receiver.data_received(frame)
+        else:
+            self.held.append(frame)
+
+    def release(self):
+        frames, self.held = self.held, None
+        self._receiver.data_received(b"".join(frames))
+
+
+class Worker(Client):
+    """A client whose requests arrive at a worker. It must be created on the event loop, after a flush.
+
+    Attributes:
+        main: a client whose requests arrive at the main process.
+    """
+
+    def __init__(self, fake):
+        loop = asyncio.get_running_loop()
+        super().__init__(fake, loop)
+        self.main = Client(fake, loop)
+        self._rules = None
+        memory = mmap.mmap(-1, MEMORY_BYTES)
+        self.feed = Feed(memory, fake.overlay, lambda: 0)
+        pipeline = Pipeline(fake.pipeline.engines, fake.pipeline.methods)
+        pipeline.install_system(PolicyOperations())
+        mirror = Mirror(memory, lambda: fake.overlay._state)
+        self.view = View(mirror, pipeline, fake.clock.wall_ns, lambda number: self.view.use(number, self._rules))
+        self.channel, theirs = Channel(), Channel()
+        self.wire = Wire(theirs)
+        self.channel.connection_made(self.wire)
+        theirs.connection_made(Wire(self.channel))
+        self.serving = Serving(self.view, self.channel)
+        metrics_page = partial(render_metrics, fake.pipeline.metrics)
+        Host(fake.vault, self.feed, Validation(fake.vault, self.feed), theirs, metrics_page)
+        fake.store.on_applied = self._applied
+        fake.vault.on_rules_changed = fake.vault.keys.on_changed = self._brief
+        self._brief()
+
+    def _brief(self):
+        rules = rules_of(self.fake.vault)
+        if rules != self._rules:
+            self._rules = rules
+            self.feed.generation += 1
+            self.feed.publish()
+
+    def _applied(self, index, data):
+        self.feed.applied(index, data)
+        self._show_lease()
+
+    def _show_lease(self):
+        self.feed.show_lease(float("inf") if self.fake.replica.has_lease() else 0.0, self.fake.overlay.applied_index)
+
+    @property
+    def sent(self):
+        """The names of the worker's messages since its last request began."""
+        return self.wire.sent
+
+    def ask(self, *arguments, **named):
+        return self.run(self.begin(*arguments, **named))
+
+    def begin(self, operation, path, fields=None, **more):
+        """Send a request, and return the task that waits for its outcome."""
+        self._show_lease()
+        self.wire.sent = []
+        request = request_for(operation, path, fields, **({"token": self.fake.root} | more))
+        return self._loop.create_task(asyncio.wait_for(ask(self.serving, request), 10))
+
+    def call(self, function):
+        """Call a function on the event loop."""
+
+        async def called():
+            function()
+
+        self.run(called())
+
+    def hold(self, path, fields=None, operation=Operation.UPDATE, **more):
+        """Send a request, and hold its first message."""
+        self.wire.held = []
+        self._outcome = self.begin(operation, path, fields, **more)
+        self.run(until(lambda: self.wire.held))
+
+    def deliver(self):
+        """Deliver the held message."""
+        self.call(self.wire.release)
+
+    def finish(self):
+        """Return the outcome of the request from `hold`."""
+        if self.wire.held is not None:
+            self.deliver()
+        return self.run(self._outcome)
+
+    def audit(self, file):
+        """Enable an audit device, and return a function that lists the types of a path's records."""
+        self.main.write("sys/audit/file", {"type": "file", "options": {"file_path": str(file)}})
+        return partial(recorded, file)
+
+    def approle(self, **role):
+        """Create a role at `auth/approle/`, and return the fields of a login."""
+        self.main.write("sys/auth/approle", {"type": "approle"})
+        self.main.write("auth/approle/role/r", {"role_id": "r", **role})
+        return {"role_id": "r", "secret_id": self.main.write("auth/approle/role/r/secret-id").data["secret_id"]}
+
+
+def recorded(file, path):
+    records = map(msgspec.json.decode, file.read_bytes().splitlines())
+    return [each["type"] for each in records if each["request"]["path"] == path]
+
+
+@contextlib.contextmanager
+def started_worker(engines=None):
+    """Yield the worker of a new vault with kv-v2 at secret/."""
+
+    async def start(fake):
+        await fake.store.flush()
+        return Worker(fake)
+
+    with client(engines) as main:
+        yield main.run(start(main.fake))

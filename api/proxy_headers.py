@@ -35,6 +35,9 @@ class Networks:
     def __hash__(self) -> int:
         return hash(tuple(self._networks))
 
+    def __reduce__(self) -> tuple[type, tuple[list[str]]]:
+        return Networks, (list(map(str, self._networks)),)  # workers get a pickled copy, without the cache
+
     def __repr__(self) -> str:
         return f"Networks({', '.join(map(str, self._networks))})"
 

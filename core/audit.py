@@ -281,7 +281,13 @@ class Auditor:
 
     def answer_lines(self, lines: Mapping[str, bytes]) -> None:
         """Do the same as `response` with a worker's records."""
-        self._write(lambda path, _style: lines[path], self.metrics.audit_response, self.metrics.audit_response_failure)
+
+        def line(path: str, _style: Style) -> bytes:
+            if path not in lines:
+                raise DeviceFailed("it was declared while the request was being committed")
+            return lines[path]
+
+        self._write(line, self.metrics.audit_response, self.metrics.audit_response_failure)
 
     def _write(self, line: Callable[[str, Style], bytes], times: Summary, failures: Counter) -> None:
         if self._is_list_unknown:

@@ -150,6 +150,7 @@ class DeclaredAudit:
         devices = table.all()
         vault.store.commit(transaction, self._settled)
         vault.auditor.use(devices)
+        vault.on_rules_changed()
         return True
 
     def _settled(self, settlement: Settlement) -> None:

@@ -130,6 +130,8 @@ class VaultEndpoint:
             await send({"type": "http.response.body", "body": b""})
         except TimeoutError:
             log.warning("disconnected a client that reads a download too slowly")
+        except asyncio.CancelledError:  # only a stopping listener cancels, and uvicorn would log a traceback
+            log.info("a download was interrupted", extra={"reason": "this node is stopping"})
         except RequestError as error:
             log.warning("a download was interrupted", extra={"reason": str(error)})
         finally:

@@ -27,6 +27,7 @@ from conclave.core.outcomes import Outcome
 from conclave.core.pacing import Pacer
 from conclave.core.plans import Plan
 from conclave.core.services import Services
+from conclave.core.slowness import Place, Slowness
 from conclave.core.vault import Done, with_headers
 from conclave.storage.errors import LimitExceeded, StorageError
 from conclave.workers.channel import Channel
@@ -67,6 +68,7 @@ class Serving:
         self._runtime = WorkerRuntime(channel)
         self._preparer = Preparer(view, self._runtime)
         self._pacer = Pacer()
+        self._slowness = Slowness(time.monotonic, self._place_of)
         self._reads: list[tuple[Request, Done]] = []  # these wait for the next barrier
         self._tasks: set[asyncio.Task[None]] = set()
         view.pipeline.connect(self._runtime)
@@ -80,6 +82,7 @@ class Serving:
 
     def _attempt(self, step: Callable[[Request, Done], Outcome | None], request: Request, done: Done) -> None:
         """Run a step, which returns the outcome or arranges for `done` to be called. If it raises, relay the request."""
+        began = self._slowness.now()
         try:
             outcome = step(request, done)
         except Exception as error:  # noqa: BLE001  # the edge of a request
@@ -87,6 +90,13 @@ class Serving:
         else:
             if outcome is not None:
                 done(outcome)
+        self._slowness.ended(request, began)
+
+    def _place_of(self, request: Request) -> Place:
+        try:
+            return self._pipeline.place_of(request, self._view.reading())
+        except NeedsLeader:
+            return self._pipeline.place_of(request, None)
 
     def _give_up(self, request: Request, done: Done, error: Exception) -> None:
         if isinstance(error, StorageError) and not isinstance(error, LimitExceeded):

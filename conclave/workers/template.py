@@ -19,6 +19,8 @@ from typing import Final, NoReturn
 
 import uvloop
 
+import conclave
+from conclave import revision
 from conclave.runtime import settle_memory, share_interpreter
 from conclave.workers import worker
 from conclave.workers.worker import Descriptors
@@ -37,6 +39,7 @@ class Template:
     def __init__(self) -> None:
         _prctl(_PR_SET_CHILD_SUBREAPER, 1)
         settle_memory()  # a collection would write to the shared pages
+        self._build = _build()
         self._orders, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
         self._pid: int | None = os.fork()
         if self._pid == 0:
@@ -61,7 +64,8 @@ class Template:
         self._orders.close()
         self._orders, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
         with theirs:
-            command, as_input = [sys.executable, "-P", "-m", __name__], (os.POSIX_SPAWN_DUP2, theirs.fileno(), 0)
+            command = [sys.executable, "-P", "-m", __name__, self._build]
+            as_input = (os.POSIX_SPAWN_DUP2, theirs.fileno(), 0)
             self._pid = os.posix_spawn(sys.executable, command, os.environ, file_actions=[as_input])
 
     def close(self) -> None:
@@ -71,6 +75,11 @@ class Template:
             os.kill(self._pid, signal.SIGKILL)
             os.waitpid(self._pid, 0)
             self._pid = None
+
+
+def _build() -> str:
+    found = revision.find()
+    return conclave.__version__ + ("" if found is None else f"+{found.commit}")
 
 
 def _serve(orders: socket.socket) -> None:
@@ -127,6 +136,8 @@ def _prctl(option: int, value: int | bytes) -> None:
 
 
 if __name__ == "__main__":
+    if sys.argv[1:] != [_build()]:
+        sys.exit("Another version of Conclave was installed; restart this node to get its workers back.")
     os.closerange(3, os.sysconf("SC_OPEN_MAX"))  # LMDB leaves its data file open across exec
     share_interpreter()
     settle_memory()

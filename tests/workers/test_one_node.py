@@ -9,6 +9,8 @@ import re
 import resource
 import signal
 import socket
+import subprocess
+import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -268,3 +270,20 @@ def test_a_reloaded_certificate_is_shown_by_all_workers(tmp_path):
         assert len(children(node.process.pid)) == 4
     finally:
         node.end()
+
+
+def test_a_stop_ends_open_log_streams_without_a_traceback(node, lines):
+    for line in lines[:2]:
+        line.send("GET", "sys/monitor")
+        line.connection.sock.recv(1, socket.MSG_PEEK)
+
+    assert node.end(signal.SIGTERM) == 0
+    assert node.log.read_text().count("a download was interrupted") == 2
+
+
+def test_a_template_of_another_version_refuses_to_start():
+    command = [sys.executable, "-m", "conclave.workers.template", "0.0.1"]
+
+    ended = subprocess.run(command, capture_output=True, text=True, check=False)
+
+    assert "restart this node" in ended.stderr

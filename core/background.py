@@ -126,6 +126,7 @@ class Background:
         self._wake = asyncio.Event()
         self._sleeps_until_ns = 0
         self._throttle = Throttle(vault.pacer)
+        self._is_expiry_last = False
         self._waking_keys: tuple[bytes, ...] = ()
         self._unsubscribe: list[Callable[[], None]] = []
         self._sweeper = Sweeper(0)
@@ -235,7 +236,7 @@ class Background:
             return False
         if vault.store.has_leftovers:
             return await self._settled(vault.store.abandon)
-        for duty in self._duties:
+        for duty in self._next_duties():
             if duty.has_given_up:
                 continue
             try:
@@ -250,6 +251,11 @@ class Background:
             if failure is not None:
                 raise failure
         return False
+
+    def _next_duties(self) -> tuple[_Duty, ...]:
+        """Return the duties by priority. Slowed expiry comes last in every second step, or it would block the others."""
+        self._is_expiry_last = self._throttle.pause_seconds > 0 and not self._is_expiry_last
+        return (*self._duties[1:], self._duties[0]) if self._is_expiry_last else self._duties
 
     async def _piece(self, duty: _Duty, keys: Keys) -> bool | None:
         """Do one step of a duty; return whether there may be more work, None if nothing was due."""

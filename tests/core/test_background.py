@@ -273,3 +273,22 @@ async def test_the_count_of_sealed_records_survives_a_change_of_leader() -> None
         fake.replica.lead()
 
         assert fake.vault.keys.barrier.encryption_count >= rotation.COUNT_STEP
+
+
+@on_loop
+async def test_slowed_expiry_does_not_hold_back_a_revocation() -> None:
+    async with started_vault() as fake:
+        fake.vault.background.stop()
+        for _ in range(16):
+            await new_token(fake, ttl="30s")
+        parent = await new_token(fake)
+        await new_token(fake, token=parent)
+        await fake.write("auth/token/revoke", {"token": parent})
+        fake.clock.advance(31)
+        fake.vault.pacer.read_count = 10**18
+        fake.vault.background._throttle.caught_up()
+
+        while not is_idle(fake):
+            assert await fake.vault.background.step()
+
+        assert leases_of(fake.services()).next_expiry_ns() is not None

@@ -1,6 +1,6 @@
 # `make demo` and `make test` do all the set-up by themselves. `make install` installs what running Conclave takes; the tools for
 # checking and testing it come with the first target that needs them.
-# Without PYTHON, scripts/install chooses an interpreter.
+# Without PYTHON, scripts/install keeps the environment's interpreter, or chooses one for a new environment.
 PYTHON ?=
 VENV := .venv
 BIN := $(VENV)/bin
@@ -13,6 +13,11 @@ BURNERS ?= 6
 GROWTH ?= secrets=1000,10000,100000,1000000 connections=1,4,16,64,256,1024 nodes=1,3,5 values=100,1000,10000,65536 leases=100,10000,100000,1000000
 
 .PHONY: install tools demo demo-stop test check docs simulate replay pki-roles chaos kills failover orphans seals steady test-acme test-chart test-compose test-systemd test-setup bench bench-peer bench-growth bench-floors bench-agent bench-check stress clean
+
+# An environment of another interpreter is out of date, whatever its age.
+ifneq ($(shell scripts/install "$(PYTHON)" "$(VENV)" --fits && echo fits),fits)
+  .PHONY: $(VENV)/.installed $(VENV)/.tools
+endif
 
 install: $(VENV)/.installed
 

@@ -13,6 +13,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
+from conclave.dev_certificates import _usage
 from tests.processes.nodes import WAIT_SECONDS_MAX, Node, ask, wait_until
 
 
@@ -53,6 +54,10 @@ class Authority:
             .add_extension(
                 x509.SubjectAlternativeName([x509.IPAddress(ipaddress.ip_address("127.0.0.1"))]), critical=False
             )
+            # From Python 3.13 on, clients require these three.
+            .add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)
+            .add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(self.key.public_key()), critical=False)
+            .add_extension(_usage(signs_certificates=is_authority), critical=True)
             .sign(self.key, hashes.SHA256())
         )
 

@@ -3,7 +3,9 @@
 #   docker build -t conclave --build-arg CONCLAVE_REVISION="$(git log -1 --format='%H %ct')" .
 #   docker buildx build --platform linux/amd64,linux/arm64 -t REGISTRY/conclave:0.1.0 --push .
 #   docker run --rm -p 127.0.0.1:8200:8200 conclave server -dev -dev-listen-address=0.0.0.0:8200
-FROM python:3.11-slim AS build
+# Any Debian image with Python 3.11 or newer and pip will do. bench/interpreters.py compares the versions.
+ARG BASE=python:3.14-slim
+FROM $BASE AS build
 WORKDIR /src
 COPY . .
 # What `conclave version` shows. The build does not see the repository; without this argument the image names no commit.
@@ -17,7 +19,7 @@ RUN --mount=type=secret,id=pip,target=/etc/pip.conf,required=false \
     && python3 -m pip --python /opt/conclave/bin/python install --no-cache-dir --disable-pip-version-check ".${EXTRAS:+[$EXTRAS]}" \
     && sh deploy/image/add-commands.sh
 
-FROM python:3.11-slim
+FROM $BASE
 LABEL org.opencontainers.image.title="Conclave" org.opencontainers.image.licenses="Apache-2.0"
 # The base image has no byte code, and with a read-only root Python would compile the standard library at each start.
 RUN python3 -m compileall -q -x '/(tests?|idlelib|lib2to3|tkinter|site-packages)/' "$(python3 -c 'import os; print(os.path.dirname(os.__file__))')" \

@@ -18,7 +18,7 @@ CONF
     export CONTAINERS_CONF=$work/containers.conf
 }
 
-make_base_image() { # `FROM python:3.11-slim` without a registry: Debian 12's own Python is 3.11
+make_base_image() { # a BASE for the Dockerfile without a registry: Debian 12's own Python is 3.11
     podman image exists docker.io/library/python:3.11-slim && return
     say "making the base image from Debian's packages"
     mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Codename: bookworm' 'Component: main' 'Created-By: Packages' | head -n 1)
@@ -46,7 +46,7 @@ build_image() { # [OPTIONS]: the Dockerfile; uses `engine`, `image` and `python`
     set -- "$@" --secret "id=pip,src=$work/pip.conf" --secret "id=ca,src=${PIP_CERT:-/etc/ssl/certs/ca-certificates.crt}"
     set -- "$@" --build-arg "CONCLAVE_REVISION=$(git log -1 --format='%H %ct')"
     if [ "$engine" = podman ]; then
-        podman build -q --runtime runc --network=host --isolation=chroot "$@" -t "$image" .
+        podman build -q --runtime runc --network=host --isolation=chroot --build-arg BASE=docker.io/library/python:3.11-slim "$@" -t "$image" .
     else
         docker build -q "$@" -t conclave:local .
     fi

@@ -77,3 +77,4 @@ nav:
       - "0017: automatic unseal": adr/0017-automatic-unseal.md
       - "0018: client certificates": adr/0018-client-certificates.md
       - "0019: namespaces": adr/0019-namespaces.md
+      - "0021: hot modules are not compiled": adr/0021-compiling-hot-modules.md

@@ -87,7 +87,8 @@ def command(
 
     def declare(function: "Callable[[Call], int]") -> Command:
         lines = (function.__doc__ or "").strip().split("\n")
-        text = "\n".join(line.removeprefix("    ") for line in lines)
+        indentation = "    " if sys.version_info < (3, 13) else ""  # later versions remove it when they compile
+        text = "\n".join(line.removeprefix(indentation) for line in lines)
         return Command(usage, text, flags, arguments, is_http, function, passes_arguments)
 
     return declare

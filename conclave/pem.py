@@ -20,6 +20,7 @@ _MARKER: Final = re.compile(r"-----(BEGIN|END) ([A-Z0-9 ]{1,64})-----")
 _LINE_CHARACTERS: Final = 64
 _DER_SEQUENCE: Final = re.compile(rb"\x30[\x80-\x84]")
 """The first bytes of DER and PKCS#12 files: a sequence whose length takes more than a byte."""
+_MFD_CLOEXEC: Final = 1  # memfd_create(2)
 _NEXT: Final = "; convert it with `openssl {command}`"
 
 
@@ -94,13 +95,26 @@ def objects(content: bytes, source: str) -> list[tuple[str, str]]:
 @contextmanager
 def as_file(text: str) -> Iterator[str]:
     """Provide a text as a file in memory, because OpenSSL only reads keys from files, and no disk should contain them."""
-    descriptor = os.memfd_create("pem")
+    descriptor = _memory_file("pem")
     try:
         with os.fdopen(os.dup(descriptor), "w", encoding="ascii") as file:
             file.write(text)
         yield f"/proc/self/fd/{descriptor}"
     finally:
         os.close(descriptor)
+
+
+def _memory_file(name: str) -> int:
+    """Return the descriptor of a new file in memory, which child processes do not inherit."""
+    if hasattr(os, "memfd_create"):
+        return os.memfd_create(name)
+    # Portable builds of Python, such as conda-forge's, lack the function although the C library has it.
+    import ctypes  # noqa: PLC0415  # only these builds need it
+
+    descriptor: int = ctypes.CDLL(None, use_errno=True).memfd_create(name.encode(), _MFD_CLOEXEC)
+    if descriptor < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return descriptor
 
 
 def _first(content: bytes, source: str, kind: str, command: str) -> str:

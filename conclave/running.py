@@ -20,7 +20,7 @@ from typing import Final
 import uvloop
 
 import conclave
-from conclave import dev, logs, revision
+from conclave import dev, interpreter, logs, revision
 from conclave.api import exposition
 from conclave.config import ServerConfig
 from conclave.config_reader import ENVIRONMENT_PREFIXES, ConfigError, Loaded, load
@@ -91,6 +91,7 @@ async def run(loaded: Loaded, options: Options, signals: Signals) -> None:
     show(banner(config, where, {"Version": version, "Python": platform.python_version(), **commit}))
     for warning in loaded.warnings:
         log.warning("configuration", extra={"problem": warning})
+    interpreter.warn_if_unoptimised()
     server = Server(config, where)
     manager = Notifier(os.environ, lambda: server.lifecycle.condition)
     with _pid_file(config.pid_file):

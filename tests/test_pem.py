@@ -1,5 +1,6 @@
 """conclave/pem.py: certificates and keys as people save them."""
 
+import os
 import ssl
 from collections.abc import Callable
 from pathlib import Path
@@ -93,3 +94,12 @@ def test_all_objects_of_a_bundle_are_returned_and_a_truncated_one_is_named() -> 
     assert objects(f"{first}note\n{second}".encode(), "bundle") == [("X509 CRL", first), ("CERTIFICATE", second)]
     with pytest.raises(TextError, match="truncated"):
         objects((first + second[:-10]).encode(), "bundle")
+
+
+def test_a_python_without_memfd_create_keeps_the_text_in_memory_too(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delattr(os, "memfd_create", raising=False)
+
+    with as_file(KEY_PEM) as name:
+        assert Path(name).read_text() == KEY_PEM
+        assert Path(name).resolve().name.startswith("memfd:pem")
+        assert not os.get_inheritable(int(Path(name).name))

@@ -179,6 +179,7 @@ def _tls(details: dict[str, Any], more: str) -> ssl.SSLContext | None:
                 context.load_cert_chain(name)
     except (ssl.SSLError, ValueError):
         raise InvalidRequest("tls_ca or tls_certificate_key cannot be read: PEM is expected") from None
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # on from Python 3.13; many private authorities lack an extension
     if details.get("tls_skip_verify") or (wanted is not None and wanted.group(1) == "skip-verify"):
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE

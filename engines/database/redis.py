@@ -5,6 +5,7 @@ A role's statement is a JSON list of ACL rules: `["~cache:*", "+@read"]`.
 Source: Vault's page "Redis database plugin HTTP API"; the page "ACL" of Redis' documentation.
 """
 
+import ssl
 from collections.abc import Sequence
 from typing import Any, ClassVar, Final
 from urllib.parse import urlsplit
@@ -56,6 +57,8 @@ class Redis:
                 "ssl_ca_data": details.get("ca_cert") or None,
                 "ssl_cert_reqs": "none" if details.get("insecure_tls") else "required",
                 "ssl_check_hostname": not details.get("insecure_tls"),
+                # On from Python 3.13; many private authorities lack an extension.
+                "ssl_exclude_verify_flags": [ssl.VERIFY_X509_STRICT],
             }
             self._clients[password] = driver("redis.asyncio", "redis").Redis(
                 host=str(details["host"]),

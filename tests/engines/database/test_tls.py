@@ -1,0 +1,28 @@
+"""Database plugins accept authorities without key identifiers, which Python refuses by default from 3.13 on."""
+
+import ssl
+
+from conclave.engines.database.mysql import _tls
+from conclave.engines.database.plugins import Settings
+from conclave.engines.database.redis import Redis
+from tests.certificates import CA, issue
+
+AUTHORITY = issue("CN=private", None, CA).pem
+
+
+def test_mysql_verifies_certificates_but_not_strictly() -> None:
+    context = _tls({"tls_ca": AUTHORITY}, "")
+
+    assert context is not None
+    assert context.verify_mode == ssl.CERT_REQUIRED
+    assert ssl.VERIFY_X509_STRICT not in context.verify_flags
+
+
+def test_redis_verifies_certificates_but_not_strictly() -> None:
+    details = {"connection_url": "rediss://127.0.0.1", "ca_cert": AUTHORITY}
+    client = Redis(Settings("redis-database-plugin", details, "admin", ("password",)))._client("password")
+
+    context = client.connection_pool.make_connection().ssl_context.get()
+
+    assert context.verify_mode == ssl.CERT_REQUIRED
+    assert ssl.VERIFY_X509_STRICT not in context.verify_flags

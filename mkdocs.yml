@@ -79,3 +79,4 @@ nav:
       - "0018: client certificates": adr/0018-client-certificates.md
       - "0019: namespaces": adr/0019-namespaces.md
       - "0020: worker processes": adr/0020-worker-processes.md
+      - "0021: hot modules are not compiled": adr/0021-compiling-hot-modules.md

@@ -95,7 +95,7 @@ def objects(content: bytes, source: str) -> list[tuple[str, str]]:
 @contextmanager
 def as_file(text: str) -> Iterator[str]:
     """Provide a text as a file in memory, because OpenSSL only reads keys from files, and no disk should contain them."""
-    descriptor = _memory_file("pem")
+    descriptor = memory_file("pem")
     try:
         with os.fdopen(os.dup(descriptor), "w", encoding="ascii") as file:
             file.write(text)
@@ -104,7 +104,7 @@ def as_file(text: str) -> Iterator[str]:
         os.close(descriptor)
 
 
-def _memory_file(name: str) -> int:
+def memory_file(name: str) -> int:
     """Return the descriptor of a new file in memory, which child processes do not inherit."""
     if hasattr(os, "memfd_create"):
         return os.memfd_create(name)

@@ -16,6 +16,7 @@ from conclave.api.listener import DRAIN_SECONDS_MAX, Listeners
 from conclave.api.shared import render_metrics
 from conclave.cluster.timing import boot_ns
 from conclave.core.vault import Vault
+from conclave.pem import memory_file
 from conclave.storage.state import LmdbState
 from conclave.storage.timings import Timings
 from conclave.workers import briefing
@@ -65,7 +66,7 @@ class Pool:
         self._briefing: briefing.Briefing | None = None
         self._turn = 0
         self._is_stopping = False
-        self._memory = os.memfd_create("conclave-feed")
+        self._memory = memory_file("conclave-feed")
         os.ftruncate(self._memory, MEMORY_BYTES)
         self.feed = Feed(mmap.mmap(self._memory, 0), vault.store.overlay, lambda: vault.store.now_ns() - boot_ns())
         self._validation = Validation(vault, self.feed)

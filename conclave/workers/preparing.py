@@ -64,6 +64,10 @@ class Preparer:
         self._runtime.borrowed = []
         try:
             return self._execute(*pipeline.route(request, root))
+        except NeedsLeader:
+            if self._runtime.borrowed:  # the copy may lack a new key
+                self._runtime.forget_copies()
+            raise
         finally:
             self._runtime.borrowed = None
 

@@ -19,7 +19,7 @@ from conclave.workers.premises import Premises
 from conclave.workers.runtime import WorkerRuntime
 from conclave.workers.view import View
 
-SKIPS_PER_FAILURE: Final = 8
+SKIPS_PER_FAILURE: Final = 2
 SKIPS_MAX: Final = 64
 """Writes to a path that are relayed at once after failed preparations, so that contention wastes little work."""
 

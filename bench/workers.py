@@ -18,11 +18,13 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+from msgspec import structs
+
 from bench import load, noise, report
 from bench.load import Way
 from bench.nodes import Cluster, children_of, own_bytes, usage_of, with_workers
 from bench.operations import OPERATIONS
-from bench.preparing import Prepared, Setting, prepare
+from bench.preparing import MANY, Prepared, Setting, prepare
 from bench.workers_page import READ, WRITE, section
 from conclave.storage.memory import MemoryState
 from conclave.storage.overlay import Overlay
@@ -74,6 +76,8 @@ def _node(workers: int, port: int) -> Iterator[tuple[Node, int]]:
 def _pace(nodes: Sequence[Node], name: str, way: Way) -> Pace:
     """Run a load generator for each of the nodes at the same time; a node may be named twice."""
     operation = next(each for each in OPERATIONS if each.name == name)
+    if name == WRITE:  # with the usual 1,000 names, hundreds of connections would mostly measure conflicts
+        operation = structs.replace(operation, targets=(structs.replace(operation.targets[0], count=MANY),))
     distinct = {node.pid: node.cluster for node in nodes}
 
     def used() -> tuple[float, float]:

@@ -1,0 +1,65 @@
+"""`python -m bench.shares`: the share of each package in the event loop of the requested node, for operations with a goal.
+
+py-spy samples one of three nodes with a single worker. A library's time counts for the package that called it.
+"""
+
+import re
+import subprocess
+import sys
+import tempfile
+from collections import Counter
+from pathlib import Path
+from typing import Final
+
+from bench.goals import GOALS
+from bench.nodes import CONCLAVE, Cluster
+from bench.operations import OPERATIONS, Beside, Operation, measure
+from bench.preparing import Prepared, Setting, prepare
+from bench.report import Table
+
+BASE_PORT: Final = 22_800
+SECONDS: Final = 4
+PARTS: Final = {
+    "sockets": ("running.py", "api/outgoing.py", "cluster/transport.py"),
+    "HTTP": ("api/",),
+    "vault": ("core/", "system/", "text.py"),
+    "engine": ("engines/", "methods/"),
+    "storage": ("storage/",),
+    "Raft": ("cluster/",),
+}
+"""The first matching prefix counts. The event loop itself, with its reads from sockets, runs below `running.py`."""
+
+
+def _part_of(stack: str) -> str:
+    files = reversed(re.findall(r"\([^()]*/conclave/([^():]+):", stack))
+    return next(part for file in files for part, prefixes in PARTS.items() if file.startswith(prefixes))
+
+
+def _row(operation: Operation, cluster: Cluster, prepared: Prepared) -> tuple[str, ...]:
+    node, file = cluster.standbys[0] if operation.on_standby else cluster.leader, cluster.folder / "stacks"
+    assert node.process is not None, "the cluster runs"
+    options = f"record --format raw --full-filenames --rate 250 --duration {SECONDS} --pid {node.process.pid}".split()
+    with subprocess.Popen([Path(sys.executable).with_name("py-spy"), *options, "-o", file], stdout=subprocess.DEVNULL):
+        measure(operation, [(cluster, prepared)], rounds=1, seconds=SECONDS, report=lambda _: None)
+    samples: Counter[str] = Counter()
+    for line in file.read_text().splitlines():
+        stack, _, count = line.rpartition(" ")
+        if "/conclave/running.py" in stack:  # the thread of the event loop
+            samples[_part_of(stack)] += int(count)
+    return operation.name, *(f"{samples[part] / samples.total():.0%}" for part in PARTS)
+
+
+def main() -> None:
+    """Print the table."""
+    names = {goal.operation for goal in GOALS}
+    chosen = [each for each in OPERATIONS if each.name in names and each.beside is Beside.NOTHING]
+    with (
+        tempfile.TemporaryDirectory(prefix="conclave-bench-") as folder,
+        Cluster(CONCLAVE, Path(folder), base_port=BASE_PORT) as cluster,
+    ):
+        prepared = prepare(cluster, Setting.PLAIN)
+        print(Table(("operation", *PARTS), [_row(each, cluster, prepared) for each in chosen]).as_markdown())
+
+
+if __name__ == "__main__":
+    main()

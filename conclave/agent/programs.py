@@ -47,7 +47,7 @@ class _Program:
         with suppress(subprocess.TimeoutExpired):
             self.process.wait(STOP_SECONDS_MAX)
         while self._is_shell and number != signal.SIGKILL and time.monotonic() < deadline and self._has_members():
-            time.sleep(0.05)
+            time.sleep(0.05)  # the shell's children are not ours, so we cannot wait for them
         self._send(signal.SIGKILL)
         self.process.wait()
 

@@ -103,12 +103,11 @@ def test_a_refusal_of_a_kind_that_this_node_does_not_know_is_still_a_refusal() -
 
 
 def test_an_outcome_of_a_newer_version_is_refused() -> None:
-    encoded = bytearray(outcomes.encode(Response({"a": 1})))
-    assert encoded[1] == outcomes.VERSION
-    encoded[1] = 2
+    version, *fields = msgspec.msgpack.decode(outcomes.encode(Response({"a": 1})))
+    assert version == outcomes.VERSION
 
     with pytest.raises(ValueError, match="version 2"):
-        outcomes.decode(bytes(encoded))
+        outcomes.decode(msgspec.msgpack.encode([2, *fields]))
 
 
 def test_what_the_first_version_wrote_is_read() -> None:

@@ -44,6 +44,7 @@ nav:
       - When something goes wrong: troubleshooting.md
       - Security: security.md
       - Performance: performance.md
+      - Missed speed goals: speed-goals.md
       - Performance of logins, certificates and signatures: engine-performance.md
   - Look it up:
       - Configuration: configuration.md

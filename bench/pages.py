@@ -39,6 +39,7 @@ make stress          much data
 ```
 
 These commands measure on your machine and rewrite this page; `bench/README.md` explains the method.
+[Missed speed goals](speed-goals.md) has profiles, lower bounds and options.
 """
 
 _LOST: Final = {

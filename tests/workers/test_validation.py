@@ -242,38 +242,36 @@ def test_a_role_that_was_locked_meanwhile_gets_no_token(worker):
     assert "permission denied" in refused_again(worker)
 
 
-def test_a_jwt_login_is_prepared_until_the_provider_withdraws_its_key(worker, monkeypatch):
+@pytest.fixture
+def idp(worker, monkeypatch):
     monkeypatch.setattr(provider, "PAUSE_SECONDS", 0.0)
     idp, main = IdentityProvider(), worker.main
     with outside_server(idp.answer) as server:
         main.write("sys/auth/jwt", {"type": "jwt"})
         main.write("auth/jwt/config", {"jwks_url": f"{server.address}/keys", "default_role": "r"})
         main.write("auth/jwt/role/r", {"role_type": "jwt", "user_claim": "sub", "bound_audiences": "app"})
-        for _ in range(20):  # The main process fetches the keys, and then the worker borrows them.
+        yield idp
+
+
+def test_a_jwt_login_is_prepared_until_the_provider_withdraws_its_key(worker, idp):
+    for _ in range(20):  # The main process fetches the keys, and then the worker borrows them.
+        auth_of(worker.write("auth/jwt/login", {"jwt": idp.token()}))
+    assert worker.sent == PREPARED
+    worker.hold("auth/jwt/login", {"jwt": idp.token()})
+
+    idp.keys = {"two": CURVE}
+    auth_of(worker.main.write("auth/jwt/login", {"jwt": idp.token()}))
+
+    assert refused_again(worker).startswith("Invalid")
+
+
+def test_a_worker_replaces_a_copy_that_lacks_the_new_key(worker, idp):
+    for keys in (idp.keys, {"two": CURVE}):
+        idp.keys = keys
+        for _ in range(20):
             auth_of(worker.write("auth/jwt/login", {"jwt": idp.token()}))
+
         assert worker.sent == PREPARED
-        worker.hold("auth/jwt/login", {"jwt": idp.token()})
-
-        idp.keys = {"two": CURVE}
-        auth_of(main.write("auth/jwt/login", {"jwt": idp.token()}))
-
-        assert refused_again(worker).startswith("Invalid")
-
-
-def test_a_worker_replaces_a_copy_that_lacks_the_new_key(worker, monkeypatch):
-    monkeypatch.setattr(provider, "PAUSE_SECONDS", 0.0)
-    idp, main = IdentityProvider(), worker.main
-    with outside_server(idp.answer) as server:
-        main.write("sys/auth/jwt", {"type": "jwt"})
-        main.write("auth/jwt/config", {"jwks_url": f"{server.address}/keys", "default_role": "r"})
-        main.write("auth/jwt/role/r", {"role_type": "jwt", "user_claim": "sub", "bound_audiences": "app"})
-
-        for keys in (idp.keys, {"two": CURVE}):
-            idp.keys = keys
-            for _ in range(20):
-                auth_of(worker.write("auth/jwt/login", {"jwt": idp.token()}))
-
-            assert worker.sent == PREPARED
 
 
 # -- after the proposal --

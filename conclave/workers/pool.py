@@ -148,7 +148,8 @@ class Pool:
                 await child.start(self._template, self._memory)
                 await self._host(child, ready)
             except OSError as error:
-                log.error("cannot start a worker", extra={"reason": str(error) or "timeout"})  # noqa: TRY400  (no trace)
+                # The reason is enough for an operator; log.exception would add a traceback.
+                log.error("cannot start a worker", extra={"reason": str(error) or "timeout"})  # noqa: TRY400
                 if isinstance(error, TimeoutError):  # the template hangs
                     self._template.close()
             finally:

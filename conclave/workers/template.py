@@ -15,6 +15,7 @@ import socket
 import sys
 import time
 from collections.abc import Callable
+from pathlib import Path
 from typing import Final, NoReturn
 
 import uvloop
@@ -98,7 +99,7 @@ def _fork_worker(orders: socket.socket, descriptors: Descriptors) -> None:
         middle = os.getpid()
         if os.fork():
             return
-        with open(os.devnull, "rb") as nothing:  # noqa: PTH123  (a device)
+        with Path(os.devnull).open("rb") as nothing:
             os.dup2(nothing.fileno(), orders.fileno())  # it may be standard input, which must stay open
         while os.getppid() == middle:  # the kernel has no event for an adoption
             time.sleep(ADOPTION_POLL_SECONDS)

@@ -36,6 +36,9 @@ FORMAT_VERSION: Final = 1
 TABLES: Final = ("data", "staged", "meta")
 DATA_TABLES: Final = ("data", "staged")
 """The two tables of records, by number: `int(applied.is_swapped)` is the live one's."""
+RECENT_RECORDS_MAX: Final = 256
+RECENT_BYTES_MAX: Final = 4096
+"""Limits of the cache of sealed records. Most requests read the same few: a role, a configuration, a directory's marker."""
 
 
 class Applied(msgspec.Struct, frozen=True, array_like=True):
@@ -219,7 +222,7 @@ class LmdbState:
         try:
             self._tables = tuple(self._env.table(name) for name in DATA_TABLES)
             self._meta = self._env.table("meta")
-            self._view = self._env.read()
+            self._begin_view()
             self._applied = load_applied(self._view, self._meta)
         except BaseException:
             self._env.close()
@@ -242,10 +245,20 @@ class LmdbState:
 
     def get(self, key: bytes, table: int | None = None) -> bytes | None:
         """See `StateStore`."""
+        if table is None:
+            table = self._applied.is_swapped
+        recent = self._recent[table]
+        if key in recent:
+            return recent[key]
         try:
-            return self._view.get(key, db=self._tables[self._applied.is_swapped if table is None else table])
+            value = self._view.get(key, db=self._tables[table])
         except lmdb.Error as error:
             raise self._failed(error) from error
+        if value is None or len(value) <= RECENT_BYTES_MAX:
+            if len(recent) >= RECENT_RECORDS_MAX:
+                recent.clear()
+            recent[key] = value
+        return value
 
     def keys(self, prefix: bytes, start: bytes = b"", table: int | None = None) -> Iterator[bytes]:
         """See `StateStore`."""
@@ -259,13 +272,17 @@ class LmdbState:
         except lmdb.Error as error:
             raise self._failed(error) from error
 
+    def _begin_view(self) -> None:
+        self._recent: tuple[dict[bytes, bytes | None], ...] = ({}, {})  # by table; a view never changes
+        self._view = self._env.read()
+
     def _failed(self, error: lmdb.Error) -> StorageError:
         """Translate an error of a read, and begin a new read transaction, because LMDB aborts the old one.
 
         The new transaction may include the running flush. That is harmless: the overlay has the same changes.
         """
         self._view.abort()
-        self._view = self._env.read()
+        self._begin_view()
         return self._env.meaning(error)
 
     def flush(self, puts: Mapping[bytes, bytes | None], applied: Applied, staging: Staging | None = None) -> None:
@@ -283,7 +300,7 @@ class LmdbState:
     def refresh(self) -> None:
         """See `StateStore`."""
         self._view.abort()
-        self._view = self._env.read()
+        self._begin_view()
         self._applied = load_applied(self._view, self._meta)
 
     def open_reader(self) -> StateReader:

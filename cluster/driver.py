@@ -4,10 +4,9 @@
 
 Rules enforced here, beside the driver's duties in the docstring of `cluster.raft`:
 
-* All proposals of a turn are appended and sent as one batch (group commit), before the core handles anything else, so their
-  indexes are known at once. While several proposals arrive together, a turn starts only after a poll of the sockets that
-  brings no more: proposals in transit still join the batch. Everything else in the turn waits for that, so polling ends after
-  5 ms.
+* Proposals are appended and sent in batches (group commit), and their indexes are known at once. A batch stays open while
+  each turn of the event loop adds to it; acknowledgements, heartbeats and commits continue meanwhile. It is appended before
+  any step that could change the term or append another entry.
 * Proposals are accepted only in the standing LEADER: this node leads, has applied all entries of earlier terms, and is not
   handing over. Within a term, the standing returns only after everything proposed before has been applied.
 * A read of this node's own state needs the lease, and all committed entries applied: a follower may have shown them already.
@@ -66,9 +65,6 @@ from conclave.storage.log import LogStore
 
 log = logging.getLogger(__name__)
 
-LOOKS_MAX: Final = 2
-LOOK_SECONDS_MAX: Final = 0.005
-"""How long a turn may wait for further proposals by polling the event loop."""
 READ_SECONDS_MAX: Final = 2.0
 """How long a read waits for a leader's confirmation before it fails."""
 
@@ -154,8 +150,6 @@ class Driver:
         self._rounds = ReadRounds(self._ask_read_index, clock, random.randrange(2**62))
         self._loop = asyncio.get_running_loop()
         self._is_scheduled = False
-        self._looks = 0
-        self._scheduled_seconds = 0.0  # the time of that turn
         self._has_disk_stalled = False
         self._leading_term = 0
         self._standing_term = 0
@@ -175,7 +169,7 @@ class Driver:
         self._snapshot_source = NO_NODE
         storage = DurableLog(self._log, self.record.conf_state, self._applied.index, self._snapshot)
         self._raft = Raft(core_settings(self._raft_id, self._applied.index), storage, self._random)
-        self._proposals = Proposals(self._raft)
+        self._proposals = Proposals(self._raft, self._clock)
 
     def _snapshot(self) -> Snapshot:
         # A state without the newest member is of no use: while it was on offer, no newer one would be opened.
@@ -292,7 +286,7 @@ class Driver:
     # -- proposing --
 
     def propose(self, data: bytes) -> Ticket:
-        """Queue an entry for this turn's batch; see `Replica.propose`."""
+        """Queue an entry for the open batch; see `Replica.propose`."""
         if self.standing is not Standing.LEADER:
             raise NotLeader("this node does not lead")
         ticket = self._proposals.add(data, self._applied.index)
@@ -334,9 +328,11 @@ class Driver:
             raise NoQuorum("this node takes no part in the cluster")
         try:
             async with asyncio.timeout(READ_SECONDS_MAX):
-                answer = self._rounds.join()
-                self.schedule()
-                index = await answer
+                index = self._raft.log.committed
+                if not self._is_sole_leader():
+                    answer = self._rounds.join()
+                    self.schedule()
+                    index = await answer
                 await self.watch.until(lambda: self._applied.index >= index, timeout_seconds=READ_SECONDS_MAX)
         except TimeoutError:
             raise NoQuorum("no leader has confirmed in time") from None
@@ -407,22 +403,17 @@ class Driver:
         """Run a turn after everything that is already scheduled on the event loop."""
         if not self._is_scheduled and not self.is_halted:
             self._is_scheduled = True
-            self._scheduled_seconds = self._clock()
             self._loop.call_soon(self._turn)
 
     # -- one turn --
 
     def _turn(self) -> None:
-        if self._may_look() and self._proposals.look():
-            self._looks += 1
-            self._loop.call_soon(self._turn)
-            return
         self._is_scheduled = False
-        self._looks = 0
         if self.is_halted:
             return
         try:
-            self._proposals.flush()
+            if not (self._proposals.is_growing() and self._is_calm()):
+                self._proposals.flush()
             self._step_received()
             self._rounds.advance()
             self._perform(self._raft.ready())
@@ -439,10 +430,14 @@ class Driver:
         self._report_lease()
         self.watch.look()
 
-    def _may_look(self) -> bool:
-        """Tell whether the turn may be postponed."""
-        is_late = self._clock() - self._scheduled_seconds > LOOK_SECONDS_MAX
-        return self._looks < LOOKS_MAX and not is_late and not self.is_halted
+    def _is_calm(self) -> bool:
+        """Tell whether the next steps of the core will neither change the term nor append an entry."""
+        raft = self._raft
+        return (
+            raft.role is Role.LEADER
+            and not raft.tracker.configuration.auto_leave
+            and all(message.term <= raft.term for message in self._inbox)
+        )
 
     def _step_received(self) -> None:
         received, self._inbox = self._inbox, []
@@ -536,8 +531,8 @@ class Driver:
     def _apply(self, job: ApplyJob) -> None:
         self._report_lease()  # applying an entry sends its answer
         self._applied.apply(self._raft, job.entries)
-        # Answers may have led to proposals, whose indexes are fixed: they come before the core's own entries.
-        self._proposals.flush()
+        if not self._is_calm():  # the indexes of proposals are fixed, so they come before the core's own entries
+            self._proposals.flush()
         for response in job.responses:
             self._raft.step(response)
 

@@ -1,4 +1,4 @@
-"""The proposals of one turn: collected, appended as one batch, and limited while they wait for their commit.
+"""Proposals: collected, appended as one batch, and limited while they wait for their commit.
 
 Rules enforced here:
 
@@ -10,6 +10,7 @@ The driver decides whether this node may propose at all.
 """
 
 import logging
+from collections.abc import Callable
 from typing import Final
 
 from conclave.cluster.errors import Overloaded
@@ -20,29 +21,34 @@ log = logging.getLogger(__name__)
 
 UNCOMMITTED_BYTES_MAX: Final = 64 << 20
 UNCOMMITTED_ENTRIES_MAX: Final = 16_384
+BATCH_SECONDS_MAX: Final = 0.01
+"""How long a growing batch stays open. Each batch costs every node a sync and several messages."""
 
 
 class Proposals:
     """The current batch of one core. Nothing else may be appended to the core's log until the batch is flushed."""
 
-    __slots__ = ("_bytes", "_count_before", "_count_looked", "_datas", "_raft")
+    __slots__ = ("_bytes", "_clock", "_count_before", "_count_looked", "_datas", "_opened_seconds", "_raft")
 
-    def __init__(self, raft: Raft) -> None:
+    def __init__(self, raft: Raft, clock: Callable[[], float]) -> None:
+        self._clock = clock
+        self._opened_seconds = 0.0
         self._raft = raft
         self._datas: list[bytes] = []
         self._bytes = 0
-        self._count_looked = 0  # size of the batch at the last call of `look`
+        self._count_looked = 0  # size of the batch at the last call of `is_growing`
         self._count_before = 0  # size of the previous batch
 
     def __bool__(self) -> bool:
         """Whether anything waits to be appended."""
         return bool(self._datas)
 
-    def look(self) -> bool:
-        """Tell whether the batch has grown since the last call, and further proposals are likely."""
+    def is_growing(self) -> bool:
+        """Tell whether the batch has grown since the last call, and may wait for further proposals."""
         count, before = len(self._datas), self._count_looked
         self._count_looked = count
-        return count > before and max(count, self._count_before) > 1
+        is_busy = count > before and max(count, self._count_before) > 1
+        return is_busy and self._clock() - self._opened_seconds < BATCH_SECONDS_MAX
 
     def add(self, data: bytes, applied_index: int) -> Ticket:
         """Add an entry to the batch, and return its future position in the log.
@@ -58,6 +64,8 @@ class Proposals:
             or index - applied_index > UNCOMMITTED_ENTRIES_MAX
         ):
             raise Overloaded("too many writes wait to be committed")
+        if not self._datas:
+            self._opened_seconds = self._clock()
         self._datas.append(data)
         self._bytes += size
         return Ticket(raft.term, index)

@@ -5,10 +5,11 @@ from collections.abc import Callable
 
 import pytest
 
-from conclave.cluster.driver import LOOK_SECONDS_MAX, LOOKS_MAX, Driver
+from conclave.cluster.driver import Driver
 from conclave.cluster.errors import NoQuorum
 from conclave.cluster.frames import Frame, Lane, Messages
 from conclave.cluster.persistence import Append, Done, Job
+from conclave.cluster.proposals import BATCH_SECONDS_MAX
 from conclave.cluster.raft import Message, MessageKind, ProgressState
 from conclave.cluster.replica import Standing
 from conclave.cluster.timing import ELECTION_TICKS, LEASE_TICKS
@@ -269,7 +270,8 @@ def test_who_decides_alone_stands_once_and_waits_for_its_disk(monkeypatch: pytes
 
 
 def batches_of(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> list[list[bytes]]:
-    """Return a list that from now on gets each batch that the core is given."""
+    """Return a list that from now on gets each batch that the core is given. Time stands still for batches."""
+    monkeypatch.setattr(driver._proposals, "_clock", lambda: 0.0)
     batches: list[list[bytes]] = []
     propose = driver._raft.propose
 
@@ -281,7 +283,7 @@ def batches_of(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> list[list[byt
     return batches
 
 
-def test_proposals_that_come_while_a_turn_looks_for_them_join_its_batch(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_proposals_of_the_next_turn_join_a_growing_batch(monkeypatch: pytest.MonkeyPatch) -> None:
     async def play() -> None:
         cluster = await Cluster().found("a", "b", "c")
         driver = driver_of(cluster.leader)
@@ -299,25 +301,42 @@ def test_proposals_that_come_while_a_turn_looks_for_them_join_its_batch(monkeypa
     asyncio.run(play())
 
 
-def test_a_turn_does_not_look_for_proposals_for_ever(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_earlier_entries_are_committed_while_a_batch_grows(monkeypatch: pytest.MonkeyPatch) -> None:
     async def play() -> None:
         cluster = await Cluster().found("a", "b", "c")
-        driver = driver_of(cluster.leader)
+        leader, driver = cluster.leader, driver_of(cluster.leader)
         batches = batches_of(driver, monkeypatch)
-
         driver.propose(b"first")
-        for number in range(10 * LOOKS_MAX):
-            driver.propose(b"%d" % number)
+        driver._proposals.flush()
+
+        while b"first" not in leader.machine.datas:  # `Overloaded` bounds this loop
+            driver.propose(b"more")
+            driver.propose(b"more")
             await asyncio.sleep(0)
 
-        assert batches
-        assert len(batches[0]) <= 2 + LOOKS_MAX
+        assert batches == [[b"first"]]
         await cluster.stop()
 
     asyncio.run(play())
 
 
-def test_a_turn_that_is_late_looks_for_no_further_proposals(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_growing_batch_is_appended_before_a_later_term_begins(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def play() -> None:
+        cluster = await Cluster().found("a", "b", "c")
+        leader, other, driver = cluster.leader, cluster.followers[0].raft_id, driver_of(cluster.leader)
+        batches_of(driver, monkeypatch)
+
+        tickets = [driver.propose(data) for data in (b"1", b"2")]
+        driver.receive(other, [Message(MessageKind.HEARTBEAT, leader.raft_id, other, term=driver.term + 1)])
+        await asyncio.sleep(0)
+
+        assert (driver.is_leader, driver.last_entry) == (False, tickets[-1])
+        await cluster.stop()
+
+    asyncio.run(play())
+
+
+def test_an_old_batch_waits_for_no_further_proposals(monkeypatch: pytest.MonkeyPatch) -> None:
     async def play() -> None:
         cluster = await Cluster().found("a", "b", "c")
         driver = driver_of(cluster.leader)
@@ -326,7 +345,7 @@ def test_a_turn_that_is_late_looks_for_no_further_proposals(monkeypatch: pytest.
 
         driver.propose(b"1")
         driver.propose(b"2")
-        driver._scheduled_seconds -= 2 * LOOK_SECONDS_MAX
+        driver._proposals._clock = lambda: BATCH_SECONDS_MAX
         await asyncio.sleep(0)
 
         assert batches == [[b"1", b"2"]]

@@ -17,7 +17,7 @@ def leader() -> Raft:
 
 def test_an_index_is_known_before_its_entry_is_appended() -> None:
     raft = leader()
-    proposals, last = Proposals(raft), raft.last_index
+    proposals, last = Proposals(raft, lambda: 0.0), raft.last_index
 
     tickets = [proposals.add(data, last) for data in (b"one", b"two")]
     proposals.flush()
@@ -29,7 +29,7 @@ def test_an_index_is_known_before_its_entry_is_appended() -> None:
 
 def test_bytes_that_wait_are_bounded() -> None:
     raft = leader()
-    proposals = Proposals(raft)
+    proposals = Proposals(raft, lambda: 0.0)
     large = bytes(UNCOMMITTED_BYTES_MAX // 2)
     proposals.add(large, raft.last_index)
     proposals.flush()
@@ -43,7 +43,7 @@ def test_bytes_that_wait_are_bounded() -> None:
 
 def test_entries_that_wait_are_bounded() -> None:
     raft = leader()
-    proposals = Proposals(raft)
+    proposals = Proposals(raft, lambda: 0.0)
     applied_index = raft.last_index + 1 - UNCOMMITTED_ENTRIES_MAX
 
     proposals.add(b"", applied_index)
@@ -54,7 +54,7 @@ def test_entries_that_wait_are_bounded() -> None:
 
 def test_what_a_core_refuses_is_dropped() -> None:
     follower = Cluster(3)[2]
-    proposals, last = Proposals(follower), follower.last_index
+    proposals, last = Proposals(follower, lambda: 0.0), follower.last_index
     proposals.add(b"one", last)
 
     proposals.flush()

@@ -2,6 +2,7 @@
 
 The driver reports lease and commit index before any frame or answer that depends on them leaves this process
 (`Driver.on_lease`). So a worker that has applied the page's commit index, while the page's lease holds, has the newest state.
+Without a lease, workers ask before each read, so entries are collected until then.
 """
 
 from collections import deque
@@ -56,10 +57,14 @@ class Feed:
         self.publish()
 
     def show_lease(self, until_seconds: float, commit_index: int) -> None:
-        """Publish the lease and the new entries, if anything has changed."""
+        """Publish the lease and the new entries, if workers need them."""
         shown = (until_seconds, commit_index, self._overlay.durable_index)
-        if self._entries or shown != self._shown:
-            self._shown = shown
+        before, self._shown = self._shown, shown
+        if until_seconds or before[0]:
+            is_due = bool(self._entries) or shown != before
+        else:
+            is_due = len(self._entries) >= RECORD_ENTRIES_MAX or shown[2] != before[2]
+        if is_due:
             self.publish()
 
     def publish(self) -> None:

@@ -81,7 +81,7 @@ class Host:
         except ClusterError:
             reply(refusal(Unavailable(NO_LEADER)))
         else:
-            self._feed.publish()  # for the clock: the page of an idle follower may be old
+            self._feed.publish()  # a follower's page lacks the newest entries, and its clock may be old
             reply(DONE)
 
     def _record(self, record: messages.Record, reply: Replied) -> None:

@@ -143,6 +143,7 @@ class Shared:
         self.date = b""
         self.date_line = b""
         self.outgoing = Outgoing()
+        self.rules.senders.append(self.outgoing.flush)
         self.rules.listeners.append(self.in_flight)
         self.metrics.in_flight.follow(lambda: sum(1 for _ in self.rules.in_flight()))
         self.application: Config | None = None  # created for the first request in the slow lane

@@ -54,6 +54,7 @@ class HttpRules:
         ui_headers: of answers below `/ui/`, with their values.
         wants_certificates: whether a mounted auth method reads client certificates.
         listeners: each returns its requests under way; listeners add themselves.
+        senders: each sends the answers that its listener has collected in this turn of the event loop.
         ask_workers: updates the requests of worker processes among these; None without workers.
     """
 
@@ -63,6 +64,7 @@ class HttpRules:
         "cors",
         "listeners",
         "passed_headers",
+        "senders",
         "ui_headers",
         "wants_certificates",
     )
@@ -74,6 +76,7 @@ class HttpRules:
         self.ui_headers: Mapping[str, Sequence[str]] = {}
         self.wants_certificates = False
         self.listeners: list[Callable[[], Iterable[InFlight]]] = []
+        self.senders: list[Callable[[], None]] = []
         self.ask_workers: Callable[[], Awaitable[None]] | None = None
 
     @property
@@ -89,3 +92,8 @@ class HttpRules:
         """Yield the requests that wait for their answers."""
         for listener in self.listeners:
             yield from listener()
+
+    def send_answers(self) -> None:
+        """Send the collected answers of all listeners."""
+        for send in self.senders:
+            send()

@@ -1,8 +1,8 @@
-"""Keeps costly writes and background work from delaying reads on the leader.
+"""Keeps bursts of writes and background work from delaying reads and commits on the leader.
 
-A certificate takes ten times as long as a read. Their clients send in bursts, because one commit answers them all, and a read
-would wait for the whole burst. So while the leader serves reads, it starts one costly write per turn of the event loop.
-Otherwise it starts them at once, because a burst shares one append to the log.
+Writing clients send in bursts, because one commit answers them all. If a burst ran in one turn of the event loop, reads would
+wait for all of it, and followers and workers would be idle. So each turn executes a slice of about a millisecond.
+A certificate takes several times as long as other writes, so such writes have their own queue, with smaller slices.
 
 Thousands of leases can expire at once. While the leader is busy with reads, it ends them one by one, with pauses.
 """
@@ -12,8 +12,14 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final
 
+SLICE_WRITES: Final = 6
+SLICE_COSTLY_WRITES: Final = 2
+"""The writes of one turn. Beside reads, a turn has one more write for each read, but only one costly write."""
+QUIET_SLICES: Final = 8
+"""After this number of slices without a read, no more reads are expected."""
+BACKLOG_PER_WRITE: Final = 64
+"""A slice has one more write for this number of waiting ones, so that a queue cannot grow without limit."""
 READING_NS: Final = 100_000_000
-"""How long after a read more reads are expected."""
 BUSY_READS: Final = 200
 """A leader that answers this number of reads within `READING_NS` is busy."""
 PAUSE_SECONDS: Final = 0.004
@@ -25,32 +31,61 @@ PATIENCE_NS: Final = 60 * 10**9
 
 
 class Pacer:
-    """The waiting writes, in order; each connection has one at most.
+    """Starts the writes of one process.
+
+    Args:
+        send_answers: sends finished answers, which would otherwise wait behind a costly write.
 
     Attributes:
-        last_read_ns: when the leader last answered a read.
-        read_count: the number of these reads.
+        read_count: the number of reads that it has answered.
     """
 
-    def __init__(self) -> None:
-        self.last_read_ns = 0
+    def __init__(self, send_answers: Callable[[], None]) -> None:
         self.read_count = 0
+        self._send_answers = send_answers
+        self._quiet_slices = QUIET_SLICES
+        self._usual = _Queue(self, lambda reads: SLICE_WRITES + reads)
+        self._costly = _Queue(self, self._begin_costly)
+
+    def start(self, write: Callable[[], None], *, is_costly: bool) -> None:
+        """Start a write now, or in a later turn. It must not raise."""
+        (self._costly if is_costly else self._usual).start(write)
+
+    def _begin_costly(self, reads: int) -> int:
+        self._send_answers()
+        self._quiet_slices = 0 if reads else self._quiet_slices + 1
+        return 1 if self._quiet_slices < QUIET_SLICES else SLICE_COSTLY_WRITES
+
+
+class _Queue:
+    """Writes of one kind, in order; `begin` gets the number of reads since the last slice, and returns the next size."""
+
+    def __init__(self, pacer: Pacer, begin: Callable[[int], int]) -> None:
+        self._pacer = pacer
+        self._begin = begin
         self._waiting: deque[Callable[[], None]] = deque()
+        self._left: int | None = None  # of the present slice
+        self._counted = 0
 
-    def start(self, write: Callable[[], None], now_ns: int) -> None:
-        """Start a write now, or in a turn of its own."""
-        if now_ns - self.last_read_ns > READING_NS:
+    def start(self, write: Callable[[], None]) -> None:
+        if self._left is None:
+            self._left = self._begin_slice()
+        if self._left and not self._waiting:
+            self._left -= 1
             write()
-            return
-        if not self._waiting:
-            asyncio.get_running_loop().call_soon(self._next)
-        self._waiting.append(write)
+        else:
+            self._waiting.append(write)
 
-    def _next(self) -> None:
-        write = self._waiting.popleft()
-        if self._waiting:
-            asyncio.get_running_loop().call_soon(self._next)
-        write()
+    def _begin_slice(self) -> int:
+        asyncio.get_running_loop().call_soon(self._next_slice)
+        reads, self._counted = self._pacer.read_count - self._counted, self._pacer.read_count
+        return self._begin(reads) + len(self._waiting) // BACKLOG_PER_WRITE
+
+    def _next_slice(self) -> None:
+        self._left = self._begin_slice() if self._waiting else None
+        while self._left and self._waiting:
+            self._left -= 1
+            self._waiting.popleft()()
 
 
 class Throttle:

@@ -118,14 +118,14 @@ class Vault:
         self.execution = Execution(self)
         self.forwarder = Forwarder(peers, self.execution, time.monotonic)
         self.uploads = self.forwarder.uploads = Uploads(peers, self.handle)
-        self.pacer = Pacer()
+        self.http_rules = HttpRules()
+        self.pacer = Pacer(self.http_rules.send_answers)
         self.background = Background(self)
         self.errands = ErrandRunner(self)
         self.scrubber = Scrubber(self)
         self.namespace_keys = NamespaceKeys(self)
         self.auditor = Auditor(forbidden_folders, store.now_ns)
         self.rate_limiter = RateLimiter()
-        self.http_rules = HttpRules()
         self._unsubscribe: list[Callable[[], None]] = []
         self.on_active: Callable[[], None] = lambda: None
         self.on_standby: Callable[[], None] = lambda: None
@@ -331,12 +331,11 @@ class Vault:
             done(result)
         elif plan.is_local:
             self._answer(request, self._run_local(request), done)
-        elif plan.writes and plan.is_costly:
-            self.pacer.start(partial(self._write_in_turn, request, done), services.now_ns)
+        elif plan.writes and (plan.is_preparable or plan.is_costly) and self.leading_term:
+            self.pacer.start(partial(self._write_in_turn, request, done), is_costly=plan.is_costly)
         elif plan.writes:
             self._write(request, done)
         elif self.replica.has_lease():
-            self.pacer.last_read_ns = services.now_ns
             self.pacer.read_count += 1
             outcome = self._try_read(plan, routed, services)
             if outcome is None:

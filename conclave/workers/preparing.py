@@ -12,7 +12,6 @@ from conclave.core.contract import Request, Response
 from conclave.core.plans import Plan
 from conclave.core.services import AREA_AUDIT, AREA_TOKENS, Services, area_id
 from conclave.core.tokens import ENDED_PREFIXES, EndedPrefixes
-from conclave.storage.transaction import Transaction
 from conclave.storage.writeset import WriteSet
 from conclave.workers.messages import Commit
 from conclave.workers.premises import Premises
@@ -46,20 +45,15 @@ class Preparer:
         key = hash(request.path)
         bounded_put(self._skips, key, min(SKIPS_MAX, self._skips.get(key, 0) + SKIPS_PER_FAILURE), CACHED_PLANS_MAX)
 
-    def prepare(self, request: Request, reading: Services) -> tuple[Commit, Response]:
+    def prepare(self, request: Request) -> tuple[Commit, Response]:
         """Execute a request; return the message that commits it, and the answer for that case.
-
-        Args:
-            request: as the client has sent it.
-            reading: from `View.reading`, in this turn of the event loop.
 
         Raises:
             NeedsLeader, RequestError: the main process must execute it.
         """
-        pipeline, overlay = self._view.pipeline, self._view.mirror.overlay
-        overlay.premises = Premises(overlay.applied_index, areas={area_id(reading.barrier, AREA_AUDIT)})
-        root = pipeline.services(Transaction(overlay, uncommitted=True), reading.barrier, reading.now_ns)
-        reading.barrier.encryption_count = 0
+        pipeline, overlay, root = self._view.pipeline, self._view.mirror.overlay, self._view.services(is_writing=True)
+        overlay.premises = Premises(overlay.applied_index, areas={area_id(root.barrier, AREA_AUDIT)})
+        root.barrier.encryption_count = 0
         pipeline.metrics.token_creation.values.clear()
         self._runtime.borrowed = []
         try:

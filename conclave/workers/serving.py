@@ -31,7 +31,7 @@ from conclave.core.slowness import Place, Slowness
 from conclave.core.vault import Done, with_headers
 from conclave.storage.errors import LimitExceeded, StorageError
 from conclave.workers.channel import Channel
-from conclave.workers.messages import Barrier, Count, Relay, Reply, Verdict
+from conclave.workers.messages import DONE, Barrier, Count, Relay, Reply, Verdict
 from conclave.workers.preparing import Preparer
 from conclave.workers.runtime import WorkerRuntime
 from conclave.workers.streams import Offers, Pulled
@@ -41,6 +41,8 @@ log = logging.getLogger(__name__)
 
 POLICY_CHECKS: Final = "sys/capabilities"
 """The only paths below `sys/` that workers answer start with this."""
+APPLY_SECONDS: Final = 0.001
+"""How long reads wait for entries that the main process is applying. A barrier would take several of its turns."""
 
 
 class _Read(NamedTuple):
@@ -67,7 +69,7 @@ class Serving:
         self._channel = channel
         self._runtime = WorkerRuntime(channel)
         self._preparer = Preparer(view, self._runtime)
-        self._pacer = Pacer()
+        self._pacer = Pacer(view.http_rules.send_answers)
         self._slowness = Slowness(time.monotonic, self._place_of)
         self._reads: list[tuple[Request, Done]] = []  # these wait for the next barrier
         self._tasks: set[asyncio.Task[None]] = set()
@@ -94,7 +96,7 @@ class Serving:
 
     def _place_of(self, request: Request) -> Place:
         try:
-            return self._pipeline.place_of(request, self._view.reading())
+            return self._pipeline.place_of(request, self._view.services())
         except NeedsLeader:
             return self._pipeline.place_of(request, None)
 
@@ -107,7 +109,7 @@ class Serving:
 
     def _dispatch(self, request: Request, done: Done, *, is_confirmed: bool = False) -> Outcome | None:
         view = self._view
-        plan, routed, services = self._pipeline.route(request, view.reading())
+        plan, routed, services = self._pipeline.route(request, view.services())
         if (
             plan.refusal is not None
             or plan.is_local
@@ -118,10 +120,9 @@ class Serving:
             self._relay(request, done)
         elif view.rate_limits.has_limits and not request.is_counted and self._is_limited(plan, routed, services):
             self._channel.ask(Count(request), partial(self._counted, request, done))
-        elif plan.writes and plan.is_costly:
-            self._pacer.start(partial(self._attempt, partial(self._write, plan, None), request, done), services.now_ns)
         elif plan.writes:
-            self._write(plan, services, request, done)
+            write = partial(self._attempt, partial(self._write, plan), request, done)
+            self._pacer.start(write, is_costly=plan.is_costly)
         elif view.has_lease or is_confirmed:
             return self._read(plan, routed, services, request, done)
         else:
@@ -147,12 +148,15 @@ class Serving:
 
     def _read_later(self, request: Request, done: Done) -> None:
         if not self._reads:
-            asyncio.get_running_loop().call_soon(self._ask_barrier)
+            asyncio.get_running_loop().call_later(APPLY_SECONDS if self._view.is_leading else 0, self._confirm_reads)
         self._reads.append((request, done))
 
-    def _ask_barrier(self) -> None:
+    def _confirm_reads(self) -> None:
         waiting, self._reads = self._reads, []
-        self._channel.ask(Barrier(), partial(self._passed_barrier, waiting))
+        if self._view.is_leading and self._view.catch_up():
+            self._passed_barrier(waiting, DONE)
+        else:
+            self._channel.ask(Barrier(), partial(self._passed_barrier, waiting))
 
     def _passed_barrier(self, waiting: list[tuple[Request, Done]], reply: Reply) -> None:
         dispatch = partial(self._dispatch, is_confirmed=True)
@@ -164,7 +168,7 @@ class Serving:
 
     def _read(self, plan: Plan, routed: Request, services: Services, request: Request, done: Done) -> Outcome | None:
         admission, is_audited = self._pipeline.admission, self._view.recorder is not None
-        self._pacer.last_read_ns = services.now_ns
+        self._pacer.read_count += 1
         subject = None
         result: Outcome | Later
         try:
@@ -216,10 +220,10 @@ class Serving:
 
     # -- writes --
 
-    def _write(self, plan: Plan, reading: Services | None, request: Request, done: Done) -> None:
+    def _write(self, plan: Plan, request: Request, done: Done) -> None:
         began_seconds = time.perf_counter()
         try:
-            commit, response = self._preparer.prepare(request, reading or self._view.reading())
+            commit, response = self._preparer.prepare(request)
         except NeedsLeader:
             self._preparer.failed(request)
             raise

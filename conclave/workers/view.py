@@ -33,7 +33,7 @@ class View:
         await_briefing: blocks until `use` has been called with this generation or a later one.
 
     Attributes:
-        has_lease: whether the state was the cluster's newest at the last `reading`.
+        has_lease: whether the state was the cluster's newest at the last call of `services`.
         is_leading: whether this node had the lease then, even if it had not applied every committed entry.
         rate_limits: only tells which requests are counted; the main process counts them.
     """
@@ -61,7 +61,7 @@ class View:
             self._await_briefing(status.generation)
         return status
 
-    def reading(self) -> Services:
+    def services(self, *, is_writing: bool = False) -> Services:
         """Return the records as the main process has applied them.
 
         Raises:
@@ -77,7 +77,15 @@ class View:
         self.has_lease = mirror.has_lease(status, boot_ns / 1e9)
         self.is_leading = boot_ns / 1e9 < status.lease_until_seconds
         self._now_ns = max(self._now_ns, boot_ns + status.clock_offset_ns, mirror.overlay.now_ns)
-        return self.pipeline.services(Transaction(mirror.overlay, uncommitted=False), self.barrier, self._now_ns)
+        return self.pipeline.services(Transaction(mirror.overlay, uncommitted=is_writing), self.barrier, self._now_ns)
+
+    def catch_up(self) -> bool:
+        """Apply new entries; return whether the state is the cluster's newest."""
+        try:
+            self.services()
+        except NeedsLeader:
+            return False
+        return self.has_lease
 
     def now_ns(self) -> int:
         """Return the vault's time."""

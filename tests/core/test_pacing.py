@@ -1,41 +1,82 @@
-"""Costly writes and background work take turns with reads."""
+"""Bursts of writes and background work take turns with reads."""
 
 import asyncio
 from functools import partial
 
+import pytest
+
 from conclave.core.contract import Operation
 from conclave.core.errors import Sealed
-from conclave.core.pacing import BUSY_READS, ITEM_NS, PATIENCE_NS, READING_NS, Pacer, Throttle
+from conclave.core.pacing import (
+    BACKLOG_PER_WRITE,
+    BUSY_READS,
+    ITEM_NS,
+    PATIENCE_NS,
+    READING_NS,
+    SLICE_COSTLY_WRITES,
+    SLICE_WRITES,
+    Pacer,
+    Throttle,
+)
 from tests.fakes import on_loop, request_for, started_vault
 
 
+async def sizes_of_slices(count, *, is_costly, reads_per_turn=0):
+    pacer, started, sizes = Pacer(lambda: None), [], []
+    pacer.read_count = reads_per_turn
+    for number in range(count):
+        pacer.start(partial(started.append, number), is_costly=is_costly)
+    while sum(sizes) < count and len(sizes) < count:
+        sizes.append(len(started) - sum(sizes))
+        pacer.read_count += reads_per_turn
+        await asyncio.sleep(0)
+    assert started == list(range(count))
+    return sizes
+
+
+@pytest.mark.parametrize(
+    ("is_costly", "reads", "size"),
+    [(False, 0, SLICE_WRITES), (False, 10, SLICE_WRITES + 10), (True, 0, SLICE_COSTLY_WRITES), (True, 10, 1)],
+)
 @on_loop
-async def test_writes_start_one_per_turn_only_after_a_recent_read() -> None:
-    pacer, started = Pacer(), list[str]()
+async def test_a_burst_runs_in_slices_and_in_order(is_costly, reads, size) -> None:
+    assert await sizes_of_slices(2 * size + 1, is_costly=is_costly, reads_per_turn=reads) == [size, size, 1]
 
-    for name, now_ns in (("first", 1), ("second", 1), ("at once", READING_NS + 1)):
-        pacer.start(partial(started.append, name), now_ns)
 
+@on_loop
+async def test_slices_grow_with_the_queue() -> None:
+    sizes = await sizes_of_slices(1 + 10 * BACKLOG_PER_WRITE, is_costly=True, reads_per_turn=1)
+
+    assert sizes[:2] == [1, 11]
+
+
+@on_loop
+async def test_neither_answers_nor_other_writes_wait_behind_costly_writes() -> None:
+    events = []
+    pacer = Pacer(partial(events.append, "answers"))
+    pacer.read_count = 1
+
+    for name in ("costly", "costly", "usual"):
+        pacer.start(partial(events.append, name), is_costly=name == "costly")
     await asyncio.sleep(0)
-    assert started == ["at once", "first"]
-    await asyncio.sleep(0)
-    assert started == ["at once", "first", "second"]
+
+    assert events == ["answers", "costly", "usual", "answers", "costly"]
 
 
 @on_loop
 async def test_a_waiting_write_is_refused_if_the_node_is_sealed_before_its_turn() -> None:
     async with started_vault() as fake:
         await fake.write("sys/mounts/pki", {"type": "pki"})
-        await fake.read("sys/mounts")
-        answer = fake.start(request_for(Operation.UPDATE, "pki/issue/any", token=fake.root))
+        request = partial(request_for, Operation.UPDATE, "pki/issue/any", token=fake.root)
+        answers = [fake.start(request()) for _ in range(SLICE_COSTLY_WRITES + 1)]
 
         fake.vault.seal()
 
-        assert isinstance(await answer, Sealed)
+        assert isinstance(await answers[-1], Sealed)
 
 
 def test_background_work_is_slowed_only_while_the_leader_is_busy() -> None:
-    pacer = Pacer()
+    pacer = Pacer(lambda: None)
     throttle, pacer.read_count = Throttle(pacer), BUSY_READS
 
     assert [throttle.share(16, READING_NS + waited) for waited in (0, 3 * ITEM_NS)] == [1, 4]
@@ -45,7 +86,7 @@ def test_background_work_is_slowed_only_while_the_leader_is_busy() -> None:
 
 
 def test_work_that_stays_behind_runs_at_full_speed_until_it_has_caught_up() -> None:
-    pacer, late_ns = Pacer(), READING_NS + PATIENCE_NS
+    pacer, late_ns = Pacer(lambda: None), READING_NS + PATIENCE_NS
     throttle = Throttle(pacer)
     throttle.share(16, READING_NS)
     pacer.read_count = 10**9

@@ -1,6 +1,7 @@
 """`python -m bench.certificates`: certificates per second on three nodes, beside OpenBao in alternating rounds.
 
-* **Rates**: `issue` with a new P-256 key, and `sign` for a given RSA-2048 key. Certificates are stored.
+* **Rates**: `issue` with a new P-256 key, and `sign` for a given RSA-2048 key. Certificates are stored. Each is measured with
+  the root token and with a token that has a policy, because OpenBao is much faster for the root token.
 * **Reads**: the p99 of kv reads on the leader while 16 clients issue certificates, beside the same reads alone.
 
 `bench/certificate_store.py` measures a mount with many certificates.
@@ -10,6 +11,7 @@ import argparse
 import json
 import tempfile
 import time
+from collections.abc import Sequence
 from pathlib import Path
 from statistics import median
 from typing import Final, NamedTuple
@@ -24,7 +26,6 @@ from bench.preparing import enable
 from tests.engines.pki.world import csr
 
 BASE_PORT: Final = 24_600
-ROUNDS: Final = 3
 CLIENTS: Final = 16
 ISSUE: Final = "issue ec-p256"
 SIGN: Final = "sign rsa-2048"
@@ -32,55 +33,81 @@ GOALS: Final = {ISSUE: 3, SIGN: 2}
 """Multiples of OpenBao's rate."""
 
 
-class Figures(NamedTuple):
-    """The results of one program; processor time is that of all nodes for one certificate."""
+class Subject(NamedTuple):
+    """A configured cluster, with its tokens by their descriptions."""
 
-    issue_rate: float
-    issue_microseconds: float
-    sign_rate: float
-    sign_microseconds: float
-    quiet_p99_ms: float
-    busy_p99_ms: float
-    rate_beside_reads: float
+    cluster: Cluster
+    tokens: dict[str, str]
 
 
-def measure(cluster: Cluster, way: Way) -> Figures:
-    """Measure one round."""
-    request = csr("CN=www.example.com", key=rsa.generate_private_key(65537, 2048))
-    issue = Target("POST", "pki/issue/ec", json.dumps({"common_name": "www.example.com"}))
-    sign = Target("POST", "pki/sign/rsa", json.dumps({"csr": request}))
-    reads = [Target("GET", "secret/data/ready")]
-    address, token, reading = cluster.leader.address, cluster.root_token, Way(CLIENTS, way.seconds)
-    quiet_p99_ms = load.run(address, reads, reading, token=token).p99_ms
-    paces = (*_pace(cluster, issue, way), *_pace(cluster, sign, way))
-    # The readers connect first, as they did for the quiet figure; otherwise their p99 includes the wait for accept.
-    with load.running(address, reads, Way(CLIENTS, way.seconds + 10), token=token) as readers:
-        time.sleep(0.05)
-        rate_beside_reads = load.run(address, [issue], reading, token=token).rate
-        busy_p99_ms = readers.end().p99_ms
-    time.sleep(SETTLE_SECONDS)  # the last flush must not disturb the other program
-    return Figures(*paces, quiet_p99_ms, busy_p99_ms, rate_beside_reads)
-
-
-def _pace(cluster: Cluster, target: Target, way: Way) -> tuple[float, float]:
+def _pace(subject: Subject, target: Target, kind: str, way: Way) -> tuple[float, float]:
+    """Return certificates per second, and the microseconds of all nodes' processors for each."""
+    cluster = subject.cluster
     before = cluster.usage().cpu_seconds
-    result = load.run(cluster.leader.address, [target], way, token=cluster.root_token)
+    result = load.run(cluster.leader.address, [target], way, token=subject.tokens[kind])
+    time.sleep(SETTLE_SECONDS)  # the last flush must not disturb the other program
     return result.rate, (cluster.usage().cpu_seconds - before) / result.requests * 1e6
 
 
-def _configure(cluster: Cluster, issuer_type: str) -> None:
+def _reads(cluster: Cluster, issue: Target, seconds: int) -> tuple[float, float, float]:
+    """Return the p99 of reads beside issuing and alone, in milliseconds, and the rate of that issuing."""
+    reads = [Target("GET", "secret/data/ready")]
+    address, token, way = cluster.leader.address, cluster.root_token, Way(CLIENTS, seconds)
+    quiet_ms = load.run(address, reads, way, token=token).p99_ms
+    # The readers connect first, as they did for the quiet figure; otherwise their p99 includes the wait for accept.
+    with load.running(address, reads, Way(CLIENTS, seconds + 10), token=token) as readers:
+        time.sleep(0.05)
+        rate = load.run(address, [issue], way, token=token).rate
+        busy_ms = readers.end().p99_ms
+    time.sleep(SETTLE_SECONDS)
+    return busy_ms, quiet_ms, rate
+
+
+def _medians(rounds: Sequence[Sequence[Sequence[float]]]) -> list[list[float]]:
+    """Return the median of each figure, for each program."""
+    return [list(map(median, zip(*own, strict=True))) for own in zip(*rounds, strict=True)]
+
+
+def _compare(subjects: Sequence[Subject], way: Way, rounds: int) -> None:
+    request = csr("CN=www.example.com", key=rsa.generate_private_key(65537, 2048))
+    targets = {
+        ISSUE: Target("POST", "pki/issue/ec", json.dumps({"common_name": "www.example.com"})),
+        SIGN: Target("POST", "pki/sign/rsa", json.dumps({"csr": request})),
+    }
+    for name, target in targets.items():
+        for kind in subjects[0].tokens:
+            paces = [[_pace(each, target, kind, way) for each in subjects] for _ in range(rounds)]
+            (rate, microseconds), (peer_rate, peer_microseconds) = _medians(paces)
+            print(
+                f"{name}, {kind}: {rate:.0f} a second, OpenBao {peer_rate:.0f}: {rate / peer_rate:.2f} times "
+                f"(goal: {GOALS[name]}); {microseconds:.0f} µs of processor time each, OpenBao {peer_microseconds:.0f}"
+            )
+    reads = [[_reads(each.cluster, targets[ISSUE], way.seconds) for each in subjects] for _ in range(rounds)]
+    for each, (busy_ms, quiet_ms, rate) in zip(subjects, _medians(reads), strict=True):
+        print(
+            f"{each.cluster.program.name}: p99 of reads {busy_ms:.1f} ms while {CLIENTS} clients issue {rate:.0f} a second, "
+            f"{quiet_ms:.1f} ms alone: {busy_ms / quiet_ms:.2f} times (goal: below 3)"
+        )
+
+
+def _configure(cluster: Cluster, issuer_type: str) -> Subject:
     enable(cluster)
     cluster.request("POST", "sys/mounts/pki", {"type": "pki"})
     cluster.request("POST", "pki/root/generate/internal", {"common_name": "Bench", "key_type": issuer_type})
     for key_type in ("ec", "rsa"):
         role = {"allowed_domains": "example.com", "allow_subdomains": True, "key_type": key_type, "ttl": "1h"}
         cluster.request("POST", f"pki/roles/{key_type}", role)
+    policy = "\n".join(f'path "pki/{verb}/*" {{ capabilities = ["update"] }}' for verb in ("issue", "sign"))
+    cluster.request("PUT", "sys/policies/acl/bench", {"policy": policy})
+    auth = cluster.request("POST", "auth/token/create", {"policies": ["bench"], "ttl": "2h"}).json()["auth"]
+    return Subject(cluster, {"root token": cluster.root_token, "token with a policy": auth["client_token"]})
 
 
 def main() -> None:
     """Measure both programs, and print the comparison."""
     parser = argparse.ArgumentParser(prog="python -m bench.certificates", description="Measure the pki engine.")
     parser.add_argument("--seconds", type=int, default=3, help="duration of each load (3)")
+    parser.add_argument("--rounds", type=int, default=3, help="measurements, of which the median counts (3)")
     parser.add_argument("--connections", type=int, default=64, help="clients for the rates (64)")
     parser.add_argument(
         "--issuer", choices=("ec", "rsa"), default="ec", help="the issuer's key: P-256 or RSA-2048 (ec)"
@@ -91,25 +118,8 @@ def main() -> None:
         Cluster(ALL_CORES, Path(folder, "own"), base_port=BASE_PORT) as own,
         Cluster(OPENBAO, Path(folder, "peer"), base_port=BASE_PORT + BESIDE_PORTS_LATER) as peer,
     ):
-        for cluster in (own, peer):
-            _configure(cluster, chosen.issuer)
-        way = Way(chosen.connections, chosen.seconds)
-        turns = [(measure(own, way), measure(peer, way)) for _ in range(ROUNDS)]
-    ours, theirs = (Figures(*map(median, zip(*rounds, strict=True))) for rounds in zip(*turns, strict=True))
-    for name, (rate, microseconds), (peer_rate, peer_microseconds) in (
-        (ISSUE, ours[:2], theirs[:2]),
-        (SIGN, ours[2:4], theirs[2:4]),
-    ):
-        print(
-            f"{name}, {chosen.issuer} issuer: {rate:.0f} a second, OpenBao {peer_rate:.0f}: {rate / peer_rate:.1f} times "
-            f"(goal: {GOALS[name]}); {microseconds:.0f} µs of processor time each, OpenBao {peer_microseconds:.0f}"
-        )
-    for program, each in ((ALL_CORES, ours), (OPENBAO, theirs)):
-        print(
-            f"{program.name}: p99 of reads {each.busy_p99_ms:.1f} ms while {CLIENTS} clients issue "
-            f"{each.rate_beside_reads:.0f} a second, {each.quiet_p99_ms:.1f} ms alone: "
-            f"{each.busy_p99_ms / each.quiet_p99_ms:.1f} times (goal: below 3)"
-        )
+        subjects = [_configure(cluster, chosen.issuer) for cluster in (own, peer)]
+        _compare(subjects, Way(chosen.connections, chosen.seconds), chosen.rounds)
 
 
 if __name__ == "__main__":

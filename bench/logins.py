@@ -1,6 +1,7 @@
 """`python -m bench.logins`: logins per second of each auth method, on three nodes with the provider on the same machine.
 
 * **jwt** runs in turns on Conclave and on OpenBao, with 200 RS256 tokens of different users and keys from a JWKS address.
+  A role with batch tokens shows the upper bound for any work on storage and consensus, because its logins write nothing.
 * **kubernetes**, **ldap** and **radius** ask their provider at each login: a small API server, slapd, a small RADIUS server.
 * **oidc** is the whole flow of a browser, and **cert** uses open TLS connections. wrk can do neither, so their clients are
   Python threads, which take a part of the processors.
@@ -62,13 +63,16 @@ def _jwt(cluster: Cluster, seconds: int) -> str:
         role = {"role_type": "jwt", "user_claim": "sub", "bound_audiences": "app", "token_ttl": "1h"}
         for each in (cluster, peer):
             _enable(each, "jwt", {"config": {"jwks_url": f"{provider.address}/keys"}, "role/app": role})
-        logins = [
-            ("jwt/login", {"role": "app", "jwt": provider.token(sub=f"user-{number}")}) for number in range(USERS)
-        ]
-        rounds = [(_by_wrk(cluster, logins, seconds), _by_wrk(peer, logins, seconds)) for _ in range(ROUNDS)]
-    ours, theirs = (sorted(paces)[ROUNDS // 2] for paces in zip(*rounds, strict=True))
-    ratio = statistics.median(one.rate / other.rate for one, other in rounds)
-    return f"{ours}\n  OpenBao: {theirs}\n  {ratio:.1f} times OpenBao's rate (goal: 8)"
+        cluster.request("POST", "auth/jwt/role/batch", role | {"token_type": "batch"})
+        tokens = [provider.token(sub=f"user-{number}") for number in range(USERS)]
+
+        def pace(of: Cluster, name: str) -> Pace:
+            return _by_wrk(of, [("jwt/login", {"role": name, "jwt": token}) for token in tokens], seconds)
+
+        rounds = [(pace(cluster, "app"), pace(peer, "app"), pace(cluster, "batch")) for _ in range(ROUNDS)]
+    ours, theirs, bound = (sorted(paces)[ROUNDS // 2] for paces in zip(*rounds, strict=True))
+    ratio = statistics.median(one.rate / other.rate for one, other, _ in rounds)
+    return f"{ours}\n  OpenBao: {theirs}\n  {ratio:.1f} times OpenBao's rate (goal: 8)\n  with batch tokens: {bound}"
 
 
 def _oidc(cluster: Cluster, seconds: int) -> Pace:

@@ -6,6 +6,6 @@ It finds accidents, not attacks; sealed records carry an authentication tag besi
 from crc32c import crc32c as _crc32c
 
 
-def checksum(data: bytes, seed: int = 0) -> int:
+def checksum(data: bytes | bytearray, seed: int = 0) -> int:
     """Return the CRC-32C of `data`, continued from `seed` (the checksum of what stood before it)."""
     return int(_crc32c(data, seed))

@@ -5,9 +5,10 @@ whatever the processor's memory order. The page contains only numbers.
 """
 
 import struct
-import zlib
 from mmap import mmap
 from typing import Final, NamedTuple, TypeAlias
+
+from conclave.storage.checksums import checksum
 
 Memory: TypeAlias = mmap | bytearray
 
@@ -43,7 +44,7 @@ class Page:
     def write(self, status: Status) -> None:
         """Replace the content."""
         fields = _FIELDS.pack(*status)
-        self._memory[:PAGE_BYTES] = fields + zlib.crc32(fields).to_bytes(4)
+        self._memory[:PAGE_BYTES] = fields + checksum(fields).to_bytes(4)
 
     def read(self) -> Status | None:
         """Return the content; None if it is being written."""
@@ -51,7 +52,7 @@ class Page:
             return self._status
         for _ in range(TRIES_MAX):
             copy = self._memory[:PAGE_BYTES]
-            if zlib.crc32(copy[:-4]).to_bytes(4) == copy[-4:]:
+            if checksum(copy[:-4]).to_bytes(4) == copy[-4:]:
                 self._seen, self._status = copy, Status(*_FIELDS.unpack_from(copy))
                 return self._status
         return None

@@ -19,8 +19,8 @@ from conclave.workers.runtime import WorkerRuntime
 from conclave.workers.view import View
 
 SKIPS_PER_FAILURE: Final = 2
+"""Writes to a path that are relayed at once after a failed preparation, so that contention wastes little work."""
 SKIPS_MAX: Final = 64
-"""Writes to a path that are relayed at once after failed preparations, so that contention wastes little work."""
 
 
 class Preparer:
@@ -76,6 +76,7 @@ class Preparer:
         subject = view.recorder and pipeline.admission.subject(plan, request, services, token)
         response, login = pipeline.prepare(plan, request, services, token)
         changes = services.transaction.write_set(now_ns) or WriteSet(now_ns)
+        record = view.recorder.record(subject, response, now_ns, view.now_ns()) if view.recorder and subject else None
         return Commit(
             generation=view.generation,
             time_ns=now_ns,
@@ -86,7 +87,5 @@ class Preparer:
             login=login,
             borrowed=self._runtime.borrowed or [],
             tokens=list(pipeline.metrics.token_creation.values),
-            record=view.recorder.record(subject, response, now_ns, view.now_ns())
-            if view.recorder and subject
-            else None,
+            record=record,
         ), response

@@ -5,9 +5,9 @@ contains its position and a checksum, so a reader detects that it was overtaken.
 """
 
 import struct
-import zlib
 from typing import Final
 
+from conclave.storage.checksums import checksum
 from conclave.workers.page import PAGE_BYTES, Memory
 
 MEMORY_BYTES: Final = 32 << 20
@@ -29,7 +29,7 @@ class Ring:
 
     def append(self, record: bytes) -> None:
         """Add a record. One that is larger than the ring cannot be read."""
-        data = _HEADER.pack(self.end, len(record), zlib.crc32(record)) + record
+        data = _HEADER.pack(self.end, len(record), checksum(record)) + record
         if len(data) <= self.size_bytes:
             offset = PAGE_BYTES + self.end % self.size_bytes
             head, tail = data[: len(self._memory) - offset], data[len(self._memory) - offset :]
@@ -39,11 +39,11 @@ class Ring:
 
     def read(self, position: int) -> tuple[bytes, int] | None:
         """Return the record at a position, and the position of the next; None if it was overwritten."""
-        written_at, length, checksum = _HEADER.unpack(self._copy(position, _HEADER.size))
+        written_at, length, expected = _HEADER.unpack(self._copy(position, _HEADER.size))
         if written_at != position or not 0 < length <= self.size_bytes:
             return None
         record = self._copy(position + _HEADER.size, length)
-        return (record, position + _HEADER.size + length) if zlib.crc32(record) == checksum else None
+        return (record, position + _HEADER.size + length) if checksum(record) == expected else None
 
     def _copy(self, position: int, length: int) -> bytes:
         offset = PAGE_BYTES + position % self.size_bytes

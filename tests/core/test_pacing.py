@@ -39,7 +39,7 @@ async def sizes_of_slices(count, *, is_costly, reads_per_turn=0):
     [(False, 0, SLICE_WRITES), (False, 10, SLICE_WRITES + 10), (True, 0, SLICE_COSTLY_WRITES), (True, 10, 1)],
 )
 @on_loop
-async def test_a_burst_runs_in_slices_and_in_order(is_costly, reads, size) -> None:
+async def test_a_burst_runs_in_slices_and_in_order(is_costly, reads, size):
     assert await sizes_of_slices(2 * size + 1, is_costly=is_costly, reads_per_turn=reads) == [size, size, 1]
 
 
@@ -52,7 +52,7 @@ async def test_slices_grow_with_the_queue() -> None:
 
 @on_loop
 async def test_neither_answers_nor_other_writes_wait_behind_costly_writes() -> None:
-    events = []
+    events: list[str] = []
     pacer = Pacer(partial(events.append, "answers"))
     pacer.read_count = 1
 

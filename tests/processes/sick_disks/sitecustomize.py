@@ -19,7 +19,7 @@ POLL_SECONDS = 0.01
 def _sick(sync: Callable[[int], None], hang: str, fail: str) -> Callable[[int], None]:
     def sync_if_well(file: int) -> None:
         while os.path.exists(hang):  # noqa: PTH110  (before every sync: what takes least)
-            time.sleep(POLL_SECONDS)
+            time.sleep(POLL_SECONDS)  # the test runs in another process, and signals only through a file
         if os.path.exists(fail):  # noqa: PTH110
             raise OSError(errno.EIO, os.strerror(errno.EIO))
         sync(file)

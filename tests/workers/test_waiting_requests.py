@@ -1,0 +1,128 @@
+"""Reads that wait for the ring, and writes that wait for their slice, while the vault changes."""
+
+import asyncio
+from functools import partial
+
+import pytest
+
+from conclave.core.contract import Operation
+from conclave.core.errors import PermissionDenied, Sealed
+from conclave.core.pacing import SLICE_WRITES
+from tests.fakes import data_of, request_for, started_standby, until
+from tests.workers.harness import started_worker
+
+PATH, VALUE = "secret/data/a", {"data": {"v": 1}}
+FOREVER = float("inf")
+BURST = 5 * SLICE_WRITES
+
+
+@pytest.fixture
+def worker():
+    with started_worker() as started:
+        started.main.write(PATH, VALUE)
+        yield started
+
+
+# -- reads --
+
+
+async def read_during_a_commit(worker, token, path, fields, *, keeps_lease=True):
+    """Start a read while a write is committed but not applied; then apply the write."""
+    fake, answer = worker.fake, asyncio.get_running_loop().create_future()
+    fake.replica.holds = True
+    fake.start(request_for(Operation.UPDATE, path, fields, token=fake.root))
+    await until(lambda: fake.replica.waiting)
+    worker.feed.show_lease(FOREVER, fake.replica.index)
+
+    worker.serving.handle(request_for(Operation.READ, PATH, token=token), answer.set_result)
+    fake.replica.is_leased = keeps_lease
+    fake.replica.commit()
+    return await asyncio.wait_for(answer, 10)
+
+
+@pytest.mark.parametrize(("keeps_lease", "messages"), [(True, []), (False, ["Barrier"])])
+def test_a_read_waits_for_a_committed_entry(worker, keeps_lease, messages):
+    reading = read_during_a_commit(worker, worker.fake.root, PATH, {"data": {"v": 2}}, keeps_lease=keeps_lease)
+
+    assert (data_of(worker.run(reading))["data"], worker.sent) == ({"v": 2}, messages)
+
+
+def test_a_read_waits_for_the_committed_revocation_of_its_token(worker):
+    token = worker.new_token().client_token
+    worker.data(PATH, token=token)
+
+    outcome = worker.run(read_during_a_commit(worker, token, "auth/token/revoke", {"token": token}))
+
+    assert isinstance(outcome, PermissionDenied)
+
+
+def test_a_read_needs_a_barrier_if_the_entry_does_not_arrive(worker, monkeypatch):
+    show_lease = partial(worker.feed.show_lease, FOREVER, worker.fake.replica.index + 1)
+    monkeypatch.setattr(worker, "_show_lease", show_lease)
+
+    worker.read(PATH)
+
+    assert worker.sent == ["Barrier"]
+
+
+def test_a_revocation_is_published_before_a_barrier_is_answered(worker):
+    token = worker.new_token().client_token
+    worker.fake.replica.is_leased = False
+    worker.data(PATH, token=token)
+
+    worker.main.write("auth/token/revoke", {"token": token})
+
+    assert isinstance(worker.read(PATH, token=token), PermissionDenied)
+
+
+# -- writes --
+
+
+@pytest.fixture(params=["main", "worker"])
+def burst(request, worker):
+    """A function that starts writes, changes the vault while most of them wait, and returns the only outcome of each."""
+    handler = worker.serving if request.param == "worker" else worker.fake.vault
+
+    async def run(token, change):
+        answers, answered = [[] for _ in range(BURST)], asyncio.Semaphore(0)
+        for number, outcomes in enumerate(answers):
+            write = request_for(Operation.UPDATE, f"secret/data/{number}", VALUE, token=token)
+            handler.handle(write, lambda outcome, to=outcomes: (to.append(outcome), answered.release()))
+        change()
+        for _ in answers:
+            await asyncio.wait_for(answered.acquire(), 10)
+        return [outcome for (outcome,) in answers]
+
+    return run
+
+
+def commit_now(fake, path, fields):
+    fake.start(request_for(Operation.UPDATE, path, fields, token=fake.root))
+    fake.replica.commit()
+
+
+def test_waiting_writes_are_refused_after_the_revocation_of_their_token(worker, burst):
+    token = worker.main.new_token().client_token
+
+    outcomes = worker.run(burst(token, partial(commit_now, worker.fake, "auth/token/revoke", {"token": token})))
+
+    assert set(map(type, outcomes[SLICE_WRITES:])) == {PermissionDenied}
+
+
+def test_waiting_writes_are_refused_after_a_seal(worker, burst):
+    outcomes = worker.run(burst(worker.fake.root, worker.fake.vault.seal))
+
+    assert set(map(type, outcomes[SLICE_WRITES:])) == {Sealed}
+
+
+def test_the_next_leader_executes_each_waiting_write_once(worker, burst):
+    def hand_over(standby):
+        worker.fake.replica.lose_leadership()
+        standby.replica.term = worker.fake.replica.term
+        standby.replica.lead()
+
+    async def play():
+        async with started_standby(worker.fake) as standby:
+            return await burst(worker.fake.root, partial(hand_over, standby))
+
+    assert [data_of(each)["version"] for each in worker.run(play())] == [1] * BURST

@@ -333,7 +333,8 @@ class Driver:
                     answer = self._rounds.join()
                     self.schedule()
                     index = await answer
-                await self.watch.until(lambda: self._applied.index >= index, timeout_seconds=READ_SECONDS_MAX)
+                if not await self.watch.until(lambda: self._applied.index >= index, timeout_seconds=READ_SECONDS_MAX):
+                    raise NoQuorum("this node has not applied the committed entries in time")
         except TimeoutError:
             raise NoQuorum("no leader has confirmed in time") from None
         return self._applied.index

@@ -69,6 +69,7 @@ class _Queue:
 
     def start(self, write: Callable[[], None]) -> None:
         if self._left is None:
+            self._counted = max(self._counted, self._pacer.read_count - 1)  # most reads are from earlier turns
             self._left = self._begin_slice()
         if self._left and not self._waiting:
             self._left -= 1

@@ -133,6 +133,7 @@ class Vault:
         self.on_rules_changed: Callable[[], None] = lambda: None  # keys, audit devices, rate limits or settings of HTTP
         self.on_state_replaced: Callable[[], None] = lambda: None
         self.on_unknown_keyring: Callable[[], None] = self.seal  # this node has no root key for the state's keyring
+        self._is_stopping = False
         self._tasks: set[asyncio.Task[Any]] = set()
         self._reads: list[tuple[Request, Done]] = []
         self._barrier_task: asyncio.Task[None] | None = None
@@ -241,6 +242,7 @@ class Vault:
 
     async def stop(self) -> None:
         """Seal, and end all tasks of this vault; waiting requests are refused."""
+        self._is_stopping = True
         self.background.stop()
         for task in list(self._tasks):
             task.cancel()
@@ -296,8 +298,7 @@ class Vault:
     def handle(self, request: Request, done: Done) -> None:
         """Answer a request: `done` gets its outcome exactly once, before this returns or later on the event loop."""
         if not self.auditor.is_idle and self.auditor.has_to_hash(request):
-            serve = partial(self.handle, request)
-            self.spawn(hash_first(self.auditor, self.execution.in_thread, request, serve, done, Unavailable(STOPPING)))
+            self._hash_first(self.handle, request, done)
             return
         began = self.slowness.now()
         try:
@@ -307,6 +308,10 @@ class Vault:
         except Exception as error:  # noqa: BLE001  # the edge of a request: its client gets an answer and the server goes on
             done(self.failure(error))
         self.slowness.ended(request, began)
+
+    def _hash_first(self, step: Callable[[Request, Done], None], request: Request, done: Done) -> None:
+        serve = partial(step, request)
+        self.spawn(hash_first(self.auditor, self.execution.in_thread, request, serve, done, Unavailable(STOPPING)))
 
     def _place_of(self, request: Request) -> Place:
         services = self.services(self.keys, self.store.reading()) if self.keys is not None else None
@@ -584,10 +589,17 @@ class Vault:
             self.spawn(self._forward(request, done))
 
     def _write_in_turn(self, request: Request, done: Done) -> None:
-        if self.is_sealed:  # while it waited
+        """Start a write that may have waited; the node's state and its audit devices may have changed."""
+        if self.is_sealed:
             done(Sealed(VAULT_IS_SEALED))
+        elif self._is_stopping:
+            done(Unavailable(STOPPING))
+        elif not self.auditor.is_idle and self.auditor.has_to_hash(request):
+            self._hash_first(self._write_in_turn, request, done)
         else:
+            began = self.slowness.now()
             self._write(request, done)
+            self.slowness.ended(request, began)
 
     def redirect(self, request: Request) -> RequestError:
         """Redirect a client to the leader, if it does not want this node to forward its request."""

@@ -17,6 +17,8 @@ from conclave.workers.ring import Ring
 
 RECORD_ENTRIES_MAX: Final = 64
 """A worker applies one record of the ring without a pause."""
+COLLECTED_BYTES_MAX: Final = 256 << 10
+"""Entries of this size are published even without a lease, so that no step takes long."""
 
 _encode = msgspec.msgpack.Encoder().encode
 
@@ -41,13 +43,14 @@ class Feed:
         self._clock_offset_ns = clock_offset_ns
         self._entries: list[tuple[int, bytes]] = []
         self._records: deque[tuple[int, int]] = deque()  # last index and position of each that LMDB lacks
-        self._epoch = 0
+        self._epoch = self._collected_bytes = 0
         self._shown = (0.0, 0, 0)  # lease, commit index, durable index
         self.publish()
 
     def applied(self, index: int, data: bytes) -> None:
         """Add an applied entry; one that changes no records is empty."""
         self._entries.append((index, data))
+        self._collected_bytes += len(data)
 
     def reloaded(self) -> None:
         """Make workers open the state again, after a snapshot has replaced it."""
@@ -63,7 +66,8 @@ class Feed:
         if until_seconds or before[0]:
             is_due = bool(self._entries) or shown != before
         else:
-            is_due = len(self._entries) >= RECORD_ENTRIES_MAX or shown[2] != before[2]
+            is_full = len(self._entries) >= RECORD_ENTRIES_MAX or self._collected_bytes >= COLLECTED_BYTES_MAX
+            is_due = is_full or shown[2] != before[2]
         if is_due:
             self.publish()
 
@@ -75,6 +79,7 @@ class Feed:
             records.append((entries[-1][0], ring.end))
             ring.append(_encode(entries))
         self._entries.clear()
+        self._collected_bytes = 0
         # The newest record stays even if it is unreadable: an empty ring would mean that LMDB lacks nothing.
         while len(records) > 1 and records[0][1] < ring.end - ring.size_bytes:
             records.popleft()

@@ -68,7 +68,7 @@ class Preparer:
     def _execute(self, plan: Plan, request: Request, services: Services) -> tuple[Commit, Response]:
         view, now_ns = self._view, services.now_ns
         pipeline = view.pipeline
-        if not plan.is_preparable:
+        if not plan.is_preparable or (view.recorder is not None and view.recorder.is_too_large(request)):
             raise NeedsLeader
         # A revocation by prefix compares times, so a lease must not be older than a revocation that precedes it in the log.
         services.area(AREA_TOKENS).recall(ENDED_PREFIXES, EndedPrefixes)

@@ -40,7 +40,9 @@ async def sizes_of_slices(count, *, is_costly, reads_per_turn=0):
 )
 @on_loop
 async def test_a_burst_runs_in_slices_and_in_order(is_costly, reads, size):
-    assert await sizes_of_slices(2 * size + 1, is_costly=is_costly, reads_per_turn=reads) == [size, size, 1]
+    sizes = await sizes_of_slices(4 * size, is_costly=is_costly, reads_per_turn=reads)
+
+    assert sizes[0] <= sizes[1] == sizes[2] == size
 
 
 @on_loop

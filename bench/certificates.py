@@ -59,7 +59,7 @@ def _reads(cluster: Cluster, issue: Target, seconds: int) -> tuple[float, float,
         time.sleep(0.05)
         rate = load.run(address, [issue], way, token=token).rate
         busy_ms = readers.end().p99_ms
-    time.sleep(SETTLE_SECONDS)
+    time.sleep(SETTLE_SECONDS)  # the last flush must not disturb the other program
     return busy_ms, quiet_ms, rate
 
 

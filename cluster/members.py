@@ -122,20 +122,13 @@ class Members:
             if member is None:
                 return False
             self.check_is_dispensable(node_id, "be removed")
-            if set(self._driver.record.conf_state.voters) - {member.raft_id} == {self._identity().raft_id}:
-                await self._become_only_voter(member)
+            if sorted(self._driver.record.conf_state.voters) == sorted((self._identity().raft_id, member.raft_id)):
+                # Demote the only other voter first. A commit index is stored only with the next entry, so after a crash
+                # this node would otherwise need the vote of a member that has already left.
+                await self._change(ConfChangeKind.ADD_LEARNER, member)
             await self._change(ConfChangeKind.REMOVE, member)
             log.info("removed a node", extra={"node_id": node_id, "raft_id": member.raft_id})
             return True
-
-    async def _become_only_voter(self, other: Member) -> None:
-        """Take the vote of a member before its removal.
-
-        A commit index is stored only with the next entry. After a crash without it, this node would need the vote of a member
-        that has already left.
-        """
-        if self._driver.record.is_voter(other.raft_id):
-            await self._change(ConfChangeKind.ADD_LEARNER, other)
 
     async def promote(self, node_id: str) -> bool:
         """Make a member a voter; see `replica.Membership.promote`.

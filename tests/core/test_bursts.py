@@ -12,7 +12,7 @@ from conclave.system.snapshots import STAGED_BYTES
 from conclave.workers.ring import MEMORY_BYTES
 from tests.core.test_audit_ahead import SMALL, Hashing
 from tests.core.test_slowness import Dawdler, dawdling, lines
-from tests.fakes import on_loop, request_for, started_vault
+from tests.fakes import on_loop, request_for, started_vault, until
 from tests.workers.test_mirror import Pair, key
 
 
@@ -69,8 +69,7 @@ async def test_a_large_waiting_write_is_hashed_in_a_thread_for_a_new_device(tmp_
         fake.replica.holds = True
         device = {"type": "file", "options": {"file_path": str(log)}}
         fake.start(request_for(Operation.UPDATE, "sys/audit/file", device, token=fake.root))
-        while not fake.replica.waiting:  # noqa: ASYNC110  # the device is opened in a thread
-            await asyncio.sleep(0)
+        await until(lambda: fake.replica.waiting, turns_max=10**7)  # the device is opened in a thread
         fake.replica.holds = False
         start_writes(fake, 3 * SLICE_WRITES)
 

@@ -13,7 +13,8 @@ Rules enforced here:
 * If a peer dials a lane again, its earlier connection is closed: frames that an ended process left in its socket must not be
   read after those of the next process.
 * Frames that do not fit into the bounded buffers are dropped, and `send` returns False; the caller decides how to react.
-* All frames of one connection in one turn of the event loop are written together: one TLS record, one system call.
+* Raft's messages are written at once, because the driver has batched them. Other frames of one connection in one turn of the
+  event loop are written together: one TLS record, one system call. All frames stay in order.
 * Reconnection starts after 20 ms, with growing intervals of up to one second, and with jitter.
 
 `Transport` is the interface: `TlsTransport` here, `loopback.LoopbackTransport` within one process.
@@ -39,6 +40,7 @@ from conclave.cluster.frames import (
     FrameError,
     Hello,
     Lane,
+    Messages,
     Refusal,
     Refused,
     Welcome,
@@ -191,15 +193,17 @@ class _Connection(asyncio.Protocol):
         limit = CONTROL_BUFFER_BYTES_MAX if self.lane is Lane.CONTROL else BULK_BUFFER_BYTES_MAX
         if self.transport.get_write_buffer_size() + self.outgoing_bytes > limit:
             return False
-        if not self.outgoing:
-            asyncio.get_running_loop().call_soon(self.flush)
         encoded = encode(frame)
         self.outgoing.append(encoded)
         self.outgoing_bytes += len(encoded)
+        if isinstance(frame, Messages):
+            self.flush()
+        elif len(self.outgoing) == 1:
+            asyncio.get_running_loop().call_soon(self.flush)
         return True
 
     def flush(self) -> None:
-        """Write what was sent in this turn."""
+        """Write the waiting frames."""
         outgoing, self.outgoing, self.outgoing_bytes = self.outgoing, [], 0
         if outgoing and self.transport is not None and not self.transport.is_closing():
             self.transport.write(outgoing[0] if len(outgoing) == 1 else b"".join(outgoing))

@@ -31,7 +31,7 @@ PATIENCE_NS: Final = 60 * 10**9
 
 
 class Pacer:
-    """Starts the writes of one process.
+    """Decides when the writes of one process start.
 
     Args:
         send_answers: sends finished answers, which would otherwise wait behind a costly write.
@@ -47,9 +47,13 @@ class Pacer:
         self._usual = _Queue(self, lambda reads: SLICE_WRITES + reads)
         self._costly = _Queue(self, self._begin_costly)
 
-    def start(self, write: Callable[[], None], *, is_costly: bool) -> None:
-        """Start a write now, or in a later turn. It must not raise."""
-        (self._costly if is_costly else self._usual).start(write)
+    def admit(self, *, is_costly: bool) -> bool:
+        """Count a write for this turn's slice; return False if it has to be deferred."""
+        return (self._costly if is_costly else self._usual).admit()
+
+    def defer(self, write: Callable[[], None], *, is_costly: bool) -> None:
+        """Start a write in a later turn, after `admit` has just refused it. It must not raise."""
+        (self._costly if is_costly else self._usual).defer(write)
 
     def _begin_costly(self, reads: int) -> int:
         self._send_answers()
@@ -67,15 +71,18 @@ class _Queue:
         self._left: int | None = None  # of the present slice
         self._counted = 0
 
-    def start(self, write: Callable[[], None]) -> None:
+    def admit(self) -> bool:
         if self._left is None:
             self._counted = max(self._counted, self._pacer.read_count - 1)  # most reads are from earlier turns
             self._left = self._begin_slice()
-        if self._left and not self._waiting:
-            self._left -= 1
-            write()
-        else:
-            self._waiting.append(write)
+        if self._waiting or not self._left:
+            return False
+        self._left -= 1
+        return True
+
+    def defer(self, write: Callable[[], None]) -> None:
+        assert self._left is not None, "admit() has scheduled the next slice"
+        self._waiting.append(write)
 
     def _begin_slice(self) -> int:
         asyncio.get_running_loop().call_soon(self._next_slice)

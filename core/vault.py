@@ -336,10 +336,8 @@ class Vault:
             done(result)
         elif plan.is_local:
             self._answer(request, self._run_local(request), done)
-        elif plan.writes and (plan.is_preparable or plan.is_costly) and self.leading_term:
-            self.pacer.start(partial(self._write_in_turn, request, done), is_costly=plan.is_costly)
         elif plan.writes:
-            self._write(request, done)
+            self._pace(plan, request, done)
         elif self.replica.has_lease():
             self.pacer.read_count += 1
             outcome = self._try_read(plan, routed, services)
@@ -580,6 +578,13 @@ class Vault:
 
     # -- writes --
 
+    def _pace(self, plan: Plan, request: Request, done: Done) -> None:
+        is_paced = (plan.is_preparable or plan.is_costly) and self.leading_term
+        if not is_paced or self.pacer.admit(is_costly=plan.is_costly):
+            self._write(request, done)
+        else:
+            self.pacer.defer(partial(self._write_in_turn, request, done), is_costly=plan.is_costly)
+
     def _write(self, request: Request, done: Done) -> None:
         if self.is_active:
             self.execution.execute(request, b"", lambda outcome: self._deliver(request, outcome, done))
@@ -589,7 +594,7 @@ class Vault:
             self.spawn(self._forward(request, done))
 
     def _write_in_turn(self, request: Request, done: Done) -> None:
-        """Start a write that may have waited; the node's state and its audit devices may have changed."""
+        """Start a write that has waited; the node's state and its audit devices may have changed."""
         if self.is_sealed:
             done(Sealed(VAULT_IS_SEALED))
         elif self._is_stopping:

@@ -120,9 +120,11 @@ class Serving:
             self._relay(request, done)
         elif view.rate_limits.has_limits and not request.is_counted and self._is_limited(plan, routed, services):
             self._channel.ask(Count(request), partial(self._counted, request, done))
+        elif plan.writes and self._pacer.admit(is_costly=plan.is_costly):
+            self._write(plan, request, done)
         elif plan.writes:
             write = partial(self._attempt, partial(self._write, plan), request, done)
-            self._pacer.start(write, is_costly=plan.is_costly)
+            self._pacer.defer(write, is_costly=plan.is_costly)
         elif view.has_lease or is_confirmed:
             return self._read(plan, routed, services, request, done)
         else:

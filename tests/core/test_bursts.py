@@ -11,6 +11,7 @@ from conclave.core.pacing import SLICE_WRITES, Pacer
 from conclave.system.snapshots import STAGED_BYTES
 from conclave.workers.ring import MEMORY_BYTES
 from tests.core.test_audit_ahead import SMALL, Hashing
+from tests.core.test_pacing import start
 from tests.core.test_slowness import Dawdler, dawdling, lines
 from tests.fakes import on_loop, request_for, started_vault, until
 from tests.workers.test_mirror import Pair, key
@@ -42,7 +43,7 @@ async def test_reads_of_earlier_turns_do_not_enlarge_a_slice():
         await asyncio.sleep(0)
 
     for number in range(500):
-        pacer.start(partial(started.append, number), is_costly=False)
+        start(pacer, partial(started.append, number), is_costly=False)
 
     assert len(started) < 100
 

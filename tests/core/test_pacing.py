@@ -21,11 +21,18 @@ from conclave.core.pacing import (
 from tests.fakes import on_loop, request_for, started_vault
 
 
+def start(pacer, write, *, is_costly):
+    if pacer.admit(is_costly=is_costly):
+        write()
+    else:
+        pacer.defer(write, is_costly=is_costly)
+
+
 async def sizes_of_slices(count, *, is_costly, reads_per_turn=0):
     pacer, started, sizes = Pacer(lambda: None), [], []
     pacer.read_count = reads_per_turn
     for number in range(count):
-        pacer.start(partial(started.append, number), is_costly=is_costly)
+        start(pacer, partial(started.append, number), is_costly=is_costly)
     while sum(sizes) < count and len(sizes) < count:
         sizes.append(len(started) - sum(sizes))
         pacer.read_count += reads_per_turn
@@ -59,7 +66,7 @@ async def test_neither_answers_nor_other_writes_wait_behind_costly_writes() -> N
     pacer.read_count = 1
 
     for name in ("costly", "costly", "usual"):
-        pacer.start(partial(events.append, name), is_costly=name == "costly")
+        start(pacer, partial(events.append, name), is_costly=name == "costly")
     await asyncio.sleep(0)
 
     assert events == ["answers", "costly", "usual", "answers", "costly"]

@@ -244,8 +244,9 @@ class Vault:
         """Seal, and end all tasks of this vault; waiting requests are refused."""
         self._is_stopping = True
         self.background.stop()
-        for task in list(self._tasks):
-            task.cancel()
+        for task in self._tasks:
+            # A new task runs first: if it were cancelled before its start, it would not answer its request.
+            asyncio.get_running_loop().call_soon(task.cancel)
         await asyncio.gather(*self._tasks, return_exceptions=True)
         self.errands.stop()
         await asyncio.gather(*self._tasks, return_exceptions=True)  # these close the resources of engines
@@ -566,6 +567,7 @@ class Vault:
                         done(Unavailable(NO_LEADER))
                     continue
                 except BaseException:
+                    waiting, self._reads = waiting + self._reads, []
                     for _, done in waiting:
                         done(Unavailable(STOPPING))
                     raise

@@ -14,6 +14,7 @@ from msgspec import Meta, Struct
 
 from conclave.core.contract import Engine, Response, operation
 from conclave.core.errors import InvalidRequest, NotFound, unsupported_path
+from conclave.core.groups import GENERATION
 from conclave.core.listing import Page, list_page
 from conclave.core.mounts import Mount, MountTable
 from conclave.core.privileged import VaultContext
@@ -138,6 +139,7 @@ class InspectionOperations(Engine):
         except (binascii.Error, ValueError):
             raise InvalidRequest("'value' is no base64") from None
         records.put(name, value)
+        _invalidate_caches(ctx, path)
         return Response()
 
     @operation("raw/{path...}", delete=True, sudo=True)
@@ -145,6 +147,7 @@ class InspectionOperations(Engine):
         """Delete a record; a wrong one can make the vault unusable."""
         records, name = self._located(ctx, path)
         records.delete(name)
+        _invalidate_caches(ctx, path)
         return Response()
 
     @operation("raw", list=True, sudo=True)
@@ -175,6 +178,13 @@ class InspectionOperations(Engine):
         if not name:
             raise InvalidRequest(f"'{path}' is a directory: name a record in it")
         return records, name
+
+
+def _invalidate_caches(ctx: VaultContext, path: str) -> None:
+    """Cached rights and logins follow a single record, which must change with every identity."""
+    area, _, name = path.partition("/")
+    if area == AREA_IDENTITY and name != GENERATION:
+        ctx.services.area(area).put(GENERATION, ctx.random(8))
 
 
 def _mounts(ctx: VaultContext) -> list[Mount]:

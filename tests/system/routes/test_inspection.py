@@ -6,7 +6,7 @@ from collections.abc import Iterator
 import pytest
 
 from conclave.system.routes.inspection import PROTECTED, Diagnostics
-from tests.clients import Client, client, is_done, refusal
+from tests.clients import Client, auth_of, client, is_done, refusal
 
 UNSUPPORTED = "NotFound: 1 error occurred:\n\t* unsupported path\n\n"
 
@@ -66,3 +66,18 @@ def test_the_keys_of_the_cluster_are_protected(vault: Client, path: str) -> None
     assert refusal(vault.read(f"sys/raw/{path}")) == protected
     assert refusal(vault.write(f"sys/raw/{path}", {"value": "x"})) == protected
     assert refusal(vault.delete(f"sys/raw/{path}")) == protected
+
+
+def test_a_changed_entity_takes_effect_on_its_tokens(vault: Client) -> None:
+    vault.write("auth/token/roles/r", {"allowed_entity_aliases": "app"})
+    auth = auth_of(vault.write("auth/token/create/r", {"entity_alias": "app", "policies": ["default"]}))
+    record = f"sys/raw/identity/entity/{auth.entity_id}"
+    enabled = vault.data(record, query={"encoding": "base64"})["value"]
+    vault.write(f"identity/entity/id/{auth.entity_id}", {"disabled": True})
+    assert refusal(vault.read("auth/token/lookup-self", token=auth.client_token)).startswith("PermissionDenied")
+
+    vault.write(record, {"value": enabled, "encoding": "base64"})
+    assert vault.data("auth/token/lookup-self", token=auth.client_token)["entity_id"] == auth.entity_id
+
+    vault.delete(record)
+    assert refusal(vault.read("auth/token/lookup-self", token=auth.client_token)).startswith("PermissionDenied")

@@ -2,6 +2,7 @@
 
 * **Rates**: `issue` with a new P-256 key, and `sign` for a given RSA-2048 key. Certificates are stored. Each is measured with
   the root token and with a token that has a policy, because OpenBao is much faster for the root token.
+* **Upper bound**: `issue` under a role with `no_store`, so without replication, while OpenBao still stores.
 * **Reads**: the p99 of kv reads on the leader while 16 clients issue certificates, beside the same reads alone.
 
 `bench/certificate_store.py` measures a mount with many certificates.
@@ -17,6 +18,7 @@ from statistics import median
 from typing import Final, NamedTuple
 
 from cryptography.hazmat.primitives.asymmetric import rsa
+from msgspec import structs
 
 from bench import load
 from bench.load import Target, Way
@@ -29,6 +31,7 @@ BASE_PORT: Final = 24_600
 CLIENTS: Final = 16
 ISSUE: Final = "issue ec-p256"
 SIGN: Final = "sign rsa-2048"
+ROOT: Final = "root token"
 GOALS: Final = {ISSUE: 3, SIGN: 2}
 """Multiples of OpenBao's rate."""
 
@@ -68,6 +71,16 @@ def _medians(rounds: Sequence[Sequence[Sequence[float]]]) -> list[list[float]]:
     return [list(map(median, zip(*own, strict=True))) for own in zip(*rounds, strict=True)]
 
 
+def _print_upper_bound(subjects: Sequence[Subject], stored: Target, way: Way, rounds: int) -> None:
+    pairs = list(zip(subjects, (structs.replace(stored, path="pki/issue/unstored"), stored), strict=True))
+    paces = [[_pace(each, target, ROOT, way) for each, target in pairs] for _ in range(rounds)]
+    (rate, microseconds), (peer_rate, _) = _medians(paces)
+    print(
+        f"{ISSUE} with no_store, {ROOT}: {rate:.0f} a second, OpenBao with storage {peer_rate:.0f}: "
+        f"{rate / peer_rate:.2f} times; {microseconds:.0f} µs of processor time each"
+    )
+
+
 def _compare(subjects: Sequence[Subject], way: Way, rounds: int) -> None:
     request = csr("CN=www.example.com", key=rsa.generate_private_key(65537, 2048))
     targets = {
@@ -82,6 +95,7 @@ def _compare(subjects: Sequence[Subject], way: Way, rounds: int) -> None:
                 f"{name}, {kind}: {rate:.0f} a second, OpenBao {peer_rate:.0f}: {rate / peer_rate:.2f} times "
                 f"(goal: {GOALS[name]}); {microseconds:.0f} µs of processor time each, OpenBao {peer_microseconds:.0f}"
             )
+    _print_upper_bound(subjects, targets[ISSUE], way, rounds)
     reads = [[_reads(each.cluster, targets[ISSUE], way.seconds) for each in subjects] for _ in range(rounds)]
     for each, (busy_ms, quiet_ms, rate) in zip(subjects, _medians(reads), strict=True):
         print(
@@ -94,13 +108,14 @@ def _configure(cluster: Cluster, issuer_type: str) -> Subject:
     enable(cluster)
     cluster.request("POST", "sys/mounts/pki", {"type": "pki"})
     cluster.request("POST", "pki/root/generate/internal", {"common_name": "Bench", "key_type": issuer_type})
-    for key_type in ("ec", "rsa"):
-        role = {"allowed_domains": "example.com", "allow_subdomains": True, "key_type": key_type, "ttl": "1h"}
-        cluster.request("POST", f"pki/roles/{key_type}", role)
+    role = {"allowed_domains": "example.com", "allow_subdomains": True, "key_type": "ec", "ttl": "1h"}
+    cluster.request("POST", "pki/roles/ec", role)
+    cluster.request("POST", "pki/roles/rsa", role | {"key_type": "rsa"})
+    cluster.request("POST", "pki/roles/unstored", role | {"no_store": True})
     policy = "\n".join(f'path "pki/{verb}/*" {{ capabilities = ["update"] }}' for verb in ("issue", "sign"))
     cluster.request("PUT", "sys/policies/acl/bench", {"policy": policy})
     auth = cluster.request("POST", "auth/token/create", {"policies": ["bench"], "ttl": "2h"}).json()["auth"]
-    return Subject(cluster, {"root token": cluster.root_token, "token with a policy": auth["client_token"]})
+    return Subject(cluster, {ROOT: cluster.root_token, "token with a policy": auth["client_token"]})
 
 
 def main() -> None:

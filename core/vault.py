@@ -243,10 +243,10 @@ class Vault:
     async def stop(self) -> None:
         """Seal, and end all tasks of this vault; waiting requests are refused."""
         self._is_stopping = True
+        await asyncio.sleep(0)  # A task that is cancelled before its first step would not answer its request.
         self.background.stop()
-        for task in self._tasks:
-            # A new task runs first: if it were cancelled before its start, it would not answer its request.
-            asyncio.get_running_loop().call_soon(task.cancel)
+        for task in list(self._tasks):
+            task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
         self.errands.stop()
         await asyncio.gather(*self._tasks, return_exceptions=True)  # these close the resources of engines
@@ -588,7 +588,9 @@ class Vault:
             self.pacer.defer(partial(self._write_in_turn, request, done), is_costly=plan.is_costly)
 
     def _write(self, request: Request, done: Done) -> None:
-        if self.is_active:
+        if self._is_stopping:
+            done(Unavailable(STOPPING))
+        elif self.is_active:
             self.execution.execute(request, b"", lambda outcome: self._deliver(request, outcome, done))
         elif request.is_forwarding_refused:
             done(self.redirect(request))
@@ -599,8 +601,6 @@ class Vault:
         """Start a write that has waited; the node's state and its audit devices may have changed."""
         if self.is_sealed:
             done(Sealed(VAULT_IS_SEALED))
-        elif self._is_stopping:
-            done(Unavailable(STOPPING))
         elif not self.auditor.is_idle and self.auditor.has_to_hash(request):
             self._hash_first(self._write_in_turn, request, done)
         else:

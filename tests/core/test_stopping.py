@@ -1,11 +1,11 @@
-"""A vault that stops answers every request that it has accepted."""
+"""A vault that stops answers every request that it has accepted, and starts no new work."""
 
 import asyncio
 
 import pytest
 
 from conclave.core.contract import Operation
-from conclave.core.errors import Unavailable
+from conclave.core.errors import Sealed, Unavailable
 from tests.fakes import on_loop, request_for, started_vault
 
 
@@ -28,3 +28,31 @@ async def test_a_standby_refuses_requests_that_wait_for_the_leader(operation, tu
         await fake.vault.stop()
 
         assert [each.done() and type(each.result()) for each in answers] == [Unavailable, Unavailable]
+
+
+@on_loop
+async def test_a_write_that_arrives_during_a_stop_is_refused():
+    async with started_vault() as fake:
+        stopping = asyncio.create_task(fake.vault.stop())
+        await asyncio.sleep(0)
+        answer = fake.start(request_for(Operation.UPDATE, "secret/data/a", {"data": {"a": "b"}}, token=fake.root))
+
+        await stopping
+
+        assert isinstance(await answer, (Sealed, Unavailable))
+
+
+@on_loop
+async def test_a_stop_ends_although_a_new_task_unseals_the_vault():
+    async with started_vault() as fake:
+        keys = fake.vault.serving_keys()
+        fake.vault.seal()
+
+        async def unseal() -> None:
+            fake.vault.unseal_with(keys)
+
+        fake.vault.spawn(unseal())
+        async with asyncio.timeout(30):
+            await fake.vault.stop()
+
+        assert fake.vault.is_sealed

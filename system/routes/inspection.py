@@ -175,7 +175,7 @@ class InspectionOperations(Engine):
         if path in PROTECTED:
             raise InvalidRequest(f"'{path}' is protected: it can neither be read nor changed")
         records, name = _in_area(ctx, path)
-        if not name:
+        if not name or name.endswith("/"):
             raise InvalidRequest(f"'{path}' is a directory: name a record in it")
         return records, name
 

@@ -81,3 +81,10 @@ def test_a_changed_entity_takes_effect_on_its_tokens(vault: Client) -> None:
 
     vault.delete(record)
     assert refusal(vault.read("auth/token/lookup-self", token=auth.client_token)).startswith("PermissionDenied")
+
+
+def test_a_directory_is_refused_as_a_record(vault: Client) -> None:
+    path = "sys/raw/identity/entity/"
+
+    for outcome in (vault.read(path), vault.write(path, {"value": "x"}), vault.delete(path)):
+        assert refusal(outcome) == "InvalidRequest: 'identity/entity/' is a directory: name a record in it"

@@ -98,6 +98,12 @@ class Signals:
         if number in self._early:
             action(sys._getframe())  # noqa: SLF001  (made for this, whatever its name)
 
+    @staticmethod
+    def ignore(*numbers: signal.Signals) -> None:
+        """Ignore these signals until the process ends. A handler is not enough: Python removes it while it exits."""
+        for number in numbers:
+            signal.signal(number, signal.SIG_IGN)
+
 
 def main(options: Options) -> int:
     """Run a node until a signal stops it; return the exit code of its process."""

@@ -124,8 +124,10 @@ async def run(loaded: Loaded, options: Options, signals: Signals, template: Temp
             log.info("stopping")
             manager.stopping()
         finally:
+            signals.ignore(signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
             following.cancel()
             await server.stop()
+    signals.ignore(signal.SIGUSR1, signal.SIGUSR2)  # until here, they help with a stop that hangs
     end_within(END_SECONDS_MAX)
 
 

@@ -125,3 +125,19 @@ def test_lifetimes_and_lockouts_change_without_a_restart(node: Node) -> None:
     assert node.request("POST", login, right)[0] == 403
     shown = node.request("GET", "sys/config/state/sanitized", token=token)[1]["data"]
     assert shown["max_lease_ttl"] == 7200
+
+
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT, signal.SIGHUP])
+def test_further_signals_do_not_kill_a_node_that_stops(node: Node, number: signal.Signals) -> None:
+    node.start()
+    wait_until(lambda: "server started" in node.log.read_text(), "it has started")
+
+    def has_ended() -> bool:
+        node.send(number)
+        return node.process is not None and node.process.poll() is not None
+
+    node.send(signal.SIGTERM)
+    wait_until(has_ended, "it has ended")
+
+    assert node.end() == 0
+    assert "Traceback" not in node.log.read_text()

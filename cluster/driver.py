@@ -9,7 +9,8 @@ Rules enforced here, beside the driver's duties in the docstring of `cluster.raf
   any step that could change the term or append another entry.
 * Proposals are accepted only in the standing LEADER: this node leads, has applied all entries of earlier terms, and is not
   handing over. Within a term, the standing returns only after everything proposed before has been applied.
-* A read of this node's own state needs the lease, and all committed entries applied: a follower may have shown them already.
+* A read of this node's own state needs the lease, and all revealed entries applied. A commit is revealed by the next frame,
+  because a follower may show its entries from then on, or by applying it. Until then, its writes count as still in progress.
 * With the lease, this node answers a follower's request for a read index at once, because a later leader had to wait for the
   end of the lease. Without it, a round of heartbeats answers it.
 * A disk that is full, or does not answer for too long, ends leadership. A failed disk, or a log that contradicts this node's
@@ -113,8 +114,8 @@ class Driver:
     Attributes:
         standing: this node's role for the vault.
         fault: why it does not lead or take part; empty if nothing is wrong.
-        on_lease: for other processes that read this node's state. It gets the end of the lease (0.0: none) and the commit
-            index before each frame is sent, before entries are applied, and at the end of each turn.
+        on_lease: for other processes that read this node's state. It gets the end of the lease (0.0: none) and the revealed
+            commit index before each frame is sent, before entries are applied, and at the end of each turn.
     """
 
     def __init__(
@@ -153,6 +154,7 @@ class Driver:
         self._has_disk_stalled = False
         self._leading_term = 0
         self._standing_term = 0
+        self._revealed_index = 0
         self._outbox = Outbox(lambda: self._raft, self._send_frame, lambda: self.may_change)
         self._jobs = AppendJobs(writer, snapshot_offered=self._snapshot_offered, durable=self._durable)
         for index, size in newest_sizes(log, entries_max=TRAILING_ENTRIES, bytes_max=TRAILING_BYTES):
@@ -259,7 +261,7 @@ class Driver:
 
     def has_lease(self) -> bool:
         """Tell whether this node's applied state is the newest that anyone has seen; see `Replica.has_lease`."""
-        return self._applied.index >= self._raft.log.committed and self._is_sole_leader()
+        return self._applied.index >= self._revealed_index and self._is_sole_leader()
 
     def _is_sole_leader(self) -> bool:
         """Tell whether no other node can lead at this moment, so that this node knows every committed entry."""
@@ -277,10 +279,14 @@ class Driver:
         if self.is_leader and not self.is_halted and self._is_sole_leader():
             is_alone = self._raft.tracker.is_singleton
             until = self._clock() + self._timing.lease_seconds if is_alone else self._lease.until
-        self.on_lease(until, self._raft.log.committed)
+        self.on_lease(until, self._revealed_index)
+
+    def _reveal_commit(self) -> None:
+        self._revealed_index = self._raft.log.committed
+        self._report_lease()
 
     def _send_frame(self, peer: int, lane: Lane, frame: Frame) -> bool:
-        self._report_lease()  # the frame may reveal a commit, or release the peer from its promise
+        self._reveal_commit()  # the frame may carry it, or release the peer from its promise
         return self._send(peer, lane, frame)
 
     # -- proposing --
@@ -530,7 +536,7 @@ class Driver:
     # -- committed entries --
 
     def _apply(self, job: ApplyJob) -> None:
-        self._report_lease()  # applying an entry sends its answer
+        self._reveal_commit()  # applying an entry sends its answer
         self._applied.apply(self._raft, job.entries)
         if not self._is_calm():  # the indexes of proposals are fixed, so they come before the core's own entries
             self._proposals.flush()

@@ -85,7 +85,7 @@ def test_readers_that_wait_when_a_node_stops_hear_of_it() -> None:
     asyncio.run(play())
 
 
-def test_a_lease_does_not_cover_what_is_committed_and_not_applied() -> None:
+def test_a_lease_does_not_cover_a_revealed_commit_that_is_not_applied() -> None:
     async def play() -> None:
         cluster = await Cluster().found("a", "b", "c")
         leader = cluster.leader
@@ -93,6 +93,7 @@ def test_a_lease_does_not_cover_what_is_committed_and_not_applied() -> None:
         driver = driver_of(leader)
 
         driver._raft.log.committed += 1
+        driver._send_frame(cluster.followers[0].raft_id, Lane.CONTROL, Messages([]))
 
         assert not leader.node.has_lease()
         driver._raft.log.committed -= 1

@@ -28,6 +28,7 @@ async def leader_with_an_unapplied_commit(monkeypatch):
 async def test_with_the_lease_a_barrier_waits_for_the_commit_but_for_no_peer(monkeypatch):
     cluster, driver, apply = await leader_with_an_unapplied_commit(monkeypatch)
     cluster.network.isolate(cluster.leader.raft_id)
+    driver._outbox._send_notices()
 
     barrier = asyncio.create_task(driver.read_barrier())
     await asyncio.sleep(0)
@@ -41,6 +42,7 @@ async def test_with_the_lease_a_barrier_waits_for_the_commit_but_for_no_peer(mon
 @in_loop
 async def test_a_barrier_fails_if_the_commit_is_not_applied_in_time(monkeypatch):
     cluster, driver, _ = await leader_with_an_unapplied_commit(monkeypatch)
+    driver._outbox._send_notices()
 
     with pytest.raises(NoQuorum):
         await driver.read_barrier()
@@ -56,4 +58,13 @@ async def test_without_the_lease_a_barrier_needs_a_quorum():
 
     with pytest.raises(NoQuorum):
         await driver.read_barrier()
+    await cluster.stop()
+
+
+@in_loop
+async def test_reads_do_not_wait_for_a_commit_that_no_other_node_knows(monkeypatch):
+    cluster, driver, _ = await leader_with_an_unapplied_commit(monkeypatch)
+
+    assert await driver.read_barrier() == driver.applied_index < driver.commit_index
+    assert all(driver_of(each).commit_index <= driver.applied_index for each in cluster.followers)
     await cluster.stop()

@@ -3,6 +3,7 @@
 Writing clients send in bursts, because one commit answers them all. If a burst ran in one turn of the event loop, reads would
 wait for all of it, and followers and workers would be idle. So each turn executes a slice of about a millisecond.
 A certificate takes several times as long as other writes, so such writes have their own queue, with smaller slices.
+Beside many reads, that queue rests after each burst. The next burst is larger then, and needs fewer commits.
 
 Thousands of leases can expire at once. While the leader is busy with reads, it ends them one by one, with pauses.
 """
@@ -19,6 +20,11 @@ QUIET_SLICES: Final = 8
 """After this number of slices without a read, no more reads are expected."""
 BACKLOG_PER_WRITE: Final = 64
 """A slice has one more write for this number of waiting ones, so that a queue cannot grow without limit."""
+REST_SECONDS: Final = 0.003
+REST_SECONDS_MAX: Final = 0.03
+"""The rest after a burst of costly writes: for each of its slices, and in total."""
+READS_PER_REST: Final = 2
+"""A slice adds to the rest only if there were this many reads for it, so that rare reads slow nothing down."""
 READING_NS: Final = 100_000_000
 BUSY_READS: Final = 200
 """A leader that answers this number of reads within `READING_NS` is busy."""
@@ -45,7 +51,7 @@ class Pacer:
         self._send_answers = send_answers
         self._quiet_slices = QUIET_SLICES
         self._usual = _Queue(self, lambda reads: SLICE_WRITES + reads)
-        self._costly = _Queue(self, self._begin_costly)
+        self._costly = _Queue(self, self._begin_costly, rests=True)
 
     def admit(self, *, is_costly: bool) -> bool:
         """Count a write for this turn's slice; return False if it has to be deferred."""
@@ -62,9 +68,17 @@ class Pacer:
 
 
 class _Queue:
-    """Writes of one kind, in order; `begin` gets the number of reads since the last slice, and returns the next size."""
+    """Writes of one kind, in order. A burst lasts until a turn finds no waiting write.
 
-    def __init__(self, pacer: Pacer, begin: Callable[[int], int]) -> None:
+    Args:
+        pacer: counts the reads.
+        begin: gets the number of reads since the last slice, and returns the size of the next.
+        rests: whether a burst beside reads is followed by a pause.
+    """
+
+    def __init__(self, pacer: Pacer, begin: Callable[[int], int], *, rests: bool = False) -> None:
+        self._rests = rests
+        self._burst_slices = self._burst_reads = 0
         self._pacer = pacer
         self._begin = begin
         self._waiting: deque[Callable[[], None]] = deque()
@@ -87,13 +101,25 @@ class _Queue:
     def _begin_slice(self) -> int:
         asyncio.get_running_loop().call_soon(self._next_slice)
         reads, self._counted = self._pacer.read_count - self._counted, self._pacer.read_count
+        self._burst_slices += 1
+        self._burst_reads += reads
         return self._begin(reads) + len(self._waiting) // BACKLOG_PER_WRITE
 
     def _next_slice(self) -> None:
-        self._left = self._begin_slice() if self._waiting else None
+        if not self._waiting:
+            self._end_burst()
+            return
+        self._left = self._begin_slice()
         while self._left and self._waiting:
             self._left -= 1
             self._waiting.popleft()()
+
+    def _end_burst(self) -> None:
+        rests = min(self._burst_slices, self._burst_reads // READS_PER_REST) if self._rests else 0
+        self._burst_slices = self._burst_reads = 0
+        self._left = 0 if rests else None
+        if rests:
+            asyncio.get_running_loop().call_later(min(REST_SECONDS_MAX, rests * REST_SECONDS), self._next_slice)
 
 
 class Throttle:

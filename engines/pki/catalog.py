@@ -37,6 +37,7 @@ from conclave.engines.pki.algorithms import (
 )
 from conclave.engines.pki.fields import IssuerName, Text, Texts
 from conclave.engines.pki.formats import expiry_of, is_signed_by, written
+from conclave.engines.pki.new_keys import SpareKeys
 from conclave.engines.pki.settings import Locations, cluster_of, urls_of
 
 ISSUERS_MAX: Final = 256
@@ -135,6 +136,11 @@ class Issuer(Struct, array_like=True, dict=True):
             known.encoded = [self.key_identifier, *map(extensions.encoded, extensions.locations(urls))]
             known.urls = urls
         return known.encoded
+
+    @cached_property
+    def spare_keys(self) -> SpareKeys:
+        """The keys for its next certificates."""
+        return SpareKeys()
 
     @cached_property
     def _references(self) -> _References:

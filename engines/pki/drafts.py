@@ -14,7 +14,7 @@ from conclave.core.contract import Context, Storage
 from conclave.core.errors import InvalidRequest
 from conclave.engines.pki.algorithms import PrivateKey, PublicKey, Scheme, scheme_for, type_of
 from conclave.engines.pki.catalog import Issuer, locations_of, private_key_of
-from conclave.engines.pki.extensions import Extension, extension
+from conclave.engines.pki.extensions import Extension, key_identifier
 from conclave.engines.pki.fields import CertificateFields
 from conclave.engines.pki.formats import moment, serial_text, written_der, written_key
 from conclave.engines.pki.inventory import CERTIFICATES, StoredCertificate
@@ -45,9 +45,9 @@ class Draft(Struct):
     signing_key: PrivateKey
     scheme: Scheme
 
-    def sign(self, key: PublicKey) -> Issued:
-        """Return the certificate for a key."""
-        listed = [extension(x509.SubjectKeyIdentifier.from_public_key(key)), *self.extensions]
+    def sign(self, key: PublicKey, identifier: Extension | None = None) -> Issued:
+        """Return the certificate for a key; `identifier` is its `key_identifier`, if that is known."""
+        listed = [identifier or key_identifier(key), *self.extensions]
         builder = x509.CertificateBuilder(
             issuer_name=self.issuer_name,
             subject_name=self.subject,
@@ -105,7 +105,13 @@ def add_private_key(
     data: dict[str, Any], key: PrivateKey, fields: CertificateFields, bundle: str = "certificate"
 ) -> None:
     """Add a private key to an answer; with the format `pem_bundle`, also at the start of the field `bundle`."""
-    data["private_key"] = written_key(key, fields.format, fields.private_key_format)
-    data["private_key_type"] = type_of(key)
-    if fields.format == "pem_bundle":
-        data[bundle] = f"{data['private_key']}\n{data[bundle]}"
+    add_written_key(
+        data, written_key(key, fields.format, fields.private_key_format), type_of(key), fields.format, bundle
+    )
+
+
+def add_written_key(data: dict[str, Any], text: str, key_type: str, form: str, bundle: str = "certificate") -> None:
+    """Do the same as `add_private_key` with the result of `written_key`."""
+    data["private_key"], data["private_key_type"] = text, key_type
+    if form == "pem_bundle":
+        data[bundle] = f"{text}\n{data[bundle]}"

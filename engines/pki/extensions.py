@@ -9,6 +9,7 @@ from cryptography.x509.oid import AuthorityInformationAccessOID
 from msgspec import Struct
 
 from conclave.core.errors import InvalidRequest
+from conclave.engines.pki.algorithms import PublicKey
 from conclave.engines.pki.formats import SigningRequest, parse_oid
 from conclave.engines.pki.settings import Locations, check_url
 
@@ -61,6 +62,11 @@ def extension(value: x509.ExtensionType, *, is_critical: bool = False) -> Extens
 def encoded(each: Extension) -> Extension:
     """Return an extension that many certificates share, in a form that the library only has to copy."""
     return extension(x509.UnrecognizedExtension(each.oid, each.value.public_bytes()), is_critical=each.critical)
+
+
+def key_identifier(key: PublicKey) -> Extension:
+    """Return the extension that identifies a certificate's own key."""
+    return extension(x509.SubjectKeyIdentifier.from_public_key(key))
 
 
 def find(signed: x509.Certificate | SigningRequest, kind: type[E]) -> E | None:

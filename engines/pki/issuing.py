@@ -12,12 +12,13 @@ from conclave.core.contract import Context, Engine, MountContext, Response, Step
 from conclave.core.durations import NANOSECONDS
 from conclave.core.errors import InvalidRequest
 from conclave.engines.pki import fields
-from conclave.engines.pki.algorithms import KeyKind, PrivateKey, key_kind
+from conclave.engines.pki.algorithms import KeyKind, key_kind
 from conclave.engines.pki.catalog import Catalog, Issuer, catalog_of
-from conclave.engines.pki.drafts import Draft, Issued, add_private_key, certificate_data
+from conclave.engines.pki.drafts import Draft, Issued, add_written_key, certificate_data
 from conclave.engines.pki.extensions import LEAF_USAGES, usage_warnings
 from conclave.engines.pki.formats import SigningRequest, check_formats, parse_csr
 from conclave.engines.pki.leaves import draft_leaf, draft_verbatim, keep
+from conclave.engines.pki.new_keys import KeyOrder, NewKey, new_keys
 from conclave.engines.pki.revocation import LeasedCertificate
 from conclave.engines.pki.roles import Role, role_of
 
@@ -73,9 +74,10 @@ class IssuingOperations(Engine):
         issuer = catalog.signer(issuer_ref or rules.issuer_ref)
         kind = _kind_to_generate(ctx, rules, body)
         draft, order = draft_leaf(ctx, issuer, rules, body), _Order(issuer, rules, body)
+        wanted = KeyOrder(kind, body.format, body.private_key_format)
         if kind.is_quick and issuer.kind.is_quick:
-            return order.hand_out(ctx, catalog, *_with_new_key(draft, kind))
-        return ctx.in_thread(lambda: order.last_step(*_with_new_key(draft, kind)))
+            return order.hand_out(ctx, catalog, *_certified(draft, issuer.spare_keys.take(wanted, ctx.now_ns)))
+        return ctx.in_thread(lambda: order.last_step(*_certified(draft, *new_keys(wanted, 1))))
 
     @operation("issuer/{issuer_ref}/sign/{role}", update=Sign)
     @operation("sign/{role}", update=Sign)
@@ -146,9 +148,8 @@ def _sign(
     return ctx.in_thread(lambda: order.last_step(draft.sign(csr.key)))
 
 
-def _with_new_key(draft: Draft, kind: KeyKind) -> tuple[Issued, PrivateKey]:
-    key = kind.generate()
-    return draft.sign(key.public_key()), key
+def _certified(draft: Draft, key: NewKey) -> tuple[Issued, NewKey]:
+    return draft.sign(key.public, key.identifier), key
 
 
 class _Order(Struct, frozen=True):
@@ -158,9 +159,7 @@ class _Order(Struct, frozen=True):
     role: Role
     body: LeafFields
 
-    def hand_out(
-        self, ctx: MountContext, catalog: Catalog, certificate: Issued, key: PrivateKey | None = None
-    ) -> Response:
+    def hand_out(self, ctx: MountContext, catalog: Catalog, certificate: Issued, key: NewKey | None = None) -> Response:
         """Store its certificate and answer with it."""
         chain = keep(ctx, catalog, self.issuer, self.role, certificate)
         if self.body.remove_roots_from_chain:
@@ -168,13 +167,13 @@ class _Order(Struct, frozen=True):
         data = certificate_data(certificate, self.issuer, chain, self.body.format)
         data["not_before"] = certificate.not_before
         if key is not None:
-            add_private_key(data, key, self.body)
+            add_written_key(data, key.private_text, key.type, self.body.format)
         if not self.role.generate_lease:
             return Response(data)
         seconds = max(1, certificate.not_after - ctx.now_ns // NANOSECONDS)
         lease = ctx.lease(LeasedCertificate(data["serial_number"]), ttl_seconds=seconds, is_renewable=False)
         return Response(data, lease=lease)
 
-    def last_step(self, certificate: Issued, key: PrivateKey | None = None) -> Step:
+    def last_step(self, certificate: Issued, key: NewKey | None = None) -> Step:
         """Return `hand_out` as the step after a thread. The catalog may have changed in the meantime."""
         return lambda ctx: self.hand_out(ctx, catalog_of(ctx.storage), certificate, key)

@@ -26,6 +26,7 @@ LEASE_FAULTS = (
     "lease_too_long",
     "lease_never_withdrawn",
     "lease_withdrawn_after_the_frame",
+    "commit_not_revealed_by_the_frame",
     "commit_index_after_the_answer",
 )
 

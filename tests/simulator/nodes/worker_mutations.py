@@ -51,6 +51,16 @@ def lease_withdrawn_after_the_frame() -> AbstractContextManager[None]:
     return _without_report("_send_frame")
 
 
+def commit_not_revealed_by_the_frame() -> AbstractContextManager[None]:
+    """Frames carry a commit to followers, but the leader's reads ignore it until it is applied."""
+
+    def unrevealed(self: Driver, *arguments: Any) -> bool:
+        self._report_lease()
+        return self._send(*arguments)
+
+    return replaced(Driver, "_send_frame", unrevealed)
+
+
 def commit_index_after_the_answer() -> AbstractContextManager[None]:
     """Entries are applied and answered before the page shows their commit."""
     return _without_report("_apply")
@@ -89,6 +99,7 @@ MUTATIONS: Final[dict[str, Mutation]] = {
         lease_too_long,
         lease_never_withdrawn,
         lease_withdrawn_after_the_frame,
+        commit_not_revealed_by_the_frame,
         commit_index_after_the_answer,
         commit_index_one_behind,
         snapshot_without_a_new_epoch,

@@ -61,6 +61,11 @@ class Pacer:
         """Start a write in a later turn, after `admit` has just refused it. It must not raise."""
         (self._costly if is_costly else self._usual).defer(write)
 
+    def start_all(self) -> None:
+        """Start all waiting writes at once, so that a node that stops can refuse them."""
+        self._usual.start_all()
+        self._costly.start_all()
+
     def _begin_costly(self, reads: int) -> int:
         self._send_answers()
         self._quiet_slices = 0 if reads else self._quiet_slices + 1
@@ -97,6 +102,10 @@ class _Queue:
     def defer(self, write: Callable[[], None]) -> None:
         assert self._left is not None, "admit() has scheduled the next slice"
         self._waiting.append(write)
+
+    def start_all(self) -> None:
+        while self._waiting:
+            self._waiting.popleft()()
 
     def _begin_slice(self) -> int:
         asyncio.get_running_loop().call_soon(self._next_slice)

@@ -243,6 +243,7 @@ class Vault:
     async def stop(self) -> None:
         """Seal, and end all tasks of this vault; waiting requests are refused."""
         self._is_stopping = True
+        self.pacer.start_all()
         await asyncio.sleep(0)  # A task that is cancelled before its first step would not answer its request.
         self.background.stop()
         for task in list(self._tasks):

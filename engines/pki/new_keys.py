@@ -4,7 +4,8 @@ Within a request, the library's code runs with cold processor caches; in a batch
 
 * A key is handed out once, or never.
 * A single request generates a single key. A batch grows only if the previous one was used up at once.
-* A spare key is dropped after `SPARE_NS_MAX`, so the memory of an idle node reveals no key of a later certificate.
+* No key is handed out later than `SPARE_NS_MAX` after its generation. So the spare keys in the memory of an idle node will
+  never have a certificate.
 """
 
 from typing import Final, NamedTuple

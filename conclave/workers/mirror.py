@@ -23,6 +23,10 @@ STEP_ENTRIES: Final = 512
 """Entries applied without a pause: a few milliseconds."""
 PENDING_BYTES_MAX: Final = 4 * FLUSH_BYTES
 """Limit of the entries in memory, for a main process that cannot flush."""
+JOB_SHARE: Final = 0.8
+"""Entries are set aside for the next flush when they reach this share of the last one. Later entries stay for another flush."""
+LARGE_FLUSH_ENTRIES: Final = 256
+"""After a smaller flush, entries are set aside at once, because their memory does not matter."""
 
 _decode = msgspec.msgpack.Decoder(list[tuple[int, bytes]]).decode
 
@@ -49,6 +53,7 @@ class Mirror:
         self._state: StateStore | None = None
         self._epoch = self._position = -1
         self._job: FlushJob | None = None
+        self._flushes = (0, 0)  # the last two durable indexes
         self._failed_at: tuple[int, int] | None = None  # epoch and durable index
 
     @property
@@ -101,13 +106,22 @@ class Mirror:
 
     def trim(self, status: Status) -> None:
         """Drop the entries that the main process has flushed, and release old LMDB pages; after a complete `follow`."""
-        if self._job is None:
+        if status.durable_index != self._flushes[1]:
+            self._flushes = (self._flushes[1], status.durable_index)
+        if self._job is None and not self._is_early():
             self._job = self.overlay.begin_flush()
         if self._job is not None and self._job.applied.index <= status.durable_index:
             if not self._advance_state(self._job):
                 self.close()
         elif self.overlay.pending_bytes > PENDING_BYTES_MAX:
             self.close()
+
+    def _is_early(self) -> bool:
+        """Tell whether the next flush will probably include many more entries, so that a job should wait for them."""
+        before, last = self._flushes
+        has_missed_a_flush = self.overlay.durable_index < before
+        unflushed, flushed = self.overlay.applied_index - last, last - before
+        return not has_missed_a_flush and flushed >= LARGE_FLUSH_ENTRIES and 0 < unflushed < JOB_SHARE * flushed
 
     def _advance_state(self, job: FlushJob) -> bool:
         """Show the newest flush. It may be ahead of the overlay, which must then reach it before the next read."""

@@ -10,7 +10,7 @@ from conclave.storage.overlay import Overlay
 from conclave.storage.state import Applied
 from conclave.storage.writeset import Stage, WriteSet
 from conclave.workers.feed import Feed
-from conclave.workers.mirror import STEP_ENTRIES, Mirror
+from conclave.workers.mirror import LARGE_FLUSH_ENTRIES, STEP_ENTRIES, Mirror
 from conclave.workers.page import PAGE_BYTES
 from tests.simulator.nodes.sharing import Folder, GuestState
 
@@ -224,3 +224,34 @@ def test_a_mirror_is_exact_in_any_order_of_events(seed):
     pair.publish()
     pair.keep_up()
     assert pair.is_current()
+
+
+def unflushed_after_each_flush(periods):
+    """Write in tenths of each period, and return the number of entries that the mirror keeps after each flush."""
+    pair, kept = Pair(1 << 20), []
+
+    def keep_up():
+        pair.publish()
+        assert pair.mirror.follow(pair.status)
+        pair.mirror.trim(pair.status)
+        assert content(pair.mirror.overlay) == content(pair.overlay)
+
+    for entries in periods:
+        for _ in range(10):
+            pair.write(entries // 10)
+            keep_up()
+        pair.flush()
+        keep_up()
+        kept.append(pair.mirror.overlay.applied_index - pair.mirror.overlay.durable_index)
+    assert pair.opened == 1
+    return kept
+
+
+def test_under_steady_writes_a_mirror_keeps_a_small_part_of_a_flush():
+    entries = 2 * LARGE_FLUSH_ENTRIES
+
+    assert max(unflushed_after_each_flush([entries] * 6)[2:]) <= entries // 4
+
+
+def test_a_mirror_drops_all_entries_when_a_burst_of_writes_has_ended():
+    assert unflushed_after_each_flush([8 * LARGE_FLUSH_ENTRIES] * 3 + [2 * LARGE_FLUSH_ENTRIES, 0, 0])[-1] == 0

@@ -24,7 +24,7 @@ STEP_ENTRIES: Final = 512
 PENDING_BYTES_MAX: Final = 4 * FLUSH_BYTES
 """Limit of the entries in memory, for a main process that cannot flush."""
 JOB_SHARE: Final = 0.8
-"""Entries are set aside for the next flush when they reach this share of the last one. Later entries stay for another flush."""
+"""Entries are set aside for the next flush at this share of the last one. Later entries stay for another flush."""
 LARGE_FLUSH_ENTRIES: Final = 256
 """After a smaller flush, entries are set aside at once, because their memory does not matter."""
 

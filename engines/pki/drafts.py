@@ -11,6 +11,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from msgspec import Struct
 
 from conclave.core.contract import Context, Storage
+from conclave.core.durations import NANOSECONDS
 from conclave.core.errors import InvalidRequest
 from conclave.engines.pki.algorithms import PrivateKey, PublicKey, Scheme, scheme_for, type_of
 from conclave.engines.pki.catalog import Issuer, locations_of, private_key_of
@@ -19,6 +20,7 @@ from conclave.engines.pki.fields import CertificateFields
 from conclave.engines.pki.formats import moment, serial_text, written_der, written_key
 from conclave.engines.pki.inventory import CERTIFICATES, StoredCertificate
 from conclave.engines.pki.roles import Role
+from conclave.engines.pki.serials import new_serial
 
 
 class Issued(Struct, frozen=True):
@@ -70,7 +72,7 @@ def new_draft(
     """Return a draft with its own extensions and the issuer's; the role chooses the signature algorithm."""
     urls = locations_of(ctx.storage, issuer.id, issuer.settings)
     return Draft(
-        new_serial(ctx),
+        new_serial(ctx.random, validity[1], ctx.now_ns // NANOSECONDS),
         subject,
         validity,
         [*own, *issuer.references(urls)],
@@ -78,12 +80,6 @@ def new_draft(
         private_key_of(ctx.storage, issuer.key_id),
         scheme_for(issuer.kind, role.signature_bits, role.use_pss),
     )
-
-
-def new_serial(ctx: Context) -> int:
-    """Return a random positive serial number of exactly 20 bytes, the most that RFC 5280 allows."""
-    random = ctx.random(20)
-    return int.from_bytes(bytes([random[0] >> 1 or 1]) + random[1:], "big")
 
 
 def certificate_data(certificate: Issued, issuer: Issuer, chain: Iterable[Issuer], form: str) -> dict[str, Any]:

@@ -1,14 +1,15 @@
 """The stored certificates and revocations of a mount, arranged so that no operation has to read them all.
 
-    certs/1a/2/<serial>                     a certificate, below the first digits of its serial number
-    certs-by-time/0000/6b/1f/c4/<serial>    empty; the directories spell the second of its expiry
-    revoked/…, revoked-by-time/…            the same for revocations
+    certs-dated/40/6b/1f/c4/07/9a/<serial>  a certificate whose serial number starts with its expiry (`serials.py`)
+    certs/1a/2/<serial>                     any other certificate, below the first digits of its serial number
+    certs-by-time/006b/1f/c4/07/<serial>    empty, for such a certificate; the directories spell the second of its expiry
+    revoked-dated/…, revoked/…, revoked-by-time/…   the same for revocations
 
 The sealed tree does not keep names in order. These directories do: a page of a listing opens only the directories that it
-covers (500 names each at a million certificates), and tidy visits only expired records.
+covers, and tidy visits only expired records. The certificates of one second share a directory, so a flush writes few pages.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Final, Generic, TypeVar
 
 from cryptography import x509
@@ -19,6 +20,9 @@ from conclave.core.contract import Storage
 from conclave.core.listing import PIECE_NAMES
 from conclave.core.records import Records
 from conclave.engines.pki.formats import expiry_of, serial_number, serial_text
+from conclave.engines.pki.serials import expiry_in, first_serial
+
+_DATED_CHARACTERS: Final = len("40/6b/1f/c4/07/9a/")
 
 
 class Expiring(Struct, frozen=True, array_like=True):
@@ -53,58 +57,67 @@ class Shelf(Generic[R]):
     """Records of one type, by serial number and by expiry."""
 
     def __init__(self, directory: str, record_type: type[R]) -> None:
-        self._directory = directory
+        self._dated = f"{directory}-dated/"
+        self._undated = f"{directory}/"
+        self._by_time = f"{directory}-by-time/"
         self._type = record_type
 
     def get(self, storage: Storage, serial: int) -> R | None:
         """Return the record of a serial number."""
-        return storage.get(self._path(serial), self._type)
+        return storage.get(self._dated_path(serial), self._type) or storage.get(self._undated_path(serial), self._type)
 
     def put(self, storage: Storage, serial: int, record: R) -> None:
         """Store a new record."""
-        storage.put(self._path(serial), record)
-        storage.put(self._time_path(serial, record), b"")
+        if expiry_in(serial) == record.expires_at:
+            storage.put(self._dated_path(serial), record)
+        else:
+            storage.put(self._undated_path(serial), record)
+            storage.put(self._time_path(serial, record), b"")
 
-    def pop(self, storage: Storage, serial: int) -> R | None:
-        """Remove a record, and return it."""
-        record = self.get(storage, serial)
+    def remove(self, storage: Storage, serial: int) -> None:
+        """Remove the record of a serial number, if there is one."""
+        if storage.delete(self._dated_path(serial)):
+            return
+        record = storage.get(self._undated_path(serial), self._type)
         if record is not None:
-            storage.delete(self._path(serial))
+            storage.delete(self._undated_path(serial))
             storage.delete(self._time_path(serial, record))
-        return record
 
-    def serials(self, storage: Storage, after: str = "") -> Iterator[list[str]]:
-        """Yield the serial numbers after a given one, as sorted texts. Each piece takes bounded work, and may be empty."""
-        start = f"{after[:2]}/{after[3:4]}"
-        for first in storage.list(self._directory, after=after[:2]):
-            for second in storage.list(f"{self._directory}/{first}"):
-                if first + second < start:
-                    continue
-                found: list[str] = []
-                for names in _pieces(storage, f"{self._directory}/{first}{second}", PIECE_NAMES):
-                    found += names
-                    yield []
-                yield sorted(name for name in found if name > after)
+    def serials(self, storage: Storage, after: str = "") -> list[Iterator[list[str]]]:
+        """Return the serial numbers after a given one as texts, in two sorted runs.
+
+        A run consists of pieces. Each piece takes bounded work, and may be empty.
+        """
+
+        def is_wanted(below: str) -> bool:
+            start = below[:-1].replace("/", ":")  # of its serial numbers
+            return start >= after[: len(start)]
+
+        runs = ((self._dated, _DATED_CHARACTERS), (self._undated, len(_shard("00"))))
+        return [_sorted_names(storage, _directories(storage, *run, is_wanted), after) for run in runs]
 
     def expired(self, storage: Storage, before: int, limit: int) -> list[int]:
-        """Return up to `limit` serial numbers whose records expired before this second, the oldest first."""
-        found: list[int] = []
-        top, end = f"{self._directory}-by-time/", _time_directory(max(0, before))
-        walk = [""]
-        while walk and len(found) < limit:
-            below = walk.pop()
-            if len(below) < len(end):
-                walk += [below + name for name in reversed(storage.list(top + below)) if below + name < end]
-            else:
-                found += [int(name, 16) for name in next(_pieces(storage, top + below, limit - len(found)))]
-        return found
+        """Return up to `limit` serial numbers whose records expired before this second."""
+        found: list[str] = []
+        before = max(0, before)
+        dated_end = _dated_directory(serial_text(first_serial(before)))
+        for top, end in ((self._dated, dated_end), (self._by_time, _time_directory(before))):
+            for directory in _directories(storage, top, len(end), end.__gt__):
+                if len(found) == limit:
+                    break
+                found += next(_pieces(storage, directory, limit - len(found)))
+        return [int(name.replace(":", ""), 16) for name in found]
 
-    def _path(self, serial: int) -> str:
+    def _dated_path(self, serial: int) -> str:
         text = serial_text(serial)
-        return f"{self._directory}/{text[:2]}/{text[3:4] or '0'}/{text}"
+        return f"{self._dated}{_dated_directory(text)}{text}"
+
+    def _undated_path(self, serial: int) -> str:
+        text = serial_text(serial)
+        return f"{self._undated}{_shard(text)}{text}"
 
     def _time_path(self, serial: int, record: R) -> str:
-        return f"{self._directory}-by-time/{_time_directory(record.expires_at)}{serial:x}"
+        return f"{self._by_time}{_time_directory(record.expires_at)}{serial:x}"
 
 
 CERTIFICATES: Final = Shelf("certs", StoredCertificate)
@@ -123,9 +136,37 @@ def store_certificate(storage: Storage, certificate: x509.Certificate, authority
     CERTIFICATES.put(storage, certificate.serial_number, record)
 
 
+def _dated_directory(serial: str) -> str:
+    return serial[:_DATED_CHARACTERS].replace(":", "/")
+
+
+def _shard(serial: str) -> str:
+    return f"{serial[:2]}/{serial[3:4] or '0'}/"
+
+
 def _time_directory(seconds: int) -> str:
     digits = f"{seconds:010x}"
     return f"{digits[:4]}/{digits[4:6]}/{digits[6:8]}/{digits[8:]}/"
+
+
+def _directories(storage: Storage, top: str, characters: int, is_wanted: Callable[[str], bool]) -> Iterator[str]:
+    """Yield, in order, the directories whose path below `top` has this length, and is wanted at each of its slashes."""
+    walk = [""]
+    while walk:
+        below = walk.pop()
+        if len(below) < characters:
+            walk += filter(is_wanted, [below + name for name in reversed(storage.list(top + below))])
+        else:
+            yield top + below
+
+
+def _sorted_names(storage: Storage, directories: Iterator[str], after: str) -> Iterator[list[str]]:
+    for directory in directories:
+        found: list[str] = []
+        for names in _pieces(storage, directory, PIECE_NAMES):
+            found += names
+            yield []
+        yield sorted(name for name in found if name > after)
 
 
 def _pieces(storage: Storage, directory: str, size: int) -> Iterator[list[str]]:

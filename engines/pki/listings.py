@@ -1,5 +1,6 @@
 """Listings of certificates and revocations, sorted by serial number. A page costs what it contains."""
 
+from collections.abc import Iterator
 from typing import Any, Final
 
 import msgspec
@@ -61,14 +62,22 @@ async def _detailed_listing(ctx: Context, page: Page) -> Response:
 async def _serials(ctx: Context, shelf: Shelf[Any], page: Page, most: int) -> list[str]:
     wanted = page.limit if 0 < page.limit <= most else most + 1
     found: list[str] = []
-    async for serials in in_turns(shelf.serials(ctx.storage, page.after.lower().replace("-", ":")), _AT_ONCE):
-        found += serials[: wanted - len(found)]
-        if len(found) == wanted:
-            break
+    for run in shelf.serials(ctx.storage, page.after.lower().replace("-", ":")):
+        found += await _first(run, wanted)
+    found = sorted(found)[:wanted]
     if len(found) > most:
         raise InvalidRequest(f"an answer lists at most {most} certificates; ask for pages with `limit` and `after`")
     if not found:
         raise NotFound
+    return found
+
+
+async def _first(run: Iterator[list[str]], count: int) -> list[str]:
+    found: list[str] = []
+    async for serials in in_turns(run, _AT_ONCE):
+        found += serials[: count - len(found)]
+        if len(found) == count:
+            break
     return found
 
 

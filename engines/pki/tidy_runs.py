@@ -162,7 +162,7 @@ def _tidy_certificates(ctx: MountContext, run: Run) -> Progress:
         ctx.storage, run.cutoff(options.safety_buffer), min(options.page_size, STEP_RECORDS_MAX)
     )
     for serial in serials:
-        CERTIFICATES.pop(ctx.storage, serial)
+        CERTIFICATES.remove(ctx.storage, serial)
     run.count("cert_store_deleted_count", len(serials))
     return Progress.MORE if serials else Progress.DONE
 
@@ -185,10 +185,10 @@ def _tidy_revocations(ctx: MountContext, run: Run) -> Progress:
         if published is not None and published.selection.cutoff < cutoff:
             return Progress.WAITING
         book.remove(revocation.position)
-        REVOCATIONS.pop(ctx.storage, serial)
+        REVOCATIONS.remove(ctx.storage, serial)
         stored = CERTIFICATES.get(ctx.storage, serial)
         if stored is not None and stored.authority == revocation.authority:
-            CERTIFICATES.pop(ctx.storage, serial)
+            CERTIFICATES.remove(ctx.storage, serial)
         run.count("revoked_cert_deleted_count")
     return Progress.MORE if serials else Progress.DONE
 

@@ -100,8 +100,10 @@ def test_automatic_tidy_repeats(pki: Mount) -> None:
 def test_revoking_tidying_and_a_page_do_not_open_the_other_certificates(
     pki: Mount, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for _ in range(1000):
-        pki.issue()
+    for _ in range(50):
+        pki.pass_time(1)
+        for _ in range(20):
+            pki.issue()
     opened, open_record = set(), Barrier.open_record
 
     def counting(barrier: Barrier, location: bytes, record: bytes) -> bytes:
@@ -115,4 +117,4 @@ def test_revoking_tidying_and_a_page_do_not_open_the_other_certificates(
     pki.tidy(tidy_cert_store=True, tidy_revoked_certs=True)
     pki.vault.keys("pki/certs", query={"after": "40", "limit": "10"})
 
-    assert 10 < len(opened) < 250  # half of these are the directories for the first byte
+    assert 10 < len(opened) < 150

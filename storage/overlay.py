@@ -361,6 +361,10 @@ class Overlay:
         self._remembered[prefix] = left[len(left) // 2]
         return True
 
+    def has_marker(self, key: bytes) -> bool:
+        """Whether a directory's marker is committed or proposed."""
+        return self.get(key, uncommitted=True) is not None
+
     def proposes_under(self, prefix: bytes) -> bool:
         """Whether anything of this directory or table (16 bytes) is proposed and not yet committed."""
         return prefix in self._proposed

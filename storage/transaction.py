@@ -69,6 +69,11 @@ class Transaction:
             value is not None for value in own.values()
         )
 
+    def has_marker(self, key: bytes) -> bool:
+        """Whether a directory's marker exists, for a transaction that puts it otherwise."""
+        own = self._changes.get(key[:PREFIX_BYTES])
+        return own[key] is not None if own is not None and key in own else self._overlay.has_marker(key)
+
     def unsettled_keys(self, prefix: bytes) -> AbstractSet[bytes]:
         """Return the keys under a 16-byte prefix at which this transaction may see something that is not committed."""
         if not self.is_writable:

@@ -46,6 +46,9 @@ class View(Protocol):
     def has_records(self, prefix: bytes) -> bool:
         """Whether there is any record under a 16-byte prefix."""
 
+    def has_marker(self, key: bytes) -> bool:
+        """Whether a directory's marker exists. If it does not, the caller must put it."""
+
     def put(self, key: bytes, value: bytes) -> None:
         """Set a sealed record."""
 
@@ -134,7 +137,7 @@ class Directory:
         key, name = self._locate(path)
         self._view.put(key, self._seal(key, name, value))
         parent = path[: path.rfind("/") + 1]
-        if parent and self._view.get(self._barrier.marker_key(self.id, parent)) is None:
+        if parent and not self._view.has_marker(self._barrier.marker_key(self.id, parent)):
             self._mark(parent)
         if began:
             timing.took(perf_counter() - began)
@@ -236,7 +239,7 @@ class Directory:
         """Add the missing markers of a directory and of those above it."""
         for directory_path in _ancestors(path):
             marker, name = self._locate_marker(directory_path)
-            if self._view.get(marker) is not None:
+            if self._view.has_marker(marker):
                 return  # and so are all above it
             self._view.put(marker, self._seal(marker, name, b""))
 

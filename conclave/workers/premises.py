@@ -25,6 +25,7 @@ class Premises(Struct, array_like=True):
     tags: dict[bytes, bytes | None] = {}  # by storage key; None: there was no record
     listings: list[tuple[bytes, bytes, int | None, list[bytes]]] = []  # see `Overlay.keys`
     occupancies: list[tuple[bytes, list[bytes], bool]] = []  # see `Overlay.has_records`
+    markers: list[bytes] = []  # these must still exist; see `WatchedOverlay.has_marker`
     areas: set[bytes] = set()  # read through a cache, so that any change counts
 
 
@@ -59,6 +60,16 @@ class WatchedOverlay(Overlay):
         if uncommitted:
             self.premises.occupancies.append((prefix, list(without), found))
         return found
+
+    def has_marker(self, key: bytes) -> bool:
+        """See `Overlay`. The caller puts a missing marker, which is right even if another write has put it meanwhile.
+
+        So the first writes to a new directory do not conflict.
+        """
+        is_there = Overlay.get(self, key, uncommitted=False) is not None
+        if is_there:
+            self.premises.markers.append(key)
+        return is_there
 
     def proposes_under(self, prefix: bytes) -> bool:
         """See `Overlay`; caches ask this before they answer a writing transaction."""
@@ -99,7 +110,7 @@ class PremiseCheck:
         for prefix, without, was_occupied in premises.occupancies:
             if overlay.has_records(prefix, uncommitted=True, without=set(without)) != was_occupied:
                 return False
-        return True
+        return all(map(overlay.has_marker, premises.markers))
 
     def forget(self) -> None:
         """Assume that every area has just changed."""

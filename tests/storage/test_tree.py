@@ -28,6 +28,9 @@ class DictView:
     def keys(self, prefix: bytes, start: bytes = b"", limit: int | None = None) -> list[bytes]:
         return sorted(key for key in self.records if key.startswith(prefix) and key >= start)[:limit]
 
+    def has_marker(self, key: bytes) -> bool:
+        return self.get(key) is not None
+
     def has_records(self, prefix: bytes) -> bool:
         return any(key.startswith(prefix) for key in self.records)
 

@@ -58,6 +58,7 @@ CASES = {
     "occupied directory": (lambda view: view.has_records(AREA), put(LAST), delete(PRESENT)),
     "empty directory": (lambda view: view.has_records(EMPTY), put(LAST), put(EMPTY * 2)),
     "emptied directory": (delete_the_last_record, put(PRESENT), put(LAST)),
+    "marker": (lambda view: view.has_marker(PRESENT), put(PRESENT), delete(PRESENT)),
     "cached area": (lambda view: view.unsettled_keys(AREA), put(OTHER * 2), put(LAST)),
 }
 
@@ -73,6 +74,10 @@ def test_only_a_change_of_its_result_breaks_a_premise(read, harmless, conflictin
         assert check.holds(premises)
         make(overlay, changes)
         assert check.holds(premises) == holds
+
+
+def test_a_missing_marker_is_no_premise():
+    assert premises_of(lambda view: view.has_marker(LAST)) == Premises(1)
 
 
 def test_a_reading_transaction_leaves_no_premises():

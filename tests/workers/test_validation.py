@@ -54,7 +54,27 @@ def test_unrelated_changes_are_no_conflict(worker):
     assert (data_of(worker.finish())["version"], worker.sent) == (1, PREPARED)
 
 
+def test_the_first_writes_to_a_directory_are_no_conflict(worker):
+    worker.hold("secret/data/new/deep/a", VALUE)
+
+    worker.main.write("secret/data/new/deep/b", VALUE)
+
+    assert (data_of(worker.finish())["version"], worker.sent) == (1, PREPARED)
+    assert worker.main.keys("secret/metadata/new") == ["deep/"]
+    assert worker.main.keys("secret/metadata/new/deep") == ["a", "b"]
+
+
 # -- premises --
+
+
+def test_a_write_to_a_directory_that_was_emptied_meanwhile_is_listed(worker):
+    worker.main.write("secret/data/old/a", VALUE)
+    worker.hold("secret/data/old/b", VALUE)
+
+    worker.main.delete("secret/metadata/old/a")
+
+    assert (data_of(worker.finish())["version"], worker.sent) == (1, REDONE)
+    assert worker.main.keys("secret/metadata") == ["first", "old/"]
 
 
 def test_a_write_to_the_same_secret_is_not_overwritten(worker):

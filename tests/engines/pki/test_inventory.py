@@ -89,7 +89,7 @@ def test_a_serial_number_has_20_bytes_with_the_expiry_first():
     assert new_serial(lambda length: b"\xff" * length, LAST_SECOND, 255).bit_length() == 159
 
 
-def test_a_second_certificate_in_a_second_takes_one_record(pki: Mount):
+def test_a_second_certificate_in_a_second_takes_one_record(pki: Mount) -> None:
     pki.issue()
     write_sets = []
     pki.vault.fake.vault.store.overlay.subscribe(None, lambda _, write_set: write_sets.append(write_set))

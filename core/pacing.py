@@ -48,10 +48,8 @@ class Pacer:
 
     def __init__(self, send_answers: Callable[[], None]) -> None:
         self.read_count = 0
-        self._send_answers = send_answers
-        self._quiet_slices = QUIET_SLICES
-        self._usual = _Queue(self, lambda reads: SLICE_WRITES + reads)
-        self._costly = _Queue(self, self._begin_costly, rests=True)
+        self._usual = _Queue(self, _UsualPace())
+        self._costly = _Queue(self, _CostlyPace(send_answers))
 
     def admit(self, *, is_costly: bool) -> bool:
         """Count a write for this turn's slice; return False if it has to be deferred."""
@@ -66,10 +64,36 @@ class Pacer:
         self._usual.start_all()
         self._costly.start_all()
 
-    def _begin_costly(self, reads: int) -> int:
+
+class _UsualPace:
+    """The slices of quick writes."""
+
+    def begin_slice(self, reads: int) -> int:
+        return SLICE_WRITES + reads
+
+    def end_burst(self) -> float:
+        return 0
+
+
+class _CostlyPace:
+    """The slices of costly writes, and the rests between their bursts."""
+
+    def __init__(self, send_answers: Callable[[], None]) -> None:
+        self._send_answers = send_answers
+        self._quiet_slices = QUIET_SLICES
+        self._burst_slices = self._burst_reads = 0
+
+    def begin_slice(self, reads: int) -> int:
         self._send_answers()
+        self._burst_slices += 1
+        self._burst_reads += reads
         self._quiet_slices = 0 if reads else self._quiet_slices + 1
         return 1 if self._quiet_slices < QUIET_SLICES else SLICE_COSTLY_WRITES
+
+    def end_burst(self) -> float:
+        rests = min(self._burst_slices, self._burst_reads // READS_PER_REST)
+        self._burst_slices = self._burst_reads = 0
+        return min(REST_SECONDS_MAX, rests * REST_SECONDS)
 
 
 class _Queue:
@@ -77,15 +101,12 @@ class _Queue:
 
     Args:
         pacer: counts the reads.
-        begin: gets the number of reads since the last slice, and returns the size of the next.
-        rests: whether a burst beside reads is followed by a pause.
+        pace: returns the size of a slice for the reads since the last one, and the seconds of rest after a burst.
     """
 
-    def __init__(self, pacer: Pacer, begin: Callable[[int], int], *, rests: bool = False) -> None:
-        self._rests = rests
-        self._burst_slices = self._burst_reads = 0
+    def __init__(self, pacer: Pacer, pace: _UsualPace | _CostlyPace) -> None:
         self._pacer = pacer
-        self._begin = begin
+        self._pace = pace
         self._waiting: deque[Callable[[], None]] = deque()
         self._left: int | None = None  # of the present slice
         self._counted = 0
@@ -110,9 +131,7 @@ class _Queue:
     def _begin_slice(self) -> int:
         asyncio.get_running_loop().call_soon(self._next_slice)
         reads, self._counted = self._pacer.read_count - self._counted, self._pacer.read_count
-        self._burst_slices += 1
-        self._burst_reads += reads
-        return self._begin(reads) + len(self._waiting) // BACKLOG_PER_WRITE
+        return self._pace.begin_slice(reads) + len(self._waiting) // BACKLOG_PER_WRITE
 
     def _next_slice(self) -> None:
         if not self._waiting:
@@ -124,11 +143,10 @@ class _Queue:
             self._waiting.popleft()()
 
     def _end_burst(self) -> None:
-        rests = min(self._burst_slices, self._burst_reads // READS_PER_REST) if self._rests else 0
-        self._burst_slices = self._burst_reads = 0
-        self._left = 0 if rests else None
-        if rests:
-            asyncio.get_running_loop().call_later(min(REST_SECONDS_MAX, rests * REST_SECONDS), self._next_slice)
+        rest_seconds = self._pace.end_burst()
+        self._left = 0 if rest_seconds else None
+        if rest_seconds:
+            asyncio.get_running_loop().call_later(rest_seconds, self._next_slice)
 
 
 class Throttle:

@@ -1,7 +1,8 @@
 """`python -m bench.certificates`: certificates per second on three nodes, beside OpenBao in alternating rounds.
 
 * **Rates**: `issue` with a new P-256 key, and `sign` for a given RSA-2048 key. Certificates are stored. Each is measured with
-  the root token and with a token that has a policy, because OpenBao is much faster for the root token.
+  the root token and with a token that has a policy, because OpenBao is much faster for the root token. Each round has
+  both tokens, so that neither gets the cold caches of new nodes.
 * **Upper bound**: `issue` under a role with `no_store`, so without replication, while OpenBao still stores.
 * **Reads**: the p99 of kv reads on the leader while 16 clients issue certificates, beside the same reads alone.
 
@@ -88,12 +89,15 @@ def _compare(subjects: Sequence[Subject], way: Way, rounds: int) -> None:
         SIGN: Target("POST", "pki/sign/rsa", json.dumps({"csr": request})),
     }
     for name, target in targets.items():
-        for kind in subjects[0].tokens:
-            paces = [[_pace(each, target, kind, way) for each in subjects] for _ in range(rounds)]
-            (rate, microseconds), (peer_rate, peer_microseconds) = _medians(paces)
+        kinds = list(subjects[0].tokens)
+        paces = [[[_pace(each, target, kind, way) for each in subjects] for kind in kinds] for _ in range(rounds)]
+        for kind, own in zip(kinds, zip(*paces, strict=True), strict=True):
+            (rate, microseconds), (peer_rate, peer_microseconds) = _medians(own)
+            ratios = [ours[0] / theirs[0] for ours, theirs in own]
             print(
                 f"{name}, {kind}: {rate:.0f} a second, OpenBao {peer_rate:.0f}: {rate / peer_rate:.2f} times "
-                f"(goal: {GOALS[name]}); {microseconds:.0f} µs of processor time each, OpenBao {peer_microseconds:.0f}"
+                f"(goal: {GOALS[name]}; rounds: {min(ratios):.2f} to {max(ratios):.2f}); "
+                f"{microseconds:.0f} µs of processor time each, OpenBao {peer_microseconds:.0f}"
             )
     _print_upper_bound(subjects, targets[ISSUE], way, rounds)
     reads = [[_reads(each.cluster, targets[ISSUE], way.seconds) for each in subjects] for _ in range(rounds)]

@@ -159,6 +159,7 @@ class _Field(Struct, frozen=True):
     needs_check: bool  # whether a converted value can still violate the type
     is_required: bool
     exact_type: Any  # values of exactly this type need no conversion; None if there is no such type
+    characters_max: int  # longer texts do, so that they are refused; 0: there is no limit
 
 
 def decode_fields(struct_type: type[S], request: Request) -> tuple[S, list[str]]:
@@ -227,7 +228,7 @@ def _plain(field: _Field, text: Raw) -> Any:
 
 
 def _convert(field: _Field, value: Any) -> Any:
-    if type(value) is field.exact_type:
+    if type(value) is field.exact_type and not (field.characters_max and len(value) > field.characters_max):
         return value
     try:
         converted = field.convert(value)
@@ -253,7 +254,7 @@ def _describe(struct_type: type[Struct]) -> tuple[dict[str, _Field], list[_Field
             isinstance(_bare(kind), msgspec.inspect.RawType),
             _bare(kind) not in _UNCONSTRAINED,
             field.required,
-            _exact_type(kind),
+            *_exact_values(kind),
         )
     return described, [field for field in described.values() if field.is_required]
 
@@ -269,14 +270,16 @@ def _bare(kind: msgspec.inspect.Type) -> msgspec.inspect.Type:
     return kind
 
 
-def _exact_type(kind: msgspec.inspect.Type) -> type[object] | None:
-    """Return the type whose values need no conversion; None if each must be checked."""
+def _exact_values(kind: msgspec.inspect.Type) -> tuple[type[object] | None, int]:
+    """Return the type whose values need no conversion (None if each must be checked), and the longest such text."""
     if _special_kind(kind):
-        return None
+        return None, 0
     bare = _bare(kind)
-    if bare == msgspec.inspect.StrType():  # without a maximum length or a pattern
-        return str
-    return bool if bare == msgspec.inspect.BoolType() else None
+    if isinstance(bare, msgspec.inspect.StrType) and bare == msgspec.inspect.StrType(
+        max_length=bare.max_length or None
+    ):
+        return str, bare.max_length or 0
+    return bool if bare == msgspec.inspect.BoolType() else None, 0
 
 
 def _special_kind(kind: msgspec.inspect.Type) -> str:

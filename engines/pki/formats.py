@@ -35,7 +35,7 @@ PARSING_ERRORS: Final = (
 """The exceptions of `cryptography` for malformed input."""
 _CSR_BEGIN: Final = "-----BEGIN CERTIFICATE REQUEST-----\n"
 _CSR_END: Final = "\n-----END CERTIFICATE REQUEST-----"
-_PEM_LINE: Final = re.compile(r".{1,64}", re.DOTALL)
+_PEM_LINE_CHARACTERS: Final = 64
 _SERIAL: Final = re.compile(r"[0-9a-fA-F]{1,64}")
 _LAST_SECOND: Final = 253_402_300_799  # 9999-12-31T23:59:59Z
 
@@ -185,7 +185,8 @@ def written_der(der: bytes, form: str = "pem") -> str:
     text = base64_text.encode(der)
     if form == "der":
         return text
-    lines = "\n".join(_PEM_LINE.findall(text))
+    starts = range(0, len(text), _PEM_LINE_CHARACTERS)
+    lines = "\n".join([text[start : start + _PEM_LINE_CHARACTERS] for start in starts])
     return f"-----BEGIN CERTIFICATE-----\n{lines}\n-----END CERTIFICATE-----"
 
 

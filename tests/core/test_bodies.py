@@ -251,3 +251,13 @@ def test_only_what_takes_secrets_or_data_takes_long_bodies() -> None:
         decode_fields(Names, long)
     assert decode_fields(Message, long) == (Message(), ["other"])
     assert decode_fields(Secret, long) == (Secret(), ["other"])
+
+
+def test_a_text_is_taken_up_to_its_limit() -> None:
+    class Short(Struct):
+        name: Annotated[str, Meta(max_length=2)] = ""
+
+    assert convert_fields(Short, {"name": "äö"}) == Short("äö")
+    for value in ("abc", 123):
+        with pytest.raises(InvalidRequest, match=r'field "name".* length <= 2'):
+            convert_fields(Short, {"name": value})

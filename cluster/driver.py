@@ -151,6 +151,7 @@ class Driver:
         self._rounds = ReadRounds(self._ask_read_index, clock, random.randrange(2**62))
         self._loop = asyncio.get_running_loop()
         self._is_scheduled = False
+        self._is_batch_open = False
         self._has_disk_stalled = False
         self._leading_term = 0
         self._standing_term = 0
@@ -296,8 +297,18 @@ class Driver:
         if self.standing is not Standing.LEADER:
             raise NotLeader("this node does not lead")
         ticket = self._proposals.add(data, self._applied.index)
-        self.schedule()
+        if not self._is_batch_open:
+            self._is_batch_open = True
+            self._loop.call_soon(self._watch_batch)
         return ticket
+
+    def _watch_batch(self) -> None:
+        """Run once per turn of the event loop, until the batch stops growing; the core has nothing to do before that."""
+        if self._proposals.is_growing():
+            self._loop.call_soon(self._watch_batch)
+        else:
+            self._is_batch_open = False
+            self._turn()
 
     def propose_change(self, change: ConfChangeV2) -> Ticket:
         """Append a membership change.
@@ -419,7 +430,7 @@ class Driver:
         if self.is_halted:
             return
         try:
-            if not (self._proposals.is_growing() and self._is_calm()):
+            if not (self._is_batch_open and self._is_calm()):
                 self._proposals.flush()
             self._step_received()
             self._rounds.advance()
@@ -432,7 +443,7 @@ class Driver:
             log.exception("this node cannot continue")
             self.halt(f"cannot continue: {error}")
         else:
-            if self._proposals or self._inbox or self._raft.has_ready():
+            if self._inbox or self._raft.has_ready():
                 self.schedule()
         self._report_lease()
         self.watch.look()

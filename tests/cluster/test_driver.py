@@ -337,6 +337,29 @@ def test_a_growing_batch_is_appended_before_a_later_term_begins(monkeypatch: pyt
     asyncio.run(play())
 
 
+def test_a_growing_batch_causes_no_turns_of_the_core(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def play() -> None:
+        cluster = await Cluster().found("a", "b", "c")
+        driver = driver_of(cluster.leader)
+        await until(lambda: not driver._is_scheduled)
+        batches = batches_of(driver, monkeypatch)
+        turns: list[None] = []
+
+        with monkeypatch.context() as patch:
+            patch.setattr(driver, "schedule", lambda: None)  # by ticks and messages
+            patch.setattr(driver, "_turn", lambda: turns.append(None))
+            for _ in range(5):
+                driver.propose(b"1")
+                driver.propose(b"2")
+                await asyncio.sleep(0)
+        await until(lambda: bool(batches))
+
+        assert (turns, batches) == ([], [[b"1", b"2"] * 5])
+        await cluster.stop()
+
+    asyncio.run(play())
+
+
 def test_an_old_batch_waits_for_no_further_proposals(monkeypatch: pytest.MonkeyPatch) -> None:
     async def play() -> None:
         cluster = await Cluster().found("a", "b", "c")

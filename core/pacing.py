@@ -14,10 +14,9 @@ from collections.abc import Callable
 from typing import Final
 
 SLICE_WRITES: Final = 6
-SLICE_COSTLY_WRITES: Final = 2
-"""The writes of one turn. Beside reads, a turn has one more write for each read, but only one costly write."""
-QUIET_SLICES: Final = 8
-"""After this number of slices without a read, no more reads are expected."""
+"""The writes of one turn; beside reads, a turn has one more for each read."""
+SLICE_COSTLY_WRITES: Final = 1
+"""With more, commits and the writes of workers wait longer, and cores become idle."""
 BACKLOG_PER_WRITE: Final = 64
 """A slice has one more write for this number of waiting ones, so that a queue cannot grow without limit."""
 REST_SECONDS: Final = 0.003
@@ -80,15 +79,13 @@ class _CostlyPace:
 
     def __init__(self, send_answers: Callable[[], None]) -> None:
         self._send_answers = send_answers
-        self._quiet_slices = QUIET_SLICES
         self._burst_slices = self._burst_reads = 0
 
     def begin_slice(self, reads: int) -> int:
         self._send_answers()
         self._burst_slices += 1
         self._burst_reads += reads
-        self._quiet_slices = 0 if reads else self._quiet_slices + 1
-        return 1 if self._quiet_slices < QUIET_SLICES else SLICE_COSTLY_WRITES
+        return SLICE_COSTLY_WRITES
 
     def end_burst(self) -> float:
         rests = min(self._burst_slices, self._burst_reads // READS_PER_REST)

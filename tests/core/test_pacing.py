@@ -93,9 +93,9 @@ async def rest_after_a_burst(count, *, is_costly, reads_per_turn):
 @pytest.mark.parametrize(
     ("count", "is_costly", "reads", "seconds"),
     [
-        (6, True, 10, 5 * REST_SECONDS),  # the first slice has two writes, because no read has come yet
+        (6, True, 10, 6 * REST_SECONDS),
         (50, True, 10, REST_SECONDS_MAX),
-        (3, True, READS_PER_REST - 1, 0),
+        (2, True, READS_PER_REST - 1, 0),
         (50, True, 0, 0),
         (50, False, 10, 0),
     ],

@@ -3,14 +3,14 @@
     certs-dated/40/6b/1f/c4/07/9a/<serial>  a certificate whose serial number starts with its expiry (`serials.py`)
     certs/1a/2/<serial>                     any other certificate, below the first digits of its serial number
     certs-by-time/006b/1f/c4/07/<serial>    empty, for such a certificate; the directories spell the second of its expiry
-    revoked-dated/…, revoked/…, revoked-by-time/…   the same for revocations
+    revoked/…, revoked-by-time/…            the same for all revocations, which programs of storage format 4 must find, too
 
 The sealed tree does not keep names in order. These directories do: a page of a listing opens only the directories that it
 covers, and tidy visits only expired records. The certificates of one second share a directory, so a flush writes few pages.
 """
 
 from collections.abc import Callable, Iterator
-from typing import Final, Generic, TypeVar
+from typing import Final, Generic, TypeAlias, TypeVar
 
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
@@ -23,6 +23,8 @@ from conclave.engines.pki.formats import expiry_of, serial_number, serial_text
 from conclave.engines.pki.serials import expiry_in, first_serial
 
 _DATED_CHARACTERS: Final = len("40/6b/1f/c4/07/9a/")
+_Run: TypeAlias = Iterator[list[str]]
+"""Serial numbers as sorted texts, in pieces. Each piece takes bounded work, and may be empty."""
 
 
 class Expiring(Struct, frozen=True, array_like=True):
@@ -54,73 +56,79 @@ R = TypeVar("R", bound=Expiring)
 
 
 class Shelf(Generic[R]):
-    """Records of one type, by serial number and by expiry."""
+    """Records of one type, by serial number, with an index by expiry."""
 
     def __init__(self, directory: str, record_type: type[R]) -> None:
-        self._dated = f"{directory}-dated/"
-        self._undated = f"{directory}/"
-        self._by_time = f"{directory}-by-time/"
+        self._directory = directory
         self._type = record_type
 
     def get(self, storage: Storage, serial: int) -> R | None:
         """Return the record of a serial number."""
-        return storage.get(self._dated_path(serial), self._type) or storage.get(self._undated_path(serial), self._type)
+        return storage.get(self._path(serial), self._type)
 
     def put(self, storage: Storage, serial: int, record: R) -> None:
         """Store a new record."""
-        if expiry_in(serial) == record.expires_at:
-            storage.put(self._dated_path(serial), record)
-        else:
-            storage.put(self._undated_path(serial), record)
-            storage.put(self._time_path(serial, record), b"")
+        storage.put(self._path(serial), record)
+        storage.put(self._time_path(serial, record), b"")
 
     def remove(self, storage: Storage, serial: int) -> None:
         """Remove the record of a serial number, if there is one."""
-        if storage.delete(self._dated_path(serial)):
-            return
-        record = storage.get(self._undated_path(serial), self._type)
+        record = storage.get(self._path(serial), self._type)
         if record is not None:
-            storage.delete(self._undated_path(serial))
+            storage.delete(self._path(serial))
             storage.delete(self._time_path(serial, record))
 
-    def serials(self, storage: Storage, after: str = "") -> list[Iterator[list[str]]]:
-        """Return the serial numbers after a given one as texts, in two sorted runs.
-
-        A run consists of pieces. Each piece takes bounded work, and may be empty.
-        """
-
-        def is_wanted(below: str) -> bool:
-            start = below[:-1].replace("/", ":")  # of its serial numbers
-            return start >= after[: len(start)]
-
-        runs = ((self._dated, _DATED_CHARACTERS), (self._undated, len(_shard("00"))))
-        return [_sorted_names(storage, _directories(storage, *run, is_wanted), after) for run in runs]
+    def serials(self, storage: Storage, after: str = "") -> list[_Run]:
+        """Return the serial numbers after a given one, in one or more runs."""
+        return [_run(storage, f"{self._directory}/", len("1a/2/"), after)]
 
     def expired(self, storage: Storage, before: int, limit: int) -> list[int]:
         """Return up to `limit` serial numbers whose records expired before this second."""
-        found: list[str] = []
-        before = max(0, before)
-        dated_end = _dated_directory(serial_text(first_serial(before)))
-        for top, end in ((self._dated, dated_end), (self._by_time, _time_directory(before))):
-            for directory in _directories(storage, top, len(end), end.__gt__):
-                if len(found) == limit:
-                    break
-                found += next(_pieces(storage, directory, limit - len(found)))
-        return [int(name.replace(":", ""), 16) for name in found]
+        return _serials_before(storage, f"{self._directory}-by-time/", _time_directory(max(0, before)), limit)
+
+    def _path(self, serial: int) -> str:
+        text = serial_text(serial)
+        return f"{self._directory}/{text[:2]}/{text[3:4] or '0'}/{text}"
+
+    def _time_path(self, serial: int, record: R) -> str:
+        return f"{self._directory}-by-time/{_time_directory(record.expires_at)}{serial:x}"
+
+
+class DatedShelf(Shelf[R]):
+    """A shelf on which a record needs no index entry if its serial number starts with its expiry."""
+
+    def get(self, storage: Storage, serial: int) -> R | None:
+        """See `Shelf`."""
+        return storage.get(self._dated_path(serial), self._type) or super().get(storage, serial)
+
+    def put(self, storage: Storage, serial: int, record: R) -> None:
+        """See `Shelf`."""
+        if expiry_in(serial) == record.expires_at:
+            storage.put(self._dated_path(serial), record)
+        else:
+            super().put(storage, serial, record)
+
+    def remove(self, storage: Storage, serial: int) -> None:
+        """See `Shelf`."""
+        storage.delete(self._dated_path(serial))
+        super().remove(storage, serial)
+
+    def serials(self, storage: Storage, after: str = "") -> list[_Run]:
+        """See `Shelf`."""
+        return [_run(storage, f"{self._directory}-dated/", _DATED_CHARACTERS, after), *super().serials(storage, after)]
+
+    def expired(self, storage: Storage, before: int, limit: int) -> list[int]:
+        """See `Shelf`."""
+        end = _dated_directory(serial_text(first_serial(max(0, before))))
+        found = _serials_before(storage, f"{self._directory}-dated/", end, limit)
+        return found + super().expired(storage, before, limit - len(found))
 
     def _dated_path(self, serial: int) -> str:
         text = serial_text(serial)
-        return f"{self._dated}{_dated_directory(text)}{text}"
-
-    def _undated_path(self, serial: int) -> str:
-        text = serial_text(serial)
-        return f"{self._undated}{_shard(text)}{text}"
-
-    def _time_path(self, serial: int, record: R) -> str:
-        return f"{self._by_time}{_time_directory(record.expires_at)}{serial:x}"
+        return f"{self._directory}-dated/{_dated_directory(text)}{text}"
 
 
-CERTIFICATES: Final = Shelf("certs", StoredCertificate)
+CERTIFICATES: Final = DatedShelf("certs", StoredCertificate)
 REVOCATIONS: Final = Shelf("revoked", Revocation)
 
 
@@ -140,13 +148,31 @@ def _dated_directory(serial: str) -> str:
     return serial[:_DATED_CHARACTERS].replace(":", "/")
 
 
-def _shard(serial: str) -> str:
-    return f"{serial[:2]}/{serial[3:4] or '0'}/"
-
-
 def _time_directory(seconds: int) -> str:
     digits = f"{seconds:010x}"
     return f"{digits[:4]}/{digits[4:6]}/{digits[6:8]}/{digits[8:]}/"
+
+
+def _run(storage: Storage, top: str, characters: int, after: str) -> _Run:
+    def is_wanted(below: str) -> bool:
+        start = below[:-1].replace("/", ":")  # of its serial numbers
+        return start >= after[: len(start)]
+
+    for directory in _directories(storage, top, characters, is_wanted):
+        found: list[str] = []
+        for names in _pieces(storage, directory, PIECE_NAMES):
+            found += names
+            yield []
+        yield sorted(name for name in found if name > after)
+
+
+def _serials_before(storage: Storage, top: str, end: str, limit: int) -> list[int]:
+    """Return up to `limit` serial numbers from the directories before `end`."""
+    found: list[str] = []
+    directories = _directories(storage, top, len(end), lambda below: below < end)
+    while len(found) < limit and (directory := next(directories, "")):
+        found += next(_pieces(storage, directory, limit - len(found)))
+    return [int(name.replace(":", ""), 16) for name in found]
 
 
 def _directories(storage: Storage, top: str, characters: int, is_wanted: Callable[[str], bool]) -> Iterator[str]:
@@ -158,15 +184,6 @@ def _directories(storage: Storage, top: str, characters: int, is_wanted: Callabl
             walk += filter(is_wanted, [below + name for name in reversed(storage.list(top + below))])
         else:
             yield top + below
-
-
-def _sorted_names(storage: Storage, directories: Iterator[str], after: str) -> Iterator[list[str]]:
-    for directory in directories:
-        found: list[str] = []
-        for names in _pieces(storage, directory, PIECE_NAMES):
-            found += names
-            yield []
-        yield sorted(name for name in found if name > after)
 
 
 def _pieces(storage: Storage, directory: str, size: int) -> Iterator[list[str]]:

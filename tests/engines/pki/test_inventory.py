@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 
 from conclave.core.records import Records
 from conclave.engines.pki.formats import serial_text
-from conclave.engines.pki.inventory import Expiring, Shelf
+from conclave.engines.pki.inventory import REVOCATIONS, DatedShelf, Expiring, Revocation, Shelf
 from conclave.engines.pki.serials import new_serial
 from conclave.storage.barrier import Barrier
 from conclave.storage.keyring import Keyring
@@ -15,7 +15,7 @@ from conclave.storage.tree import Directory
 from tests.engines.pki.world import Mount
 from tests.storage.test_tree import ROOT, DictView
 
-SHELF = Shelf("certs", Expiring)
+SHELF = DatedShelf("certs", Expiring)
 NOW = 0x6B1FC400
 LAST_SECOND = 253_402_300_799
 times = st.sampled_from([0, LAST_SECOND]) | st.integers(NOW - 300, NOW + 300)
@@ -81,6 +81,24 @@ def test_a_record_of_format_4_is_found_even_if_its_serial_number_looks_dated():
     assert SHELF.get(storage, serial) == Expiring(NOW, "authority")
     assert SHELF.expired(storage, NOW + 1, 5) == [serial]
     SHELF.remove(storage, serial)
+    assert storage.list() == []
+
+
+def test_programs_of_format_4_find_a_revocation_with_a_dated_serial_number():
+    storage, serial = new_storage(), new_serial(bytes, NOW, 0)
+
+    REVOCATIONS.put(storage, serial, Revocation(NOW, "authority", 1, 0))
+
+    assert storage.exists(f"revoked/40/6/{serial_text(serial)}")
+
+
+def test_a_record_that_format_4_has_stored_again_is_removed_completely():
+    serial = new_serial(bytes, NOW, 0)
+    storage = filled({serial: NOW})
+    Shelf("certs", Expiring).put(storage, serial, Expiring(NOW, "authority"))
+
+    SHELF.remove(storage, serial)
+
     assert storage.list() == []
 
 

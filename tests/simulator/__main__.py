@@ -49,7 +49,13 @@ def main(arguments: list[str] | None = None) -> int:
     parser.add_argument("--workers", action="store_true", help="play whole nodes with lagging workers")
     parser.add_argument("--vaults", action="store_true", help="play whole vaults whose key shares are changed")
     parser.add_argument("--accounts", action="store_true", help="play whole vaults that manage accounts elsewhere")
-    parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1, metavar="N", help="processes (all processors)")
+    parser.add_argument(
+        "--jobs",
+        type=int,
+        default=os.cpu_count() or 1,
+        metavar="N",
+        help="processes for seeds (all processors; --mutations always uses all)",
+    )
     parser.add_argument("--mutations", action="store_true", help="break one rule after the other; each must be noticed")
     chosen = parser.parse_args(arguments)
     if chosen.mutations:

@@ -159,7 +159,7 @@ class _Field(Struct, frozen=True):
     needs_check: bool  # whether a converted value can still violate the type
     is_required: bool
     exact_type: Any  # values of exactly this type need no conversion; None if there is no such type
-    characters_max: int  # longer texts do, so that they are refused; 0: there is no limit
+    characters_max: int  # a longer text is converted anyway, which refuses it; 0: there is no limit
 
 
 def decode_fields(struct_type: type[S], request: Request) -> tuple[S, list[str]]:
@@ -275,11 +275,10 @@ def _exact_values(kind: msgspec.inspect.Type) -> tuple[type[object] | None, int]
     if _special_kind(kind):
         return None, 0
     bare = _bare(kind)
-    if isinstance(bare, msgspec.inspect.StrType) and bare == msgspec.inspect.StrType(
-        max_length=bare.max_length or None
-    ):
-        return str, bare.max_length or 0
-    return bool if bare == msgspec.inspect.BoolType() else None, 0
+    longest = getattr(bare, "max_length", None) or None
+    if bare == msgspec.inspect.StrType(max_length=longest):  # without a minimum length or a pattern
+        return str, longest or 0
+    return (bool if bare == msgspec.inspect.BoolType() else None), 0
 
 
 def _special_kind(kind: msgspec.inspect.Type) -> str:

@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from conclave.cluster.autopilot import Observation, is_healthy
-from conclave.cluster.frames import Announce
+from conclave.cluster.frames import PROTOCOL, Announce
 from conclave.cluster.membership import Member, MembershipRecord
 from conclave.cluster.replica import AutopilotRules, Peer
 
@@ -232,10 +232,10 @@ class Roster:
         return None
 
     def is_upgraded(self, leader: int) -> bool:
-        """Whether every member but the leader has announced a protocol of 1 or more."""
+        """Whether every member but the leader has announced this program's protocol, or a later one."""
         for member in self.record.members:
             said = self._known[member.raft_id].announce
-            if member.raft_id != leader and (said is None or not said.protocol):
+            if member.raft_id != leader and (said is None or said.protocol < PROTOCOL):
                 return False
         return True
 

@@ -77,7 +77,7 @@ class AuthorityOperations(Engine):
             if catalog.default_follows_latest_issuer:
                 catalog.default_issuer = issuer.id
             catalog.save(step)
-            certificate.store(step.storage, issuer.authority)
+            certificate.store(step, issuer.authority)
             crl.refresh(step, [each.authority for each in catalog.issuers.values() if each.key_id == key.id])
             data = certificate_data(certificate, issuer, [], body.format)
             data |= {"issuer_id": issuer.id, "issuer_name": issuer.name, "key_id": key.id, "key_name": key.name}

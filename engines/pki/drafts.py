@@ -10,7 +10,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 from msgspec import Struct
 
-from conclave.core.contract import Context, Storage
+from conclave.core.contract import Context
 from conclave.core.durations import NANOSECONDS
 from conclave.core.errors import InvalidRequest
 from conclave.engines.pki.algorithms import PrivateKey, PublicKey, Scheme, scheme_for, type_of
@@ -31,9 +31,10 @@ class Issued(Struct, frozen=True):
     not_after: int
     der: bytes
 
-    def store(self, storage: Storage, authority: str) -> None:
+    def store(self, ctx: Context, authority: str) -> None:
         """Store it as a certificate of this authority."""
-        CERTIFICATES.put(storage, self.serial, StoredCertificate(self.not_after, authority, self.der))
+        record = StoredCertificate(self.not_after, authority, self.der)
+        CERTIFICATES.put(ctx.storage, self.serial, record, is_upgraded=ctx.is_upgraded)
 
 
 class Draft(Struct):

@@ -3,7 +3,7 @@
     certs-dated/40/6b/1f/c4/07/9a/<serial>  a certificate whose serial number starts with its expiry (`serials.py`)
     certs/1a/2/<serial>                     any other certificate, below the first digits of its serial number
     certs-by-time/006b/1f/c4/07/<serial>    empty, for such a certificate; the directories spell the second of its expiry
-    revoked/…, revoked-by-time/…            the same for all revocations, which programs of storage format 4 must find, too
+    revoked-dated/…, revoked/…, revoked-by-time/…   the same for revocations
 
 The sealed tree does not keep names in order. These directories do: a page of a listing opens only the directories that it
 covers, and tidy visits only expired records. The certificates of one second share a directory, so a flush writes few pages.
@@ -16,7 +16,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 from msgspec import Struct
 
-from conclave.core.contract import Storage
+from conclave.core.contract import Context, Storage
 from conclave.core.listing import PIECE_NAMES
 from conclave.core.records import Records
 from conclave.engines.pki.formats import expiry_of, serial_number, serial_text
@@ -55,8 +55,8 @@ class Revocation(Expiring, frozen=True):
 R = TypeVar("R", bound=Expiring)
 
 
-class Shelf(Generic[R]):
-    """Records of one type, by serial number, with an index by expiry."""
+class IndexedShelf(Generic[R]):
+    """Records of one type, by any serial number, with an index by expiry."""
 
     def __init__(self, directory: str, record_type: type[R]) -> None:
         self._directory = directory
@@ -78,9 +78,9 @@ class Shelf(Generic[R]):
             storage.delete(self._path(serial))
             storage.delete(self._time_path(serial, record))
 
-    def serials(self, storage: Storage, after: str = "") -> list[_Run]:
-        """Return the serial numbers after a given one, in one or more runs."""
-        return [_run(storage, f"{self._directory}/", len("1a/2/"), after)]
+    def serials(self, storage: Storage, after: str = "") -> _Run:
+        """Return the serial numbers after a given one."""
+        return _run(storage, f"{self._directory}/", len("1a/2/"), after)
 
     def expired(self, storage: Storage, before: int, limit: int) -> list[int]:
         """Return up to `limit` serial numbers whose records expired before this second."""
@@ -94,41 +94,46 @@ class Shelf(Generic[R]):
         return f"{self._directory}-by-time/{_time_directory(record.expires_at)}{serial:x}"
 
 
-class DatedShelf(Shelf[R]):
-    """A shelf on which a record needs no index entry if its serial number starts with its expiry."""
+class Shelf(Generic[R]):
+    """Records of one type. A record needs no index entry if its serial number starts with its expiry."""
+
+    def __init__(self, directory: str, record_type: type[R]) -> None:
+        self._dated = f"{directory}-dated/"
+        self._type = record_type
+        self._others = IndexedShelf(directory, record_type)
 
     def get(self, storage: Storage, serial: int) -> R | None:
-        """See `Shelf`."""
-        return storage.get(self._dated_path(serial), self._type) or super().get(storage, serial)
+        """Return the record of a serial number."""
+        return storage.get(self._path(serial), self._type) or self._others.get(storage, serial)
 
-    def put(self, storage: Storage, serial: int, record: R) -> None:
-        """See `Shelf`."""
-        if expiry_in(serial) == record.expires_at:
-            storage.put(self._dated_path(serial), record)
+    def put(self, storage: Storage, serial: int, record: R, *, is_upgraded: bool) -> None:
+        """Store a new record. Older members find no dated records, so they would report a revoked certificate as good."""
+        if is_upgraded and expiry_in(serial) == record.expires_at:
+            storage.put(self._path(serial), record)
         else:
-            super().put(storage, serial, record)
+            self._others.put(storage, serial, record)
 
     def remove(self, storage: Storage, serial: int) -> None:
-        """See `Shelf`."""
-        storage.delete(self._dated_path(serial))
-        super().remove(storage, serial)
+        """Remove the record of a serial number, if there is one."""
+        if not storage.delete(self._path(serial)):
+            self._others.remove(storage, serial)
 
     def serials(self, storage: Storage, after: str = "") -> list[_Run]:
-        """See `Shelf`."""
-        return [_run(storage, f"{self._directory}-dated/", _DATED_CHARACTERS, after), *super().serials(storage, after)]
+        """Return the serial numbers after a given one, in two runs."""
+        return [_run(storage, self._dated, _DATED_CHARACTERS, after), self._others.serials(storage, after)]
 
     def expired(self, storage: Storage, before: int, limit: int) -> list[int]:
-        """See `Shelf`."""
+        """Return up to `limit` serial numbers whose records expired before this second."""
         end = _dated_directory(serial_text(first_serial(max(0, before))))
-        found = _serials_before(storage, f"{self._directory}-dated/", end, limit)
-        return found + super().expired(storage, before, limit - len(found))
+        found = _serials_before(storage, self._dated, end, limit)
+        return found + self._others.expired(storage, before, limit - len(found))
 
-    def _dated_path(self, serial: int) -> str:
+    def _path(self, serial: int) -> str:
         text = serial_text(serial)
-        return f"{self._directory}-dated/{_dated_directory(text)}{text}"
+        return f"{self._dated}{_dated_directory(text)}{text}"
 
 
-CERTIFICATES: Final = DatedShelf("certs", StoredCertificate)
+CERTIFICATES: Final = Shelf("certs", StoredCertificate)
 REVOCATIONS: Final = Shelf("revoked", Revocation)
 
 
@@ -138,10 +143,10 @@ def find_certificate(storage: Storage, serial: str) -> StoredCertificate | None:
     return None if number is None else CERTIFICATES.get(storage, number)
 
 
-def store_certificate(storage: Storage, certificate: x509.Certificate, authority: str) -> None:
+def store_certificate(ctx: Context, certificate: x509.Certificate, authority: str) -> None:
     """Store a certificate that an authority of this mount has signed."""
     record = StoredCertificate(expiry_of(certificate), authority, certificate.public_bytes(Encoding.DER))
-    CERTIFICATES.put(storage, certificate.serial_number, record)
+    CERTIFICATES.put(ctx.storage, certificate.serial_number, record, is_upgraded=ctx.is_upgraded)
 
 
 def _dated_directory(serial: str) -> str:

@@ -72,7 +72,7 @@ def keep(ctx: Context, catalog: Catalog, issuer: Issuer, role: Role, certificate
     """
     issuer = catalog.signer(issuer.id)
     if not role.no_store:
-        certificate.store(ctx.storage, issuer.authority)
+        certificate.store(ctx, issuer.authority)
     return catalog.chain(issuer)
 
 

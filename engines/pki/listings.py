@@ -64,7 +64,7 @@ async def _serials(ctx: Context, shelf: Shelf[Any], page: Page, most: int) -> li
     found: list[str] = []
     for run in shelf.serials(ctx.storage, page.after.lower().replace("-", ":")):
         found += await _first(run, wanted)
-    found = list(dict.fromkeys(sorted(found)))[:wanted]  # a leader of storage format 4 may have stored one again
+    found = sorted(found)[:wanted]
     if len(found) > most:
         raise InvalidRequest(f"an answer lists at most {most} certificates; ask for pages with `limit` and `after`")
     if not found:

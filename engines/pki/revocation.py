@@ -102,7 +102,7 @@ def revoke(ctx: MountContext, certificate: x509.Certificate) -> Revocation | Non
         ctx.warn(f"certificate with serial {serial_text(serial)} already expired; refusing to add to CRL")
         return None
     if stored is None:
-        store_certificate(ctx.storage, certificate, authority)
+        store_certificate(ctx, certificate, authority)
     revocation = record_revocation(ctx, serial, expiry_of(certificate), authority)
     if not crl.update(ctx, authority):
         ctx.warn("the CRL is being rebuilt in the background; OCSP already reports the revocation")
@@ -129,7 +129,7 @@ def record_revocation(ctx: Context, serial: int, not_after: int, authority: str)
     expires_at = max(not_after, now)  # never before the ledger's cutoff
     position = Book(ctx.storage, authority).append(expires_at, der.crl_entry(serial, now))
     revocation = Revocation(expires_at, authority, ctx.now_ns, position)
-    REVOCATIONS.put(ctx.storage, serial, revocation)
+    REVOCATIONS.put(ctx.storage, serial, revocation, is_upgraded=ctx.is_upgraded)
     return revocation
 
 

@@ -395,6 +395,23 @@ def test_any_member_answers_another_whether_it_leads_or_not() -> None:
     asyncio.run(play())
 
 
+def test_a_cluster_with_a_member_of_an_earlier_protocol_is_not_upgraded() -> None:
+    async def play() -> None:
+        cluster = await Cluster().found("a", "b")
+        leader, other = cluster.leader, cluster.followers[0]
+        part = leader.node._part
+        assert part is not None
+        await until(leader.node.is_upgraded)
+
+        said = Announce(other.name, other.address, "", "", "", False, 0, 0, 0, protocol=PROTOCOL - 1)
+        part.roster.announced(other.raft_id, said)
+
+        assert not leader.node.is_upgraded()
+        await cluster.stop()
+
+    asyncio.run(play())
+
+
 def test_a_member_that_does_not_say_that_it_answers_others_is_not_asked() -> None:
     async def play() -> None:
         cluster = await Cluster().found("a", "b")

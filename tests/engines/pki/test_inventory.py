@@ -2,12 +2,13 @@
 
 from itertools import chain
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from conclave.core.records import Records
 from conclave.engines.pki.formats import serial_text
-from conclave.engines.pki.inventory import REVOCATIONS, DatedShelf, Expiring, Revocation, Shelf
+from conclave.engines.pki.inventory import Expiring, IndexedShelf, Shelf
 from conclave.engines.pki.serials import new_serial
 from conclave.storage.barrier import Barrier
 from conclave.storage.keyring import Keyring
@@ -15,7 +16,7 @@ from conclave.storage.tree import Directory
 from tests.engines.pki.world import Mount
 from tests.storage.test_tree import ROOT, DictView
 
-SHELF = DatedShelf("certs", Expiring)
+SHELF = Shelf("certs", Expiring)
 NOW = 0x6B1FC400
 LAST_SECOND = 253_402_300_799
 times = st.sampled_from([0, LAST_SECOND]) | st.integers(NOW - 300, NOW + 300)
@@ -36,7 +37,7 @@ def new_storage():
 def filled(expiries):
     storage = new_storage()
     for serial, end in expiries.items():
-        SHELF.put(storage, serial, Expiring(end, "authority"))
+        SHELF.put(storage, serial, Expiring(end, "authority"), is_upgraded=True)
     return storage
 
 
@@ -84,22 +85,14 @@ def test_a_record_of_format_4_is_found_even_if_its_serial_number_looks_dated():
     assert storage.list() == []
 
 
-def test_programs_of_format_4_find_a_revocation_with_a_dated_serial_number():
+def test_older_members_find_the_records_that_are_stored_during_an_upgrade():
     storage, serial = new_storage(), new_serial(bytes, NOW, 0)
 
-    REVOCATIONS.put(storage, serial, Revocation(NOW, "authority", 1, 0))
+    SHELF.put(storage, serial, Expiring(NOW, "authority"), is_upgraded=False)
 
-    assert storage.exists(f"revoked/40/6/{serial_text(serial)}")
-
-
-def test_a_record_that_format_4_has_stored_again_is_removed_completely():
-    serial = new_serial(bytes, NOW, 0)
-    storage = filled({serial: NOW})
-    Shelf("certs", Expiring).put(storage, serial, Expiring(NOW, "authority"))
-
-    SHELF.remove(storage, serial)
-
-    assert storage.list() == []
+    assert (
+        IndexedShelf("certs", Expiring).get(storage, serial) == SHELF.get(storage, serial) == Expiring(NOW, "authority")
+    )
 
 
 def test_a_serial_number_has_20_bytes_with_the_expiry_first():
@@ -115,3 +108,20 @@ def test_a_second_certificate_in_a_second_takes_one_record(pki: Mount) -> None:
     pki.issue()
 
     assert [len(each.puts) for each in write_sets] == [1]
+
+
+def test_a_page_of_revocations_opens_only_its_own_records(pki: Mount, monkeypatch: pytest.MonkeyPatch) -> None:
+    for _ in range(10):
+        pki.pass_time(1)
+        for _ in range(10):
+            pki.revoked()
+    opened, open_record = set(), Barrier.open_record
+
+    def counting(barrier: Barrier, location: bytes, record: bytes) -> bytes:
+        opened.add(location)
+        return open_record(barrier, location, record)
+
+    monkeypatch.setattr(Barrier, "open_record", counting)
+
+    assert len(pki.vault.keys("pki/certs/revoked", query={"limit": "5"})) == 5
+    assert len(opened) < 50

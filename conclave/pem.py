@@ -117,6 +117,12 @@ def memory_file(name: str) -> int:
     return descriptor
 
 
+def enclosed(label: str, base64: str) -> str:
+    """Return base64 as a PEM block, without the last newline."""
+    lines = "\n".join([base64[at : at + _LINE_CHARACTERS] for at in range(0, len(base64), _LINE_CHARACTERS)])
+    return f"-----BEGIN {label}-----\n{lines}\n-----END {label}-----"
+
+
 def _first(content: bytes, source: str, kind: str, command: str) -> str:
     for label, body in _blocks(content, source):
         if label.endswith(kind):
@@ -146,8 +152,7 @@ def _written(label: str, body: str, source: str) -> str:
         binascii.a2b_base64(base64, strict_mode=True)
     except (binascii.Error, ValueError):
         raise TextError(source, f"the text of the {label.lower()} is damaged: it is not base64") from None
-    lines = "\n".join(base64[at : at + _LINE_CHARACTERS] for at in range(0, len(base64), _LINE_CHARACTERS))
-    return f"-----BEGIN {label}-----\n{lines}\n-----END {label}-----\n"
+    return enclosed(label, base64) + "\n"
 
 
 def _missing(content: bytes, wanted: str, command: str) -> str:

@@ -35,7 +35,6 @@ PARSING_ERRORS: Final = (
 """The exceptions of `cryptography` for malformed input."""
 _CSR_BEGIN: Final = "-----BEGIN CERTIFICATE REQUEST-----\n"
 _CSR_END: Final = "\n-----END CERTIFICATE REQUEST-----"
-_PEM_LINE_CHARACTERS: Final = 64
 _SERIAL: Final = re.compile(r"[0-9a-fA-F]{1,64}")
 _LAST_SECOND: Final = 253_402_300_799  # 9999-12-31T23:59:59Z
 
@@ -183,11 +182,7 @@ def written(signed: x509.Certificate | x509.CertificateSigningRequest, form: str
 def written_der(der: bytes, form: str = "pem") -> str:
     """Return an encoded certificate like `written`; the library would encode it again."""
     text = base64_text.encode(der)
-    if form == "der":
-        return text
-    starts = range(0, len(text), _PEM_LINE_CHARACTERS)
-    lines = "\n".join([text[start : start + _PEM_LINE_CHARACTERS] for start in starts])
-    return f"-----BEGIN CERTIFICATE-----\n{lines}\n-----END CERTIFICATE-----"
+    return text if form == "der" else pem.enclosed("CERTIFICATE", text)
 
 
 def written_key(key: PrivateKey, form: str = "pem", private_key_format: str = "") -> str:

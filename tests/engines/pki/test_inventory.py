@@ -13,7 +13,7 @@ from conclave.engines.pki.serials import new_serial
 from conclave.storage.barrier import Barrier
 from conclave.storage.keyring import Keyring
 from conclave.storage.tree import Directory
-from tests.engines.pki.world import Mount
+from tests.engines.pki.world import Mount, opened_records
 from tests.storage.test_tree import ROOT, DictView
 
 SHELF = Shelf("certs", Expiring)
@@ -115,13 +115,7 @@ def test_a_page_of_revocations_opens_only_its_own_records(pki: Mount, monkeypatc
         pki.pass_time(1)
         for _ in range(10):
             pki.revoked()
-    opened, open_record = set(), Barrier.open_record
-
-    def counting(barrier: Barrier, location: bytes, record: bytes) -> bytes:
-        opened.add(location)
-        return open_record(barrier, location, record)
-
-    monkeypatch.setattr(Barrier, "open_record", counting)
+    opened = opened_records(monkeypatch)
 
     assert len(pki.vault.keys("pki/certs/revoked", query={"limit": "5"})) == 5
     assert len(opened) < 50

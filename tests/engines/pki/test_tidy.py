@@ -3,9 +3,8 @@
 import pytest
 
 from conclave.engines.pki import ledger, listings
-from conclave.storage.barrier import Barrier
 from tests.clients import refusal
-from tests.engines.pki.world import HOUR, Mount
+from tests.engines.pki.world import HOUR, Mount, opened_records
 
 
 def test_pages_list_every_certificate_once_and_in_order(pki: Mount, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -104,13 +103,7 @@ def test_revoking_tidying_and_a_page_do_not_open_the_other_certificates(
         pki.pass_time(1)
         for _ in range(20):
             pki.issue()
-    opened, open_record = set(), Barrier.open_record
-
-    def counting(barrier: Barrier, location: bytes, record: bytes) -> bytes:
-        opened.add(location)
-        return open_record(barrier, location, record)
-
-    monkeypatch.setattr(Barrier, "open_record", counting)
+    opened = opened_records(monkeypatch)
 
     pki.revoked(ttl=1)
     pki.pass_time(HOUR)

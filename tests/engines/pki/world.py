@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any, Final
 
+import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
@@ -14,6 +15,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509 import ocsp
 
 from conclave.core.contract import Response
+from conclave.storage.barrier import Barrier
 from tests.clients import Client, client, refusal
 from tests.fakes import data_of
 
@@ -113,6 +115,19 @@ def authority() -> Iterator[Mount]:
         pki.root("root")
         pki.write("roles/any", allow_any_name=True, key_type="ec", ttl="100h")
         yield pki
+
+
+def opened_records(monkeypatch: pytest.MonkeyPatch) -> set[bytes]:
+    """Return a set that from now on gets the location of each decrypted record."""
+    opened: set[bytes] = set()
+    open_record = Barrier.open_record
+
+    def counting(barrier: Barrier, location: bytes, record: bytes) -> bytes:
+        opened.add(location)
+        return open_record(barrier, location, record)
+
+    monkeypatch.setattr(Barrier, "open_record", counting)
+    return opened
 
 
 def parsed(data: Any) -> x509.Certificate:

@@ -181,6 +181,7 @@ class Roster:
     def successors(self, matches: Mapping[int, int], *, now: float, contact_seconds_max: float) -> Sequence[int]:
         """Return the possible successors of this leader, best first: unsealed voters heard from recently, newest log first.
 
+        Among equals, the order starts after this node's id and wraps around, so repeated step-downs reach every voter.
         A voter that has not answered this leader yet (`matches`: 0) may have failed together with the previous leader.
         """
         candidates = [
@@ -196,7 +197,7 @@ class Roster:
             and now - known.heard_at <= contact_seconds_max
         ]
         # A damaged member is still better than none; one that has not reported its state may be about to unseal.
-        return sorted(candidates, key=lambda raft_id: (self._rank(raft_id), -matches.get(raft_id, 0), raft_id))
+        return sorted(candidates, key=lambda each: (self._rank(each), -matches[each], each < self.raft_id, each))
 
     def unsealed_successors(
         self, matches: Mapping[int, int], *, now: float, contact_seconds_max: float

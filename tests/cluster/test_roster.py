@@ -77,6 +77,17 @@ def test_the_best_successor_is_unsealed_and_has_the_newest_log() -> None:
     assert found.successors({2: 80, 3: 90, 4: 95}, now=10.1, contact_seconds_max=1.0) == [3, 2]
 
 
+@pytest.mark.parametrize(("leader", "expected"), [(1, [2, 3]), (2, [3, 1]), (3, [1, 2])])
+def test_repeated_step_downs_reach_every_voter(leader: int, expected: list[int]) -> None:
+    found = Roster(leader, AutopilotRules())
+    found.set_record(RECORD)
+    for raft_id in expected:
+        found.heard(raft_id, 10.0)
+        found.announced(raft_id, announce("n"))
+
+    assert found.successors(dict.fromkeys(expected, 90), now=10.1, contact_seconds_max=1.0) == expected
+
+
 def test_a_sealed_or_silent_node_is_no_successor() -> None:
     found = roster()
     found.heard(2, 10.0)

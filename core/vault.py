@@ -17,6 +17,7 @@ import asyncio
 import logging
 import time
 from collections.abc import Callable, Coroutine, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -48,7 +49,7 @@ from conclave.core.outcomes import Outcome
 from conclave.core.pacing import Pacer
 from conclave.core.pipeline import Pipeline
 from conclave.core.plans import Plan
-from conclave.core.quotas import RateLimiter, RateLimitTable
+from conclave.core.quotas import QUOTAS_PREFIX, RateLimiter, RateLimitTable
 from conclave.core.scrubber import Scrubber
 from conclave.core.services import (
     AREA_AUDIT,
@@ -647,6 +648,10 @@ class Vault:
             if len(request.body) > FIELDS_BYTES_MAX:
                 self.pipeline.refuse_long(request, self.services(self.serving_keys(), self.store.reading()))
             outcome = await self.forwarder.forward(request, retry_here=lambda: self.is_active)
+            if request.path.startswith(QUOTAS_PREFIX) and isinstance(outcome, Response):
+                # Requests are counted before any barrier, so this node must know the change before its client does.
+                with suppress(NoQuorum, NotLeader):
+                    await self.replica.read_barrier()
         except RequestError as error:
             done(error)
             return

@@ -19,6 +19,16 @@ def test_what_one_node_has_acknowledged_every_other_shows_at_once(cluster: Clust
         assert cluster.read(reader, "shown") == {"number": number}
 
 
+def test_a_rate_limit_applies_to_the_next_request_at_the_node_that_took_it(cluster: Cluster) -> None:
+    limit = {"rate": 1, "interval": "1h", "path": "secret/data/limited"}
+    for node in cluster.nodes * 5:
+        node.request("POST", "sys/quotas/rate-limit/once", limit, cluster.token)
+        limited = [cluster.write(node, "limited", value=1)[0] for _ in range(2)]
+        node.request("DELETE", "sys/quotas/rate-limit/once", token=cluster.token)
+
+        assert (limited, cluster.read(node, "limited")) == ([200, 429], {"value": 1})
+
+
 def test_no_name_and_no_value_stands_in_clear_in_any_file(cluster: Cluster) -> None:
     mount, name, value, policy = CANARIES
     node = cluster.nodes[0]

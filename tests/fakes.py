@@ -15,6 +15,7 @@ from typing import Any, TypeVar
 import msgspec
 
 from conclave.cluster.errors import NoQuorum, NotAlone, NotLeader, Overloaded, Unreachable
+from conclave.cluster.frames import PROTOCOL
 from conclave.cluster.replica import (
     AutopilotRules,
     Finding,
@@ -89,7 +90,7 @@ class FakeReplica:
         self.member_handler: Callable[[bytes, str], Awaitable[bytes]] | None = None
         self.announced: dict[str, Any] = {}
         self.unsealing = 0
-        self.protocol: int | None = 1
+        self.protocol: int | None = PROTOCOL
         self.is_reachable = True  # for `ask_member`
         self.barriers = 0
         self.admitted: list[str] = []
@@ -223,7 +224,7 @@ class FakeReplica:
     # -- Membership --
 
     def is_upgraded(self) -> bool:
-        return all(peer.protocol for peer in self.peers() if not peer.is_leader)
+        return all((peer.protocol or 0) >= PROTOCOL for peer in self.peers() if not peer.is_leader)
 
     def peers(self) -> Sequence[Peer]:
         return [

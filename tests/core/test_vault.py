@@ -8,6 +8,7 @@ from typing import Any
 import msgspec
 import pytest
 
+from conclave.cluster.frames import PROTOCOL
 from conclave.cluster.replica import Standing
 from conclave.core.contract import Context, Engine, Later, Operation, Response, operation
 from conclave.core.errors import (
@@ -326,7 +327,9 @@ async def test_an_older_leader_is_not_asked_for_what_it_does_not_know() -> None:
         assert refusal(outcome) == f"Unavailable: {OLDER_LEADER}"
 
 
-@pytest.mark.parametrize(("protocol", "is_upgraded"), [(1, True), (0, False), (None, False)])
+@pytest.mark.parametrize(
+    ("protocol", "is_upgraded"), [(PROTOCOL, True), (PROTOCOL - 1, False), (0, False), (None, False)]
+)
 @on_loop
 async def test_a_cluster_is_upgraded_once_every_member_says_so(protocol: int | None, is_upgraded: bool) -> None:
     async with started_vault() as leader, started_standby(leader) as standby:

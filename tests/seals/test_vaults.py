@@ -10,6 +10,7 @@ import pytest
 from msgspec import structs
 
 from conclave.api.gate import REKEY_PREFIX, Gate, Rules
+from conclave.cluster.frames import PROTOCOL
 from conclave.config_seals import StaticSeal
 from conclave.core.contract import Operation
 from conclave.core.outcomes import Outcome
@@ -346,7 +347,7 @@ async def test_a_migration_waits_for_the_new_service_and_for_older_members() -> 
         async with started_standby(new) as standby:
             standby.replica.protocol, key.is_down = 0, False
             await come_true(lambda: new.lifecycle.resealing.upkeep.fault == NOT_UPGRADED)
-            standby.replica.protocol = 1
+            standby.replica.protocol = PROTOCOL
 
             assert await opens(new)
             assert await value(standby) == "kept"  # with its old configuration

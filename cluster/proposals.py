@@ -39,10 +39,6 @@ class Proposals:
         self._count_looked = 0  # size of the batch at the last call of `is_growing`
         self._count_before = 0  # size of the previous batch
 
-    def __bool__(self) -> bool:
-        """Whether anything waits to be appended."""
-        return bool(self._datas)
-
     def is_growing(self) -> bool:
         """Tell whether the batch has grown since the last call, and may wait for further proposals."""
         count, before = len(self._datas), self._count_looked

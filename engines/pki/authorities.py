@@ -8,7 +8,6 @@ from msgspec import Meta, Struct
 
 from conclave.core.contract import Context, Engine, MountContext, Response, Step, operation
 from conclave.core.crypto import new_uuid
-from conclave.core.durations import NANOSECONDS
 from conclave.core.errors import InvalidRequest
 from conclave.engines.pki import crl, extensions
 from conclave.engines.pki.algorithms import SCHEMES, PrivateKey, key_kind, kind_of, scheme_for, supported
@@ -23,7 +22,7 @@ from conclave.engines.pki.catalog import (
     locations_of,
     private_key_of,
 )
-from conclave.engines.pki.drafts import Draft, add_private_key, certificate_data, new_draft
+from conclave.engines.pki.drafts import Draft, add_private_key, certificate_data, new_draft, serial_for
 from conclave.engines.pki.extensions import Extension, extension
 from conclave.engines.pki.fields import IssuerRef
 from conclave.engines.pki.formats import (
@@ -40,7 +39,6 @@ from conclave.engines.pki.leaves import keep
 from conclave.engines.pki.names import attribute_of
 from conclave.engines.pki.roles import Role
 from conclave.engines.pki.rules import check_key
-from conclave.engines.pki.serials import new_serial
 from conclave.engines.pki.validity import validity
 
 
@@ -188,8 +186,7 @@ async def _draft_root(ctx: Context, issuer_id: str, exported: str, body: Generat
     key = await _key_for(ctx, exported, body)
     listed.append(extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(key.public_key())))
     scheme = scheme_for(kind_of(key.public_key()), body.signature_bits, body.use_pss)
-    serial = new_serial(ctx.random, period[1], ctx.now_ns // NANOSECONDS)
-    return Draft(serial, subject, period, listed, subject, key, scheme)
+    return Draft(serial_for(ctx, period[1]), subject, period, listed, subject, key, scheme)
 
 
 def _intermediate_content(

@@ -20,7 +20,7 @@ from conclave.engines.pki.fields import CertificateFields
 from conclave.engines.pki.formats import moment, serial_text, written_der, written_key
 from conclave.engines.pki.inventory import CERTIFICATES, StoredCertificate
 from conclave.engines.pki.roles import Role
-from conclave.engines.pki.serials import new_serial
+from conclave.engines.pki.serials import new_serial, undated_serial
 
 
 class Issued(Struct, frozen=True):
@@ -73,7 +73,7 @@ def new_draft(
     """Return a draft with its own extensions and the issuer's; the role chooses the signature algorithm."""
     urls = locations_of(ctx.storage, issuer.id, issuer.settings)
     return Draft(
-        new_serial(ctx.random, validity[1], ctx.now_ns // NANOSECONDS),
+        serial_for(ctx, validity[1]),
         subject,
         validity,
         [*own, *issuer.references(urls)],
@@ -81,6 +81,13 @@ def new_draft(
         private_key_of(ctx.storage, issuer.key_id),
         scheme_for(issuer.kind, role.signature_bits, role.use_pss),
     )
+
+
+def serial_for(ctx: Context, not_after: int) -> int:
+    """Return a new serial number. It is undated during an upgrade: the old layout needs random first digits."""
+    if ctx.is_upgraded:
+        return new_serial(ctx.random, not_after, ctx.now_ns // NANOSECONDS)
+    return undated_serial(ctx.random)
 
 
 def certificate_data(certificate: Issued, issuer: Issuer, chain: Iterable[Issuer], form: str) -> dict[str, Any]:

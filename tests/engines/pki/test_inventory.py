@@ -95,6 +95,15 @@ def test_older_members_find_the_records_that_are_stored_during_an_upgrade():
     )
 
 
+def test_the_certificates_of_an_upgrade_are_spread_over_directories(pki, monkeypatch):
+    monkeypatch.setattr(pki.vault.fake.replica, "is_upgraded", lambda: False)
+
+    serials = [pki.issue()["serial_number"] for _ in range(10)]
+
+    assert len({serial[:4] for serial in serials}) > 5
+    assert {len(serial) for serial in serials} == {len("40:") * 20 - 1}
+
+
 def test_a_serial_number_has_20_bytes_with_the_expiry_first():
     assert serial_text(new_serial(lambda length: b"\xee" * length, NOW + 7, 0x19A)) == "40:6b:1f:c4:07:9a" + ":ee" * 14
     assert new_serial(lambda length: b"\xff" * length, LAST_SECOND, 255).bit_length() == 159

@@ -19,11 +19,12 @@ from msgspec import Struct
 from conclave.cluster.raft import Message
 
 VERSION: Final = 1
-PROTOCOL: Final = 2
+PROTOCOL: Final = 3
 """The version of the protocol between nodes. It increases with each feature that older programs do not support:
 
 1   answers `Service.MEMBER`, and follows a new root key
 2   reads storage format 5
+3   raises the version of the membership record (`membership.py`)
 """
 HEADER_BYTES: Final = 6
 

@@ -22,8 +22,9 @@ from conclave.cluster.autopilot import choose_promotion, choose_removal, has_cau
 from conclave.cluster.certificates import is_authority_key, sign_request
 from conclave.cluster.driver import Driver
 from conclave.cluster.errors import JoinRefused, NoQuorum, NotLeader, RemovalRefused
+from conclave.cluster.frames import PROTOCOL
 from conclave.cluster.join import Admission, decide_admission
-from conclave.cluster.membership import Identity, Member, change_for, encode_record, majority_is_among
+from conclave.cluster.membership import RECORD_VERSION, Identity, Member, change_for, encode_record, majority_is_among
 from conclave.cluster.raft import ConfChangeKind
 from conclave.cluster.replica import JoinTicket
 from conclave.cluster.roster import Roster
@@ -72,6 +73,7 @@ class Members:
         request_pem: bytes,
         incarnation: bytes,
         is_voter: bool,
+        protocol: int,
         authority_key_pem: bytes,
     ) -> JoinTicket:
         """Add a node as a learner and return its ticket; see `replica.Membership.admit`.
@@ -84,6 +86,8 @@ class Members:
             identity = self._identity()
             if not is_authority_key(identity.authority_pem, authority_key_pem):
                 raise JoinRefused("the key of this cluster's authority is not available; see this node's log")
+            if max(protocol, RECORD_VERSION) < self._driver.record.version:
+                raise JoinRefused("this node has an older version than the cluster; upgrade it, then join again")
             admission, member = decide_admission(
                 self._driver.record,
                 node_id=node_id,
@@ -235,6 +239,15 @@ class Members:
                     "recorded the addresses of a node", extra={"node_id": member.node_id, "cluster_address": address}
                 )
 
+    async def record_upgrade(self) -> None:
+        """Raise the version of the membership record, once every member runs this program's protocol."""
+        async with self._turn:
+            self._check_leads()
+            own = self._driver.record.member(self._identity().raft_id)
+            if own is not None and self._roster.is_upgrade_unrecorded(self._clock()):
+                await self._change(ConfChangeKind.UPDATE, own, version=PROTOCOL)
+                log.info("every member is upgraded; older versions cannot run any more", extra={"protocol": PROTOCOL})
+
     def _check_leads(self) -> None:
         if not self._driver.is_leader:
             raise NotLeader("this node does not lead")
@@ -243,12 +256,12 @@ class Members:
         member = self._driver.record.named(node_id)
         return member is not None and self._driver.matches().get(member.raft_id, 0) > 0
 
-    async def _change(self, kind: ConfChangeKind, member: Member) -> None:
+    async def _change(self, kind: ConfChangeKind, member: Member, *, version: int = 0) -> None:
         driver, watch = self._driver, self._driver.watch
         if not await watch.until(lambda: driver.may_change, timeout_seconds=CHANGE_SECONDS_MAX):
             raise NoQuorum("another membership change does not finish")
         self._changed_at = self._clock()
-        ticket = driver.propose_change(change_for(kind, member))
+        ticket = driver.propose_change(change_for(kind, member, version=version))
         is_settled = await watch.until(
             lambda: driver.has_changed(ticket) or not driver.is_leader, timeout_seconds=CHANGE_SECONDS_MAX
         )

@@ -11,6 +11,9 @@ Two records:
 A member's `raft_id` is random, drawn at its admission, and never reused; its `incarnation` identifies its data directory. So
 a node with a wiped or replaced disk is a new member, whatever its node id. A node that lost acknowledged data never returns
 under its old id.
+
+Once every member has a newer protocol (`frames.PROTOCOL`), an entry raises the version of the membership record to it. Older
+programs refuse such a record, so they cannot serve data that they would misread.
 """
 
 from collections.abc import Sequence
@@ -19,6 +22,7 @@ from typing import Final
 import msgspec
 from msgspec import Struct, structs
 
+from conclave.cluster.frames import PROTOCOL
 from conclave.cluster.raft import ConfChange, ConfChangeKind, ConfChangeV2, ConfState
 
 RECORD_VERSION: Final = 1
@@ -40,6 +44,12 @@ class Member(Struct, array_like=True, frozen=True):
     api_address: str
     incarnation: bytes
     may_vote: bool = True
+
+
+class _Raising(Member, frozen=True):
+    """The member in a log entry, followed by a new version of the membership record; 0: none."""
+
+    version: int = 0
 
 
 class MembershipRecord(Struct, array_like=True, frozen=True):
@@ -91,6 +101,7 @@ _encode = msgspec.msgpack.Encoder().encode
 _decode_record = msgspec.msgpack.Decoder(MembershipRecord).decode
 _decode_identity = msgspec.msgpack.Decoder(Identity).decode
 _decode_member = msgspec.msgpack.Decoder(Member).decode
+_decode_raising = msgspec.msgpack.Decoder(_Raising).decode
 
 
 def encode_record(record: MembershipRecord) -> bytes:
@@ -105,10 +116,8 @@ def decode_record(stored: bytes) -> MembershipRecord:
         ValueError: the record is damaged, or a newer version wrote it.
     """
     record = _decode_record(stored) if stored else MembershipRecord()
-    if record.version != RECORD_VERSION:
-        raise ValueError(
-            f"membership record version {record.version} is not {RECORD_VERSION}; a newer version wrote it"
-        )
+    if not RECORD_VERSION <= record.version <= PROTOCOL:
+        raise ValueError(f"membership record version {record.version} is unknown; a newer version wrote it")
     return record
 
 
@@ -129,9 +138,10 @@ def decode_identity(stored: bytes) -> Identity:
     return identity
 
 
-def change_for(kind: ConfChangeKind, member: Member) -> ConfChangeV2:
-    """Return the change to propose for one member; the entry contains the member itself."""
-    return ConfChangeV2((ConfChange(kind, member.raft_id),), context=_encode(member))
+def change_for(kind: ConfChangeKind, member: Member, *, version: int = 0) -> ConfChangeV2:
+    """Return the change to propose for one member. The entry contains the member, and may raise the record's version."""
+    told = _Raising(**structs.asdict(member), version=version) if version else member
+    return ConfChangeV2((ConfChange(kind, member.raft_id),), context=_encode(told))
 
 
 def apply_change(record: MembershipRecord, change: ConfChangeV2, conf_state: ConfState) -> MembershipRecord:
@@ -143,15 +153,17 @@ def apply_change(record: MembershipRecord, change: ConfChangeV2, conf_state: Con
         conf_state: the resulting configuration of the core.
     """
     members = {member.raft_id: member for member in record.members}
-    removed = list(record.removed)
+    removed, version = list(record.removed), record.version
     for single in change.changes:
         if single.kind is ConfChangeKind.REMOVE:
             if members.pop(single.node, None) is not None:
                 removed.append(single.node)
         elif change.context:
             members[single.node] = _decode_member(change.context)
+            version = max(version, _decode_raising(change.context).version)
     return structs.replace(
         record,
+        version=version,
         conf_state=conf_state,
         members=tuple(members[raft_id] for raft_id in sorted(members)),
         removed=tuple(removed[-REMOVED_IDS_MAX:]),

@@ -42,7 +42,7 @@ from conclave.cluster.errors import (
     NotLeader,
     WrongDirectory,
 )
-from conclave.cluster.frames import Announce, Service
+from conclave.cluster.frames import PROTOCOL, Announce, Service
 from conclave.cluster.installing import recovery, written
 from conclave.cluster.members import new_raft_id
 from conclave.cluster.membership import (
@@ -423,7 +423,7 @@ class Node:
             seed=encode_record(MembershipRecord(conf_state=ConfState((raft_id,)), members=(member,))),
         )
         transport = self._listening(identity)
-        kind, data = encode_conf_change(change_for(ConfChangeKind.ADD_VOTER, member))
+        kind, data = encode_conf_change(change_for(ConfChangeKind.ADD_VOTER, member, version=PROTOCOL))
         first = Append((FOUNDING_TERM, 0, 1), [(FOUNDING_TERM, 1, int(kind), data)])
         await self._begin(identity, transport, Reset(0, 0, NO_HARD_STATE, encode_identity(detached)), first)
         watch = self._taking_part().driver.watch
@@ -439,6 +439,7 @@ class Node:
         request_pem: bytes,
         incarnation: bytes,
         is_voter: bool,
+        protocol: int,
         authority_key_pem: bytes,
     ) -> JoinTicket:
         """See `replica.Membership`."""
@@ -448,6 +449,7 @@ class Node:
             request_pem=request_pem,
             incarnation=incarnation,
             is_voter=is_voter,
+            protocol=protocol,
             authority_key_pem=authority_key_pem,
         )
 
@@ -460,7 +462,9 @@ class Node:
         detached = self._detached()
         key = new_private_key()
         request_pem = new_request(key, self._node_id)
-        return JoinRequest(self._node_id, self._announce.cluster_address, request_pem, key, detached.incarnation)
+        return JoinRequest(
+            self._node_id, self._announce.cluster_address, request_pem, key, detached.incarnation, PROTOCOL
+        )
 
     async def join(self, ticket: JoinTicket, private_key_pem: bytes) -> None:
         """See `replica.Membership`.

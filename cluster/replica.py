@@ -184,6 +184,7 @@ class JoinRequest(Struct, frozen=True):
     request_pem: bytes
     private_key_pem: bytes
     incarnation: bytes
+    protocol: int = 0  # as in `Peer`
 
 
 class JoinTicket(Struct, frozen=True):
@@ -223,7 +224,7 @@ class Membership(Protocol):
     """Membership operations; changes work on the leader only."""
 
     def is_upgraded(self) -> bool:
-        """Whether every member but the leader has reported at least this program's `Peer.protocol`. Every login asks."""
+        """Whether every member but the leader has at least this program's `Peer.protocol`. Every login asks."""
 
     def peers(self) -> Sequence[Peer]:
         """Return every member, this node included, in order of node id."""
@@ -255,13 +256,14 @@ class Membership(Protocol):
         request_pem: bytes,
         incarnation: bytes,
         is_voter: bool,
+        protocol: int,
         authority_key_pem: bytes,
     ) -> JoinTicket:
         """Sign a new node's certificate, and add it as a learner; it is promoted once it has caught up.
 
         Raises:
-            JoinRefused: the node id belongs to another data directory, the request is malformed, or the key is not that of
-                this node's authority.
+            JoinRefused: the node id belongs to another data directory, the request is malformed, the node's protocol is
+                too old, or the key is not that of this node's authority.
             NotLeader: this node does not lead.
         """
 

@@ -14,6 +14,8 @@ from conclave.cluster.replica import AutopilotRules, Peer
 
 WATCH_GAP_SECONDS_MAX: Final = 5.0
 """If a leader did not check its members for longer than this (it was suspended, say), it starts to measure silence again."""
+RUNNING_CONTACT_SECONDS_MAX: Final = 1.0
+"""A member that is silent for longer may have been stopped, to return with an older program."""
 
 _WHOLE, _DAMAGED, _UNKNOWN = range(3)
 """The quality of successors, best first: unsealed and undamaged, unsealed, and not reported yet."""
@@ -233,12 +235,23 @@ class Roster:
         return None
 
     def is_upgraded(self, leader: int) -> bool:
-        """Whether every member but the leader has announced this program's protocol, or a later one."""
+        """Whether every member but the leader has at least this program's protocol. For a silent one, the record decides."""
         for member in self.record.members:
             said = self._known[member.raft_id].announce
-            if member.raft_id != leader and (said is None or said.protocol < PROTOCOL):
+            if member.raft_id != leader and (self.record.version if said is None else said.protocol) < PROTOCOL:
                 return False
         return True
+
+    def is_upgrade_unrecorded(self, now: float) -> bool:
+        """Whether all members now run this program's protocol, while the record has an earlier version."""
+        return self.record.version < PROTOCOL and all(
+            known.announce is not None
+            and known.announce.protocol >= PROTOCOL
+            and known.heard_at is not None
+            and now - known.heard_at <= RUNNING_CONTACT_SECONDS_MAX
+            for raft_id, known in self._known.items()
+            if raft_id != self.raft_id
+        )
 
     def peers(self, leader: int, now: float) -> list[Peer]:
         """Return all members in order of their node ids, as of the last `assess`."""

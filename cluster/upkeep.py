@@ -1,8 +1,8 @@
 """The periodic work of a node, several times a second, outside of any request.
 
 Every node announces itself, compacts its log, closes unused snapshots and renews its certificate. A leader also judges its
-members, promotes learners, removes dead members (if enabled), records new addresses, and offers a snapshot again if its
-receiver went silent. While it is sealed or damaged, it hands leadership to a better node.
+members, promotes learners, removes dead members (if enabled), records new addresses and the end of an upgrade, and offers a
+snapshot again if its receiver went silent. While it is sealed or damaged, it hands leadership to a better node.
 """
 
 import asyncio
@@ -118,7 +118,7 @@ class Upkeep:
             self._led_since = now
         for peer in changed:
             _tell_health(peer)
-        self._offer_snapshots_anew(now)
+        self._offer_snapshots_again(now)
         if not self._driver.is_handing_over:
             self._consider_handing_over(now, now - self._led_since, matches)
 
@@ -136,7 +136,7 @@ class Upkeep:
             self._relief_at = now + RELIEF_PAUSE_SECONDS
             self._driver.transfer(found[0])
 
-    def _offer_snapshots_anew(self, now: float) -> None:
+    def _offer_snapshots_again(self, now: float) -> None:
         taking = self._driver.peers_in_snapshot()
         self._in_snapshot_since = {peer: self._in_snapshot_since.get(peer, now) for peer in taking}
         for peer, since in self._in_snapshot_since.items():
@@ -149,6 +149,7 @@ class Upkeep:
             await self._members.promote_chosen(self._clock())
             await self._members.remove_dead(self._clock())
             await self._members.correct_addresses()
+            await self._members.record_upgrade()
 
     # -- the log --
 

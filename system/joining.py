@@ -112,6 +112,7 @@ async def hand_in(target: JoinTarget, request: JoinRequest, proof: bytes, *, is_
         "non_voter": not is_voter,
         "certificate_request": request.request_pem.decode(),
         "incarnation": base64.b64encode(request.incarnation).decode(),
+        "protocol": request.protocol,
     }
     data = await _ask(target, ANSWER_PATH, fields)
     try:

@@ -502,6 +502,7 @@ class Lifecycle:
         request_pem: bytes,
         incarnation: bytes,
         is_voter: bool,
+        protocol: int,
         now_ns: int,
     ) -> JoinTicket:
         """Admit a node that has opened its challenge; on the leader.
@@ -525,6 +526,7 @@ class Lifecycle:
                 request_pem=request_pem,
                 incarnation=incarnation,
                 is_voter=is_voter,
+                protocol=protocol,
                 authority_key_pem=self._secret(AUTHORITY_KEY),
             )
         except JoinRefused as error:

@@ -264,9 +264,10 @@ class FakeReplica:
         request_pem: bytes,
         incarnation: bytes,
         is_voter: bool,
+        protocol: int,
         authority_key_pem: bytes,
     ) -> JoinTicket:
-        del cluster_address, request_pem, incarnation, is_voter
+        del cluster_address, request_pem, incarnation, is_voter, protocol
         assert authority_key_pem == self.authority
         self.admitted.append(node_id)
         return JoinTicket("cluster", 7, b"certificate", b"authority", b"membership")

@@ -73,6 +73,7 @@ class ChallengeAnswer(Struct):
     non_voter: Annotated[bool, Meta(description="Stay a non-voter.")] = False
     certificate_request: Annotated[str, Meta(description="PEM of a certificate request of the node's own key.")] = ""
     incarnation: Annotated[str, Meta(description="Id of the node's data directory, base64.")] = ""
+    protocol: Annotated[int, Meta(description="The node's version of the protocol between nodes.")] = 0
 
 
 class Whereabouts(Struct):
@@ -232,6 +233,7 @@ class RaftOperations(Engine):
             request_pem=body.certificate_request.encode(),
             incarnation=incarnation,
             is_voter=not body.non_voter,
+            protocol=body.protocol,
             now_ns=ctx.now_ns,
         )
         data = {

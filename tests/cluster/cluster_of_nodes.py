@@ -197,6 +197,7 @@ async def admit(request: JoinRequest, leader: Node, authority_key: bytes, *, is_
         request_pem=request.request_pem,
         incarnation=request.incarnation,
         is_voter=is_voter,
+        protocol=request.protocol,
         authority_key_pem=authority_key,
     )
 

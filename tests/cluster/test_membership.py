@@ -3,6 +3,7 @@
 import pytest
 from msgspec import structs
 
+from conclave.cluster.frames import PROTOCOL
 from conclave.cluster.membership import (
     REMOVED_IDS_MAX,
     Identity,
@@ -57,7 +58,7 @@ def test_damage_is_a_value_error(damaged: bytes) -> None:
 
 def test_a_newer_version_is_named() -> None:
     with pytest.raises(ValueError, match="newer version"):
-        decode_record(encode_record(structs.replace(ONE, version=2)))
+        decode_record(encode_record(structs.replace(ONE, version=PROTOCOL + 1)))
     with pytest.raises(ValueError, match="newer version"):
         decode_identity(encode_identity(Identity(2, b"i" * 16, "a")))
 
@@ -66,6 +67,13 @@ def test_an_added_member_comes_from_its_entry() -> None:
     after = apply_change(ONE, change_for(ConfChangeKind.ADD_LEARNER, B), TWO.conf_state)
 
     assert after == TWO
+
+
+def test_an_entry_raises_the_version_for_good() -> None:
+    raised = apply_change(TWO, change_for(ConfChangeKind.UPDATE, A, version=PROTOCOL), TWO.conf_state)
+    later = apply_change(raised, change_for(ConfChangeKind.UPDATE, B), TWO.conf_state)
+
+    assert raised == decode_record(encode_record(later)) == structs.replace(TWO, version=PROTOCOL)
 
 
 def test_a_changed_address_replaces_the_member() -> None:

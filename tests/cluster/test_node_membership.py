@@ -5,6 +5,7 @@ import datetime as dt
 from copy import deepcopy
 
 import pytest
+from msgspec import structs
 
 from conclave.cluster.certificates import new_authority
 from conclave.cluster.errors import JoinRefused, NotLeader, RemovalRefused
@@ -12,7 +13,7 @@ from conclave.cluster.frames import Refusal
 from conclave.cluster.links import OLDER_COPY_TEXT
 from conclave.cluster.membership import decode_identity
 from conclave.cluster.replica import AutopilotRules, Peer, Standing
-from tests.cluster.cluster_of_nodes import Cluster, Member, commit, commit_somewhere, is_settled, join, until
+from tests.cluster.cluster_of_nodes import Cluster, Member, admit, commit, commit_somewhere, is_settled, join, until
 
 
 def test_a_new_node_starts_detached_and_joins_as_a_learner() -> None:
@@ -144,20 +145,29 @@ def test_a_node_that_is_asked_to_join_twice_at_the_same_time_joins_once() -> Non
     asyncio.run(play())
 
 
+def test_an_older_program_cannot_join_an_upgraded_cluster() -> None:
+    async def play() -> None:
+        cluster = await Cluster().found("a")
+        old = cluster.member("b")
+        await old.start()
+        request = structs.replace(old.node.join_request(), protocol=0)
+
+        with pytest.raises(JoinRefused, match="older version"):
+            await admit(request, cluster.leader.node, cluster.authority_key)
+
+        assert [peer.node_id for peer in cluster.leader.node.peers()] == ["a"]
+        await cluster.stop()
+
+    asyncio.run(play())
+
+
 def test_a_lost_ticket_is_given_again() -> None:
     async def play() -> None:
         cluster = await Cluster().found("a", "b", "c")
         new = cluster.member("d")
         await new.start()
         lost = new.node.join_request()
-        await cluster.leader.node.admit(
-            node_id=lost.node_id,
-            cluster_address=lost.cluster_address,
-            request_pem=lost.request_pem,
-            incarnation=lost.incarnation,
-            is_voter=True,
-            authority_key_pem=cluster.authority_key,
-        )
+        await admit(lost, cluster.leader.node, cluster.authority_key)
 
         await join(new, cluster.leader, cluster.authority_key)
 

@@ -1,8 +1,9 @@
 """What a node knows of the others."""
 
 import pytest
+from msgspec import structs
 
-from conclave.cluster.frames import Announce
+from conclave.cluster.frames import PROTOCOL, Announce
 from conclave.cluster.membership import Member, MembershipRecord
 from conclave.cluster.raft import ConfState
 from conclave.cluster.replica import AutopilotRules
@@ -154,6 +155,26 @@ def test_what_is_recorded_already_is_no_change() -> None:
     found.announced(2, Announce("y", "10.0.0.2:8201", "", "", "", None, 0, 0, 0))
 
     assert found.changed_member() is None
+
+
+@pytest.mark.parametrize(
+    ("protocol", "heard_at", "expected"), [(PROTOCOL, 10.0, True), (PROTOCOL - 1, 10.0, False), (PROTOCOL, 5.0, False)]
+)
+def test_an_upgrade_is_recorded_only_while_every_member_runs_it(protocol: int, heard_at: float, expected: bool) -> None:
+    found = roster()
+    for raft_id, (its_protocol, at) in {2: (PROTOCOL, 10.0), 3: (PROTOCOL, 10.0), 4: (protocol, heard_at)}.items():
+        found.heard(raft_id, at)
+        found.announced(raft_id, structs.replace(announce("n"), protocol=its_protocol))
+
+    assert found.is_upgrade_unrecorded(10.1) is expected
+
+
+@pytest.mark.parametrize(("version", "is_upgraded"), [(1, False), (PROTOCOL, True)])
+def test_the_record_tells_whether_silent_members_are_upgraded(version: int, is_upgraded: bool) -> None:
+    found = roster()
+    found.set_record(structs.replace(RECORD, version=version))
+
+    assert found.is_upgraded(1) is is_upgraded
 
 
 def silence(found: Roster, raft_id: int, now: float) -> float:

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from conclave.cluster.frames import PROTOCOL
 from conclave.cluster.replica import JoinTicket, Standing
 from conclave.core import unsealing
 from conclave.core.contract import Response
@@ -340,5 +341,6 @@ async def admit(fake: FakeVault) -> None:
         request_pem=petition.request_pem,
         incarnation=petition.incarnation,
         is_voter=True,
+        protocol=PROTOCOL,
         now_ns=now_ns,
     )

@@ -3,13 +3,14 @@
 import http.client
 import random
 import signal
+import subprocess
 from pathlib import Path
 
 import pytest
 
 from tests.processes.chaos import VERSIONS_MAX, Run, Surroundings
 from tests.processes.load import MOUNT, Load, places_of
-from tests.processes.nodes import Cluster, Node, wait_until
+from tests.processes.nodes import Cluster, Node, conclave, environment, wait_until
 from tests.upgrade.released import SNAPSHOT, Pack, ask, cluster_in, differences, packs, program_of, unpacked
 
 CLIENTS = 4
@@ -57,6 +58,22 @@ def use_a_namespace(cluster: Cluster) -> None:
         assert ask(node, "GET", "first/kv/a", None, cluster.token)[1]["data"] == {"k": "v"}
 
 
+def lose_a_node_and_restart_the_others(cluster: Cluster) -> None:
+    """Stop the first node. Afterwards, no running node has heard from it."""
+    for node in cluster.nodes:
+        node.end(signal.SIGTERM)
+    for node in cluster.nodes[1:]:
+        node.start()
+    for node in cluster.nodes[1:]:
+        cluster.unseal(node)
+
+
+def start_the_release(node: Node, folder: Path) -> subprocess.CompletedProcess[str]:
+    """Run the release's program on the data of a stopped node, until it ends."""
+    command, variables = conclave("server", f"-config={node.config}"), environment(folder, **program_of(folder))
+    return subprocess.run(command, env=variables, capture_output=True, text=True, timeout=60, check=False)
+
+
 @pytest.mark.parametrize("packed", packs(), ids=lambda path: path.name.partition(".")[0])
 def test_a_released_cluster_is_upgraded_node_by_node_under_load(packed: Path, tmp_path: Path) -> None:
     pack, cluster = unpacked(packed, tmp_path), cluster_in(tmp_path)
@@ -88,9 +105,14 @@ def test_a_released_cluster_is_upgraded_node_by_node_under_load(packed: Path, tm
                 use_a_namespace(cluster)
             verdict = run.finish()
         assert differing(pack, cluster.leader(), last=True) == []
+        lose_a_node_and_restart_the_others(cluster)
+        assert ask(cluster.leader(), "POST", "sys/mounts/pki", {"type": "pki"}, cluster.token)[0] == 204
+        cluster.stop()
+        refusals = [start_the_release(node, tmp_path) for node in cluster.nodes]
     finally:
         cluster.stop()
 
+    assert [(each.returncode, "a newer version wrote it" in each.stderr) for each in refusals] == [(1, True)] * 3
     assert verdict.complaints == []
     assert [event.failed for event in verdict.events] == [[], [], [], []]
 

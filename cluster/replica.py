@@ -224,7 +224,7 @@ class Membership(Protocol):
     """Membership operations; changes work on the leader only."""
 
     def is_upgraded(self) -> bool:
-        """Whether every member but the leader has at least this program's `Peer.protocol`. Every login asks."""
+        """Whether every member has at least this program's `Peer.protocol`. Every login asks."""
 
     def peers(self) -> Sequence[Peer]:
         """Return every member, this node included, in order of node id."""

@@ -4,7 +4,7 @@ It provides the data for operators (`peers`), for autopilot (`observations`) and
 nothing and sends nothing; all times are arguments.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 from conclave.cluster.autopilot import Observation, is_healthy
@@ -234,13 +234,11 @@ class Roster:
                 return Member(member.raft_id, member.node_id, *said, member.incarnation, member.may_vote)
         return None
 
-    def is_upgraded(self, leader: int) -> bool:
-        """Whether every member but the leader has at least this program's protocol. For a silent one, the record decides."""
-        for member in self.record.members:
-            said = self._known[member.raft_id].announce
-            if member.raft_id != leader and (self.record.version if said is None else said.protocol) < PROTOCOL:
-                return False
-        return True
+    def is_upgraded(self, clock: Callable[[], float]) -> bool:
+        """Whether every member has at least this program's protocol. Every login asks, so the clock is rarely read."""
+        if self.record.version < PROTOCOL:
+            return self.is_upgrade_unrecorded(clock())
+        return all(known.announce is None or known.announce.protocol >= PROTOCOL for known in self._known.values())
 
     def is_upgrade_unrecorded(self, now: float) -> bool:
         """Whether all members now run this program's protocol, while the record has an earlier version."""

@@ -24,6 +24,7 @@ def test_an_index_is_known_before_its_entry_is_appended() -> None:
 
     assert tickets == [Ticket(raft.term, last + 1), Ticket(raft.term, last + 2)]
     assert [entry.data for entry in raft.log.slice(last + 1, last + 3, NO_LIMIT)] == [b"one", b"two"]
+    assert proposals.add(b"three", last).index == last + 3  # nothing waits before it
 
 
 def test_bytes_that_wait_are_bounded() -> None:
@@ -59,3 +60,4 @@ def test_what_a_core_refuses_is_dropped() -> None:
     proposals.flush()
 
     assert follower.last_index == last
+    assert proposals.add(b"two", last).index == last + 1  # nothing waits before it

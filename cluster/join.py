@@ -7,7 +7,7 @@ identities. Each refusal says what to do, and changes nothing.
 from enum import Enum
 
 from conclave.cluster.errors import JoinRefused
-from conclave.cluster.membership import INCARNATION_BYTES, Member, MembershipRecord
+from conclave.cluster.membership import INCARNATION_BYTES, RECORD_VERSION, Member, MembershipRecord
 
 NODE_ID_LENGTH_MAX = 255
 
@@ -20,7 +20,13 @@ class Admission(Enum):
 
 
 def decide_admission(
-    record: MembershipRecord, *, node_id: str, cluster_address: str, incarnation: bytes, has_taken_part: bool
+    record: MembershipRecord,
+    *,
+    node_id: str,
+    cluster_address: str,
+    incarnation: bytes,
+    protocol: int,
+    has_taken_part: bool,
 ) -> tuple[Admission, Member | None]:
     """Decide whether to add a node, or to issue another ticket to a member that never received one.
 
@@ -29,6 +35,7 @@ def decide_admission(
         node_id: the name chosen by the new node.
         cluster_address: where peers reach the new node, "host:port".
         incarnation: of its data directory.
+        protocol: of its program; 0 for release 0.1.0.
         has_taken_part: whether the member of that name has ever acknowledged an entry. Then it had received its ticket, and a
             directory without it is an older copy, which must not use the old identity.
 
@@ -38,6 +45,8 @@ def decide_admission(
     Raises:
         JoinRefused: the node may not join.
     """
+    if max(protocol, RECORD_VERSION) < record.version:
+        raise JoinRefused("this node has an older version than the cluster; upgrade it, then join again")
     if not 0 < len(node_id) <= NODE_ID_LENGTH_MAX:
         raise JoinRefused(f"a node id has 1 to {NODE_ID_LENGTH_MAX} characters")
     if len(incarnation) != INCARNATION_BYTES:

@@ -24,7 +24,7 @@ from conclave.cluster.driver import Driver
 from conclave.cluster.errors import JoinRefused, NoQuorum, NotLeader, RemovalRefused
 from conclave.cluster.frames import PROTOCOL
 from conclave.cluster.join import Admission, decide_admission
-from conclave.cluster.membership import RECORD_VERSION, Identity, Member, change_for, encode_record, majority_is_among
+from conclave.cluster.membership import Identity, Member, change_for, encode_record, majority_is_among
 from conclave.cluster.raft import ConfChangeKind
 from conclave.cluster.replica import JoinTicket
 from conclave.cluster.roster import Roster
@@ -86,13 +86,12 @@ class Members:
             identity = self._identity()
             if not is_authority_key(identity.authority_pem, authority_key_pem):
                 raise JoinRefused("the key of this cluster's authority is not available; see this node's log")
-            if max(protocol, RECORD_VERSION) < self._driver.record.version:
-                raise JoinRefused("this node has an older version than the cluster; upgrade it, then join again")
             admission, member = decide_admission(
                 self._driver.record,
                 node_id=node_id,
                 cluster_address=cluster_address,
                 incarnation=incarnation,
+                protocol=protocol,
                 has_taken_part=self._has_taken_part(node_id),
             )
             raft_id = member.raft_id if member is not None else new_raft_id(self._surroundings.random_bytes)

@@ -25,6 +25,7 @@ def decide(
         node_id=node_id,
         cluster_address=cluster_address,
         incarnation=incarnation,
+        protocol=0,
         has_taken_part=has_taken_part,
     )
 

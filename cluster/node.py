@@ -370,7 +370,7 @@ class Node:
 
     def is_upgraded(self) -> bool:
         """See `replica.Membership`."""
-        return self._part is None or self._part.roster.is_upgraded(self._surroundings.clock)
+        return self._part is None or self._part.roster.is_upgraded(self._surroundings.clock())
 
     def peers(self) -> Sequence[Peer]:
         """See `replica.Membership`."""

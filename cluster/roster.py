@@ -4,7 +4,7 @@ It provides the data for operators (`peers`), for autopilot (`observations`) and
 nothing and sends nothing; all times are arguments.
 """
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 from conclave.cluster.autopilot import Observation, is_healthy
@@ -234,10 +234,10 @@ class Roster:
                 return Member(member.raft_id, member.node_id, *said, member.incarnation, member.may_vote)
         return None
 
-    def is_upgraded(self, clock: Callable[[], float]) -> bool:
-        """Whether every member has at least this program's protocol. Every login asks, so the clock is rarely read."""
+    def is_upgraded(self, now: float) -> bool:
+        """Whether every member has at least this program's protocol."""
         if self.record.version < PROTOCOL:
-            return self.is_upgrade_unrecorded(clock())
+            return self.is_upgrade_unrecorded(now)
         return all(known.announce is None or known.announce.protocol >= PROTOCOL for known in self._known.values())
 
     def is_upgrade_unrecorded(self, now: float) -> bool:

@@ -167,7 +167,7 @@ def test_an_upgrade_is_recorded_only_while_every_member_runs_it(protocol: int, h
         found.announced(raft_id, structs.replace(announce("n"), protocol=its_protocol))
 
     assert found.is_upgrade_unrecorded(10.1) is expected
-    assert found.is_upgraded(lambda: 10.1) is expected
+    assert found.is_upgraded(10.1) is expected
 
 
 @pytest.mark.parametrize(("version", "is_upgraded"), [(1, False), (PROTOCOL, True)])
@@ -175,7 +175,7 @@ def test_the_record_tells_whether_silent_members_are_upgraded(version: int, is_u
     found = roster()
     found.set_record(structs.replace(RECORD, version=version))
 
-    assert found.is_upgraded(lambda: 10.0) is is_upgraded
+    assert found.is_upgraded(10.0) is is_upgraded
 
 
 def silence(found: Roster, raft_id: int, now: float) -> float:

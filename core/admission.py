@@ -19,13 +19,14 @@ from conclave.core.contract import (
 from conclave.core.errors import (
     InvalidRequest,
     PermissionDenied,
+    invalid_token,
     permission_denied,
 )
 from conclave.core.mounts import CUBBYHOLE_PATH
 from conclave.core.namespace_routing import UNWRAPPING_PATHS
 from conclave.core.namespaces import namespace_id_in
 from conclave.core.plans import Plan
-from conclave.core.privileged import check_bearer, find_token
+from conclave.core.privileged import check_bearer, find_token, refusal_of_unknown
 from conclave.core.revocation import note_cubbyhole, tokens_of, use_token
 from conclave.core.services import AREA_TOKENS, Services
 from conclave.core.tokens import TokenRecord, is_good
@@ -92,7 +93,7 @@ class Admission:
             record = admitted
             unspent = structs.replace(admitted, num_uses=0)
             if not is_good(services.above(record.namespace_id).area(AREA_TOKENS), unspent, services.now_ns):
-                raise PermissionDenied("permission denied")
+                raise invalid_token()
             self._check_bearer(request, services, record)
         self._authorize(plan, request, services, record)
         return record
@@ -127,7 +128,7 @@ class Admission:
                 raise InvalidRequest(wrapping.NOT_VALID)
             if request.path in UNWRAPPING_PATHS and not request.parameters().get("token"):
                 raise PermissionDenied(wrapping.NOTHING_GIVEN)
-            raise PermissionDenied("permission denied")
+            raise refusal_of_unknown(services, request.token)
         self._check_bearer(request, services, record)
         return record
 

@@ -118,6 +118,11 @@ def permission_denied() -> PermissionDenied:
     return PermissionDenied("1 error occurred:\n\t* permission denied\n\n")
 
 
+def invalid_token() -> PermissionDenied:
+    """Return the refusal of a token that has ended or never existed; `vault agent` logs in again at these words."""
+    return PermissionDenied("2 errors occurred:\n\t* permission denied\n\t* invalid token\n\n")
+
+
 def unsupported_path() -> NotFound:
     """Return the refusal of a path that the engine does not have."""
     return NotFound("1 error occurred:\n\t* unsupported path\n\n")

@@ -11,7 +11,7 @@ from msgspec import Struct
 from conclave.core.acl import Acl, AclBelow
 from conclave.core.cidrs import contains
 from conclave.core.contract import MountContext, Response, Step
-from conclave.core.errors import PermissionDenied
+from conclave.core.errors import PermissionDenied, invalid_token
 from conclave.core.identity import NOBODY, EntityRights, Identities
 from conclave.core.locations import Location
 from conclave.core.mount_tools import Helper
@@ -169,7 +169,9 @@ def acl_of_caller(ctx: VaultContext, below: Services | None = None) -> Acl | Non
         return None
     services = below or ctx.services
     record = find_token(services, ctx.request.token)
-    if record is None or not services.namespace.is_within(record.namespace_id):
+    if record is None:
+        raise refusal_of_unknown(services, ctx.request.token)
+    if not services.namespace.is_within(record.namespace_id):
         raise PermissionDenied("permission denied")
     rights = rights_of(ctx.services.above(record.namespace_id), record.entity_id)
     check_bearer(record, ctx.request.remote_address, rights)
@@ -182,3 +184,14 @@ def find_token(services: Services, text: str) -> TokenRecord | None:
     if home is None or home.is_sealed or home.namespace.is_deleting:
         return None
     return Tokens(home.random, BarrierSealer(home.barrier)).lookup(home.area(AREA_TOKENS), text, home.now_ns)
+
+
+def refusal_of_unknown(services: Services, text: str) -> PermissionDenied:
+    """Return the refusal of a request whose token `find_token` does not find.
+
+    Clients discard a token that is called invalid. One of a sealed namespace cannot be checked, and may be valid.
+    """
+    home = services.home_of(clean_value(text))
+    if not text or (home is not None and home.is_sealed):
+        return PermissionDenied("permission denied")
+    return invalid_token()

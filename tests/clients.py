@@ -18,6 +18,11 @@ from tests.fakes import FakeVault, data_of, started_vault
 
 T = TypeVar("T")
 
+INVALID_TOKEN = "2 errors occurred:\n\t* permission denied\n\t* invalid token\n\n"
+"""Vault's message for a token that has ended or never existed."""
+DEAD_TOKEN = f"PermissionDenied: {INVALID_TOKEN}"
+"""The same as a result of `refusal`."""
+
 
 class Client:
     """Requests to one vault, each answered before the next; with the root token unless another is given."""

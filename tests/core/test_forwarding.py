@@ -15,7 +15,7 @@ from conclave.core.forwarding import FORWARDED_BYTES_MAX, NO_LEADER, VERSION, As
 from conclave.core.outcomes import Outcome
 from conclave.core.store import SETTLE_SECONDS_MAX
 from conclave.core.values import SENT_BYTES_MAX
-from tests.clients import refusal
+from tests.clients import DEAD_TOKEN, refusal
 from tests.fakes import FakeVault, data_of, on_loop, request_for, started_standby, started_vault, until
 
 
@@ -91,7 +91,7 @@ async def test_who_has_no_token_does_not_learn_what_an_operation_takes() -> None
 
         outcome = await nodes.standby.start(request_for(Operation.UPDATE, "secret/data/a", fields, token="hvs.x"))
 
-        assert refusal(outcome) == "PermissionDenied: permission denied"
+        assert refusal(outcome) == DEAD_TOKEN
 
 
 @on_loop

@@ -6,7 +6,7 @@ import pytest
 
 from conclave.core.revocation import clear_step
 from conclave.system.routes.mounts import MIGRATIONS_MAX
-from tests.clients import Client, auth_of, client, is_done, refusal
+from tests.clients import DEAD_TOKEN, Client, auth_of, client, is_done, refusal
 from tests.fakes import data_of
 
 
@@ -248,7 +248,7 @@ def test_disabling_an_auth_method_ends_its_tokens_at_once() -> None:
 
         vault.delete("sys/auth/up")
 
-        assert refusal(vault.read("auth/token/lookup-self", token=token)) == "PermissionDenied: permission denied"
+        assert refusal(vault.read("auth/token/lookup-self", token=token)) == DEAD_TOKEN
 
 
 def test_enabling_it_again_does_not_bring_them_back() -> None:

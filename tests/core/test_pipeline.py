@@ -17,6 +17,7 @@ from conclave.core.lockout import Lockouts, LockoutSettings
 from conclave.core.outcomes import Outcome
 from conclave.core.revocation import tokens_of
 from conclave.core.services import AREA_TOKENS
+from tests.clients import INVALID_TOKEN
 from tests.fakes import FakeVault, data_of, on_loop, request_for, started_vault
 
 DENIED_BY_POLICY = "1 error occurred:\n\t* permission denied\n\n"
@@ -65,7 +66,7 @@ async def test_without_a_good_token_nothing_is_learned(path: str, token: str) ->
         outcome = await fake.read(path, token=token)
 
         assert isinstance(outcome, PermissionDenied)
-        assert outcome.messages == ("permission denied",)
+        assert outcome.messages == (INVALID_TOKEN if token else "permission denied",)
 
 
 @on_loop
@@ -241,7 +242,7 @@ async def test_a_refused_request_is_a_use_too() -> None:
         token = await token_with(fake, 'path "sys/mounts" { capabilities = ["read"] }', num_uses=1)
 
         assert message_of(await fake.read("secret/data/x", token=token)) == DENIED_BY_POLICY
-        assert message_of(await fake.read("sys/mounts", token=token)) == "permission denied"
+        assert message_of(await fake.read("sys/mounts", token=token)) == INVALID_TOKEN
 
 
 @on_loop

@@ -11,6 +11,7 @@ import pytest
 from conclave.core.contract import Response
 from conclave.core.errors import InternalError, InvalidRequest, RequestError
 from conclave.system.lifecycle import Allowances
+from tests.clients import INVALID_TOKEN
 from tests.core.test_vault import Slow
 from tests.fakes import FakeVault, on_loop, started_vault
 
@@ -88,9 +89,11 @@ async def test_both_records_of_what_was_not_admitted_have_the_reason(tmp_path: P
 
         records = log.news()
         assert [(record["type"], record["error"]) for record in records] == [
+            ("request", INVALID_TOKEN),
+            ("response", INVALID_TOKEN),
             ("request", "permission denied"),
             ("response", "permission denied"),
-        ] * 2
+        ]
 
 
 @on_loop

@@ -9,7 +9,7 @@ from conclave.core.errors import PermissionDenied
 from conclave.core.execution import Execution
 from conclave.core.listing import PIECE_NAMES
 from conclave.core.revocation import clear_step
-from tests.clients import Client, auth_of, client, is_done, refusal
+from tests.clients import DEAD_TOKEN, Client, auth_of, client, is_done, refusal
 from tests.fakes import data_of
 
 MAY_CREATE = 'path "auth/token/create*" { capabilities = ["create", "update"] }'
@@ -89,7 +89,7 @@ def test_uses_are_counted_down_and_then_over() -> None:
 
         assert vault.data("auth/token/lookup-self", token=token)["num_uses"] == 1
         assert vault.data("auth/token/lookup-self", token=token)["num_uses"] == -1
-        assert refusal(vault.read("auth/token/lookup-self", token=token)) == "PermissionDenied: permission denied"
+        assert refusal(vault.read("auth/token/lookup-self", token=token)) == DEAD_TOKEN
 
 
 def test_a_batch_token_has_no_accessor_and_cannot_be_renewed_or_revoked() -> None:
@@ -156,7 +156,7 @@ def test_a_token_ends_when_its_time_is_over() -> None:
 
         vault.fake.clock.advance(3)
 
-        assert refusal(vault.read("auth/token/lookup-self", token=token)) == "PermissionDenied: permission denied"
+        assert refusal(vault.read("auth/token/lookup-self", token=token)) == DEAD_TOKEN
 
 
 def test_renewing_gives_what_is_asked_for_up_to_the_maximum() -> None:

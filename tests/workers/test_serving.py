@@ -9,7 +9,7 @@ import pytest
 from conclave.core.contract import Engine, Operation, Response, operation
 from conclave.core.forwarding import NO_LEADER
 from conclave.workers.preparing import SKIPS_PER_FAILURE
-from tests.clients import auth_of, refusal
+from tests.clients import DEAD_TOKEN, auth_of, refusal
 from tests.fakes import data_of
 from tests.workers.harness import PREPARED, RELAYED, started_worker
 
@@ -74,7 +74,7 @@ def test_a_cached_token_expires(worker):
 
     worker.fake.clock.advance(60)
 
-    assert (refusal(worker.read(PATH, token=token)), worker.sent) == ("PermissionDenied: permission denied", [])
+    assert (refusal(worker.read(PATH, token=token)), worker.sent) == (DEAD_TOKEN, [])
 
 
 def test_a_read_counts_as_a_use_of_its_token(worker):

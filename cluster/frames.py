@@ -19,13 +19,6 @@ from msgspec import Struct
 from conclave.cluster.raft import Message
 
 VERSION: Final = 1
-PROTOCOL: Final = 3
-"""The version of the protocol between nodes. It increases with each feature that older programs do not support:
-
-1   answers `Service.MEMBER`, and follows a new root key
-2   reads storage format 5
-3   raises the version of the membership record (`membership.py`)
-"""
 HEADER_BYTES: Final = 6
 
 GREETING_BYTES_MAX: Final = 4 * 1024
@@ -132,7 +125,7 @@ class Announce(Struct, array_like=True, frozen=True):
         session: random, drawn when the process started to take part; 0: unknown.
         began_with_index: the last index of its log at that time.
         is_damaged: whether its state is known to be damaged.
-        protocol: the sender's `PROTOCOL`; 0 for older versions.
+        protocol: the sender's `features.PROTOCOL`; 0 for older versions.
         unsealing: random, drawn at each unsealing of the node; 0: sealed since its start, or unknown.
     """
 

@@ -22,7 +22,6 @@ from conclave.cluster.autopilot import choose_promotion, choose_removal, has_cau
 from conclave.cluster.certificates import is_authority_key, sign_request
 from conclave.cluster.driver import Driver
 from conclave.cluster.errors import JoinRefused, NoQuorum, NotLeader, RemovalRefused
-from conclave.cluster.frames import PROTOCOL
 from conclave.cluster.join import Admission, decide_admission
 from conclave.cluster.membership import Identity, Member, change_for, encode_record, majority_is_among
 from conclave.cluster.raft import ConfChangeKind
@@ -239,13 +238,14 @@ class Members:
                 )
 
     async def record_upgrade(self) -> None:
-        """Raise the version of the membership record, once every member runs this program's protocol."""
+        """Raise the version of the membership record, once every member runs a later protocol."""
         async with self._turn:
             self._check_leads()
             own = self._driver.record.member(self._identity().raft_id)
-            if own is not None and self._roster.is_upgrade_unrecorded(self._clock()):
-                await self._change(ConfChangeKind.UPDATE, own, version=PROTOCOL)
-                log.info("every member is upgraded; older versions cannot run any more", extra={"protocol": PROTOCOL})
+            version = self._roster.unrecorded_version(self._clock())
+            if own is not None and version:
+                await self._change(ConfChangeKind.UPDATE, own, version=version)
+                log.info("every member is upgraded; older versions cannot run any more", extra={"protocol": version})
 
     def _check_leads(self) -> None:
         if not self._driver.is_leader:

@@ -12,8 +12,8 @@ A member's `raft_id` is random, drawn at its admission, and never reused; its `i
 a node with a wiped or replaced disk is a new member, whatever its node id. A node that lost acknowledged data never returns
 under its old id.
 
-Once every member has a newer protocol (`frames.PROTOCOL`), an entry raises the version of the membership record to it. Older
-programs refuse such a record, so they cannot serve data that they would misread.
+Once every member has a newer protocol (`features.PROTOCOL`), an entry raises the version of the membership record to it.
+Older programs refuse such a record, so they cannot serve data that they would misread.
 """
 
 from collections.abc import Sequence
@@ -22,7 +22,7 @@ from typing import Final
 import msgspec
 from msgspec import Struct, structs
 
-from conclave.cluster.frames import PROTOCOL
+from conclave.cluster.features import PROTOCOL
 from conclave.cluster.raft import ConfChange, ConfChangeKind, ConfChangeV2, ConfState
 
 RECORD_VERSION: Final = 1

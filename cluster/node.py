@@ -42,7 +42,8 @@ from conclave.cluster.errors import (
     NotLeader,
     WrongDirectory,
 )
-from conclave.cluster.frames import PROTOCOL, Announce, Service
+from conclave.cluster.features import PROTOCOL
+from conclave.cluster.frames import Announce, Service
 from conclave.cluster.installing import recovery, written
 from conclave.cluster.members import new_raft_id
 from conclave.cluster.membership import (
@@ -368,9 +369,9 @@ class Node:
 
     # -- Membership --
 
-    def is_upgraded(self) -> bool:
+    def cluster_version(self) -> int:
         """See `replica.Membership`."""
-        return self._part is None or self._part.roster.is_upgraded(self._surroundings.clock())
+        return PROTOCOL if self._part is None else self._part.roster.cluster_version(self._surroundings.clock())
 
     def peers(self) -> Sequence[Peer]:
         """See `replica.Membership`."""

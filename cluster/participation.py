@@ -22,8 +22,9 @@ from conclave.cluster.asking import Asks
 from conclave.cluster.certificates import is_authority_key, new_authority, new_private_key, new_request, sign_request
 from conclave.cluster.driver import Driver
 from conclave.cluster.errors import DiskFailed, NoQuorum, NotAlone, NotLeader, Unreachable
+from conclave.cluster.features import PROTOCOL
 from conclave.cluster.finding import Finding
-from conclave.cluster.frames import PROTOCOL, Announce, ChunkRequest, Lane, Service
+from conclave.cluster.frames import Announce, ChunkRequest, Lane, Service
 from conclave.cluster.installing import install, written
 from conclave.cluster.links import Handler, Links
 from conclave.cluster.members import Members

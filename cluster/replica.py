@@ -42,7 +42,7 @@ class Peer(Struct, frozen=True):
     is_healthy: bool = False
     stable_since_ns: int | None = None  # wall clock; the last change of its health, as far as the leader knows
     may_vote: bool = True  # False: remains a non-voter until an operator promotes it
-    protocol: int | None = None  # its protocol version (`frames.PROTOCOL`); None: not reported yet
+    protocol: int | None = None  # its protocol version (`features.PROTOCOL`); None: not reported yet
     unsealing: int = 0  # random, drawn at each unsealing; known only to members
 
 
@@ -223,8 +223,8 @@ class Finding(Protocol):
 class Membership(Protocol):
     """Membership operations; changes work on the leader only."""
 
-    def is_upgraded(self) -> bool:
-        """Whether every member has at least this program's `Peer.protocol`. Every login asks."""
+    def cluster_version(self) -> int:
+        """Return the lowest protocol version among the members, at most this program's. Every login asks."""
 
     def peers(self) -> Sequence[Peer]:
         """Return every member, this node included, in order of node id."""

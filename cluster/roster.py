@@ -8,7 +8,8 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from conclave.cluster.autopilot import Observation, is_healthy
-from conclave.cluster.frames import PROTOCOL, Announce
+from conclave.cluster.features import PROTOCOL
+from conclave.cluster.frames import Announce
 from conclave.cluster.membership import Member, MembershipRecord
 from conclave.cluster.replica import AutopilotRules, Peer
 
@@ -234,22 +235,29 @@ class Roster:
                 return Member(member.raft_id, member.node_id, *said, member.incarnation, member.may_vote)
         return None
 
-    def is_upgraded(self, now: float) -> bool:
-        """Whether every member has at least this program's protocol."""
-        if self.record.version < PROTOCOL:
-            return self.is_upgrade_unrecorded(now)
-        return all(known.announce is None or known.announce.protocol >= PROTOCOL for known in self._known.values())
+    def cluster_version(self, now: float) -> int:
+        """Return the lowest protocol version among the members. The record vouches for those that are silent."""
+        recorded = self.record.version
+        for known in self._known.values():
+            if known.announce is not None and known.announce.protocol < recorded:
+                recorded = known.announce.protocol
+        return PROTOCOL if recorded >= PROTOCOL else max(recorded, self._running_version(now))
 
-    def is_upgrade_unrecorded(self, now: float) -> bool:
-        """Whether all members now run this program's protocol, while the record has an earlier version."""
-        return self.record.version < PROTOCOL and all(
-            known.announce is not None
-            and known.announce.protocol >= PROTOCOL
-            and known.heard_at is not None
-            and now - known.heard_at <= RUNNING_CONTACT_SECONDS_MAX
-            for raft_id, known in self._known.items()
-            if raft_id != self.raft_id
-        )
+    def unrecorded_version(self, now: float) -> int:
+        """Return the version that all members run, if the record has an earlier one; otherwise 0."""
+        running = self._running_version(now)
+        return running if running > self.record.version else 0
+
+    def _running_version(self, now: float) -> int:
+        """Return the lowest protocol version among the members; 0 if one may have been stopped."""
+        lowest = PROTOCOL
+        for raft_id, known in self._known.items():
+            if raft_id == self.raft_id:
+                continue
+            if known.announce is None or known.heard_at is None or now - known.heard_at > RUNNING_CONTACT_SECONDS_MAX:
+                return 0
+            lowest = min(lowest, known.announce.protocol)
+        return lowest
 
     def peers(self, leader: int, now: float) -> list[Peer]:
         """Return all members in order of their node ids, as of the last `assess`."""

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Protocol, TypeVar
 from conclave.core.acl import Acl
 from conclave.core.caches import Caches
 from conclave.core.contract import MountInfo, Request, Response, Step, Storage, TokenView
+from conclave.core.feature_gates import FeatureGates
 from conclave.core.locations import Location
 from conclave.core.mount_tools import Helper, MountTools
 from conclave.core.services import Services
@@ -71,8 +72,8 @@ class Runtime(Protocol):
         """The leader's API address; raises `Unavailable` if it is unknown."""
 
     @property
-    def is_upgraded(self) -> bool:
-        """Whether every member supports all data that this node writes."""
+    def cluster_version(self) -> int:
+        """The lowest protocol version among the members."""
 
     async def in_thread(self, work: Callable[[], T]) -> T:
         """Run a computation in a thread."""
@@ -87,7 +88,7 @@ class Runtime(Protocol):
         """
 
 
-class RequestContext(MountTools):
+class RequestContext(MountTools, FeatureGates):
     """The context of one authenticated or unauthenticated request.
 
     Args:
@@ -174,9 +175,9 @@ class RequestContext(MountTools):
         return None if self.token_record is None else self._caches.acl(self.services, self.token_record)
 
     @property
-    def is_upgraded(self) -> bool:
-        """Whether every member supports all data that this node writes."""
-        return self._runtime.is_upgraded
+    def cluster_version(self) -> int:
+        """The lowest protocol version among the members."""
+        return self._runtime.cluster_version
 
     def random(self, length: int) -> bytes:
         """Return random bytes."""
@@ -207,7 +208,7 @@ class RequestContext(MountTools):
         return await self._runtime.atomically(self, step, is_last=True)
 
 
-class NodeContext:
+class NodeContext(FeatureGates):
     """The context of an operation that also works on sealed nodes.
 
     There is no token, and no sealed data.
@@ -237,9 +238,9 @@ class NodeContext:
         return None
 
     @property
-    def is_upgraded(self) -> bool:
-        """Whether every member supports all data that this node writes."""
-        return self._runtime.is_upgraded
+    def cluster_version(self) -> int:
+        """The lowest protocol version among the members."""
+        return self._runtime.cluster_version
 
     def random(self, length: int) -> bytes:
         """Return random bytes."""

@@ -41,6 +41,7 @@ from typing import Any, ClassVar, Final, Protocol, TypeAlias, TypeVar, overload
 import msgspec
 from msgspec import Struct
 
+from conclave.cluster.features import Feature as Feature  # noqa: PLC0414  (part of the contract)
 from conclave.core.errors import InvalidRequest, unsupported_operation
 from conclave.core.messages import AuditedHeader as AuditedHeader  # noqa: PLC0414  (part of the contract)
 from conclave.core.messages import Auth as Auth  # noqa: PLC0414  (part of the contract)
@@ -232,8 +233,18 @@ class Context(Protocol):
         """Nanoseconds since 1970; never goes back, even after a failover."""
 
     @property
+    def cluster_version(self) -> int:
+        """The lowest protocol version among the members of the cluster."""
+
+    @property
     def is_upgraded(self) -> bool:
-        """Whether every member of the cluster supports all data that this version writes."""
+        """Whether every member runs this program's protocol. It is false during each upgrade; prefer `supports`."""
+
+    def supports(self, feature: Feature) -> bool:
+        """Tell whether every member of the cluster has a feature."""
+
+    def require(self, feature: Feature, subject: str = "") -> None:
+        """Raise `Unavailable` unless every member has a feature; `subject` replaces its name in the message."""
 
     def random(self, length: int) -> bytes:
         """Return this many bytes from the system's random source."""

@@ -325,9 +325,9 @@ class Execution:
         return leader.api_address.rstrip("/")
 
     @property
-    def is_upgraded(self) -> bool:
-        """Whether every member supports all data that this leader writes; see `Context.is_upgraded`."""
-        return self._vault.membership.is_upgraded()
+    def cluster_version(self) -> int:
+        """The lowest protocol version among the members."""
+        return self._vault.membership.cluster_version()
 
     async def in_thread(self, work: Callable[[], T]) -> T:
         """Run a computation in a thread."""

@@ -7,11 +7,12 @@ The declaration marks such a field:
 `tests/core/test_no_idle_fields.py` checks that every field is either used or marked. Pure.
 """
 
-from collections.abc import Iterator, Sequence
-from functools import cache
-from typing import Annotated, Any, Final, get_args, get_origin
+from collections.abc import Sequence
+from typing import Final
 
-from msgspec import Meta, Struct, structs
+from msgspec import Meta, Struct
+
+from conclave.core.field_marks import marked_fields
 
 _KIND: Final = "idle"
 
@@ -21,24 +22,15 @@ def idle(reason: str) -> Meta:
     return Meta(description=f"Has no effect: {reason}.", extra={_KIND: reason})
 
 
-@cache
-def idle_fields(declared: type[Struct]) -> tuple[tuple[str, str, str], ...]:
+def idle_fields(declared: type[Struct]) -> list[tuple[str, str, str]]:
     """Return attribute, name and reason of each marked field."""
-    return tuple(
-        (field.name, field.encode_name, reason) for field in structs.fields(declared) for reason in _marks(field.type)
-    )
+    return [(field.name, field.encode_name, reason) for field, reason in marked_fields(declared, _KIND)]
 
 
 def idle_warnings(fields: Struct) -> Sequence[str]:
     """Return a warning for each marked field with a value."""
-    marked = idle_fields(type(fields))
-    if not marked:
-        return ()
-    return [f"'{name}' has no effect: {reason}" for attribute, name, reason in marked if getattr(fields, attribute)]
-
-
-def _marks(annotation: Any) -> Iterator[str]:
-    if get_origin(annotation) is Annotated:
-        for each in get_args(annotation)[1:]:
-            if isinstance(each, Meta) and _KIND in (each.extra or {}):
-                yield (each.extra or {})[_KIND]
+    return [
+        f"'{field.encode_name}' has no effect: {reason}"
+        for field, reason in marked_fields(type(fields), _KIND)
+        if getattr(fields, field.name)
+    ]

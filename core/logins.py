@@ -45,7 +45,7 @@ def complete_login(
     remote_address: str,
     rights_of: Callable[[str], EntityRights],
     *,
-    is_upgraded: bool,
+    is_direct: bool,
 ) -> tuple[Auth, list[str]]:
     """Create the token of a login; return its `auth` block and warnings.
 
@@ -57,7 +57,7 @@ def complete_login(
         path: of the request: "auth/userpass/login/bob".
         remote_address: where it came from.
         rights_of: returns the present state of an entity in this transaction.
-        is_upgraded: see `Context.is_upgraded`.
+        is_direct: whether every member can find a direct token.
 
     Raises:
         InvalidRequest: such a token is not allowed.
@@ -90,7 +90,7 @@ def complete_login(
         evidence=login.evidence,
         entity_id=entity_id,
         bound_cidrs=_bound_cidrs(parameters, remote_address),
-        is_upgraded=is_upgraded,
+        is_direct=is_direct,
     )
     register_token(services, record, login.role)
     return auth_of(record, text, lived.ttl_seconds, rights), list(lived.warnings)

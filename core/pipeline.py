@@ -34,6 +34,7 @@ from conclave.core.contract import (
     Auth,
     Declaration,
     Engine,
+    Feature,
     Later,
     Login,
     Match,
@@ -54,6 +55,7 @@ from conclave.core.errors import (
     UnsupportedOperation,
     unsupported_path,
 )
+from conclave.core.field_marks import needed_features
 from conclave.core.idle_fields import idle_warnings
 from conclave.core.locations import Location
 from conclave.core.lockout import DEFAULTS, NAME_UNKNOWN, Lockouts, LockoutSettings
@@ -521,7 +523,7 @@ class Pipeline:
             path,
             remote_address,
             rights_of,
-            is_upgraded=self.runtime.is_upgraded,
+            is_direct=self.runtime.cluster_version >= Feature.DIRECT_TOKENS.version,
         )
         self._count_token(auth, mount, services)
         return auth, warnings
@@ -580,6 +582,8 @@ def _call(
     unknown = [name for name in unknown if name not in arguments]  # some clients repeat the path's fields in the body
     if unknown:
         context.warn(f"Endpoint ignored these unrecognized parameters: [{' '.join(unknown)}]")
+    for name, feature in needed_features(body):
+        context.require(feature, f"'{name}'")
     for text in idle_warnings(body):
         context.warn(text)
     return handler(context, **arguments, body=body)  # type: ignore[no-any-return]  # as above

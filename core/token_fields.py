@@ -10,9 +10,10 @@ from typing import Annotated, Any, Final, TypeVar
 from msgspec import Meta, Struct
 
 from conclave.core.cidrs import check_cidrs
-from conclave.core.contract import TokenParameters
+from conclave.core.contract import Feature, TokenParameters
 from conclave.core.durations import Seconds
 from conclave.core.errors import InvalidRequest
+from conclave.core.field_marks import needs
 from conclave.core.policies import ROOT
 
 T = TypeVar("T")
@@ -46,7 +47,9 @@ class TokenFields(Struct):
     token_no_default_policy: Annotated[bool | None, Meta(description="Leave out the policy `default`.")] = None
     token_type: Annotated[str | None, Meta(description="`service`, `batch`, or `default`: the mount's setting.")] = None
     token_strictly_bind_ip: Annotated[
-        bool | None, Meta(description="Whether they can only be used from the address of the login.")
+        bool | None,
+        Meta(description="Whether they can only be used from the address of the login."),
+        needs(Feature.ADDRESS_BOUND_TOKENS),
     ] = None
     policies: Annotated[list[str] | None, Meta(description="The older name of token_policies.")] = None
     ttl: Annotated[Seconds | None, Meta(description="The older name of token_ttl.")] = None
@@ -55,14 +58,12 @@ class TokenFields(Struct):
     bound_cidrs: Annotated[list[str] | None, Meta(description="The older name of token_bound_cidrs.")] = None
 
 
-def merged(before: TokenParameters, sent: TokenFields, *, is_upgraded: bool = True) -> TokenParameters:
-    """Return the parameters after a write; `is_upgraded` is that of the context.
+def merged(before: TokenParameters, sent: TokenFields) -> TokenParameters:
+    """Return the parameters after a write.
 
     Raises:
         InvalidRequest: a field is invalid, or contradicts another.
     """
-    if sent.token_strictly_bind_ip and not is_upgraded:  # a leader of release 0.1.0 would ignore this restriction
-        raise InvalidRequest("'token_strictly_bind_ip' can be set once every member of the cluster is upgraded")
     policies = _first(sent.token_policies, sent.policies)
     cidrs = _first(sent.token_bound_cidrs, sent.bound_cidrs)
     parameters = TokenParameters(

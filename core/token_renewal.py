@@ -29,6 +29,7 @@ from conclave.core.contract import (
     TokenView,
 )
 from conclave.core.errors import InvalidRequest
+from conclave.core.feature_gates import FeatureGates
 from conclave.core.identity import Identities
 from conclave.core.lifetimes import least, lifetime
 from conclave.core.locations import Location
@@ -159,7 +160,7 @@ def _giver_of(ctx: VaultContext, record: TokenRecord) -> "_Giver | None":
     return None if mount.path == TOKEN_PATH else _Giver(ctx, mount)
 
 
-class _Giver(MountTools):
+class _Giver(MountTools, FeatureGates):
     """The auth method of a token, and the context for its confirmation.
 
     That is the request's context, but with the mount and storage of the method.
@@ -235,9 +236,9 @@ class _Giver(MountTools):
         return self._outer.now_ns
 
     @property
-    def is_upgraded(self) -> bool:
-        """Whether every member supports all data that this node writes."""
-        return self._outer.is_upgraded
+    def cluster_version(self) -> int:
+        """The lowest protocol version among the members."""
+        return self._outer.cluster_version
 
     def random(self, length: int) -> bytes:
         """Return random bytes."""

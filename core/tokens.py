@@ -276,7 +276,7 @@ class Tokens:
         text: str = "",
         max_ttl_seconds: int = 0,
         evidence: str = "",
-        is_upgraded: bool = False,
+        is_direct: bool = False,
     ) -> tuple[str, TokenRecord]:
         """Create a token.
 
@@ -300,7 +300,7 @@ class Tokens:
             text: the token, if chosen by the client; empty for a random one.
             max_ttl_seconds: its maximum age with renewals; 0: the system's.
             evidence: confidential data of the auth method, for renewals.
-            is_upgraded: whether every member can find a direct token.
+            is_direct: whether every member can find a direct token.
 
         Returns:
             the token, which cannot be recovered later, and its record.
@@ -310,7 +310,7 @@ class Tokens:
         """
         is_batch = token_type == BATCH
         namespace_id = namespace_id_of(storage)
-        text, name, accessor = ("", "", "") if is_batch else self._new_ids(text, namespace_id, is_direct=is_upgraded)
+        text, name, accessor = ("", "", "") if is_batch else self._new_ids(text, namespace_id, is_direct=is_direct)
         record = TokenRecord(
             name=name,
             accessor=accessor,

@@ -470,7 +470,7 @@ def _changed(ctx: Context, role: Role, sent: WriteRole) -> Role:
         raise InvalidRequest("secret_id_ttl cannot be negative")
     return msgspec.structs.replace(
         role,
-        parameters=token_fields.merged(role.parameters, sent, is_upgraded=ctx.is_upgraded),
+        parameters=token_fields.merged(role.parameters, sent),
         binds_secret_id=role.binds_secret_id if sent.bind_secret_id is None else sent.bind_secret_id,
         secret_id_bound_cidrs=role.secret_id_bound_cidrs if cidrs is None else check_cidrs(cidrs, keeps_length=True),
         secret_id_num_uses=role.secret_id_num_uses if uses is None else uses,

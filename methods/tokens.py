@@ -11,7 +11,7 @@ from typing import Annotated, Any, Final, cast
 from msgspec import Meta, Struct
 
 from conclave.core import privileged, token_renewal
-from conclave.core.contract import Context, Engine, Later, Response, Step, TokenParameters, operation
+from conclave.core.contract import Context, Engine, Feature, Later, Response, Step, TokenParameters, operation
 from conclave.core.durations import NANOSECONDS, Seconds, parse_seconds
 from conclave.core.errors import InvalidRequest, NotFound, PermissionDenied, unsupported_path
 from conclave.core.identity import Identities
@@ -382,7 +382,7 @@ def _create(ctx: VaultContext, body: Create, *, is_orphan: bool, path: str, role
         role=role.name if role is not None else "",
         bound_cidrs=_bound_cidrs(role, parent if parent_name else None) if lived.expires_ns else [],
         text=body.id if token_type == SERVICE else "",
-        is_upgraded=ctx.is_upgraded,
+        is_direct=ctx.supports(Feature.DIRECT_TOKENS),
     )
     register_token(ctx.services, record)
     store = PolicyStore(ctx.services.area(AREA_POLICIES), ctx.now_ns)

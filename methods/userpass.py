@@ -172,7 +172,7 @@ class Userpass(Engine):
         """Change a user's policies."""
         user = _known(ctx, username)
         sent = TokenFields(token_policies=body.token_policies, policies=body.policies)
-        ctx.storage.put(_place(username), _changed(ctx, user, sent))
+        ctx.storage.put(_place(username), _changed(user, sent))
         return Response()
 
 
@@ -186,8 +186,8 @@ def _parameters(user: User) -> TokenParameters:
     return msgspec.structs.replace(user.parameters, older_names=sorted(older_names))
 
 
-def _changed(ctx: Context, user: User, sent: TokenFields) -> User:
-    parameters = token_fields.merged(_parameters(user), sent, is_upgraded=ctx.is_upgraded)
+def _changed(user: User, sent: TokenFields) -> User:
+    parameters = token_fields.merged(_parameters(user), sent)
     return msgspec.structs.replace(user, parameters=parameters, shows_policies="policies" in parameters.older_names)
 
 

@@ -20,6 +20,7 @@ from typing import Final
 
 from msgspec import structs
 
+from conclave.core.contract import Feature
 from conclave.core.errors import InvalidRequest, Unavailable
 from conclave.core.last_answers import carry_answer
 from conclave.core.services import AREA_CLUSTER, Services
@@ -165,7 +166,7 @@ class Resealing:
             self.migration_key = None
             log.warning("the shares were replaced during the seal migration; restart this node and enter the new ones")
             return
-        if not before.is_automatic and not self._vault.execution.is_upgraded:
+        if not before.is_automatic and self._vault.execution.cluster_version < Feature.SEAL_MIGRATION.version:
             raise Unavailable(NOT_UPGRADED)
         if self._seals.current is None:
             config, unseal_key = SealConfig(before.secret_shares, before.secret_threshold), key

@@ -15,7 +15,7 @@ from typing import Any, TypeVar
 import msgspec
 
 from conclave.cluster.errors import NoQuorum, NotAlone, NotLeader, Overloaded, Unreachable
-from conclave.cluster.frames import PROTOCOL
+from conclave.cluster.features import PROTOCOL
 from conclave.cluster.replica import (
     AutopilotRules,
     Finding,
@@ -28,6 +28,7 @@ from conclave.cluster.replica import (
 )
 from conclave.core.acl import Acl
 from conclave.core.contract import Engine, MountInfo, Operation, Request, Response, TokenView
+from conclave.core.feature_gates import FeatureGates
 from conclave.core.mounts import MountTable, new_mount
 from conclave.core.outcomes import Outcome
 from conclave.core.pipeline import Pipeline
@@ -223,8 +224,8 @@ class FakeReplica:
 
     # -- Membership --
 
-    def is_upgraded(self) -> bool:
-        return all((peer.protocol or 0) >= PROTOCOL for peer in self.peers() if not peer.is_leader)
+    def cluster_version(self) -> int:
+        return min((peer.protocol or 0 for peer in self.peers() if not peer.is_leader), default=PROTOCOL)
 
     def peers(self) -> Sequence[Peer]:
         return [
@@ -461,7 +462,7 @@ async def until(condition: Callable[[], bool], turns_max: int = 10_000) -> None:
     raise AssertionError("what was waited for has not come about")
 
 
-class FakeContext:
+class FakeContext(FeatureGates):
     """The context of an engine's test: storage in memory, a clock and random bytes that the test sets."""
 
     def __init__(
@@ -482,9 +483,13 @@ class FakeContext:
         self.token_record: TokenRecord | None = None
         self.acl: Acl | None = None
         self.now_ns = now_ns
-        self.is_upgraded = True
+        self.protocol = PROTOCOL
         self.warnings: list[str] = []
         self._counter = itertools.count()
+
+    @property
+    def cluster_version(self) -> int:
+        return self.protocol
 
     def random(self, length: int) -> bytes:
         """Return bytes that differ from call to call and are the same in every run."""

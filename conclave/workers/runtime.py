@@ -7,6 +7,7 @@ from typing import NoReturn, TypeVar, cast
 
 from msgspec import Struct
 
+from conclave.cluster.features import PROTOCOL
 from conclave.core.admission import NeedsLeader
 from conclave.core.caches import bounded_put
 from conclave.core.contract import MountInfo, Open
@@ -40,11 +41,11 @@ class WorkerRuntime:
         return self
 
     @property
-    def is_upgraded(self) -> bool:
-        """True for a write, because the main process commits prepared writes only in an upgraded cluster."""
+    def cluster_version(self) -> int:
+        """This program's protocol for a write, because the main process commits prepared writes only at that version."""
         if self.borrowed is None:
             raise NeedsLeader
-        return True
+        return PROTOCOL
 
     async def in_thread(self, work: Callable[[], T]) -> T:
         """Run a computation in a thread."""

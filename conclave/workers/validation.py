@@ -7,6 +7,7 @@ from functools import partial
 from typing import Final
 
 from conclave.cluster.errors import ClusterError
+from conclave.cluster.features import PROTOCOL
 from conclave.core.errors import RequestError, Unavailable
 from conclave.core.forwarding import UNKNOWN_OUTCOME
 from conclave.core.store import Settlement
@@ -61,7 +62,7 @@ class Validation:
             and 0 <= vault.store.now_ns() - prepared.time_ns <= AGE_NS_MAX
             and encryption_count + prepared.encryptions < RECORDS_PER_KEY_MAX
             and not (prepared.login is not None and vault.pipeline.lockouts.has_failures(*prepared.login))
-            and vault.execution.is_upgraded
+            and vault.execution.cluster_version == PROTOCOL
             and self.premises.holds(prepared.premises)
         )
 

@@ -5,7 +5,7 @@ from typing import Annotated, Any
 
 from msgspec import Meta, Struct
 
-from conclave.core.contract import Engine, Response, operation
+from conclave.core.contract import Engine, Feature, Response, operation
 from conclave.core.crypto import new_uuid
 from conclave.core.errors import InvalidRequest, NotFound
 from conclave.core.mfa import Enforcement
@@ -47,7 +47,7 @@ class MfaEnforcementOperations(Engine):
         """Create or change an enforcement."""
         check_name(name)
         records = identities(ctx).mfa
-        if not (records.enforcements() or ctx.is_upgraded):
+        if not (records.enforcements() or ctx.supports(Feature.LOGIN_MFA)):
             raise InvalidRequest("nodes of an earlier version do not ask for a second factor; upgrade them first")
         before = records.enforcements().get(name) or Enforcement(new_uuid(ctx.random))
         after = updated(before, body)

@@ -10,7 +10,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 from msgspec import Struct
 
-from conclave.core.contract import Context
+from conclave.core.contract import Context, Feature
 from conclave.core.durations import NANOSECONDS
 from conclave.core.errors import InvalidRequest
 from conclave.engines.pki.algorithms import PrivateKey, PublicKey, Scheme, scheme_for, type_of
@@ -34,7 +34,7 @@ class Issued(Struct, frozen=True):
     def store(self, ctx: Context, authority: str) -> None:
         """Store it as a certificate of this authority."""
         record = StoredCertificate(self.not_after, authority, self.der)
-        CERTIFICATES.put(ctx.storage, self.serial, record, is_upgraded=ctx.is_upgraded)
+        CERTIFICATES.put(ctx.storage, self.serial, record, is_dated=ctx.supports(Feature.DATED_CERTIFICATES))
 
 
 class Draft(Struct):
@@ -85,7 +85,7 @@ def new_draft(
 
 def serial_for(ctx: Context, not_after: int) -> int:
     """Return a new serial number. It is undated during an upgrade: the old layout needs random first digits."""
-    if ctx.is_upgraded:
+    if ctx.supports(Feature.DATED_CERTIFICATES):
         return new_serial(ctx.random, not_after, ctx.now_ns // NANOSECONDS)
     return undated_serial(ctx.random)
 

@@ -16,7 +16,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 from msgspec import Struct
 
-from conclave.core.contract import Context, Storage
+from conclave.core.contract import Context, Feature, Storage
 from conclave.core.listing import PIECE_NAMES
 from conclave.core.records import Records
 from conclave.engines.pki.formats import expiry_of, serial_number, serial_text
@@ -106,9 +106,9 @@ class Shelf(Generic[R]):
         """Return the record of a serial number."""
         return storage.get(self._path(serial), self._type) or self._others.get(storage, serial)
 
-    def put(self, storage: Storage, serial: int, record: R, *, is_upgraded: bool) -> None:
+    def put(self, storage: Storage, serial: int, record: R, *, is_dated: bool) -> None:
         """Store a new record. Older members find no dated records, so they would report a revoked certificate as good."""
-        if is_upgraded and expiry_in(serial) == record.expires_at:
+        if is_dated and expiry_in(serial) == record.expires_at:
             storage.put(self._path(serial), record)
         else:
             self._others.put(storage, serial, record)
@@ -146,7 +146,7 @@ def find_certificate(storage: Storage, serial: str) -> StoredCertificate | None:
 def store_certificate(ctx: Context, certificate: x509.Certificate, authority: str) -> None:
     """Store a certificate that an authority of this mount has signed."""
     record = StoredCertificate(expiry_of(certificate), authority, certificate.public_bytes(Encoding.DER))
-    CERTIFICATES.put(ctx.storage, certificate.serial_number, record, is_upgraded=ctx.is_upgraded)
+    CERTIFICATES.put(ctx.storage, certificate.serial_number, record, is_dated=ctx.supports(Feature.DATED_CERTIFICATES))
 
 
 def _dated_directory(serial: str) -> str:

@@ -5,7 +5,7 @@ from typing import Annotated, Any
 from cryptography import x509
 from msgspec import Meta, Struct
 
-from conclave.core.contract import Context, Engine, HeldLease, MountContext, Response, operation
+from conclave.core.contract import Context, Engine, Feature, HeldLease, MountContext, Response, operation
 from conclave.core.durations import NANOSECONDS
 from conclave.core.errors import InvalidRequest
 from conclave.core.timestamps import rfc3339
@@ -129,7 +129,7 @@ def record_revocation(ctx: Context, serial: int, not_after: int, authority: str)
     expires_at = max(not_after, now)  # never before the ledger's cutoff
     position = Book(ctx.storage, authority).append(expires_at, der.crl_entry(serial, now))
     revocation = Revocation(expires_at, authority, ctx.now_ns, position)
-    REVOCATIONS.put(ctx.storage, serial, revocation, is_upgraded=ctx.is_upgraded)
+    REVOCATIONS.put(ctx.storage, serial, revocation, is_dated=ctx.supports(Feature.DATED_CERTIFICATES))
     return revocation
 
 

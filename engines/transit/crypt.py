@@ -11,7 +11,7 @@ from typing import Annotated, Any, Final, TypeAlias
 from cryptography.hazmat.primitives.asymmetric import rsa
 from msgspec import Meta, Raw, Struct
 
-from conclave.core.contract import Context, Engine, Later, Response, operation
+from conclave.core.contract import Context, Engine, Feature, Later, Response, operation
 from conclave.core.errors import InvalidRequest
 from conclave.engines.transit import batches, keyset, primitives
 from conclave.engines.transit.batches import MISSING
@@ -187,7 +187,7 @@ def _new_key(ctx: Context, name: str, body: Encrypt, items: list[Item] | None) -
         {1: keyset.new_version(ctx, kind)},
         is_derived=is_derived,
         is_convergent=body.convergent_encryption,
-        derives_like_vault=is_derived and ctx.is_upgraded,
+        derives_like_vault=is_derived and ctx.supports(Feature.TRANSIT_EXTENSIONS),
     )
 
 

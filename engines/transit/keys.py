@@ -5,7 +5,7 @@ from typing import Annotated, Final
 import msgspec
 from msgspec import Meta, Struct
 
-from conclave.core.contract import Context, Engine, Later, MountContext, Response, Step, operation
+from conclave.core.contract import Context, Engine, Feature, Later, MountContext, Response, Step, operation
 from conclave.core.durations import Seconds
 from conclave.core.errors import InvalidRequest, NotFound
 from conclave.core.idle_fields import idle
@@ -135,7 +135,7 @@ class KeyOperations(Engine):
                     allows_plaintext_backup=body.allow_plaintext_backup,
                     key_size=body.key_size if kind.name == "hmac" else 0,
                     auto_rotate_period_seconds=body.auto_rotate_period,
-                    derives_like_vault=body.derived and step.is_upgraded,
+                    derives_like_vault=body.derived and step.supports(Feature.TRANSIT_EXTENSIONS),
                 )
                 keep(step, key)
             return described(step, key, batches.decoded(body.context))

@@ -13,7 +13,7 @@ import msgspec
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from msgspec import Struct
 
-from conclave.core.contract import Context
+from conclave.core.contract import Context, Feature
 from conclave.core.durations import NANOSECONDS
 from conclave.core.errors import InvalidRequest
 from conclave.core.private_keys import ed25519_signer
@@ -312,7 +312,7 @@ def refuse_outdated(ctx: Context, feature: str) -> None:
     Raises:
         InvalidRequest: there is such a node.
     """
-    if not ctx.is_upgraded:
+    if not ctx.supports(Feature.TRANSIT_EXTENSIONS):
         raise InvalidRequest(f"nodes of an earlier version could not use {feature}; upgrade them first")
 
 

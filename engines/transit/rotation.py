@@ -9,7 +9,7 @@ from typing import Final
 
 import msgspec
 
-from conclave.core.contract import Context, Engine, MountContext, Response, Step, operation
+from conclave.core.contract import Context, Engine, Feature, MountContext, Response, Step, operation
 from conclave.core.durations import NANOSECONDS
 from conclave.core.errors import InvalidRequest
 from conclave.engines.transit import keyset
@@ -68,7 +68,7 @@ def check_period(ctx: Context, seconds: int) -> None:
     """
     if 0 < seconds < PERIOD_SECONDS_MIN:
         raise InvalidRequest("auto rotate period must be 0 to disable or at least an hour")
-    if seconds and not ctx.is_upgraded:
+    if seconds and not ctx.supports(Feature.TRANSIT_EXTENSIONS):
         raise InvalidRequest("nodes of an earlier version do not rotate keys automatically; upgrade them first")
 
 

@@ -100,7 +100,7 @@ class WriteRole(TokenFields):
     verbose_oidc_logging: Annotated[bool, idle("tokens and claims are never logged")] = False
 
 
-def changed(role: Role | None, sent: WriteRole, *, is_upgraded: bool) -> Role:
+def changed(role: Role | None, sent: WriteRole) -> Role:
     """Return a role with the written fields; `role` is None for a new one.
 
     Raises:
@@ -130,7 +130,7 @@ def changed(role: Role | None, sent: WriteRole, *, is_upgraded: bool) -> Role:
         allowed_redirect_uris=_either(sent.allowed_redirect_uris, before.allowed_redirect_uris),
         scopes=_either(sent.oidc_scopes, before.scopes),
         max_age_seconds=_either(sent.max_age, before.max_age_seconds),
-        parameters=token_fields.merged(before.parameters, sent, is_upgraded=is_upgraded),
+        parameters=token_fields.merged(before.parameters, sent),
     )
     _check(after)
     return after

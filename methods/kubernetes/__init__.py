@@ -151,7 +151,7 @@ class Kubernetes(RoleMethod):
     @operation("role/{name}", update=WriteRole)
     def write_role(self, ctx: Context, name: str, body: WriteRole) -> Response:
         """Create or change a role."""
-        role = changed(ctx.storage.get(role_path(name), Role), body, is_upgraded=ctx.is_upgraded)
+        role = changed(ctx.storage.get(role_path(name), Role), body)
         ctx.storage.put(role_path(name), role)
         return Response()
 

@@ -65,7 +65,7 @@ class WriteRole(TokenFields):
     num_uses: Annotated[int | None, Meta(description="The older name of token_num_uses.")] = None
 
 
-def changed(role: Role | None, sent: WriteRole, *, is_upgraded: bool) -> Role:
+def changed(role: Role | None, sent: WriteRole) -> Role:
     """Return a role with the written fields; `role` is None for a new one.
 
     Raises:
@@ -81,7 +81,7 @@ def changed(role: Role | None, sent: WriteRole, *, is_upgraded: bool) -> Role:
         "audience": sent.audience,
         "alias_name_source": sent.alias_name_source,
     }
-    parameters = token_fields.merged(before.parameters, sent, is_upgraded=is_upgraded)
+    parameters = token_fields.merged(before.parameters, sent)
     given = {name: value for name, value in fields.items() if value is not None}
     after = msgspec.structs.replace(before, parameters=parameters, **given)
     _check(after)

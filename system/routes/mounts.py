@@ -15,7 +15,7 @@ from msgspec import Meta, Struct
 
 from conclave.core import namespace_routing
 from conclave.core.bodies import convert_fields
-from conclave.core.contract import Engine, Later, Response, operation
+from conclave.core.contract import Engine, Feature, Later, Response, operation
 from conclave.core.crypto import new_uuid
 from conclave.core.durations import parse_seconds
 from conclave.core.errors import InvalidRequest, NotFound, PermissionDenied, Unavailable, unsupported_path
@@ -343,7 +343,7 @@ def _enable(ctx: VaultContext, path: str, body: Enable, known: Mapping[str, Engi
     )
     mount = _with_settings(ctx, mount, settings)
     _check_new_lifetimes(mount, ctx.services.limits)
-    if mount.engine_key not in _RELEASED_ENGINES and not ctx.is_upgraded:
+    if mount.engine_key not in _RELEASED_ENGINES and not ctx.supports(Feature.MORE_ENGINES):
         raise Unavailable(f"an engine of type {kind} can be enabled once every node of the cluster is upgraded")
     child = ctx.services.namespaces.child(ctx.services.namespace, path.partition("/")[0])
     if child is not None:

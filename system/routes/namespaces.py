@@ -11,7 +11,7 @@ from typing import Annotated, Any, Final
 from msgspec import Meta, Struct, structs
 
 from conclave.core import namespace_lifecycle
-from conclave.core.contract import Engine, Later, Response, operation
+from conclave.core.contract import Engine, Feature, Later, Response, operation
 from conclave.core.crypto import hash_text, new_base62
 from conclave.core.errors import InvalidRequest, NotFound, Sealed, Unavailable
 from conclave.core.namespace_routing import NOT_FOUND
@@ -96,7 +96,7 @@ class NamespaceOperations(Engine):
             raise InvalidRequest("a seal can only be set when a namespace is created")
         if namespace is not None:
             return _with_metadata(ctx, namespace, metadata)
-        if not (ctx.is_upgraded or ctx.services.namespaces.has_children(ctx.services.root.namespace)):
+        if not (ctx.supports(Feature.NAMESPACES) or ctx.services.namespaces.has_children(ctx.services.root.namespace)):
             raise Unavailable("namespaces can be created once every node of the cluster is upgraded")
         if not body.seal:
             return Response(namespace_lifecycle.create(ctx.services, path.strip("/"), metadata).describe())

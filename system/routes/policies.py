@@ -11,7 +11,7 @@ from typing import Annotated, Any, Final
 from msgspec import Meta, Struct
 
 from conclave.core.acl import Acl
-from conclave.core.contract import Engine, Later, Response, operation
+from conclave.core.contract import Engine, Feature, Later, Response, operation
 from conclave.core.durations import NANOSECONDS, Seconds
 from conclave.core.errors import InvalidRequest, NotFound
 from conclave.core.policies import ROOT, PolicyStore, StoredPolicy, is_read_by_earlier_versions, parse_time_ns
@@ -161,7 +161,9 @@ class PolicyOperations(Engine):
         written = _store(ctx).write(
             name, text, ctx.now_ns, cas=body.cas, cas_required=body.cas_required, ends_ns=ends_ns
         )
-        if (ends_ns or not is_read_by_earlier_versions(written.parsed, written.text)) and not ctx.is_upgraded:
+        if (ends_ns or not is_read_by_earlier_versions(written.parsed, written.text)) and not ctx.supports(
+            Feature.POLICY_EXTENSIONS
+        ):
             raise InvalidRequest(NOT_UPGRADED.format("one without an expiration" if ends_ns else PLAINER))
 
     # the older paths

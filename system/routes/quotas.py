@@ -9,7 +9,7 @@ from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct, structs
 
-from conclave.core.contract import Engine, Response, operation
+from conclave.core.contract import Engine, Feature, Response, operation
 from conclave.core.durations import parse_seconds
 from conclave.core.errors import InvalidRequest, NotFound, Unavailable
 from conclave.core.lease_quotas import LeaseQuota
@@ -192,7 +192,7 @@ class QuotaOperations(Engine):
 
 
 def _check_upgraded(ctx: VaultContext, feature: str) -> None:
-    if not ctx.is_upgraded:
+    if not ctx.supports(Feature.ROLE_AND_LEASE_QUOTAS):
         raise Unavailable(f"{feature} can be set once every node of the cluster is upgraded")
 
 

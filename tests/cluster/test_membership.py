@@ -3,7 +3,7 @@
 import pytest
 from msgspec import structs
 
-from conclave.cluster.frames import PROTOCOL
+from conclave.cluster.features import PROTOCOL
 from conclave.cluster.membership import (
     REMOVED_IDS_MAX,
     Identity,

@@ -7,7 +7,8 @@ import pytest
 
 from conclave.cluster import upkeep
 from conclave.cluster.errors import NoQuorum, NotLeader, Overloaded, Unreachable
-from conclave.cluster.frames import PROTOCOL, Announce
+from conclave.cluster.features import PROTOCOL
+from conclave.cluster.frames import Announce
 from conclave.cluster.replica import Peer, Standing
 from tests.cluster.cluster_of_nodes import Cluster, commit, commit_somewhere, until
 
@@ -395,18 +396,18 @@ def test_any_member_answers_another_whether_it_leads_or_not() -> None:
     asyncio.run(play())
 
 
-def test_a_cluster_with_a_member_of_an_earlier_protocol_is_not_upgraded() -> None:
+def test_a_cluster_with_a_member_of_an_earlier_protocol_has_that_version() -> None:
     async def play() -> None:
         cluster = await Cluster().found("a", "b")
         leader, other = cluster.leader, cluster.followers[0]
         part = leader.node._part
         assert part is not None
-        await until(leader.node.is_upgraded)
+        await until(lambda: leader.node.cluster_version() == PROTOCOL)
 
         said = Announce(other.name, other.address, "", "", "", False, 0, 0, 0, protocol=PROTOCOL - 1)
         part.roster.announced(other.raft_id, said)
 
-        assert not leader.node.is_upgraded()
+        assert leader.node.cluster_version() == PROTOCOL - 1
         await cluster.stop()
 
     asyncio.run(play())

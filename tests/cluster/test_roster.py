@@ -3,7 +3,8 @@
 import pytest
 from msgspec import structs
 
-from conclave.cluster.frames import PROTOCOL, Announce
+from conclave.cluster.features import PROTOCOL
+from conclave.cluster.frames import Announce
 from conclave.cluster.membership import Member, MembershipRecord
 from conclave.cluster.raft import ConfState
 from conclave.cluster.replica import AutopilotRules
@@ -158,24 +159,25 @@ def test_what_is_recorded_already_is_no_change() -> None:
 
 
 @pytest.mark.parametrize(
-    ("protocol", "heard_at", "expected"), [(PROTOCOL, 10.0, True), (PROTOCOL - 1, 10.0, False), (PROTOCOL, 5.0, False)]
+    ("protocol", "heard_at", "unrecorded"),
+    [(PROTOCOL, 10.0, PROTOCOL), (PROTOCOL + 1, 10.0, PROTOCOL), (3, 10.0, 3), (0, 10.0, 0), (PROTOCOL, 5.0, 0)],
 )
-def test_an_upgrade_is_recorded_only_while_every_member_runs_it(protocol: int, heard_at: float, expected: bool) -> None:
+def test_a_version_is_recorded_only_while_every_member_runs_it(protocol: int, heard_at: float, unrecorded: int) -> None:
     found = roster()
     for raft_id, (its_protocol, at) in {2: (PROTOCOL, 10.0), 3: (PROTOCOL, 10.0), 4: (protocol, heard_at)}.items():
         found.heard(raft_id, at)
         found.announced(raft_id, structs.replace(announce("n"), protocol=its_protocol))
 
-    assert found.is_upgrade_unrecorded(10.1) is expected
-    assert found.is_upgraded(10.1) is expected
+    assert found.unrecorded_version(10.1) == unrecorded
+    assert (found.cluster_version(10.1) >= 3) is bool(unrecorded)
 
 
-@pytest.mark.parametrize(("version", "is_upgraded"), [(1, False), (PROTOCOL, True)])
-def test_the_record_tells_whether_silent_members_are_upgraded(version: int, is_upgraded: bool) -> None:
+@pytest.mark.parametrize("version", [1, 3, PROTOCOL])
+def test_the_record_tells_the_version_of_silent_members(version: int) -> None:
     found = roster()
     found.set_record(structs.replace(RECORD, version=version))
 
-    assert found.is_upgraded(10.0) is is_upgraded
+    assert found.cluster_version(10.0) == version
 
 
 def silence(found: Roster, raft_id: int, now: float) -> float:

@@ -366,7 +366,7 @@ def test_what_a_node_of_an_earlier_version_could_not_read_waits_until_it_is_upgr
     fields: dict[str, str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with client() as vault:
-        monkeypatch.setattr(Execution, "is_upgraded", False)
+        monkeypatch.setattr(Execution, "cluster_version", 0)
         assert refusal(vault.write("sys/policies/acl/app", fields)).startswith(
             "InvalidRequest: some nodes may run a version"
         )

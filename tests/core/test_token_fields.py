@@ -61,8 +61,3 @@ def test_the_last_name_that_a_field_was_written_by_decides_whether_the_older_one
 
 def test_a_policy_that_is_named_twice_counts_once() -> None:
     assert merged(NEW, TokenFields(token_policies=["B", " a", "b", ""])).policies == ["b", "a"]
-
-
-def test_a_bond_that_an_older_leader_would_not_keep_waits_for_the_end_of_an_upgrade() -> None:
-    with pytest.raises(InvalidRequest, match="once every member of the cluster is upgraded"):
-        merged(NEW, TokenFields(token_strictly_bind_ip=True), is_upgraded=False)

@@ -45,11 +45,11 @@ def make(tokens: Tokens, context: FakeContext, **more: object) -> tuple[str, Tok
     return tokens.create(context.storage, **wanted)  # type: ignore[arg-type]  # each test says what it needs
 
 
-@pytest.mark.parametrize("is_upgraded", [False, True])
+@pytest.mark.parametrize("is_direct", [False, True])
 def test_a_token_is_found_by_its_text_and_by_its_accessor(
-    tokens: Tokens, context: FakeContext, is_upgraded: bool
+    tokens: Tokens, context: FakeContext, is_direct: bool
 ) -> None:
-    text, record = make(tokens, context, is_upgraded=is_upgraded)
+    text, record = make(tokens, context, is_direct=is_direct)
 
     assert text.startswith(SERVICE_PREFIX)
     assert tokens.lookup(context.storage, text, START_NS) == record
@@ -191,20 +191,20 @@ def test_an_indexed_token_that_starts_like_a_direct_one_is_found(tokens: Tokens,
     assert tokens.find(context.storage, text) == record
 
 
-@pytest.mark.parametrize(("is_upgraded", "indexes"), [(False, {"accessor/"}), (True, set())])
+@pytest.mark.parametrize(("is_direct", "indexes"), [(False, {"accessor/"}), (True, set())])
 def test_only_an_upgraded_cluster_needs_no_index_of_accessors(
-    tokens: Tokens, context: FakeContext, is_upgraded: bool, indexes: set[str]
+    tokens: Tokens, context: FakeContext, is_direct: bool, indexes: set[str]
 ) -> None:
-    _, record = make(tokens, context, is_upgraded=is_upgraded)
+    _, record = make(tokens, context, is_direct=is_direct)
 
     assert set(context.storage.list()) == {record.name, *indexes}
 
 
-@pytest.mark.parametrize("is_upgraded", [False, True])
+@pytest.mark.parametrize("is_direct", [False, True])
 def test_token_accessor_and_lease_id_do_not_replace_each_other(
-    tokens: Tokens, context: FakeContext, is_upgraded: bool
+    tokens: Tokens, context: FakeContext, is_direct: bool
 ) -> None:
-    text, record = make(tokens, context, ttl_seconds=60, is_upgraded=is_upgraded)
+    text, record = make(tokens, context, ttl_seconds=60, is_direct=is_direct)
 
     assert re.fullmatch("[0-9A-Za-z]{24}", record.accessor)
     assert re.fullmatch("auth/token/create/h[0-9a-f]{64}", record.lease_id)
@@ -215,8 +215,8 @@ def test_token_accessor_and_lease_id_do_not_replace_each_other(
 
 
 def test_the_accessor_of_a_released_direct_token_is_gone_at_once(tokens: Tokens, context: FakeContext) -> None:
-    _, parent = make(tokens, context, is_upgraded=True)
-    _, child = make(tokens, context, parent=parent.name, is_upgraded=True)
+    _, parent = make(tokens, context, is_direct=True)
+    _, child = make(tokens, context, parent=parent.name, is_direct=True)
 
     tokens.release(context.storage, parent)
 

@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from conclave.cluster.frames import PROTOCOL
+from conclave.cluster.features import PROTOCOL
 from conclave.cluster.replica import Standing
 from conclave.core.contract import Context, Engine, Later, Operation, Response, operation
 from conclave.core.errors import (
@@ -328,14 +328,14 @@ async def test_an_older_leader_is_not_asked_for_what_it_does_not_know() -> None:
 
 
 @pytest.mark.parametrize(
-    ("protocol", "is_upgraded"), [(PROTOCOL, True), (PROTOCOL - 1, False), (0, False), (None, False)]
+    ("protocol", "version"), [(PROTOCOL, PROTOCOL), (PROTOCOL - 1, PROTOCOL - 1), (0, 0), (None, 0)]
 )
 @on_loop
-async def test_a_cluster_is_upgraded_once_every_member_says_so(protocol: int | None, is_upgraded: bool) -> None:
+async def test_the_oldest_member_decides_the_cluster_version(protocol: int | None, version: int) -> None:
     async with started_vault() as leader, started_standby(leader) as standby:
         standby.replica.protocol = protocol
 
-        assert leader.vault.execution.is_upgraded is is_upgraded
+        assert leader.vault.execution.cluster_version == version
 
 
 @pytest.mark.parametrize(

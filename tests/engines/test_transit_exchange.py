@@ -161,7 +161,7 @@ def test_a_convergent_nonce_is_vaults_unless_there_is_associated_data(vault: Cli
 def test_a_signing_key_keeps_the_derivation_that_it_was_created_with(
     vault: Client, monkeypatch: pytest.MonkeyPatch, is_upgraded: bool, length: int
 ) -> None:
-    monkeypatch.setattr(Execution, "is_upgraded", is_upgraded)
+    monkeypatch.setattr(Execution, "cluster_version", 3 if is_upgraded else 0)
     post(vault, "keys/k", type="ed25519", derived=True, exportable=True)
     monkeypatch.undo()
 
@@ -174,7 +174,7 @@ def test_a_signing_key_keeps_the_derivation_that_it_was_created_with(
 def test_a_convergent_key_from_before_an_upgrade_keeps_its_nonces(
     vault: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(Execution, "is_upgraded", False)
+    monkeypatch.setattr(Execution, "cluster_version", 0)
     post(vault, "keys/k", derived=True, convergent_encryption=True, exportable=True)
     monkeypatch.undo()
 
@@ -186,7 +186,7 @@ def test_a_convergent_key_from_before_an_upgrade_keeps_its_nonces(
 
 def test_nothing_is_stored_that_older_nodes_would_misread(vault: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     post(vault, "keys/k", type="ed25519", derived=True, exportable=True, allow_plaintext_backup=True)
-    monkeypatch.setattr(Execution, "is_upgraded", False)
+    monkeypatch.setattr(Execution, "cluster_version", 0)
 
     for path, fields in {
         "keys/new": {"type": "mldsa-44"},

@@ -224,7 +224,7 @@ def test_keys_are_imported_only_once_every_node_can_use_them(monkeypatch: pytest
     with client() as vault:
         fields = {"ciphertext": wrapped(mounted(vault), os.urandom(32))}
         with monkeypatch.context() as patch:
-            patch.setattr(Execution, "is_upgraded", False)
+            patch.setattr(Execution, "cluster_version", 0)
             refused = vault.write("transit/keys/k/import", fields)
 
         assert refusal(refused).startswith("InvalidRequest: nodes of an earlier version could not use an imported key")
@@ -237,7 +237,7 @@ def test_a_backup_of_an_imported_key_restores_it(monkeypatch: pytest.MonkeyPatch
         backup = vault.data("transit/backup/k")["backup"]
         sealed = data_of(vault.write("transit/encrypt/k", {"plaintext": HELLO}))
         with monkeypatch.context() as patch:
-            patch.setattr(Execution, "is_upgraded", False)
+            patch.setattr(Execution, "cluster_version", 0)
             refused = vault.write("transit/restore/copy", {"backup": backup})
 
         assert "nodes of an earlier version" in refusal(refused)

@@ -106,7 +106,7 @@ def test_a_key_without_room_for_a_version_is_tried_again(vault: Client, monkeypa
 
 
 def test_no_period_is_taken_that_a_node_could_not_act_on(vault: Client, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("conclave.core.execution.Execution.is_upgraded", False)
+    monkeypatch.setattr("conclave.core.execution.Execution.cluster_version", 0)
 
     refused = vault.write("transit/keys/k", {"auto_rotate_period": "1h"})
 

@@ -542,7 +542,7 @@ def test_tokens_from_before_and_after_an_upgrade_are_listed_and_counted(
     with client() as vault:
         accessors = [vault.data("auth/token/lookup-self")["accessor"]]
         for is_upgraded in (False, True):
-            monkeypatch.setattr(Execution, "is_upgraded", is_upgraded)
+            monkeypatch.setattr(Execution, "cluster_version", 3 if is_upgraded else 0)
             accessors += [vault.new_token(ttl="1h").accessor for _ in range(count)]
 
         assert vault.keys("auth/token/accessors") == sorted(accessors)

@@ -10,7 +10,7 @@ import pytest
 from msgspec import structs
 
 from conclave.api.gate import REKEY_PREFIX, Gate, Rules
-from conclave.cluster.frames import PROTOCOL
+from conclave.cluster.features import PROTOCOL
 from conclave.config_seals import StaticSeal
 from conclave.core.contract import Operation
 from conclave.core.outcomes import Outcome

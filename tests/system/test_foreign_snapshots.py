@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from conclave.cluster.frames import PROTOCOL
+from conclave.cluster.features import PROTOCOL
 from conclave.cluster.replica import JoinTicket, Standing
 from conclave.core import unsealing
 from conclave.core.contract import Response

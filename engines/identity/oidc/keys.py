@@ -9,7 +9,7 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Struct, field, structs
 
-from conclave.core.contract import Context, Engine, MountContext, Response, Step, operation
+from conclave.core.contract import Context, Engine, Feature, MountContext, Response, Step, operation
 from conclave.core.crypto import new_uuid
 from conclave.core.durations import NANOSECONDS
 from conclave.core.errors import InvalidRequest, Unavailable
@@ -100,7 +100,7 @@ async def save_with_key(ctx: Context, build: Callable[[Context], Role | Client])
 
 async def _change(ctx: Context, changed: Callable[[Context], Key]) -> Step:
     """Generate the pairs that a changed key lacks, and return the step that stores it and schedules its rotation."""
-    if not (ctx.is_upgraded or ctx.storage.exists(f"oidc/{Key.kind}/")):
+    if not (ctx.supports(Feature.IDENTITY_TOKENS) or ctx.storage.exists(f"oidc/{Key.kind}/")):
         raise InvalidRequest("nodes of an earlier version do not rotate signing keys; upgrade them first")
     planned = changed(ctx)
     key_ids = [new_uuid(ctx.random) for _ in range(2 - len(planned.pairs))]

@@ -37,7 +37,7 @@ def new_storage():
 def filled(expiries):
     storage = new_storage()
     for serial, end in expiries.items():
-        SHELF.put(storage, serial, Expiring(end, "authority"), is_upgraded=True)
+        SHELF.put(storage, serial, Expiring(end, "authority"), is_dated=True)
     return storage
 
 
@@ -88,7 +88,7 @@ def test_a_record_of_format_4_is_found_even_if_its_serial_number_looks_dated():
 def test_older_members_find_the_records_that_are_stored_during_an_upgrade():
     storage, serial = new_storage(), new_serial(bytes, NOW, 0)
 
-    SHELF.put(storage, serial, Expiring(NOW, "authority"), is_upgraded=False)
+    SHELF.put(storage, serial, Expiring(NOW, "authority"), is_dated=False)
 
     assert (
         IndexedShelf("certs", Expiring).get(storage, serial) == SHELF.get(storage, serial) == Expiring(NOW, "authority")
@@ -96,7 +96,7 @@ def test_older_members_find_the_records_that_are_stored_during_an_upgrade():
 
 
 def test_the_certificates_of_an_upgrade_are_spread_over_directories(pki, monkeypatch):
-    monkeypatch.setattr(pki.vault.fake.replica, "is_upgraded", lambda: False)
+    monkeypatch.setattr(pki.vault.fake.replica, "cluster_version", lambda: 0)
 
     serials = [pki.issue()["serial_number"] for _ in range(10)]
 

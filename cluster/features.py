@@ -1,0 +1,45 @@
+"""The cluster version, and the features that wait for it. Pure.
+
+Each program has a protocol version. The cluster version is the lowest one among the members. A feature whose data or messages
+an older program would misread is in the table with the first protocol that has it, and waits until the cluster version
+reaches that. So a rolling upgrade delays the new features only. Source: etcd's cluster version and its capabilities.
+"""
+
+from enum import Enum, unique
+from typing import Final
+
+PROTOCOL: Final = 4
+"""This program's protocol version. Raise it with the first new feature after a release.
+
+0   commit 29b59de (0.1.0)
+3   commit c90a1c8; 1 and 2 were never released
+"""
+
+
+@unique
+class Feature(Enum):
+    """A feature, with the cluster version that it needs and its name in messages."""
+
+    DIRECT_TOKENS = 3, "tokens without an index record"
+    ADDRESS_BOUND_TOKENS = 3, "tokens that are bound to the login's address"
+    MORE_ENGINES = 3, "engines and auth methods other than kv, transit, approle and userpass"
+    NAMESPACES = 3, "namespaces"
+    LOGIN_MFA = 3, "login MFA"
+    IDENTITY_TOKENS = 3, "identity tokens"
+    POLICY_EXTENSIONS = 3, "policies that expire or limit reads"
+    ROLE_AND_LEASE_QUOTAS = 3, "quotas by role, and lease-count quotas"
+    TRANSIT_EXTENSIONS = 3, "further key types, Vault's key derivation and automatic rotation in transit"
+    DATED_CERTIFICATES = 3, "certificates that are stored by their expiry"
+    SEAL_MIGRATION = 3, "seal migration"
+
+    VAULT_FIELDS = 4, "this setting"
+    LARGE_GROUPS = 4, "groups of more than 1,000 members"
+    KV_UPGRADE = 4, "the upgrade of a kv mount with secrets"
+    PGP_KEYS = 4, "PGP encryption"
+    VAULT_BACKUPS = 4, "a transit backup of Vault or OpenBao"
+    VAULT_POLICIES = 4, "a policy with rules for events"
+
+    def __init__(self, version: int, subject: str) -> None:
+        assert version <= PROTOCOL, "a feature needs a protocol that exists"
+        self.version = version
+        self.subject = subject

@@ -44,7 +44,7 @@ def _load(block: Seal) -> KeyService:
     try:
         service: KeyService = pkgutil.resolve_name(f"{__name__}.{_SERVICES[block.type]}")(block)
     except ImportError as error:
-        advice = f"install Conclave with the extra '{block.type}': pip install 'conclave-vault[{block.type}]'"
+        advice = f"install Conclave with the extra '{block.type}', from its source: pip install '.[{block.type}]'"
         raise SealFailed(f"{block!r} needs a library ({error}); {advice}") from error
     except (RequestError, TextError) as error:
         raise SealFailed(f"{block!r}: {error}") from error

@@ -134,3 +134,11 @@ def test_every_message_that_troubleshooting_explains_is_one_of_ours() -> None:
 
     assert len(rows) > 25
     assert [part for part in sorted(quoted) if not any(part in text for text in texts)] == []
+
+
+def test_no_page_installs_conclave_by_a_name_on_pypi() -> None:
+    """The project is not on PyPI, so such a command would install a stranger's package."""
+    pages = [ROOT / "README.md", *(ROOT / "docs").rglob("*.md")]
+    by_name = re.compile(r"pipx? +(install|inject)( +-\S+)* +['\"]?conclave")
+
+    assert [page.name for page in pages if by_name.search(page.read_text())] == []

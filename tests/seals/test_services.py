@@ -104,7 +104,7 @@ def test_a_missing_library_names_its_extra(monkeypatch: pytest.MonkeyPatch) -> N
     monkeypatch.delitem(sys.modules, "conclave.system.seals.hsm", raising=False)
     monkeypatch.setitem(sys.modules, "pkcs11", None)
 
-    with pytest.raises(SealFailed, match=r"conclave-vault\[pkcs11\]"):
+    with pytest.raises(SealFailed, match=r"pip install '\.\[pkcs11\]"):
         loaded(Pkcs11Seal())
 
 

@@ -13,9 +13,9 @@ Each package is a top-level folder of the repository; the links in this folder c
 (`docs/adr/0002-rooms-and-the-package.md`).
 """
 
-__version__ = "0.1.0"
+__version__ = "0.2.0.dev0"
 
-BUILD_DATE = "2026-12-18T00:00:00Z"
+BUILD_DATE = "2026-12-26T00:00:00Z"
 """The date of this version, for builds without a known commit (`revision.py`)."""
 
 API_VERSION = "2.7.2"

@@ -6,5 +6,9 @@ import conclave
 
 
 def test_clients_find_a_release_of_the_api_and_behind_it_the_program_s_own_version() -> None:
-    assert re.fullmatch(r"2\.\d+\.\d+\+conclave\.\d+\.\d+\.\d+", conclave.SERVED_VERSION)
+    assert re.fullmatch(r"2\.\d+\.\d+\+conclave\.\d+\.\d+\.\d+(\.dev\d+)?", conclave.SERVED_VERSION)
     assert conclave.SERVED_VERSION.endswith(f"+conclave.{conclave.__version__}")
+
+
+def test_terraform_does_not_take_the_version_for_an_enterprise_edition() -> None:
+    assert "ent" not in conclave.SERVED_VERSION.partition("+")[2]

@@ -143,7 +143,7 @@ class Userpass(Engine):
             user = before or User("")
             if hashed:
                 user = msgspec.structs.replace(user, password_hash=hashed)
-            step.storage.put(_place(username), _changed(step, user, body))
+            step.storage.put(_place(username), _changed(user, body))
             return Response()
 
         return write

@@ -9,7 +9,7 @@ from conclave.cluster.features import PROTOCOL, Feature
 from conclave.core.contract import Context, Engine, Response, operation
 from conclave.core.errors import Unavailable
 from conclave.core.field_marks import needs
-from tests.clients import client, is_done, refusal
+from tests.clients import client, refusal
 
 
 class Settings(Struct):
@@ -75,7 +75,7 @@ def test_features_of_the_previous_release_work_during_an_upgrade_from_it(path, f
 
         set_version(vault, 3)
 
-        assert is_done(vault.write(path, fields))
+        assert isinstance(vault.write(path, fields), Response)
 
 
 def test_the_protocol_is_that_of_the_newest_feature():

@@ -91,6 +91,7 @@ class TokenParameters(Struct, frozen=True, array_like=True):
     type: str = ""  # "service", "batch", "default-service", "default-batch"; "" and "default": the mount's setting
     strictly_binds_ip: bool = False  # its tokens can only be used from the login's address
     older_names: list[str] = []  # fields last written with an older name ("policies"), and also shown with it
+    alias_metadata: dict[str, str] = {}  # the `custom_metadata` of an alias that a login creates
 
 
 class ParametersWithGroups(TokenParameters, frozen=True):

@@ -350,13 +350,21 @@ class Identities:
 
     # -- logins --
 
-    def logged_in(self, mount_accessor: str, name: str, metadata: dict[str, str]) -> Entity:
-        """Return the entity of a login; a new one for an unknown name."""
+    def logged_in(
+        self, mount_accessor: str, name: str, metadata: dict[str, str], custom_metadata: dict[str, str] | None = None
+    ) -> Entity:
+        """Return the entity of a login; a new one for an unknown name.
+
+        Only a new alias gets `custom_metadata`, as in Vault: a login does not undo an administrator's changes.
+        """
         alias = self.alias_named(mount_accessor, name)
         entity = None if alias is None else self.entity(alias.entity_id)
         if alias is None or entity is None:
             entity = self.save_entity(self.new_entity())
-            known = alias or self.new_alias(name=name, mount_accessor=mount_accessor, entity_id=entity.id)
+            known = alias or msgspec.structs.replace(
+                self.new_alias(name=name, mount_accessor=mount_accessor, entity_id=entity.id),
+                custom_metadata=custom_metadata or None,
+            )
             alias = self.save_alias(msgspec.structs.replace(known, entity_id=entity.id))
             entity = self.entity(entity.id) or entity
         if (alias.metadata or {}) != metadata:

@@ -134,7 +134,7 @@ def entity_of(
     if key in known:
         return known[key]
     identities = Identities(storage, services.random, services.now_ns)
-    entity = identities.logged_in(mount_accessor, login.alias_name, told)
+    entity = identities.logged_in(mount_accessor, login.alias_name, told, login.parameters.alias_metadata)
     if login.groups is not None:
         identities.follow_groups(mount_accessor, entity.id, login.groups)
     rights = rights_of(entity.id)

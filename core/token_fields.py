@@ -15,6 +15,7 @@ from conclave.core.durations import Seconds
 from conclave.core.errors import InvalidRequest
 from conclave.core.field_marks import needs
 from conclave.core.policies import ROOT
+from conclave.core.traits import check_metadata
 
 T = TypeVar("T")
 
@@ -51,6 +52,11 @@ class TokenFields(Struct):
         Meta(description="Whether they can only be used from the address of the login."),
         needs(Feature.ADDRESS_BOUND_TOKENS),
     ] = None
+    alias_metadata: Annotated[
+        dict[str, str] | None,
+        Meta(description="The `custom_metadata` of the alias that a first login creates."),
+        needs(Feature.VAULT_FIELDS),
+    ] = None
     policies: Annotated[list[str] | None, Meta(description="The older name of token_policies.")] = None
     ttl: Annotated[Seconds | None, Meta(description="The older name of token_ttl.")] = None
     max_ttl: Annotated[Seconds | None, Meta(description="The older name of token_max_ttl.")] = None
@@ -78,7 +84,9 @@ def merged(before: TokenParameters, sent: TokenFields) -> TokenParameters:
         type=_either(sent.token_type, before.type),
         strictly_binds_ip=_either(sent.token_strictly_bind_ip, before.strictly_binds_ip),
         older_names=_older_names(before, sent),
+        alias_metadata=_either(sent.alias_metadata, before.alias_metadata),
     )
+    check_metadata(sent.alias_metadata)
     if sent.token_type is not None and sent.token_type not in TOKEN_TYPES:
         raise InvalidRequest(f"invalid 'token_type' value \"{sent.token_type}\"")
     _check(parameters)
@@ -88,6 +96,7 @@ def merged(before: TokenParameters, sent: TokenFields) -> TokenParameters:
 def describe(parameters: TokenParameters) -> dict[str, Any]:
     """Return the fields in the form of a read."""
     shown = {
+        "alias_metadata": parameters.alias_metadata,
         "token_bound_cidrs": parameters.bound_cidrs,
         "token_explicit_max_ttl": parameters.explicit_max_ttl_seconds,
         "token_max_ttl": parameters.max_ttl_seconds,

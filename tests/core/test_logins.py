@@ -95,3 +95,15 @@ def test_the_entity_of_an_uncommitted_login_is_not_cached(vault: Client) -> None
     lost = {entity_of(dropped, accessor_of(vault), login, partial(rights_of, dropped))[0] for _ in range(3)}
 
     assert log_in(vault, [])[0] not in lost
+
+
+def test_the_alias_of_a_first_login_gets_the_alias_metadata_and_keeps_it(vault: Client) -> None:
+    vault.write("sys/auth/approle", {"type": "approle"})
+    role = {"bind_secret_id": False, "token_bound_cidrs": "0.0.0.0/0", "role_id": "r"}
+
+    for team in ("a", "b"):
+        vault.write("auth/approle/role/r", role | {"alias_metadata": f"team={team}"})
+        auth = auth_of(vault.write("auth/approle/login", {"role_id": "r"}, token="", remote_address="192.0.2.1"))
+
+        assert vault.data("auth/approle/role/r")["alias_metadata"] == {"team": team}
+        assert vault.data(f"identity/entity/id/{auth.entity_id}")["aliases"][0]["custom_metadata"] == {"team": "a"}

@@ -61,3 +61,15 @@ def test_the_last_name_that_a_field_was_written_by_decides_whether_the_older_one
 
 def test_a_policy_that_is_named_twice_counts_once() -> None:
     assert merged(NEW, TokenFields(token_policies=["B", " a", "b", ""])).policies == ["b", "a"]
+
+
+def test_alias_metadata_stays_until_it_is_replaced() -> None:
+    first = merged(NEW, TokenFields(alias_metadata={"team": "a"}))
+
+    assert describe(merged(first, TokenFields(token_ttl=60)))["alias_metadata"] == {"team": "a"}
+    assert describe(merged(first, TokenFields(alias_metadata={})))["alias_metadata"] == {}
+
+
+def test_alias_metadata_that_no_alias_can_have_is_refused_before_any_login() -> None:
+    with pytest.raises(InvalidRequest, match="metadata has at most"):
+        merged(NEW, TokenFields(alias_metadata={"team": "a" * 70_000}))

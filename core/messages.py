@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from enum import StrEnum
-from typing import Any, Protocol
+from typing import Any, Final, Protocol
 
 from msgspec import UNSET, Struct, UnsetType
+
+ALL_HEADERS: Final = ":all"
+"""In a set of header names, stands for every header; no real one has such a name."""
 
 
 class Operation(StrEnum):
@@ -55,6 +58,7 @@ class Request(Struct, omit_defaults=True):
     client_certificates: tuple[bytes, ...] = ()  # DER; TLS has proven the key of the first, but not that it is trusted
     namespace: str = ""  # "team/app/": that of the header; for handlers, the one that `path` is in
     is_counted: bool = False  # this node's rate limits have admitted it
+    is_from_proxy: bool = False  # sent by Vault Proxy, according to its User-Agent
 
     def parameters(self) -> dict[str, Any]:
         """Return the fields as plain values: those of the body, where numbers keep their type, or of a read's query.

@@ -46,6 +46,10 @@ class Copyable(ABC):
         """Return a version that changes with the data, and a picklable substitute. It is called for each write."""
 
 
+class Lasting:
+    """Marks a resource that a reload of its mount keeps, because running operations rely on it: a set of locks."""
+
+
 class _Opened(NamedTuple):
     settings: Struct
     thing: Open
@@ -98,6 +102,12 @@ class OpenThings:
         """Close the resources of a mount, or all of them."""
         for key in [key for key in self._opened if mount_uuid in ("", key[0])]:
             self._close(self._opened.pop(key))
+
+    def reopen(self, mount_uuid: str) -> None:
+        """Close the resources of a mount, except lasting ones; each is opened again at its next use."""
+        for key, opened in list(self._opened.items()):
+            if key[0] == mount_uuid and not isinstance(opened.thing, Lasting):
+                self._close(self._opened.pop(key))
 
     def _close(self, opened: _Opened) -> None:
         self._spawn(_closed(opened.thing))

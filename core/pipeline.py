@@ -19,6 +19,7 @@ import os
 import time
 from collections.abc import Callable, Coroutine, Mapping
 from functools import partial
+from http import HTTPStatus
 from typing import Any, Final
 
 from msgspec import structs
@@ -104,6 +105,7 @@ class Pipeline:
         self.lockouts = Lockouts()
         self.second_factors = SecondFactors()
         self.metrics = Metrics()
+        self.open_paths: frozenset[str] = frozenset()  # the node's configuration serves these without a token
         self._while_sealed: dict[str, dict[Operation, Declaration]] = {}
         self._runtime: Runtime | None = None
 
@@ -198,6 +200,8 @@ class Pipeline:
             if usable and len(request.path) <= CACHED_PATH_CHARACTERS_MAX:
                 self.caches.plans.offer(key, plan)
         assert isinstance(plan, Plan), "the cache contains only plans"
+        if request.path in self.open_paths and not (request.needs_token or services.namespace.id):
+            plan = structs.replace(plan, is_authenticated=False)
         if (request.wrap_ttl_seconds or request.is_for_leader) and not plan.is_local:
             return structs.replace(plan, writes=True, only_creates=False)
         return plan
@@ -483,6 +487,8 @@ class Pipeline:
         """Complete an answer: create the token of a login, and wrap the answer on request."""
         if response.headers and plan.info is not None and plan.info.path != IDENTITY_PATH:  # OAuth prescribes some
             allowed = plan.info.response_headers
+            if response.status == HTTPStatus.TOO_MANY_REQUESTS:
+                allowed |= {"retry-after"}
             response.headers = {name: text for name, text in response.headers.items() if name.lower() in allowed}
         if response.login is not None:
             self._complete_login(response, response.login, plan, request, services)

@@ -2,7 +2,7 @@
 
 Every listener is a server in this event loop, with its own limits. `prepare` reads files and binds addresses, so that errors
 appear before the node starts; `start` accepts clients. Signals are handled elsewhere. Stopping takes limited time: idle
-connections close at once, those with a pending answer within `DRAIN_SECONDS_MAX`.
+connections close at once, those with a pending answer within `DRAIN_SECONDS_MAX`; then the answer is 503.
 
 Plain connections come directly from the event loop; those with TLS or the PROXY protocol come through `acceptor.py`. Reloaded
 TLS files apply to new connections, and only if all of them are valid.
@@ -317,7 +317,7 @@ class _Listener:
             await asyncio.sleep(_POLL_SECONDS)
         self._shared.outgoing.flush()
         for connection in list(self._shared.connections):
-            connection.transport.abort()
+            connection.end_now()
         for task in list(self._shared.tasks):
             task.cancel()
         await asyncio.gather(*self._shared.tasks, return_exceptions=True)

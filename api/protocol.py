@@ -64,6 +64,7 @@ LINGER_SECONDS_MAX: Final = 30
 """How long a refused client may continue to send."""
 LINGER_QUIET_SECONDS_MAX: Final = 2
 """How long it may be silent before it is disconnected."""
+STOPPED: Final = "this node is stopping, and has no response yet; read before you repeat a write"
 
 _CLOSE: Final = b"connection: close\r\n"
 _KEEP: Final = b"connection: keep-alive\r\n"
@@ -200,6 +201,12 @@ class Connection(asyncio.Protocol):
                 self._slow.shutdown()
         else:
             self._close()
+
+    def end_now(self) -> None:
+        """End the connection, because the node cannot wait any longer; a request without a response gets 503."""
+        if self._state in (State.RECEIVING, State.ANSWERING) and not self.transport.is_closing():
+            self._leave_with(envelope.refusal(Unavailable(STOPPED)))
+        self.transport.abort()
 
     def in_flight(self) -> InFlight | None:
         """Return the request that waits for its answer, if any."""

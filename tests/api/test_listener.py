@@ -76,3 +76,23 @@ def test_what_cannot_change_while_a_listener_runs_is_named(caplog: pytest.LogCap
     serve(scenario, name="a")
 
     assert [getattr(record, "listeners", "") for record in caplog.records] == ["a, b"]
+
+
+@pytest.mark.parametrize("body", [b"{}", b"{"], ids=["held by the vault", "still arriving"])
+def test_a_request_that_outlasts_the_stop_gets_503(body: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("conclave.api.listener.DRAIN_SECONDS_MAX", 0)
+
+    async def scenario(served: Served) -> bytes:
+        served.vault.holds = True
+        async with served.connect() as client:
+            client.send(b"PUT /v1/a HTTP/1.1\r\nHost: a\r\nExpect: 100-continue\r\nContent-Length: 2\r\n\r\n")
+            await client.receive()
+            client.send(body)
+            await served.until(lambda: served.vault.waiting or served.listeners._listeners[0]._shared.unfinished.bytes)
+            await served.listeners.stop()
+            return await client.rest()
+
+    response = serve(scenario)
+
+    assert response.startswith(b"HTTP/1.1 503 ")
+    assert b"this node is stopping" in response

@@ -32,6 +32,7 @@ class Feature(Enum):
     DATED_CERTIFICATES = 3, "certificates that are stored by their expiry"
     SEAL_MIGRATION = 3, "seal migration"
 
+    VERSIONED_SNAPSHOTS = 4, "snapshots that name their cluster version"
     VAULT_FIELDS = 4, "this setting"
     LARGE_GROUPS = 4, "groups of more than 1,000 members"
     KV_UPGRADE = 4, "the upgrade of a kv mount with secrets"

@@ -46,6 +46,7 @@ TRAILER_BYTES_MAX: Final = 64 * 1024
 BLOCK_BYTES: Final = tarfile.BLOCKSIZE
 LENGTH_BYTES: Final = 4
 META_VERSION: Final = 1
+"""The `Version` in `meta.json` of a state that every release can read; later states have their cluster version there."""
 
 Seal = Callable[[bytes], bytes]
 """Seals the sums."""
@@ -108,7 +109,12 @@ class Meta(
 
 
 def write_file(
-    reader: StateReader, snapshot_id: bytes, *, servers: Sequence[Server] = (), seal: Seal | None = None
+    reader: StateReader,
+    snapshot_id: bytes,
+    *,
+    servers: Sequence[Server] = (),
+    seal: Seal | None = None,
+    version: int = META_VERSION,
 ) -> Iterator[bytes]:
     """Iterate over the bytes of a snapshot file, in pieces of about a chunk. Blocks on the disk: not for the event loop.
 
@@ -119,20 +125,23 @@ def write_file(
         snapshot_id: 16 random bytes.
         servers: the members, for `meta.json`.
         seal: seals the sums; None leaves `SHA256SUMS.sealed` out.
+        version: for `meta.json`; a program refuses to restore a version that it does not know.
     """
     packer = Packer()
-    for piece in _tar(reader, snapshot_id, servers, seal):
+    for piece in _tar(reader, snapshot_id, servers, seal, version):
         yield packer.pack(piece) if piece else b""
     yield packer.end()
 
 
-def _tar(reader: StateReader, snapshot_id: bytes, servers: Sequence[Server], seal: Seal | None) -> Iterator[bytes]:
+def _tar(
+    reader: StateReader, snapshot_id: bytes, servers: Sequence[Server], seal: Seal | None, version: int
+) -> Iterator[bytes]:
     stream = Stream(reader, snapshot_id)
     size = 0
     for chunk in stream.chunks():
         size += LENGTH_BYTES + len(chunk)
         yield b""
-    meta = _encode_meta(_meta(stream.manifest, servers, size))
+    meta = _encode_meta(_meta(stream.manifest, servers, size, version))
     yield _member(META, meta)
 
     yield _header(STATE, size)
@@ -150,10 +159,10 @@ def _tar(reader: StateReader, snapshot_id: bytes, servers: Sequence[Server], sea
     yield bytes(2 * BLOCK_BYTES)
 
 
-def _meta(manifest: Manifest, servers: Sequence[Server], size: int) -> Meta:
+def _meta(manifest: Manifest, servers: Sequence[Server], size: int, version: int) -> Meta:
     index = manifest.applied.index
     return Meta(
-        version=META_VERSION,
+        version=version,
         snapshot_id=manifest.snapshot_id.hex(),
         index=index,
         term=manifest.applied.term,
@@ -289,7 +298,7 @@ class Checking:
     def _check_stream(self, meta: Meta) -> None:
         if not self.progress.is_complete or self.progress.manifest is None:
             raise Corrupt(f"snapshot: {STATE} is cut short")
-        if meta != _meta(self.progress.manifest, meta.configuration.servers, meta.size):
+        if meta != _meta(self.progress.manifest, meta.configuration.servers, meta.size, meta.version):
             raise SnapshotMismatch(f"{META} describes another snapshot than {STATE}")
 
     def _check_seal(self, sums: bytes) -> None:
@@ -308,8 +317,8 @@ def _decode_meta(written: bytes) -> Meta:
         meta = msgspec.json.decode(written, type=Meta)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
         raise Corrupt(f"snapshot: {META} does not decode: {error}") from error
-    if meta.version != META_VERSION:
-        raise SnapshotMismatch(f"snapshot version {meta.version} is not {META_VERSION}; another program wrote it")
+    if meta.version < META_VERSION:
+        raise SnapshotMismatch(f"snapshot version {meta.version} is unknown; another program wrote it")
     return meta
 
 

@@ -16,6 +16,7 @@ Rules it enforces:
   change of the shares would otherwise need shares that nobody may have any more. Its keyring is opened with the root key of
   its time, which the state still has.
 * Each restore adds a key term, because the records sealed after the snapshot with the old terms are no longer counted.
+* A snapshot names the cluster version that wrote it. A cluster with an older version refuses it.
 * An interrupted restore (lost leadership, full disk) changes nothing; the staged records are dropped.
 * Writing and checking a file uses at most half of one core, so that writes continue.
 * Memory and disk space are limited: one chunk in memory, a few entries in flight, one upload at a time, and a reserve on the
@@ -37,6 +38,7 @@ from pathlib import Path
 from typing import IO, TYPE_CHECKING, Final, TypeVar
 
 from conclave.cluster.errors import NotLeader
+from conclave.cluster.features import Feature
 from conclave.core.errors import InternalError, InvalidRequest, TooLarge, Unavailable
 from conclave.core.forwarding import UNKNOWN_OUTCOME
 from conclave.core.keys import Keys
@@ -45,7 +47,7 @@ from conclave.core.services import AREA_CLUSTER, area_id
 from conclave.core.store import RESTORING, Freeze, Settlement, Store
 from conclave.core.unseal_lock import UNSEAL_LOCK
 from conclave.core.unsealing import JOIN_KEY
-from conclave.storage.archive import Checking, Server, new_spool, write_file
+from conclave.storage.archive import META_VERSION, Checking, Server, new_spool, write_file
 from conclave.storage.barrier import Barrier
 from conclave.storage.errors import Corrupt, SnapshotMismatch, StorageError, WrongKey
 from conclave.storage.keyring import Keyring, unwrap_keyring, wrap_keyring
@@ -96,6 +98,7 @@ NOT_ALONE: Final = (
 )
 BROKEN_OFF: Final = "leadership was lost while the snapshot was being restored; nothing has changed, try again"
 DAMAGED_HERE: Final = "the state of this node is damaged: save a snapshot on another node"
+NEWER: Final = "a newer version wrote this snapshot; upgrade every node of this cluster, then restore it"
 NOT_WHOLE: Final = "the staged records differ from the snapshot; nothing has changed"
 
 OWN_RECORDS: Final = (JOIN_KEY, UNSEAL_LOCK, AUTHORITY_KEY, ROOT_KEYS, LAST_ANSWER)
@@ -156,6 +159,7 @@ class Snapshots:
             os.urandom(SNAPSHOT_ID_BYTES),
             servers=servers,
             seal=lambda sums: barrier.seal_record(SEAL_LOCATION, sums),
+            version=_file_version(vault.membership.cluster_version()),
         )
         file = SavedFile(vault.store, reader, content, self._open_files.discard)
         self._open_files.add(file)
@@ -244,7 +248,10 @@ class Snapshots:
         await store.in_thread(lambda: spool.seek(0))
         async for _, pairs in _paced(store, checking.records()):
             key_check.look(pairs)
-        return checking.result()[1].count, key_check.keyring()
+        meta, manifest = checking.result()
+        if meta.version > _file_version(self._vault.membership.cluster_version()):
+            raise SnapshotMismatch(NEWER)
+        return manifest.count, key_check.keyring()
 
     async def _records(self, spool: IO[bytes], checking: Checking) -> AsyncIterator[Pairs]:
         """Yield a spooled file's records, chunk by chunk, without pauses, because writers wait for it."""
@@ -465,6 +472,11 @@ class _Staging:
             raise NotLeader("leadership was lost before the swap")
         if self._store.overlay.swapped_at != index:
             raise InternalError(NOT_WHOLE)
+
+
+def _file_version(cluster_version: int) -> int:
+    """Return the version of a cluster's snapshots. Programs without this feature restore `META_VERSION` only."""
+    return cluster_version if cluster_version >= Feature.VERSIONED_SNAPSHOTS.version else META_VERSION
 
 
 def own_records(view: Transaction, keys: Keys, keyring: Keyring, now_ns: int) -> dict[bytes, bytes]:

@@ -351,7 +351,7 @@ def test_a_meta_of_junk_is_refused(meta: bytes) -> None:
 
 def test_a_file_of_another_program_is_named_so() -> None:
     parts = members(SMALL)
-    parts["meta.json"] = parts["meta.json"].replace(b'"Version":1', b'"Version":2')
+    parts["meta.json"] = parts["meta.json"].replace(b'"Version":1', b'"Version":0')
 
     with pytest.raises(SnapshotMismatch, match="another program"):
         verify(packed(parts))

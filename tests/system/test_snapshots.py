@@ -5,6 +5,7 @@ from collections.abc import AsyncIterator, Callable
 
 import pytest
 
+from conclave.cluster.features import PROTOCOL
 from conclave.cluster.replica import Standing
 from conclave.core.contract import Response
 from conclave.core.errors import InvalidRequest, PermissionDenied, RequestError, TooLarge, Unavailable
@@ -179,6 +180,23 @@ async def test_a_file_of_a_vault_with_other_keys_is_refused_unless_it_is_forced(
 
         assert refusal(outcome) == f"InvalidRequest: {FOREIGN}"
         assert isinstance(await fake.read("sys/mounts"), Response)
+
+
+@pytest.mark.parametrize(
+    ("saved_at", "restored_at", "is_taken"),
+    [(3, 3, True), (3, 4, True), (4, 4, True), (4, 3, False), (PROTOCOL + 1, PROTOCOL, False)],
+)
+@on_loop
+async def test_a_file_is_restored_only_by_a_cluster_of_its_version_or_later(saved_at, restored_at, is_taken) -> None:
+    async with started_vault() as fake:
+        fake.replica.cluster_version = lambda: saved_at
+        content = await saved_before(fake)
+        fake.replica.cluster_version = lambda: restored_at
+
+        outcome = await restore(fake, content, path=FORCE)
+
+        assert outcome == Response() if is_taken else refusal(outcome) == f"InvalidRequest: {snapshots.NEWER}"
+        assert (await value(fake) == "before") is is_taken
 
 
 @on_loop

@@ -22,6 +22,7 @@ from conclave.agent.upstream import Document
 from conclave.agent.workers import described
 from conclave.cli.document import scalar
 from conclave.gotemplate import Record, Template, TemplateError
+from conclave.gotemplate.budget import AGENT_BUDGET
 from conclave.gotemplate.values import Number, Receiver, bytes_of
 
 _QUOTED_VALUE: Final = re.compile(r"(range can't iterate over|non-comparable type) .*", re.DOTALL)
@@ -67,6 +68,7 @@ class Rendering:
                 name=settings.source or "contents",
                 delimiters=(settings.left_delimiter, settings.right_delimiter),
                 is_strict=settings.error_on_missing_key,
+                budget=AGENT_BUDGET,
             )
             return bytes_of(self._template.render(None))
         except TemplateError as error:

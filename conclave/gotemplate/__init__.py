@@ -9,6 +9,7 @@
 * `values`     truth, comparison and output of values
 * `formatting` `printf` and its verbs
 * `functions`  the functions that every template has, and how others are declared
+* `budget`     the limits on steps and characters
 * `execution`  applies nodes to data
 * `times`      times in Go's layouts
 
@@ -16,7 +17,7 @@ Data are Python's: dict (Go's map[string]interface {}), list, str, bytes, int, f
 fixed fields, like a Go struct: a name that it lacks is an error, while a missing key of a map prints as `<no value>`. A
 `Receiver` has methods.
 
-Not supported: complex numbers and channels. Steps and output are limited, so every template ends.
+Not supported: complex numbers and channels. A budget limits the work, so every template ends.
 
 Source: the documentation of Go's packages text/template and fmt.
 """

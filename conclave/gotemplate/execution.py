@@ -1,7 +1,7 @@
 """Applies the nodes of a template to data.
 
-Limits: `STEPS_MAX` steps, `OUTPUT_CHARACTERS_MAX` characters of output, and `CALLS_MAX` nested calls of templates. A
-`ValueError` in a function becomes an error of the template, with its position.
+Limits: the template's budget, and `CALLS_MAX` nested calls of templates. A `ValueError` in a function becomes an error of
+the template, with its position.
 """
 
 from collections.abc import Callable, Iterator, Mapping
@@ -9,14 +9,15 @@ from dataclasses import dataclass
 from typing import Any, Final, NoReturn
 
 from conclave.gotemplate import nodes
+from conclave.gotemplate.budget import SERVER_BUDGET, Budget, Exhausted, Meter, metered
 from conclave.gotemplate.errors import TemplateError
 from conclave.gotemplate.functions import BUILTINS, LAZY, Declared, declare, fitted
 from conclave.gotemplate.parser import parse
 from conclave.gotemplate.values import MISSING, Receiver, Record, is_nothing, is_true, printed, type_name
 
-STEPS_MAX: Final = 500_000
-OUTPUT_CHARACTERS_MAX: Final = 16 * 1024 * 1024
 CALLS_MAX: Final = 100
+_VARIABLES_PER_STEP: Final = 16
+"""Variables are searched one by one."""
 _NONE_GIVEN: Final = object()
 
 
@@ -37,6 +38,7 @@ class Template:
     bodies: Mapping[str, nodes.Body]
     functions: Mapping[str, Declared]
     is_strict: bool
+    budget: Budget
 
     @classmethod
     def parse(
@@ -47,6 +49,7 @@ class Template:
         name: str = "template",
         delimiters: tuple[str, str] = ("{{", "}}"),
         is_strict: bool = False,
+        budget: Budget = SERVER_BUDGET,
     ) -> "Template":
         """Parse a text.
 
@@ -56,14 +59,15 @@ class Template:
             name: for messages.
             delimiters: around actions; an empty one means the default.
             is_strict: a missing key of a map is an error instead of `<no value>`.
+            budget: for parsing, and for each rendering.
 
         Raises:
             TemplateError: with the line of the error.
         """
         known = {**BUILTINS, **declare(functions or {})}
         left, right = delimiters
-        parsed = parse(name, text, frozenset(known.keys() | LAZY), (left or "{{", right or "}}"))
-        return cls(name, text, parsed.bodies, known, is_strict)
+        parsed = parse(name, text, frozenset(known.keys() | LAZY), (left or "{{", right or "}}"), budget)
+        return cls(name, text, parsed.bodies, known, is_strict, budget)
 
     def render(self, data: Any) -> str:
         """Return the text for `data`, the value of `.` and `$`.
@@ -71,20 +75,29 @@ class Template:
         Raises:
             TemplateError: with the position of the error.
         """
-        return _Run(self).render(data)
+        try:
+            with metered(self.budget) as meter:
+                return _Run(self, meter).render(data)
+        except Exhausted as error:
+            raise TemplateError(f"template: {self.name}: {error}") from None
+        except RecursionError:
+            raise TemplateError(
+                f"template: {self.name}: blocks, calls or values nest too deeply (RecursionError)"
+            ) from None
 
 
 class _Run:
     """One rendering."""
 
-    def __init__(self, template: Template) -> None:
+    def __init__(self, template: Template, meter: Meter) -> None:
         self._name, self._text = template.name, template.text
         self._bodies, self._functions, self._is_strict = template.bodies, template.functions, template.is_strict
         self._running = [template.name]
         self._variables: list[tuple[str, Any]] = []
         self._written: list[str] = []
         self._characters = 0
-        self._steps = 0
+        self._meter = meter
+        self._step = meter.step
 
     def render(self, data: Any) -> str:
         self._variables = [("$", data)]
@@ -100,14 +113,9 @@ class _Run:
 
     def _write(self, text: str) -> None:
         self._characters += len(text)
-        if self._characters > OUTPUT_CHARACTERS_MAX:
-            raise TemplateError(f"template: {self._name}: the result has more than {OUTPUT_CHARACTERS_MAX} characters")
+        self._meter.reserve(self._characters)
+        self._meter.count(text)
         self._written.append(text)
-
-    def _step(self) -> None:
-        self._steps += 1
-        if self._steps > STEPS_MAX:
-            raise TemplateError(f"template: {self._name}: it takes more than {STEPS_MAX} steps")
 
     # -- nodes --
 
@@ -197,6 +205,7 @@ class _Run:
         self._variables = outer
 
     def _set(self, name: str, value: Any) -> None:
+        self._step(len(self._variables) // _VARIABLES_PER_STEP)
         for index in range(len(self._variables) - 1, -1, -1):
             if self._variables[index][0] == name:
                 self._variables[index] = (name, value)
@@ -232,6 +241,7 @@ class _Run:
         return self._operand(first, dot)
 
     def _operand(self, node: nodes.Operand, dot: Any) -> Any:
+        self._step()
         match node:
             case nodes.Dot():
                 return dot
@@ -248,6 +258,7 @@ class _Run:
     def _base(self, node: nodes.Field | nodes.Variable | nodes.Chain, dot: Any) -> Any:
         """Return the value in front of the node's field names."""
         if isinstance(node, nodes.Variable):
+            self._step(len(self._variables) // _VARIABLES_PER_STEP)
             return next(value for name, value in reversed(self._variables) if name == node.name)
         return self._operand(node.inner, dot) if isinstance(node, nodes.Chain) else dot
 
@@ -309,10 +320,15 @@ class _Run:
             values.append(self._fitted(argument, self._operand(argument, dot), kind))
         if last is not _NONE_GIVEN:
             values.append(self._fitted(node, last, kinds[given - 1]))
+        self._step()
+        for value in values:
+            self._meter.count(value)
         try:
-            return function.call(*values)
+            result = function.call(*values)
         except ValueError as error:
             self._fail(whole, f"error calling {name}: {error}")
+        self._meter.count(result)
+        return result
 
     def _fitted(self, node: nodes.Operand, value: Any, kind: Any) -> Any:
         try:

@@ -6,18 +6,20 @@ Not supported: `%p`.
 """
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
 from msgspec import Struct
 
-from conclave.gotemplate.values import MISSING, Record, bytes_of, float_text, printed, type_name
+from conclave.gotemplate.budget import reserve, spend
+from conclave.gotemplate.values import MISSING, Record, bytes_of, float_text, joined, printed, type_name
 
 WIDTH_MAX: Final = 100_000
 """A larger width or precision is an error, as in Go, where the limit is a million."""
 _VERB: Final = re.compile(
     r"%([-+# 0]*)(?:\[(\d+)\])?(\*|\d+)?(?:(\.)(?:\[(\d+)\])?(\*|\d+)?)?(?:\[(\d+)\])?(.)?", re.DOTALL
 )
+_CHARACTERS_PER_STEP: Final = 8
 _BASES: Final = {"b": "b", "o": "o", "O": "o", "d": "d", "x": "x", "X": "X"}
 _PREFIXES: Final = {"b": "0b", "o": "0", "x": "0x", "X": "0X"}
 
@@ -33,7 +35,10 @@ class _Form(Struct, frozen=True):
 
 def sprintf(template: str, arguments: Sequence[Any]) -> str:
     """Return the text that Go's `fmt.Sprintf` makes."""
-    written: list[str] = []
+    return joined("", _pieces(template, arguments))
+
+
+def _pieces(template: str, arguments: Sequence[Any]) -> Iterator[str]:
     at = 0
     used = 0
     is_reordered = False
@@ -49,46 +54,48 @@ def sprintf(template: str, arguments: Sequence[Any]) -> str:
         return value if isinstance(value, int) and abs(value) <= WIDTH_MAX else None
 
     for found in _VERB.finditer(template):
-        written.append(template[at : found.start()])
+        yield template[at : found.start()]
         at = found.end()
         flags, position, size, dot, position2, size2, position3, verb = found.groups()
         if verb is None:
-            written.append("%!(NOVERB)")
+            yield "%!(NOVERB)"
             continue
         width = star(position, size) or 0
         precision = -1 if dot is None else star(position2, size2) or 0
         if position3:
             used, is_reordered = int(position3) - 1, True
         if verb == "%":
-            written.append("%")
+            yield "%"
             continue
         if max(abs(width), precision) > WIDTH_MAX:
-            written.append("%!(BADWIDTH)")
+            yield "%!(BADWIDTH)"
             width, precision = 0, -1
         if width < 0:
             flags, width = flags + "-", -width
         if not 0 <= used < len(arguments):
-            written.append(f"%!{verb}({'BADINDEX' if is_reordered else 'MISSING'})")
+            yield f"%!{verb}({'BADINDEX' if is_reordered else 'MISSING'})"
             continue
-        written.append(_formatted(arguments[used], _Form(verb, flags, width, precision)))
+        reserve(width)
+        yield _formatted(arguments[used], _Form(verb, flags, width, precision))
         used += 1
-    written.append(template[at:])
+    yield template[at:]
     if not is_reordered and used < len(arguments):
-        extra = ", ".join(
-            "<nil>" if each is None else f"{type_name(each)}={printed(each)}" for each in arguments[used:]
+        extra = joined(
+            ", ", ("<nil>" if each is None else f"{type_name(each)}={printed(each)}" for each in arguments[used:])
         )
-        written.append(f"%!(EXTRA {extra})")
-    return "".join(written)
+        yield f"%!(EXTRA {extra})"
 
 
 def sprint(arguments: Sequence[Any]) -> str:
     """Return the text of `print`: a space only between two values neither of which is a text."""
-    written = ""
+    return joined("", _spaced(arguments))
+
+
+def _spaced(arguments: Sequence[Any]) -> Iterator[str]:
     for index, value in enumerate(arguments):
         if index and not isinstance(value, str) and not isinstance(arguments[index - 1], str):
-            written += " "
-        written += printed(value)
-    return written
+            yield " "
+        yield printed(value)
 
 
 def _formatted(value: Any, form: _Form) -> str:
@@ -117,12 +124,12 @@ def _element(value: Any, form: _Form) -> str:
 def _collection(value: Any, form: _Form) -> str:
     """Write each element with the verb, in Go's brackets."""
     if isinstance(value, Record):
-        return "{" + " ".join(_element(each, form) for each in value.values()) + "}"
+        return "{" + joined(" ", (_element(each, form) for each in value.values())) + "}"
     if isinstance(value, dict):
         pairs = (f"{_element(key, form)}:{_element(value[key], form)}" for key in sorted(value))
-        return "map[" + " ".join(pairs) + "]"
+        return "map[" + joined(" ", pairs) + "]"
     if isinstance(value, (list, tuple, bytes)):
-        return "[" + " ".join(_element(each, form) for each in value) + "]"
+        return "[" + joined(" ", (_element(each, form) for each in value)) + "]"
     return _padded(str(value), form) if form.verb == "v" else _wrong(value, form)
 
 
@@ -185,7 +192,7 @@ def _text(value: str | bytes, form: _Form) -> str:
         data = data if form.precision < 0 else data[: form.precision]
         separator = " " if " " in form.flags else ""
         prefix = "0x" if "#" in form.flags and data else ""
-        text = prefix + (separator + (prefix if separator else "")).join(f"{byte:02x}" for byte in data)
+        text = prefix + (data.hex(" ").replace(" ", " " + prefix) if separator else data.hex())
         return _padded(text.upper() if form.verb == "X" else text, form)
     text = value if isinstance(value, str) else value.decode(errors="replace")
     text = text if form.precision < 0 else text[: form.precision]
@@ -196,6 +203,7 @@ def _text(value: str | bytes, form: _Form) -> str:
 
 def _quoted(text: str, quote: str) -> str:
     """Return a Go literal of a text."""
+    spend(len(text) // _CHARACTERS_PER_STEP)
     escapes = {"\\": "\\\\", quote: "\\" + quote, "\a": "\\a", "\b": "\\b", "\f": "\\f", "\n": "\\n", "\r": "\\r"}
     escapes |= {"\t": "\\t", "\v": "\\v"}
     written = [quote]
@@ -236,8 +244,8 @@ def _source(value: Any) -> str:
     if value is None:
         return "interface {}(nil)"
     if isinstance(value, dict):
-        pairs = ", ".join(f"{_quoted(str(key), chr(34))}:{_source(value[key])}" for key in sorted(value))
+        pairs = joined(", ", (f"{_quoted(str(key), chr(34))}:{_source(value[key])}" for key in sorted(value)))
         return f"{type_name(value)}{{{pairs}}}"
     if isinstance(value, (list, tuple)):
-        return f"{type_name(value)}{{{', '.join(map(_source, value))}}}"
+        return f"{type_name(value)}{{{joined(', ', map(_source, value))}}}"
     return printed(value)

@@ -1,7 +1,8 @@
 """The built-in functions of templates, and the declaration of functions.
 
 A function is a Python function with annotated parameters, whose types are checked as in Go: `int`, `float`, `str`, `bool`,
-`list`, `dict`, and `object` or `Any` for every value. It raises `ValueError` for invalid arguments.
+`list`, `dict`, and `object` or `Any` for every value. It raises `ValueError` for invalid arguments. If its result can be many
+times larger than its arguments, it calls `budget.reserve` first.
 
     def truncate(length: int, text: str) -> str: ...
 """
@@ -14,6 +15,7 @@ from urllib.parse import quote_plus
 
 from msgspec import Struct, structs
 
+from conclave.gotemplate.budget import reserve
 from conclave.gotemplate.formatting import sprint, sprintf
 from conclave.gotemplate.values import (
     MISSING,
@@ -23,6 +25,7 @@ from conclave.gotemplate.values import (
     is_less,
     is_nothing,
     is_true,
+    joined,
     printed,
     type_name,
 )
@@ -112,6 +115,12 @@ def unfit(problem: str) -> ValueError:
     return ValueError(problem)
 
 
+def replace(old: str, new: str, text: str) -> str:
+    """Replace each `old` in a text. Not built in, but part of the functions of both the server and the agent."""
+    reserve(len(text) + text.count(old) * (len(new) - len(old)))
+    return text.replace(old, new)
+
+
 def _equals(first: Any, *others: Any) -> bool:
     if not others:
         raise ValueError("missing argument for comparison")
@@ -182,7 +191,7 @@ def _print(*values: Any) -> str:
 
 
 def _println(*values: Any) -> str:
-    return " ".join(map(printed, values)) + "\n"
+    return joined(" ", map(printed, values)) + "\n"
 
 
 def _printf(template: str, *values: Any) -> str:

@@ -3,8 +3,10 @@ r"""Constants in Go's notation: 0x1F, 1_000, 1e3, 'a', "a\n", `raw`."""
 import re
 from typing import Final
 
+NUMBER_CHARACTERS_MAX: Final = 128
+"""Go's numbers have 64 bits; Python's have no limit."""
 _INTEGER: Final = re.compile(r"[+-]?(0[xX][\da-fA-F_]+|0[bB][01_]+|0[oO]?[0-7_]+|[1-9][\d_]*|0)\Z")
-_FRACTION: Final = re.compile(r"[+-]?(\d[\d_]*\.?[\d_]*|\.\d[\d_]*)([eE][+-]?\d+)?\Z")
+_FRACTION: Final = re.compile(r"[+-]?(\d[\d_]*(\.[\d_]*)?|\.\d[\d_]*)([eE][+-]?\d+)?\Z")
 _ESCAPE: Final = re.compile(r"\\(x[\da-fA-F]{2}|u[\da-fA-F]{4}|U[\da-fA-F]{8}|[0-7]{3}|.)", re.DOTALL)
 _PLAIN_ESCAPES: Final = {"a": "\a", "b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v", "\\": "\\"}
 
@@ -15,6 +17,8 @@ def number(source: str) -> int | float:
     Raises:
         ValueError: it is not a number.
     """
+    if len(source) > NUMBER_CHARACTERS_MAX:
+        raise ValueError(f"a number has more than {NUMBER_CHARACTERS_MAX} characters")
     if _INTEGER.match(source):
         digits = source.replace("_", "")
         if re.match(r"[+-]?0\d", digits):
@@ -57,7 +61,7 @@ def _unescaped(text: str, quote: str, source: str) -> str:
             return _PLAIN_ESCAPES[code]
         if len(code) == 3 and code.isdigit():
             return chr(int(code, 8))
-        if len(code) > 1:
+        if len(code) > 1 and not 0xD800 <= int(code[1:], 16) <= 0xDFFF:
             return chr(int(code[1:], 16))
         raise ValueError(f"invalid syntax: {source}")
 

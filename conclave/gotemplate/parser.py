@@ -5,11 +5,13 @@ It reports every error that is visible without data: unknown functions and varia
 
 from collections.abc import Callable, Collection
 from functools import lru_cache
+from itertools import islice
 from typing import Final, TypeVar
 
 from msgspec import Struct, field
 
 from conclave.gotemplate import nodes
+from conclave.gotemplate.budget import Budget
 from conclave.gotemplate.errors import TemplateError
 from conclave.gotemplate.lexer import Kind, LexError, Token, tokens
 from conclave.gotemplate.literals import character, number, string
@@ -29,17 +31,24 @@ class Parsed(Struct):
 
 
 @lru_cache(PARSED_MAX)
-def parse(name: str, text: str, functions: frozenset[str], delimiters: tuple[str, str]) -> Parsed:
+def parse(name: str, text: str, functions: frozenset[str], delimiters: tuple[str, str], budget: Budget) -> Parsed:
     """Parse a text. The result is shared: nobody may change it.
 
     Raises:
         TemplateError: with the line of the error.
     """
-    return _Parser(name, text, functions, delimiters).parse()
+    if len(text) > budget.value_characters:
+        raise TemplateError(f"template: {name}: it has more than {budget.value_characters} characters")
+    try:
+        return _Parser(name, text, functions, delimiters, budget.tokens).parse()
+    except RecursionError:  # a long chain of `else if`
+        raise TemplateError(f"template: {name}: blocks nest too deeply") from None
 
 
 class _Parser:
-    def __init__(self, name: str, text: str, functions: Collection[str], delimiters: tuple[str, str]) -> None:
+    def __init__(
+        self, name: str, text: str, functions: Collection[str], delimiters: tuple[str, str], tokens_max: int
+    ) -> None:
         self._name, self._text, self._functions = name, text, functions
         self._next = 0
         self._depth = 0
@@ -48,9 +57,11 @@ class _Parser:
         self._parsed = Parsed()
         self._tokens: list[Token] = []
         try:
-            self._tokens.extend(tokens(text, *delimiters))
+            self._tokens.extend(islice(tokens(text, *delimiters), tokens_max))
         except LexError as error:
             raise self._error(str(error), error.at) from None
+        if self._tokens[-1].kind is not Kind.END:
+            raise self._error(f"it has more than {tokens_max} words and signs", self._tokens[-1].at)
 
     def parse(self) -> Parsed:
         body, ending = self._body()
@@ -328,5 +339,5 @@ class _Parser:
     def _literal(self, read: Callable[[str], T], token: Token) -> T:
         try:
             return read(token.text)
-        except ValueError as error:
+        except (ValueError, OverflowError) as error:
             raise self._error(str(error), token.at) from None

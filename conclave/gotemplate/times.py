@@ -7,7 +7,10 @@ import datetime as dt
 import re
 from typing import Final
 
+from conclave.gotemplate.budget import spend
+
 NANOSECONDS: Final = 1_000_000_000
+_STEPS_PER_PART: Final = 8
 _PARTS: Final = re.compile(
     r"(?P<January>January)|(?P<Jan>Jan)(?![a-z])|(?P<Monday>Monday)|(?P<Mon>Mon)(?![a-z])|(?P<MST>MST)"
     r"|(?P<d002>002)|(?P<d01>01)|(?P<d02>02)|(?P<d03>03)|(?P<d04>04)|(?P<d05>05)|(?P<d06>06)|(?P<d15>15)|(?P<d1>1)"
@@ -22,6 +25,7 @@ def formatted(layout: str, time_ns: int) -> str:
     time = dt.datetime.fromtimestamp(seconds, dt.UTC)
 
     def part(found: re.Match[str]) -> str:
+        spend(_STEPS_PER_PART)
         name, text = found.lastgroup or "", found.group()
         if name == "offset":
             return "Z" if text[0] == "Z" else "+" + re.sub(r"\d", "0", text[1:])

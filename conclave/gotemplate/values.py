@@ -4,8 +4,10 @@ Go's rules, for Python's types. `MISSING` is the value of a key that a map lacks
 """
 
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final
+
+from conclave.gotemplate.budget import reserve, spend
 
 
 class Record(dict[str, Any]):
@@ -91,12 +93,23 @@ def printed(value: object) -> str:
     if isinstance(value, float):
         return float_text(value)
     if isinstance(value, Record):
-        return "{" + " ".join(map(printed, value.values())) + "}"
+        return "{" + joined(" ", map(printed, value.values())) + "}"
     if isinstance(value, dict):
-        return "map[" + " ".join(f"{printed(key)}:{printed(value[key])}" for key in sorted(value)) + "]"
+        return "map[" + joined(" ", (f"{printed(key)}:{printed(value[key])}" for key in sorted(value))) + "]"
     if isinstance(value, (list, tuple, bytes)):
-        return "[" + " ".join(map(printed, value)) + "]"
+        return "[" + joined(" ", map(printed, value)) + "]"
     return str(value)
+
+
+def joined(separator: str, texts: Iterable[str]) -> str:
+    """Join texts within the budget, which is checked as they are produced."""
+    parts, length = [], -len(separator)
+    for text in texts:
+        length += len(separator) + len(text)
+        spend(1)
+        reserve(length)
+        parts.append(text)
+    return separator.join(parts)
 
 
 def float_text(value: float) -> str:

@@ -9,7 +9,6 @@ from pathlib import Path
 import pytest
 
 from conclave.gotemplate import Record, Template, TemplateError
-from conclave.gotemplate.execution import OUTPUT_CHARACTERS_MAX
 from conclave.gotemplate.times import formatted
 
 CASES = json.loads(Path(__file__).with_name("cases.json").read_text())
@@ -76,7 +75,7 @@ def test_other_delimiters_enclose_actions() -> None:
     [
         "{{range 2000000}}{{end}}",
         "{{range 2000}}{{range 2000}}a{{end}}{{end}}",
-        f'{{{{range 500}}}}{{{{printf "%{OUTPUT_CHARACTERS_MAX // 400}d" 1}}}}{{{{end}}}}',
+        '{{range 500}}{{printf "%1000d" 1}}{{end}}',
         '{{define "r"}}{{template "r"}}{{end}}{{template "r"}}',
         "{{if 1}}" * 200 + "{{end}}" * 200,
         "{{" + "(" * 200 + "1" + ")" * 200 + "}}",

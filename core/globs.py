@@ -1,8 +1,26 @@
-"""Patterns with `*` as the only wildcard. Pure."""
+"""Patterns with `*` as the only wildcard. Pure.
 
-from fnmatch import fnmatchcase
+A match is one pass over the text, and nothing is compiled: clients write both the patterns and the texts.
+"""
+
+import re
+from typing import Final
+
+_PIECE: Final = re.compile(r"[^*]+")
 
 
 def matches_glob(pattern: str, text: str) -> bool:
     """Whether a text matches a pattern."""
-    return fnmatchcase(text, pattern.replace("[", "[[]").replace("?", "[?]"))
+    first, star, rest = pattern.partition("*")
+    if not star:
+        return pattern == text
+    middle, _, last = rest.rpartition("*")
+    at, end = len(first), len(text) - len(last)
+    if at > end or not text.startswith(first) or not text.endswith(last):
+        return False
+    for found in _PIECE.finditer(middle):
+        at = text.find(found[0], at, end)  # the earliest place leaves the most room for the other pieces
+        if at < 0:
+            return False
+        at += len(found[0])
+    return True

@@ -1,6 +1,10 @@
 """core/globs.py: only `*` is special."""
 
+from fnmatch import fnmatchcase
+
 import pytest
+from hypothesis import given
+from hypothesis.strategies import text
 
 from conclave.core.globs import matches_glob
 
@@ -18,3 +22,12 @@ def test_a_star_stands_for_anything(pattern: str, text: str) -> None:
 )
 def test_every_other_character_stands_for_itself(pattern: str, text: str) -> None:
     assert not matches_glob(pattern, text)
+
+
+@given(text("ab*", max_size=8), text("ab*", max_size=8))
+def test_the_result_is_that_of_the_standard_library(pattern: str, name: str) -> None:
+    assert matches_glob(pattern, name) == fnmatchcase(name, pattern)
+
+
+def test_a_pattern_may_have_very_many_stars() -> None:
+    assert not matches_glob("*a" * 200_000 + "*b*", "a" * 1000)

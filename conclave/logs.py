@@ -4,7 +4,8 @@
     {"@level":"info","@message":"unsealed","@module":"core.vault","@timestamp":"2026-01-31T12:00:00.123456Z"}
 
 The `extra` fields of a call follow the message as `key=value`, or become JSON fields. Line breaks in values are escaped, so a
-value cannot forge a log line. There is no filter for secrets: callers must not log any.
+value cannot forge a log line. Credentials in addresses and headers are removed (`redaction.py`); callers must not log
+any other secret.
 
 A line is formatted at the call, and written by a thread. So an unread terminal, a slow disk or a hanging collector never
 blocks the event loop. If more than `LINES_MAX` lines are waiting, further ones are dropped, and their number is logged.
@@ -24,6 +25,7 @@ from queue import SimpleQueue
 from typing import Final, Protocol, TextIO
 
 from conclave.log_files import LogFile, Rotation
+from conclave.redaction import redacted
 
 log = logging.getLogger(__name__)
 
@@ -53,10 +55,12 @@ class TextFormatter(logging.Formatter):
         """Return the line of one event; a traceback follows, indented."""
         fields = "".join(f" {key}={_quoted(value)}" for key, value in fields_of(record).items())
         level = f"[{_level(record).upper()}]"
-        line = f"{_timestamp(record, digits=3)} {level:<7} {_module(record)}: {_one_line(record.getMessage())}"
+        line = (
+            f"{_timestamp(record, digits=3)} {level:<7} {_module(record)}: {_one_line(redacted(record.getMessage()))}"
+        )
         text = line + (":" + fields if fields else "")
         if record.exc_info:
-            trace = self.formatException(record.exc_info)
+            trace = redacted(self.formatException(record.exc_info))
             text += "\n" + "\n".join("  " + each for each in trace.splitlines())
         return text
 
@@ -68,13 +72,13 @@ class JsonFormatter(logging.Formatter):
         """Return the object of one event."""
         fields: dict[str, object] = {
             "@level": _level(record),
-            "@message": record.getMessage(),
+            "@message": redacted(record.getMessage()),
             "@module": _module(record),
             "@timestamp": _timestamp(record, digits=6),
         }
         fields |= fields_of(record)
         if record.exc_info:
-            fields["error"] = self.formatException(record.exc_info)
+            fields["error"] = redacted(self.formatException(record.exc_info))
         return json.dumps(fields, ensure_ascii=False, separators=(",", ":"), default=str)
 
 
@@ -257,8 +261,15 @@ def _outputs() -> list[Output]:
 
 
 def fields_of(record: logging.LogRecord) -> dict[str, object]:
-    """Return the `extra` fields of a call."""
-    return {key: value for key, value in record.__dict__.items() if key not in _STANDARD_ATTRIBUTES}
+    """Return the `extra` fields of a call, without credentials."""
+    return {key: _redacted(value) for key, value in record.__dict__.items() if key not in _STANDARD_ATTRIBUTES}
+
+
+def _redacted(value: object) -> object:
+    """Return a field's value; it keeps its type unless its text has a credential."""
+    text = str(value)
+    cleaned = redacted(text)
+    return value if cleaned == text else cleaned
 
 
 def _level(record: logging.LogRecord) -> str:

@@ -30,7 +30,6 @@ from conclave.core.errors import (
     RequestError,
     Sealed,
     TooManyRequests,
-    Unavailable,
     UnsupportedOperation,
     kind_of,
 )
@@ -38,6 +37,7 @@ from conclave.core.mounts import RUNNING_VERSION, Mount
 from conclave.core.namespaces import ROOT_NAME, ROOT_NAMESPACE, Namespace
 from conclave.core.timestamps import rfc3339
 from conclave.core.tokens import USES_SPENT, TokenRecord
+from conclave.redaction import redacted
 
 Hide = Callable[[str], str]
 """A device's function for hashing texts."""
@@ -178,7 +178,7 @@ def response_record(
         if outcome.wrap_info is not None:
             response["wrap_info"] = hidden(msgspec.to_builtins(outcome.wrap_info), style, _WRAP_CLEAR)
         if outcome.warnings:
-            response["warnings"] = outcome.warnings
+            response["warnings"] = [redacted(warning) for warning in outcome.warnings]
     else:
         response |= _mount(subject.mount, "mount_running_plugin_version")
         if not _is_nothing(outcome):
@@ -201,8 +201,8 @@ def _is_nothing(outcome: RequestError) -> bool:
     return isinstance(outcome, NotFound) and not outcome.messages
 
 
-_OF_OUR_WORDS: Final = (PermissionDenied, Sealed, Unavailable, TooManyRequests, UnsupportedOperation)
-"""Refusals whose messages contain only data that the record shows anyway."""
+_OF_OUR_WORDS: Final = (PermissionDenied, Sealed, TooManyRequests, UnsupportedOperation)
+"""Refusals whose messages contain only data that the record shows anyway. `Unavailable` may quote another system."""
 _WRAP_CLEAR: Final = frozenset({"creation_path", "creation_time"})
 
 

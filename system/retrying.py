@@ -8,6 +8,7 @@ from typing import Final
 
 from conclave.cluster.errors import ClusterError
 from conclave.core.errors import RequestError
+from conclave.redaction import redacted
 from conclave.storage.errors import StorageError
 
 log = logging.getLogger(__name__)
@@ -27,7 +28,7 @@ class Retrying:
         interval_seconds: also repeat the work this long after a success; None: never.
 
     Attributes:
-        fault: the reason of the last attempt's failure; empty after a success.
+        fault: the reason of the last attempt's failure, as a client may see it; empty after a success.
     """
 
     def __init__(
@@ -52,7 +53,7 @@ class Retrying:
             try:
                 await self._work()
             except (RequestError, ClusterError, StorageError, OSError) as error:
-                self._failed(str(error) or type(error).__name__)
+                self._failed(error)
                 retry_seconds = min(2 * retry_seconds or RETRY_SECONDS_MIN, RETRY_SECONDS_MAX)
             else:
                 self.fault, retry_seconds = "", 0.0
@@ -60,9 +61,11 @@ class Retrying:
                 async with asyncio.timeout(retry_seconds or self._interval_seconds):
                     await self._woken.wait()
 
-    def _failed(self, reason: str) -> None:
+    def _failed(self, error: Exception) -> None:
+        reason = str(error) or type(error).__name__
+        fault = ", ".join(error.messages) if isinstance(error, RequestError) and error.messages else redacted(reason)
         now = asyncio.get_running_loop().time()
-        if reason != self.fault or now - self._logged_at >= LOG_AGAIN_SECONDS:
+        if fault != self.fault or now - self._logged_at >= LOG_AGAIN_SECONDS:
             self._logged_at = now
             log.warning(self._message, extra={"reason": reason})
-        self.fault = reason
+        self.fault = fault

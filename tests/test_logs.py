@@ -179,3 +179,14 @@ def test_what_an_operator_asks_for_is_logged_at_any_level(monkeypatch: pytest.Mo
     flush()
 
     assert stream.getvalue().endswith("[INFO]  test: asked for: answer=1\n")
+
+
+@pytest.mark.parametrize("form", ["standard", "json"])
+def test_a_line_has_no_credential_in_its_message_fields_or_traceback(form: str) -> None:
+    address = "https://reader:canary@host/keys"
+    event = record(f"cannot reach {address}", reason=OSError(address), addresses=[address], count=1)
+    event.exc_info = (OSError, OSError(address), None)
+
+    line = logs.formatter(form).format(event)
+
+    assert ("canary" in line, line.count("https://host/keys")) == (False, 4)

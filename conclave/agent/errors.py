@@ -1,8 +1,13 @@
 """The agent's errors. Each message is one line without secrets."""
 
+from conclave.redaction import redacted
+
 
 class AgentError(Exception):
     """A step failed; the message says why."""
+
+    def __init__(self, text: str) -> None:
+        super().__init__(redacted(text))
 
 
 class Rejected(AgentError):

@@ -61,7 +61,11 @@ class Seals(Struct, frozen=True):
         """Return the unseal key of a state with an automatic seal.
 
         Raises:
-            SealFailed: its service is not configured, or fails.
+            SealFailed: its service is not configured, or fails. The message is fit for clients without a token.
         """
         assert config.stored_key is not None, "only called for automatic seals"
-        return await self.service_for(config).fetch(config.stored_key)
+        service = self.service_for(config)
+        try:
+            return await service.fetch(config.stored_key)
+        except SealFailed as error:
+            raise service.in_public(error) from None

@@ -3,7 +3,8 @@
 Rules it enforces:
 
 * Every call has a time limit, and none blocks the event loop.
-* Every failure is a `SealFailed` with one line that names the seal and the cause. A sealed node shows it to anyone.
+* Every failure is a `SealFailed` with one line that names the seal and the cause.
+* A sealed node answers anyone, so it shows only the kind of a failure. The service's address and words go to the log.
 * A ciphertext is used only after the service has decrypted it again. Otherwise, a missing permission would lose the vault.
 """
 
@@ -20,6 +21,7 @@ from typing import Final, TypeVar
 
 from conclave.config_seals import Seal
 from conclave.core.errors import Unavailable
+from conclave.redaction import redacted
 from conclave.storage.seal import StoredKey
 from conclave.text import clean_value, decode_text, read_file
 
@@ -32,11 +34,32 @@ NETWORK_SECONDS_MAX: Final = 8
 REASON_CHARACTERS_MAX: Final = 500
 SECRET_BYTES_MAX: Final = 64 * 1024
 """Limit of a file with a key, a token or a PIN."""
-_LOGIN_IN_URL: Final = re.compile(r"(?<=://)[^/\s]*@")
+_KINDS: Final = {
+    "the certificate is not trusted": "certificate",
+    "no answer in time": "within|timed? ?out|deadline",
+    "connection refused": "connection refused",
+    "the service is unreachable": "connect|resolve|name or service|unreachable",
+    "the token refused the PIN": r"\bpin\b",
+    "permission denied": r"answered 40[13]|denied|forbidden|unauthori|unauthenti|credential|authenticat",
+    "the key was not found": "not ?found|no such|no suitable|answered 404",
+    "the service is unavailable": r"answered 5\d\d|unavailable|sealed",
+}
+"""The kinds of failure, with the words by which the first one that fits is chosen."""
 
 
 class SealFailed(Unavailable):
     """An automatic seal does not work; the message says why."""
+
+
+class SealFailedInPublic(SealFailed):
+    """A failure for clients without a token: `messages` has its kind, and `str` its cause, for the log."""
+
+    def __init__(self, kind: str, cause: str) -> None:
+        super().__init__(kind)
+        self._cause = cause
+
+    def __str__(self) -> str:
+        return self._cause
 
 
 class KeyService(ABC):
@@ -74,6 +97,12 @@ class KeyService(ABC):
         """
         return await self._bounded("decrypt", self._decrypt(stored))
 
+    def in_public(self, error: SealFailed) -> SealFailed:
+        """Return a failure of `fetch` without the addresses, accounts and names of keys that it may quote."""
+        kinds = (kind for kind, words in _KINDS.items() if re.search(words, str(error), re.IGNORECASE))
+        kind = next(kinds, "the service fails")
+        return SealFailedInPublic(f'seal "{self.type}" cannot decrypt: {kind}; the log has the details', str(error))
+
     async def maintain(self) -> None:  # noqa: B027  # most services need nothing
         """Keep the credentials valid while the node runs."""
 
@@ -96,7 +125,7 @@ class KeyService(ABC):
         except TimeoutError:
             reason = f"no answer within {CALL_SECONDS_MAX:g} seconds"
         except Exception as error:  # noqa: BLE001  # the edge of vendors' libraries, whose errors have no common base
-            reason = " ".join(_LOGIN_IN_URL.sub("", str(error)).split())[:REASON_CHARACTERS_MAX] or type(error).__name__
+            reason = " ".join(redacted(str(error)).split())[:REASON_CHARACTERS_MAX] or type(error).__name__
         raise SealFailed(f'seal "{self.type}" cannot {action}: {reason}')
 
 

@@ -32,6 +32,10 @@ class StaticKey(BlockingService):
             if is_same_key != (block.previous_key_id == block.current_key_id):
                 raise SealFailed("different keys need different ids, and the same key needs the same id")
 
+    def in_public(self, error: SealFailed) -> SealFailed:
+        """Return the failure itself: it quotes no other system, only the id that the operator chose."""
+        return error
+
     def _encrypt_blocking(self, plaintext: bytes) -> tuple[str, bytes]:
         return self._block.current_key_id, wrap(self._current, PURPOSE, plaintext)
 

@@ -10,7 +10,7 @@ from msgspec import Raw, json, structs
 
 from conclave.core.audit_records import PREFIX, Style, Subject, encode, hasher, hidden, request_record, response_record
 from conclave.core.contract import AuditedHeader, Lease, Operation, Request, Response
-from conclave.core.errors import InvalidRequest, NotFound, PermissionDenied, RequestError
+from conclave.core.errors import InvalidRequest, NotFound, PermissionDenied, RequestError, Unavailable
 from conclave.core.logins import auth_of
 from conclave.core.tokens import USES_SPENT, TokenRecord
 
@@ -209,3 +209,15 @@ def test_a_number_that_no_double_holds_is_shown_as_it_was_sent() -> None:
 @given(key=binary(min_size=32, max_size=32), text=text())
 def test_a_text_is_hashed_by_hmac(key: bytes, text: str) -> None:
     assert hasher(key)(text) == PREFIX + hmac.digest(key, text.encode(), "sha256").hex()
+
+
+def test_the_words_of_an_unavailable_system_are_hashed() -> None:
+    record = response_record(subject(token_record()), 1, STYLE, Unavailable("the broker says canary"))
+
+    assert record["error"] == "Unavailable: " + STYLE.hide("the broker says canary")
+
+
+def test_a_warning_has_no_credential() -> None:
+    record = response_record(subject(token_record()), 1, STYLE, Response(warnings=["http://a:canary@host is down"]))
+
+    assert record["response"]["warnings"] == ["http://host is down"]

@@ -393,3 +393,30 @@ async def test_a_forced_snapshot_with_another_key_names_that_key() -> None:
         assert is_done(await restore(new, await saved(lost), FORCE))
 
         assert "needs the key with the id 'a'" in await warning_of(new)
+
+
+class RemoteKey(Key):
+    """A key in a service whose refusals name its address and its accounts."""
+
+    in_public = service_module.KeyService.in_public
+
+    async def _decrypt(self, stored: StoredKey) -> bytes:
+        if self.is_down:
+            raise SealFailed("https://kms.internal answered 403: role/canary may not use key/unseal")
+        return await super()._decrypt(stored)
+
+
+@on_loop
+async def test_a_sealed_node_shows_the_kind_of_a_failure_and_logs_its_words(caplog: pytest.LogCaptureFixture) -> None:
+    key = RemoteKey("a")
+    async with founded(key) as fake:
+        await fake.write("sys/seal")
+        key.is_down = True
+        refused = refusal(await enter(fake, shares_of(fake)))
+        fake.lifecycle._unsealer._is_held = False  # as after a restart
+        fake.lifecycle._unsealer.automatic.wake()
+        warning = await warning_of(fake)
+
+    assert refused.endswith(warning)
+    assert warning == 'seal "static" cannot decrypt: permission denied; the log has the details'
+    assert any("role/canary" in getattr(record, "reason", "") for record in caplog.records)

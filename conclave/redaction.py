@@ -1,0 +1,119 @@
+"""Removes credentials from messages. Every request error, log line and error of the agent passes through here.
+
+    https://reader:secret@host/keys?sig=secret      https://host/keys?sig=***
+    app:secret@tcp(host:3306)/db                    ***@tcp(host:3306)/db
+    host=db password='a secret'                     host=db password=***
+    Bearer 0123456789abcdef                         Bearer ***
+
+Messages often quote other systems and libraries, so credentials are recognised by their form. In doubt, too much is removed.
+A bare password has no form: callers still must not put one into a message. Pure, and linear in the length of the text.
+
+Sources: RFC 3986, section 3.2.1; the connection strings of libpq and of Go's MySQL driver; RFC 6750.
+"""
+
+import re
+from typing import Final
+
+HIDDEN: Final = "***"
+CHARACTERS_MAX: Final = 16_384
+"""A longer message loses its middle, which limits the work. Only a quotation of a client's text is that long."""
+_PLACEHOLDER: Final = "{{password}}"
+_HARMLESS_PARAMETERS: Final = frozenset({"list", "sslmode", "standbyok", "tls", "version"})
+_HARMLESS_VALUES: Final = frozenset({"true", "false", "…", _PLACEHOLDER})
+
+_WORD: Final = re.compile(r"\S*")
+_USER_AND_PASSWORD: Final = re.compile(r"[^\s/\[:]*:(?!\d+(?![^\W_])|port\b|PORT\b|\{\{)(?=[^\s'\"])")
+"""The start of an address with a colon that no port follows."""
+_REST_OF_LOGIN: Final = re.compile(r"[^\n@]{0,256}\S*@")
+_DSN_HOST: Final = re.compile(r"@(?=(?:tcp[46]?|unix)?\(|/|[\w.-]{1,255}:\d)")
+_DSN_USER: Final = re.compile(r"(?<![^\s\"'=])[^\s\"'=:]*:\S")
+_PARAMETER: Final = re.compile(r"([?&]([\w.%\[\]-]{1,64})=)([^\s&]+)")
+_KEYWORD: Final = re.compile(
+    r"""((?:pass(?:word|wd|phrase)?|pwd|secret(?:_id)?|token|(?:api|access|account|secret)[_-]?key)(?:=|[ ]=[ ]?))
+    ('(?:[^'\\]|\\.)*'?|"(?:[^"\\]|\\.)*"?|(?:\\.|\S)+)""",
+    re.VERBOSE | re.IGNORECASE,
+)
+_HEADER_VALUE: Final = re.compile(r"(header value:? )b?['\"].*")
+"""As the HTTP libraries refuse a header."""
+_TOKEN: Final = re.compile(r"(Bearer |Basic )(?![a-z]+\b(?![-.+/=~]))[\w.+/=~-]{8,}|hv[sbr]\.[\w-]{20,}|eyJ[\w.-]{40,}")
+_PUNCTUATION: Final = ":,;.'\")"
+
+
+def redacted(text: str) -> str:
+    """Return a message without the credentials in its addresses, connection strings and headers."""
+    if len(text) > CHARACTERS_MAX:
+        text = _shortened(text)
+    if "://" in text:
+        first, *addresses = text.split("://")
+        text = "://".join([first, *map(_without_login, addresses)])
+    if "@" in text:
+        text = _without_dsn_logins(text)
+    if "=" in text:
+        text = _KEYWORD.sub(_without_keyword_value, _PARAMETER.sub(_without_parameter_value, text))
+    if "header value" in text:
+        text = _HEADER_VALUE.sub(rf"\1{HIDDEN}", text)
+    return _TOKEN.sub(lambda found: (found[1] or "") + HIDDEN, text)
+
+
+def shown_address(address: str) -> str:
+    """Return an address for a message, without login and query. Its end is known, so the login may have any characters."""
+    scheme, separator, rest = address.partition("://")
+    if not separator:
+        scheme, rest = "", address
+    login, _, place = rest.rpartition("@")
+    if "?" in login and "=" in login.partition("?")[2]:  # the `@` may be in the query, and the rest be part of a secret
+        place = ""
+    return scheme + separator + _remainder(login) + re.split("[?#]", place, maxsplit=1)[0]
+
+
+def _remainder(login: str) -> str:
+    """Return a mark for a removed login with a slash, because it may have been a host and a path."""
+    return f"{HIDDEN}@" if "/" in login else ""
+
+
+def _shortened(text: str) -> str:
+    """Cut between words where there are any, because part of an address may not be recognised."""
+    start, end = text[: CHARACTERS_MAX // 2], text[-CHARACTERS_MAX // 4 :]
+    return f"{start.rpartition(' ')[0] or start} … {end.partition(' ')[2]}"
+
+
+def _without_login(text: str) -> str:
+    """Hide the login at the start of a text that follows `://`. A password may contain `/`, `@` and spaces."""
+    word = _WORD.match(text)
+    assert word is not None
+    login = word[0].rpartition("@")[0]
+    if login == HIDDEN or login.endswith(_PLACEHOLDER):
+        return text
+    authority = login.partition("/")[0]
+    if login and (authority == login or "@" in authority or (":" in authority and not authority.startswith("["))):
+        return _remainder(login) + text[len(login) + 1 :]
+    if not _USER_AND_PASSWORD.match(text):
+        return text
+    rest = _REST_OF_LOGIN.match(text[:512]) if "@" in text[:512] else None
+    return HIDDEN + text[rest.end() - 1 if rest else word.end() :]
+
+
+def _without_dsn_logins(text: str) -> str:
+    """Hide `user:password` before a host, where there is no scheme."""
+    *pieces, last = _DSN_HOST.split(text)
+    for index, piece in enumerate(pieces):
+        if piece.endswith((HIDDEN, _PLACEHOLDER)):
+            continue
+        user = _DSN_USER.search(piece, piece.rfind(" ") + 1)
+        if user is None:  # the password may have spaces
+            user = [None, *_DSN_USER.finditer(piece, max(0, len(piece) - 64))][-1]
+        if user is not None and not piece.startswith("//", user.end() - 1):
+            pieces[index] = piece[: user.start()] + HIDDEN
+    return "@".join([*pieces, last])
+
+
+def _without_parameter_value(found: re.Match[str]) -> str:
+    value = found[3].rstrip(_PUNCTUATION)
+    if found[2] in _HARMLESS_PARAMETERS or value in _HARMLESS_VALUES:
+        return found[0]
+    return found[1] + HIDDEN + found[3][len(value) :]
+
+
+def _without_keyword_value(found: re.Match[str]) -> str:
+    is_harmless = found[2].startswith(HIDDEN) or found[2].rstrip(_PUNCTUATION + "`") in _HARMLESS_VALUES
+    return found[0] if is_harmless else found[1] + HIDDEN

@@ -6,10 +6,11 @@
 Rules it enforces:
 
 * A call ends after `CALL_SECONDS_MAX`, whatever the other side does, and takes at most `REPLY_BYTES_MAX`.
+* Compression is not requested. A body that is compressed anyway has the same limit while it is decompressed.
 * Certificates are checked, against the given authorities or the system's.
 * Redirects are not followed: credentials would go to an address that nobody configured.
 * Proxies of the environment are used, but not for this machine's own addresses, as Go's programs do it.
-* Messages name address and cause, and never what was sent.
+* Messages name address and cause, and never what was sent, or the login and the query of the address.
 """
 
 import asyncio
@@ -17,6 +18,7 @@ import logging
 import os
 import re
 import ssl
+import zlib
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
@@ -25,6 +27,7 @@ from msgspec import Struct
 
 from conclave.core.errors import InvalidRequest, RequestError, Unavailable
 from conclave.pem import as_file
+from conclave.redaction import redacted, shown_address
 
 if TYPE_CHECKING:
     import httpx  # imported at the first call: it takes half a second and 18 MB
@@ -34,11 +37,18 @@ T = TypeVar("T")
 CALL_SECONDS_MAX: Final = 8.0
 """Below `contract.CALL_SECONDS_MAX`, so that the client gets the cause."""
 REPLY_BYTES_MAX: Final = 4 * 1024 * 1024
+JSON_VALUES_MAX: Final = 100_000
+"""Decoded, a small value takes a hundred times its length in memory."""
 CONNECTIONS_MAX: Final = 32
 REASON_CHARACTERS_MAX: Final = 300
 ORIGINS_MAX: Final = 64
 """Limit of the systems to which `HttpClients` keeps connections."""
 _ORIGIN: Final = re.compile(r"https?://[^/?#\s]+", re.IGNORECASE)
+_CUT_LOGIN: Final = re.compile(r"//[^\[:]*:(?!\d+\Z)[^@]*\Z")
+"""An origin that may be the start of a login, whose password has a `/`, `?` or `#`."""
+_INVALID_ADDRESS: Final = "the address is not valid; percent-encode special characters in a password"
+_COMPRESSED: Final = frozenset({"gzip", "x-gzip", "deflate"})
+_GZIP_OR_ZLIB: Final = zlib.MAX_WBITS | 32
 _LOOPBACK: Final = ("all://localhost", "all://127.0.0.1", "all://[::1]")
 
 
@@ -64,7 +74,7 @@ class HttpSettings(Struct, frozen=True):
     server_name: str = ""
 
     def __repr__(self) -> str:
-        return f"HttpSettings({self.address!r})"
+        return f"HttpSettings({shown_address(self.address)!r})"
 
 
 class Reply(Struct, frozen=True):
@@ -85,9 +95,10 @@ class Reply(Struct, frozen=True):
         Raises:
             Unavailable: it is no JSON.
         """
+        self._check_size()
         try:
             return msgspec.json.decode(self.body) if self.body else None
-        except msgspec.DecodeError:
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
             raise Unavailable(f"the other system answered {self.status} with something that is not JSON") from None
 
     def read(self, as_type: type[T]) -> T:
@@ -96,10 +107,15 @@ class Reply(Struct, frozen=True):
         Raises:
             Unavailable: it is something else.
         """
+        self._check_size()
         try:
             return msgspec.json.decode(self.body, type=as_type)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
             raise Unavailable(f"the other system answered {self.status} with something that was not expected") from None
+
+    def _check_size(self) -> None:
+        if sum(map(self.body.count, (b",", b"[", b"{"))) > JSON_VALUES_MAX:
+            raise Unavailable(f"the other system answered {self.status} with more than {JSON_VALUES_MAX} values")
 
 
 class HttpClient:
@@ -108,6 +124,7 @@ class HttpClient:
     def __init__(self, settings: HttpSettings) -> None:
         self._settings = settings
         self._address = settings.address.rstrip("/")
+        self._shown = shown_address(self._address)
         self._client: httpx.AsyncClient | None = None
         self._opening = asyncio.Lock()
         # Calls wait here, and not in the library's pool, which goes through all waiting calls at each event.
@@ -164,20 +181,38 @@ class HttpClient:
                     method, self._address + path, content=content, data=form, headers=sent, extensions=tls
                 ) as reply,
             ):
-                body = b""
-                async for piece in reply.aiter_bytes():
-                    body += piece
-                    if len(body) > REPLY_BYTES_MAX:
-                        raise Unavailable(f"{self._address} answers more than {REPLY_BYTES_MAX} bytes")
-                return Reply(reply.status_code, reply.reason_phrase, body)
+                return Reply(reply.status_code, reply.reason_phrase, await self._body(reply))
         except (TimeoutError, httpx.TimeoutException):
-            raise Unavailable(f"{self._address} does not answer within {CALL_SECONDS_MAX:g} seconds") from None
+            raise Unavailable(f"{self._shown} does not answer within {CALL_SECONDS_MAX:g} seconds") from None
         except RuntimeError:
             if not client.is_closed:
                 raise
-            raise Unavailable(f"the settings of {self._address} have just been changed; try again") from None
-        except (httpx.HTTPError, httpx.InvalidURL, OSError, UnicodeError) as error:
-            raise Unavailable(f"{self._address}: {cause_of(error)}") from None
+            raise Unavailable(f"the settings of {self._shown} have just been changed; try again") from None
+        except httpx.InvalidURL:  # its message quotes a part, which may be that of a password
+            raise Unavailable(f"{self._shown}: {_INVALID_ADDRESS}") from None
+        except (httpx.LocalProtocolError, UnicodeError):  # likewise
+            raise Unavailable(f"{self._shown}: {_unsendable(sent)} has characters that HTTP does not allow") from None
+        except (httpx.HTTPError, OSError, zlib.error) as error:
+            raise Unavailable(f"{self._shown}: {cause_of(error)}") from None
+
+    async def _body(self, reply: "httpx.Response") -> bytes:
+        """Read a body. The library would decompress each piece completely, whatever its size."""
+        received = bytearray()
+        async for piece in reply.aiter_raw():
+            received += piece
+            self._check_length(received)
+        coding = reply.headers.get("Content-Encoding", "").strip().lower()
+        if "," in coding:
+            raise Unavailable(f"{self._shown} answers with more than one Content-Encoding")
+        if coding not in _COMPRESSED or not received:
+            return bytes(received)
+        body = await asyncio.to_thread(zlib.decompressobj(_GZIP_OR_ZLIB).decompress, received, REPLY_BYTES_MAX + 1)
+        self._check_length(body)
+        return body
+
+    def _check_length(self, body: bytes | bytearray) -> None:
+        if len(body) > REPLY_BYTES_MAX:
+            raise Unavailable(f"{self._shown} answers more than {REPLY_BYTES_MAX} bytes")
 
     async def aclose(self) -> None:
         """Close the connections."""
@@ -200,7 +235,9 @@ class HttpClients:
         """Send a request to an address; other arguments and errors as for `HttpClient.call`."""
         origin = _ORIGIN.match(address)
         if origin is None:
-            raise Unavailable(f"{address[:200]!r} is not an HTTP address")
+            raise Unavailable(f"{shown_address(address)[:200]!r} is not an HTTP address")
+        if "@" in address[origin.end() :] and _CUT_LOGIN.search(origin[0]):
+            raise Unavailable(f"{shown_address(address)[:200]}: {_INVALID_ADDRESS}")
         client = self._clients.pop(origin[0], None) or HttpClient(HttpSettings(origin[0], self._authorities_pem))
         self._clients[origin[0]] = client  # The least recently used one comes first.
         if len(self._clients) > ORIGINS_MAX:
@@ -211,6 +248,14 @@ class HttpClients:
         """Close the connections."""
         for client in list(self._clients.values()):
             await client.aclose()
+
+
+def _unsendable(headers: Mapping[str, str]) -> str:
+    """Name the part of a request that the library has refused."""
+    for name, value in headers.items():
+        if not (value.isascii() and value.isprintable()) or value != value.strip():
+            return f"the header {name}"
+    return "the address or a header"
 
 
 def _new_client(settings: HttpSettings) -> "httpx.AsyncClient":
@@ -226,6 +271,7 @@ def _new_client(settings: HttpSettings) -> "httpx.AsyncClient":
         timeout=httpx.Timeout(CALL_SECONDS_MAX),
         limits=httpx.Limits(max_connections=CONNECTIONS_MAX, max_keepalive_connections=4),
         follow_redirects=False,
+        headers={"Accept-Encoding": "identity"},
         mounts=dict.fromkeys(_LOOPBACK),
     )
 
@@ -246,15 +292,15 @@ def check_address(address: str, name: str) -> str:
 def refused(reply: Reply, what: str) -> RequestError:
     """Return the error for an answer that is no success: the other system's own words, shortened."""
     try:
-        value = msgspec.json.decode(reply.body)
-    except msgspec.DecodeError:
+        value = reply.json()
+    except Unavailable:
         value = None
     said = (
         next((str(value[key]) for key in ("message", "reason", "error") if value.get(key)), "")
         if isinstance(value, dict)
         else ""
     )
-    text = f"{what}: {reply.status} {reply.reason}" + (f": {said[:REASON_CHARACTERS_MAX]}" if said else "")
+    text = f"{what}: {reply.status} {reply.reason}" + (f": {redacted(said)[:REASON_CHARACTERS_MAX]}" if said else "")
     return Unavailable(text) if reply.status >= 500 else InvalidRequest(text)
 
 
@@ -283,7 +329,7 @@ def cause_of(error: BaseException) -> str:
             texts.append(os.strerror(each.errno).lower())
         elif str(each):
             texts.append(str(each))
-    return texts[-1][:REASON_CHARACTERS_MAX]
+    return redacted(texts[-1])[:REASON_CHARACTERS_MAX]
 
 
 def _chain(error: BaseException | None) -> Iterator[BaseException]:

@@ -1,12 +1,15 @@
 """core/http_calls.py: calls to other systems end in time, take no more than they should, and say what went wrong."""
 
+import gzip
 import threading
+import tracemalloc
+import zlib
 
 import pytest
 
 from conclave.core import http_calls
 from conclave.core.errors import InvalidRequest, Unavailable
-from conclave.core.http_calls import HttpClient, HttpSettings, Reply, check_address, refused
+from conclave.core.http_calls import HttpClient, HttpClients, HttpSettings, Reply, check_address, refused
 from tests.fakes import on_loop
 from tests.outside import Answer, Asked, outside_server
 
@@ -96,3 +99,79 @@ def test_a_refusal_has_the_other_systems_words() -> None:
 def test_authorities_that_cannot_be_read_are_refused() -> None:
     with pytest.raises(InvalidRequest, match="PEM is expected"):
         HttpClient(HttpSettings("https://x", authorities_pem="nonsense")).check()
+
+
+@pytest.mark.parametrize(
+    ("coding", "body"),
+    [("gzip", gzip.compress(b"[1]", mtime=0)), ("deflate", zlib.compress(b"[1]"))],
+    ids=["gzip", "deflate"],
+)
+@on_loop
+async def test_a_compressed_answer_is_read_although_none_was_requested(coding: str, body: bytes) -> None:
+    with outside_server(lambda _: (200, body, {"Content-Encoding": coding})) as server:
+        assert (await call(server.address)).json() == [1]
+
+    assert server.asked[0].headers["accept-encoding"] == "identity"
+
+
+@pytest.mark.parametrize(("layers", "cause"), [(1, "answers more than"), (2, "more than one Content-Encoding")])
+@on_loop
+async def test_a_compressed_answer_is_limited_while_it_is_decompressed(layers: int, cause: str) -> None:
+    body = b" " * 30_000_000
+    for _ in range(layers):
+        body = gzip.compress(body)
+
+    with outside_server(lambda _: (200, body, {"Content-Encoding": ", ".join(["gzip"] * layers)})) as server:
+        client = HttpClient(HttpSettings(server.address))
+        await client._opened()
+        tracemalloc.start()
+        with pytest.raises(Unavailable, match=cause):
+            await client.call("GET", "/")
+        _, peak_bytes = tracemalloc.get_traced_memory()
+        tracemalloc.stop()
+        await client.aclose()
+
+    assert peak_bytes < 20_000_000
+
+
+@pytest.mark.parametrize("body", [b"[" + b"[]," * 500_000 + b"1]", b"[" * 50_000, b'"\xff"'], ids=range(3))
+def test_json_that_is_costly_or_broken_is_a_failure_of_the_other_system(body: bytes) -> None:
+    with pytest.raises(Unavailable):
+        Reply(200, "OK", body).json()
+
+    assert refused(Reply(400, "Bad", body), "reading").messages == ("reading: 400 Bad",)
+
+
+@pytest.mark.parametrize(
+    "address",
+    [
+        "http://reader:canary@127.0.0.1:1/keys?key=canary",
+        "http://reader:canary/canary@127.0.0.1:1",
+        "http://reader:canary#canary@127.0.0.1:1",
+        "http://reader:canary\x01@127.0.0.1:1",
+        "ftp://reader:canary@127.0.0.1:1",
+    ],
+)
+@on_loop
+async def test_a_failure_has_no_credential_of_the_address(address: str) -> None:
+    clients = HttpClients()
+
+    with pytest.raises(Unavailable, match=r"127\.0\.0\.1:1") as first:
+        await call(address)
+    with pytest.raises(Unavailable, match=r"127\.0\.0\.1:1") as second:
+        await clients.call("GET", address)
+    await clients.aclose()
+
+    assert "canary" not in f"{first.value} {second.value} {HttpSettings(address)}"
+
+
+@pytest.mark.parametrize("value", ["canary\ncanary", "canary ", "canary\u2026"])
+@on_loop
+async def test_an_invalid_header_is_named_without_its_value(value: str) -> None:
+    clients = HttpClients()
+
+    with outside_server(lambda _: (200, None)) as server, pytest.raises(Unavailable) as error:
+        await clients.call("GET", server.address, headers={"Authorization": value})
+    await clients.aclose()
+
+    assert str(error.value) == f"{server.address}: the header Authorization has characters that HTTP does not allow"

@@ -239,6 +239,10 @@ class ErrandRunner:
         """Return the open resources of one type, of all mounts."""
         return self._open_things.of_type(kind)
 
+    def reopen(self, mount_uuid: str) -> None:
+        """Close the connections of a mount; the next request opens them again."""
+        self._open_things.reopen(mount_uuid)
+
     async def call(self, mount: MountInfo, work: Callable[[], T]) -> T:
         """Run a blocking call; see `MountContext.call`."""
         return await self._calls.run(mount.uuid, work)

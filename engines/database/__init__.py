@@ -31,7 +31,7 @@ from conclave.engines.database.fields import (
     has_password_in_address,
     is_allowed,
 )
-from conclave.engines.database.plugins import Plugin, open_plugin, plugin_class
+from conclave.engines.database.plugins import PLUGINS, Plugin, open_plugin, plugin_class
 from conclave.engines.database.records import Account, Connection, Role, StaticRole
 from conclave.engines.database.rotation import connection_path, database, settings_of, static_path
 
@@ -49,6 +49,7 @@ class Database(Engine):
 
     type = "database"
     calls_outside = True
+    plugins = tuple(PLUGINS)
 
     # -- connections --
 
@@ -118,6 +119,10 @@ class Database(Engine):
                 self.reset(ctx, name)
                 names.append(name)
         return Response({"connections": names, "count": len(names)})
+
+    def reload_plugin(self, ctx: MountContext, plugin: str) -> int:
+        """Reopen the connections of a plugin, and return their number."""
+        return int(self.reload(ctx, plugin).data["count"])
 
     @operation("rotate-root/{name}", update=True)
     async def rotate_root(self, ctx: MountContext, name: str) -> Step:

@@ -11,6 +11,7 @@ from msgspec import Struct
 from conclave.core.contract import MountContext
 from conclave.core.directory import Directory, DirectoryRefusal, DirectorySettings, connected, hidden
 from conclave.core.errors import InternalError, InvalidRequest, Unavailable
+from conclave.core.open_things import Lasting
 
 T = TypeVar("T")
 TARGET: Final = "directory"
@@ -49,7 +50,7 @@ class _Nothing(Struct, frozen=True):
     """Turns need no settings."""
 
 
-class _Turns:
+class _Turns(Lasting):
     """A lock for each account whose password is being changed."""
 
     def __init__(self, _: _Nothing) -> None:

@@ -4,12 +4,14 @@ Leases of tokens end here, and are renewed through `auth/token/`. Those of secre
 them and undoes what they stand for (`core/secret_leases.py`). With `sync`, which is the default, a revocation is answered
 when that is done or has failed; what has failed is tried again without another call.
 
-Revoking by prefix holds for tokens at once, however many leases lie below.
+Revoking by prefix holds for tokens at once, however many leases lie below. Renewal and revocation also have their older
+paths, without `leases/`.
 
 Source: Vault's API page "sys/leases"; texts and shapes recorded from a real server.
 """
 
 import asyncio
+import contextlib
 from collections import Counter
 from typing import Annotated, Any, Final
 
@@ -33,6 +35,8 @@ from conclave.text import clean_value
 
 IRREVOCABLE_MAX: Final = 10_000
 """How many leases that could not be ended are listed and counted."""
+FORCE_SECONDS_MAX: Final = 5
+"""How long a forced revocation tries to revoke the secrets before it forgets their leases."""
 
 
 class WhichLease(Struct):
@@ -86,11 +90,13 @@ class LeaseOperations(Engine):
         return list_names(ctx.services.area(AREA_LEASES), prefix, body)
 
     @operation("leases/renew", update=RenewLease)
+    @operation("renew", update=RenewLease)
     async def renew_lease(self, ctx: VaultContext, body: RenewLease) -> Step:
         """Renew a lease."""
         return await self._renew(ctx, _required(body.lease_id), body.increment)
 
     @operation("leases/renew/{url_lease_id...}", update=RenewLease)
+    @operation("renew/{url_lease_id...}", update=RenewLease)
     async def renew_named_lease(self, ctx: VaultContext, url_lease_id: str, body: RenewLease) -> Step:
         """Renew the lease in the path."""
         return await self._renew(ctx, _required(body.lease_id or url_lease_id), body.increment)
@@ -112,11 +118,13 @@ class LeaseOperations(Engine):
         return keep  # type: ignore[return-value]  # the vault's own engines are handed more
 
     @operation("leases/revoke", update=RevokeLease)
+    @operation("revoke", update=RevokeLease)
     def revoke_lease(self, ctx: VaultContext, body: RevokeLease) -> Response | Later:
         """Revoke a lease."""
         return self._revoke(ctx, _required(body.lease_id), is_awaited=body.sync)
 
     @operation("leases/revoke/{url_lease_id...}", update=RevokeLease)
+    @operation("revoke/{url_lease_id...}", update=RevokeLease)
     def revoke_named_lease(self, ctx: VaultContext, url_lease_id: str, body: RevokeLease) -> Response | Later:
         """Revoke the lease in the path."""
         return self._revoke(ctx, _required(body.lease_id or url_lease_id), is_awaited=body.sync)
@@ -144,6 +152,7 @@ class LeaseOperations(Engine):
         return Response()
 
     @operation("leases/revoke-prefix/{prefix...}", update=RevokePrefix, sudo=True)
+    @operation("revoke-prefix/{prefix...}", update=RevokePrefix, sudo=True)
     def revoke_prefix(self, ctx: VaultContext, prefix: str, body: RevokePrefix) -> Response | Later:
         """Revoke all leases below a prefix."""
         if not prefix.strip("/"):
@@ -152,18 +161,18 @@ class LeaseOperations(Engine):
             revoke_prefix(ctx.services, prefix)
             return Response()
         if body.sync:
-            return self._revoke_all_now(ctx, prefix)
+            return self._revoke_all_now(ctx, prefix, CALL_SECONDS_MAX)
         revoke_prefix(ctx.services, prefix)
         return Response(status=202)
 
-    async def _revoke_all_now(self, ctx: VaultContext, prefix: str) -> Response:
+    async def _revoke_all_now(self, ctx: VaultContext, prefix: str, seconds: float) -> Response:
         def end(step: VaultContext) -> Response:
             revoke_prefix(step.services, prefix)
             return Response()
 
         await ctx.atomically(end)  # type: ignore[arg-type]  # as above
         try:
-            async with asyncio.timeout(CALL_SECONDS_MAX):
+            async with asyncio.timeout(seconds):
                 failed, count = await self.lifecycle.vault.errands.finish_below(
                     ctx.services.namespace.id, prefix, ctx.now_ns
                 )
@@ -177,13 +186,20 @@ class LeaseOperations(Engine):
         return Response()
 
     @operation("leases/revoke-force/{prefix...}", update=RevokePrefix, sudo=True)
-    def force_revocation(self, ctx: VaultContext, prefix: str, body: RevokePrefix) -> Response:
+    @operation("revoke-force/{prefix...}", update=RevokePrefix, sudo=True)
+    def force_revocation(self, ctx: VaultContext, prefix: str, body: RevokePrefix) -> Response | Later:
         """Revoke all leases below a prefix, even if their engines cannot undo them."""
         del body
         if not prefix.strip("/"):
             raise unsupported_path()
-        revoke_prefix(ctx.services, prefix, is_forced=True)
-        return Response()
+        if leases_of(ctx.services).secrets(prefix, ctx.now_ns, 1):
+            return self._try_then_force(ctx, prefix)
+        return _force(ctx, prefix)
+
+    async def _try_then_force(self, ctx: VaultContext, prefix: str) -> Response:
+        with contextlib.suppress(InvalidRequest):
+            await self._revoke_all_now(ctx, prefix, FORCE_SECONDS_MAX)
+        return await ctx.atomically(lambda step: _force(step, prefix))  # type: ignore[arg-type]  # as above
 
     @operation("leases/count", read=Count)
     def count_leases(self, ctx: VaultContext, body: Count) -> Response:
@@ -205,6 +221,11 @@ class LeaseOperations(Engine):
         """Do nothing: the server tidies by itself."""
         del ctx
         return Response(status=202, warnings=["Leases that are over are cleared all the time; nothing was left."])
+
+
+def _force(ctx: VaultContext, prefix: str) -> Response:
+    revoke_prefix(ctx.services, prefix, is_forced=True)
+    return Response()
 
 
 def _required(given: str) -> str:

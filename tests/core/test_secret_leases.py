@@ -176,6 +176,33 @@ def test_revoking_by_prefix_says_which_lease_could_not_be_ended(world: World) ->
     assert refusal(failed) == f'InvalidRequest: failed to revoke "{lease_id}" (1 / 1): {reason}'
 
 
+@pytest.mark.parametrize("path", ["revoke", "revoke/{}", "revoke-prefix/outside", "revoke-force/outside"])
+@pytest.mark.parametrize("folder", ["sys", "sys/leases"])
+def test_each_path_of_revocation_removes_the_account(world: World, folder: str, path: str) -> None:
+    _, lease_id = world.credentials()
+
+    assert is_done(
+        world.vault.write(f"{folder}/{path.format(lease_id)}", {"lease_id": lease_id} if path == "revoke" else {})
+    )
+
+    assert (world.outside.accounts, world.leases()) == ({}, [])
+
+
+def test_a_lease_is_renewed_at_the_older_paths_too(world: World) -> None:
+    _, lease_id = world.credentials()
+
+    assert lease_of(world.vault.write("sys/renew", {"lease_id": lease_id, "increment": 60})) == (60, True)
+    assert lease_of(world.vault.write(f"sys/renew/{lease_id}", {"increment": 90})) == (90, True)
+
+
+@pytest.mark.parametrize("path", ["sys/revoke-prefix/outside", "sys/revoke-force/outside"])
+def test_the_older_paths_for_prefixes_need_sudo(world: World, path: str) -> None:
+    world.vault.write("sys/policies/acl/writer", {"policy": 'path "sys/*" { capabilities = ["update"] }'})
+    token = world.vault.new_token(policies=["writer"]).client_token
+
+    assert refusal(world.vault.write(path, token=token)).startswith("PermissionDenied")
+
+
 def test_forcing_a_revocation_forgets_the_lease_and_leaves_the_account(world: World) -> None:
     name, lease_id = world.credentials()
     world.outside.is_down = True

@@ -110,11 +110,15 @@ class Server:
 
 
 class PostgresServer(Server):
-    """A PostgreSQL server with an administrator."""
+    """A PostgreSQL server with an administrator.
+
+    Args:
+        tls: its certificate, its key and the authority of clients, as PEM. The user `holder` logs in by certificate.
+    """
 
     ADMIN = ("postgres", "admin-password")
 
-    def __init__(self) -> None:
+    def __init__(self, tls: tuple[str, str, str] | None = None) -> None:
         super().__init__("postgres")
         programs = sorted(Path("/usr/lib/postgresql").glob("*/bin"), reverse=True)
         assert programs, "PostgreSQL is missing: run scripts/servers"
@@ -124,6 +128,12 @@ class PostgresServer(Server):
             self.programs / "initdb", "-D", self.folder / "data", "-U", self.ADMIN[0], "--auth=scram-sha-256",
             f"--pwfile={password}", "--no-sync", "-E", "UTF8", "--locale=C.UTF-8",
         )  # fmt: skip
+        if tls is not None:
+            for name, text in zip(("server.crt", "server.key", "root.crt"), tls, strict=True):
+                self.write(f"data/{name}", text).chmod(0o600)
+            self.write("data/postgresql.auto.conf", "ssl = on\nssl_ca_file = 'root.crt'\n")
+            rules = (self.folder / "data/pg_hba.conf").read_text()
+            self.write("data/pg_hba.conf", f"hostssl all holder 127.0.0.1/32 cert\n{rules}")
         self.resume()
 
     def resume(self) -> None:

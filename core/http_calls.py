@@ -23,8 +23,9 @@ from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import msgspec
-from msgspec import Struct
+from msgspec import Struct, structs
 
+from conclave.core.critical_extensions import tolerate
 from conclave.core.errors import InvalidRequest, RequestError, Unavailable
 from conclave.pem import as_file
 from conclave.redaction import redacted, shown_address
@@ -63,6 +64,7 @@ class HttpSettings(Struct, frozen=True):
         username: for basic authentication.
         password: likewise.
         server_name: the name to expect in its certificate; empty: that of the address.
+        tolerated_extensions: OIDs of unknown critical extensions that its certificates may have.
     """
 
     address: str
@@ -72,6 +74,7 @@ class HttpSettings(Struct, frozen=True):
     username: str = ""
     password: str = ""
     server_name: str = ""
+    tolerated_extensions: tuple[str, ...] = ()
 
     def __repr__(self) -> str:
         return f"HttpSettings({shown_address(self.address)!r})"
@@ -225,10 +228,11 @@ class HttpClients:
 
     Args:
         authorities_pem: as in `HttpSettings`.
+        tolerated_extensions: likewise.
     """
 
-    def __init__(self, authorities_pem: str = "") -> None:
-        self._authorities_pem = authorities_pem
+    def __init__(self, authorities_pem: str = "", tolerated_extensions: tuple[str, ...] = ()) -> None:
+        self._settings = HttpSettings("", authorities_pem, tolerated_extensions=tolerated_extensions)
         self._clients: dict[str, HttpClient] = {}
 
     async def call(self, method: str, address: str, **more: Any) -> Reply:
@@ -238,7 +242,7 @@ class HttpClients:
             raise Unavailable(f"{shown_address(address)[:200]!r} is not an HTTP address")
         if "@" in address[origin.end() :] and _CUT_LOGIN.search(origin[0]):
             raise Unavailable(f"{shown_address(address)[:200]}: {_INVALID_ADDRESS}")
-        client = self._clients.pop(origin[0], None) or HttpClient(HttpSettings(origin[0], self._authorities_pem))
+        client = self._clients.pop(origin[0], None) or HttpClient(structs.replace(self._settings, address=origin[0]))
         self._clients[origin[0]] = client  # The least recently used one comes first.
         if len(self._clients) > ORIGINS_MAX:
             await self._clients.pop(next(iter(self._clients))).aclose()
@@ -316,6 +320,8 @@ def _tls_context(settings: HttpSettings) -> ssl.SSLContext:
     if settings.certificate_pem:
         with as_file(settings.certificate_pem) as name:
             context.load_cert_chain(name)
+    if settings.tolerated_extensions:
+        tolerate(context, settings.tolerated_extensions)
     return context
 
 

@@ -33,6 +33,18 @@ class Issuer(Struct, frozen=True, array_like=True, dict=True):
     name: str
     private: bytes  # PKCS #8, DER
     public_line: str
+    imported_text: str = ""  # the field `public_key` of its import
+
+    @property
+    def public_text(self) -> str:
+        """Its public key as the client wrote it. Terraform replaces an issuer whose text differs from its own."""
+        return self.imported_text or self.public_line
+
+    @property
+    def public_file(self) -> str:
+        """Its public key for sshd, which reads only complete lines, and would trust a second one."""
+        text, words = self.public_text, self.public_line.split()
+        return text if text.split(maxsplit=2)[:2] == words and "\n" not in text.rstrip() else self.public_line
 
     @cached_property
     def signer(self) -> Signer:
@@ -127,16 +139,23 @@ class IssuerOperations(Engine):
 
     @operation("config/ca", update=NewAuthority)
     async def configure_authority(self, ctx: Context, body: NewAuthority) -> Step:
-        """Generate or import an issuer, and make it the default."""
+        """Generate or import the default issuer, unless there is one."""
+        _refuse_replacement(ctx)
         private = await ctx.in_thread(lambda: _private_key(body))
-        return lambda step: _add(step, private, body.issuer_name, is_default=True)
+
+        def store(step: Context) -> Response:
+            _refuse_replacement(step)
+            return _add(step, private, body.public_key, body.issuer_name, is_default=True)
+
+        return store
 
     @operation("issuers/import", update=NewIssuer)
     @operation("issuers/import/{issuer_name}", update=NewIssuer)
     async def import_issuer(self, ctx: Context, body: NewIssuer, issuer_name: str = "") -> Step:
         """Generate or import a further issuer."""
         private = await ctx.in_thread(lambda: _private_key(body))
-        return lambda step: _add(step, private, issuer_name or body.issuer_name, is_default=body.set_default)
+        name = issuer_name or body.issuer_name
+        return lambda step: _add(step, private, body.public_key, name, is_default=body.set_default)
 
     @operation("config/ca", read=True)
     @operation("issuer/{issuer_ref}", read=True)
@@ -148,7 +167,7 @@ class IssuerOperations(Engine):
     @operation("issuer/{issuer_ref}/public_key", read=True, authenticated=False)
     def read_public_key(self, ctx: Context, issuer_ref: str = DEFAULT) -> Response:
         """Return the public key of an issuer as plain text."""
-        return Response(raw=issuers_of(ctx).resolve(issuer_ref).public_line.encode(), content_type="text/plain")
+        return Response(raw=issuers_of(ctx).resolve(issuer_ref).public_file.encode(), content_type="text/plain")
 
     @operation("issuers", list=Page)
     @operation("issuers/", list=Page)
@@ -162,7 +181,7 @@ class IssuerOperations(Engine):
             each.id: {
                 "is_default": each.id == issuers.default_id,
                 "issuer_name": each.name,
-                "public_key": each.public_line,
+                "public_key": each.public_text,
             }
             for each in map(issuers.resolve, ids)
         }
@@ -220,6 +239,14 @@ class IssuerOperations(Engine):
         return Response({"default": chosen.id})
 
 
+def _refuse_replacement(ctx: Context) -> None:
+    """Keep a setup script that runs twice from replacing the key that hosts trust."""
+    if issuers_of(ctx).find(DEFAULT) is not None:
+        raise InvalidRequest(
+            "keys are already configured; delete them before reconfiguring, or add an issuer with issuers/import"
+        )
+
+
 def _private_key(body: NewAuthority) -> PrivateKey:
     has_keys = bool(body.private_key or body.public_key)
     if not has_keys and body.generate_signing_key is not False:
@@ -234,7 +261,7 @@ def _private_key(body: NewAuthority) -> PrivateKey:
     return private
 
 
-def _add(ctx: Context, private: PrivateKey, name: str, *, is_default: bool) -> Response:
+def _add(ctx: Context, private: PrivateKey, public_text: str, name: str, *, is_default: bool) -> Response:
     issuers, line = issuers_of(ctx), keys.public_line(private)
     issuer = next((each for each in issuers.by_id.values() if each.public_line == line), None)
     if issuer is None:
@@ -242,6 +269,7 @@ def _add(ctx: Context, private: PrivateKey, name: str, *, is_default: bool) -> R
         issuer = Issuer(new_uuid(ctx.random), name, stored, line)
     else:
         ctx.warn("An issuer with the provided public key already exists, returning the existing issuer")
+    issuer = replace(issuer, imported_text=public_text)
     if is_default or not issuers.by_id:
         issuers = replace(issuers, default_id=issuer.id)
     ctx.storage.put(_RECORD, issuers.including(issuer))
@@ -249,4 +277,4 @@ def _add(ctx: Context, private: PrivateKey, name: str, *, is_default: bool) -> R
 
 
 def _described(issuer: Issuer) -> Response:
-    return Response({"issuer_id": issuer.id, "issuer_name": issuer.name, "public_key": issuer.public_line})
+    return Response({"issuer_id": issuer.id, "issuer_name": issuer.name, "public_key": issuer.public_text})

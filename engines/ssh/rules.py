@@ -6,7 +6,7 @@ allows it. Requested extensions and options replace the role's defaults.
 
 import hashlib
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Annotated, Final
 
 from msgspec import Meta, Struct
@@ -14,6 +14,7 @@ from msgspec import Meta, Struct
 from conclave.core.contract import Context, MountContext
 from conclave.core.durations import NANOSECONDS, Seconds
 from conclave.core.errors import InvalidRequest
+from conclave.core.role_templates import RoleTemplates
 from conclave.engines.ssh.certificates import Grant, encode_options
 from conclave.engines.ssh.keys import KeyKind, PublicKey
 from conclave.engines.ssh.roles import Role, entries
@@ -22,6 +23,8 @@ PRINCIPALS_MAX: Final = 256
 """OpenSSH refuses certificates with more."""
 PRINCIPAL_CHARACTERS_MAX: Final = 1024
 """Four times the longest host name."""
+KEY_ID_CHARACTERS_MAX: Final = 64 << 10
+"""Twice the longest role, whose format can repeat a long display name."""
 _KEY_ID_VARIABLE: Final = re.compile(r"\{\{(token_display_name|role_name|public_key_hash)\}\}")
 
 
@@ -80,16 +83,18 @@ def default_key_id(role: Role, role_name: str, display_name: str, key: PublicKey
     if not role.key_id_format:
         return f"vault-{display_name}-{digest}" if display_name else f"vault-{digest}"
     values = {"token_display_name": display_name, "role_name": role_name, "public_key_hash": digest}
+    if sum(len(values[name]) for name in _KEY_ID_VARIABLE.findall(role.key_id_format)) > KEY_ID_CHARACTERS_MAX:
+        raise InvalidRequest(f"the role's key_id_format yields more than {KEY_ID_CHARACTERS_MAX} characters")
     return _KEY_ID_VARIABLE.sub(lambda found: values[found[1]], role.key_id_format)
 
 
 def _principals(ctx: MountContext, role: Role, requested: str, *, is_host: bool) -> list[str]:
     names = sorted(set(entries(requested) or ([] if is_host else _default_users(ctx, role))))
     listed = role.allowed_domains if is_host else role.allowed_users
-    if not (names or role.allow_empty_principals or listed == "*"):
-        raise InvalidRequest(
-            "refusing to issue unsafe, globally-valid certificate with no principals specified; "
-            "set valid_principals or default_user"
+    if not (names or role.allow_empty_principals):
+        raise InvalidRequest(  # It has the words of both Vault and OpenBao.
+            "empty valid principals not allowed by role: refusing to issue unsafe, globally-valid certificate with no "
+            "principals specified; set valid_principals or default_user"
         )
     if names and not listed:
         raise InvalidRequest("role is not configured to allow any principals")
@@ -97,7 +102,7 @@ def _principals(ctx: MountContext, role: Role, requested: str, *, is_host: bool)
         raise InvalidRequest(f"a certificate has at most {PRINCIPALS_MAX} principals")
     allowed = role.domains if is_host else role.users
     if role.allowed_domains_template if is_host else role.allowed_users_template:
-        filled = [_filled(ctx, role, entry) for entry in allowed]
+        filled = _filled(ctx, role, "allowed_domains" if is_host else "allowed_users", allowed)
         allowed = frozenset(name for text in filled for name in text.split(",") if name)
         listed = ",".join(filled)
     for name in names:
@@ -111,17 +116,20 @@ def _principals(ctx: MountContext, role: Role, requested: str, *, is_host: bool)
 def _default_users(ctx: MountContext, role: Role) -> list[str]:
     if not (role.default_user_template and role.default_user):
         return role.default_users
-    names = [name for entry in role.default_users for name in _filled(ctx, role, entry).split(",") if name]
+    names = [
+        name for text in _filled(ctx, role, "default_user", role.default_users) for name in text.split(",") if name
+    ]
     if not names:
         raise InvalidRequest(f"template '{role.default_user}' could not be rendered: it has no value for this token")
     return names
 
 
-def _filled(ctx: MountContext, role: Role, entry: str) -> str:
-    """Return a list entry for the client's entity; empty if it has no value. " root" must not be trimmed to "root"."""
+def _filled(ctx: MountContext, role: Role, field: str, listed: Iterable[str]) -> list[str]:
+    """Return list entries for the client's entity; empty without a value. " root" must not be trimmed to "root"."""
+    templates = RoleTemplates(ctx, field)
     forbidden = "" if role.allow_commas_in_identity_templates else ","
     forbidden += "" if role.allow_wildcards_in_identity_templates else "*"
-    return (ctx.fill_identity(entry, forbidden) or "").replace(", ", ",")
+    return [(templates.fill(entry, forbidden) or "").replace(", ", ",") for entry in listed]
 
 
 def _is_allowed_host(role: Role, domains: frozenset[str], name: str) -> bool:
@@ -151,9 +159,9 @@ def _extensions(ctx: MountContext, role: Role, requested: Mapping[str, str]) -> 
         return encode_options(requested)
     if not role.default_extensions_template:
         return role.encoded_extensions
-    extensions = {}
+    extensions, templates = {}, RoleTemplates(ctx, "default_extensions")
     for name, template in role.default_extensions.items():
-        value = ctx.fill_identity(template)
+        value = templates.fill(template)
         if value is None:
             ctx.warn(f"The extension {name} was left out: its template has no value for this token.")
         else:

@@ -13,6 +13,7 @@ from tests.fakes import data_of
 
 KEY = ed25519.Ed25519PrivateKey.generate()
 PAIR = {"private_key": keys.private_text(KEY), "public_key": keys.public_line(KEY)}
+LINE = PAIR["public_key"].strip()
 ENCRYPTION = PrivateFormat.OpenSSH.encryption_builder().kdf_rounds(1).build(b"phrase")
 
 
@@ -32,11 +33,41 @@ def test_a_further_issuer_becomes_the_default_only_on_request(vault: Client) -> 
 
 @pytest.mark.parametrize("line_end", ["\r\n", " ", "\\n"])
 def test_a_pasted_key_is_the_same_issuer(vault: Client, line_end: str) -> None:
-    issuer = data_of(vault.write("ssh/config/ca", PAIR))
+    issuer = data_of(vault.write("ssh/issuers/import", PAIR))
 
     pasted = "\ufeff" + PAIR["private_key"].replace("\n", line_end)
 
     assert data_of(vault.write("ssh/issuers/import", PAIR | {"private_key": pasted})) == issuer
+
+
+@pytest.mark.parametrize("fields", [{"generate_signing_key": True}, {}, PAIR])
+def test_a_second_configuration_does_not_replace_the_authority(vault: Client, fields: dict[str, Any]) -> None:
+    before = data_of(vault.list("ssh/issuers"))
+
+    assert "keys are already configured" in refusal(vault.write("ssh/config/ca", fields))
+    assert data_of(vault.list("ssh/issuers")) == before
+
+
+@pytest.mark.parametrize(
+    ("text", "is_a_line"),
+    [
+        (f"{LINE} ca@example.com\n", True),
+        (f"{LINE} two words\r\n", True),
+        (LINE, True),
+        (LINE.split()[1], False),
+        (f"\ufeff{LINE}\n", False),
+        (f"{LINE} first\n{LINE} second\n", False),
+    ],
+    ids=["comment", "crlf", "no line end", "base64", "bom", "two lines"],
+)
+def test_an_imported_public_key_comes_back_unchanged(vault: Client, text: str, is_a_line: bool) -> None:
+    vault.delete("ssh/config/ca")
+
+    written = data_of(vault.write("ssh/config/ca", PAIR | {"public_key": text}))
+
+    assert written["public_key"] == vault.data("ssh/config/ca")["public_key"] == text
+    file = text if is_a_line else PAIR["public_key"]
+    assert vault.read("ssh/public_key", token="") == Response(raw=file.encode(), content_type="text/plain")
 
 
 def test_a_renamed_issuer_keeps_its_id_and_key(vault: Client) -> None:
@@ -68,7 +99,7 @@ def test_all_issuers_are_deleted_at_once(vault: Client) -> None:
 def test_the_number_of_issuers_is_limited(vault: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(issuers, "ISSUERS_MAX", 1)
 
-    assert "at most 1 issuers" in refusal(vault.write("ssh/config/ca", PAIR))
+    assert "at most 1 issuers" in refusal(vault.write("ssh/issuers/import", PAIR))
 
 
 @pytest.mark.parametrize(
@@ -95,5 +126,5 @@ def test_the_number_of_issuers_is_limited(vault: Client, monkeypatch: pytest.Mon
 def test_an_invalid_issuer_changes_nothing(vault: Client, fields: dict[str, Any], message: str) -> None:
     before = data_of(vault.list("ssh/issuers"))
 
-    assert message in refusal(vault.write("ssh/config/ca", fields))
+    assert message in refusal(vault.write("ssh/issuers/import", fields))
     assert data_of(vault.list("ssh/issuers")) == before

@@ -162,8 +162,36 @@ def test_a_template_widens_a_role_only_if_the_role_allows_it(vault: Client, valu
     assert certificate(sign(vault, role, {}, token=token)).valid_principals == [b"root"]
 
 
+@pytest.mark.parametrize("cert_type", ["user", "host"])
+@pytest.mark.parametrize(("path", "key"), [("sign", {"public_key": KEY}), ("issue", {"key_type": "ed25519"})])
+def test_only_allow_empty_principals_permits_a_certificate_for_everybody(
+    vault: Client, cert_type: str, path: str, key: Fields
+) -> None:
+    role = ROLE | HOSTS | {"allowed_users": "*", "allowed_domains": "*", "default_user": ""}
+    vault.write("ssh/roles/closed", role)
+    vault.write("ssh/roles/open", role | {"allow_empty_principals": True})
+    request = key | {"cert_type": cert_type}
+
+    assert "empty valid principals not allowed by role" in refusal(vault.write(f"ssh/{path}/closed", request))
+    assert certificate(vault.write(f"ssh/{path}/open", request)).valid_principals == []
+
+
+@pytest.mark.parametrize(
+    ("role", "message"),
+    [
+        ({"allowed_users_template": True, "allowed_users": UNIX_NAME * 900}, "more than 256 templates"),
+        ({"default_user_template": True, "default_user": f"{UNIX_NAME}," * 200}, "yield more than"),
+        ({"default_extensions_template": True, "default_extensions": {"a": UNIX_NAME * 200}}, "yield more than"),
+        ({"key_id_format": "{{public_key_hash}}" * 1500}, "yields more than"),
+    ],
+)
+def test_templates_are_limited_by_their_results(vault: Client, role: Fields, message: str) -> None:
+    assert message in refusal(sign(vault, role, {}, token=token_of_entity(vault, "x" * 1000)))
+
+
 @pytest.mark.parametrize("bits", [256, 384, 521])
 def test_openssh_accepts_the_signatures_of_each_curve(vault: Client, bits: int) -> None:
+    vault.delete("ssh/config/ca")
     vault.write("ssh/config/ca", {"key_type": "ec", "key_bits": bits})
 
     assert f"(using ecdsa-sha2-nistp{bits})" in read_by_openssh(sign(vault, {}, {}))
@@ -171,6 +199,7 @@ def test_openssh_accepts_the_signatures_of_each_curve(vault: Client, bits: int) 
 
 @pytest.mark.parametrize("algorithm", ["", "ssh-rsa", "rsa-sha2-256", "rsa-sha2-512"])
 def test_an_rsa_issuer_signs_with_the_algorithm_of_the_role(vault: Client, algorithm: str) -> None:
+    vault.delete("ssh/config/ca")
     vault.write("ssh/config/ca", {"private_key": keys.private_text(RSA), "public_key": keys.public_line(RSA)})
 
     assert f"(using {algorithm or 'rsa-sha2-256'})" in read_by_openssh(sign(vault, {"algorithm_signer": algorithm}, {}))

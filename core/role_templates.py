@@ -1,6 +1,6 @@
 """Fills the identity templates of a role for one request, within a budget.
 
-A short role can name a long value many times. So the templates are counted before they are filled, and their values afterwards.
+A short role can name a long value many times. So templates are counted before they are filled, and their values afterwards.
 """
 
 from typing import Final

@@ -9,10 +9,12 @@ from conclave.engines.pki.acme import probes, validation
 from tests.acme.client import Acme, csr, names_of
 from tests.acme.conftest import NAME, Authority
 from tests.acme.hosts import WELL_KNOWN, Hosts, alpn_context
+from tests.clients import refusal
 from tests.outside import Answer, outside_server
 from tests.processes.nodes import wait_until
 
 KINDS = ["http-01", "dns-01", "tls-alpn-01"]
+PERMITTED, EXCLUDED = "challenge_permitted_ip_ranges", "challenge_excluded_ip_ranges"
 
 
 def challenge(acme: Acme, kind: str = "http-01") -> tuple[str, str]:
@@ -142,6 +144,52 @@ def test_a_forbidden_address_is_not_contacted(acme: Acme, hosts: Hosts, monkeypa
 
     assert "no usable address" in acme.attempt(challenge(acme)[0])["error"]["detail"]
     assert hosts.web.asked == []
+
+
+@pytest.mark.parametrize("kind", ["http-01", "tls-alpn-01"])
+@pytest.mark.parametrize(
+    "ranges",
+    [
+        {EXCLUDED: "127.0.0.0/8"},
+        {EXCLUDED: "::ffff:127.0.0.1"},
+        {PERMITTED: "127.0.0.2,::1"},
+        {PERMITTED: "127.0.0.0/8", EXCLUDED: "127.0.0.1"},
+    ],
+)
+def test_an_address_outside_the_ranges_is_not_contacted(
+    ca: Authority, acme: Acme, kind: str, ranges: dict[str, str]
+) -> None:
+    ca.write("config/acme", **ranges)
+    url, proof = challenge(acme, kind)
+    ca.hosts.present(kind, NAME, proof)
+
+    assert acme.attempt(url)["error"]["type"].endswith(":rejectedIdentifier")
+    assert ca.hosts.web.asked == []
+
+
+@pytest.mark.parametrize("host", ["127.0.0.2", "other.acme.test", "[::ffff:127.0.0.2]"])
+def test_a_redirect_cannot_leave_the_ranges(ca: Authority, acme: Acme, host: str) -> None:
+    ca.write("config/acme", **{EXCLUDED: "127.0.0.2"})
+    ca.hosts.records["other.acme.test", "A"] = ["127.0.0.2"]
+    ca.hosts.records["::ffff:127.0.0.2", "A"] = ["127.0.0.2"]
+    url, proof = challenge(acme)
+    ca.hosts.pages[page_of(proof)] = (302, None, {"Location": f"http://{host}/"})
+    with socket.create_server(("127.0.0.2", ca.hosts.ports["http"])) as excluded:
+        excluded.setblocking(False)
+
+        assert acme.attempt(url)["error"]["type"].endswith(":rejectedIdentifier")
+        with pytest.raises(BlockingIOError):
+            excluded.accept()
+
+
+def test_the_ranges_are_returned_unchanged_and_admit_their_addresses(ca: Authority, acme: Acme) -> None:
+    ranges = {PERMITTED: ["127.0.0.1/32", "::1"], EXCLUDED: ["127.0.0.9/29"]}
+    ca.write("config/acme", **ranges)
+    ca.write("config/acme", max_ttl="1h")
+
+    assert {name: list(ca.vault.data("pki/config/acme")[name]) for name in ranges} == ranges
+    assert acme.post(acme.proven(NAME)).json["status"] == "ready"
+    assert EXCLUDED in refusal(ca.vault.write("pki/config/acme", {EXCLUDED: "localhost"}))
 
 
 def test_only_unicast_addresses_beyond_the_link_are_permitted() -> None:

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from conclave.engines.pki.acme import limits
+from conclave.engines.pki.acme import cleanup, limits, orders
 from tests.acme.client import Acme
 from tests.acme.conftest import DAY, NAME, Authority
 from tests.processes.nodes import wait_until
@@ -86,3 +86,45 @@ def test_certificates_count_until_tidy_removes_their_orders(
     tidy(ca, after_days=40)
 
     assert ca.account().order(NAME).status == 201
+
+
+@pytest.mark.parametrize("is_revoked", [True, False])
+def test_the_end_of_an_account_ends_its_unfinished_orders(
+    ca: Authority, acme: Acme, monkeypatch: pytest.MonkeyPatch, is_revoked: bool
+) -> None:
+    monkeypatch.setitem(limits.USAGE_MAX, "unbound", limits.Usage(9, 2, 3))
+    other, path = ca.account(), f"acme/mgmt/account/keyid/{acme.kid.rpartition('/')[2]}"
+    acme.obtain(NAME)
+    assert [each.order(NAME).status for each in (acme, acme, other)] == [201, 201, 429]
+
+    _ = ca.write(path, status="revoked") if is_revoked else acme.post(acme.kid, {"status": "deactivated"})
+
+    assert [other.order(NAME).status for _ in range(3)] == [201, 201, 429]
+    assert [order["status"] for order in ca.vault.data(f"pki/{path}")["orders"]] == ["valid"]
+
+
+def test_a_task_ends_the_orders_that_one_step_cannot(
+    ca: Authority, acme: Acme, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(cleanup, "STEP_ORDERS_MAX", 2)
+    monkeypatch.setattr(orders, "RECENT_MAX", 1)
+    for _ in range(7):
+        acme.order(NAME)
+
+    acme.post(acme.kid, {"status": "deactivated"})
+
+    def is_empty() -> bool:
+        ca.pass_time(2)
+        return {"orders/", "unfinished/"}.isdisjoint(stored(ca))
+
+    wait_until(is_empty, "all orders are removed")
+
+
+def test_tidy_removes_unfinished_orders_that_an_earlier_release_left_to_a_revoked_account(
+    ca: Authority, acme: Acme, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    acme.order(NAME)
+    monkeypatch.setattr(cleanup, "_cancel_orders", lambda ctx, account, _: account.save(ctx.storage))
+    acme.post(acme.kid, {"status": "deactivated"})
+
+    assert tidy(ca, after_days=0) == [1, 0, 0]

@@ -7,7 +7,7 @@ from msgspec import Struct
 
 from conclave.core.contract import Response
 from conclave.core.crypto import new_uuid
-from conclave.engines.pki.acme import bindings, jws, limits
+from conclave.engines.pki.acme import bindings, cleanup, jws, limits
 from conclave.engines.pki.acme.exchange import Call, answer, check_usable
 from conclave.engines.pki.acme.problems import Problem
 from conclave.engines.pki.acme.records import ACCOUNTS, BINDINGS, Account, Status, key_path
@@ -62,8 +62,8 @@ def update(call: Call, account_id: str) -> Response:
     if asked.contact is not None:
         account.contact = _checked(asked.contact)
     if asked.status == Status.DEACTIVATED:
-        account.status, account.since_ns = Status.DEACTIVATED, call.ctx.now_ns
-    if call.message.payload:
+        cleanup.end_account(call.ctx, account, Status.DEACTIVATED)
+    elif call.message.payload:
         account.save(call.ctx.storage)
     return _shown(call, account)
 

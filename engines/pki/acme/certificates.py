@@ -48,6 +48,7 @@ def _keep(call: Call, order_id: str, certificate: Issued) -> Response:
     ctx.storage.put(SERIALS + order.serial, order.id.encode())
     limits.count(ctx.storage, call.account, open_names=-len(order.authorizations))
     call.account.save(ctx.storage)
+    ctx.storage.delete(order.unfinished_path)
     ctx.unschedule(cleanup.TASK + order.id)
     return orders.shown(call, order)
 

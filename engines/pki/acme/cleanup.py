@@ -1,5 +1,6 @@
 """Removal of ACME records. Unfinished orders expire by a task; `tidy_acme` removes the rest, in bounded steps.
 
+* An account that is revoked or deactivated loses its unfinished orders (RFC 8555, section 7.3.6).
 * An order goes `safety_buffer` after its certificate has expired.
 * An account without orders is revoked at the age `acme_account_safety_buffer`. It goes that long after it has ended.
 * An unused binding goes at the same age.
@@ -11,7 +12,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from conclave.core.contract import Context, Storage
+from conclave.core.contract import Context, MountContext, Storage
 from conclave.core.durations import NANOSECONDS
 from conclave.core.records import Records
 from conclave.engines.pki.acme import limits
@@ -20,6 +21,7 @@ from conclave.engines.pki.acme.records import (
     BINDINGS,
     ORDERS,
     SERIALS,
+    UNFINISHED,
     Account,
     Binding,
     Order,
@@ -29,7 +31,11 @@ from conclave.engines.pki.acme.records import (
 
 TASK: Final = "acme/expire/"
 """The prefix of the task that ends an order."""
+ACCOUNT_TASK: Final = "acme/cancel/"
+"""The prefix of the task that ends the remaining orders of an account."""
 STEP_RECORDS_MAX: Final = 32
+STEP_ORDERS_MAX: Final = 64
+"""Orders of one account that a step ends."""
 _FOLDERS: Final = (ORDERS, ACCOUNTS, BINDINGS)
 
 
@@ -57,10 +63,37 @@ def expire(ctx: Context, order_id: str) -> None:
     """Remove an order that got no certificate in its time."""
     order = ctx.storage.get(ORDERS + order_id, Order)
     if order is not None and not order.serial:
-        _remove_order(ctx.storage, order)
+        _remove_orders(ctx.storage, order.owner(ctx.storage), [order])
 
 
-def tidy(ctx: Context, progress: Progress, buffer_seconds: int, account_buffer_seconds: int) -> bool:
+def end_account(ctx: MountContext, account: Account, status: Status) -> None:
+    """Store an account as revoked or deactivated, and remove its unfinished orders; a task continues if there are many."""
+    account.status, account.since_ns = status, ctx.now_ns
+    _cancel_orders(ctx, account, account.recent_orders)
+
+
+def cancel_remaining(ctx: MountContext, account_id: str) -> None:
+    """Remove more unfinished orders of an account, unless it was restored."""
+    account = ctx.storage.get(ACCOUNTS + account_id, Account)
+    if account is not None and account.status is not Status.VALID:
+        _cancel_orders(ctx, account, [])
+
+
+def _cancel_orders(ctx: MountContext, account: Account, first_ids: list[str]) -> None:
+    storage, folder = ctx.storage, f"{UNFINISHED}{account.id}/"
+    assert isinstance(storage, Records), "engines get this type"
+    listed, _ = storage.directory.list_piece(folder, b"", limit=STEP_ORDERS_MAX)
+    ids = list(dict.fromkeys([*first_ids, *listed]))[:STEP_ORDERS_MAX]
+    orders = [order for each in ids if (order := storage.get(ORDERS + each, Order)) and not order.serial]
+    _remove_orders(storage, account, orders)
+    for each in ids:
+        storage.delete(folder + each)
+        ctx.unschedule(TASK + each)
+    if storage.exists(folder):
+        ctx.schedule(ACCOUNT_TASK + account.id, ctx.now_ns)
+
+
+def tidy(ctx: MountContext, progress: Progress, buffer_seconds: int, account_buffer_seconds: int) -> bool:
     """Examine the next records and advance `progress`; return whether the run is complete."""
     storage, folder = ctx.storage, _FOLDERS[progress.folder]
     assert isinstance(storage, Records), "engines get this type"
@@ -80,29 +113,35 @@ def tidy(ctx: Context, progress: Progress, buffer_seconds: int, account_buffer_s
 
 def _tidy_order(storage: Storage, path: str, before_ns: int, progress: Progress) -> None:
     order = storage.get(path, Order)
-    if order is not None and order.serial and order.certificate_expires_seconds * NANOSECONDS < before_ns:
-        storage.delete(SERIALS + order.serial)
-        _remove_order(storage, order)
+    if order is None or (order.serial and order.certificate_expires_seconds * NANOSECONDS >= before_ns):
+        return
+    account = order.owner(storage)
+    if order.serial or account.status is not Status.VALID:
+        _remove_orders(storage, account, [order])
         progress.deleted_orders += 1
 
 
-def _remove_order(storage: Storage, order: Order) -> None:
-    account, names = order.owner(storage), len(order.authorizations)
-    limits.count(storage, account, names=-names, open_names=0 if order.serial else -names)
-    account.order_count -= 1
-    account.recent_orders = [each for each in account.recent_orders if each != order.id]
+def _remove_orders(storage: Storage, account: Account, orders: list[Order]) -> None:
+    """Remove orders of an account, and store the account."""
+    names = sum(len(order.authorizations) for order in orders)
+    open_names = sum(len(order.authorizations) for order in orders if not order.serial)
+    limits.count(storage, account, names=-names, open_names=-open_names)
+    removed = {order.id for order in orders}
+    account.order_count -= len(removed)
+    account.recent_orders = [each for each in account.recent_orders if each not in removed]
     account.save(storage)
-    storage.delete(ORDERS + order.id)
+    for order in orders:
+        storage.delete(SERIALS + order.serial if order.serial else order.unfinished_path)
+        storage.delete(ORDERS + order.id)
 
 
-def _tidy_account(ctx: Context, path: str, before_ns: int, progress: Progress) -> None:
+def _tidy_account(ctx: MountContext, path: str, before_ns: int, progress: Progress) -> None:
     account = ctx.storage.get(path, Account)
     progress.accounts += 1
     if account is None or account.order_count or account.since_ns >= before_ns:
         return
     if account.status is Status.VALID:
-        account.status, account.since_ns = Status.REVOKED, ctx.now_ns
-        account.save(ctx.storage)
+        end_account(ctx, account, Status.REVOKED)
         progress.revoked_accounts += 1
     else:
         limits.count(ctx.storage, account, accounts=-1)

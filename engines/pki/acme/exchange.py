@@ -110,7 +110,10 @@ def answer(document: object, *, status: int = 200, location: str = "") -> Respon
 
 def refusal(problem: Problem) -> Response:
     """Return the answer for a problem."""
-    return answer(problem.document(), status=problem.status, location=problem.location)
+    response = answer(problem.document(), status=problem.status, location=problem.location)
+    if problem.retry_seconds:
+        response.headers = {**response.headers, "Retry-After": str(problem.retry_seconds)}
+    return response
 
 
 def timestamp(time_ns: int) -> str:

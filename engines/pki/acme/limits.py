@@ -24,6 +24,8 @@ class Usage(Struct, frozen=True, array_like=True):
 USAGE_MAX: Final = {"unbound": Usage(50_000, 50_000, 250_000), "bound": Usage(500_000, 500_000, 2_500_000)}
 ACCOUNT_OPEN_NAMES_MAX: Final = 5000
 """One client that fails in a loop must not exhaust the limit of the mount."""
+RETRY_SECONDS: Final = 3600
+"""The advice to a refused client (RFC 8555, section 6.6). Room comes from expiry or from an operator, and both take time."""
 
 
 def count(storage: Storage, account: Account, *, accounts: int = 0, open_names: int = 0, names: int = 0) -> None:
@@ -37,12 +39,16 @@ def count(storage: Storage, account: Account, *, accounts: int = 0, open_names: 
     after = Usage(before.accounts + accounts, before.open_names + open_names, before.names + names)
     tidy, wait = "an operator must run tidy with tidy_acme=true", "unfinished orders expire after a day"
     if accounts > 0 and after.accounts > limit.accounts:
-        raise Problem("rateLimited", f"the mount allows {limit.accounts} accounts; {tidy}")
+        raise _exceeded(f"the mount allows {limit.accounts} accounts; {tidy}")
     if open_names > 0 and account.open_names + open_names > ACCOUNT_OPEN_NAMES_MAX:
-        raise Problem("rateLimited", f"an account can have {ACCOUNT_OPEN_NAMES_MAX} names in unfinished orders; {wait}")
+        raise _exceeded(f"an account can have {ACCOUNT_OPEN_NAMES_MAX} names in unfinished orders; {wait}")
     if open_names > 0 and after.open_names > limit.open_names:
-        raise Problem("rateLimited", f"the mount allows {limit.open_names} names in unfinished orders; {wait}")
+        raise _exceeded(f"the mount allows {limit.open_names} names in unfinished orders; {wait}")
     if names > 0 and after.names > limit.names:
-        raise Problem("rateLimited", f"the mount allows {limit.names} names in orders; {tidy}")
+        raise _exceeded(f"the mount allows {limit.names} names in orders; {tidy}")
     storage.put(path, after)
     account.open_names += open_names
+
+
+def _exceeded(detail: str) -> Problem:
+    return Problem("rateLimited", detail, retry_seconds=RETRY_SECONDS)

@@ -4,10 +4,11 @@ from typing import Annotated, Any
 
 from msgspec import Meta, Struct
 
-from conclave.core.contract import Context, Engine, Later, Response, operation
+from conclave.core.contract import Context, Engine, Later, MountContext, Response, operation
 from conclave.core.durations import NANOSECONDS
 from conclave.core.errors import InvalidRequest, NotFound
 from conclave.core.listing import Page, list_names
+from conclave.engines.pki.acme import cleanup
 from conclave.engines.pki.acme.exchange import timestamp
 from conclave.engines.pki.acme.records import ACCOUNTS, Account, Order, Status, find
 
@@ -37,8 +38,8 @@ class ManagementOperations(Engine):
         )
 
     @operation("acme/mgmt/account/keyid/{keyid}", update=WriteStatus)
-    def write_acme_account(self, ctx: Context, keyid: str, body: WriteStatus) -> Response:
-        """Revoke or restore an ACME account; its certificates stay valid."""
+    def write_acme_account(self, ctx: MountContext, keyid: str, body: WriteStatus) -> Response:
+        """Revoke or restore an ACME account; its unfinished orders end, and its certificates stay valid."""
         account = find(ctx.storage, ACCOUNTS, keyid, Account)
         if account is None:
             raise InvalidRequest(f"ACME account {keyid} did not exist")
@@ -46,8 +47,10 @@ class ManagementOperations(Engine):
             raise InvalidRequest("status must be valid or revoked")
         if account.status is Status.DEACTIVATED:
             raise InvalidRequest("the account's owner has deactivated it, which is final")
-        if account.status != body.status:
-            account.status, account.since_ns = Status(body.status), ctx.now_ns
+        if account.status is Status.VALID and body.status == Status.REVOKED:
+            cleanup.end_account(ctx, account, Status.REVOKED)
+        elif account.status != body.status:
+            account.status, account.since_ns = Status.VALID, ctx.now_ns
             account.save(ctx.storage)
         return Response(_shown(account))
 

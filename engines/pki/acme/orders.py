@@ -44,6 +44,7 @@ def create(call: Call) -> Response:
     account.recent_orders = [*account.recent_orders, order.id][-RECENT_MAX:]
     account.save(ctx.storage)
     order.save(ctx.storage)
+    ctx.storage.put(order.unfinished_path, b"")
     ctx.schedule(cleanup.TASK + order.id, order.expires_ns)
     return shown(call, order, status=201)
 

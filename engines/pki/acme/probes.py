@@ -3,6 +3,7 @@
 Clients without a token choose the hosts, so these rules apply:
 
 * Connections go only to ports 80 and 443, without proxies, and never to link-local, multicast or unspecified addresses.
+* Every address must be within the mount's permitted ranges, and outside its excluded ones.
 * A name is resolved once, and the checked address is the one that is used. The same holds for each redirect.
 * Answers have limits of time and size, and their content never appears in an error.
 
@@ -27,7 +28,7 @@ from cryptography import x509
 from conclave.engines.pki.acme import jws
 from conclave.engines.pki.acme.identifiers import Identifier, alternative_names, of_text
 from conclave.engines.pki.acme.problems import Problem
-from conclave.engines.pki.acme.settings import resolver_address
+from conclave.engines.pki.acme.settings import Settings, resolver_address
 from conclave.engines.pki.formats import PARSING_ERRORS
 
 T = TypeVar("T")
@@ -50,12 +51,12 @@ class Prober:
     """Checks challenges. Create it in a thread, because the first one loads libraries. It keeps no connection open.
 
     Args:
-        resolver: the DNS server as "IP:port"; empty for the system's.
+        settings: for the DNS server and the address ranges.
         call: runs a blocking call in a thread.
     """
 
-    def __init__(self, resolver: str, call: Callable[[Callable[[], Any]], Awaitable[Any]]) -> None:
-        self._resolver = resolver
+    def __init__(self, settings: Settings, call: Callable[[Callable[[], Any]], Awaitable[Any]]) -> None:
+        self._settings, self._resolver = settings, settings.dns_resolver
         self._call = call
         self._http = httpx.AsyncHTTPTransport(
             verify=_any_certificate(), limits=httpx.Limits(max_keepalive_connections=0)
@@ -132,8 +133,12 @@ class Prober:
 
     async def _reach(self, host: str, port: int, connect: Callable[[str], Awaitable[T]]) -> T:
         """Return the result for the first address of a host that accepts a connection."""
+        usable = list(filter(is_permitted, await self._addresses(host)))
+        allowed = list(filter(self._settings.allows_address, usable))
+        if usable and not allowed:
+            raise Problem("rejectedIdentifier", f"the address ranges in config/acme do not allow contacting {host}")
         problem = Problem("dns", f"{host} has no usable address")
-        for address in filter(is_permitted, (await self._addresses(host))[:ADDRESSES_MAX]):
+        for address in allowed[:ADDRESSES_MAX]:
             try:
                 return await connect(address)
             except ssl.SSLError:

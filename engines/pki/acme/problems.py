@@ -27,17 +27,26 @@ class Problem(Exception):
         detail: the reason, for people.
         status: the HTTP status; 0: the usual one for the kind.
         location: the URL for the Location header.
+        retry_seconds: for the Retry-After header; 0: none.
         more: additional members of the document.
     """
 
     def __init__(
-        self, kind: str, detail: str, *, status: int = 0, location: str = "", more: Mapping[str, Any] | None = None
+        self,
+        kind: str,
+        detail: str,
+        *,
+        status: int = 0,
+        location: str = "",
+        retry_seconds: int = 0,
+        more: Mapping[str, Any] | None = None,
     ) -> None:
         super().__init__(detail)
         self.kind = kind
         self.detail = detail[:DETAIL_CHARACTERS_MAX]
         self.status = status or _STATUS.get(kind, 400)
         self.location = location
+        self.retry_seconds = retry_seconds
         self._more = more or {}
 
     def document(self) -> dict[str, Any]:

@@ -22,6 +22,8 @@ ORDERS: Final = "acme/orders/"
 BINDINGS: Final = "acme/bindings/"
 SERIALS: Final = "acme/serials/"
 """The id of the order for each issued certificate."""
+UNFINISHED: Final = "acme/unfinished/"
+"""A folder for each account, with an empty record for each order without a certificate. Earlier releases do not keep it."""
 _ID: Final = re.compile(r"[0-9a-f-]{36}")
 
 
@@ -94,6 +96,11 @@ class Order(Struct, array_like=True):
     def identifiers(self) -> list[Identifier]:
         """The ordered names and addresses."""
         return [each.identifier for each in self.authorizations]
+
+    @property
+    def unfinished_path(self) -> str:
+        """The path of its record below `UNFINISHED`."""
+        return f"{UNFINISHED}{self.account_id}/{self.id}"
 
     def status(self, now_ns: int) -> Status:
         """Return the status of the order."""

@@ -173,5 +173,8 @@ def run_task(ctx: MountContext, task: str) -> Ending:
     """Run a task whose name begins with `TASK_PREFIX`."""
     if task.startswith(validation.TASK):
         return validation.run(ctx, task)
-    cleanup.expire(ctx, task.removeprefix(cleanup.TASK))
+    if task.startswith(cleanup.ACCOUNT_TASK):
+        cleanup.cancel_remaining(ctx, task.removeprefix(cleanup.ACCOUNT_TASK))
+    else:
+        cleanup.expire(ctx, task.removeprefix(cleanup.TASK))
     return None

@@ -9,9 +9,11 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Struct, structs
 
-from conclave.core.contract import Context, Response
+from conclave.core import cidrs
+from conclave.core.contract import Context, Feature, Response
 from conclave.core.durations import Seconds
 from conclave.core.errors import InvalidRequest
+from conclave.core.field_marks import needs
 from conclave.engines.pki.acme import authority
 from conclave.text import variable
 
@@ -34,6 +36,8 @@ class Settings(Struct, frozen=True, array_like=True):
     dns_resolver: str = ""
     eab_policy: str = "not-required"
     max_ttl: int = 90 * 24 * 3600
+    challenge_permitted_ip_ranges: tuple[str, ...] | None = None
+    challenge_excluded_ip_ranges: tuple[str, ...] | None = None
 
     @property
     def default_role(self) -> str:
@@ -49,6 +53,12 @@ class Settings(Struct, frozen=True, array_like=True):
     def allows_role(self, name: str) -> bool:
         """Tell whether ACME may use a role."""
         return self.allowed_roles == ALL or name in self.allowed_roles
+
+    def allows_address(self, address: str) -> bool:
+        """Tell whether the ranges let a challenge contact an address; an exclusion takes priority."""
+        excluded = self.challenge_excluded_ip_ranges
+        is_excluded = bool(excluded and cidrs.contains(excluded, address))
+        return not is_excluded and cidrs.contains(self.challenge_permitted_ip_ranges or (), address)
 
 
 class WriteSettings(Struct):
@@ -68,6 +78,16 @@ class WriteSettings(Struct):
     dns_resolver: Annotated[str | None, Meta(description="DNS server for challenges, as IP:port.")] = None
     eab_policy: Annotated[str | None, Meta(description="not-required, new-account-required or always-required.")] = None
     max_ttl: Annotated[Seconds | None, Meta(description="Longest lifetime of a certificate; initially 90 days.")] = None
+    challenge_permitted_ip_ranges: Annotated[
+        list[str] | None,
+        Meta(description="The only address ranges that challenges may contact; empty for all."),
+        needs(Feature.VAULT_FIELDS),
+    ] = None
+    challenge_excluded_ip_ranges: Annotated[
+        list[str] | None,
+        Meta(description="Address ranges that challenges never contact, even if they are permitted."),
+        needs(Feature.VAULT_FIELDS),
+    ] = None
 
 
 def load(ctx: Context) -> Settings:
@@ -94,6 +114,8 @@ def change(ctx: Context, body: WriteSettings) -> None:
         InvalidRequest: the resulting settings are invalid.
     """
     given = {name: value for name, value in structs.asdict(body).items() if value is not None}
+    for field in given.keys() & {"challenge_permitted_ip_ranges", "challenge_excluded_ip_ranges"}:
+        given[field] = _checked_ranges(field, given[field])
     new = structs.replace(
         _stored(ctx), **{name: tuple(each) if isinstance(each, list) else each for name, each in given.items()}
     )
@@ -101,6 +123,13 @@ def change(ctx: Context, body: WriteSettings) -> None:
         _check_values(new)
         _check_references(ctx, new)
     ctx.storage.put(_PATH, new)
+
+
+def _checked_ranges(field: str, texts: list[str]) -> list[str]:
+    try:
+        return cidrs.check_cidrs(texts, keeps_length=True)
+    except InvalidRequest as error:
+        raise InvalidRequest(f"invalid CIDR or IP address in {field}: {error}") from None
 
 
 def _check_values(new: Settings) -> None:

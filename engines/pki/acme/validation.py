@@ -53,15 +53,15 @@ def enqueue(ctx: MountContext, account: Account, order_id: str, position: int) -
     task = f"{TASK}{account.group}-{crc32(account.id.encode()) % QUEUES}"
     waiting = _load(ctx, task)
     if len(waiting) >= WAITING_MAX:
-        raise Problem("rateLimited", "too many challenges wait for validation; try again in a minute")
+        raise Problem("rateLimited", "too many challenges wait for validation; try again in a minute", retry_seconds=60)
     _store(ctx, task, [*waiting, _Waiting(ctx.now_ns, order_id, position)])
 
 
 async def run(ctx: MountContext, task: str) -> Step:
     """Validate the due challenges of a queue; the returned step records the results."""
     due = [each for each in _load(ctx, task)[:BATCH_MAX] if each.due_ns <= ctx.now_ns]
-    resolver = settings.load(ctx).dns_resolver
-    prober = await ctx.in_thread(lambda: _prober(ctx, resolver))
+    present = settings.load(ctx)
+    prober = await ctx.in_thread(lambda: _prober(ctx, present))
     results = dict(zip(due, await asyncio.gather(*(_attempt(ctx, prober, each) for each in due)), strict=True))
 
     def record(step: MountContext) -> Response:
@@ -72,10 +72,10 @@ async def run(ctx: MountContext, task: str) -> Step:
     return record
 
 
-def _prober(ctx: MountContext, resolver: str) -> "Prober":
+def _prober(ctx: MountContext, present: settings.Settings) -> "Prober":
     from conclave.engines.pki.acme.probes import Prober  # noqa: PLC0415  # its libraries take half a second to import
 
-    return Prober(resolver, ctx.call)
+    return Prober(present, ctx.call)
 
 
 async def _attempt(ctx: MountContext, prober: "Prober", waiting: _Waiting) -> Problem | None:

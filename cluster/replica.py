@@ -55,6 +55,7 @@ class AutopilotRules(Struct, array_like=True, frozen=True):
     max_trailing_logs: int = 1000
     min_quorum: int = 0
     server_stabilization_time_seconds: float = 10.0
+    disable_upgrade_migration: bool = False  # only stored: there are no automated upgrades
 
 
 class Ticket(Struct, frozen=True, gc=False):

@@ -9,8 +9,10 @@ A document is HCL or JSON, possibly in base64. The parser is pure and strict: un
 Vault's messages. `core/acl.py` combines the rules. A document is parsed when it is written, and once by each node that needs
 it.
 
-`root` and `default` always exist: `root` has no document and cannot be changed; `default` can be changed, but not deleted.
-Names are lower case. Source: Vault's page "Policies"; features measured on a real server.
+Vault's words for features that this server lacks are stored if they only grant something, and refused if they restrict.
+
+`root`, `default` and `default-ceiling` always exist: `root` has no document and cannot be changed; the others can be changed,
+but not deleted. Names are lower case. Source: Vault's page "Policies"; features measured on a real server.
 """
 
 import base64
@@ -34,6 +36,7 @@ from conclave.core.templates import check_template
 
 ROOT: Final = "root"
 DEFAULT: Final = "default"
+CEILING: Final = "default-ceiling"
 RESERVED: Final = frozenset({ROOT, "response-wrapping"})
 """Names of policies without a document, which cannot be written or deleted."""
 NAME_CHARACTERS_MAX: Final = 512
@@ -50,6 +53,15 @@ _UNQUOTED: Final = re.compile(r"[\w.~-]*", re.ASCII)
 _UNUSUAL_SPACE: Final = re.compile(r"\r(?!\n)|[^\S \t\r\n]|[\u200b\ufeff]")
 
 CAPABILITIES: Final = frozenset({"create", "read", "update", "patch", "delete", "list", "scan", "sudo", "deny"})
+UNUSED_CAPABILITIES: Final = frozenset({"recover", "subscribe"})
+"""Vault's capabilities for loaded snapshots and for events. No request needs them here."""
+_RESTRICTIONS: Final = {
+    "control_group": "requests cannot wait for approvals",
+    "list_scan_response_keys_filter_path": "listings are not filtered",
+    "mfa_methods": "second factors are checked at login only; see identity/mfa/login-enforcement",
+    "pagination_limit": "the size of a page cannot be limited",
+}
+"""Keys that narrow a rule in Vault or OpenBao, and why they cannot be enforced."""
 _LEGACY: Final = {
     "deny": frozenset({"deny"}),
     "read": frozenset({"read", "list"}),
@@ -75,6 +87,7 @@ path "identity/entity/name/{{identity.entity.name}}" { capabilities = ["read"] }
 # A lease's id is enough to look at it and to renew it.
 path "sys/leases/renew"  { capabilities = ["update"] }
 path "sys/leases/lookup" { capabilities = ["update"] }
+path "sys/renew"         { capabilities = ["update"] }
 
 # Its own cubbyhole belongs to it.
 path "cubbyhole/*" { capabilities = ["create", "read", "update", "delete", "list"] }
@@ -90,6 +103,12 @@ path "sys/tools/hash/*" { capabilities = ["update"] }
 
 # Sign-in with this cluster as identity provider.
 path "identity/oidc/provider/+/authorize" { capabilities = ["read", "update"] }
+"""
+CEILING_POLICY: Final = """\
+# Vault limits registered agents with this policy. Here it is an ordinary one, and no token gets it by default.
+path "agent-registry/registration/entity_id/{{identity.entity.id}}" { capabilities = ["read"] }
+path "policy/default"         { capabilities = ["read"] }
+path "policy/default-ceiling" { capabilities = ["read"] }
 """
 
 
@@ -109,6 +128,7 @@ class Rule(Struct, frozen=True):
     max_wrapping_ttl_seconds: int = 0
     ends_ns: int = 0  # its expiry; 0: none
     line: int = 0  # the first line of its block in the document
+    has_unused_words: bool = False  # of Vault's features that this server lacks
 
     @property
     def is_plain(self) -> bool:
@@ -152,6 +172,8 @@ class StoredPolicy(Struct, frozen=True, array_like=True, dict=True):
 
 
 ROOT_POLICY: Final = Policy(ROOT, ())
+_BUILT_IN_CEILING: Final = StoredPolicy(CEILING, CEILING_POLICY, 0, 0)
+"""It has no record until it is changed."""
 
 
 # -- the language --
@@ -218,7 +240,9 @@ def _parse_rule(block: hcl.Item) -> Rule:
     required: tuple[str, ...] = ()
     wrapping = {"min_wrapping_ttl": 0, "max_wrapping_ttl": 0}
     ends_ns = 0
-    for item in block.value.items:
+    items = [item for item in block.value.items if not _is_unused(path, item)]
+    has_unused_words = len(items) < len(block.value.items)
+    for item in items:
         match item.key:
             case "comment":
                 pass
@@ -240,6 +264,7 @@ def _parse_rule(block: hcl.Item) -> Rule:
                 _refuse(path, _invalid_keys([item]))
     if wrapping["max_wrapping_ttl"] and wrapping["max_wrapping_ttl"] < wrapping["min_wrapping_ttl"]:
         _refuse(path, "max_wrapping_ttl cannot be less than min_wrapping_ttl")
+    has_unused_words |= not capabilities.isdisjoint(UNUSED_CAPABILITIES)
     if "deny" in capabilities:
         capabilities = frozenset({"deny"})
     return Rule(
@@ -252,7 +277,24 @@ def _parse_rule(block: hcl.Item) -> Rule:
         wrapping["max_wrapping_ttl"],
         ends_ns,
         block.line,
+        has_unused_words,
     )
+
+
+def _is_unused(path: str, item: hcl.Item) -> bool:
+    """Tell whether a key of a rule changes nothing on this server; refuse one that would have to restrict the rule."""
+    if item.key == "subscribe_event_types":
+        _strings(path, item)
+        return True
+    if item.key not in _RESTRICTIONS:
+        return False
+    if item.value not in ([], "", 0):
+        _refuse(
+            path,
+            f'"{item.key}" on line {item.line} is not supported: {_RESTRICTIONS[item.key]}. '
+            "Without it, the rule would grant more than it says",
+        )
+    return True
 
 
 def _refuse(path: str, what: str) -> NoReturn:
@@ -292,7 +334,7 @@ def _legacy(path: str, item: hcl.Item) -> frozenset[str]:
 
 def _capabilities(path: str, item: hcl.Item) -> frozenset[str]:
     found = _strings(path, item)
-    wrong = next((capability for capability in found if capability not in CAPABILITIES), None)
+    wrong = next((each for each in found if each not in CAPABILITIES and each not in UNUSED_CAPABILITIES), None)
     if wrong is not None:
         _refuse(path, f'path "{path}": invalid capability "{wrong}"')
     return _one_of_each(tuple(found))
@@ -405,7 +447,9 @@ class PolicyStore:
         if name == ROOT:
             return None if namespace_id_of(self._storage) else StoredPolicy(ROOT, "", 0, 0)
         stored = self._storage.recall(_record_name(name), StoredPolicy) if name else None
-        return None if stored is None or 0 < stored.ends_ns <= self._now_ns else stored
+        if stored is None:
+            return _BUILT_IN_CEILING if name == CEILING else None
+        return None if 0 < stored.ends_ns <= self._now_ns else stored
 
     def exists(self, name: str) -> bool:
         """Whether a policy with this name exists for tokens."""
@@ -478,14 +522,14 @@ class PolicyStore:
         name = _clean(name)
         if name in RESERVED:
             raise InvalidRequest(f'cannot delete "{name}" policy')
-        if name == DEFAULT:
-            raise InvalidRequest("cannot delete default policy")
+        if name in (DEFAULT, CEILING):
+            raise InvalidRequest(f"cannot delete {name} policy")
         if name:
             self._storage.delete(_record_name(name))
 
     def names(self) -> list[str]:
         """Return all names, sorted, followed by `root`; includes expired policies."""
-        return [*sorted(map(unquote, self._storage.list())), ROOT]
+        return [*sorted({CEILING, *map(unquote, self._storage.list())}), ROOT]
 
 
 def _decoded(text: str) -> str:

@@ -169,6 +169,8 @@ def test(call: Call) -> int:
                     call.out(f"line {number}: expected {expected}: {operation} {path}\n  {found['reason']}")
             case _:
                 raise CommandError(f'{call.argument(0)}:{number}: expected "allow", "deny", "policy" or "file"')
+    if not checks:
+        raise CommandError(f'{call.argument(0)}: nothing was tested; no line starts with "allow" or "deny"')
     call.out(f"{checks - failures} of {checks} results are as expected")
     return EXIT_OK if not failures else EXIT_LOCAL
 

@@ -165,6 +165,8 @@ class PolicyOperations(Engine):
             Feature.POLICY_EXTENSIONS
         ):
             raise InvalidRequest(NOT_UPGRADED.format("one without an expiration" if ends_ns else PLAINER))
+        if any(rule.has_unused_words for rule in written.parsed.rules):
+            ctx.require(Feature.VAULT_POLICIES)
 
     # the older paths
 

@@ -77,7 +77,7 @@ def test_a_policy_is_written_read_listed_and_deleted() -> None:
 
         stored = vault.data("sys/policies/acl/app")
         assert (stored["name"], stored["policy"], stored["version"]) == ("app", READ_X, 1)
-        assert vault.keys("sys/policies/acl") == ["app", "default", "root"]
+        assert vault.keys("sys/policies/acl") == ["app", "default", "default-ceiling", "root"]
 
         assert is_done(vault.delete("sys/policies/acl/app"))
         assert refusal(vault.read("sys/policies/acl/app")) == "NotFound"
@@ -90,7 +90,7 @@ def test_the_older_path_calls_the_document_rules() -> None:
         assert isinstance(answer, Response)
         assert answer.warnings == ["'rules' is deprecated, please use 'policy' instead"]
         assert vault.data("sys/policy/app")["rules"] == READ_X
-        assert vault.data("sys/policy")["policies"] == ["app", "default", "root"]
+        assert vault.data("sys/policy")["policies"] == ["app", "default", "default-ceiling", "root"]
 
 
 def test_a_document_may_come_in_base64() -> None:
@@ -316,7 +316,7 @@ def test_a_policy_counts_until_it_ends_and_is_gone_then() -> None:
 
         assert refusal(vault.read("secret/data/a", token=token)).startswith("PermissionDenied")
         assert refusal(vault.read("sys/policies/acl/app")) == "NotFound"
-        assert vault.keys("sys/policies/acl") == ["default", "root"]
+        assert vault.keys("sys/policies/acl") == ["default", "default-ceiling", "root"]
         assert is_done(vault.write("sys/policies/acl/app", {"policy": READ_A, "cas": -1}))
         assert refusal(vault.read("secret/data/a", token=token)) == "NotFound"
 
@@ -429,3 +429,60 @@ def test_a_refusal_does_not_repeat_a_long_document() -> None:
     (message,) = refused.value.messages
     assert message.startswith("failed to parse policy: At 1:20002: key 'a a a")
     assert len(message) < 2100
+
+
+# -- Vault's words --
+
+EVENTS = 'path "secret/data/a" {\n capabilities = ["read", "subscribe", "recover"]\n subscribe_event_types = ["*"]\n}'
+
+
+def test_words_that_only_grant_something_unknown_are_stored() -> None:
+    with client() as vault:
+        assert is_done(vault.write("sys/policies/acl/events", {"policy": EVENTS}))
+        token = vault.new_token(policies=["events"]).client_token
+
+        told = data_of(vault.write("sys/capabilities-self", {"path": "secret/data/a"}, token=token))
+        assert told["capabilities"] == ["read", "recover", "subscribe"]
+        assert vault.data("sys/policies/acl/events")["policy"] == EVENTS
+        assert refusal(vault.write("secret/data/a", {"data": {}}, token=token)).startswith("PermissionDenied")
+
+
+@pytest.mark.parametrize("words", ['capabilities = ["deny", "subscribe"]', "mfa_methods = []"])
+def test_such_words_wait_for_older_members(words: str) -> None:
+    with client() as vault:
+        vault.add_member(protocol=3)
+
+        assert refusal(vault.write("sys/policy/p", {"policy": f'path "a" {{ {words} }}'})).startswith("Unavailable")
+        assert refusal(vault.read("sys/policy/p")) == "NotFound"
+
+
+@pytest.mark.parametrize(
+    "words", ['mfa_methods = ["totp"]', 'control_group = { factor "ops" { } }', "pagination_limit = 5"]
+)
+def test_words_that_restrict_are_refused_with_the_reason(words: str) -> None:
+    with client() as vault:
+        told = refusal(vault.write("sys/policy/p", {"policy": f'path "a" {{\ncapabilities = ["read"]\n{words}\n}}'}))
+
+        assert f'"{words.split(maxsplit=1)[0]}" on line 3 is not supported' in told
+        assert "would grant more" in told
+
+
+def test_the_ceiling_policy_can_be_changed_but_not_deleted() -> None:
+    with client() as vault:
+        path = "sys/policies/acl/default-ceiling"
+        assert "agent-registry" in vault.data(path)["policy"]
+
+        assert is_done(vault.write(path, {"policy": EVENTS}))
+
+        assert refusal(vault.delete(path)) == "InvalidRequest: cannot delete default-ceiling policy"
+        assert vault.data(path)["policy"] == EVENTS
+        assert vault.keys("sys/policies/acl").count("default-ceiling") == 1
+
+
+def test_the_default_policy_allows_the_older_path_of_renewals() -> None:
+    with client() as vault:
+        token = vault.new_token(policies=["default"]).client_token
+
+        assert data_of(vault.write("sys/capabilities-self", {"path": "sys/renew"}, token=token))["sys/renew"] == [
+            "update"
+        ]

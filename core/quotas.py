@@ -17,14 +17,12 @@ from msgspec import Struct, structs
 
 from conclave.core.contract import Request, Storage
 from conclave.core.durations import NANOSECONDS
-from conclave.core.errors import InvalidRequest, TooManyRequests
+from conclave.core.errors import TooManyRequests
 from conclave.core.quota_scopes import Scopes, check_fits
 from conclave.core.settings import QuotaSettings
 
 ADDRESSES_MAX: Final = 100_000
 """Limit of counted client addresses; the oldest is dropped first."""
-OVERALL_RATE_MIN: Final = 100.0
-"""The lowest rate for a limit on all requests: a lower one would stop the cluster instead of protecting it."""
 NO_HEADERS: Final[Mapping[str, str]] = {}
 QUOTAS_PREFIX: Final = "sys/quotas/"
 """Never limited, so that an operator can always remove a limit that is too low."""
@@ -40,6 +38,7 @@ class RateLimit(Struct, array_like=True, frozen=True):
     block_interval_seconds: int = 0  # how long an address is refused after exceeding it
     role: str = ""
     inheritable: bool | None = None
+    revision: int = 0  # differs after each write, so that its count starts again
 
 
 class RateLimitTable:
@@ -71,14 +70,11 @@ class RateLimitTable:
         """Add or replace a limit.
 
         Raises:
-            InvalidRequest: another limit has the same scope, there are too many, or the rate is too low.
+            InvalidRequest: another limit has the same scope, or there are too many.
         """
         check_fits(limit, [each for each in self.all() if each.name != limit.name], "rate limits")
-        if not limit.path and limit.rate / limit.interval_seconds < OVERALL_RATE_MIN:
-            raise InvalidRequest(
-                f"a limit on all requests must let at least {OVERALL_RATE_MIN:.0f} a second through; "
-                "name a mount by 'path' to limit that"
-            )
+        before = self.at(limit.name)
+        limit = structs.replace(limit, revision=0 if before is None else before.revision + 1)
         self._storage.put(quote(limit.name, safe=""), limit)
 
     def remove(self, name: str) -> None:
@@ -102,9 +98,21 @@ class RateLimitTable:
 class _Window(Struct):
     """One address's requests within the window of a limit."""
 
+    limit: RateLimit
     start_ns: int
     count: int = 0
     blocked_until_ns: int = 0
+
+
+class _Paths:
+    """Some paths, and everything below those that end in `/` or `*`."""
+
+    def __init__(self, paths: Collection[str]) -> None:
+        self._exact = frozenset(paths)
+        self._prefixes = tuple(path.rstrip("*") for path in paths if path.endswith(("/", "*")))
+
+    def __contains__(self, path: str) -> bool:
+        return path in self._exact or path.startswith(self._prefixes)
 
 
 class RateLimiter:
@@ -123,17 +131,19 @@ class RateLimiter:
         return self._scopes.has_roles
 
     def use(self, limits: Collection[RateLimit]) -> None:
-        """Use these limits from now on."""
-        self._scopes = Scopes(limits)
-        self.limits = tuple(limits)
+        """Use these limits from now on; unchanged ones keep their counts."""
+        known = {limit: limit for limit in self.limits}
+        self.limits = tuple(known.get(limit, limit) for limit in limits)
+        self._scopes = Scopes(self.limits)
         self.has_limits = bool(limits)
-        self._windows.clear()
+        if not limits:
+            self._windows.clear()
 
     def configure(self, settings: QuotaSettings) -> None:
         """Use these settings from now on."""
         self.settings = settings
-        self._exempt = frozenset(settings.exempt_paths)
-        self._exempt_prefixes = tuple(path.rstrip("*") for path in settings.exempt_paths if path.endswith(("/", "*")))
+        self._exempt = _Paths([QUOTAS_PREFIX, *settings.exempt_paths])
+        self._absolute_exempt = _Paths(settings.absolute_exempt_paths)
 
     def admit(self, request: Request, now_ns: int, role: str = "") -> Mapping[str, str]:
         """Count a request, and return headers with the remaining rate, if the settings enable them.
@@ -155,16 +165,15 @@ class RateLimiter:
 
     def limit_of(self, request: Request, role: str) -> RateLimit | None:
         """Return the limit that applies to a request, if there is one."""
-        return None if self._is_exempt(request.path) else self._scopes.narrowest(request.path, role, request.namespace)
-
-    def _is_exempt(self, path: str) -> bool:
-        return path in self._exempt or path.startswith((QUOTAS_PREFIX, *self._exempt_prefixes))
+        if request.path in self._exempt or request.namespace + request.path in self._absolute_exempt:
+            return None
+        return self._scopes.narrowest(request.path, role, request.namespace)
 
     def _window(self, limit: RateLimit, address: str, now_ns: int) -> _Window:
         key = (limit.name, address)
         window = self._windows.get(key)
-        if window is None:
-            window = self._windows[key] = _Window(now_ns)
+        if window is None or window.limit is not limit:
+            window = self._windows[key] = _Window(limit, now_ns)
             if len(self._windows) > ADDRESSES_MAX:
                 self._windows.popitem(last=False)
         return window

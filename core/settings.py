@@ -62,7 +62,8 @@ class QuotaSettings(Struct, array_like=True, frozen=True):
 
     is_refusal_audited: bool = False
     has_response_headers: bool = False
-    exempt_paths: list[str] = field(default_factory=lambda: list(ALWAYS_EXEMPT))
+    exempt_paths: list[str] = field(default_factory=lambda: list(ALWAYS_EXEMPT))  # within any namespace
+    absolute_exempt_paths: list[str] = []  # from the root namespace
 
 
 class Settings:
@@ -111,7 +112,7 @@ class Settings:
 
     @quotas.setter
     def quotas(self, value: QuotaSettings) -> None:
-        self._put("quotas", value, len(value.exempt_paths))
+        self._put("quotas", value, len(value.exempt_paths) + len(value.absolute_exempt_paths))
 
     def show(self, rules: HttpRules) -> None:
         """Update the listeners' rules with these settings."""

@@ -12,6 +12,7 @@ from msgspec import Meta, Struct, structs
 from conclave.core.contract import Engine, Feature, Response, operation
 from conclave.core.durations import parse_seconds
 from conclave.core.errors import InvalidRequest, NotFound, Unavailable
+from conclave.core.field_marks import needs
 from conclave.core.lease_quotas import LeaseQuota
 from conclave.core.leases import leases_of
 from conclave.core.locations import Location
@@ -28,6 +29,7 @@ INTERVAL_SECONDS_MAX: Final = 366 * 24 * 3600
 LEASES_MAX: Final = 2**53
 TEXT_BYTES_MAX: Final = 1024
 """Limit of the name, the path and the role of a lease-count quota, because all such quotas share one record."""
+_OTHER_GROUPINGS: Final = frozenset({"none", "entity_then_ip", "entity_then_none"})
 _PATH: Final = Meta(
     description="A namespace, a mount, a path in one, or a prefix that ends in `*`; nothing: all requests."
 )
@@ -47,6 +49,11 @@ class QuotaConfig(Struct):
     rate_limit_exempt_paths: Annotated[
         list[str], Meta(description="Paths without a limit; all below one that ends in `/` or `*`.")
     ] = []
+    absolute_rate_limit_exempt_paths: Annotated[
+        list[str] | None,
+        Meta(description="The same, but from the root namespace instead of within each namespace."),
+        needs(Feature.VAULT_FIELDS),
+    ] = None
 
 
 class RateLimitWrite(Struct):
@@ -59,6 +66,8 @@ class RateLimitWrite(Struct):
     type: Annotated[str, Meta(description="Always `rate-limit`.")] = ""
     role: Annotated[str, _ROLE] = ""
     inheritable: Annotated[bool | None, _INHERITABLE] = None
+    group_by: Annotated[str, Meta(description="Only `ip`: requests are counted by client address.")] = ""
+    secondary_rate: Annotated[float, Meta(description="Refused unless 0: it needs counting by entity.")] = 0.0
 
 
 class LeaseQuotaWrite(Struct):
@@ -82,6 +91,7 @@ class QuotaOperations(Engine):
         settings = Settings(ctx.services.area(AREA_SETTINGS)).quotas
         return Response(
             {
+                "absolute_rate_limit_exempt_paths": settings.absolute_exempt_paths or None,
                 "enable_rate_limit_audit_logging": settings.is_refusal_audited,
                 "enable_rate_limit_response_headers": settings.has_response_headers,
                 "rate_limit_exempt_paths": settings.exempt_paths,
@@ -91,11 +101,11 @@ class QuotaOperations(Engine):
     @operation("quotas/config", update=QuotaConfig)
     def write_quota_config(self, ctx: VaultContext, body: QuotaConfig) -> Response:
         """Configure all rate limits."""
-        paths = [path.lstrip("/") for path in body.rate_limit_exempt_paths]
-        if any(not path for path in paths):
-            raise InvalidRequest("'rate_limit_exempt_paths' has an entry without a path")
         Settings(ctx.services.area(AREA_SETTINGS)).quotas = QuotaSettings(
-            body.enable_rate_limit_audit_logging, body.enable_rate_limit_response_headers, paths
+            body.enable_rate_limit_audit_logging,
+            body.enable_rate_limit_response_headers,
+            _exempt_paths("rate_limit_exempt_paths", body.rate_limit_exempt_paths),
+            _exempt_paths("absolute_rate_limit_exempt_paths", body.absolute_rate_limit_exempt_paths or []),
         )
         return Response()
 
@@ -122,6 +132,7 @@ class QuotaOperations(Engine):
             raise InvalidRequest("'rate' is invalid")
         if body.type not in ("", "rate-limit"):
             raise InvalidRequest(f'quota type "{body.type}" is not rate-limit')
+        _check_grouping(body)
         if body.role:
             _check_upgraded(ctx, "rate limits of roles")
         path = _checked_path(ctx, body)
@@ -191,6 +202,22 @@ class QuotaOperations(Engine):
         return Response()
 
 
+def _exempt_paths(name: str, given: list[str]) -> list[str]:
+    paths = [path.lstrip("/") for path in given]
+    if not all(paths):
+        raise InvalidRequest(f"'{name}' has an entry without a path")
+    return paths
+
+
+def _check_grouping(body: RateLimitWrite) -> None:
+    if body.group_by in _OTHER_GROUPINGS:
+        raise InvalidRequest(f'grouping mode "{body.group_by}" is not supported: requests are counted by "ip" only')
+    if body.group_by not in ("", "ip"):
+        raise InvalidRequest(f'invalid grouping mode "{body.group_by}"')
+    if body.secondary_rate:
+        raise InvalidRequest("secondary rate is only valid when using entity-based grouping")
+
+
 def _check_upgraded(ctx: VaultContext, feature: str) -> None:
     if not ctx.supports(Feature.ROLE_AND_LEASE_QUOTAS):
         raise Unavailable(f"{feature} can be set once every node of the cluster is upgraded")
@@ -245,11 +272,13 @@ def _interval(name: str, given: str) -> int:
 def _describe(limit: RateLimit) -> dict[str, Any]:
     return {
         "block_interval": limit.block_interval_seconds,
+        "group_by": "ip",
         "inheritable": is_inheritable(limit),
         "interval": limit.interval_seconds,
         "name": limit.name,
         "path": limit.path,
         "rate": int(limit.rate) if limit.rate == int(limit.rate) else limit.rate,
         "role": limit.role,
+        "secondary_rate": 0,
         "type": "rate-limit",
     }

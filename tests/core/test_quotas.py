@@ -117,12 +117,14 @@ def test_a_limit_is_described_as_vault_describes_it() -> None:
 
         assert vault.data("sys/quotas/rate-limit/l") == {
             "block_interval": 30,
+            "group_by": "ip",
             "inheritable": False,
             "interval": 1,
             "name": "l",
             "path": "cubbyhole/",
             "rate": 1.5,
             "role": "",
+            "secondary_rate": 0,
             "type": "rate-limit",
         }
         assert vault.keys("sys/quotas/rate-limit") == ["l"]
@@ -133,8 +135,9 @@ def test_a_limit_is_described_as_vault_describes_it() -> None:
     [
         ({}, "'rate' is invalid"),
         ({"rate": -1}, "'rate' is invalid"),
-        ({"rate": 99}, "a limit on all requests must let at least 100 a second through"),
-        ({"rate": 1000, "interval": "1m"}, "a limit on all requests must let at least 100 a second through"),
+        ({"rate": 1, "group_by": "none"}, 'grouping mode "none" is not supported'),
+        ({"rate": 1, "group_by": "x"}, 'invalid grouping mode "x"'),
+        ({"rate": 1, "secondary_rate": 1}, "secondary rate is only valid when using entity-based grouping"),
         ({"rate": 1, "path": "nomount/"}, 'invalid mount path "nomount/"'),
         ({"rate": 1, "role": "r"}, 'Mount path "" does not support use with role-based quotas'),
         ({"rate": 1, "type": "lease-count"}, 'quota type "lease-count" is not rate-limit'),
@@ -187,3 +190,30 @@ def test_an_exempt_path_is_not_counted() -> None:
 
         assert not any(isinstance(answer, TooManyRequests) for answer in answers)
         assert isinstance(vault.read("secret/data/a"), TooManyRequests)
+
+
+def test_writing_or_removing_a_limit_keeps_the_counts_of_the_others() -> None:
+    with client() as vault:
+        mine = {"path": "secret/", "rate": 1, "interval": "1h", "group_by": "ip"}
+        assert is_done(vault.write("sys/quotas/rate-limit/mine", mine))
+        vault.read("secret/config")
+
+        assert is_done(vault.write("sys/quotas/rate-limit/other", {"rate": 50}))
+        assert isinstance(vault.read("secret/config"), TooManyRequests)
+        assert is_done(vault.delete("sys/quotas/rate-limit/other"))
+        assert isinstance(vault.read("secret/config"), TooManyRequests)
+
+        vault.write("sys/quotas/rate-limit/mine", mine)
+        assert vault.data("secret/config")
+
+
+def test_an_absolute_exempt_path_belongs_to_one_namespace() -> None:
+    with client() as vault:
+        vault.write("sys/namespaces/team")
+        vault.write("sys/quotas/config", {"absolute_rate_limit_exempt_paths": ["team/sys/mounts"]})
+        vault.write("sys/quotas/rate-limit/all", {"rate": 1, "interval": "1h"})
+        vault.read("sys/mounts")
+
+        assert vault.data("team/sys/mounts")
+        assert isinstance(vault.read("sys/mounts"), TooManyRequests)
+        assert vault.data("sys/quotas/config")["absolute_rate_limit_exempt_paths"] == ["team/sys/mounts"]

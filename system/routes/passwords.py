@@ -15,7 +15,6 @@ from conclave.core.passwords import (
     StoredPasswordPolicy,
     generate_password,
     parse_password_policy,
-    stored_policy,
 )
 from conclave.core.policies import decode_text
 
@@ -27,6 +26,13 @@ class PasswordPolicyWrite(Struct):
     """A password policy's document."""
 
     policy: Annotated[str, Meta(description="The document: HCL or JSON, possibly in base64.")] = ""
+    entropy_source: Annotated[str, Meta(description="Only `platform`: the operating system's source.")] = ""
+
+
+class _Stored(StoredPasswordPolicy, frozen=True):
+    """The whole record; generating a password needs only its start. New fields go last, with defaults."""
+
+    entropy_source: str = ""
 
 
 class PasswordOperations(Engine):
@@ -42,7 +48,9 @@ class PasswordOperations(Engine):
     @operation("policies/password/{name}", read=True)
     def read_password_policy(self, ctx: Context, name: str) -> Response:
         """Show a password policy."""
-        return Response({"policy": _read(ctx, name).text})
+        stored = _read(ctx, name)
+        source = {"entropy_source": stored.entropy_source} if stored.entropy_source else {}
+        return Response({"policy": stored.text, **source})
 
     @operation("policies/password/{name}", update=PasswordPolicyWrite)
     def write_password_policy(self, ctx: Context, name: str, body: PasswordPolicyWrite) -> Response:
@@ -52,8 +60,12 @@ class PasswordOperations(Engine):
             raise InvalidRequest("1 error occurred:\n\t* missing policy\n\n")
         if len(text) > POLICY_CHARACTERS_MAX:
             raise InvalidRequest(f"a password policy has at most {POLICY_CHARACTERS_MAX} characters")
+        if body.entropy_source == "seal":
+            raise InvalidRequest("unsupported entropy source seal: randomness comes from the operating system only")
+        if body.entropy_source not in ("", "platform"):
+            raise InvalidRequest(f"1 error occurred:\n\t* unsupported entropy source {body.entropy_source}\n\n")
         parse_password_policy(text)
-        ctx.storage.put(f"{FOLDER}/{name}", StoredPasswordPolicy(text))
+        ctx.storage.put(f"{FOLDER}/{name}", _Stored(text, body.entropy_source))
         return Response()
 
     @operation("policies/password/{name}", delete=True)
@@ -68,8 +80,8 @@ class PasswordOperations(Engine):
         return Response({"password": generate_password(parse_password_policy(_read(ctx, name).text), ctx.random)})
 
 
-def _read(ctx: Context, name: str) -> StoredPasswordPolicy:
-    stored = stored_policy(ctx.storage, name)
+def _read(ctx: Context, name: str) -> _Stored:
+    stored = ctx.storage.get(f"{FOLDER}/{name}", _Stored)
     if stored is None:
         raise NotFound("1 error occurred:\n\t* policy does not exist\n\n")
     return stored

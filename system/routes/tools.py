@@ -18,6 +18,7 @@ from conclave.core import base64_text, wrapping
 from conclave.core.base64_text import Data
 from conclave.core.bodies import canonical_object
 from conclave.core.contract import Context, Engine, Later, Response, operation
+from conclave.core.drbg import SEED_BYTES, hmac_drbg
 from conclave.core.errors import InvalidRequest, NotFound
 from conclave.core.mounts import BUILT_IN_TYPES, RUNNING_VERSION
 from conclave.core.privileged import VaultContext
@@ -67,6 +68,7 @@ class RandomBytes(Struct):
     source: Annotated[str, Meta(description="`platform`, `seal` or `all`; all mean the operating system's source.")] = (
         ""
     )
+    drbg: Annotated[str, Meta(description="`auto` or `hmacdrbg`: use an HMAC_DRBG that the source seeds.")] = ""
 
 
 class Hash(Struct):
@@ -289,7 +291,10 @@ def _random(ctx: Context, body: RandomBytes, source: str, size: str) -> Response
         raise InvalidRequest(
             f'unsupported entropy source "{source or body.source}"; must be "platform", "seal" or "all"'
         )
-    return Response({"random_bytes": _ENCODINGS[body.format](ctx.random(count))})
+    if body.drbg not in ("", "auto", "hmacdrbg"):
+        raise InvalidRequest('invalid setting for drbg; must be absent, "auto" or "hmacdrbg"')
+    data = hmac_drbg(ctx.random(SEED_BYTES), count) if body.drbg else ctx.random(count)
+    return Response({"random_bytes": _ENCODINGS[body.format](data)})
 
 
 def _hash(ctx: Context, body: Hash, algorithm: str) -> Response | Later:

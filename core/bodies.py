@@ -398,15 +398,18 @@ def _to_list(value: Any) -> list[Any]:
 
 
 def _to_map(value: Any) -> dict[str, Any]:
+    """Accept an object, or a list of objects, which are merged."""
     if isinstance(value, dict):
         return value
+    if isinstance(value, list) and all(isinstance(each, dict) for each in value):
+        return {key: item for each in value for key, item in each.items()}
     raise _mismatch("map[string]interface {}", value)
 
 
 def _to_string_map(value: Any) -> dict[str, str]:
     """Accept an object, a list of objects, or "k=v" texts: one, several separated by commas, or a list."""
     if isinstance(value, list) and all(isinstance(each, dict) for each in value):
-        value = {key: text for each in value for key, text in each.items()}
+        value = _to_map(value)
     if isinstance(value, dict):
         return {key: _to_string(each) for key, each in value.items()}
     pairs = [_to_string(each).partition("=") for each in _to_list(value)]

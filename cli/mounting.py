@@ -6,16 +6,20 @@ from conclave.cli.durations import go_duration
 from conclave.cli.flags import Flag, Kind, Values
 
 TUNE_FLAGS: Final = (
+    Flag("allowed-managed-keys", "The name of a managed key; only stored. Can be repeated.", Kind.TEXTS),
     Flag("allowed-response-headers", "A response header that the engine may set. Can be repeated.", Kind.TEXTS),
     Flag("audit-non-hmac-request-keys", "A request field to audit without hashing. Can be repeated.", Kind.TEXTS),
     Flag("audit-non-hmac-response-keys", "A response field to audit without hashing. Can be repeated.", Kind.TEXTS),
     Flag("default-lease-ttl", "Default lifetime of leases and tokens.", Kind.DURATION),
+    Flag("delegated-auth-accessors", "The accessor of an auth method; only stored. Can be repeated.", Kind.TEXTS),
     Flag("description", "A description."),
+    Flag("identity-token-key", "The name of a key of identity/oidc; only stored."),
     Flag("listing-visibility", 'Visibility for clients without a token: "unauth" or "hidden".'),
     Flag("max-lease-ttl", "Maximum lifetime of leases and tokens.", Kind.DURATION),
     Flag("options", "An option of the engine, as name=value. Can be repeated.", Kind.PAIRS),
     Flag("passthrough-request-headers", "A request header to pass to the engine. Can be repeated.", Kind.TEXTS),
     Flag("plugin-version", "Version of the plugin."),
+    Flag("trim-request-trailing-slashes", 'Let a write to "a/" go to "a".', Kind.BOOLEAN),
     Flag("version", "Version of the engine, such as 2 for a versioned key/value engine.", Kind.INTEGER),
 )
 ENABLE_FLAGS: Final = (
@@ -29,12 +33,14 @@ ENABLE_FLAGS: Final = (
 TOKEN_TYPE: Final = Flag("token-type", "The type of tokens issued at login: service or batch.")
 
 _CONFIG_LISTS: Final = (
+    "allowed-managed-keys",
     "allowed-response-headers",
     "audit-non-hmac-request-keys",
     "audit-non-hmac-response-keys",
+    "delegated-auth-accessors",
     "passthrough-request-headers",
 )
-_CONFIG_TEXTS: Final = ("listing-visibility", "token-type")
+_CONFIG_TEXTS: Final = ("identity-token-key", "listing-visibility", "token-type")
 _LENGTHS: Final = ("default-lease-ttl", "max-lease-ttl")
 
 
@@ -51,6 +57,8 @@ def configuration(flags: Values) -> dict[str, Any]:
     for name in _CONFIG_TEXTS:
         if flags.is_given(name):
             config[_key(name)] = flags.text(name)
+    if flags.is_given("trim-request-trailing-slashes"):
+        config["trim_request_trailing_slashes"] = flags.boolean("trim-request-trailing-slashes")
     return config
 
 

@@ -36,6 +36,8 @@ RUNNING_VERSION: Final = "v0.1.0+builtin.conclave"
 _DEFAULT_HEADERS: Final = {SYSTEM_PATH: ["Accept"], IDENTITY_PATH: ["Authorization"]}
 GENERIC: Final = "generic"
 """The name of kv version 1 before Vault 0.10, which old configuration files still use; such a mount keeps its name."""
+OLDER_TYPES: Final = {GENERIC: "kv", "openldap": "ldap"}
+"""The present type of each older name."""
 NAMESPACE_TYPE_PREFIX: Final = "ns_"
 """Starts the types of the built-in mounts below the root namespace."""
 BUILT_IN_TYPES: Final = frozenset({"system", "cubbyhole", "identity", "token"})
@@ -66,6 +68,11 @@ class Mount(Struct, array_like=True, frozen=True):
     external_entropy_access: bool = False
     plugin_version: str = ""
     lockout: LockoutSettings | None = None  # of an auth method; None: the configuration's
+    trim_request_trailing_slashes: bool = False  # a write to "a/" goes to "a"
+    identity_token_key: str = ""  # this and the next two are only stored
+    allowed_managed_keys: list[str] = []
+    delegated_auth_accessors: list[str] = []
+    is_versioned: bool = False  # of the type `generic`, whose option `version` had no effect in earlier releases
 
     @property
     def is_auth(self) -> bool:
@@ -84,13 +91,9 @@ class Mount(Struct, array_like=True, frozen=True):
     @property
     def engine_key(self) -> str:
         """The key of its engine in the registry: its type, but "kv-v2" for a versioned kv."""
-        if self.type == GENERIC:
-            return "kv"
-        return (
-            "kv-v2"
-            if self.type == "kv" and (self.options or {}).get("version") == "2"
-            else self.type.removeprefix(NAMESPACE_TYPE_PREFIX)
-        )
+        if self.is_versioned or (self.type == "kv" and (self.options or {}).get("version") == "2"):
+            return "kv-v2"
+        return OLDER_TYPES.get(self.type) or self.type.removeprefix(NAMESPACE_TYPE_PREFIX)
 
     def info(self, default_lease_ttl_seconds: int, max_lease_ttl_seconds: int) -> MountInfo:
         """Return the data for its engine, with the system's lifetimes if it has none of its own."""
@@ -161,6 +164,10 @@ class Mount(Struct, array_like=True, frozen=True):
             "audit_non_hmac_response_keys": self.audit_non_hmac_response_keys,
             "passthrough_request_headers": self.passthrough_request_headers,
             "allowed_response_headers": self.allowed_response_headers,
+            "trim_request_trailing_slashes": self.trim_request_trailing_slashes,
+            "identity_token_key": self.identity_token_key,
+            "allowed_managed_keys": self.allowed_managed_keys,
+            "delegated_auth_accessors": self.delegated_auth_accessors,
         }
         return {name: value for name, value in settings.items() if value}
 
@@ -292,6 +299,7 @@ def new_mount(path: str, kind: str, random: Random, now_ns: int, options: Mappin
         accessor=f"{prefix}_{random(4).hex()}",
         created_ns=now_ns,
         options=given if given or kind not in BUILT_IN_TYPES else None,
+        is_versioned=kind == GENERIC and given.get("version") == "2",
     )
 
 

@@ -31,20 +31,22 @@ _OBJECT_FIELDS: Final = {
     **{f"auth/token/{verb}": "token" for verb in ("lookup", "renew", "revoke", "revoke-orphan")},
     **{f"auth/token/{verb}-accessor": "accessor" for verb in ("lookup", "renew", "revoke")},
     **{f"sys/leases/{verb}": "lease_id" for verb in ("lookup", "renew", "revoke")},
+    **{f"sys/{verb}": "lease_id" for verb in ("renew", "revoke")},
 }
-_LEASE_PREFIXES: Final = ("sys/leases/renew/", "sys/leases/revoke/")
+_LEASE_PREFIXES: Final = ("sys/leases/renew/", "sys/leases/revoke/", "sys/renew/", "sys/revoke/")
 _OBJECT_BYTES_MAX: Final = 32_768  # twice the longest token
 _SUFFIX: Final = re.compile(rb"\.[A-Za-z0-9]{6}\b")
 _IN_NAMESPACES: Final = re.compile(
     r"sys/(auth|capabilities(-accessor|-self)?|internal/(counters|help|specs|ui)|leases|locked-users|mfa|mounts"
-    r"|namespaces|plugins/catalog|policies|policy|remount|tools|version-history|wrapping)(/|\Z)"
+    r"|namespaces|plugins/(catalog|reload/backend)|policies|policy|remount|renew|revoke(-force|-prefix)?|tools"
+    r"|version-history|wrapping)(/|\Z)"
 )
 """The parts of `sys/` that every namespace has. A new part exists only in the root namespace until it is added here."""
 _OF_NODES: Final = re.compile(
     r"sys/(generate-root|health|init|metrics|pprof|raw|rekey|seal|step-down|storage|unseal)(/|\Z)"
 )
 _UNLOCK_PATH: Final = "sys/namespaces/api-lock/unlock"
-_LEASES_PATH: Final = "sys/leases"
+_LEASES_PATHS: Final = ("sys/leases", "sys/renew", "sys/revoke")
 
 
 def may_move(path: str) -> bool:
@@ -65,7 +67,7 @@ def locate(request: Request, root: Services) -> tuple[Request, Services]:
         raise NotFound(NOT_FOUND)
     namespace, path = table.descend(namespace, request.path)
     target = table.get(target_id(request, path)) if may_move(path) else None
-    if target is not None and target.is_deleting and not path.startswith(_LEASES_PATH):
+    if target is not None and target.is_deleting and not path.startswith(_LEASES_PATHS):
         target = None  # its tokens have ended, but its leases may remain
     if target is not None and (path in _OWN_PATHS or target.is_within(namespace.id)):
         if not target.is_within(namespace.id):
@@ -105,7 +107,7 @@ def check_open(services: Services, path: str = "") -> None:
     if not namespace.id:
         return
     for each in services.namespaces.lineage(namespace):
-        if each.is_abandoned or (each.is_deleting and not path.startswith(_LEASES_PATH)):
+        if each.is_abandoned or (each.is_deleting and not path.startswith(_LEASES_PATHS)):
             raise NotFound(NOT_FOUND)
         if each.lock and not (each is namespace and path.rstrip("/") == _UNLOCK_PATH):
             raise Unavailable(

@@ -4,7 +4,7 @@ Tokens, accessors and the ids of leases and identities end with a dot and the id
 their records. Those of the root namespace have no suffix, and the root namespace has no record.
 
 Area `namespaces`: `id/<id>` the records, `child/<parent's id>/<name>` the ids; for listeners, `headers`,
-`mount-headers/<mount uuid>` and `certificates/<mount uuid>`.
+`mount-headers/<mount uuid>`, `all-headers/<mount uuid>` and `certificates/<mount uuid>`.
 Source: OpenBao's page "Namespaces"; messages recorded from a real server. Why: docs/adr/0019-namespaces.md.
 """
 
@@ -15,6 +15,7 @@ from typing import Any, Final
 from msgspec import Struct
 
 from conclave.core.errors import InvalidRequest
+from conclave.core.messages import ALL_HEADERS
 from conclave.core.records import Records
 
 ID_CHARACTERS: Final = 6
@@ -22,7 +23,8 @@ DEPTH_MAX: Final = 16
 """Levels below the root namespace; each request checks all levels above its own."""
 NAME_CHARACTERS_MAX: Final = 128
 HEADERS_MAX: Final = 1024
-"""Limit of the different request headers that mounts in namespaces pass on, because they share one record."""
+"""Limit of the request headers that a mount in a namespace passes on, and of the names in the record that all share. While
+a mount's names do not fit into it, listeners keep all headers; so no namespace can use up the room of others."""
 HEADER_CHARACTERS_MAX: Final = 128
 PIECE_NAMES: Final = 64
 """Children read at once."""
@@ -31,6 +33,7 @@ RESERVED_NAMES: Final = frozenset({ROOT_NAME, "api-lock", "audit", "auth", "cubb
 
 _HEADERS: Final = "headers"
 _MOUNT_HEADERS: Final = "mount-headers/"
+_ALL_HEADERS: Final = "all-headers/"
 _CERTIFICATES: Final = "certificates/"
 _DOT: Final = slice(-ID_CHARACTERS - 1, -ID_CHARACTERS)
 
@@ -167,7 +170,13 @@ class NamespaceTable:
 
     def passed_headers(self) -> frozenset[str]:
         """Return the request headers that listeners keep for mounts in namespaces; each mount gets only its own."""
+        if self._storage.exists(_ALL_HEADERS):
+            return frozenset({ALL_HEADERS})
         return (self._storage.recall(_HEADERS, _Headers) or _Headers()).names
+
+    def needs_all_headers(self, mount_uuid: str) -> bool:
+        """Whether the headers of a mount did not fit into the shared record."""
+        return self._storage.exists(_ALL_HEADERS + mount_uuid)
 
     def pass_headers(self, mount_uuid: str, names: Iterable[str]) -> None:
         """Replace the headers of one mount.
@@ -176,15 +185,21 @@ class NamespaceTable:
             InvalidRequest: there are too many, or one is too long.
         """
         path, wanted = _MOUNT_HEADERS + mount_uuid, frozenset(name.lower() for name in names)
+        if len(wanted) > HEADERS_MAX or any(len(name) > HEADER_CHARACTERS_MAX for name in wanted):
+            raise InvalidRequest(
+                f"a mount in a namespace can pass on {HEADERS_MAX} different headers, "
+                f"with names of {HEADER_CHARACTERS_MAX} characters"
+            )
+        self._storage.delete(_ALL_HEADERS + mount_uuid)
         own = (self._storage.get(path, _Headers) or _Headers()).names
         if wanted == own:
             return
         before = self._storage.get(_HEADERS, _Headers) or _Headers()
-        mounts = Counter(dict.fromkeys(before.names, 1) | before.mounts) + Counter(wanted) - Counter(own)
-        if len(mounts) > HEADERS_MAX or any(len(name) > HEADER_CHARACTERS_MAX for name in wanted):
-            raise InvalidRequest(
-                f"namespaces can pass on {HEADERS_MAX} different headers, with names of {HEADER_CHARACTERS_MAX} characters"
-            )
+        others = Counter(dict.fromkeys(before.names, 1) | before.mounts) - Counter(own)
+        if len(others.keys() | wanted) > HEADERS_MAX:
+            self._storage.put(_ALL_HEADERS + mount_uuid, b"")
+            wanted = frozenset()
+        mounts = others + Counter(wanted)
         self._storage.put(_HEADERS, _Headers(frozenset(mounts), dict(mounts)))
         if wanted:
             self._storage.put(path, _Headers(wanted))

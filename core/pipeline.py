@@ -175,7 +175,7 @@ class Pipeline:
         if not request.namespace:
             plan = self.plan(request, root)
             if not plan.may_leave or (plan.location.mount and not namespace_routing.target_id(request, request.path)):
-                return plan, request, root
+                return plan, _as_planned(request, plan), root
         services = root
         try:
             request, services = namespace_routing.locate(request, root)
@@ -188,7 +188,8 @@ class Pipeline:
             is_for_leader = isinstance(error, Sealed)  # it may have a key that this node still lacks
             plan = Plan(None, None, {}, location, refusal=refusal, writes=is_for_leader, is_authenticated=False)
             return plan, request, services
-        return self.plan(request, services), request, services
+        plan = self.plan(request, services)
+        return plan, _as_planned(request, plan), services
 
     def plan(self, request: Request, services: Services) -> Plan:
         """Return the plan of a request. Impossible ones are planned as refusals, because the token is checked first."""
@@ -209,6 +210,8 @@ class Pipeline:
     def _plan(self, request: Request, services: Services) -> Plan:
         router = router_for(services, request.path) if services.namespace.id else services.router
         location = router.locate(request.path, services.namespace)
+        if _is_trimmed(request, location):
+            location = router.locate(request.path.rstrip("/"), services.namespace)
         mount, relative_path = location.mount, location.relative_path
         if mount is None:
             return Plan(None, None, {}, location, refusal=partial(no_handler, location.path), may_leave=True)
@@ -533,6 +536,18 @@ class Pipeline:
         )
         self._count_token(auth, mount, services)
         return auth, warnings
+
+
+def _is_trimmed(request: Request, location: Location) -> bool:
+    """Whether the mount takes a request's path without its trailing slash."""
+    if location.mount is None or not location.mount.trim_request_trailing_slashes:
+        return False
+    return request.operation is Operation.UPDATE and location.relative_path.endswith("/")
+
+
+def _as_planned(request: Request, plan: Plan) -> Request:
+    """Return a request with the path that serves it, so that policies, quotas and the audit log see the same one."""
+    return request if request.path == plan.location.path else structs.replace(request, path=plan.location.path)
 
 
 def _makes_token(plan: Plan) -> bool:

@@ -14,7 +14,7 @@ from conclave.core.contract import Auth, Engine, Operation, Request, Response
 from conclave.core.errors import RequestError
 from conclave.core.outcomes import Outcome
 from conclave.core.services import Services
-from tests.fakes import FakeVault, data_of, started_vault
+from tests.fakes import FakeReplica, FakeVault, data_of, started_vault
 
 T = TypeVar("T")
 
@@ -76,6 +76,12 @@ class Client:
         """Let what goes on without a request have so many turns of the event loop."""
         for _ in range(count):
             self._loop.run_until_complete(asyncio.sleep(0))
+
+    def add_member(self, protocol: int) -> None:
+        """Let the cluster have a member with this protocol version."""
+        other = FakeReplica("older")
+        other.protocol = protocol
+        self.fake.replica.network["older"] = other
 
     def new_token(self, **fields: Any) -> Auth:
         """Make a token and return its `auth` block."""

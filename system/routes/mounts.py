@@ -19,6 +19,7 @@ from conclave.core.contract import Engine, Feature, Later, Response, operation
 from conclave.core.crypto import new_uuid
 from conclave.core.durations import parse_seconds
 from conclave.core.errors import InvalidRequest, NotFound, PermissionDenied, Unavailable, unsupported_path
+from conclave.core.field_marks import needed_features, needs
 from conclave.core.idle_fields import idle, idle_warnings
 from conclave.core.leases import leases_of
 from conclave.core.lockout import LockoutFields, tuned
@@ -26,8 +27,10 @@ from conclave.core.mount_homes import set_home
 from conclave.core.mounts import (
     BUILT_IN_TYPES,
     CUBBYHOLE_PATH,
-    GENERIC,
+    FIXED_PATHS,
     IDENTITY_PATH,
+    OLDER_TYPES,
+    RUNNING_VERSION,
     SYSTEM_PATH,
     TOKEN_PATH,
     Mount,
@@ -37,6 +40,7 @@ from conclave.core.mounts import (
     normalize,
     table_path_of,
 )
+from conclave.core.namespaces import HEADERS_MAX
 from conclave.core.privileged import VaultContext, acl_of_caller
 from conclave.core.quotas import RateLimitTable
 from conclave.core.revocation import doom_aliases, end_mount, is_clearing, revoke_moved
@@ -54,6 +58,8 @@ _RELEASED_ENGINES: Final = frozenset({"approle", "kv", "kv-v2", "transit", "user
 """The engines and methods that nodes of release 0.1.0 can serve."""
 _KV_VERSIONS: Final = frozenset({"1", "2"})
 _UNTUNABLE_PATHS: Final = frozenset({SYSTEM_PATH, CUBBYHOLE_PATH, IDENTITY_PATH})
+_NEW: Final = needs(Feature.VAULT_FIELDS)
+_VERSION: Final = "Only the running version: engines come with the server."
 
 # -- fields --
 
@@ -74,12 +80,20 @@ class Settings(Struct):
     user_lockout_config: Annotated[
         dict[str, Any] | None, Meta(description="Auth methods: when a name that fails to log in is locked.")
     ] = None
+    trim_request_trailing_slashes: Annotated[
+        bool | None, Meta(description="Whether a write to `a/` goes to `a`."), _NEW
+    ] = None
+    identity_token_key: Annotated[str | None, Meta(description="A key of `identity/oidc`; only stored."), _NEW] = None
+    allowed_managed_keys: Annotated[list[str] | None, Meta(description="Only stored."), _NEW] = None
+    delegated_auth_accessors: Annotated[list[str] | None, Meta(description="Only stored."), _NEW] = None
+    plugin_version: Annotated[str | None, Meta(description=_VERSION)] = None
 
 
 class NewSettings(Settings):
     """The `config` of a new mount."""
 
     force_no_cache: Annotated[bool, idle("caches are never stale")] = False
+    plugin_name: Annotated[str, Meta(description="The older place of the mount's `plugin_name`.")] = ""
 
 
 class Enable(Struct):
@@ -93,7 +107,7 @@ class Enable(Struct):
     seal_wrap: Annotated[bool, idle("everything is encrypted alike")] = False
     external_entropy_access: Annotated[bool, idle("randomness comes from the system alone")] = False
     plugin_name: Annotated[str, Meta(description="The engine, where `type` is `plugin`.")] = ""
-    plugin_version: Annotated[str, Meta(description="Refused unless empty: engines come with the server.")] = ""
+    plugin_version: Annotated[str, Meta(description=_VERSION)] = ""
 
 
 class Tune(Settings):
@@ -204,7 +218,7 @@ class MountOperations(Engine):
         source, target = body.from_.strip("/"), body.to.strip("/")
         if not source or not target:
             raise InvalidRequest("both 'from' and 'to' path must be specified as a string")
-        _move(ctx.services, f"{source}/", f"{target}/")
+        _move(ctx, f"{source}/", f"{target}/")
         move = Migration(new_uuid(ctx.random), f"{source}/", f"{target}/")
         before = ctx.storage.get(_MIGRATIONS, Migrations) or Migrations()
         ctx.storage.put(_MIGRATIONS, Migrations([*before.moves, move][-MIGRATIONS_MAX:]))
@@ -322,13 +336,18 @@ def _describe_tuning(ctx: VaultContext, path: str) -> Response:
 
 
 def _enable(ctx: VaultContext, path: str, body: Enable, known: Mapping[str, Engine]) -> Response:
-    kind = body.plugin_name if body.type == "plugin" else body.type
-    _check_type(kind, body, known)
+    settings = convert_fields(NewSettings, body.config)
+    kind = (body.plugin_name or settings.plugin_name) if body.type == "plugin" else body.type
+    _check_type(kind, known, is_auth=is_auth_path(path))
+    settings.plugin_version = body.plugin_version or settings.plugin_version
     mount = new_mount(path, kind, ctx.random, ctx.now_ns, body.options)
     _check_kv_version(mount)
     if body.options is None and "options" in ctx.request.parameters() and not mount.options:
         mount = msgspec.structs.replace(mount, options=None)  # an explicit null is shown as one
-    settings = convert_fields(NewSettings, body.config)
+    for name, feature in needed_features(settings):
+        ctx.require(feature, f"'{name}'")
+    if kind in OLDER_TYPES and mount.engine_key != "kv":
+        ctx.require(Feature.VAULT_FIELDS, f"an engine of type {kind}")
     for text in idle_warnings(settings):
         ctx.warn(text)
     mount = msgspec.structs.replace(
@@ -349,21 +368,26 @@ def _enable(ctx: VaultContext, path: str, body: Enable, known: Mapping[str, Engi
     if child is not None:
         raise InvalidRequest(f"existing mount at {child.name}/")
     _table(ctx).enable(mount)
-    set_home(ctx.services, mount)
+    _set_home(ctx, ctx.services, mount)
     return Response()
 
 
-def _check_type(kind: str, body: Enable, known: Mapping[str, Engine]) -> None:
+def _set_home(ctx: VaultContext, services: Services, mount: Mount) -> None:
+    set_home(services, mount)
+    if services.namespaces.needs_all_headers(mount.uuid):
+        ctx.require(Feature.VAULT_FIELDS, f"passing on more than {HEADERS_MAX} different headers in namespaces")
+
+
+def _check_type(kind: str, known: Mapping[str, Engine], *, is_auth: bool) -> None:
     if not kind:
         raise InvalidRequest("backend type must be specified as a string")
     if kind == "token" and kind in known:
         raise InvalidRequest("token credential backend cannot be instantiated")
     if kind in BUILT_IN_TYPES:
         raise InvalidRequest(f'mount type of "{kind}" is not mountable')
-    if kind not in known and not (kind in ("kv-v1", GENERIC) and "kv" in known):
+    present = kind if is_auth else "kv" if kind == "kv-v1" else OLDER_TYPES.get(kind, kind)
+    if present not in known:
         raise InvalidRequest(f"plugin not found in the catalog: {kind}")
-    if body.plugin_version:
-        raise InvalidRequest(f"no version {body.plugin_version} of {kind}: engines come with the server")
 
 
 def _check_kv_version(mount: Mount) -> None:
@@ -400,7 +424,8 @@ def _disable(ctx: VaultContext, path: str) -> Response:
     return Response()
 
 
-def _move(services: Services, source: str, target: str) -> None:
+def _move(ctx: VaultContext, source: str, target: str) -> None:
+    services = ctx.services
     old, old_path = namespace_routing.descend(services, source)
     new, new_path = namespace_routing.descend(services, target)
     if not old_path:
@@ -409,7 +434,7 @@ def _move(services: Services, source: str, target: str) -> None:
         raise InvalidRequest("a mount cannot move between namespaces with different keys")
     mount = MountTable(old.area(AREA_MOUNTS)).move(old_path, new_path, MountTable(new.area(AREA_MOUNTS)))
     revoke_moved(old, mount)
-    set_home(new, mount)
+    _set_home(ctx, new, mount)
     if mount.is_auth and old.namespace.id != new.namespace.id:
         doom_aliases(old, mount.accessor)
     here = services.namespace.path
@@ -438,7 +463,7 @@ def _tune(ctx: VaultContext, path: str, body: Tune) -> Response:
     if body.options:
         changed = msgspec.structs.replace(changed, options=_merged_options(ctx, mount, body.options))
     _table(ctx).put(changed)
-    set_home(ctx.services, changed)
+    _set_home(ctx, ctx.services, changed)
     return Response()
 
 
@@ -473,10 +498,7 @@ def _lifetime(given: str | None, before: int) -> int:
 
 def _with_settings(ctx: VaultContext, mount: Mount, body: Settings) -> Mount:
     """Return a mount with all settings but its lifetimes changed as wanted."""
-    if body.listing_visibility is not None and body.listing_visibility not in _VISIBILITIES:
-        raise InvalidRequest(f"invalid listing_visibility {body.listing_visibility}")
-    if body.token_type is not None and body.token_type not in _TOKEN_TYPES:
-        raise InvalidRequest("invalid value for 'token_type'")
+    _check_settings(ctx, mount, body)
     given = {
         "listing_visibility": body.listing_visibility,
         "token_type": body.token_type if mount.is_auth else None,
@@ -484,6 +506,11 @@ def _with_settings(ctx: VaultContext, mount: Mount, body: Settings) -> Mount:
         "audit_non_hmac_response_keys": body.audit_non_hmac_response_keys,
         "passthrough_request_headers": body.passthrough_request_headers,
         "allowed_response_headers": body.allowed_response_headers,
+        "trim_request_trailing_slashes": body.trim_request_trailing_slashes,
+        "identity_token_key": body.identity_token_key,
+        "allowed_managed_keys": body.allowed_managed_keys,
+        "delegated_auth_accessors": body.delegated_auth_accessors,
+        "plugin_version": body.plugin_version,
     }
     if body.user_lockout_config is not None:
         method = ctx.services.methods.get(mount.engine_key) if mount.is_auth else None
@@ -492,6 +519,27 @@ def _with_settings(ctx: VaultContext, mount: Mount, body: Settings) -> Mount:
         sent = convert_fields(LockoutFields, body.user_lockout_config)
         mount = msgspec.structs.replace(mount, lockout=tuned(mount.lockout, sent))
     return msgspec.structs.replace(mount, **{name: value for name, value in given.items() if value is not None})
+
+
+def _check_settings(ctx: VaultContext, mount: Mount, body: Settings) -> None:
+    if body.listing_visibility is not None and body.listing_visibility not in _VISIBILITIES:
+        raise InvalidRequest(f"invalid listing_visibility {body.listing_visibility}")
+    if body.token_type is not None and body.token_type not in _TOKEN_TYPES:
+        raise InvalidRequest("invalid value for 'token_type'")
+    if body.plugin_version and body.plugin_version != RUNNING_VERSION:
+        raise InvalidRequest(f"no version {body.plugin_version} of {mount.type}: engines come with the server")
+    if body.trim_request_trailing_slashes and mount.path in FIXED_PATHS:  # some of their paths choose a namespace
+        raise InvalidRequest(f"cannot tune parameter trim_request_trailing_slashes of {mount.path}")
+    if body.identity_token_key and not _has_signing_key(ctx, body.identity_token_key):
+        raise InvalidRequest(f'key "{body.identity_token_key}" does not exist')
+
+
+def _has_signing_key(ctx: VaultContext, name: str) -> bool:
+    identity = _table(ctx).at(IDENTITY_PATH)
+    assert identity is not None, "identity/ is always mounted"
+    return name == "default" or (
+        "/" not in name and ctx.services.mount_storage(identity.uuid).exists(f"oidc/key/{name}")
+    )
 
 
 def _merged_options(ctx: VaultContext, mount: Mount, given: dict[str, str]) -> dict[str, str]:

@@ -525,6 +525,32 @@ def test_a_policy_is_checked_against_expected_results(shell: Shell, tmp_path: Pa
     assert shell.server.seen[0].body == {"operation": "update", "path": "a", "policies": [], "document": 'path "a" {}'}
 
 
+@pytest.mark.parametrize("content", ["", "# nothing\npolicy app\n"])
+def test_a_table_without_results_is_an_error(shell: Shell, tmp_path: Path, content: str) -> None:
+    table = tmp_path / "app.test"
+    table.write_text(content)
+
+    run = shell("policy", "test", str(table))
+
+    assert run.code == 1
+    assert "nothing was tested" in run.err
+
+
+@pytest.mark.parametrize(("group", "path"), [("secrets", "m"), ("auth", "auth/m")])
+def test_the_flags_of_vault_tune_a_mount(shell: Shell, group: str, path: str) -> None:
+    shell.server.answer(f"POST /v1/sys/mounts/{path}/tune", status=204)
+
+    shell(
+        group, "tune", "-trim-request-trailing-slashes=false", "-identity-token-key=k", "-allowed-managed-keys=a,b", "m"
+    )
+
+    assert shell.server.seen[0].body == {
+        "allowed_managed_keys": ["a", "b"],
+        "identity_token_key": "k",
+        "trim_request_trailing_slashes": False,
+    }
+
+
 def test_a_renewed_lease_is_shown(shell: Shell) -> None:
     lease = {"lease_id": "database/creds/app/x", "lease_duration": 7200, "renewable": True}
     shell.server.answer("PUT /v1/sys/leases/renew", body=envelope() | lease)

@@ -432,3 +432,88 @@ def test_the_lockout_of_an_auth_method_is_tuned_and_shown() -> None:
         assert refusal(vault.write("sys/mounts/secret/tune", {"user_lockout_config": sent})) == (
             'InvalidRequest: tuning of user lockout configuration for auth type "kv" not allowed'
         )
+
+
+# -- Vault's names and settings --
+
+STORED = {
+    "trim_request_trailing_slashes": True,
+    "identity_token_key": "default",
+    "allowed_managed_keys": ["hsm"],
+    "delegated_auth_accessors": ["auth_x"],
+}
+
+
+def test_openldap_is_ldap_under_its_older_name() -> None:
+    with client() as vault:
+        assert is_done(vault.write("sys/mounts/m", {"type": "openldap"}))
+
+        assert vault.data("sys/mounts/m")["type"] == "openldap"
+        assert refusal(vault.list("m/static-role")) == "NotFound"
+        assert "not found in the catalog" in refusal(vault.write("sys/auth/m", {"type": "openldap"}))
+
+
+@pytest.mark.parametrize(("table", "kind"), [("mounts", "kv"), ("auth", "userpass")])
+def test_settings_of_vault_are_read_back(table: str, kind: str) -> None:
+    with client() as vault:
+        assert is_done(vault.write(f"sys/{table}/new", {"type": "plugin", "config": STORED | {"plugin_name": kind}}))
+        vault.write(f"sys/{table}/tuned", {"type": kind})
+        assert is_done(vault.write(f"sys/{table}/tuned/tune", STORED))
+
+        assert vault.data(f"sys/{table}/new")["config"].items() >= STORED.items()
+        assert vault.data(f"sys/{table}/tuned/tune").items() >= STORED.items()
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [{"type": "openldap"}, {"type": "generic", "options": {"version": "2"}}, {"type": "kv", "config": STORED}],
+)
+def test_mounts_that_older_members_would_misread_wait_for_them(fields: dict[str, Any]) -> None:
+    with client() as vault:
+        vault.add_member(protocol=3)
+
+        assert refusal(vault.write("sys/mounts/m", fields)).startswith("Unavailable")
+
+
+def test_the_key_for_identity_tokens_must_exist() -> None:
+    with client() as vault:
+        fields = {"identity_token_key": "k"}
+        assert refusal(vault.write("sys/mounts/secret/tune", fields)) == 'InvalidRequest: key "k" does not exist'
+
+        vault.write("identity/oidc/key/k", {"algorithm": "EdDSA"})
+
+        assert is_done(vault.write("sys/mounts/secret/tune", fields))
+
+
+def test_a_mount_can_only_have_the_running_version() -> None:
+    with client() as vault:
+        running = vault.data("sys/mounts/secret")["running_plugin_version"]
+
+        assert "no version v9.0.0" in refusal(vault.write("sys/mounts/secret/tune", {"plugin_version": "v9.0.0"}))
+        assert is_done(vault.write("sys/mounts/secret/tune", {"plugin_version": running}))
+        assert vault.data("sys/mounts/secret")["plugin_version"] == running
+
+
+@pytest.mark.parametrize("namespace", ["", "team/"])
+def test_a_mount_can_trim_the_trailing_slash_of_writes(namespace: str) -> None:
+    with client() as vault:
+        vault.write("sys/namespaces/team")
+        vault.write(f"{namespace}sys/mounts/m", {"type": "kv", "config": {"trim_request_trailing_slashes": True}})
+
+        assert is_done(vault.write(f"{namespace}m/a/", {"x": 1}))
+
+        assert vault.data(f"{namespace}m/a") == {"x": 1}
+        assert refusal(vault.read(f"{namespace}m/a/")) == "NotFound"
+
+
+def test_policies_and_rate_limits_see_the_trimmed_path() -> None:
+    with client() as vault:
+        vault.write("sys/mounts/m", {"type": "kv", "config": {"trim_request_trailing_slashes": True}})
+        policy = 'path "m/*" { capabilities = ["create", "update"] }\npath "m/a" { capabilities = ["deny"] }'
+        vault.write("sys/policies/acl/p", {"policy": policy})
+        vault.write("sys/quotas/rate-limit/b", {"path": "m/b", "rate": 1, "interval": "1h"})
+        token = vault.new_token(policies=["p"]).client_token
+
+        assert refusal(vault.write("m/a/", {"x": 1}, token=token)).startswith("PermissionDenied")
+        assert is_done(vault.write("m/b", {"x": 1}, token=token))
+        assert refusal(vault.write("m/b/", {"x": 1}, token=token)).startswith("TooManyRequests")

@@ -11,6 +11,7 @@ import pytest
 from conclave.core import routes
 from conclave.core.contract import Operation, Response
 from conclave.core.errors import InvalidRequest, NotFound, PermissionDenied, TooManyRequests, Unavailable
+from conclave.core.messages import ALL_HEADERS
 from conclave.core.namespaces import DEPTH_MAX, HEADERS_MAX, Namespace, NamespaceSeal
 from conclave.core.revocation import AREA_MOVED
 from conclave.core.services import AREA_BUSY
@@ -293,11 +294,24 @@ def test_only_the_root_namespace_explains_a_root_policy(teams: Teams, namespace:
     assert data_of(answer)["allowed"] is is_allowed
 
 
+def test_one_namespace_cannot_use_up_the_headers_of_others(teams: Teams) -> None:
+    vault, field = teams.vault, "passthrough_request_headers"
+    names = [f"x-{n}" for n in range(HEADERS_MAX)]
+    data_of(vault.write("team/app/sys/mounts/kv/tune", {field: names}))
+    assert "different headers" in refusal(vault.write("team/app/sys/mounts/kv/tune", {field: [*names, "more"]}))
+
+    assert is_done(vault.write("team/sys/mounts/kv/tune", {field: ["If-Modified-Since"]}))
+    assert ALL_HEADERS in vault.fake.vault.http_rules.passed_headers
+
+    vault.delete("team/sys/mounts/kv")
+    teams.settle()
+    assert ALL_HEADERS not in vault.fake.vault.http_rules.passed_headers
+
+
 def test_a_deletion_frees_the_headers_that_no_other_mount_passes_on(teams: Teams) -> None:
     vault, field = teams.vault, "passthrough_request_headers"
     data_of(vault.write("team/app/sys/mounts/kv/tune", {field: [f"x-{n}" for n in range(HEADERS_MAX)]}))
     data_of(vault.write("team/sys/mounts/kv/tune", {field: ["x-0"]}))
-    assert "different headers" in refusal(vault.write("team/sys/mounts/outside/tune", {field: ["new"]}))
 
     vault.delete("team/sys/namespaces/app")
     teams.settle()

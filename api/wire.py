@@ -13,10 +13,12 @@ RFC 9112; RFC 9110, sections 5, 7 and 10.
 """
 
 import re
-from collections.abc import Iterable
+from collections.abc import Collection
 from typing import Final
 
 from msgspec import Struct, structs
+
+from conclave.core.messages import ALL_HEADERS
 
 HEAD_BYTES_MAX: Final = 64 * 1024
 """Request line and headers together. Vault accepts 1 MiB, but no client comes close."""
@@ -68,8 +70,10 @@ class Headers(Struct, frozen=True):
         """Return every value of a header, in order; its name in lower case."""
         return [value for each, value in self.fields() if each == name] if name in self.values else []
 
-    def texts(self, names: Iterable[str]) -> dict[str, list[str]]:
+    def texts(self, names: Collection[str]) -> dict[str, list[str]]:
         """Return the values of those headers that are present, by their names in lower case."""
+        if ALL_HEADERS in names:
+            names = [name.decode("latin-1") for name in self.values if name != b"x-vault-token"]
         return {
             name: [value.decode("utf-8", "replace") for value in self.all(name.encode())]
             for name in names

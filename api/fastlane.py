@@ -72,6 +72,8 @@ _OPERATIONS: Final = {
     b"LIST": Operation.LIST,
     b"SCAN": Operation.SCAN,
 }
+_DELETES_WITH_BODY: Final = frozenset({"sys/rekey/init", "sys/rekey-recovery-key/init"})
+"""Vault's client sends the nonce of the rekeying that it cancels."""
 _TRUE: Final = frozenset({"1", "t", "T", "true", "TRUE", "True"})
 _FALSE: Final = frozenset({"0", "f", "F", "false", "FALSE", "False"})
 _PLAIN_SEGMENT: Final = rb"[A-Za-z0-9_~!$&'()*+,;=:@-][A-Za-z0-9_.~!$&'()*+,;=:@-]*"
@@ -92,6 +94,7 @@ class Terms(Struct, frozen=True):
     content_type: str = ""
     is_forwarding_refused: bool = False
     is_for_leader: bool = False
+    is_from_proxy: bool = False
     refusal: RequestError | None = None  # for an invalid header; raised once the path is known
 
 
@@ -131,6 +134,7 @@ def request_of(
         remote_port=remote[1],
         is_forwarding_refused=terms.is_forwarding_refused,
         is_for_leader=terms.is_for_leader,
+        is_from_proxy=terms.is_from_proxy,
         namespace=namespace_routing.selected(_text(terms.namespace), path) if terms.namespace else "",
     )
 
@@ -156,6 +160,8 @@ def take_body(request: Request, body: bytes, *, is_counted: bool = False) -> Non
     elif request.operation is Operation.PATCH:
         if media_type(request) != MERGE_PATCH:
             raise UnsupportedContent(f"PATCH requires Content-Type of {MERGE_PATCH}, provided {media_type(request)}")
+        request.body = check_body(body, is_counted=is_counted)
+    elif request.operation is Operation.DELETE and request.path in _DELETES_WITH_BODY:
         request.body = check_body(body, is_counted=is_counted)
 
 
@@ -301,6 +307,7 @@ def terms_of(headers: Mapping[bytes, bytes]) -> Terms:
         content_type=_text(headers.get(b"content-type", b"")),
         is_forwarding_refused=bool(headers.get(b"x-vault-no-request-forwarding")),
         is_for_leader=headers.get(b"x-vault-forward") == b"active-node",
+        is_from_proxy=b"Vault Proxy" in headers.get(b"user-agent", b""),
         refusal=refusal,
     )
 

@@ -1,7 +1,8 @@
 """Restrictions of a single listener, as a handler in front of the vault.
 
 * `metrics_only`: serves only sys/metrics; `disallow_metrics`: serves everything else
-* `disable_unauthed_…_endpoints`: refuses ceremonies without a token, for nodes where another listener allows them
+* `disable_unauthed_…_endpoints`: requires a token for ceremonies, on nodes where another listener does not
+* `redact_…`: names the fields that `system/redaction.py` hides
 
 A listener without restrictions has no gate; its requests go directly to the vault.
 """
@@ -13,12 +14,13 @@ from msgspec import Struct
 
 from conclave.api.handler import Handler
 from conclave.core.contract import Request
-from conclave.core.errors import NotFound, PermissionDenied, RequestError, UnsupportedOperation
+from conclave.core.errors import NotFound, PermissionDenied, RequestError
+from conclave.core.mounts import SYSTEM_PATH
 from conclave.core.outcomes import Outcome
 
 METRICS_PATH: Final = "sys/metrics"
 REKEY_PREFIX: Final = "sys/rekey"  # also sys/rekey-recovery-key/
-ROOT_GENERATION_PREFIX: Final = "sys/generate-root/"
+ROOT_GENERATION_PREFIX: Final = "sys/generate-root"
 
 
 class Rules(Struct, frozen=True):
@@ -26,7 +28,8 @@ class Rules(Struct, frozen=True):
 
     metrics_only: bool = False
     disallows_metrics: bool = False
-    closed_prefixes: tuple[str, ...] = ()  # paths below these do not exist here
+    closed_prefixes: tuple[str, ...] = ()  # paths below these need a token here
+    redacted: tuple[str, ...] = ()  # see `Request.redacted`
 
 
 class Gate:
@@ -39,10 +42,16 @@ class Gate:
     def handle(self, request: Request, done: Callable[[Outcome], None], /) -> None:
         """Answer a request, or pass it on."""
         refusal = self._refusal(request.path)
-        if refusal is None:
-            self._handler.handle(request, done)
-        else:
+        if refusal is not None:
             done(refusal)
+            return
+        if request.path.startswith(SYSTEM_PATH):
+            request.needs_token = request.path.startswith(self._rules.closed_prefixes)
+            request.redacted = self._rules.redacted
+        if request.needs_token and not request.token:
+            done(PermissionDenied("permission denied"))
+        else:
+            self._handler.handle(request, done)
 
     def _refusal(self, path: str) -> RequestError | None:
         is_metrics = path == METRICS_PATH
@@ -50,8 +59,6 @@ class Gate:
             return PermissionDenied("metrics endpoint is disabled for this listener")
         if not is_metrics and self._rules.metrics_only:
             return NotFound("this listener only serves the metrics endpoint")
-        if path.startswith(self._rules.closed_prefixes):
-            return UnsupportedOperation("unsupported operation")
         return None
 
 

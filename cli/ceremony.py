@@ -14,6 +14,21 @@ UNCERTAIN: Final = (
 )
 
 
+_ELSEWHERE: Final = (HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND, HTTPStatus.METHOD_NOT_ALLOWED)
+"""The answers of a server, or of a policy, that knows only the other path. The request has had no effect."""
+
+
+class Paths(NamedTuple):
+    """The path of one step. Vault and OpenBao each have their own, and Conclave has both."""
+
+    first: str
+    other: str
+
+    def below(self, step: str) -> "Paths":
+        """Return the paths with one more segment."""
+        return Paths(f"{self.first}/{step}", f"{self.other}/{step}")
+
+
 class Endpoints(NamedTuple):
     """The API paths of a ceremony.
 
@@ -22,13 +37,23 @@ class Endpoints(NamedTuple):
         update: accepts one share.
     """
 
-    state: str
-    update: str
+    state: Paths
+    update: Paths
 
 
-def fetch_data(call: Call, method: str, path: str, body: dict[str, Any] | None = None) -> dict[str, Any]:
-    """Send a request and return the data of its answer, with or without an envelope."""
-    answer = call.client.fetch(method, path, body)
+def fetch_data(call: Call, method: str, paths: Paths, body: dict[str, Any] | None = None) -> dict[str, Any]:
+    """Send a request to the path that the server has, and return the data of its answer, with or without an envelope."""
+    try:
+        answer = call.client.fetch(method, paths.first, body)
+    except Refused as first:
+        if first.status not in _ELSEWHERE:
+            raise
+        try:
+            answer = call.client.fetch(method, paths.other, body)
+        except Refused as other:
+            if other.status in (first.status, HTTPStatus.NOT_FOUND, HTTPStatus.METHOD_NOT_ALLOWED):
+                raise first from None
+            raise
     data = answer.get("data")
     return data if isinstance(data, dict) else answer
 

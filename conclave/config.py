@@ -38,6 +38,11 @@ LOG_FILES_MAX: Final = 10_000
 PROMETHEUS_SECONDS: Final = 24 * 3600.0
 SECONDS_MAX: Final = 100 * 366 * 24 * 3600
 """No duration is longer than a hundred years."""
+CEREMONIES: Final = {
+    "rekey": "disable_unauthed_rekey_endpoints",
+    "generate-root": "disable_unauthed_generate_root_endpoints",
+}
+"""The names in `enable_unauthenticated_access`, and the listener's key for each."""
 
 LogLevel: TypeAlias = Literal["trace", "debug", "info", "warn", "error"]
 LogFormat: TypeAlias = Literal["standard", "json"]
@@ -112,11 +117,18 @@ class AnyListener(Struct, frozen=True, kw_only=True):
         float, Meta(le=SECONDS_MAX, description="How long a connection without a request stays open.")
     ] = field(default=300.0, name="http_idle_timeout")
     disable_unauthed_rekey_endpoints: Annotated[
-        bool, Meta(description="Refuse sys/rekey/… without a token; sys/rotate/root/… takes its place.")
-    ] = True
+        bool | None, Meta(description="Require a token for sys/rekey/… here; overrides enable_unauthenticated_access.")
+    ] = None
     disable_unauthed_generate_root_endpoints: Annotated[
-        bool, Meta(description="Refuse sys/generate-root/… without a token; sys/generate-root-token/… takes its place.")
-    ] = True
+        bool | None, Meta(description="The same for sys/generate-root/….")
+    ] = None
+    redact_addresses: Annotated[
+        bool, Meta(description="Hide the active node's addresses in sys/leader from clients without a valid token.")
+    ] = False
+    redact_cluster_name: Annotated[
+        bool, Meta(description="Likewise, the cluster's name in sys/health and sys/seal-status.")
+    ] = False
+    redact_version: Annotated[bool, Meta(description="Likewise, the version and the date of the build.")] = False
     telemetry: Annotated[ListenerTelemetry, Meta(description="Who may read metrics here.")] = ListenerTelemetry()
     custom_response_headers: Annotated[
         HeaderTable,
@@ -353,6 +365,16 @@ class ServerConfig(Struct, frozen=True):
     unsafe_allow_api_audit_creation: Annotated[
         bool, Meta(description="Let sys/audit/… make audit devices, which write to files of the server's host.")
     ] = False
+    enable_unauthenticated_access: Annotated[
+        tuple[str, ...],
+        Meta(description='Ceremonies that need no token: "rekey", "generate-root". The active node\'s setting counts.'),
+    ] = ()
+
+
+def is_open(ceremony: str, listener: AnyListener, config: ServerConfig) -> bool:
+    """Tell whether a listener serves one of `CEREMONIES` to clients without a token."""
+    is_closed = getattr(listener, CEREMONIES[ceremony])
+    return ceremony in config.enable_unauthenticated_access if is_closed is None else not is_closed
 
 
 def listener_name(listener: Listener | UnixListener) -> str:

@@ -116,7 +116,6 @@ ELSEWHERE: Final[Mapping[str, Elsewhere]] = {
     "listener.tls_key_exchange_preferences": Elsewhere("the choice is OpenSSL's"),
     "listener.tls_acme_*": Elsewhere(_ACME, (*NOTHING, *NO)),
     "listener.x_forwarded_for_client_cert_*": Elsewhere(_CERT_METHOD, (*NOTHING, *NO)),
-    "listener.redact_*": Elsewhere("addresses, cluster name and version are always shown", NO),
     "listener.profiling": Elsewhere("there is no sys/pprof"),
     "listener.inflight_requests_logging": Elsewhere("sys/in-flight-req always needs a token"),
     "listener.chroot_namespace": Elsewhere("every listener serves all namespaces"),

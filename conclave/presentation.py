@@ -9,7 +9,7 @@ from typing import Any, Final
 import msgspec
 
 from conclave.addresses import Addresses
-from conclave.config import InmemStorage, RaftStorage, ServerConfig, UnixListener
+from conclave.config import CEREMONIES, InmemStorage, RaftStorage, ServerConfig, UnixListener, is_open
 from conclave.config_seals import ShamirSeal
 
 LABEL_CHARACTERS: Final = 24
@@ -54,6 +54,8 @@ def sanitized(config: ServerConfig, where: Addresses) -> dict[str, Any]:
         for name in _PEM_TEXTS & target.keys():
             target[name] = bool(target[name])
     kinds = ["unix" if isinstance(listener, UnixListener) else "tcp" for listener in config.listener]
+    for shown, listener in zip(plain["listener"], config.listener, strict=True):
+        shown |= {key: not is_open(ceremony, listener, config) for ceremony, key in CEREMONIES.items()}
     listeners = [
         {"type": kind, "config": listener} for kind, listener in zip(kinds, plain.pop("listener"), strict=True)
     ]

@@ -25,6 +25,7 @@ RELOADED: Final = frozenset(
         "audit",
         "default_lease_ttl_seconds",
         "disable_user_lockout",
+        "enable_unauthenticated_access",
         "introspection_endpoint",
         "listener",
         "log_level",

@@ -15,10 +15,20 @@ from conclave.api.listener import ListenerSettings
 from conclave.api.listening import UnixSocket
 from conclave.api.proxy_headers import ForwardedFor, Networks
 from conclave.api.tls import TlsSettings
-from conclave.config import InmemStorage, Listener, RaftStorage, RetryJoin, ServerConfig, UnixListener, listener_name
+from conclave.config import (
+    InmemStorage,
+    Listener,
+    RaftStorage,
+    RetryJoin,
+    ServerConfig,
+    UnixListener,
+    is_open,
+    listener_name,
+)
 from conclave.interfaces import interface_addresses, own_address
 from conclave.pem import certificates, private_key
 from conclave.process import StartFailed
+from conclave.system import redaction
 from conclave.system.joining import JoinTarget
 from conclave.system.lifecycle import Allowances
 from conclave.text import read_file
@@ -111,22 +121,27 @@ def _rules(listener: Listener | UnixListener, config: ServerConfig) -> Rules:
     """Return a listener's restrictions; ceremonies without a token need another listener that allows them."""
     allowed = allowances(config)
     closed = []
-    if allowed.unauthed_rekey and listener.disable_unauthed_rekey_endpoints:
+    if allowed.unauthed_rekey and not is_open("rekey", listener, config):
         closed.append(REKEY_PREFIX)
-    if allowed.unauthed_root_generation and listener.disable_unauthed_generate_root_endpoints:
+    if allowed.unauthed_root_generation and not is_open("generate-root", listener, config):
         closed.append(ROOT_GENERATION_PREFIX)
     return Rules(
         metrics_only=listener.telemetry.metrics_only,
         disallows_metrics=listener.telemetry.disallow_metrics,
         closed_prefixes=tuple(closed),
+        redacted=(
+            *(redaction.ADDRESSES if listener.redact_addresses else ()),
+            *(redaction.CLUSTER_NAME if listener.redact_cluster_name else ()),
+            *(redaction.VERSION if listener.redact_version else ()),
+        ),
     )
 
 
 def allowances(config: ServerConfig) -> Allowances:
-    """Return the operations that any listener allows; the others refuse them individually (`_rules`)."""
+    """Return the operations that any listener allows; the others require a token individually (`_rules`)."""
     return Allowances(
-        unauthed_rekey=not all(each.disable_unauthed_rekey_endpoints for each in config.listener),
-        unauthed_root_generation=not all(each.disable_unauthed_generate_root_endpoints for each in config.listener),
+        unauthed_rekey=any(is_open("rekey", each, config) for each in config.listener),
+        unauthed_root_generation=any(is_open("generate-root", each, config) for each in config.listener),
         audit_creation=config.unsafe_allow_api_audit_creation,
     )
 

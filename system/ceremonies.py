@@ -5,10 +5,10 @@ change of leader it must be started again, as in Vault. The shares are verified 
 automatic seal, they are the recovery keys.
 
     Rekey          a new unseal key or recovery key in new shares, and a new root key (`succession.py`)
-    RootGeneration a root token, returned encrypted with the caller's one-time password
+    RootGeneration a root token, returned encrypted with the caller's one-time password or PGP key
 
-Pure, with randomness as an argument: the caller stores the results. Source: Vault's pages "rekey" and "generate root";
-messages measured on a real server.
+The ceremonies are pure, with randomness as an argument: the caller stores the results. Source: Vault's pages "rekey"
+and "generate root"; messages measured on a real server.
 """
 
 import base64
@@ -19,8 +19,12 @@ from msgspec import Struct
 
 from conclave.core.crypto import Random, new_base62, new_uuid
 from conclave.core.errors import InvalidRequest
+from conclave.core.policies import ROOT
+from conclave.core.revocation import tokens_of
+from conclave.core.services import AREA_TOKENS, Services
 from conclave.core.tokens import SERVICE_PREFIX, TEXT_CHARACTERS
 from conclave.core.unsealing import Progress, parse_share
+from conclave.pgp.encryption import Encrypted
 from conclave.storage import shamir
 from conclave.storage.errors import InvalidSealConfig
 from conclave.storage.keyring import KEY_BYTES
@@ -42,6 +46,25 @@ class NewShares(Struct, frozen=True):
     key: bytes
     config: SealConfig
     shares: list[bytes]
+    encrypted: tuple[Encrypted, ...] = ()  # the shares, if their holders have PGP keys
+
+    @property
+    def shown(self) -> list[bytes]:
+        """The shares as the client gets them."""
+        return [each.message for each in self.encrypted] or self.shares
+
+
+class NewToken(Struct, frozen=True):
+    """A root token that does not exist yet, and the form in which the client gets it."""
+
+    text: str
+    encoded: str
+    fingerprint: str = ""  # of the PGP key that encrypts it
+
+    @staticmethod
+    def for_pgp(text: str, encrypted: Encrypted) -> "NewToken":
+        """Describe a token that is encrypted with a PGP key."""
+        return NewToken(text, base64.b64encode(encrypted.message).decode(), encrypted.fingerprint)
 
 
 class Rekey:
@@ -51,7 +74,9 @@ class Rekey:
         self.nonce = ""
         self.config: SealConfig | None = None
         self.needs_verification = False
+        self.has_backup = False
         self.verification_nonce = ""
+        self._prepared: NewShares | None = None
         self._progress = Progress()
         self._verification = Progress()
         self._unverified: NewShares | None = None
@@ -77,8 +102,13 @@ class Rekey:
         """New shares that wait for verification."""
         return self._unverified
 
-    def start(self, config: SealConfig, random: Random, *, needs_verification: bool = False) -> None:
-        """Start a rekeying to the numbers of shares in `config`.
+    @property
+    def fingerprints(self) -> list[str]:
+        """Those of the PGP keys for the new shares."""
+        return [] if self._prepared is None else [each.fingerprint for each in self._prepared.encrypted]
+
+    def check(self, config: SealConfig) -> None:
+        """Check that a rekeying to the numbers of shares in `config` can start.
 
         Raises:
             InvalidRequest: one is in progress, or the numbers are invalid.
@@ -89,7 +119,20 @@ class Rekey:
             config.validate()
         except InvalidSealConfig as error:
             raise InvalidRequest(str(error)) from None
+
+    def start(
+        self,
+        config: SealConfig,
+        random: Random,
+        *,
+        needs_verification: bool = False,
+        prepared: NewShares | None = None,
+        has_backup: bool = False,
+    ) -> None:
+        """Start a rekeying; errors as for `check`. Shares for PGP keys are `prepared` now, and shown to a quorum later."""
+        self.check(config)
         self.nonce, self.config, self.needs_verification = new_uuid(random), config, needs_verification
+        self._prepared, self.has_backup = prepared, has_backup
 
     def cancel(self) -> None:
         """Discard everything."""
@@ -125,7 +168,7 @@ class Rekey:
     def create(self, random: Random) -> NewShares:
         """Create the new shares, once the change is authorised."""
         assert self.config is not None, "only called after the start"
-        made = new_shares(self.config, random)
+        made = self._prepared or new_shares(self.config, random)
         if self.needs_verification:
             self._unverified = made
             self.verification_nonce = new_uuid(random)
@@ -182,7 +225,7 @@ class RootGeneration:
 
     def __init__(self) -> None:
         self.nonce = ""
-        self._otp = ""
+        self._token: NewToken | None = None
         self._progress = Progress()
 
     @property
@@ -195,26 +238,44 @@ class RootGeneration:
         """The number of entered shares."""
         return self._progress.count
 
+    @property
+    def fingerprint(self) -> str:
+        """That of the PGP key for the token; empty without one."""
+        return "" if self._token is None else self._token.fingerprint
+
+    def check(self) -> None:
+        """Check that a generation can start.
+
+        Raises:
+            InvalidRequest: one is in progress.
+        """
+        if self.is_started:
+            raise InvalidRequest("root generation already in progress for this namespace")
+
     def start(self, otp: str, random: Random) -> str:
         """Start, and return the generated one-time password; empty if the caller provided one.
 
         Raises:
             InvalidRequest: one is in progress, or the password has the wrong length.
         """
-        if self.is_started:
-            raise InvalidRequest("root generation already in progress for this namespace")
+        self.check()
         if otp and (len(otp) != OTP_CHARACTERS or not otp.isascii()):
             raise InvalidRequest(f"OTP string is wrong length: {OTP_CHARACTERS} characters are needed")
-        self._otp = otp or new_base62(random, OTP_CHARACTERS)
-        self.nonce = new_uuid(random)
-        return "" if otp else self._otp
+        used, text = otp or new_base62(random, OTP_CHARACTERS), new_token_text(random)
+        self.start_for(NewToken(text, encode_token(text, used)), random)
+        return "" if otp else used
+
+    def start_for(self, token: NewToken, random: Random) -> None:
+        """Start the generation of this token; errors as for `check`."""
+        self.check()
+        self.nonce, self._token = new_uuid(random), token
 
     def cancel(self) -> None:
         """Discard everything."""
         self.__init__()  # type: ignore[misc]  # as in Rekey.cancel
 
-    def give(self, text: str, nonce: str, threshold: int, verify_key: VerifyKey) -> str | None:
-        """Enter one share; return the one-time password once the threshold is reached, which ends the ceremony, else None.
+    def give(self, text: str, nonce: str, threshold: int, verify_key: VerifyKey) -> NewToken | None:
+        """Enter one share; return the token to create once the threshold is reached, which ends the ceremony, else None.
 
         Raises:
             InvalidRequest: none is in progress, the nonce is wrong, or the shares are wrong (then all are discarded).
@@ -230,9 +291,26 @@ class RootGeneration:
         if key is None:
             return None
         verify_key(key)
-        otp = self._otp
+        token = self._token
         self.cancel()
-        return otp
+        return token
+
+
+def new_token_text(random: Random) -> str:
+    """Return the text for a new root token."""
+    return SERVICE_PREFIX + new_base62(random, TEXT_CHARACTERS)
+
+
+def create_root_token(services: Services, text: str) -> None:
+    """Store a root token with this text."""
+    tokens_of(services).create(
+        services.area(AREA_TOKENS),
+        now_ns=services.now_ns,
+        policies=[ROOT],
+        path="auth/token/root",
+        display_name="root",
+        text=text,
+    )
 
 
 def encode_token(token: str, otp: str) -> str:

@@ -18,7 +18,7 @@ import uuid
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
-from msgspec import Struct
+from msgspec import Struct, structs
 
 import conclave
 from conclave.cluster.errors import ClusterError, JoinRefused, NoQuorum, NotAlone, NotLeader
@@ -26,10 +26,9 @@ from conclave.cluster.replica import AutopilotRules, JoinTicket, Standing
 from conclave.core import unsealing
 from conclave.core.errors import InternalError, InvalidRequest, RequestError, Unavailable
 from conclave.core.mounts import MountTable
-from conclave.core.policies import ROOT, PolicyStore
-from conclave.core.revocation import tokens_of
+from conclave.core.policies import PolicyStore
 from conclave.core.rotation import rotate
-from conclave.core.services import AREA_CLUSTER, AREA_MOUNTS, AREA_POLICIES, AREA_TOKENS, Services, area_id
+from conclave.core.services import AREA_CLUSTER, AREA_MOUNTS, AREA_POLICIES, Services, area_id
 from conclave.core.store import RESTORING, Settlement, settlement_of
 from conclave.core.unseal_lock import present_lock
 from conclave.core.unsealing import JOIN_KEY
@@ -47,11 +46,12 @@ from conclave.storage.seal import (
     lock_root_key,
 )
 from conclave.system.autopilot import read_rules
-from conclave.system.ceremonies import Rekey, RootGeneration, new_shares
+from conclave.system.ceremonies import NewToken, Rekey, RootGeneration, create_root_token, new_shares, new_token_text
 from conclave.system.finder import Finder
 from conclave.system.joiner import Joiner
 from conclave.system.joining import JoinTarget
 from conclave.system.opening import Opening
+from conclave.system.pgp_keys import encrypt_shares, encrypt_token
 from conclave.system.recovery_keys import Recovery
 from conclave.system.resealing import Resealing, new_seal, put_seal
 from conclave.system.seals.choice import Seals
@@ -74,6 +74,12 @@ NO_LOCK: Final = (
 )
 _INFO: Final = "info"
 
+REKEY_PATHS: Final = frozenset(
+    f"sys/{target}/{step}" for target in ("rekey", "rekey-recovery-key") for step in ("init", "update", "verify")
+)
+ROOT_GENERATION_PATHS: Final = frozenset({"sys/generate-root", "sys/generate-root/attempt", "sys/generate-root/update"})
+"""The paths that a configuration can open to clients without a token."""
+
 
 class ClusterInfo(Struct, array_like=True, frozen=True):
     """The name and id of a cluster. New fields go last, with defaults."""
@@ -83,7 +89,10 @@ class ClusterInfo(Struct, array_like=True, frozen=True):
 
 
 class Initialized(Struct, frozen=True):
-    """The result of an initialisation, returned only once: the key shares or recovery keys, and the first token."""
+    """The result of an initialisation, returned only once: the key shares or recovery keys, and the first token.
+
+    Each is encrypted if it has a PGP key.
+    """
 
     shares: list[bytes]
     root_token: str
@@ -117,6 +126,13 @@ class Allowances(Struct, frozen=True):
     unauthed_rekey: bool = False  # new shares without a token
     unauthed_root_generation: bool = False  # a root token without one
     audit_creation: bool = False  # audit devices, which write to files of the server's host, through the API
+
+    @property
+    def open_paths(self) -> frozenset[str]:
+        """The paths that need no token."""
+        return frozenset().union(
+            REKEY_PATHS if self.unauthed_rekey else (), ROOT_GENERATION_PATHS if self.unauthed_root_generation else ()
+        )
 
 
 class Lifecycle:
@@ -169,6 +185,16 @@ class Lifecycle:
         self.vault.spawn(self.resealing.upkeep.run())
         for service in filter(None, (self.seals.current, self.seals.disabled)):
             self.vault.spawn(service.maintain())
+
+    @property
+    def allowances(self) -> Allowances:
+        """The additional operations that the configuration allows."""
+        return self._allowances
+
+    @allowances.setter
+    def allowances(self, allowances: Allowances) -> None:
+        self._allowances = allowances
+        self.vault.pipeline.open_paths = allowances.open_paths
 
     # -- the state of this node --
 
@@ -232,7 +258,8 @@ class Lifecycle:
         if info is not None:
             status |= {"cluster_name": info.name, "cluster_id": info.id}
         warning = self._unsealer.warning
-        return status | {"storage_type": self.node.storage_type} | ({"warnings": [warning]} if warning else {})
+        status |= {"storage_type": self.node.storage_type, "removed_from_cluster": self.condition == "removed"}
+        return status | ({"warnings": [warning]} if warning else {})
 
     def announce(self) -> None:
         """Send this node's data to the peers."""
@@ -253,15 +280,19 @@ class Lifecycle:
 
     # -- founding --
 
-    async def initialize(self, secret_shares: int, secret_threshold: int) -> Initialized:
+    async def initialize(
+        self, secret_shares: int, secret_threshold: int, pgp_keys: Sequence[str] = (), root_token_pgp_key: str = ""
+    ) -> Initialized:
         """Found a cluster with this node as its only member. It stays sealed, unless its seal is automatic.
 
         Args:
             secret_shares: number of shares of the unseal key, 1 to 255; or of the recovery key, 0 to 255.
             secret_threshold: number of shares required to restore that key.
+            pgp_keys: a public key for each share, or none.
+            root_token_pgp_key: a public key for the root token.
 
         Raises:
-            InvalidRequest: the numbers are invalid, or there is a cluster already.
+            InvalidRequest: the numbers or the public keys are invalid, or there is a cluster already.
             SealFailed: the key service does not work; nothing has changed.
         """
         config = SealConfig(secret_shares, secret_threshold, self.seals.type)
@@ -273,23 +304,31 @@ class Lifecycle:
             raise InvalidRequest(ALREADY_INITIALIZED)
         self._is_initializing = True
         try:
-            made = await self._create(config)
+            made = await self._create(config, pgp_keys, root_token_pgp_key)
         finally:
             self._is_initializing = False
         log.info("initialized", extra={"secret_shares": secret_shares, "secret_threshold": secret_threshold})
         return made
 
-    async def _create(self, numbers: SealConfig) -> Initialized:
+    async def _create(self, numbers: SealConfig, pgp_keys: Sequence[str], root_token_pgp_key: str) -> Initialized:
         made = new_shares(numbers, os.urandom)
+        field = "recovery_pgp_keys" if numbers.is_automatic else "pgp_keys"
+        made = structs.replace(made, encrypted=await encrypt_shares(field, pgp_keys, made.shares))
+        shown = token = new_token_text(os.urandom)
+        if root_token_pgp_key:
+            shown = NewToken.for_pgp(
+                token, await encrypt_token("root_token_pgp_key", root_token_pgp_key, token)
+            ).encoded
         if self.seals.current is None:
-            return Initialized(made.shares, await self._found(numbers, made.key))
-        config, unseal_key = await new_seal(self.seals.current, Recovery.of(made.key, numbers))
-        root_token = await self._found(config, unseal_key)
-        await self._opening.open_when_there(unseal_key)
-        return Initialized(made.shares, root_token)
+            await self._found(numbers, made.key, token)
+        else:
+            config, unseal_key = await new_seal(self.seals.current, Recovery.of(made.key, numbers))
+            await self._found(config, unseal_key, token)
+            await self._opening.open_when_there(unseal_key)
+        return Initialized(made.shown, shown)
 
-    async def _found(self, config: SealConfig, unseal_key: bytes) -> str:
-        """Write the first records, and return the root token."""
+    async def _found(self, config: SealConfig, unseal_key: bytes, root_token: str) -> None:
+        """Write the first records."""
         store = self.vault.store
         cluster_id = str(uuid.uuid4())
         secrets = await self.vault.membership.bootstrap(cluster_id)
@@ -304,17 +343,10 @@ class Lifecycle:
         put_seal(services, config, unseal_key, root_key)
         MountTable(services.area(AREA_MOUNTS)).create_defaults(services.random, services.now_ns)
         PolicyStore(services.area(AREA_POLICIES)).create_defaults(services.now_ns)
-        root_token, _ = tokens_of(services).create(
-            services.area(AREA_TOKENS),
-            now_ns=services.now_ns,
-            policies=[ROOT],
-            path="auth/token/root",
-            display_name="root",
-        )
+        create_root_token(services, root_token)
         if await settlement_of(lambda done: store.commit(transaction, done)) is not Settlement.COMMITTED:
             raise InternalError("the first records could not be committed; wipe the data directory and try again")
         await store.flush_up_to(store.overlay.applied_index)
-        return root_token
 
     # -- unsealing --
 

@@ -22,8 +22,11 @@ from conclave.config import (
 )
 from conclave.process import StartFailed
 from conclave.sockets import allowances, join_targets, listener_settings, node_addresses, own_host
+from conclave.system.lifecycle import Allowances
 
 OTHER_VALUES: dict[str, Any] = {
+    "disable_unauthed_generate_root_endpoints": False,
+    "disable_unauthed_rekey_endpoints": False,
     "address": "127.0.0.1:8300",
     "cluster_address": "127.0.0.1:8301",
     "custom_response_headers": {"default": {"x-a": "1"}},
@@ -87,6 +90,17 @@ def test_a_ceremony_without_a_token_is_closed_where_only_another_listener_allows
 
     assert allowances(config).unauthed_rekey
     assert [each.rules.closed_prefixes for each in listener_settings(config)] == [("sys/rekey",), ()]
+
+
+def test_unauthenticated_access_opens_every_listener_that_does_not_forbid_it() -> None:
+    config = ServerConfig(
+        storage=InmemStorage(),
+        listener=(Listener(), Listener(disable_unauthed_generate_root_endpoints=True)),
+        enable_unauthenticated_access=("generate-root",),
+    )
+
+    assert allowances(config) == Allowances(unauthed_root_generation=True)
+    assert [each.rules.closed_prefixes for each in listener_settings(config)] == [(), ("sys/generate-root",)]
 
 
 def everywhere(storage: RaftStorage | InmemStorage, **keys: Any) -> ServerConfig:

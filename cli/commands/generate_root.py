@@ -3,18 +3,19 @@
 import secrets
 from typing import Any, Final
 
-from conclave.cli.ceremony import Endpoints, fetch_data, give_share
+from conclave.cli.ceremony import Endpoints, Paths, fetch_data, give_share
 from conclave.cli.command import FORMAT, Call, command, doing
-from conclave.cli.commands.operator import public_keys
 from conclave.cli.document import Fields, cell, scalar
 from conclave.cli.errors import EXIT_OK, CommandError, UsageError
 from conclave.cli.flags import Flag, Kind
 from conclave.cli.output import record, show_document, show_field
+from conclave.cli.public_keys import public_key
 from conclave.cli.reading import line
 from conclave.cli.table import columns
 from conclave.text import clean_value
 
-_AT: Final = Endpoints("sys/generate-root-token/attempt", "sys/generate-root-token/update")
+_BASE: Final = Paths("sys/generate-root-token", "sys/generate-root")
+_AT: Final = Endpoints(_BASE.below("attempt"), _BASE.below("update"))
 _OTP_NOTICE: Final = """\
 The field OTP is a new one-time password. The new token will be encrypted with
 it, and -decode needs it: keep it until then."""
@@ -30,8 +31,10 @@ _LETTERS: Final = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz012345678
     Flag("decode", "Decrypt this encoded token with -otp; - reads it from stdin."),
     Flag("generate-otp", "Print a one-time password of the right length.", Kind.BOOLEAN),
     Flag("otp", "The one-time password to start with, or to decode with."),
-    Flag("pgp-key", "File with a public key to encrypt the token with instead. Conclave's server refuses it."),
+    Flag("pgp-key", "File with a PGP public key that encrypts the token instead."),
     Flag("nonce", "Nonce of the ceremony."),
+    Flag("dr-token", "Refused: there is no replication between clusters.", Kind.BOOLEAN),
+    Flag("recovery-token", "Refused: there is no recovery mode.", Kind.BOOLEAN),
     arguments=(0, 1),
 )
 def generate_root(call: Call) -> int:
@@ -44,6 +47,10 @@ def generate_root(call: Call) -> int:
         $ conclave operator generate-root -decode=... -otp=...
     """
     flags = call.flags
+    if flags.boolean("dr-token"):
+        raise UsageError("-dr-token is not supported: there is no replication between clusters")
+    if flags.boolean("recovery-token"):
+        raise UsageError("-recovery-token is not supported: there is no recovery mode; see `operator raft recover`")
     if flags.boolean("generate-otp"):
         with doing("Error reading the length of a token"):
             length = fetch_data(call, "GET", _AT.state).get("otp_length") or 26
@@ -52,7 +59,7 @@ def generate_root(call: Call) -> int:
     if flags.is_given("decode"):
         return _decode(call)
     if flags.boolean("init"):
-        key = (public_keys(flags.text("pgp-key")) or [""])[0]
+        key = public_key(flags.text("pgp-key"))
         with doing("Error initializing root generation"):
             data = fetch_data(call, "PUT", _AT.state, {"otp": flags.text("otp"), "pgp_key": key})
         if data.get("otp"):
@@ -63,7 +70,7 @@ def generate_root(call: Call) -> int:
             return _show(call, fetch_data(call, "GET", _AT.state))
     if flags.boolean("cancel"):
         with doing("Error canceling root token generation"):
-            call.client.request("DELETE", _AT.state)
+            fetch_data(call, "DELETE", _AT.state)
         call.out("Success! Root token generation canceled (if it was started)")
         return EXIT_OK
     nothing_runs = "No root generation is in progress; start one with -init"

@@ -3,11 +3,12 @@
 from typing import Any, Final
 
 from conclave.cli.command import FORMAT, OUTPUT_FLAGS, Call, command, doing
-from conclave.cli.commands.operator import PGP_KEYS, public_keys
+from conclave.cli.commands.operator import PGP_KEYS
 from conclave.cli.document import cell
 from conclave.cli.errors import EXIT_OK, ServerError, UsageError
 from conclave.cli.flags import Flag, Kind
 from conclave.cli.output import show_document, show_names, show_rows, show_written
+from conclave.cli.public_keys import public_keys
 from conclave.cli.reading import document
 from conclave.cli.secret import Secret
 from conclave.cli.table import table

@@ -5,9 +5,10 @@ from typing import Any, Final
 from conclave.cli.command import FORMAT, Call, command, doing
 from conclave.cli.commands.status import show_seal_status
 from conclave.cli.document import cell, scalar
-from conclave.cli.errors import EXIT_OK, EXIT_SERVER, CommandError
+from conclave.cli.errors import EXIT_OK, EXIT_SERVER
 from conclave.cli.flags import Flag, Kind
 from conclave.cli.output import record, show_document
+from conclave.cli.public_keys import public_key, public_keys
 from conclave.cli.reading import document
 from conclave.cli.table import columns, table
 from conclave.text import clean_value
@@ -16,7 +17,7 @@ SHARES: Final = Flag("key-shares", "Number of shares of the unseal key.", Kind.I
 THRESHOLD: Final = Flag("key-threshold", "Number of shares required to unseal.", Kind.INTEGER, 3, aliases=("t",))
 PGP_KEYS: Final = Flag(
     "pgp-keys",
-    "Comma-separated files with one public key per share, to encrypt the shares. Conclave's server refuses them.",
+    "Comma-separated files with one PGP public key per share: binary, Base64 or armored.",
 )
 _KEY_NUMBERS: Final = {"secret_shares": "key-shares", "secret_threshold": "key-threshold"}
 _RECOVERY_NUMBERS: Final = {"recovery_shares": "recovery-shares", "recovery_threshold": "recovery-threshold"}
@@ -28,10 +29,11 @@ _RECOVERY_NUMBERS: Final = {"recovery_shares": "recovery-shares", "recovery_thre
     SHARES,
     THRESHOLD,
     PGP_KEYS,
-    Flag("root-token-pgp-key", "File with a public key to encrypt the root token; refused like -pgp-keys."),
+    Flag("root-token-pgp-key", "File with a PGP public key that encrypts the root token."),
     Flag("recovery-shares", "Number of shares of the recovery key, for auto-unseal.", Kind.INTEGER, 5),
     Flag("recovery-threshold", "Number of required recovery shares.", Kind.INTEGER, 3),
     Flag("recovery-pgp-keys", "Like -pgp-keys, for recovery shares."),
+    Flag("stored-shares", "Accepted for compatibility, with a warning: shares are never stored.", Kind.INTEGER),
     Flag("status", "Only check whether the server is initialised. Exit codes: 0 yes, 2 no, 1 unknown.", Kind.BOOLEAN),
 )
 def init(call: Call) -> int:
@@ -46,10 +48,12 @@ def init(call: Call) -> int:
     if call.flags.boolean("status"):
         return _init_status(call)
     flags = call.flags
+    if flags.is_given("stored-shares"):
+        call.warn("-stored-shares has no effect: key shares are never stored")
     body: dict[str, Any] = {
         "pgp_keys": public_keys(flags.text("pgp-keys")),
         "recovery_pgp_keys": public_keys(flags.text("recovery-pgp-keys")),
-        "root_token_pgp_key": (public_keys(flags.text("root-token-pgp-key")) or [""])[0],
+        "root_token_pgp_key": public_key(flags.text("root-token-pgp-key")),
     }
     with doing("Error initializing"):
         if _seal_is_automatic(call):
@@ -75,26 +79,6 @@ def _seal_is_automatic(call: Call) -> bool:
     return not call.client.settings.show and bool(call.client.fetch("GET", "sys/seal-status").get("recovery_seal"))
 
 
-def public_keys(names: str) -> list[str]:
-    """Read files with public keys, and return them in the server's form: base64 of the binary key.
-
-    Raises:
-        CommandError: a file cannot be read.
-    """
-    import base64
-    from pathlib import Path
-
-    keys = []
-    for name in filter(None, (part.strip().removeprefix("@") for part in names.split(","))):
-        try:
-            content = Path(name).read_bytes()
-        except OSError as error:
-            raise CommandError(f"cannot read the public key {name}: {error.strerror}") from error
-        is_text = content.isascii()
-        keys.append(content.decode().strip() if is_text else base64.b64encode(content).decode())
-    return keys
-
-
 def _show_init(call: Call, answer: dict[str, Any], sent: dict[str, Any]) -> int:
     shown = record(
         unseal_keys_b64=answer.get("keys_base64") or [],
@@ -113,6 +97,8 @@ def _show_init(call: Call, answer: dict[str, Any], sent: dict[str, Any]) -> int:
         for number, key in enumerate(keys, 1):
             call.out(f"{title} {number}: {key}")
     call.out(f"\nInitial Root Token: {shown['root_token']}\n")
+    if any(value for name, value in sent.items() if "pgp" in name):
+        call.out("To decrypt a value that was encrypted with a PGP key: echo VALUE | base64 -d | gpg -d\n")
     count, threshold = len(shown["unseal_keys_b64"]), shown["unseal_threshold"]
     if count:
         call.out(

@@ -1,14 +1,17 @@
-"""New key shares for the seal: `rotate-keys`, and `rekey`, its older variant without authentication."""
+"""New key shares for the seal: `rotate-keys` as in OpenBao, and `rekey` as in Vault."""
 
+import contextlib
 from typing import Any, Final, NamedTuple
 
-from conclave.cli.ceremony import Endpoints, fetch_data, give_share
+from conclave.cli.ceremony import Endpoints, Paths, fetch_data, give_share
 from conclave.cli.command import FORMAT, Call, command, doing
-from conclave.cli.commands.operator import PGP_KEYS, SHARES, THRESHOLD, public_keys
+from conclave.cli.commands.operator import PGP_KEYS, SHARES, THRESHOLD
 from conclave.cli.document import Fields, cell, scalar
-from conclave.cli.errors import EXIT_OK, UsageError
+from conclave.cli.errors import EXIT_OK, Refused, UsageError
 from conclave.cli.flags import Flag, Kind
-from conclave.cli.output import record, show_document, show_rows
+from conclave.cli.output import record, show_document, show_rows, show_secret
+from conclave.cli.public_keys import public_keys
+from conclave.cli.secret import secret_of
 
 _FLAGS: Final = (
     FORMAT,
@@ -50,30 +53,37 @@ def rotate_keys(call: Call) -> int:
         $ conclave operator rotate-keys -init -key-shares=5 -key-threshold=3
         $ conclave operator rotate-keys -nonce=...
     """
-    target = _target(call)
-    base = "sys/rotate/recovery" if target == "recovery" else "sys/rotate/root"
-    return _run(call, _ROTATION, base, f"{base}/backup")
+    base, backup = _paths(call)
+    return _run(call, _ROTATION, Paths(base.other, base.first), Paths(backup.other, backup.first))
 
 
 @command("operator rekey [options] [KEY]", *_FLAGS, arguments=(0, 1))
 def rekey(call: Call) -> int:
-    """Create new key shares through the endpoints without authentication, if the server has them enabled."""
-    is_recovery = _target(call) == "recovery"
-    backup = "sys/rekey/recovery-key-backup" if is_recovery else "sys/rekey/backup"
-    return _run(call, _REKEY, "sys/rekey-recovery-key" if is_recovery else "sys/rekey", backup)
+    """Create new key shares with a quorum of the old ones; Vault's name of `operator rotate-keys`.
+
+    With PGP keys, each new share is encrypted for its holder.
+
+        $ conclave operator rekey -init -key-shares=2 -key-threshold=2 -pgp-keys=ann.asc,bob.asc -backup
+        $ conclave operator rekey -nonce=...
+    """
+    return _run(call, _REKEY, *_paths(call))
 
 
-def _target(call: Call) -> str:
-    target = call.flags.text("target")
-    if target not in ("barrier", "recovery"):
-        raise UsageError(f'Unknown target "{target}": use barrier or recovery')
-    return target
+def _paths(call: Call) -> tuple[Paths, Paths]:
+    """Return the paths of the target's ceremony and of its backup, Vault's first."""
+    target = call.flags.text("target").lower()
+    if target == "barrier":
+        return Paths("sys/rekey", "sys/rotate/root"), Paths("sys/rekey/backup", "sys/rotate/root/backup")
+    if target in ("recovery", "hsm"):
+        backup = Paths("sys/rekey/recovery-key-backup", "sys/rotate/recovery/backup")
+        return Paths("sys/rekey-recovery-key", "sys/rotate/recovery"), backup
+    raise UsageError(f'Unknown target "{target}": use barrier or recovery')
 
 
-def _run(call: Call, words: _Words, base: str, backup: str) -> int:
+def _run(call: Call, words: _Words, base: Paths, backup: Paths) -> int:
     flags = call.flags
     is_verification = flags.boolean("verify") and not flags.boolean("init")
-    state = f"{base}/verify" if is_verification else f"{base}/init"
+    state = base.below("verify" if is_verification else "init")
     if flags.boolean("init"):
         with doing(f"Error initializing {words.noun}"):
             data = fetch_data(call, "POST", state, _start_body(call))
@@ -87,18 +97,18 @@ def _run(call: Call, words: _Words, base: str, backup: str) -> int:
             return _show_state(call, fetch_data(call, "GET", state))
     if flags.boolean("cancel"):
         with doing(f"Error canceling {words.noun}"):
-            call.client.request("DELETE", state)
+            fetch_data(call, "DELETE", state, None if is_verification else _cancel_body(call, state))
         call.out(words.canceled)
         return EXIT_OK
     if flags.boolean("backup-retrieve"):
         with doing("Error retrieving the stored shares"):
-            return _show_keys(call, fetch_data(call, "GET", backup))
+            return _show_backup(call, fetch_data(call, "GET", backup))
     if flags.boolean("backup-delete"):
         with doing("Error deleting the stored shares"):
-            call.client.request("DELETE", backup)
+            fetch_data(call, "DELETE", backup)
         call.out("Success! Deleted the stored shares (if there were any)")
         return EXIT_OK
-    at = Endpoints(state, f"{base}/verify" if is_verification else f"{base}/update")
+    at = Endpoints(state, base.below("verify" if is_verification else "update"))
     data = give_share(
         call,
         at,
@@ -106,6 +116,15 @@ def _run(call: Call, words: _Words, base: str, backup: str) -> int:
         nothing_runs=f"No {words.noun} is in progress; start one with -init",
     )
     return _show_keys(call, data) if data.get("complete") else _show_state(call, data)
+
+
+def _cancel_body(call: Call, state: Paths) -> dict[str, Any] | None:
+    """Return the nonce, without which Vault does not cancel a recent rekeying."""
+    nonce = call.flags.text("nonce")
+    if not nonce and not call.client.settings.show:
+        with contextlib.suppress(Refused):  # a policy may allow only the cancellation
+            nonce = fetch_data(call, "GET", state).get("nonce", "")
+    return {"nonce": nonce} if nonce else None
 
 
 def _start_body(call: Call) -> dict[str, Any]:
@@ -152,6 +171,12 @@ def _show_state(call: Call, data: dict[str, Any]) -> int:
     return show_rows(call, rows)
 
 
+def _show_backup(call: Call, data: dict[str, Any]) -> int:
+    """Print the stored shares as a secret, with the names of Vault's client."""
+    shown = {"Keys": data.get("keys"), "KeysB64": data.get("keys_base64"), "Nonce": data.get("nonce", "")}
+    return show_secret(call, secret_of({"data": shown}))
+
+
 def _show_keys(call: Call, data: dict[str, Any]) -> int:
     keys = data.get("keys_base64") or []
     shown = record(nonce=data.get("nonce", ""), complete=bool(data.get("complete")), keys=data.get("keys"))
@@ -163,9 +188,13 @@ def _show_keys(call: Call, data: dict[str, Any]) -> int:
         shown["verification_nonce"] = data["verification_nonce"]
     if show_document(call, shown):
         return EXIT_OK
+    fingerprints = shown["pgp_fingerprints"] or []
     for number, key in enumerate(keys, 1):
-        call.out(f"Key {number}: {key}")
+        holder = f" fingerprint: {fingerprints[number - 1]}; value" if len(fingerprints) == len(keys) else ""
+        call.out(f"Key {number}{holder}: {key}")
     call.out(f"\nOperation nonce: {shown['nonce']}")
+    if shown["backup"]:
+        call.out("\nThe server keeps a copy of the encrypted shares: see -backup-retrieve and -backup-delete.")
     if shown["verification_required"]:
         call.out("\nThe new shares take effect after enough of them were verified with -verify and this nonce:")
         call.out(f"Verification nonce: {shown.get('verification_nonce', '')}")

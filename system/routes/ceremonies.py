@@ -1,25 +1,26 @@
 """sys/generate-root-token and sys/generate-root, and the parts that they share with `rekeying.py`.
 
-Each ceremony has two families of paths: one needs a token and answers with the envelope; the older one needs no token and
-answers without it. The older one is disabled by default. Only the leader's configuration matters, so all nodes behave the
-same. Encrypting shares with PGP keys is refused.
+Each ceremony has two families of paths. OpenBao's answer with the envelope. Vault's answer without it, and are the ones that
+the leader's configuration can open to clients without a token (`Allowances`).
 """
 
-from typing import Annotated, Any
+from collections.abc import Callable, Coroutine
+from typing import Annotated, Any, TypeAlias
 
 from msgspec import Meta, Struct
 
-from conclave.core.contract import Engine, Response, operation
-from conclave.core.errors import InvalidRequest, UnsupportedOperation
-from conclave.core.policies import ROOT
+from conclave.core.contract import Engine, Response, Step, operation
+from conclave.core.errors import InvalidRequest
 from conclave.core.privileged import VaultContext
-from conclave.core.revocation import tokens_of
-from conclave.core.services import AREA_TOKENS
 from conclave.storage.seal import SealConfig
-from conclave.system.ceremonies import OTP_CHARACTERS, RootGeneration, encode_token
+from conclave.system.ceremonies import OTP_CHARACTERS, NewToken, RootGeneration, create_root_token, new_token_text
 from conclave.system.lifecycle import Lifecycle
+from conclave.system.pgp_keys import encrypt_token
 from conclave.system.recovery_keys import NO_RECOVERY_KEYS
 from conclave.text import clean_value, one_word
+
+Started: TypeAlias = Response | Coroutine[Any, Any, Response | Step]
+"""The answer to the start of a ceremony; it waits if there are PGP keys."""
 
 
 class GiveShare(Struct):
@@ -33,7 +34,9 @@ class StartGeneration(Struct):
     """The new root token."""
 
     otp: Annotated[str, Meta(description="A one-time password; by default, the server generates it.")] = ""
-    pgp_key: Annotated[str, Meta(description="Not supported: must be empty.")] = ""
+    pgp_key: Annotated[
+        str, Meta(description="A PGP public key that encrypts the token instead, Base64 or armored.")
+    ] = ""
 
 
 class QuorumOperations(Engine):
@@ -69,7 +72,7 @@ class CeremonyOperations(QuorumOperations):
 
     type = "system-ceremonies"
 
-    # -- a root token, with a token --
+    # -- OpenBao's paths --
 
     @operation("generate-root-token/attempt", read=True, writes=True)
     def read_root_token_attempt(self, ctx: VaultContext) -> Response:
@@ -78,9 +81,9 @@ class CeremonyOperations(QuorumOperations):
         return Response(self._generation_status(""))
 
     @operation("generate-root-token/attempt", update=StartGeneration)
-    def start_root_token_attempt(self, ctx: VaultContext, body: StartGeneration) -> Response:
+    def start_root_token_attempt(self, ctx: VaultContext, body: StartGeneration) -> Started:
         """Start the generation of a root token."""
-        return Response(self._generation_status(self._start_generation(ctx, body)))
+        return self._start_generation(ctx, body, lambda otp: Response(self._generation_status(otp)))
 
     @operation("generate-root-token/attempt", delete=True)
     def cancel_root_token_attempt(self, ctx: VaultContext) -> Response:
@@ -92,53 +95,51 @@ class CeremonyOperations(QuorumOperations):
     @operation("generate-root-token/update", update=GiveShare)
     def update_root_token_attempt(self, ctx: VaultContext, body: GiveShare) -> Response:
         """Enter one key share."""
+        fingerprint = self._generation.fingerprint
         encoded = self._give_for_root(ctx, body)
         is_complete = bool(encoded)
         data = {
             "complete": is_complete,
             "encoded_token": encoded,
             "nonce": body.nonce,
-            "pgp_fingerprint": "",
+            "pgp_fingerprint": fingerprint,
             "progress": self._required if is_complete else self._generation.progress,
             "required": self._required,
             "started": True,
         }
         return Response(data)
 
-    # -- a root token, without a token --
+    # -- Vault's paths --
 
-    @operation("generate-root", read=True, authenticated=False, writes=True)
-    @operation("generate-root/attempt", read=True, authenticated=False, writes=True)
+    @operation("generate-root", read=True, writes=True)
+    @operation("generate-root/attempt", read=True, writes=True)
     def read_root_generation(self, ctx: VaultContext) -> Response:
         """Show the progress of generating a root token."""
         del ctx
-        self._require_unauthed_generation()
         return Response(self._bare_generation_status(), is_bare=True)
 
-    @operation("generate-root", update=StartGeneration, authenticated=False)
-    @operation("generate-root/attempt", update=StartGeneration, authenticated=False)
-    def start_root_generation(self, ctx: VaultContext, body: StartGeneration) -> Response:
+    @operation("generate-root", update=StartGeneration)
+    @operation("generate-root/attempt", update=StartGeneration)
+    def start_root_generation(self, ctx: VaultContext, body: StartGeneration) -> Started:
         """Start the generation of a root token."""
-        self._require_unauthed_generation()
-        otp = self._start_generation(ctx, body)
-        return Response(self._bare_generation_status(otp=otp), is_bare=True)
+        return self._start_generation(
+            ctx, body, lambda otp: Response(self._bare_generation_status(otp=otp), is_bare=True)
+        )
 
-    @operation("generate-root", delete=True, authenticated=False)
-    @operation("generate-root/attempt", delete=True, authenticated=False)
+    @operation("generate-root", delete=True)
+    @operation("generate-root/attempt", delete=True)
     def cancel_root_generation(self, ctx: VaultContext) -> Response:
         """Cancel the generation of a root token."""
         del ctx
-        self._require_unauthed_generation()
         self._generation.cancel()
         return Response()
 
-    @operation("generate-root/update", update=GiveShare, authenticated=False)
+    @operation("generate-root/update", update=GiveShare)
     def update_root_generation(self, ctx: VaultContext, body: GiveShare) -> Response:
         """Enter one key share."""
-        self._require_unauthed_generation()
-        encoded = self._give_for_root(ctx, body)
-        data = self._bare_generation_status(nonce=body.nonce, encoded=encoded) | {"otp_length": 0}
-        return Response(data, is_bare=True)
+        fingerprint = self._generation.fingerprint
+        data = self._bare_generation_status(nonce=body.nonce, encoded=self._give_for_root(ctx, body))
+        return Response(data | {"pgp_fingerprint": fingerprint, "otp_length": 0}, is_bare=True)
 
     # -- common parts --
 
@@ -146,30 +147,35 @@ class CeremonyOperations(QuorumOperations):
     def _generation(self) -> RootGeneration:
         return self.lifecycle.root_generation
 
-    def _require_unauthed_generation(self) -> None:
-        if not self.lifecycle.allowances.unauthed_root_generation:
-            raise UnsupportedOperation("unsupported operation")
-
-    def _start_generation(self, ctx: VaultContext, body: StartGeneration) -> str:
-        if body.pgp_key:
-            raise InvalidRequest("encrypting a root token with a PGP key is not supported")
+    def _start_generation(self, ctx: VaultContext, body: StartGeneration, answer: Callable[[str], Response]) -> Started:
+        """Start, and return the `answer` for the generated one-time password."""
         self._require_shares()
-        return self._generation.start(clean_value(body.otp), ctx.random)
+        self._generation.check()
+        otp = clean_value(body.otp)
+        if not body.pgp_key:
+            return answer(self._generation.start(otp, ctx.random))
+        if otp:
+            raise InvalidRequest("give either otp or pgp_key, not both")
+        return self._start_for_pgp(ctx, body.pgp_key, answer)
+
+    async def _start_for_pgp(self, ctx: VaultContext, key: str, answer: Callable[[str], Response]) -> Step:
+        text = new_token_text(ctx.random)
+        token = NewToken.for_pgp(text, await encrypt_token("pgp_key", key, text))
+
+        def start(_: object) -> Response:
+            self._generation.start_for(token, ctx.random)
+            return answer("")
+
+        return start
 
     def _give_for_root(self, ctx: VaultContext, body: GiveShare) -> str:
         """Return the encrypted root token after the last share; empty before."""
         nonce = self._check_share(body)
-        otp = self._generation.give(body.key, nonce, self._required, self.lifecycle.resealing.verify)
-        if otp is None:
+        token = self._generation.give(body.key, nonce, self._required, self.lifecycle.resealing.verify)
+        if token is None:
             return ""
-        token, _ = tokens_of(ctx.services).create(
-            ctx.services.area(AREA_TOKENS),
-            now_ns=ctx.now_ns,
-            policies=[ROOT],
-            path="auth/token/root",
-            display_name="root",
-        )
-        return encode_token(token, otp)
+        create_root_token(ctx.services, token.text)
+        return token.encoded
 
     def _generation_status(self, otp: str) -> dict[str, Any]:
         generation = self._generation
@@ -181,7 +187,9 @@ class CeremonyOperations(QuorumOperations):
             "required": self._required,
             "started": generation.is_started,
         }
-        return status | ({"nonce": generation.nonce, "pgp_fingerprint": ""} if generation.is_started else {})
+        return status | (
+            {"nonce": generation.nonce, "pgp_fingerprint": generation.fingerprint} if generation.is_started else {}
+        )
 
     def _bare_generation_status(self, *, nonce: str = "", encoded: str = "", otp: str = "") -> dict[str, Any]:
         generation = self._generation
@@ -193,7 +201,7 @@ class CeremonyOperations(QuorumOperations):
             "complete": bool(encoded),
             "encoded_token": encoded,
             "encoded_root_token": encoded,
-            "pgp_fingerprint": "",
+            "pgp_fingerprint": generation.fingerprint,
             "otp": otp,
             "otp_length": OTP_CHARACTERS,
         }

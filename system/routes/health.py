@@ -1,4 +1,4 @@
-"""sys/health, host-info, config/state/sanitized: the state of this node.
+"""sys/health, leader, host-info, config/state/sanitized: the state of this node.
 
 `health` works in every state of the node, and answers without the envelope; `system/health_codes.py` selects the status code.
 JSON recorded from a real server; source: Vault's API pages "sys/health" and "sys/host-info".
@@ -18,6 +18,7 @@ from conclave.core.timestamps import rfc3339
 from conclave.storage.errors import Corrupt
 from conclave.system.health_codes import status_of
 from conclave.system.lifecycle import Lifecycle
+from conclave.system.redaction import redacted
 
 _KIBIBYTE: Final = 1024
 _MEMORY_NAMES: Final = {"total": "MemTotal", "free": "MemFree", "available": "MemAvailable", "cached": "Cached"}
@@ -62,11 +63,20 @@ class HealthOperations(Engine):
             "initialized": lifecycle.is_initialized,
             "sealed": lifecycle.vault.is_sealed,
             "standby": condition != "active",
-            "replication_performance_mode": "primary" if has_cluster else "unknown",
+            "performance_standby": False,
+            "replication_performance_mode": "disabled" if has_cluster else "unknown",
             "replication_dr_mode": "disabled" if has_cluster else "unknown",
             "server_time_utc": ctx.now_ns // NANOSECONDS,
             "version": lifecycle.node.version,
+            "enterprise": False,
+            # Vault measures these between clusters and on performance standbys; without those, it reports 0, too.
+            "echo_duration_ms": 0,
+            "clock_skew_ms": 0,
+            "replication_primary_canary_age_ms": 0,
+            "removed_from_cluster": condition == "removed",
         }
+        if condition == "standby":
+            data |= self._contact_with_leader()
         if info is not None:
             data |= {"cluster_name": info.name, "cluster_id": info.id}
         if lifecycle.fault:
@@ -76,7 +86,32 @@ class HealthOperations(Engine):
             each.method for each in lifecycle.vault.errands.resources(ProviderHealth) if not each.is_healthy
         }:
             data["unhealthy_login_providers"] = sorted(unhealthy)
-        return Response(data, is_bare=True, status=status)
+        return Response(redacted(data, ctx.request, lifecycle.vault), is_bare=True, status=status)
+
+    def _contact_with_leader(self) -> dict[str, Any]:
+        leader = self.lifecycle.vault.replica.leader
+        contact: dict[str, Any] = {"ha_connection_healthy": leader is not None}
+        if leader is not None and leader.last_contact_seconds is not None:
+            contact["last_request_forwarding_heartbeat_ms"] = round(leader.last_contact_seconds * 1000)
+        return contact
+
+    @operation("leader", read=True, authenticated=False, is_local=True)
+    def leader(self, ctx: Context) -> Response:
+        """Show the active node."""
+        vault = self.lifecycle.vault
+        leader = vault.replica.leader
+        data: dict[str, Any] = {"ha_enabled": True, "is_self": vault.is_active}
+        if vault.active_since_ns is not None:
+            data["active_time"] = rfc3339(vault.active_since_ns)
+        data |= {
+            "leader_address": leader.api_address if leader else "",
+            "leader_cluster_address": f"https://{leader.cluster_address}" if leader else "",
+            "performance_standby": False,
+            "performance_standby_last_remote_wal": 0,
+            "raft_committed_index": vault.membership.committed_index,
+            "raft_applied_index": vault.store.applied[0],
+        }
+        return Response(redacted(data, ctx.request, vault), is_bare=True)
 
     @operation("host-info", read=True, is_local=True)
     def host_info(self, ctx: Context) -> Response:

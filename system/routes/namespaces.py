@@ -4,14 +4,14 @@ Source: OpenBao's API page "sys/namespaces"; messages and JSON recorded from a r
 """
 
 import hmac
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Coroutine, Iterable, Mapping
 from operator import attrgetter
-from typing import Annotated, Any, Final
+from typing import Annotated, Any, Final, cast
 
 from msgspec import Meta, Struct, structs
 
 from conclave.core import namespace_lifecycle
-from conclave.core.contract import Engine, Feature, Later, Response, operation
+from conclave.core.contract import Engine, Feature, Later, Response, Step, operation
 from conclave.core.crypto import hash_text, new_base62
 from conclave.core.errors import InvalidRequest, NotFound, Sealed, Unavailable
 from conclave.core.namespace_routing import NOT_FOUND
@@ -19,6 +19,7 @@ from conclave.core.namespace_storage import NAMESPACE_SEALED
 from conclave.core.namespaces import PIECE_NAMES, Namespace
 from conclave.core.privileged import VaultContext, has_sudo
 from conclave.core.turns import in_turns
+from conclave.system.pgp_keys import encrypt_shares
 from conclave.system.routes.namespace_seals import ABSENT, IN_PROGRESS, child_named, new_seal
 from conclave.text import clean_value
 
@@ -26,6 +27,7 @@ METADATA_ENTRIES_MAX: Final = 64
 METADATA_NAME_CHARACTERS_MAX: Final = 128
 METADATA_VALUE_CHARACTERS_MAX: Final = 512
 UNLOCK_KEY_CHARACTERS: Final = 24
+SEAL_AT_CREATION: Final = "a seal can only be set when a namespace is created"
 
 
 class NamespaceWrite(Struct):
@@ -35,7 +37,7 @@ class NamespaceWrite(Struct):
     seal: Annotated[
         str, Meta(description='Gives a new namespace its own key: `seal "shamir" { shares = 5 threshold = 3 }`.')
     ] = ""
-    pgp_keys: Annotated[list[str] | None, Meta(description="Refused unless empty.")] = None
+    pgp_keys: Annotated[list[str] | None, Meta(description="A PGP public key for each share of the seal.")] = None
 
 
 class NamespacePatch(Struct):
@@ -87,13 +89,15 @@ class NamespaceOperations(Engine):
         return Response(namespace.describe())
 
     @operation("namespaces/{path...}", update=NamespaceWrite)
-    def write_namespace(self, ctx: VaultContext, path: str, body: NamespaceWrite) -> Response:
+    def write_namespace(
+        self, ctx: VaultContext, path: str, body: NamespaceWrite
+    ) -> Response | Coroutine[Any, Any, Step]:
         """Create a child namespace, or replace its metadata."""
-        if body.pgp_keys:
-            raise InvalidRequest("pgp_keys is not supported; encrypt the key shares yourself")
+        if body.pgp_keys and not body.seal:
+            raise InvalidRequest("pgp_keys needs a seal")
         namespace, metadata = child_named(ctx, path), _checked(body.custom_metadata or {})
         if namespace is not None and body.seal:
-            raise InvalidRequest("a seal can only be set when a namespace is created")
+            raise InvalidRequest(SEAL_AT_CREATION)
         if namespace is not None:
             return _with_metadata(ctx, namespace, metadata)
         if not (ctx.supports(Feature.NAMESPACES) or ctx.services.namespaces.has_children(ctx.services.root.namespace)):
@@ -101,9 +105,19 @@ class NamespaceOperations(Engine):
         if not body.seal:
             return Response(namespace_lifecycle.create(ctx.services, path.strip("/"), metadata).describe())
         seal, key, shares = new_seal(body.seal, ctx.random)
-        namespace = namespace_lifecycle.create(ctx.services, path.strip("/"), metadata, seal, key)
-        ctx.keep_answer_out_of_log()
-        return Response(namespace.describe() | {"key_shares": shares, "key_threshold": seal.threshold})
+
+        def create(step: VaultContext, shown: list[str]) -> Response:
+            if child_named(step, path) is not None:
+                raise InvalidRequest(SEAL_AT_CREATION)
+            created = namespace_lifecycle.create(step.services, path.strip("/"), metadata, seal, key)
+            step.keep_answer_out_of_log()
+            return Response(created.describe() | {"key_shares": shown, "key_threshold": seal.threshold})
+
+        async def create_with_pgp(keys: list[str]) -> Step:
+            encrypted = await encrypt_shares("pgp_keys", keys, [bytes.fromhex(share) for share in shares])
+            return lambda step: create(cast("VaultContext", step), [each.message.hex() for each in encrypted])
+
+        return create_with_pgp(body.pgp_keys) if body.pgp_keys else create(ctx, shares)
 
     @operation("namespaces/{path...}", patch=NamespacePatch)
     def patch_namespace(self, ctx: VaultContext, path: str, body: NamespacePatch) -> Response:

@@ -7,19 +7,21 @@ quorum, and the ceremony for the root key returns no shares. `ceremonies.py` exp
 from collections.abc import Callable
 from typing import Annotated, Any
 
-from msgspec import Meta, Struct
+from msgspec import Meta, Struct, structs
 
-from conclave.core.contract import Later, Response, operation
-from conclave.core.errors import InvalidRequest, NotFound, UnsupportedOperation
+from conclave.core.contract import Feature, Later, Response, Step, operation
+from conclave.core.errors import InvalidRequest, NotFound
 from conclave.core.last_answers import answer_again, keep_answer
 from conclave.core.privileged import VaultContext
 from conclave.core.unsealing import encode_share, parse_share
 from conclave.storage.seal import SealConfig
-from conclave.system.ceremonies import NOT_STARTED, NewShares, Rekey
+from conclave.system.ceremonies import NOT_STARTED, NewShares, Rekey, new_shares
+from conclave.system.pgp_keys import Backup, Backups, encrypt_shares, require_one_each
 from conclave.system.recovery_keys import NO_KEY, Recovery
 from conclave.system.resealing import put_seal
-from conclave.system.routes.ceremonies import GiveShare, QuorumOperations
+from conclave.system.routes.ceremonies import GiveShare, QuorumOperations, Started
 from conclave.system.succession import RootKeyWriter
+from conclave.text import one_word
 
 
 class StartRekey(Struct):
@@ -30,8 +32,8 @@ class StartRekey(Struct):
     require_verification: Annotated[
         bool, Meta(description="Require the verification of the new shares before they take effect.")
     ] = False
-    pgp_keys: Annotated[list[str], Meta(description="Not supported: must be empty.")] = []
-    backup: Annotated[bool, Meta(description="Needs PGP keys; refused.")] = False
+    pgp_keys: Annotated[list[str], Meta(description="A PGP public key for each new share, Base64 or armored.")] = []
+    backup: Annotated[bool, Meta(description="Also store the encrypted shares; needs pgp_keys.")] = False
 
 
 class RekeyOperations(QuorumOperations):
@@ -53,7 +55,7 @@ class RekeyOperations(QuorumOperations):
         await lifecycle.succession.change(ctx, step)
         return Response()
 
-    # -- new shares, with a token --
+    # -- OpenBao's paths --
 
     @operation("rotate/root/init", read=True, writes=True)
     @operation("rotate/recovery/init", read=True, writes=True)
@@ -66,13 +68,11 @@ class RekeyOperations(QuorumOperations):
 
     @operation("rotate/root/init", update=StartRekey)
     @operation("rotate/recovery/init", update=StartRekey)
-    def start_rotation(self, ctx: VaultContext, body: StartRekey) -> Response | Later:
+    def start_rotation(self, ctx: VaultContext, body: StartRekey) -> Started:
         """Start a change of the shares. A vault without recovery keys returns its first ones at once."""
         if _is_recovery(ctx) and not self._required:
             return self._first_recovery_keys(ctx, body)
-        self._require_shares()
-        self._start_rekey(ctx, body)
-        return Response(self._rotation_status(ctx))
+        return self._start_rekey(ctx, body, lambda: Response(self._rotation_status(ctx)))
 
     @operation("rotate/root/init", delete=True)
     @operation("rotate/recovery/init", delete=True)
@@ -106,115 +106,139 @@ class RekeyOperations(QuorumOperations):
         self._rekey(ctx).restart_verification(ctx.random)
         return Response(self._verification_status(ctx))
 
-    @operation("rotate/root/backup", read=True)
-    @operation("rotate/recovery/backup", read=True)
-    def read_rotation_backup(self, ctx: VaultContext) -> Response:
-        """Return backed-up shares; there are none, because shares are never encrypted."""
-        del ctx
-        raise InvalidRequest("no backed-up keys found")
+    # -- Vault's paths --
+
+    @operation("rekey/init", read=True, writes=True)
+    @operation("rekey-recovery-key/init", read=True, writes=True)
+    def read_rekey(self, ctx: VaultContext) -> Response:
+        """Show the progress of a rekeying."""
+        return Response(self._rekey_status(ctx), is_bare=True)
+
+    @operation("rekey/init", update=StartRekey)
+    @operation("rekey-recovery-key/init", update=StartRekey)
+    def start_rekey(self, ctx: VaultContext, body: StartRekey) -> Started:
+        """Start a change of the shares."""
+        return self._start_rekey(ctx, body, lambda: Response(self._rekey_status(ctx), is_bare=True))
+
+    @operation("rekey/init", delete=True)
+    @operation("rekey-recovery-key/init", delete=True)
+    def cancel_rekey(self, ctx: VaultContext) -> Response:
+        """Cancel a rekeying; with a `nonce` in the body, only that one."""
+        rekey, nonce = self._rekey(ctx), ctx.request.parameters().get("nonce")
+        if rekey.is_started and nonce and one_word(str(nonce)) != rekey.nonce:
+            raise InvalidRequest("failed to cancel rekey: the nonce belongs to another rekey operation")
+        rekey.cancel()
+        return Response()
+
+    @operation("rekey/update", update=GiveShare)
+    @operation("rekey-recovery-key/update", update=GiveShare)
+    def update_rekey(self, ctx: VaultContext, body: GiveShare) -> Response | Later:
+        """Enter one of the present shares; the answer to the last one has the new shares, also when it is repeated."""
+        return self._give_share(ctx, body, self._rekey_status, is_bare=True)
+
+    @operation("rekey/verify", read=True, writes=True)
+    @operation("rekey-recovery-key/verify", read=True, writes=True)
+    def read_rekey_verification(self, ctx: VaultContext) -> Response:
+        """Show the progress of verifying the new shares."""
+        return Response(self._verification_status(ctx), is_bare=True)
+
+    @operation("rekey/verify", update=GiveShare)
+    @operation("rekey-recovery-key/verify", update=GiveShare)
+    def verify_rekey(self, ctx: VaultContext, body: GiveShare) -> Response | Later:
+        """Enter one of the new shares; the last one puts them in force."""
+        return self._verify(ctx, body, is_bare=True)
+
+    @operation("rekey/verify", delete=True)
+    @operation("rekey-recovery-key/verify", delete=True)
+    def restart_rekey_verification(self, ctx: VaultContext) -> Response:
+        """Restart the verification of the new shares."""
+        self._rekey(ctx).restart_verification(ctx.random)
+        return Response(self._verification_status(ctx), is_bare=True)
+
+    # -- backups of encrypted shares --
+
+    @operation("rotate/root/backup", read=True, writes=True)
+    @operation("rotate/recovery/backup", read=True, writes=True)
+    @operation("rekey/backup", read=True, writes=True)
+    @operation("rekey/recovery-key-backup", read=True, writes=True)
+    def read_backup(self, ctx: VaultContext) -> Response:
+        """Return the backup of the encrypted shares, by the fingerprints of their PGP keys."""
+        # Shares that wait for verification may be cancelled, so they replace the stored ones only when they take effect.
+        rekey = self._rekey_of_path(ctx)
+        waiting = rekey.unverified if rekey.has_backup else None
+        backup = _backups(ctx).get() if waiting is None else Backup(rekey.nonce, waiting.encrypted)
+        if backup is None:
+            raise InvalidRequest("no backed-up keys found")
+        return Response(backup.describe(), is_doubled=True)
 
     @operation("rotate/root/backup", delete=True)
     @operation("rotate/recovery/backup", delete=True)
     @operation("rekey/backup", delete=True)
     @operation("rekey/recovery-key-backup", delete=True)
     def delete_backup(self, ctx: VaultContext) -> Response:
-        """Delete backed-up shares; there are none."""
-        del ctx
+        """Delete the backup of the encrypted shares."""
+        rekey = self._rekey_of_path(ctx)
+        if rekey.unverified is not None:
+            rekey.has_backup = False
+        _backups(ctx).delete()
         return Response()
-
-    # -- new shares, without a token --
-
-    @operation("rekey/init", read=True, authenticated=False, writes=True)
-    @operation("rekey-recovery-key/init", read=True, authenticated=False, writes=True)
-    def read_rekey(self, ctx: VaultContext) -> Response:
-        """Show the progress of a rekeying."""
-        self._require_unauthed_rekey()
-        return Response(self._rekey_status(ctx), is_bare=True)
-
-    @operation("rekey/init", update=StartRekey, authenticated=False)
-    @operation("rekey-recovery-key/init", update=StartRekey, authenticated=False)
-    def start_rekey(self, ctx: VaultContext, body: StartRekey) -> Response:
-        """Start a change of the shares."""
-        self._require_unauthed_rekey()
-        self._require_shares()
-        self._start_rekey(ctx, body)
-        return Response(self._rekey_status(ctx), is_bare=True)
-
-    @operation("rekey/init", delete=True, authenticated=False)
-    @operation("rekey-recovery-key/init", delete=True, authenticated=False)
-    def cancel_rekey(self, ctx: VaultContext) -> Response:
-        """Cancel a rekeying."""
-        self._require_unauthed_rekey()
-        self._rekey(ctx).cancel()
-        return Response()
-
-    @operation("rekey/update", update=GiveShare, authenticated=False)
-    @operation("rekey-recovery-key/update", update=GiveShare, authenticated=False)
-    def update_rekey(self, ctx: VaultContext, body: GiveShare) -> Response | Later:
-        """Enter one of the present shares; the answer to the last one has the new shares, also when it is repeated."""
-        self._require_unauthed_rekey()
-        return self._give_share(ctx, body, self._rekey_status, is_bare=True)
-
-    @operation("rekey/verify", read=True, authenticated=False, writes=True)
-    @operation("rekey-recovery-key/verify", read=True, authenticated=False, writes=True)
-    def read_rekey_verification(self, ctx: VaultContext) -> Response:
-        """Show the progress of verifying the new shares."""
-        self._require_unauthed_rekey()
-        return Response(self._verification_status(ctx), is_bare=True)
-
-    @operation("rekey/verify", update=GiveShare, authenticated=False)
-    @operation("rekey-recovery-key/verify", update=GiveShare, authenticated=False)
-    def verify_rekey(self, ctx: VaultContext, body: GiveShare) -> Response | Later:
-        """Enter one of the new shares; the last one puts them in force."""
-        self._require_unauthed_rekey()
-        return self._verify(ctx, body, is_bare=True)
-
-    @operation("rekey/verify", delete=True, authenticated=False)
-    @operation("rekey-recovery-key/verify", delete=True, authenticated=False)
-    def restart_rekey_verification(self, ctx: VaultContext) -> Response:
-        """Restart the verification of the new shares."""
-        self._require_unauthed_rekey()
-        self._rekey(ctx).restart_verification(ctx.random)
-        return Response(self._verification_status(ctx), is_bare=True)
-
-    @operation("rekey/backup", read=True)
-    @operation("rekey/recovery-key-backup", read=True)
-    def read_rekey_backup(self, ctx: VaultContext) -> Response:
-        """Return backed-up shares; there are none, because shares are never encrypted."""
-        del ctx
-        raise InvalidRequest("no backed-up keys found")
 
     # -- common parts --
 
     def _rekey(self, ctx: VaultContext) -> Rekey:
-        """Return the ceremony that the request's path names."""
-        if not _is_recovery(ctx):
-            return self.lifecycle.rekey
-        if not self._seal_config.is_automatic:
+        """Return the ceremony that the request's path names, if the seal has it."""
+        if _is_recovery(ctx) and not self._seal_config.is_automatic:
             raise InvalidRequest(f"recovery {'rekeying' if 'rekey' in ctx.request.path else 'keys'} not supported")
-        return self.lifecycle.recovery_rekey
+        return self._rekey_of_path(ctx)
 
-    def _require_unauthed_rekey(self) -> None:
-        if not self.lifecycle.allowances.unauthed_rekey:
-            raise UnsupportedOperation("unsupported operation")
+    def _rekey_of_path(self, ctx: VaultContext) -> Rekey:
+        return self.lifecycle.recovery_rekey if _is_recovery(ctx) else self.lifecycle.rekey
 
-    def _start_rekey(self, ctx: VaultContext, body: StartRekey) -> None:
-        if body.pgp_keys or body.backup:
-            raise InvalidRequest("encrypting shares with PGP keys is not supported")
+    def _start_rekey(self, ctx: VaultContext, body: StartRekey, answer: Callable[[], Response]) -> Started:
+        self._require_shares()
+        numbers = self._checked_numbers(ctx, body)
+
+        def start(prepared: NewShares | None) -> Response:
+            self._start_now(ctx, body, prepared)
+            return answer()
+
+        async def start_with_pgp() -> Step:
+            prepared = await _prepared(ctx, body, numbers)
+            return lambda _: start(prepared)
+
+        return start_with_pgp() if body.pgp_keys else start(None)
+
+    def _start_now(self, ctx: VaultContext, body: StartRekey, prepared: NewShares | None) -> None:
+        self._rekey(ctx).start(
+            self._checked_numbers(ctx, body),
+            ctx.random,
+            needs_verification=body.require_verification,
+            prepared=prepared,
+            has_backup=body.backup,
+        )
+
+    def _checked_numbers(self, ctx: VaultContext, body: StartRekey) -> SealConfig:
+        """Return the numbers of the new shares, if this rekeying can start."""
+        if body.backup and not body.pgp_keys:
+            raise InvalidRequest("cannot request a backup of the new keys without providing PGP keys for encryption")
+        if body.backup:
+            ctx.require(Feature.PGP_KEYS)
         self.lifecycle.succession.require_followers()
         self.lifecycle.resealing.require_no_migration()
         numbers = SealConfig(body.secret_shares, body.secret_threshold)
         if self._seal_config.is_automatic and not _is_recovery(ctx):
-            if body.require_verification:
-                raise InvalidRequest(
-                    "requiring verification not supported when rotating the barrier key with recovery keys"
-                )
+            if body.require_verification or body.pgp_keys:
+                what = "PGP key encryption" if body.pgp_keys else "requiring verification"
+                raise InvalidRequest(f"{what} not supported when rotating the barrier key with recovery keys")
             numbers = SealConfig(0, 0, self._seal_config.type)
-        self._rekey(ctx).start(numbers, ctx.random, needs_verification=body.require_verification)
+        self._rekey(ctx).check(numbers)
+        require_one_each("pgp_keys", body.pgp_keys, numbers.secret_shares)
+        return numbers
 
     async def _first_recovery_keys(self, ctx: VaultContext, body: StartRekey) -> Response:
+        prepared = await _prepared(ctx, body, self._checked_numbers(ctx, body))
         self.lifecycle.resealing.verify(NO_KEY)  # the number of shares is stored in clear, and proves nothing
-        self._start_rekey(ctx, body)
+        self._start_now(ctx, body, prepared)
         rekey = self._rekey(ctx)
         nonce, made = rekey.nonce, rekey.create(ctx.random)
         complete = Response(self._rekeyed(ctx, made, nonce) | {"n": body.secret_shares, "t": body.secret_threshold})
@@ -264,6 +288,8 @@ class RekeyOperations(QuorumOperations):
             if self._rekey(ctx).nonce != ceremony:  # cancelled in the meantime
                 raise InvalidRequest(NOT_STARTED)
             write(inner.services, root_key)
+            if self._rekey(ctx).has_backup:
+                _backups(inner).put(Backup(ceremony, made.encrypted))
             if _is_recovery(ctx):
                 self.lifecycle.rekey.cancel()  # the old recovery keys may have authorised it
             if key:
@@ -282,7 +308,8 @@ class RekeyOperations(QuorumOperations):
     def _rotation_status(self, ctx: VaultContext) -> dict[str, Any]:
         rekey = self._rekey(ctx)
         config = rekey.config
-        return {
+        pgp = {"pgp_fingerprints": rekey.fingerprints, "backup": rekey.has_backup} if rekey.fingerprints else {}
+        return pgp | {
             "n": config.secret_shares if config else 0,
             "nonce": rekey.nonce,
             "progress": rekey.progress,
@@ -303,8 +330,8 @@ class RekeyOperations(QuorumOperations):
             "n": config.secret_shares if config else 0,
             "progress": rekey.progress,
             "required": self._required,
-            "pgp_fingerprints": None,
-            "backup": False,
+            "pgp_fingerprints": rekey.fingerprints or None,
+            "backup": rekey.has_backup,
             "verification_required": rekey.needs_verification,
         }
         return status | ({"verification_nonce": rekey.verification_nonce} if rekey.verification_nonce else {})
@@ -312,12 +339,12 @@ class RekeyOperations(QuorumOperations):
     def _rekeyed(self, ctx: VaultContext, made: NewShares, nonce: str) -> dict[str, Any]:
         """Return the new shares, which are shown only once."""
         return {
-            "backup": False,
+            "backup": self._rekey(ctx).has_backup,
             "complete": True,
-            "keys": [share.hex() for share in made.shares],
-            "keys_base64": [encode_share(share) for share in made.shares],
+            "keys": [share.hex() for share in made.shown],
+            "keys_base64": [encode_share(share) for share in made.shown],
             "nonce": nonce,
-            "pgp_fingerprints": None,
+            "pgp_fingerprints": self._rekey(ctx).fingerprints or None,
             "verification_nonce": self._rekey(ctx).verification_nonce,
             "verification_required": self._rekey(ctx).unverified is not None,
         }
@@ -337,6 +364,18 @@ class RekeyOperations(QuorumOperations):
 
 def _is_recovery(ctx: VaultContext) -> bool:
     return "recovery" in ctx.request.path
+
+
+def _backups(ctx: VaultContext) -> Backups:
+    return Backups(ctx.services, is_recovery=_is_recovery(ctx))
+
+
+async def _prepared(ctx: VaultContext, body: StartRekey, numbers: SealConfig) -> NewShares | None:
+    """Return new shares for the request's PGP keys; None if it has none."""
+    if not body.pgp_keys:
+        return None
+    made = new_shares(numbers, ctx.random)
+    return structs.replace(made, encrypted=await encrypt_shares("pgp_keys", body.pgp_keys, made.shares))
 
 
 def _answer_again(ctx: VaultContext, key: str, nonce: str) -> dict[str, Any] | None:

@@ -12,6 +12,7 @@ from conclave.core.contract import Context, Engine, Response, operation
 from conclave.core.errors import InvalidRequest
 from conclave.core.idle_fields import idle
 from conclave.system.lifecycle import Lifecycle
+from conclave.system.redaction import redacted
 
 
 class Initialize(Struct):
@@ -19,12 +20,12 @@ class Initialize(Struct):
 
     secret_shares: Annotated[int, Meta(description="Number of shares of the unseal key, 1 to 255.")] = 0
     secret_threshold: Annotated[int, Meta(description="Number of shares required to unseal a node.")] = 0
-    pgp_keys: Annotated[list[str], Meta(description="Not supported: must be empty.")] = []
-    root_token_pgp_key: Annotated[str, Meta(description="Not supported: must be empty.")] = ""
+    pgp_keys: Annotated[list[str], Meta(description="A PGP public key for each share, Base64 or armored.")] = []
+    root_token_pgp_key: Annotated[str, Meta(description="A PGP public key that encrypts the root token.")] = ""
     stored_shares: Annotated[int, idle("shares are never stored")] = 0
     recovery_shares: Annotated[int, Meta(description="With an automatic seal: number of recovery keys, 0 to 255.")] = 0
     recovery_threshold: Annotated[int, Meta(description="Number of recovery keys that form a quorum.")] = 0
-    recovery_pgp_keys: Annotated[list[str], Meta(description="Not supported: must be empty.")] = []
+    recovery_pgp_keys: Annotated[list[str], Meta(description="A PGP public key for each recovery key.")] = []
 
 
 class Unseal(Struct):
@@ -51,42 +52,41 @@ class SealOperations(Engine):
     async def initialize(self, ctx: Context, body: Initialize) -> Response:
         """Initialise a cluster, and return the key shares or recovery keys and the root token, once."""
         del ctx
-        if body.pgp_keys or body.root_token_pgp_key or body.recovery_pgp_keys:
-            raise InvalidRequest("encrypting shares with PGP keys is not supported")
         if self.lifecycle.seals.current is not None:
             return await self._initialize_automatic(body)
-        if body.recovery_shares or body.recovery_threshold:
+        if body.recovery_shares or body.recovery_threshold or body.recovery_pgp_keys:
             raise InvalidRequest("recovery shares need an auto-unseal, which is not configured")
-        made = await self.lifecycle.initialize(body.secret_shares, body.secret_threshold)
+        made = await self.lifecycle.initialize(
+            body.secret_shares, body.secret_threshold, body.pgp_keys, body.root_token_pgp_key
+        )
         data = {"keys": made.shares_hex, "keys_base64": made.shares_base64, "root_token": made.root_token}
         return Response(data, is_bare=True)
 
     async def _initialize_automatic(self, body: Initialize) -> Response:
-        numbers = {"secret_shares": body.secret_shares, "secret_threshold": body.secret_threshold}
-        given = ",".join(name for name, number in numbers.items() if number)
+        given = ",".join(name for name in ("secret_shares", "secret_threshold", "pgp_keys") if getattr(body, name))
         if given:
             raise InvalidRequest(f"parameters {given} not applicable to seal type {self.lifecycle.seals.type}")
-        made = await self.lifecycle.initialize(body.recovery_shares, body.recovery_threshold)
+        made = await self.lifecycle.initialize(
+            body.recovery_shares, body.recovery_threshold, body.recovery_pgp_keys, body.root_token_pgp_key
+        )
         recovery = {"recovery_keys": made.shares_hex, "recovery_keys_base64": made.shares_base64} if made.shares else {}
         return Response({"keys": [], "keys_base64": [], **recovery, "root_token": made.root_token}, is_bare=True)
 
     @operation("seal-status", read=True, authenticated=False, while_sealed=True)
     def seal_status(self, ctx: Context) -> Response:
         """Return the seal's configuration and the progress of unsealing."""
-        del ctx
-        return Response(self.lifecycle.seal_status(), is_bare=True)
+        return Response(redacted(self.lifecycle.seal_status(), ctx.request, self.lifecycle.vault), is_bare=True)
 
     @operation("unseal", update=Unseal, authenticated=False, while_sealed=True)
     async def unseal(self, ctx: Context, body: Unseal) -> Response:
         """Enter one key share or recovery key at this node."""
-        del ctx
         if body.reset:
             self.lifecycle.reset_progress()
         elif not body.key:
             raise InvalidRequest("'key' must be specified in request body as JSON, or 'reset' set to true")
         else:
             await self.lifecycle.unseal(body.key, is_migration=body.migrate)
-        return Response(self.lifecycle.seal_status(), is_bare=True)
+        return self.seal_status(ctx)
 
     @operation("seal", update=True, sudo=True, is_local=True)
     async def seal(self, ctx: Context) -> Response:

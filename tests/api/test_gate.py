@@ -7,7 +7,7 @@ import pytest
 from conclave.api.custom_headers import headers_by_status
 from conclave.api.gate import Rules, gated
 from conclave.core.contract import Operation, Request, Response
-from conclave.core.errors import NotFound, PermissionDenied, UnsupportedOperation
+from conclave.core.errors import NotFound, PermissionDenied
 from conclave.core.outcomes import Outcome
 
 
@@ -30,7 +30,7 @@ def outcome(rules: Rules, path: str) -> Outcome:
     [
         (Rules(disallows_metrics=True), "sys/metrics", PermissionDenied),
         (Rules(metrics_only=True), "sys/health", NotFound),
-        (Rules(closed_prefixes=("sys/rekey/",)), "sys/rekey/init", UnsupportedOperation),
+        (Rules(closed_prefixes=("sys/rekey/",)), "sys/rekey/init", PermissionDenied),
     ],
 )
 def test_a_listener_refuses_what_it_does_not_serve(rules: Rules, path: str, refusal: type[Exception]) -> None:

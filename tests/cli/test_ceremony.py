@@ -3,6 +3,7 @@
 import pytest
 
 from tests.cli.conftest import FakeServer, Shell
+from tests.pgp_holders import Holder
 
 STATE, UPDATE, VERIFY = "/v1/sys/rotate/root/init", "/v1/sys/rotate/root/update", "/v1/sys/rotate/root/verify"
 OVER = {"data": {"started": False, "nonce": ""}}
@@ -50,3 +51,62 @@ def test_a_share_that_may_have_been_the_last_is_to_be_given_again(
     assert run.code == 2
     assert "what went wrong" in run.err
     assert ("Enter it again now, with -nonce=n-1" in run.err) is is_uncertain
+
+
+@pytest.mark.parametrize(
+    ("command", "missing", "status", "present"),
+    [
+        ("generate-root", "sys/generate-root-token/attempt", 404, "sys/generate-root/attempt"),
+        ("generate-root", "sys/generate-root-token/attempt", 403, "sys/generate-root/attempt"),
+        ("rekey", "sys/rekey/init", 405, "sys/rotate/root/init"),
+        ("rotate-keys", "sys/rotate/root/init", 404, "sys/rekey/init"),
+    ],
+)
+def test_a_ceremony_uses_the_path_that_the_server_has(
+    shell: Shell, command: str, missing: str, status: int, present: str
+) -> None:
+    shell.server.answer(f"GET /v1/{missing}", status, {"errors": ["no"]})
+    shell.server.answer(f"GET /v1/{present}", body=RUNS["data"])
+
+    assert "n-1" in shell("operator", command, "-status").out
+
+
+@pytest.mark.parametrize("statuses", [(403, 404), (405, 403)])
+def test_missing_rights_are_reported_instead_of_the_missing_path(shell: Shell, statuses: tuple[int, int]) -> None:
+    shell.server.answer("GET /v1/sys/rekey/init", statuses[0], {"errors": ["no"]})
+    shell.server.answer(f"GET {STATE}", statuses[1], {"errors": ["no"]})
+
+    assert "Code: 403" in shell("operator", "rekey", "-status").err
+
+
+def test_a_cancellation_names_the_nonce_as_vault_requires(shell: Shell) -> None:
+    shell.server.answer("GET /v1/sys/rekey/init", body=RUNS["data"])
+    shell.server.answer("DELETE /v1/sys/rekey/init", 204)
+
+    assert shell("operator", "rekey", "-cancel").code == 0
+    assert shell.server.seen[-1].body == {"nonce": "n-1"}
+
+
+def test_an_armored_key_is_sent_as_base64_of_the_binary_key(shell: Shell) -> None:
+    holder = Holder()
+    (shell.home / "key.asc").write_text(str(holder.certificate))
+
+    shell("operator", "generate-root", "-init", f"-pgp-key={shell.home}/key.asc")
+
+    assert shell.server.seen[0].body["pgp_key"] == holder.key
+
+
+def test_a_private_key_is_never_sent(shell: Shell) -> None:
+    (shell.home / "key.asc").write_text(str(Holder().secret))
+
+    run = shell("operator", "rekey", "-init", f"-pgp-keys={shell.home}/key.asc")
+
+    assert (run.code, shell.server.seen) == (1, [])
+    assert "private key" in run.err
+
+
+def test_the_backup_is_printed_by_fingerprint(shell: Shell) -> None:
+    backup = {"nonce": "n-1", "keys": {"ab12": ["00"]}, "keys_base64": {"ab12": ["AA=="]}}
+    shell.server.answer("GET /v1/sys/rekey/backup", body={"data": backup})
+
+    assert "map[ab12:[AA==]]" in shell("operator", "rekey", "-backup-retrieve").out

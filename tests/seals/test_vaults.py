@@ -226,7 +226,7 @@ async def test_a_listener_that_refuses_rekeying_refuses_it_for_recovery_keys() -
 
         gate.handle(request_for(Operation.READ, "sys/rekey-recovery-key/init"), answer.set_result)
 
-        assert "unsupported operation" in refusal(await answer)
+        assert "permission denied" in refusal(await answer)
 
 
 @on_loop

@@ -1,0 +1,80 @@
+"""Who may use Vault's paths of the ceremonies."""
+
+import pytest
+
+from conclave.api.gate import Rules, gated
+from conclave.api.handler import ask
+from conclave.core.contract import Operation, Response
+from conclave.core.errors import InvalidRequest, PermissionDenied
+from conclave.system.lifecycle import REKEY_PATHS, ROOT_GENERATION_PATHS, Allowances
+from tests.fakes import FakeVault, data_of, on_loop, request_for, started_vault
+
+NEW = {"secret_shares": 1, "secret_threshold": 1}
+OPEN = Allowances(unauthed_rekey=True, unauthed_root_generation=True)
+STATES = ["sys/rekey/init", "sys/generate-root/attempt", "sys/generate-root"]
+
+
+async def token_for(fake: FakeVault, path: str) -> str:
+    await fake.write("sys/policies/acl/p", {"policy": f'path "{path}" {{ capabilities = ["read", "update"] }}'})
+    outcome = await fake.write("auth/token/create", {"policies": ["p"]})
+    assert isinstance(outcome, Response)
+    assert outcome.auth is not None
+    return outcome.auth.client_token
+
+
+@pytest.mark.parametrize("path", STATES)
+@on_loop
+async def test_a_token_with_the_rights_starts_a_ceremony(path: str) -> None:
+    async with started_vault() as fake:
+        assert data_of(await fake.write(path, NEW, token=await token_for(fake, path)))["started"]
+
+
+@on_loop
+async def test_all_others_are_refused() -> None:
+    async with started_vault() as fake:
+        tokens = ["", "hvs.unknown", await token_for(fake, "secret/*")]
+
+        outcomes = [await fake.write(path, token=each) for path in OPEN.open_paths for each in tokens]
+
+        assert all(isinstance(outcome, PermissionDenied) for outcome in outcomes)
+
+
+@pytest.mark.parametrize(
+    ("allowances", "paths"),
+    [
+        (Allowances(unauthed_rekey=True), REKEY_PATHS),
+        (Allowances(unauthed_root_generation=True), ROOT_GENERATION_PATHS),
+    ],
+)
+@on_loop
+async def test_the_configuration_opens_one_ceremony_and_nothing_else(allowances: Allowances, paths: set[str]) -> None:
+    async with started_vault() as fake:
+        fake.lifecycle.allowances = allowances
+        tried = {*OPEN.open_paths, "sys/rekey/backup", "sys/generate-root-token/attempt", "sys/rotate/root/init"}
+
+        served = {path for path in tried if not isinstance(await fake.read(path, token=""), PermissionDenied)}
+
+        assert served == paths
+
+
+@pytest.mark.parametrize("path", STATES)
+@on_loop
+async def test_a_closed_listener_checks_the_token_although_another_one_is_open(path: str) -> None:
+    async with started_vault() as fake:
+        fake.lifecycle.allowances = OPEN
+        gate = gated(fake.vault, Rules(closed_prefixes=("sys/rekey", "sys/generate-root")))
+
+        outcomes = [await ask(gate, request_for(Operation.READ, path, token=each)) for each in ("", "x", fake.root)]
+
+        assert [isinstance(outcome, PermissionDenied) for outcome in outcomes] == [True, True, False]
+
+
+@on_loop
+async def test_a_cancellation_with_a_nonce_ends_only_that_rekeying() -> None:
+    async with started_vault() as fake:
+        nonce = data_of(await fake.write("sys/rekey/init", NEW))["nonce"]
+
+        assert isinstance(await fake.ask(Operation.DELETE, "sys/rekey/init", {"nonce": "other"}), InvalidRequest)
+        assert data_of(await fake.read("sys/rekey/init"))["started"]
+        await fake.ask(Operation.DELETE, "sys/rekey/init", {"nonce": nonce})
+        assert not data_of(await fake.read("sys/rekey/init"))["started"]

@@ -11,12 +11,13 @@ import hashlib
 import uuid
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Mapping
-from fnmatch import fnmatchcase
 from typing import Any, Final
 
 from conclave.core.crypto import new_base62
 from conclave.core.errors import InvalidRequest
+from conclave.core.globs import matches_glob
 from conclave.gotemplate import Record, Template, TemplateError
+from conclave.gotemplate.functions import replace
 from conclave.gotemplate.times import formatted
 
 TEMPLATE_CHARACTERS_MAX: Final = 16_384
@@ -92,10 +93,6 @@ def _truncate_sha256(length: int, text: str) -> str:
     return kept.decode(errors="ignore") + hashlib.sha256(data[len(kept) :]).hexdigest()[:HASH_CHARACTERS]
 
 
-def _replace(old: str, new: str, text: str) -> str:
-    return text.replace(old, new)
-
-
 def _sha256(text: str) -> str:
     return hashlib.sha256(text.encode(errors="surrogateescape")).hexdigest()
 
@@ -123,10 +120,6 @@ def _as_text(decode: Callable[[], bytes]) -> str:
         raise ValueError("the text is not encoded, or its content is not UTF-8") from None
 
 
-def _glob(pattern: str, text: str) -> bool:
-    return fnmatchcase(text, pattern.replace("[", "[[]").replace("?", "[?]"))
-
-
 def _upper(text: str) -> str:
     return text.upper()
 
@@ -139,10 +132,10 @@ _FUNCTIONS: Final[dict[str, Callable[..., Any]]] = {
     "base64": _encode_base64,
     "decode_base64": _decode_base64,
     "decode_hex": _decode_hex,
-    "glob": _glob,
+    "glob": matches_glob,
     "hex": _encode_hex,
     "lowercase": _lower,
-    "replace": _replace,
+    "replace": replace,
     "sha256": _sha256,
     "truncate": _truncate,
     "truncate_sha256": _truncate_sha256,

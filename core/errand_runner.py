@@ -45,6 +45,7 @@ from conclave.core.pipeline import NO_ANSWER
 from conclave.core.secret_leases import AREA_UNBORN
 from conclave.core.services import AREA_CLOSING, AREA_MOUNTS, AREA_UNSEALED, Services, area_id
 from conclave.core.store import Settlement, settlement_of
+from conclave.redaction import redacted
 from conclave.storage.errors import StorageError
 from conclave.storage.queues import queue_of, time_of
 
@@ -479,6 +480,7 @@ class ErrandRunner:
 
     async def _failed(self, errand: Errand, error: str, unreachable: _Queue | None = None) -> str:
         """Record a failure, and return its reason."""
+        error = redacted(error)
         retry_seconds = None if unreachable is None else unreachable.unreachable(self._vault.store.now_ns())
         fields = {"kind": errand.kind.value, "target": errand.target, "attempts": errand.attempts + 1, "reason": error}
         log.info("an errand failed and will be retried", extra=fields)

@@ -30,6 +30,7 @@ from conclave.core.privileged import VaultContext
 from conclave.core.revocation import lookup_lease, revoke_lease, revoke_prefix
 from conclave.core.services import AREA_LEASES
 from conclave.core.timestamps import rfc3339
+from conclave.redaction import redacted
 from conclave.system.lifecycle import Lifecycle
 from conclave.text import clean_value
 
@@ -213,7 +214,7 @@ class LeaseOperations(Engine):
     def irrevocable_leases(self, ctx: VaultContext, body: Count) -> Response:
         """List the leases that could not be ended, and why. They are tried again all the time."""
         failing = _irrevocable(ctx, body)
-        leases = [{"lease_id": errand.name, "error": errand.error} for errand in failing]
+        leases = [{"lease_id": errand.name, "error": redacted(errand.error)} for errand in failing]
         return Response({"lease_count": len(leases), "leases": sorted(leases, key=lambda each: each["lease_id"])})
 
     @operation("leases/tidy", update=True, writes=False)
@@ -256,7 +257,7 @@ def _describe(ctx: VaultContext, lease: LeaseRecord) -> dict[str, Any]:
         described["namespace_path"] = ctx.services.namespace.path
     errand = Errands(ctx.services).at(secret_leases.errand_of(lease).path) if lease.is_ending else None
     if errand is not None and errand.error:
-        described["revoke_error"] = errand.error
+        described["revoke_error"] = redacted(errand.error)
     return described
 
 

@@ -16,7 +16,7 @@ from msgspec import Struct
 import conclave
 from conclave.config import ConsulRegistration, KubernetesRegistration
 from conclave.core.errors import RequestError
-from conclave.core.kubernetes_api import Metadata, OwnCluster, object_path, pod_address
+from conclave.core.kubernetes_api import Metadata, Object, OwnCluster, object_path, pod_address
 from conclave.text import variable
 
 log = logging.getLogger(__name__)
@@ -32,12 +32,8 @@ LINGER_SECONDS: Final = 2.0
 LAST_PATCH_SECONDS_MAX: Final = 1.0
 
 
-class _Pod(Struct):
-    metadata: Metadata
-
-
 class _Pods(Struct):
-    items: list[_Pod]
+    items: list[Object]
 
 
 def labels_for(condition: str) -> dict[str, str]:
@@ -132,7 +128,7 @@ class PodLabels:
 
     async def _show(self, condition: str) -> None:
         try:
-            own = await self._cluster.read(object_path(self._namespace, "pods", self._name), _Pod)
+            own = await self._cluster.read(object_path(self._namespace, "pods", self._name), Object)
             if condition == "active" and self._condition() != "active":
                 return  # leadership has ended during the request
             await self._label(own.metadata, labels_for(condition))

@@ -7,21 +7,40 @@ import asyncio
 import os
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, Final, Literal, TypeVar
+from typing import Any, Final, TypeVar
 from urllib.parse import quote
 
-import msgspec
 from msgspec import Struct
 
-from conclave.core.errors import InvalidRequest
-from conclave.core.http_calls import HttpClient, HttpSettings, Reply, refused
-from conclave.core.yaml_text import read_yaml
+import conclave
+from conclave.core.errors import InvalidRequest, Unavailable
+from conclave.core.http_calls import HttpClient, HttpSettings, Reply, check_address, refused
+from conclave.text import clean_value
 
 T = TypeVar("T")
 
 HOST_VARIABLES: Final = ("KUBERNETES_SERVICE_HOST", "KUBERNETES_SERVICE_PORT_HTTPS")
 """Environment variables in each pod."""
 POD_FOLDER: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount")
+USER_AGENT: Final = f"conclave/{conclave.__version__}"
+"""The API server names the manager of changed fields after it."""
+_BUSY: Final = frozenset({408, 429})
+
+
+class Metadata(Struct, frozen=True, rename="camel"):
+    """The name, version, labels and annotations of an object."""
+
+    name: str = ""
+    uid: str = ""
+    resource_version: str = ""
+    labels: dict[str, str] = {}
+    annotations: dict[str, str] = {}
+
+
+class Object(Struct, frozen=True):
+    """An object of any kind."""
+
+    metadata: Metadata
 
 
 class PodCredentials(Struct, frozen=True):
@@ -59,6 +78,28 @@ def is_pod_cluster(address: str) -> bool:
     return address.rstrip("/").removesuffix(":443") in {each.removesuffix(":443") for each in known if each}
 
 
+def server_address(host: str) -> str:
+    """Return the address for a `kubernetes_host`, which may lack its scheme.
+
+    Raises:
+        InvalidRequest: it is none.
+    """
+    host = clean_value(host)
+    return check_address(host if "://" in host else f"https://{host}", "kubernetes_host")
+
+
+def bearer_token(text: str, name: str) -> str:
+    """Return a token without surrounding white space.
+
+    Raises:
+        InvalidRequest: a header cannot hold it; the message has `name`, and not the token.
+    """
+    token = clean_value(text)
+    if not (token.isascii() and token.isprintable()):
+        raise InvalidRequest(f"{name} must be one line of ASCII characters; remove its line breaks")
+    return token
+
+
 class ApiServer:
     """Requests to an API server with a certain token."""
 
@@ -66,11 +107,23 @@ class ApiServer:
         self._client, self._token = client, token
 
     async def call(self, method: str, path: str, value: Any = None) -> Reply:
-        """Send a request; arguments and errors as for `HttpClient.call`. The value of a PATCH follows RFC 6902."""
-        kind = {"Content-Type": "application/json-patch+json"} if method == "PATCH" else {}
-        return await self._client.call(method, path, value, headers={"Authorization": f"Bearer {self._token}", **kind})
+        """Send a request; arguments as for `HttpClient.call`. The value of a PATCH follows RFC 6902.
 
-    async def metadata(self, path: str, what: str) -> dict[str, Any]:
+        Raises:
+            InvalidRequest: the token is malformed.
+            Unavailable: the server cannot be reached, or asks to try again later.
+        """
+        headers = {"User-Agent": USER_AGENT}
+        if token := bearer_token(self._token, "the token for the API server"):  # older versions stored any text
+            headers["Authorization"] = f"Bearer {token}"
+        if method == "PATCH":
+            headers["Content-Type"] = "application/json-patch+json"
+        reply = await self._client.call(method, path, value, headers=headers)
+        if reply.status in _BUSY:
+            raise Unavailable(f"the API server is busy: {reply.status} {reply.reason}")
+        return reply
+
+    async def metadata(self, path: str, what: str) -> Metadata:
         """Return the metadata of an object.
 
         Args:
@@ -84,28 +137,14 @@ class ApiServer:
         reply = await self.call("GET", path)
         if not reply.is_success:
             raise refused(reply, f"reading the {what} failed")
-        return reply.read(_Object).metadata
+        return reply.read(Object).metadata
 
     async def namespace_labels(self, namespace: str) -> dict[str, str]:
         """Return the labels of a namespace; errors as for `metadata`."""
-        return dict(
-            (await self.metadata(f"/api/v1/namespaces/{quote(namespace, safe='')}", "namespace")).get("labels") or {}
-        )
-
-
-class _Object(Struct):
-    metadata: dict[str, Any]
+        return (await self.metadata(f"/api/v1/namespaces/{quote(namespace, safe='')}", "namespace")).labels
 
 
 # -- the cluster of this pod --
-
-
-class Metadata(Struct, frozen=True, rename="camel"):
-    """The name, version and labels of an object."""
-
-    name: str
-    resource_version: str = ""
-    labels: dict[str, str] = {}
 
 
 class Secret(Struct, frozen=True):
@@ -166,42 +205,3 @@ class OwnCluster:
             shown = Reply(reply.status, reply.reason, b"") if reply.status in {400, 422} else reply
             raise refused(shown, f"{method} {path}")
         return reply
-
-
-# -- selectors --
-
-
-class Requirement(Struct, frozen=True, rename="camel"):
-    """One expression of a label selector."""
-
-    key: str
-    operator: Literal["In", "NotIn", "Exists", "DoesNotExist"]
-    values: list[str] = []
-
-
-class Selector(Struct, frozen=True, rename="camel"):
-    """A label selector; all its parts must hold."""
-
-    match_labels: dict[str, str] = {}
-    match_expressions: list[Requirement] = []
-
-    def matches(self, labels: dict[str, str]) -> bool:
-        """Tell whether an object with these labels is selected."""
-        return all(labels.get(name) == value for name, value in self.match_labels.items()) and all(
-            {
-                "In": each.key in labels and labels[each.key] in each.values,
-                "NotIn": labels.get(each.key) not in each.values,
-                "Exists": each.key in labels,
-                "DoesNotExist": each.key not in labels,
-            }[each.operator]
-            for each in self.match_expressions
-        )
-
-
-def read_object(text: str, as_type: type[T]) -> T:
-    """Return a JSON or YAML text as a type.
-
-    Raises:
-        ValueError: it cannot be read, or is something else.
-    """
-    return msgspec.convert(read_yaml(text), as_type)

@@ -5,10 +5,12 @@ from typing import Any
 from conclave.core.signed_tokens import BadToken, read_public_key, read_token, verified_claims
 from tests.cli.authority import certificate
 from tests.identity_provider import NOW, RSA, PrivateKey, pem, sign
+from tests.kubernetes.rights import REVIEW_TOKENS, allows_request, documented_rules
 from tests.outside import Answer, Asked
 
 ISSUER = "https://kubernetes.default.svc"
 AUTHORITY = certificate("Cluster")
+_DOCUMENTED = documented_rules("pods.md")
 
 
 class Cluster:
@@ -17,6 +19,7 @@ class Cluster:
     Attributes:
         uids: of the accounts, by "namespace/name".
         reviewers: tokens that may ask.
+        rules: the rights of these tokens; by default those in the manual.
         lies: what the status of a review says besides.
         broken: what is answered instead of everything else.
     """
@@ -25,6 +28,7 @@ class Cluster:
         self.uids = {"shop/cart": "uid-1", "shop/mail": "uid-2", "shop-test/cart": "uid-3", "bank/cart": "uid-4"}
         self.labels = {"shop": {"tier": "front"}, "bank": {"tier": "back"}}
         self.reviewers = {"reviewer"}
+        self.rules = [REVIEW_TOKENS, *_DOCUMENTED]
         self.lies: dict[str, Any] = {}
         self.broken: Answer | None = None
 
@@ -49,6 +53,8 @@ class Cluster:
             return self.broken
         if asked.headers["authorization"].removeprefix("Bearer ") not in self.reviewers:
             return 403, {"message": "tokenreviews is forbidden"}
+        if not allows_request(self.rules, asked.method, asked.path):
+            return 403, {"message": f"{asked.path} is forbidden"}
         match asked.path.split("/")[1:]:
             case ["apis", "authentication.k8s.io", "v1", "tokenreviews"]:
                 return 201, {"status": self.review(asked.body["spec"]) | self.lies}

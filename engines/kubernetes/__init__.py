@@ -10,24 +10,28 @@ cannot be revoked: it ends at its own time.
 Source: Vault's page "Kubernetes secrets engine (API)"; the API reference of Kubernetes 1.24 and later.
 """
 
+import contextlib
 import os
 from typing import Annotated, Final
 
-from msgspec import Meta, Struct
+from msgspec import Meta, Struct, structs
 
 from conclave.core.account_names import account_text
-from conclave.core.contract import Context, Engine, HeldLease, Lease, MountContext, Response, operation
-from conclave.core.durations import Seconds, format_duration
-from conclave.core.errors import InternalError, InvalidRequest, NotFound
-from conclave.core.http_calls import HttpClient, HttpSettings, check_address
-from conclave.core.kubernetes_api import HOST_VARIABLES, pod_address, pod_credentials
-from conclave.engines.kubernetes.cluster import TOKEN_SECONDS_MIN, Cluster, Made
-from conclave.engines.kubernetes.roles import Role, WriteRole, changed, described
+from conclave.core.contract import Context, Engine, HeldLease, Lease, MountContext, Response, Step, Storage, operation
+from conclave.core.durations import NANOSECONDS, Seconds, format_duration
+from conclave.core.errors import InternalError, InvalidRequest, NotFound, RequestError
+from conclave.core.http_calls import HttpClient, HttpSettings
+from conclave.core.kubernetes_api import HOST_VARIABLES, bearer_token, pod_address, pod_credentials, server_address
+from conclave.core.kubernetes_objects import stored_selector
+from conclave.engines.kubernetes.cluster import TOKEN_SECONDS_MIN, Cluster, Made, object_name
+from conclave.engines.kubernetes.roles import Role, WriteRole, changed, described, parsed_rules, parsed_selector
 
 NAME_TEMPLATE: Final = (
     '{{ printf "v-%s-%s-%s-%s" (.DisplayName | truncate 8) (.RoleName | truncate 8) (unix_time) (random 24)'
     " | truncate 62 | lowercase }}"
 )
+UIDS_KEPT_SECONDS: Final = 3600
+"""How long the uids of a failed request, or of an expired lease that cannot be revoked, are kept."""
 _NO_HOST: Final = (
     "1 error occurred:\n\t* kubernetes_host was unset and could not be determined from environment variables\n\n"
 )
@@ -40,6 +44,14 @@ class Config(Struct, frozen=True, array_like=True):
     authorities_pem: str = ""
     token: str = ""
     ignores_pod: bool = False
+    written_host: str = ""  # `kubernetes_host` as the client wrote it
+
+
+class Created(Struct, frozen=True, array_like=True):
+    """The uids of a lease's objects, as `Cluster.make` gives them. They are unknown when the lease begins."""
+
+    uids: dict[str, str]
+    kept_until_ns: int
 
 
 class WriteConfig(Struct):
@@ -74,6 +86,7 @@ class Kubernetes(Engine):
 
     type = "kubernetes"
     calls_outside = True
+    swept = "created/"
 
     @operation("check", read=True)
     def check(self, ctx: Context) -> Response:
@@ -88,16 +101,16 @@ class Kubernetes(Engine):
     def write_config(self, ctx: Context, body: WriteConfig) -> Response:
         """Set how the cluster is reached."""
         before = ctx.storage.get("config", Config) or Config()
-        address = before.address if body.kubernetes_host is None else body.kubernetes_host
-        if address:
-            address = check_address(address, "kubernetes_host")
-        else:
+        host = (before.written_host or before.address) if body.kubernetes_host is None else body.kubernetes_host
+        if not host:
             _own_address()
+        token = body.service_account_jwt
         config = Config(
-            address,
+            server_address(host) if host else "",
             before.authorities_pem if body.kubernetes_ca_cert is None else body.kubernetes_ca_cert,
-            before.token if body.service_account_jwt is None else body.service_account_jwt.strip(),
+            before.token if token is None else bearer_token(token, "service_account_jwt"),
             before.ignores_pod if body.disable_local_ca_jwt is None else body.disable_local_ca_jwt,
+            host,
         )
         HttpClient(_settings(config, config.authorities_pem)).check()
         ctx.storage.put("config", config)
@@ -113,7 +126,7 @@ class Kubernetes(Engine):
             {
                 "disable_local_ca_jwt": config.ignores_pod,
                 "kubernetes_ca_cert": config.authorities_pem,
-                "kubernetes_host": config.address,
+                "kubernetes_host": config.written_host or config.address,
             }
         )
 
@@ -124,13 +137,22 @@ class Kubernetes(Engine):
         return Response()
 
     @operation("roles/{name}", update=WriteRole)
-    def write_role(self, ctx: Context, name: str, body: WriteRole) -> Response:
+    async def write_role(self, ctx: MountContext, name: str, body: WriteRole) -> Step:
         """Create or change a role."""
-        role = changed(ctx.storage.get(_role_path(name), Role) or Role(), body)
-        if role.name_template:
-            _account_name(ctx, role.name_template, name)
-        ctx.storage.put(_role_path(name), role)
-        return Response()
+        selector = rules = None
+        if selector_text := body.allowed_kubernetes_namespace_selector:
+            selector = (await ctx.in_thread(lambda: parsed_selector(selector_text))).for_storage(ctx)
+        if rules_text := body.generated_role_rules:
+            rules = (await ctx.in_thread(lambda: parsed_rules(rules_text))).for_storage(ctx)
+        if body.name_template:
+            _account_name(ctx, body.name_template, name)
+
+        def write(step: MountContext) -> Response:
+            before = step.storage.get(_role_path(name), Role) or Role()
+            step.storage.put(_role_path(name), changed(before, body, selector, rules))
+            return Response()
+
+        return write
 
     @operation("roles/{name}", read=True)
     def read_role(self, ctx: Context, name: str) -> Response:
@@ -155,7 +177,7 @@ class Kubernetes(Engine):
         return Response({"keys": names})
 
     @operation("creds/{name}", update=AskCredentials)
-    async def credentials(self, ctx: MountContext, name: str, body: AskCredentials) -> Response:
+    async def credentials(self, ctx: MountContext, name: str, body: AskCredentials) -> Step:
         """Return a token of a service account."""
         role = ctx.storage.get(_role_path(name), Role)
         if role is None:
@@ -166,40 +188,45 @@ class Kubernetes(Engine):
         if body.cluster_role_binding and not role.can_bind_cluster:
             raise InvalidRequest("a ClusterRoleBinding cannot ref a Role")
         cluster = await self._cluster(ctx)
-        if not role.allows(namespace) and not (
-            role.namespace_selector and role.selects(await cluster.namespace_labels(namespace))
-        ):
-            raise InvalidRequest(
-                f"kubernetes_namespace '{namespace}' is not present in role's allowed_kubernetes_namespaces or does not "
-                "match role's label selector allowed_kubernetes_namespace_selector"
-            )
+        await _check_namespace(ctx, cluster, role, namespace)
         account = role.service_account_name or _account_name(ctx, role.name_template or NAME_TEMPLATE, name)
         kinds = role.made_kinds(is_cluster_wide=body.cluster_role_binding)
         made = Made(namespace, account, kinds, ctx.random(16).hex())
         lease = await ctx.begin_lease(made, ttl_seconds=_ttl(ctx, role, body.ttl), is_renewable=False, target="cluster")
-        if made.kinds:
-            await cluster.make(made, role)
-        asked = max(lease.duration_seconds, TOKEN_SECONDS_MIN) if made.kinds else lease.duration_seconds
-        audiences = role.token_default_audiences if body.audiences is None else body.audiences
-        token, lives_seconds = await cluster.token(namespace, account, asked, audiences)
-        if 0 < lives_seconds < lease.duration_seconds:
-            ctx.warn(
-                f"the created Kubernetes service accout token TTL {format_duration(lives_seconds)} is less than the Vault "
-                f"lease TTL {format_duration(lease.duration_seconds)}; capping the lease TTL accordingly"
+        uids: dict[str, str] = {}
+        try:
+            await cluster.make(made, await _with_rules(ctx, role), uids)
+            response = await _issued(
+                ctx, cluster, made, lease, role.token_default_audiences if body.audiences is None else body.audiences
             )
-            lease = lease.ending(ctx.now_ns + lives_seconds * 10**9, ctx.now_ns)
-        answer = {
-            "service_account_name": account,
-            "service_account_namespace": namespace,
-            "service_account_token": token,
-        }
-        return Response(answer, lease=lease)
+        except RequestError:
+            if uids:
+                with contextlib.suppress(RequestError):  # the revocation then finds the objects by their mark
+                    await ctx.atomically(_recording(made, uids, ctx.now_ns, Response()))
+            raise
+        return _recording(made, uids, lease.expires_ns, response)
 
-    async def end_lease(self, ctx: MountContext, lease: HeldLease) -> None:
+    async def end_lease(self, ctx: MountContext, lease: HeldLease) -> Step | None:
         """Delete what was made."""
         made = lease.read(Made)
-        if made.kinds:
-            await (await self._cluster(ctx)).remove(made)
+        if not made.kinds:
+            return None
+        created = ctx.storage.get(_created_path(made), Created)
+        uids = {} if created is None else created.uids
+        await (await self._cluster(ctx)).remove(made, uids)
+
+        def forget(step: MountContext) -> Response:
+            step.storage.delete(_created_path(made))
+            return Response()
+
+        # The lease of a failed request is revoked twice; `sweep` removes its record.
+        return forget if all(map(uids.get, made.kinds)) else None
+
+    def sweep(self, storage: Storage, path: str, now_ns: int) -> None:
+        """Remove uids that a revocation has left behind."""
+        created = storage.get(path, Created)
+        if created is not None and created.kept_until_ns <= now_ns:
+            storage.delete(path)
 
     async def extend_lease(self, ctx: MountContext, lease: HeldLease) -> Lease:
         """Refuse: a token's time is fixed."""
@@ -218,6 +245,59 @@ class Kubernetes(Engine):
             authorities, token = authorities or local.authorities_pem, token or local.token
         settings = _settings(config, authorities)
         return Cluster(ctx.resource("cluster", settings, HttpClient), token)
+
+
+async def _check_namespace(ctx: Context, cluster: Cluster, role: Role, namespace: str) -> None:
+    if role.allows(namespace):
+        return
+    if role.namespace_selector:
+        selector = role.selector or await stored_selector(ctx, role.namespace_selector)
+        if selector.matches(await cluster.namespace_labels(namespace)):
+            return
+    raise InvalidRequest(
+        f"kubernetes_namespace '{namespace}' is not present in role's allowed_kubernetes_namespaces or does not "
+        "match role's label selector allowed_kubernetes_namespace_selector"
+    )
+
+
+async def _with_rules(ctx: Context, role: Role) -> Role:
+    """Return a role with its parsed rules, even if an older version has stored it."""
+    if role.rules is not None or not role.generated_role_rules:
+        return role
+    return structs.replace(role, rules=(await ctx.in_thread(lambda: parsed_rules(role.generated_role_rules))).value)
+
+
+async def _issued(ctx: Context, cluster: Cluster, made: Made, lease: Lease, audiences: list[str]) -> Response:
+    """Ask for a token of the account, and return it with a lease that does not outlive it."""
+    asked = max(lease.duration_seconds, TOKEN_SECONDS_MIN) if made.kinds else lease.duration_seconds
+    token, lives_seconds = await cluster.token(made.namespace, made.name, asked, audiences)
+    if 0 < lives_seconds < lease.duration_seconds:
+        ctx.warn(
+            f"the created Kubernetes service accout token TTL {format_duration(lives_seconds)} is less than the Vault "
+            f"lease TTL {format_duration(lease.duration_seconds)}; capping the lease TTL accordingly"
+        )
+        lease = lease.ending(ctx.now_ns + lives_seconds * NANOSECONDS, ctx.now_ns)
+    answer = {
+        "service_account_name": made.name,
+        "service_account_namespace": made.namespace,
+        "service_account_token": token,
+    }
+    return Response(answer, lease=lease)
+
+
+def _recording(made: Made, uids: dict[str, str], ends_ns: int, response: Response) -> Step:
+    """Return the step that stores the uids of a lease's objects, and gives this response."""
+
+    def record(step: MountContext) -> Response:
+        if uids:
+            step.storage.put(_created_path(made), Created(uids, ends_ns + UIDS_KEPT_SECONDS * NANOSECONDS))
+        return response
+
+    return record
+
+
+def _created_path(made: Made) -> str:
+    return f"created/{made.mark}"
 
 
 def _settings(config: Config, authorities_pem: str) -> HttpSettings:
@@ -250,4 +330,4 @@ def _ttl(ctx: MountContext, role: Role, asked_seconds: int) -> int:
 
 def _account_name(ctx: Context, template: str, role: str) -> str:
     fields = {"DisplayName": ctx.token.display_name if ctx.token else "", "RoleName": role.lower()}
-    return account_text(template, fields, ctx.now_ns, ctx.random)
+    return object_name(account_text(template, fields, ctx.now_ns, ctx.random))

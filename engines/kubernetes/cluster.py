@@ -1,26 +1,32 @@
 """The API server of a Kubernetes cluster, as far as the engine needs it.
 
-The objects of a lease share a name, and an annotation with a mark of that lease. Only objects with the mark are deleted, so
-that foreign objects of the same name stay. The first object owns the others, so that Kubernetes removes them with it.
+The objects of a lease share a name, and an annotation with a mark of that lease. The first object owns the others, so that
+Kubernetes removes them with it. Each is deleted with its uid as a precondition: that needs no right to read it, and a foreign
+object of the same name stays. If a uid was not recorded, the mark tells whether the object is the lease's.
 """
 
 import base64
+import re
 from typing import Any, Final
 from urllib.parse import quote
 
 import msgspec
 from msgspec import Struct
 
-from conclave.core.errors import RequestError, Unavailable
+from conclave.core.errors import InvalidRequest, RequestError, Unavailable
 from conclave.core.http_calls import refused
-from conclave.core.kubernetes_api import ApiServer
+from conclave.core.kubernetes_api import ApiServer, Object
 from conclave.engines.kubernetes.roles import Role
 
 TOKEN_SECONDS_MIN: Final = 600
 """Kubernetes gives no token for less. One of an account that was made ends earlier, with the account."""
+NAME_CHARACTERS_MAX: Final = 253
 RBAC: Final = "rbac.authorization.k8s.io"
 MARK: Final = "conclave/lease"
 LABELS: Final = {"app.kubernetes.io/managed-by": "conclave", "app.kubernetes.io/created-by": "conclave-kubernetes"}
+_NAME_PART: Final = re.compile(r"[a-z0-9]([a-z0-9-]*[a-z0-9])?")
+_DRY_RUN: Final = {"dryRun": ["All"], "propagationPolicy": "Foreground"}
+"""Options of a DELETE that changes nothing, and returns the whole object, because its deletion would be pending."""
 _FOLDERS: Final = {
     "ServiceAccount": ("/api/v1", "serviceaccounts"),
     "Role": (f"/apis/{RBAC}/v1", "roles"),
@@ -49,8 +55,16 @@ class Made(Struct, frozen=True, array_like=True):
 class Cluster(ApiServer):
     """A cluster, and the token that manages it."""
 
-    async def make(self, made: Made, role: Role) -> None:
-        """Make the objects of a lease."""
+    async def make(self, made: Made, role: Role, uids: dict[str, str]) -> None:
+        """Make the objects of a lease.
+
+        Args:
+            made: the objects.
+            role: with its parsed rules.
+            uids: is filled by kind, also after a failure. It has an empty text for an object that was not made, and lacks
+                one for which the outcome is unknown.
+        """
+        uids |= dict.fromkeys(made.kinds, "")
         owner: dict[str, str] | None = None
         for kind in made.kinds:
             metadata: dict[str, Any] = {
@@ -63,32 +77,50 @@ class Cluster(ApiServer):
             if owner is not None:
                 metadata["ownerReferences"] = [owner]
             value = {"apiVersion": _version(kind), "kind": kind, "metadata": metadata, **_content(kind, made, role)}
+            del uids[kind]
             reply = await self.call("POST", _folder(kind, made.namespace), value)
             if not reply.is_success:
+                if reply.status < 500:
+                    uids[kind] = ""
                 raise refused(reply, f"creating the {kind} failed")
-            if owner is None:
-                uid = reply.json()["metadata"]["uid"]
-                owner = {"apiVersion": _version(kind), "kind": kind, "name": made.name, "uid": uid}
+            uids[kind] = reply.read(Object).metadata.uid
+            owner = owner or {"apiVersion": _version(kind), "kind": kind, "name": made.name, "uid": uids[kind]}
 
-    async def remove(self, made: Made) -> None:
-        """Delete the objects of a lease, the account first: its token is dead from then on."""
-        failures = [error for kind in reversed(made.kinds) if (error := await self._removed(kind, made)) is not None]
+    async def remove(self, made: Made, uids: dict[str, str]) -> None:
+        """Delete the objects of a lease, the account first: its token is dead from then on.
+
+        Raises:
+            RequestError: the first failure; the other objects were still tried.
+        """
+        failures = []
+        for kind in reversed(made.kinds):
+            try:
+                await self._delete(kind, made, uids.get(kind))
+            except RequestError as error:
+                failures.append(error)
         if failures:
             raise failures[0]
 
-    async def _removed(self, kind: str, made: Made) -> RequestError | None:
-        """Delete one object, if it is there and has the mark; return why it cannot be deleted."""
+    async def _delete(self, kind: str, made: Made, uid: str | None) -> None:
         path = f"{_folder(kind, made.namespace)}/{quote(made.name, safe='')}"
-        found = await self.call("GET", path)
-        if found.status == 404:
-            return None
-        if not found.is_success:
-            return refused(found, f"reading the {kind} failed")
-        metadata = found.json()["metadata"]
-        if (metadata.get("annotations") or {}).get(MARK) != made.mark:
-            return None
-        reply = await self.call("DELETE", path, {"preconditions": {"uid": metadata["uid"]}})
-        return None if reply.is_success or reply.status in {404, 409} else refused(reply, f"deleting the {kind} failed")
+        if uid is None:
+            uid = await self._marked_uid(kind, path, made.mark)
+        if uid:
+            reply = await self.call("DELETE", path, {"preconditions": {"uid": uid}})
+            if not reply.is_success and reply.status not in {404, 409}:
+                raise refused(reply, f"deleting the {kind} failed")
+
+    async def _marked_uid(self, kind: str, path: str, mark: str) -> str:
+        """Return the uid of an object; empty if it is missing or lacks the mark."""
+        reply = await self.call("GET", path)
+        if reply.status == 403:  # the rights that Vault documents have no `get`
+            reply = await self.call("DELETE", f"{path}?dryRun=All", _DRY_RUN)
+        if reply.status == 404:
+            return ""
+        if not reply.is_success:
+            raise refused(reply, f"deleting the {kind} failed")
+        metadata = reply.read(Object).metadata
+        return metadata.uid if metadata.annotations.get(MARK) == mark else ""
 
     async def token(self, namespace: str, account: str, seconds: int, audiences: list[str]) -> tuple[str, int]:
         """Return a token of an account, and how many seconds it lives."""
@@ -102,6 +134,20 @@ class Cluster(ApiServer):
             raise refused(reply, "creating the token failed")
         token = str(reply.json()["status"]["token"])
         return token, _lifetime(token)
+
+
+def object_name(text: str) -> str:
+    """Return a text as the name of a service account (RFC 1123), with dashes for characters that it cannot have.
+
+    Raises:
+        InvalidRequest: it has no letter or digit.
+    """
+    name = text.lower()[:NAME_CHARACTERS_MAX]
+    if not all(map(_NAME_PART.fullmatch, name.split("."))):
+        name = re.sub(r"[^a-z0-9]", "-", name).strip("-")
+    if not name:
+        raise InvalidRequest("name_template gives a name without a letter or digit")
+    return name
 
 
 def _lifetime(token: str) -> int:
@@ -132,4 +178,5 @@ def _content(kind: str, made: Made, role: Role) -> dict[str, Any]:
         referred = {"apiGroup": RBAC, "kind": role.kubernetes_role_type, "name": role.kubernetes_role_name or made.name}
         subject = {"kind": "ServiceAccount", "name": made.name, "namespace": made.namespace}
         return {"roleRef": referred, "subjects": [subject]}
-    return {"rules": role.rules()}
+    assert role.rules is not None, "the caller parses the rules of an older role"
+    return {"rules": role.rules.rules}

@@ -1,36 +1,20 @@
 """Roles of the kubernetes engine: their fields and their validation."""
 
-from typing import Annotated, Any, Final, TypeVar
+from typing import Annotated, Any
 
 import msgspec
 from msgspec import Meta, Struct
 
 from conclave.core.durations import Seconds, format_duration
 from conclave.core.errors import InvalidRequest
-from conclave.core.kubernetes_api import Selector, read_object
-
-T = TypeVar("T")
-RULES_MAX: Final = 100
-
-
-class Rule(Struct, frozen=True, rename="camel", omit_defaults=True, forbid_unknown_fields=True):
-    """A rule of a Role or ClusterRole."""
-
-    verbs: list[str]
-    api_groups: list[str] = []
-    resources: list[str] = []
-    resource_names: list[str] = []
-    non_resource_urls: list[str] = msgspec.field(default_factory=list, name="nonResourceURLs")
-
-
-class Rules(Struct, frozen=True):
-    """The rules of a role that is made."""
-
-    rules: list[Rule]
+from conclave.core.kubernetes_objects import Parsed, Rules, Selector, read_rules, read_selector
 
 
 class Role(Struct, frozen=True, array_like=True):
-    """A role, as it is stored. New fields come last, with defaults."""
+    """A role, as it is stored. New fields come last, with defaults.
+
+    `selector` and `rules` are the parsed `namespace_selector` and `generated_role_rules`. Older versions omit them.
+    """
 
     namespaces: list[str] = []
     namespace_selector: str = ""
@@ -44,6 +28,8 @@ class Role(Struct, frozen=True, array_like=True):
     token_default_audiences: list[str] = []
     extra_labels: dict[str, str] = {}
     extra_annotations: dict[str, str] = {}
+    selector: Selector | None = None
+    rules: Rules | None = None
 
     @property
     def only_namespace(self) -> str:
@@ -58,15 +44,7 @@ class Role(Struct, frozen=True, array_like=True):
 
     def allows(self, namespace: str) -> bool:
         """Tell whether a namespace is allowed by its name."""
-        return "*" in self.namespaces or namespace in self.namespaces
-
-    def selects(self, labels: dict[str, str]) -> bool:
-        """Tell whether a namespace with these labels is allowed."""
-        return bool(self.namespace_selector) and read_object(self.namespace_selector, Selector).matches(labels)
-
-    def rules(self) -> list[Rule]:
-        """Return the rules of the role that is made."""
-        return read_object(self.generated_role_rules, Rules).rules
+        return "*" in self.namespaces or namespace in map(str.lower, self.namespaces)
 
     def made_kinds(self, *, is_cluster_wide: bool) -> list[str]:
         """Return the kinds of objects that are made for a lease, the owner of the others first."""
@@ -104,17 +82,45 @@ class WriteRole(Struct):
     extra_annotations: Annotated[dict[str, str] | None, Meta(description="More annotations of what is made.")] = None
 
 
-def changed(role: Role, sent: WriteRole) -> Role:
-    """Return a role with the sent fields.
+def parsed_selector(text: str) -> Parsed[Selector]:
+    """Parse a role's namespace selector. Must not run on the event loop.
 
     Raises:
-        InvalidRequest: it contradicts itself, or a field cannot be read.
+        InvalidRequest: it is invalid.
+    """
+    try:
+        return read_selector(text)
+    except ValueError as error:
+        raise InvalidRequest(
+            f"failed to parse 'allowed_kubernetes_namespace_selector' as k8s.io/api/meta/v1/LabelSelector object: {error}"
+        ) from None
+
+
+def parsed_rules(text: str) -> Parsed[Rules]:
+    """Parse a role's rules; as `parsed_selector`."""
+    try:
+        return read_rules(text)
+    except ValueError as error:
+        raise InvalidRequest(
+            f"failed to parse 'generated_role_rules' as k8s.io/api/rbac/v1/Policy object: {error}"
+        ) from None
+
+
+def changed(role: Role, sent: WriteRole, selector: Selector | None, rules: Rules | None) -> Role:
+    """Return a role with the sent fields; `selector` and `rules` are the parsed texts among them.
+
+    Raises:
+        InvalidRequest: it contradicts itself.
     """
     names = {
         "allowed_kubernetes_namespaces": "namespaces",
         "allowed_kubernetes_namespace_selector": "namespace_selector",
     }
     fields = {names.get(name, name): value for name, value in msgspec.structs.asdict(sent).items() if value is not None}
+    if sent.allowed_kubernetes_namespace_selector is not None:
+        fields["selector"] = selector
+    if sent.generated_role_rules is not None:
+        fields["rules"] = rules
     role = msgspec.structs.replace(role, **fields)
     kind = {"role": "Role", "clusterrole": "ClusterRole"}.get(role.kubernetes_role_type.lower())
     if kind is None:
@@ -133,25 +139,7 @@ def changed(role: Role, sent: WriteRole) -> Role:
             f"token_default_ttl {format_duration(role.token_default_ttl)} cannot be greater than token_max_ttl "
             f"{format_duration(role.token_max_ttl)}"
         )
-    _check_texts(role)
     return role
-
-
-def _check_texts(role: Role) -> None:
-    if role.generated_role_rules:
-        try:
-            rules = role.rules()
-        except ValueError:
-            raise InvalidRequest("failed to parse 'generated_role_rules' as k8s.io/api/rbac/v1/Policy object") from None
-        if len(rules) > RULES_MAX:
-            raise InvalidRequest(f"generated_role_rules has {len(rules)} rules; the most is {RULES_MAX}")
-    if role.namespace_selector:
-        try:
-            read_object(role.namespace_selector, Selector)
-        except ValueError:
-            raise InvalidRequest(
-                "failed to parse 'allowed_kubernetes_namespace_selector' as k8s.io/api/meta/v1/LabelSelector object"
-            ) from None
 
 
 def described(role: Role) -> dict[str, Any]:

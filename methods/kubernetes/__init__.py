@@ -1,17 +1,17 @@
 """The kubernetes auth method: pods log in with the token of their service account.
 
 The cluster reviews the token (TokenReview) at each login, and again at each renewal. So logins and renewals fail after the
-account or the pod is deleted. With configured public keys, the signature is checked first.
+account or the pod is deleted. With configured public keys, the signature is checked first. A renewal also checks the role's
+present bounds, and succeeds if the cluster cannot be asked: its outage must not end tokens and their leases.
 
 * `roles`    the fields of a role, and their validation
 * `accounts` the account in a token's claims, and the review by the cluster
+* `reviewer` the checks that need the cluster, and the meaning of its failures
 
 Source: Vault's API page "Kubernetes auth method"; texts measured on a real server.
 """
 
-import logging
-from collections.abc import Awaitable
-from typing import Annotated, Final, TypeVar
+from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 
@@ -27,9 +27,16 @@ from conclave.core.contract import (
     TokenParameters,
     operation,
 )
-from conclave.core.errors import InvalidRequest, NotFound, PermissionDenied, RequestError, Unavailable
-from conclave.core.http_calls import HttpClient, HttpSettings, check_address
-from conclave.core.kubernetes_api import ApiServer, PodCredentials, is_pod_cluster, pod_credentials
+from conclave.core.errors import InvalidRequest, NotFound, PermissionDenied, Unavailable
+from conclave.core.http_calls import HttpClient, HttpSettings
+from conclave.core.kubernetes_api import (
+    ApiServer,
+    PodCredentials,
+    bearer_token,
+    is_pod_cluster,
+    pod_credentials,
+    server_address,
+)
 from conclave.core.provider_health import health_of
 from conclave.core.signed_tokens import (
     ALGORITHMS,
@@ -43,21 +50,15 @@ from conclave.core.signed_tokens import (
     read_token,
     verified_claims,
 )
-from conclave.methods.common import check_origin, check_unchanged
-from conclave.methods.kubernetes.accounts import Account, account_of, annotations, review
-from conclave.methods.kubernetes.roles import BY_NAME, Role, WriteRole, changed, described
+from conclave.methods.common import check_origin, check_same_policies, check_unchanged
+from conclave.methods.kubernetes.accounts import Account, account_of
+from conclave.methods.kubernetes.reviewer import ANNOTATION, DENIED, OTHER_NAMESPACE, PROVIDERS, Reviewer
+from conclave.methods.kubernetes.roles import BY_NAME, Role, WriteRole, changed, described, parsed_selector
 from conclave.methods.named_roles import RoleMethod, role_at_renewal, role_path
+from conclave.text import clean_value
 
-T = TypeVar("T")
-
-log = logging.getLogger(__name__)
-
-ANNOTATION: Final = "vault.hashicorp.com/alias-metadata-"
-"""Prefix of annotations that are copied into the metadata of aliases."""
 DEFAULT_ISSUER: Final = "kubernetes/serviceaccount"
-_REVIEWS: Final = "API server (TokenReview)"
-_OBJECTS: Final = "API server (namespaces and service accounts)"
-_DENIED: Final = "permission denied"
+_UNREVIEWED: Final = "the Kubernetes API server could not be asked; the token was renewed without its review"
 
 
 class Config(Struct, frozen=True, array_like=True):
@@ -71,6 +72,7 @@ class Config(Struct, frozen=True, array_like=True):
     issuer: str = ""
     checks_issuer: bool = False
     reads_annotations: bool = False
+    written_host: str = ""  # `kubernetes_host` as the client wrote it
 
 
 class WriteConfig(Struct):
@@ -78,7 +80,8 @@ class WriteConfig(Struct):
 
     kubernetes_host: Annotated[str, Meta(description="Address of the API server.")] = ""
     kubernetes_ca_cert: Annotated[
-        str, Meta(description="CA certificates for the API server, as PEM; by default those of the node's pod.")
+        str,
+        Meta(description="CA certificates for the API server, as PEM; by default those of the node's pod."),
     ] = ""
     token_reviewer_jwt: Annotated[
         str,
@@ -90,7 +93,10 @@ class WriteConfig(Struct):
         list[str], Meta(description="Public keys or certificates for the signatures of tokens, as PEM.")
     ] = []
     disable_local_ca_jwt: Annotated[
-        bool, Meta(description="Whether to ignore the CA certificates and the token of the node's pod.")
+        bool,
+        Meta(
+            description="Whether to ignore the token of the node's pod, and use the system's CAs instead of the pod's."
+        ),
     ] = False
     issuer: Annotated[str, Meta(description="The accepted issuer (`iss`).")] = ""
     disable_iss_validation: Annotated[bool, Meta(description="Whether to accept any issuer.")] = True
@@ -124,7 +130,7 @@ class Kubernetes(RoleMethod):
 
         def write(step: MountContext) -> Response:
             step.storage.put("config", config)
-            health_of(step, self.type).forget(_REVIEWS, _OBJECTS)
+            health_of(step, self.type).forget(*PROVIDERS)
             return Response()
 
         return write
@@ -141,7 +147,7 @@ class Kubernetes(RoleMethod):
                 "disable_local_ca_jwt": config.ignores_pod,
                 "issuer": config.issuer,
                 "kubernetes_ca_cert": config.authorities_pem,
-                "kubernetes_host": config.address,
+                "kubernetes_host": config.written_host or config.address,
                 "pem_keys": config.public_keys,
                 "token_reviewer_jwt_set": bool(config.reviewer_token),
                 "use_annotations_as_alias_metadata": config.reads_annotations,
@@ -149,11 +155,17 @@ class Kubernetes(RoleMethod):
         )
 
     @operation("role/{name}", update=WriteRole)
-    def write_role(self, ctx: Context, name: str, body: WriteRole) -> Response:
+    async def write_role(self, ctx: MountContext, name: str, body: WriteRole) -> Step:
         """Create or change a role."""
-        role = changed(ctx.storage.get(role_path(name), Role), body)
-        ctx.storage.put(role_path(name), role)
-        return Response()
+        selector = None
+        if text := body.bound_service_account_namespace_selector:
+            selector = (await ctx.in_thread(lambda: parsed_selector(text))).for_storage(ctx)
+
+        def write(step: MountContext) -> Response:
+            step.storage.put(role_path(name), changed(step.storage.get(role_path(name), Role), body, selector))
+            return Response()
+
+        return write
 
     # -- logins --
 
@@ -162,7 +174,7 @@ class Kubernetes(RoleMethod):
         """Log in with the token of a service account."""
         if not body.role:
             raise InvalidRequest("missing role")
-        text = body.jwt.strip()
+        text = clean_value(body.jwt)
         if not text:
             raise InvalidRequest("missing jwt")
         role = ctx.storage.recall(role_path(body.role), Role) if "/" not in body.role else None
@@ -172,7 +184,12 @@ class Kubernetes(RoleMethod):
         check_origin(ctx, role.parameters)
         claims = _claims(config, role, text, ctx.now_ns / 1e9)
         account = account_of(claims)
-        annotated = await _reviewed(ctx, config, role, text, claims)
+        reviewer = await _reviewer(ctx, config, text)
+        try:
+            await reviewer.check(role, text, claims)
+            annotated = await reviewer.alias_metadata(account) if config.reads_annotations else {}
+        except Unavailable:  # the log has the reason
+            raise PermissionDenied(DENIED) from None
 
         def confirm(storage: Storage) -> None:
             check_unchanged(storage, "config", config)
@@ -196,16 +213,19 @@ class Kubernetes(RoleMethod):
         return decode_fields(TokenLogin, ctx.request)[0].role if path == "login" else ""
 
     async def renewal(self, ctx: MountContext, token: IssuedToken) -> TokenParameters:
-        """Review the pod's token again, and return the role's current token parameters."""
-        role = role_at_renewal(ctx, token, Role)
+        """Check the role and the pod's token again, and return the role's current token parameters."""
         try:
+            role = role_at_renewal(ctx, token, Role)
+            check_same_policies(token, role.parameters)
             config = _configured(ctx)
-            claims = read_token(token.evidence).unproven_claims
-            await _asked(ctx, config, role, token.evidence, claims)
-        except (BadToken, RequestError):
+            claims = _claims(config, role, token.evidence, now_seconds=None)
+            await (await _reviewer(ctx, config, token.evidence)).check(role, token.evidence, claims)
+        except Unavailable:
+            ctx.warn(_UNREVIEWED)
+        except (InvalidRequest, PermissionDenied) as refusal:
             account = token.metadata.get("service_account_name", "")
-            raise InvalidRequest(
-                f'failed to validate token and secret still exist for "{account}" during renewal: {_DENIED}'
+            raise PermissionDenied(
+                f'failed to validate token and secret still exist for "{account}" during renewal: {refusal}'
             ) from None
         return role.parameters
 
@@ -214,7 +234,6 @@ def _checked(sent: WriteConfig) -> Config:
     """Validate the fields, and return the configuration. Reads files, so it must not run on the event loop."""
     if not sent.kubernetes_host:
         raise InvalidRequest("no host provided")
-    address = sent.kubernetes_host if "://" in sent.kubernetes_host else f"https://{sent.kubernetes_host}"
     if len(sent.pem_keys) > KEYS_MAX:
         raise InvalidRequest(f"'pem_keys' has at most {KEYS_MAX} keys")
     for text in sent.pem_keys:
@@ -222,19 +241,18 @@ def _checked(sent: WriteConfig) -> Config:
             read_public_key(text)
         except ValueError:
             raise InvalidRequest("data does not contain any valid public keys") from None
-    if not sent.kubernetes_ca_cert:
-        if sent.disable_local_ca_jwt:
-            raise InvalidRequest("kubernetes_ca_cert must be given when disable_local_ca_jwt is true")
+    if not sent.kubernetes_ca_cert and not sent.disable_local_ca_jwt:
         pod_credentials()
     config = Config(
-        address=check_address(address, "kubernetes_host"),
+        address=server_address(sent.kubernetes_host),
         authorities_pem=sent.kubernetes_ca_cert,
-        reviewer_token=sent.token_reviewer_jwt.strip(),
+        reviewer_token=bearer_token(sent.token_reviewer_jwt, "token_reviewer_jwt"),
         public_keys=[text.strip() for text in sent.pem_keys],
         ignores_pod=sent.disable_local_ca_jwt,
         issuer=sent.issuer,
         checks_issuer=not sent.disable_iss_validation,
         reads_annotations=sent.use_annotations_as_alias_metadata,
+        written_host=sent.kubernetes_host,
     )
     HttpClient(HttpSettings(config.address, authorities_pem=config.authorities_pem)).check()
     return config
@@ -256,8 +274,10 @@ def _metadata(account: Account) -> dict[str, str]:
     }
 
 
-def _claims(config: Config, role: Role, text: str, now_seconds: float) -> Claims:
+def _claims(config: Config, role: Role, text: str, now_seconds: float | None) -> Claims:
     """Return the claims of a token after all checks that need no call to the cluster.
+
+    Without `now_seconds`, only the cluster decides whether the token has expired.
 
     Raises:
         PermissionDenied: the role does not accept the token.
@@ -267,15 +287,16 @@ def _claims(config: Config, role: Role, text: str, now_seconds: float) -> Claims
         claims: Claims = token.unproven_claims
         account = account_of(claims)
     except BadToken:
-        raise PermissionDenied(_DENIED) from None
+        raise PermissionDenied(DENIED) from None
     if not role.allows_name(account.name):
         raise PermissionDenied("service account name not authorized")
     if not role.allows_namespace(account.namespace) and not role.namespace_selector:
-        raise PermissionDenied("namespace not authorized")
+        raise PermissionDenied(OTHER_NAMESPACE)
     try:
         if role.audience:
             check_audience(claims, [role.audience])
-        if any(claims.get(name) for name in ("iat", "nbf", "exp")):  # tokens from secrets have no time
+        has_times = any(claims.get(name) for name in ("iat", "nbf", "exp"))  # tokens from secrets have none
+        if has_times and now_seconds is not None:
             check_times(claims, Leeways(), now_seconds)
     except BadToken as error:
         raise PermissionDenied(str(error)) from None
@@ -285,60 +306,21 @@ def _claims(config: Config, role: Role, text: str, now_seconds: float) -> Claims
         try:
             verified_claims(token, map(read_public_key, config.public_keys), ALGORITHMS)
         except BadToken:
-            raise PermissionDenied(_DENIED) from None
+            raise PermissionDenied(DENIED) from None
     return claims
 
 
-async def _reviewed(ctx: MountContext, config: Config, role: Role, text: str, claims: Claims) -> dict[str, str]:
-    """Let the cluster review a token, and return metadata from the annotations of its account.
-
-    Raises:
-        PermissionDenied: the cluster rejects the token, or cannot be asked; then the log has the reason.
-    """
-    account = account_of(claims)
-    server = await _asked(ctx, config, role, text, claims)
-    if not role.allows_namespace(account.namespace):
-        labels = await _watched(ctx, _OBJECTS, server.namespace_labels(account.namespace))
-        if not role.selects(labels):
-            raise PermissionDenied("namespace not authorized")
-    found = await _watched(ctx, _OBJECTS, annotations(server, account)) if config.reads_annotations else {}
-    return {name.removeprefix(ANNOTATION): value for name, value in found.items() if name.startswith(ANNOTATION)}
-
-
-async def _asked(ctx: MountContext, config: Config, role: Role, text: str, claims: Claims) -> ApiServer:
-    """Let the cluster review a token, and return its API server."""
+async def _reviewer(ctx: MountContext, config: Config, text: str) -> Reviewer:
+    """Return the reviewer for a client's token."""
     pod = PodCredentials()
     if not config.ignores_pod and not (config.authorities_pem and config.reviewer_token):
         pod = await ctx.call(_pod_credentials)
         if ctx.request.namespace and not is_pod_cluster(config.address):  # the address may be a team's own server
             pod = PodCredentials(pod.authorities_pem)
     settings = HttpSettings(config.address, authorities_pem=config.authorities_pem or pod.authorities_pem)
-    server = ApiServer(ctx.resource("cluster", settings, HttpClient), config.reviewer_token or pod.token or text)
-    has_reviewer = bool(config.reviewer_token or pod.token)
-    if not await _watched(ctx, _REVIEWS, review(server, text, claims, role.audience), is_own_token=has_reviewer):
-        raise PermissionDenied(_DENIED)
-    return server
-
-
-async def _watched(ctx: MountContext, part: str, call: Awaitable[T], *, is_own_token: bool = True) -> T:
-    """Return the result of a call to the API server, and record its health.
-
-    A refusal counts as a failure only for the method's own token: any client can send a token without rights.
-
-    Raises:
-        PermissionDenied: the call failed; the log has the reason.
-    """
-    try:
-        with health_of(ctx, Kubernetes.type).watching(part):
-            try:
-                return await call
-            except InvalidRequest as refusal:
-                if is_own_token:
-                    raise Unavailable(*refusal.messages) from None
-                log.info("a client's token may not ask for its own review", extra={"reason": str(refusal)})
-                raise
-    except (InvalidRequest, Unavailable):
-        raise PermissionDenied(_DENIED) from None
+    own_token = config.reviewer_token or pod.token
+    server = ApiServer(ctx.resource("cluster", settings, HttpClient), own_token or text)
+    return Reviewer(ctx, server, health_of(ctx, Kubernetes.type), has_own_token=bool(own_token))
 
 
 def _pod_credentials() -> PodCredentials:

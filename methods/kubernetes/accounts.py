@@ -10,7 +10,7 @@ from urllib.parse import quote
 
 from msgspec import Struct
 
-from conclave.core.errors import PermissionDenied, Unavailable
+from conclave.core.errors import PermissionDenied
 from conclave.core.http_calls import refused
 from conclave.core.kubernetes_api import ApiServer
 from conclave.core.signed_tokens import BadToken, Claims, audiences
@@ -100,8 +100,5 @@ async def review(server: ApiServer, token: str, claims: Claims, audience: str) -
 async def annotations(server: ApiServer, account: Account) -> dict[str, str]:
     """Return the annotations of an account; errors as for `ApiServer.metadata`."""
     namespace, name = quote(account.namespace, safe=""), quote(account.name, safe="")
-    found = await server.metadata(f"/api/v1/namespaces/{namespace}/serviceaccounts/{name}", "service account")
-    value = found.get("annotations") or {}
-    if not isinstance(value, dict) or not all(isinstance(each, str) for each in value.values()):
-        raise Unavailable("the API server's answer is not a service account")
-    return value
+    path = f"/api/v1/namespaces/{namespace}/serviceaccounts/{name}"
+    return (await server.metadata(path, "service account")).annotations

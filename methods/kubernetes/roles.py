@@ -10,7 +10,7 @@ from conclave.core import token_fields
 from conclave.core.contract import TokenParameters
 from conclave.core.errors import InvalidRequest
 from conclave.core.globs import matches_glob
-from conclave.core.kubernetes_api import Selector, read_object
+from conclave.core.kubernetes_objects import Parsed, Selector, read_selector
 from conclave.core.token_fields import TokenFields
 
 NAMES_MAX: Final = 256
@@ -19,7 +19,10 @@ BY_NAME: Final = "serviceaccount_name"
 
 
 class Role(Struct, frozen=True, array_like=True):
-    """A role as it is stored. New fields come last, with defaults."""
+    """A role as it is stored. New fields come last, with defaults.
+
+    `selector` is the parsed `namespace_selector`. Older versions store only the text.
+    """
 
     names: list[str] = []
     namespaces: list[str] = []
@@ -27,6 +30,7 @@ class Role(Struct, frozen=True, array_like=True):
     audience: str = ""
     alias_name_source: str = BY_UID
     parameters: TokenParameters = TokenParameters()
+    selector: Selector | None = None
 
     def allows_name(self, name: str) -> bool:
         """Whether the role accepts the name of an account."""
@@ -35,10 +39,6 @@ class Role(Struct, frozen=True, array_like=True):
     def allows_namespace(self, namespace: str) -> bool:
         """Whether the role accepts a namespace by its name."""
         return _fits(self.namespaces, namespace)
-
-    def selects(self, labels: dict[str, str]) -> bool:
-        """Whether the role accepts a namespace by its labels."""
-        return bool(self.namespace_selector) and read_object(self.namespace_selector, Selector).matches(labels)
 
 
 def _fits(patterns: Sequence[str], name: str) -> bool:
@@ -65,8 +65,25 @@ class WriteRole(TokenFields):
     num_uses: Annotated[int | None, Meta(description="The older name of token_num_uses.")] = None
 
 
-def changed(role: Role | None, sent: WriteRole) -> Role:
-    """Return a role with the written fields; `role` is None for a new one.
+def parsed_selector(text: str) -> Parsed[Selector]:
+    """Parse a role's namespace selector. Must not run on the event loop.
+
+    Raises:
+        InvalidRequest: it is invalid.
+    """
+    try:
+        return read_selector(text)
+    except ValueError as error:
+        raise InvalidRequest(f'invalid "bound_service_account_namespace_selector" configured: {error}') from None
+
+
+def changed(role: Role | None, sent: WriteRole, selector: Selector | None) -> Role:
+    """Return a role with the written fields.
+
+    Args:
+        role: None for a new one.
+        sent: the fields.
+        selector: the parsed selector among them, if there is one.
 
     Raises:
         InvalidRequest: a field is invalid.
@@ -83,7 +100,9 @@ def changed(role: Role | None, sent: WriteRole) -> Role:
     }
     parameters = token_fields.merged(before.parameters, sent)
     given = {name: value for name, value in fields.items() if value is not None}
-    after = msgspec.structs.replace(before, parameters=parameters, **given)
+    if sent.bound_service_account_namespace_selector is None:
+        selector = before.selector
+    after = msgspec.structs.replace(before, parameters=parameters, selector=selector, **given)
     _check(after)
     return after
 
@@ -100,11 +119,6 @@ def _check(role: Role) -> None:
             raise InvalidRequest(f"a role has at most {NAMES_MAX} names and namespaces")
     if role.alias_name_source not in (BY_UID, BY_NAME):
         raise InvalidRequest(f"invalid alias_name_source, must be one of: {BY_UID}, {BY_NAME}")
-    if role.namespace_selector:
-        try:
-            read_object(role.namespace_selector, Selector)
-        except ValueError:
-            raise InvalidRequest('invalid "bound_service_account_namespace_selector" configured') from None
 
 
 def described(role: Role) -> dict[str, Any]:

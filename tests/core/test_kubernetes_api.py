@@ -9,25 +9,8 @@ import pytest
 from conclave.core import kubernetes_api
 from conclave.core.errors import InvalidRequest, Unavailable
 from conclave.core.http_calls import HttpClient, HttpSettings
-from conclave.core.kubernetes_api import ApiServer, Selector, pod_address, pod_credentials, read_object
+from conclave.core.kubernetes_api import ApiServer, pod_address, pod_credentials
 from tests.outside import outside_server
-
-
-@pytest.mark.parametrize(
-    ("text", "labels", "is_meant"),
-    [
-        ("{}", {}, True),
-        ("matchLabels: {a: b}", {"a": "b", "c": "d"}, True),
-        ("matchLabels: {a: b, c: x}", {"a": "b", "c": "d"}, False),
-        ('{"matchExpressions": [{"key": "a", "operator": "In", "values": ["x", "b"]}]}', {"a": "b"}, True),
-        ('{"matchExpressions": [{"key": "a", "operator": "In", "values": ["x"]}]}', {}, False),
-        ('{"matchExpressions": [{"key": "a", "operator": "NotIn", "values": ["x"]}]}', {}, True),
-        ('{"matchExpressions": [{"key": "a", "operator": "Exists"}]}', {"a": ""}, True),
-        ('{"matchExpressions": [{"key": "a", "operator": "DoesNotExist"}]}', {"a": ""}, False),
-    ],
-)
-def test_all_parts_of_a_selector_must_hold(text: str, labels: dict[str, str], is_meant: bool) -> None:
-    assert read_object(text, Selector).matches(labels) is is_meant
 
 
 def test_the_address_comes_from_the_pod(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -51,10 +34,10 @@ def test_a_node_outside_of_a_pod_has_no_credentials(monkeypatch: pytest.MonkeyPa
         pod_credentials()
 
 
-async def labels_of(address: str) -> dict[str, str]:
+async def labels_of(address: str, token: str = "t") -> dict[str, str]:
     client = HttpClient(HttpSettings(address))
     try:
-        return await ApiServer(client, "t").namespace_labels("a/b")
+        return await ApiServer(client, token).namespace_labels("a/b")
     finally:
         await client.aclose()
 
@@ -65,11 +48,24 @@ def test_labels_are_read_with_the_token() -> None:
 
         (asked,) = server.asked
         assert (asked.raw_path, asked.headers["authorization"]) == ("/api/v1/namespaces/a%2Fb", "Bearer t")
+        assert asked.headers["user-agent"].startswith("conclave/")
+
+
+def test_a_stored_token_with_a_line_break_is_not_quoted() -> None:
+    with outside_server(lambda _: (500, None)) as server, pytest.raises(InvalidRequest, match="one line") as raised:
+        asyncio.run(labels_of(server.address, "hidden\nhidden"))
+
+    assert "hidden" not in str(raised.value)
 
 
 @pytest.mark.parametrize(
     ("answer", "error"),
-    [((403, {"message": "no"}), InvalidRequest), ((500, None), Unavailable), ((200, {"metadata": 5}), Unavailable)],
+    [
+        ((403, {"message": "no"}), InvalidRequest),
+        ((500, None), Unavailable),
+        ((429, None), Unavailable),
+        ((200, {"metadata": 5}), Unavailable),
+    ],
 )
 def test_an_answer_without_an_object_is_an_error(answer: Any, error: type[Exception]) -> None:
     with outside_server(lambda _: answer) as server, pytest.raises(error):

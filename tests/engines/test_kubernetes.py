@@ -1,22 +1,31 @@
 """engines/kubernetes, against an API server that keeps its objects in memory."""
 
 import base64
+import itertools
 import json
 import re
 from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any
 
 import pytest
 
-from conclave.core.contract import Response
+from conclave.core import kubernetes_objects
+from conclave.core.contract import Response, Storage
 from conclave.core.outcomes import Outcome
+from conclave.engines.kubernetes import Kubernetes
+from conclave.engines.kubernetes.cluster import object_name
 from conclave.engines.kubernetes.roles import Role
 from tests.clients import Client, client, is_done, refusal
 from tests.fakes import data_of
+from tests.kubernetes.rights import allows, allows_request, documented_rules
 from tests.outside import Answer, Asked, OutsideServer, outside_server
 
 RULES = 'rules:\n- apiGroups: [""]\n  resources: ["pods"]\n  verbs: ["list", "get"]\n'
 PATH = re.compile(r"/(?:api|apis/[\w.]+)/v1(?:/namespaces/([^/]+)(?=/))?/([a-z]+)(?:/([^/]+))?(/token)?$")
+NAME = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
+RBAC = "rbac.authorization.k8s.io"
+DOCUMENTED = documented_rules("engines.md")
 
 
 class Api:
@@ -25,6 +34,8 @@ class Api:
     Attributes:
         granted_seconds: the longest life of a token; 0: as asked.
         forbidden: kinds that may not be touched.
+        rules: the rights of the engine; by default those in the manual.
+        unanswered: the kind whose creation succeeds, but is answered with 504.
     """
 
     def __init__(self) -> None:
@@ -35,7 +46,9 @@ class Api:
         self.given = dict(self.objects)
         self.granted_seconds = 0
         self.asked: list[dict[str, Any]] = []
-        self.forbidden = ""
+        self.forbidden = self.unanswered = ""
+        self.rules = DOCUMENTED
+        self.uids = (f"uid-{number}" for number in itertools.count())
 
     def made(self) -> dict[str, dict[str, Any]]:
         return {kind: value for (kind, _, name), value in self.objects.items() if (kind, _, name) not in self.given}
@@ -46,7 +59,7 @@ class Api:
         found = PATH.match(asked.path)
         assert found is not None, asked.path
         namespace, kind, name, is_token = found.groups()
-        if kind == self.forbidden:
+        if kind == self.forbidden or not allows_request(self.rules, asked.method, asked.path):
             return 403, {"message": f"{kind} is forbidden"}
         key = (kind, namespace or "", name)
         if name and key not in self.objects:
@@ -54,13 +67,30 @@ class Api:
         if is_token:
             return self.token(asked.body["spec"])
         if asked.method == "POST":
-            key = (kind, namespace or "", asked.body["metadata"]["name"])
-            if key in self.objects:
-                return 409, {"message": "already exists"}
-            self.objects[key] = asked.body
-            self.objects[key]["metadata"]["uid"] = f"uid-{len(self.objects)}"
-            return 201, self.objects[key]
-        return 200, self.objects.pop(key) if asked.method == "DELETE" else self.objects[key]
+            return self.create((kind, namespace or "", asked.body["metadata"]["name"]), asked.body)
+        return self.delete(key, asked.body) if asked.method == "DELETE" else (200, self.objects[key])
+
+    def create(self, key: tuple[str, str, str], value: dict[str, Any]) -> Answer:
+        kind, _, name = key
+        if "rules" in value and not allows(self.rules, "escalate", RBAC, kind):
+            return 403, {"message": "attempting to grant RBAC permissions not currently held"}
+        if "roleRef" in value and not allows(self.rules, "bind", RBAC, f"{value['roleRef']['kind'].lower()}s"):
+            return 403, {"message": "attempting to grant RBAC permissions not currently held"}
+        if kind == "serviceaccounts" and not NAME.fullmatch(name):
+            return 422, {"message": "metadata.name: Invalid value"}
+        if key in self.objects:
+            return 409, {"message": "already exists"}
+        value["metadata"]["uid"] = next(self.uids)
+        self.objects[key] = value
+        return (504, None) if kind == self.unanswered else (201, value)
+
+    def delete(self, key: tuple[str, str, str], options: dict[str, Any]) -> Answer:
+        uid = self.objects[key]["metadata"]["uid"]
+        if options.get("preconditions", {}).get("uid", uid) != uid:
+            return 409, {"message": "Precondition failed"}
+        found = self.objects[key] if options.get("dryRun") == ["All"] else self.objects.pop(key)
+        is_pending = options.get("propagationPolicy") == "Foreground"
+        return 200, found if is_pending else {"kind": "Status", "metadata": {}}
 
     def token(self, spec: dict[str, Any]) -> Answer:
         self.asked.append(spec)
@@ -83,6 +113,23 @@ class World:
         assert isinstance(answer, Response), answer
         assert answer.lease is not None
         return answer
+
+    def revoke(self, answer: Response) -> Outcome:
+        assert answer.lease is not None
+        return self.vault.write("sys/leases/revoke", {"lease_id": answer.lease.lease_id, "sync": True})
+
+    @contextmanager
+    def storage(self) -> Iterator[Storage]:
+        services = self.vault.fake.services()
+        yield services.mount_storage(self.vault.data("sys/mounts/kubernetes")["uuid"])
+        if services.transaction.has_changes:
+            self.vault.commit(services)
+
+    def forget_uids(self) -> None:
+        """Make the leases like those of an older version."""
+        with self.storage() as storage:
+            for name in storage.list("created"):
+                storage.delete(f"created/{name}")
 
 
 @pytest.fixture
@@ -143,9 +190,83 @@ def test_what_is_made_for_a_lease_ends_with_it(
     assert (
         made["serviceaccounts"]["metadata"]["ownerReferences"][0]["uid"] == next(iter(made.values()))["metadata"]["uid"]
     )
-    assert answer.lease is not None
-    assert is_done(world.vault.write("sys/leases/revoke", {"lease_id": answer.lease.lease_id, "sync": True}))
+    assert is_done(world.revoke(answer))
     assert world.api.made() == {}
+    assert "GET" not in {asked.method for asked in world.server.asked}
+    with world.storage() as storage:
+        assert not storage.exists("created/")
+
+
+@pytest.mark.parametrize("verbs", [[], ["get"]])
+def test_a_lease_of_an_older_version_is_revoked_with_or_without_get(world: World, verbs: list[str]) -> None:
+    world.api.rules = [rule | {"verbs": rule["verbs"] + verbs} for rule in DOCUMENTED]
+    world.role(generated_role_rules=RULES)
+    answer = world.ask()
+    world.forget_uids()
+
+    assert is_done(world.revoke(answer))
+
+    assert world.api.made() == {}
+
+
+@pytest.mark.parametrize("knows_uids", [True, False])
+def test_an_object_that_has_replaced_one_of_the_lease_stays(world: World, knows_uids: bool) -> None:
+    world.role(kubernetes_role_name="view", name_template="fixed")
+    answer = world.ask()
+    world.api.objects["serviceaccounts", "test", "fixed"] = {"metadata": {"uid": "other"}}
+    if not knows_uids:
+        world.forget_uids()
+
+    assert is_done(world.revoke(answer))
+
+    assert world.api.made().keys() == {"serviceaccounts"}
+
+
+def test_the_rights_are_taken_away_even_if_the_account_cannot_be_deleted(world: World) -> None:
+    world.role(generated_role_rules=RULES)
+    answer = world.ask()
+    world.api.forbidden = "serviceaccounts"
+
+    assert "deleting the ServiceAccount failed: 403" in refusal(world.revoke(answer))
+
+    assert world.api.made().keys() == {"serviceaccounts"}
+
+
+@pytest.mark.parametrize("fault", ["forbidden", "unanswered"])
+def test_a_failed_request_leaves_no_objects(world: World, fault: str) -> None:
+    world.role(generated_role_rules=RULES)
+    setattr(world.api, fault, "serviceaccounts")
+
+    assert "creating the ServiceAccount failed" in refusal(world.vault.write("kubernetes/creds/app", {}))
+
+    assert world.api.made() == {}
+
+
+def test_the_uids_of_a_failed_request_are_swept(world: World) -> None:
+    world.role(kubernetes_role_name="view", name_template="default")
+    world.vault.write("kubernetes/creds/app", {})
+    now_ns = world.vault.fake.clock.wall_ns()
+
+    with world.storage() as storage:
+        (name,) = storage.list("created")
+        Kubernetes().sweep(storage, f"created/{name}", now_ns)
+        assert storage.exists("created/")
+        Kubernetes().sweep(storage, f"created/{name}", now_ns + 7200 * 10**9)
+        assert not storage.exists("created/")
+
+
+@pytest.mark.parametrize("template", ["", "{{.RoleName}}@{{random 8}}"])
+def test_any_name_of_a_role_gives_an_account(world: World, template: str) -> None:
+    world.role("my_role", kubernetes_role_name="view", name_template=template)
+
+    assert "my-role" in data_of(world.ask("my_role"))["service_account_name"]
+
+
+@pytest.mark.parametrize(
+    ("text", "name"), [("a.b-c", "a.b-c"), ("v-ann.-x", "v-ann--x"), ("_Jörg_", "j-rg"), ("a" * 252 + "-b", "a" * 252)]
+)
+def test_a_name_is_changed_only_if_kubernetes_would_refuse_it(text: str, name: str) -> None:
+    assert object_name(text) == name
 
 
 def test_a_made_account_can_live_less_than_kubernetes_gives(world: World) -> None:
@@ -218,28 +339,41 @@ def test_a_role_that_contradicts_itself_is_refused(world: World, fields: dict[st
     assert cause in refusal(world.role(**fields))
 
 
-@pytest.mark.parametrize(
-    ("selector", "labels", "expected"),
-    [
-        ('{"matchLabels": {"stage": "prod"}}', {"stage": "prod", "x": "y"}, True),
-        ('{"matchLabels": {"stage": "prod"}}', {"stage": "test"}, False),
-        ("matchExpressions:\n- {key: stage, operator: In, values: [a, b]}", {"stage": "b"}, True),
-        ("matchExpressions:\n- {key: stage, operator: NotIn, values: [a, b]}", {}, True),
-        ("matchExpressions:\n- {key: stage, operator: Exists}", {}, False),
-        ("matchExpressions:\n- {key: stage, operator: DoesNotExist}", {}, True),
-    ],
-)
-def test_a_selector_chooses_namespaces_as_kubernetes_does(
-    selector: str, labels: dict[str, str], expected: bool
-) -> None:
-    assert Role(namespace_selector=selector).selects(labels) is expected
-
-
-def test_a_namespace_is_allowed_by_its_labels(world: World) -> None:
-    selector = '{"matchLabels": {"stage": "prod"}}'
-    world.role(service_account_name="default", allowed_kubernetes_namespace_selector=selector)
+@pytest.mark.parametrize("key", ["matchLabels", "matchlabels"])
+def test_a_namespace_is_allowed_by_its_labels(world: World, key: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    selector = json.dumps({key: {"stage": "prod"}})
+    world.role(generated_role_rules=RULES, allowed_kubernetes_namespace_selector=selector)
+    assert is_done(world.role(allowed_kubernetes_namespaces=""))
+    monkeypatch.delattr(kubernetes_objects, "read_yaml")  # the texts were parsed when they were written
 
     assert data_of(world.ask(kubernetes_namespace="prod"))["service_account_namespace"] == "prod"
+    assert "does not match" in refusal(world.vault.write("kubernetes/creds/app", {"kubernetes_namespace": "test"}))
+
+
+def test_the_texts_in_a_role_of_an_older_version_are_parsed(world: World) -> None:
+    with world.storage() as storage:
+        storage.put("role/app", Role(namespace_selector="MatchLabels: {stage: prod}", generated_role_rules=RULES))
+
+    world.ask(kubernetes_namespace="prod")
+
+    assert world.api.made()["roles"]["rules"] == [{"apiGroups": [""], "resources": ["pods"], "verbs": ["list", "get"]}]
+    assert "does not match" in refusal(world.vault.write("kubernetes/creds/app", {"kubernetes_namespace": "test"}))
+
+
+def test_a_token_with_a_line_break_is_refused_when_it_is_written(world: World) -> None:
+    answer = refusal(world.vault.write("kubernetes/config", {"service_account_jwt": "hidden\nhidden"}))
+
+    assert "service_account_jwt must be one line" in answer
+    assert "hidden" not in answer
+
+
+def test_the_address_reads_back_as_it_was_written(world: World) -> None:
+    world.vault.write("kubernetes/config", {"kubernetes_host": f"{world.server.address}/"})
+    world.vault.write("kubernetes/config", {"service_account_jwt": "jwt\r\n"})
+    world.role(service_account_name="default")
+
+    assert world.vault.data("kubernetes/config")["kubernetes_host"] == f"{world.server.address}/"
+    assert world.ask()
 
 
 def test_the_token_that_manages_the_cluster_is_not_shown(world: World) -> None:

@@ -15,6 +15,7 @@ import jsonpatch
 from conclave import dev_certificates
 from tests.identity_provider import RSA, sign
 from tests.kubernetes.proxy import proxy
+from tests.kubernetes.rights import REVIEW_TOKENS, allows_request
 from tests.outside import Answer, Asked, outside_server
 
 Json = dict[str, Any]
@@ -42,7 +43,7 @@ class ApiServer:
         self.environment: dict[str, str] = {}
         self._versions = itertools.count(1)
         self._lock = threading.RLock()
-        self.add("ClusterRole", "system:auth-delegator", rules=[{"resources": ["tokenreviews"], "verbs": ["create"]}])
+        self.add("ClusterRole", "system:auth-delegator", rules=[REVIEW_TOKENS])
 
     @property
     def address(self) -> str:
@@ -98,7 +99,7 @@ class ApiServer:
         if account is None or asked.method in self.failing:
             return (503 if account else 401), {}
         with self._lock:
-            if not self._allows(account, verb, resource, name):
+            if account != ADMIN and not allows_request(self._rules(account), asked.method, asked.path):
                 self.denied.append(f"{account} cannot {verb} {parts}")
                 return 403, {"message": self.denied[-1]}
             if verb == "create":
@@ -110,14 +111,14 @@ class ApiServer:
                 return 404, {"message": f"{parts} not found"}
             return (200, found) if verb == "get" else self._patch(found, asked)
 
-    def _allows(self, account: str, verb: str, resource: str, name: str) -> bool:
-        return account == ADMIN or any(
-            verb in rule["verbs"] and resource in rule["resources"] and name in rule.get("resourceNames", [name])
+    def _rules(self, account: str) -> list[Json]:
+        return [
+            rule
             for kind in ("role", "clusterrole")
             for binding in self.all(f"{kind}bindings")
             if {"kind": "ServiceAccount", "name": account, "namespace": NAMESPACE} in binding["subjects"]
             for rule in self.objects[f"{kind}s", binding["roleRef"]["name"]]["rules"]
-        )
+        ]
 
     def _review(self, spec: Json) -> Answer:
         account = self.accounts.get(spec["token"])

@@ -6,14 +6,20 @@ from typing import Any
 
 import pytest
 
-from conclave.core import kubernetes_api
+from conclave.core import kubernetes_api, kubernetes_objects
 from conclave.core.outcomes import Outcome
+from conclave.methods.kubernetes.roles import Role
 from tests.clients import Client, auth_of, client, is_done, refusal
 from tests.identity_provider import NOW, OTHER_RSA, RSA, pem, sign
+from tests.kubernetes.rights import REVIEW_TOKENS
 from tests.kubernetes_cluster import AUTHORITY, ISSUER, Cluster
 from tests.outside import OutsideServer, outside_server
 
 DENIED = "PermissionDenied: permission denied"
+FRONT = {
+    "bound_service_account_namespaces": "",
+    "bound_service_account_namespace_selector": "matchLabels: {tier: front}",
+}
 
 
 class World:
@@ -37,6 +43,15 @@ class World:
     def login(self, token: str = "", role: str = "app", **more: Any) -> Outcome:
         fields = {"role": role, "jwt": token or self.cluster.token()}
         return self.vault.write("auth/kubernetes/login", fields, token="", **more)
+
+    def renew(self, token: str) -> Outcome:
+        return self.vault.write("auth/token/renew-self", token=token)
+
+    def store_role(self, role: Role) -> None:
+        """Store the role `app` as it is."""
+        services = self.vault.fake.services()
+        services.mount_storage(self.vault.data("sys/auth/kubernetes")["uuid"]).put("role/app", role)
+        self.vault.commit(services)
 
 
 @pytest.fixture
@@ -152,6 +167,50 @@ def test_namespaces_can_be_chosen_by_their_labels(world: World) -> None:
     assert refusal(world.login()) == "PermissionDenied: namespace not authorized"
 
 
+def test_the_keys_of_a_selector_may_have_any_case(world: World) -> None:
+    world.role(**FRONT | {"bound_service_account_namespace_selector": '{"matchlabels": {"tier": "back"}}'})
+
+    assert auth_of(world.login(world.cluster.token("bank/cart")))
+    assert refusal(world.login()) == "PermissionDenied: namespace not authorized"
+
+
+def test_a_selector_that_older_members_would_misread_waits_for_them(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(world.vault.fake.replica, "cluster_version", lambda: 3)
+
+    assert is_done(world.role(**FRONT))
+    assert refusal(world.role(bound_service_account_namespace_selector="MatchLabels: {a: b}")).startswith("Unavailable")
+
+
+def test_a_login_does_not_parse_the_selector(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    world.role(**FRONT)
+    world.vault.write("auth/kubernetes/role/app", {"token_ttl": 60})
+    monkeypatch.delattr(kubernetes_objects, "read_yaml")
+
+    assert auth_of(world.login())
+
+
+@pytest.mark.parametrize(
+    ("text", "reason"),
+    [("matchlabels: {tier: back}", ""), ("tier: front", ": the role's namespace selector is invalid")],
+)
+def test_a_selector_of_an_older_version_admits_no_other_namespace(world: World, text: str, reason: str) -> None:
+    world.store_role(Role(["cart"], namespace_selector=text))
+
+    assert refusal(world.login()).startswith(f"PermissionDenied: namespace not authorized{reason}")
+
+
+def test_a_missing_right_of_the_reviewer_is_named(world: World) -> None:
+    world.cluster.rules = [REVIEW_TOKENS]
+    world.configure(use_annotations_as_alias_metadata=True)
+    assert "permission denied: reading the service account failed: 403" in refusal(world.login())
+
+    world.role(**FRONT)
+
+    assert "PermissionDenied: namespace not authorized: reading the namespace failed: 403" in refusal(world.login())
+
+
 def test_a_token_has_to_be_for_the_audience_of_the_role(world: World) -> None:
     world.role(audience="vault")
 
@@ -227,7 +286,7 @@ def test_a_renewal_asks_the_cluster_again(world: World) -> None:
 
     uid = world.cluster.uids.pop("shop/cart")
     answer = refusal(world.vault.write("auth/token/renew-self", token=token))
-    assert 'failed to validate token and secret still exist for "cart" during renewal' in answer
+    assert 'PermissionDenied: failed to validate token and secret still exist for "cart" during renewal' in answer
 
     world.cluster.uids["shop/cart"] = uid
     assert auth_of(world.vault.write("auth/token/renew-self", token=token))
@@ -235,12 +294,89 @@ def test_a_renewal_asks_the_cluster_again(world: World) -> None:
     assert "does not exist during renewal" in refusal(world.vault.write("auth/token/renew-self", token=token))
 
 
+@pytest.mark.parametrize("is_reachable", [True, False])
+@pytest.mark.parametrize(
+    ("fields", "reason"),
+    [
+        ({"bound_service_account_namespaces": "bank"}, "namespace not authorized"),
+        ({"bound_service_account_names": "mail"}, "service account name not authorized"),
+        ({"audience": "vault"}, "invalid audience"),
+        ({"token_policies": ""}, "policies have changed"),
+    ],
+)
+def test_a_renewal_follows_the_role(world: World, fields: dict[str, str], reason: str, is_reachable: bool) -> None:
+    world.role(token_policies="shop", token_period="1h")
+    token = auth_of(world.login()).client_token
+    world.cluster.broken = None if is_reachable else (503, None)
+
+    world.role(**fields)
+
+    answer = refusal(world.renew(token))
+    assert answer.startswith("PermissionDenied")
+    assert reason in answer
+
+
+def test_a_renewal_follows_the_labels_of_the_namespace(world: World) -> None:
+    world.role(**FRONT)
+    token = auth_of(world.login()).client_token
+    assert auth_of(world.renew(token))
+
+    world.cluster.labels["shop"] = {}
+
+    assert "namespace not authorized" in refusal(world.renew(token))
+
+
+def test_a_renewal_follows_the_issuer_of_the_configuration(world: World) -> None:
+    token = auth_of(world.login()).client_token
+
+    world.configure(disable_iss_validation=False, issuer="https://other")
+
+    assert "invalid issuer" in refusal(world.renew(token))
+
+
+@pytest.mark.parametrize("broken", [None, (500, None), (429, None), (401, None), (201, b"<html>")])
+def test_a_token_is_renewed_while_the_cluster_cannot_be_asked(world: World, broken: Any) -> None:
+    world.role(**FRONT, token_period="2h")
+    token = auth_of(world.login()).client_token
+    world.vault.fake.clock.advance(5000)  # the pod's token expires
+    world.cluster.broken = broken
+    if broken is None:
+        world.server.stop()
+
+    answer = world.renew(token)
+
+    assert auth_of(answer).lease_duration == 7200
+    assert "could not be asked" in str(answer)
+
+
+def test_a_client_that_may_no_longer_ask_about_itself_is_not_renewed(world: World) -> None:
+    world.configure(token_reviewer_jwt="", disable_local_ca_jwt=True)
+    world.cluster.reviewers = {jwt := world.cluster.token()}
+    token = auth_of(world.login(jwt)).client_token
+
+    world.cluster.broken = (401, None)
+
+    assert refusal(world.renew(token)).startswith("PermissionDenied")
+
+
+def test_a_cluster_with_a_public_certificate_needs_no_ca(world: World) -> None:
+    assert is_done(world.configure(kubernetes_ca_cert="", disable_local_ca_jwt=True))
+
+    assert auth_of(world.login())
+
+
+def test_pasted_tokens_are_trimmed(world: World) -> None:
+    assert is_done(world.configure(token_reviewer_jwt="\ufeffreviewer\r\n"))
+
+    assert auth_of(world.login(f"\ufeff{world.cluster.token()}\r\n"))
+
+
 @pytest.mark.parametrize(
     ("fields", "reason"),
     [
         ({"kubernetes_host": ""}, "no host provided"),
         ({"kubernetes_host": "a b"}, "kubernetes_host must be an address"),
-        ({"kubernetes_ca_cert": "", "disable_local_ca_jwt": True}, "kubernetes_ca_cert must be given"),
+        ({"token_reviewer_jwt": "first\nsecond"}, "token_reviewer_jwt must be one line"),
         ({"kubernetes_ca_cert": "junk"}, "cannot be read"),
         ({"pem_keys": "junk"}, "data does not contain any valid public keys"),
     ],
@@ -254,7 +390,7 @@ def test_the_configuration_reads_back_without_the_reviewer(world: World) -> None
 
     read = world.vault.data("auth/kubernetes/config")
 
-    assert read["kubernetes_host"] == "https://10.0.0.1:6443"
+    assert read["kubernetes_host"] == "10.0.0.1:6443"
     assert read["token_reviewer_jwt_set"] is True
     assert "reviewer" not in read.values()
 
@@ -267,6 +403,7 @@ def test_the_configuration_reads_back_without_the_reviewer(world: World) -> None
         ({"bound_service_account_names": "*,cart"}, 'can not mix "*" with values'),
         ({"alias_name_source": "odd"}, "invalid alias_name_source"),
         ({"bound_service_account_namespace_selector": "junk"}, "selector"),
+        ({"bound_service_account_namespace_selector": "team: blue"}, "unknown key 'team'"),
         (
             {"bound_service_account_namespace_selector": '{"matchExpressions": [{"key": "a", "operator": "X"}]}'},
             "selector",

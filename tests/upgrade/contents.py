@@ -6,9 +6,6 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-Ask = Callable[..., tuple[int, Any]]
-"""Method, path, fields, the name of a token and more headers to status and answer."""
-
 POLICY: Final = """
 path "secret/data/{{identity.entity.metadata.team}}/*" { capabilities = ["create", "read", "update"] }
 path "secret/data/shared/+/config" { capabilities = ["read"] }
@@ -53,14 +50,13 @@ class Question(Struct):
     answer: Any = None
 
 
-def fill(ask: Ask, tokens: dict[str, str]) -> list[Question]:
-    """Store one of everything, add the tokens that were made, and return questions without answers."""
+def fill(do: Callable[..., Any], tokens: dict[str, str]) -> list[Question]:
+    """Store one of everything, add the tokens that were made, and return questions without answers.
 
-    def do(method: str, path: str, fields: Any = None, token: str = "root", **headers: str) -> Any:
-        status, answer = ask(method, path, fields, token, **headers)
-        assert status in (200, 204), (method, path, status, answer)
-        return answer
-
+    Args:
+        do: from method, path, fields, the name of a token and more headers to the answer, which is a success.
+        tokens: by their names.
+    """
     return [
         *_secrets(do),
         *_transit(do),

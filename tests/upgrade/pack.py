@@ -13,10 +13,10 @@ from typing import Any, Final
 import msgspec
 
 from tests.processes.nodes import Cluster
-from tests.upgrade.contents import fill
+from tests.upgrade import contents, contents_6
 from tests.upgrade.released import HERE, PROGRAM, QUESTIONS, SNAPSHOT, Pack, ask, cluster_in, extract
 
-ROOMS: Final = ("conclave", "api", "cli", "cluster", "core", "engines", "methods", "storage")
+ROOMS: Final = ("conclave", "api", "cli", "cluster", "core", "engines", "methods", "storage", "system")
 
 
 def main(arguments: Sequence[str]) -> int:
@@ -28,7 +28,7 @@ def main(arguments: Sequence[str]) -> int:
         cluster = cluster_in(folder)
         try:
             cluster.start()
-            made = _filled(cluster, commit, folder)
+            made = _filled(cluster, commit, int(number), folder)
         finally:
             cluster.stop()
         (folder / QUESTIONS).write_bytes(msgspec.json.format(msgspec.json.encode(made)))
@@ -41,19 +41,24 @@ def main(arguments: Sequence[str]) -> int:
 
 
 def _export(commit: str, folder: Path) -> None:
-    done = subprocess.run(("git", "archive", commit, *ROOMS), capture_output=True, check=True)
+    present = subprocess.run(
+        ("git", "ls-tree", "--name-only", commit, *ROOMS), capture_output=True, text=True, check=True
+    )
+    done = subprocess.run(("git", "archive", commit, *present.stdout.split()), capture_output=True, check=True)
     with tarfile.open(fileobj=io.BytesIO(done.stdout)) as archive:
         extract(archive, folder)
 
 
-def _filled(cluster: Cluster, commit: str, folder: Path) -> Pack:
+def _filled(cluster: Cluster, commit: str, number: int, folder: Path) -> Pack:
     first = cluster.nodes[0]
     tokens = {"": "", "root": cluster.token}
 
-    def to_first(method: str, path: str, fields: Any, token: str, **headers: str) -> tuple[int, Any]:
-        return ask(first, method, path, fields, tokens[token], **headers)
+    def do(method: str, path: str, fields: Any = None, token: str = "root", **headers: str) -> Any:
+        status, answer = ask(first, method, path, fields, tokens[token], **headers)
+        assert status in (200, 204), (method, path, status, answer)
+        return answer
 
-    questions = fill(to_first, tokens)
+    questions = contents.fill(do, tokens) + (contents_6.fill(do, tokens) if number >= 6 else [])
     for question in questions:
         if not question.is_asked_once:
             token = tokens[question.token]

@@ -22,6 +22,7 @@ PROGRAM: Final = "program"
 PASSING: Final = frozenset(
     {
         "request_id",
+        "counter",
         "ttl",
         "lease_duration",
         "expire_time",

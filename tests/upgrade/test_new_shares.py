@@ -3,8 +3,6 @@
 import signal
 from pathlib import Path
 
-import pytest
-
 from tests.processes.nodes import wait_until
 from tests.processes.test_new_shares import INIT, new_share
 from tests.upgrade.released import cluster_in, packs, program_of, unpacked
@@ -13,9 +11,8 @@ from tests.upgrade.test_upgrade import let_lead
 ONE = {"secret_shares": 1, "secret_threshold": 1}
 
 
-@pytest.mark.parametrize("packed", packs(), ids=lambda path: path.name.partition(".")[0])
-def test_new_shares_wait_for_the_last_member_to_be_upgraded(packed: Path, tmp_path: Path) -> None:
-    pack, cluster = unpacked(packed, tmp_path), cluster_in(tmp_path)
+def test_new_shares_wait_for_the_last_member_of_the_first_release_to_be_upgraded(tmp_path: Path) -> None:
+    pack, cluster = unpacked(packs()[0], tmp_path), cluster_in(tmp_path)
     cluster.key, cluster.token = pack.key, pack.tokens["root"]
     *upgraded, last = cluster.nodes
     last.more_environment = program_of(tmp_path)

@@ -137,7 +137,7 @@ class Listeners:
         await asyncio.gather(*(listener.stop() for listener in self._listeners))
 
     async def reload(self, settings: Sequence[ListenerSettings]) -> None:
-        """Reload the TLS files, and apply settings that can change at run time: file names and response headers.
+        """Reload the TLS files, and apply settings that can change at run time: file names, response headers and rules.
 
         Args:
             settings: the current configuration. Other changes take effect after a restart, which is logged.
@@ -206,6 +206,7 @@ class _Listener:
         unfinished: Unfinished,
     ) -> None:
         self.settings = settings
+        self._handler = handler
         size = settings.max_request_size or REQUEST_BYTES_MAX
         self._shared = Shared(
             gated(handler, settings.rules),
@@ -294,7 +295,7 @@ class _Listener:
     def use(self, state: ListenerState) -> None:
         if state.settings.tls is not None and state.files is not None:
             self._use_tls(state.settings.tls, state.files)
-        self._shared.response_headers = _response_headers(state.settings)
+        self._use_rules(state.settings)
         self.settings = state.settings
 
     async def stop(self) -> None:
@@ -323,11 +324,20 @@ class _Listener:
         await asyncio.gather(*self._shared.tasks, return_exceptions=True)
 
     async def reload(self, settings: ListenerSettings) -> None:
-        await self._load_tls(settings)
+        # The rules apply even if the certificates do not: the node may open ceremonies that this listener must keep closed.
+        self._use_rules(settings)
+        self.settings = structs.replace(self.settings, response_headers=settings.response_headers, rules=settings.rules)
+        try:
+            await self._load_tls(settings)
+            if settings.tls and self.settings.tls:
+                self.settings = structs.replace(self.settings, tls=settings.tls)
+        finally:
+            self._changed()
+
+    def _use_rules(self, settings: ListenerSettings) -> None:
         self._shared.response_headers = _response_headers(settings)
-        tls = settings.tls if settings.tls and self.settings.tls else self.settings.tls
-        self.settings = structs.replace(self.settings, tls=tls, response_headers=settings.response_headers)
-        self._changed()
+        self._shared.handler = gated(self._handler, settings.rules)
+        self._shared.has_open_metrics = self.settings.has_open_metrics and not settings.rules.disallows_metrics
 
     async def watch_files(self) -> None:
         """Reload the TLS files when they have changed."""

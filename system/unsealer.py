@@ -11,6 +11,7 @@ Rules it enforces:
 """
 
 import asyncio
+import logging
 from typing import Final
 
 from conclave.cluster.replica import Standing
@@ -24,6 +25,9 @@ from conclave.system.recovery_keys import NO_RECOVERY_KEYS, Recovery
 from conclave.system.resealing import Resealing
 from conclave.system.retrying import Retrying
 from conclave.system.seals.choice import Seals
+from conclave.system.seals.service import SealFailed
+
+log = logging.getLogger(__name__)
 
 HALF_INITIALIZED: Final = (
     "this node has an identity but no keys: its initialization was interrupted, or its state has not arrived yet; "
@@ -124,7 +128,11 @@ class Unsealer:
     async def _unseal_key_for(self, entered: bytes) -> bytes:
         """Return the unseal key: the entered key itself, or the service's if the entered key is the recovery key."""
         while (config := self._known_config()).is_automatic:
-            unseal_key = await self._seals.unseal_key(config)
+            try:
+                unseal_key = await self._seals.unseal_key(config)
+            except SealFailed as error:  # the client gets only the kind of failure
+                log.warning("cannot unseal with recovery keys", extra={"reason": str(error)})
+                raise
             if config == self.seal_config():  # the seal may change during the call
                 Recovery.read(config, unsealing.join_key(unseal_key)).verify(entered)
                 return unseal_key

@@ -7,7 +7,7 @@ quorum, and the ceremony for the root key returns no shares. `ceremonies.py` exp
 from collections.abc import Callable
 from typing import Annotated, Any
 
-from msgspec import Meta, Struct, structs
+from msgspec import Meta, Struct, field, structs
 
 from conclave.core.contract import Feature, Later, Response, Step, operation
 from conclave.core.errors import InvalidRequest, NotFound
@@ -34,6 +34,9 @@ class StartRekey(Struct):
     ] = False
     pgp_keys: Annotated[list[str], Meta(description="A PGP public key for each new share, Base64 or armored.")] = []
     backup: Annotated[bool, Meta(description="Also store the encrypted shares; needs pgp_keys.")] = False
+    capital_backup: Annotated[bool, Meta(description="The same, as Vault's client spells it.")] = field(
+        default=False, name="Backup"
+    )
 
 
 class RekeyOperations(QuorumOperations):
@@ -214,14 +217,16 @@ class RekeyOperations(QuorumOperations):
             ctx.random,
             needs_verification=body.require_verification,
             prepared=prepared,
-            has_backup=body.backup,
+            has_backup=body.backup or body.capital_backup,
         )
 
     def _checked_numbers(self, ctx: VaultContext, body: StartRekey) -> SealConfig:
         """Return the numbers of the new shares, if this rekeying can start."""
-        if body.backup and not body.pgp_keys:
-            raise InvalidRequest("cannot request a backup of the new keys without providing PGP keys for encryption")
-        if body.backup:
+        if body.backup or body.capital_backup:
+            if not body.pgp_keys:
+                raise InvalidRequest(
+                    "cannot request a backup of the new keys without providing PGP keys for encryption"
+                )
             ctx.require(Feature.PGP_KEYS)
         self.lifecycle.succession.require_followers()
         self.lifecycle.resealing.require_no_migration()

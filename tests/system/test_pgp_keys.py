@@ -65,11 +65,11 @@ async def test_a_bad_key_initialises_nothing(fields: dict[str, Any], reason: str
     await fake.stop()
 
 
-@pytest.mark.parametrize("base", ["sys/rekey", "sys/rotate/root"])
+@pytest.mark.parametrize(("base", "field"), [("sys/rekey", "Backup"), ("sys/rotate/root", "backup")])
 @on_loop
-async def test_new_shares_are_encrypted_and_kept_until_their_backup_is_deleted(base: str) -> None:
+async def test_new_shares_are_encrypted_and_kept_until_their_backup_is_deleted(base: str, field: str) -> None:
     async with started_vault() as fake:
-        started = data_of(await fake.write(f"{base}/init", TWO | {"backup": True}))
+        started = data_of(await fake.write(f"{base}/init", TWO | {field: True}))
         made = data_of(await give(fake, started["nonce"], shares_of(fake), f"{base}/update"))
         backup = data_of(await fake.read(f"{base}/backup"))
         await fake.delete(f"{base}/backup")

@@ -12,7 +12,7 @@ In JSON, a block is an object within an object, so `{"path": {"secret/*": {…}}
 byte-order mark, all kinds of line ends, non-breaking spaces.
 
 Policies can have thousands of rules, and requests wait for their parsing, so a single regular expression handles the most
-common form.
+common form, and a caller can limit the number of tokens.
 
 Source: the specification in the README of HCL 1 (comments, strings, heredocs, numbers).
 """
@@ -31,6 +31,10 @@ from conclave.text import plain_lines
 
 DEPTH_MAX: Final = 64
 """Limit of nested objects and lists; far more than any policy needs, and far below Python's limit."""
+
+CLIENT_TOKENS_MAX: Final = 12_000
+"""For the text of a request: about 30 ms. A rule with only a path and capabilities counts as `_RULE_TOKENS`."""
+_RULE_TOKENS: Final = 4
 
 Value: TypeAlias = "str | int | float | bool | list[Value] | Object | None"
 
@@ -99,7 +103,9 @@ class Document(Struct, frozen=True):
     source: str
 
 
-def parse(text: str, source: str = "", *, allows_colons: bool = True, reads_octal: bool = False) -> Document:
+def parse(
+    text: str, source: str = "", *, allows_colons: bool = True, reads_octal: bool = False, tokens_max: float = math.inf
+) -> Document:
     """Parse a text: JSON if its first character is a brace, else HCL.
 
     Args:
@@ -107,6 +113,7 @@ def parse(text: str, source: str = "", *, allows_colons: bool = True, reads_octa
         source: the file's name, for messages.
         allows_colons: whether to accept `key: value` as `key = value` outside JSON, which HCL does not allow.
         reads_octal: whether a number with a leading zero is octal, as in `mode = 0600`.
+        tokens_max: limits the work: words, signs, groups of comments, and escapes.
 
     Raises:
         HclError: it is neither.
@@ -115,7 +122,14 @@ def parse(text: str, source: str = "", *, allows_colons: bool = True, reads_octa
     if not _is_unicode(text):
         raise HclError("the text is not valid Unicode", 1, source)
     is_json = text.lstrip(_BLANK).startswith("{")
-    parser = _Parser(text, source, is_json=is_json, allows_colons=is_json or allows_colons, reads_octal=reads_octal)
+    parser = _Parser(
+        text,
+        source,
+        is_json=is_json,
+        allows_colons=is_json or allows_colons,
+        reads_octal=reads_octal,
+        tokens_max=tokens_max,
+    )
     return Document(parser.document(), source)
 
 
@@ -149,7 +163,7 @@ def _plain(value: Value) -> Any:
 
 def _is_unicode(text: str) -> bool:
     """Whether a text can be encoded: it has no unpaired surrogates."""
-    return text.isascii() or not any("\ud800" <= character <= "\udfff" for character in text)
+    return text.isascii() or not _SURROGATE.search(text)
 
 
 # -- the text --
@@ -160,27 +174,38 @@ _BLANK: Final = (
 """The separators of words, including Unicode spaces, which look the same."""
 _TOKEN: Final = re.compile(
     rf"""
-      (?P<space>[{_BLANK}]+|\#[^\n]*|//[^\n]*|/\*.*?\*/)
+    [{_BLANK}]*+ (?:
+      (?P<comments>(?:(?:\#[^\n]*|//[^\n]*|/\*.*?\*/)[{_BLANK}]*){{1,16}})
     | (?P<string>"[^"\\\n$]*")
     | (?P<name>[^\W\d][\w.-]*)
     | (?P<mark>[{{}}\[\],=:])
     | (?P<number>[+-]?(?:0[xX][0-9a-fA-F]+|[0-9]+(?:\.[0-9]+)?(?:[eE][+-]?[0-9]+)?|\.[0-9]+)(?![\w.]))
     | (?P<heredoc><<-?[^\n]*\n)
     | (?P<quote>")
+    | (?P<end>)
+    )
     """,
     re.VERBOSE | re.DOTALL,
 )
 _LIST_BLOCK: Final = re.compile(
     r'([^\W\d][\w.-]*)[ \t]+"([^"\\\n$]*)"[ \t]*\{\s*([^\W\d][\w.-]*)\s*=\s*'
-    r'\[\s*((?:"[^"\\\n$]*"\s*,\s*)*(?:"[^"\\\n$]*"\s*)?)\]\s*\}'
+    r'\[\s*((?:"[^"\\\n$]*+"\s*+,\s*){0,4000}(?:"[^"\\\n$]*"\s*)?)\]\s*\}'
 )
 """A block with one label and a single list of plain strings: the most common form of a rule."""
-_PLAIN_LIST: Final = re.compile(r'\[\s*((?:"[^"\\\n$]*"\s*,\s*)*(?:"[^"\\\n$]*"\s*)?)\]')
+_JSON_LIST_BLOCK: Final = re.compile(
+    r'"([^"\\\n$]*)"()\s*:\s*\{\s*"([^"\\\n$]*)"\s*:\s*\[\s*((?:"[^"\\\n$]*+"\s*+,\s*){0,4000}(?:"[^"\\\n$]*"\s*)?)\]\s*\}'
+)
+"""The same in JSON, where the label is the key."""
+_PLAIN_LIST: Final = re.compile(r'\[\s*((?:"[^"\\\n$]*+"\s*+,\s*){0,4000}(?:"[^"\\\n$]*"\s*)?)\]')
 _PLAIN_STRING: Final = re.compile(r'"([^"]*)"')
 _JSON_STRING: Final = re.compile(r'"[^"\\]*(?:\\.[^"\\]*)*"', re.DOTALL)
 _ESCAPES: Final = {"a": "\a", "b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v", "\\": "\\", '"': '"'}
 _ESCAPE: Final = re.compile(r"([0-7]{3})|x([0-9a-fA-F]{2})|u([0-9a-fA-F]{4})|U([0-9a-fA-F]{8})|(.)", re.DOTALL)
 _LOW_SURROGATE: Final = re.compile(r"\\u([dD][c-fC-F][0-9a-fA-F]{2})")
+_SURROGATE: Final = re.compile("[\ud800-\udfff]")
+_ORDINARY: Final = re.compile(r'[^"\\\n${}]+')
+"""Characters without a meaning in a string."""
+_LINE: Final = re.compile(r"[^\n]*\n?")
 _WORDS: Final[dict[str, bool | None]] = {"true": True, "false": False, "null": None}
 _CURVED_QUOTES: Final = "\u201c\u201d\u201e\u201f\u2018\u2019\u00ab\u00bb"
 _END: Final = "EOF"
@@ -195,7 +220,9 @@ class _Parser:
         _start, _end: its position.
     """
 
-    def __init__(self, text: str, source: str, *, is_json: bool, allows_colons: bool, reads_octal: bool) -> None:
+    def __init__(
+        self, text: str, source: str, *, is_json: bool, allows_colons: bool, reads_octal: bool, tokens_max: float
+    ) -> None:
         self._text = text
         self._source = source
         self._is_json = is_json
@@ -203,7 +230,8 @@ class _Parser:
         self._reads_octal = reads_octal
         self._line_ends: list[int] = []
         self._depth = 0
-        self._end = 0
+        self._tokens_left = self._tokens_max = tokens_max
+        self._start = self._end = 0
         self._next()
 
     def document(self) -> Object:
@@ -218,24 +246,29 @@ class _Parser:
 
     def _next(self) -> None:
         """Advance to the next token, skipping white space and comments."""
-        text, end = self._text, self._end
-        fits = _TOKEN.match(text, end)
-        while fits is not None and fits.lastgroup == "space":
-            end = fits.end()
-            fits = _TOKEN.match(text, end)
-        self._start = end
-        if fits is None:
-            self._kind, self._value, self._end = "end", _END, end
-            if end < len(text):
-                raise self._error(self._illegal(text[end]))
-            return
-        self._kind, self._value, self._end = str(fits.lastgroup), fits.group(), fits.end()
-        if self._kind == "string":
+        kind = "comments"
+        while kind == "comments":
+            self._count(1)
+            fits = _TOKEN.match(self._text, self._end)
+            assert fits is not None, "the last alternative is empty"
+            kind = fits.lastgroup or ""
+            self._start, self._end = fits.span(kind)
+        self._kind, self._value = kind, fits[kind]
+        if kind == "string":
             self._value = self._value[1:-1]
-        elif self._kind == "quote":
+        elif kind == "quote":
             self._kind, (self._value, self._end) = "string", self._json_string() if self._is_json else self._string()
-        elif self._kind == "heredoc":
-            self._kind, (self._value, self._end) = "string", self._heredoc(fits)
+        elif kind == "heredoc":
+            self._kind, (self._value, self._end) = "string", self._heredoc()
+        elif kind == "end":
+            self._value = _END
+            if self._end < len(self._text):
+                raise self._error(self._illegal(self._text[self._end]))
+
+    def _count(self, tokens: int) -> None:
+        self._tokens_left -= tokens
+        if self._tokens_left < 0:
+            raise self._error(f"the text has more than {self._tokens_max} words and signs; split it")
 
     def _illegal(self, character: str) -> str:
         if self._text.startswith("/*", self._start):
@@ -250,7 +283,9 @@ class _Parser:
         parts: list[str] = []
         position, braces = self._start + 1, 0
         while position < len(text):
-            character = text[position]
+            self._count(1)
+            ordinary = _ORDINARY.match(text, position)
+            character = ordinary[0] if ordinary else text[position]
             if braces:  # inside ${…}, only the matching brace ends the text
                 braces += (character == "{") - (character == "}")
             elif character == '"':
@@ -300,20 +335,30 @@ class _Parser:
             raise self._error("illegal char escape: half a surrogate pair")
         return value, fits.end()
 
-    def _heredoc(self, opening: re.Match[str]) -> tuple[str, int]:
-        """Return the text between `<<MARK` and a line with only MARK; `<<-` removes the common indentation."""
-        is_indented = opening.group().startswith("<<-")
-        mark = opening.group()[3 if is_indented else 2 :].strip()
-        if not mark.isidentifier():
+    def _heredoc(self) -> tuple[str, int]:
+        """Return the text between `<<MARK` and a line with only MARK, and its end.
+
+        With `<<`, the spaces before the closing mark belong to the text. `<<-` removes them from each line, but only if each
+        line has them, even an empty one.
+        """
+        is_indented = self._value.startswith("<<-")
+        mark = self._value[3 if is_indented else 2 :].strip()
+        if not mark or not f"_{mark}".isidentifier():
             raise self._error("heredoc needs a marker after <<")
-        closing = re.compile(rf"^[ \t]*{re.escape(mark)}[ \t]*$", re.MULTILINE).search(self._text, opening.end())
-        if closing is None:
+        lines = []
+        for line in _LINE.finditer(self._text, self._end):
+            if line[0].strip(" \t\n") == mark:
+                break
+            lines.append(line[0])
+        else:
             raise self._error("heredoc not terminated")
-        lines = self._text[opening.end() : closing.start()].splitlines(keepends=True)
-        if is_indented:
-            margin = min((len(each) - len(each.lstrip(" \t")) for each in lines if each.strip()), default=0)
-            lines = [each[margin:] if each.strip() else each.lstrip(" \t") for each in lines]
-        return "".join(lines), closing.end()
+        self._count(2 + len(lines) // 4)
+        margin = line[0].partition(mark)[0]
+        if not is_indented:
+            lines.append(margin)
+        elif all(each.startswith(margin) for each in lines):
+            lines = [each.removeprefix(margin) for each in lines]
+        return "".join(lines), line.end()
 
     # -- the grammar --
 
@@ -326,15 +371,19 @@ class _Parser:
 
     def _list_block(self) -> Item | None:
         """Return the next item if it has the most common form; otherwise None."""
-        fits = _LIST_BLOCK.match(self._text, self._start) if self._kind == "name" else None
+        fits = (_JSON_LIST_BLOCK if self._is_json else _LIST_BLOCK).match(self._text, self._start)
         if fits is None:
             return None
         key, label, inner_key, values = fits.groups()
         line, inner_line = self._line_at(self._start), self._line_at(fits.start(3))
+        self._count(_RULE_TOKENS - 1 + values.count(",") // 4)
         self._end = fits.end()
         self._next()
         return Item(
-            key, (label,), Object((Item(inner_key, (), _PLAIN_STRING.findall(values), inner_line),), line), line
+            key,
+            () if self._is_json else (label,),
+            Object((Item(inner_key, (), _PLAIN_STRING.findall(values), inner_line),), line),
+            line,
         )
 
     def _item(self) -> Item:
@@ -398,6 +447,7 @@ class _Parser:
     def _list(self) -> Value:
         plain = _PLAIN_LIST.match(self._text, self._start)
         if plain is not None:
+            self._count(plain[1].count(",") // 2)
             self._end = plain.end()
             self._next()
             return _PLAIN_STRING.findall(plain.group(1))

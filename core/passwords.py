@@ -10,7 +10,7 @@ recorded from a real server.
 """
 
 from collections.abc import Callable
-from functools import cached_property
+from functools import cached_property, lru_cache
 from math import factorial, prod
 from string import ascii_lowercase, ascii_uppercase, digits
 from typing import Final
@@ -75,14 +75,15 @@ def stored_policy(storage: Storage, name: str) -> StoredPasswordPolicy | None:
     return storage.get(f"{FOLDER}/{name}", StoredPasswordPolicy)
 
 
+@lru_cache(maxsize=32)
 def parse_password_policy(text: str) -> PasswordPolicy:
-    """Parse a password policy in HCL or JSON.
+    """Parse a password policy in HCL or JSON. The result is cached, because each password needs it.
 
     Raises:
         InvalidRequest: it is invalid; the message is Vault's.
     """
     try:
-        body = hcl.parse(text).body
+        body = hcl.parse(text, tokens_max=hcl.CLIENT_TOKENS_MAX).body
         policy = PasswordPolicy(
             _whole_number(body, "length"), tuple(_parse_rule(block) for block in body.blocks("rule"))
         )

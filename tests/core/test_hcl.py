@@ -88,6 +88,12 @@ def test_of_repeated_keys_the_last_counts() -> None:
         ("<<EOF\none\n  two\nEOF", "one\n  two\n"),
         ("<<-EOF\n  one\n    two\n  EOF", "one\n  two\n"),
         ("<<EOF\nEOF", ""),
+        ("<<-EOF\n    password: x\n  EOF", "  password: x\n"),
+        ("<<-EOF\n    one\nEOF", "    one\n"),
+        ("<<-EOF\n    one\n two\n  EOF", "    one\n two\n"),
+        ("<<-EOF\n    one\n\n    two\n  EOF", "    one\n\n    two\n"),
+        ("<<EOF\n  one\n  EOF", "  one\n  "),
+        ("<<1E\none\n1E", "one\n"),
         ("-7", -7),
         ("[]", []),
         ("null", None),
@@ -230,3 +236,24 @@ _JSON = recursive(
 @given(dictionaries(text(), _JSON, max_size=4))
 def test_json_reads_as_json(value: dict[str, object]) -> None:
     assert parse(json.dumps(value)).body.plain() == value
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "a=1," * 100,
+        "a = [" + "1," * 100 + "]",
+        "a = [" + '"",' * 1000 + "]",
+        'a = "' + "\\n" * 200 + '"',
+        "a=<<E\nE\n" * 30,
+        "#\n" * 5000,
+        'path "a" { capabilities = ["read"] }' * 30,
+        '{"path": {' + '"a": {"capabilities": ["read"]},' * 30 + "}}",
+    ],
+    ids=range(8),
+)
+def test_every_kind_of_work_counts_towards_the_limit(text: str) -> None:
+    parse(text)
+
+    with pytest.raises(HclError, match="more than 100 words and signs"):
+        parse(text, tokens_max=100)

@@ -71,12 +71,17 @@ class AutoAuth(Worker):
         return min(retry_at, self._look_at, self.lease.due_at if self.lease else NEVER)
 
     def _is_revoked(self, token: str) -> bool:
-        """Tell a revoked token from one that lacks a permission. The second path needs no policy at all."""
+        """Tell a revoked token from one that lacks a permission. Older servers refuse both in the same words.
+
+        The second path needs no policy at all.
+        """
         for path in ("auth/token/lookup-self", "sys/internal/ui/mounts"):
             try:
                 self._upstream.ask("GET", path, token)
             except AgentError as error:
                 if isinstance(error, Rejected) and error.status == 403:
+                    if "invalid token" in str(error):
+                        break
                     continue
             return False
         log.warning("the token is no longer valid")

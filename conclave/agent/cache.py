@@ -6,6 +6,7 @@ Source: Vault's page "Agent caching".
 """
 
 import hashlib
+import logging
 import re
 import threading
 import time
@@ -21,6 +22,8 @@ from conclave.agent.leases import Lease, lease_of, renewed
 from conclave.agent.metrics import Metrics
 from conclave.agent.upstream import Reply, Request, Upstream, document
 from conclave.agent.workers import NEVER, Worker
+
+log = logging.getLogger(__name__)
 
 ENTRIES_MAX: Final = 2048
 BYTES_MAX: Final = 4 << 20
@@ -70,6 +73,7 @@ class Cache(Worker):
         self._entries: dict[bytes, Entry] = {}
         self._in_flight: dict[bytes, threading.Event] = {}
         self._lock = threading.RLock()
+        self._has_warned = False
 
     def send(self, request: Request) -> Reply:
         """Answer a request from the cache or the server. Identical requests wait for the first, and share its lease.
@@ -169,10 +173,22 @@ class Cache(Worker):
         auth = answer.get("auth") or {}
         parent = "" if auth.get("orphan") else token
         with self._lock:
-            size = len(body) + sum(len(entry.body) for entry in self._entries.values())
-            if lease.token and self._manages(parent) and len(self._entries) < ENTRIES_MAX and size <= BYTES_MAX:
+            if lease.token and self._manages(parent) and self._has_room_for(body):
                 self._entries[key] = Entry(key, path, parent, token, auth.get("accessor", ""), lease, body, now)
                 self.wake()
+
+    def _has_room_for(self, body: bytes) -> bool:
+        """Tell whether an answer fits. The warning is repeated only after the cache was half empty."""
+        size = len(body) + sum(len(entry.body) for entry in self._entries.values())
+        if len(self._entries) < ENTRIES_MAX and size <= BYTES_MAX:
+            self._has_warned &= 2 * len(self._entries) >= ENTRIES_MAX or 2 * size >= BYTES_MAX
+            return True
+        self._metrics.count("cache.full")
+        if not self._has_warned:
+            self._has_warned = True
+            limits = {"entries_max": ENTRIES_MAX, "bytes_max": BYTES_MAX}
+            log.warning("the cache is full; further tokens and leases are neither cached nor renewed", extra=limits)
+        return False
 
     def _manages(self, token: str) -> bool:
         if not token or (self._auth and token == self._auth.token):

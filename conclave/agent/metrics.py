@@ -12,6 +12,7 @@ COUNTERS: Final = {
     "proxy.error": "Forwarded requests without an answer.",
     "cache.hit": "Requests answered from the cache.",
     "cache.miss": "Requests not found in the cache.",
+    "cache.full": "Tokens and leases that were neither cached nor renewed, because the cache was full.",
     "template.rendered": "Changes of files and variables.",
     "template.failure": "Failures to fetch a secret, render a template or run a command.",
 }

@@ -34,6 +34,8 @@ from conclave.log_files import Rotation
 
 log = logging.getLogger(__name__)
 
+HALT_SECONDS_MAX: Final = 2.0
+"""How long the exit waits for a login in flight, and for each sink."""
 _LOG_FLAGS: Final = ("level", "format", "file", "rotate-bytes", "rotate-duration", "rotate-max-files")
 
 
@@ -105,7 +107,14 @@ class _Process:
                 return 0
         if event == 0:
             log.info("stopping")
+            self._deliver_token()
         return event
+
+    def _deliver_token(self) -> None:
+        """Write the token of a login in flight to the sinks. Otherwise nobody could revoke it."""
+        for worker in self._workers:  # the login comes first
+            if isinstance(worker, AutoAuth | Sink) and worker.halt(HALT_SECONDS_MAX) and isinstance(worker, Sink):
+                worker.step_locally()
 
     def _assemble(self) -> None:
         config, upstreams = self._config, self._upstreams

@@ -67,6 +67,11 @@ class Sink(Worker):
         self._written, self._failures = token, 0
         return NEVER
 
+    def step_locally(self) -> None:
+        """Take a step unless it needs the server, which may not answer."""
+        if not self._settings.wrap_seconds:
+            self.step()
+
     def _content(self, token: str) -> bytes:
         settings, text = self._settings, token
         if settings.dh_path and not self._their_key:  # read once: a later file must not redirect the tokens

@@ -24,6 +24,7 @@ class Worker:
 
     def __init__(self) -> None:
         self._woken = threading.Event()
+        self._stepping = threading.Lock()
 
     def step(self) -> float:
         """Do the work that is due, and return the time of the next step. It may be called earlier.
@@ -41,11 +42,16 @@ class Worker:
         """Run steps until the process ends or one fails."""
         threading.Thread(target=self._run, args=(stepped, failed), name=type(self).__name__, daemon=True).start()
 
+    def halt(self, seconds_max: float) -> bool:
+        """Let the present step end, and allow no further one in the thread; return whether it ended in time."""
+        return self._stepping.acquire(timeout=seconds_max)
+
     def _run(self, stepped: Callable[[], object], failed: Callable[[], object]) -> None:
         try:
             while True:
                 self._woken.clear()
-                due_at = self.step()
+                with self._stepping:
+                    due_at = self.step()
                 stepped()
                 self._woken.wait(min(due_at - time.time(), SLEEP_SECONDS_MAX))
         except Exception as error:  # noqa: BLE001  (the thread's edge: the agent must not run on without one of its parts)

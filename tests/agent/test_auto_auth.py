@@ -94,3 +94,21 @@ def test_a_wrapped_login_leaves_the_token_to_the_application(server: Server) -> 
     wrapping = json.loads(logged_in(server, wrap_seconds=60).token)
 
     assert server.write("sys/wrapping/unwrap", token=wrapping["token"])["auth"]["policies"] == ["nothing"]
+
+
+@pytest.mark.parametrize(
+    "words",
+    ["permission denied", "2 errors occurred:\n\t* permission denied\n\t* invalid token\n\n"],
+    ids=["plain", "vault"],
+)
+def test_a_dead_token_causes_a_login_in_the_words_of_any_server(stub: OutsideServer, words: str) -> None:
+    method = config.Method("jwt", config.Jwt("file"), min_backoff_seconds=0)
+    auth = AutoAuth(config.AutoAuth(method), upstream(stub.address), Metrics(""))
+    auth.step()
+    login = {"auth": {"client_token": "hvs.second"}}
+    stub.answer = lambda asked: (200, login) if asked.path.endswith("login") else (403, {"errors": [words]})
+
+    auth.doubt(auth.token)
+    auth.step()
+
+    assert auth.token == "hvs.second"

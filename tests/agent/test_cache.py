@@ -102,3 +102,15 @@ def test_a_full_cache_still_forwards(cache: Cache, monkeypatch: pytest.MonkeyPat
     monkeypatch.setattr("conclave.agent.cache.ENTRIES_MAX", 3)
 
     assert [send(cache, "db/creds"), send(cache, "db/creds")] == ["MISS", "MISS"]
+
+
+def test_a_full_cache_warns_once_and_counts_each_answer(
+    cache: Cache, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr("conclave.agent.cache.ENTRIES_MAX", 3)
+
+    for path in ("db/creds", "db/creds", "kv/static"):
+        send(cache, path)
+
+    assert caplog.text.count("the cache is full") == 1
+    assert "_cache_full 2\n" in cache._metrics.prometheus()

@@ -3,6 +3,7 @@
 import http.client
 import json
 import socket
+import threading
 from collections.abc import Iterator
 from contextlib import closing
 from typing import Any
@@ -184,3 +185,23 @@ def test_a_malformed_request_is_refused(place: str, head: bytes) -> None:
         line.sendall(head + b"\r\n\r\n")
 
         assert line.recv(1000).startswith(b"HTTP/1.1 400")
+
+
+def test_the_token_of_a_login_in_flight_reaches_the_sink_before_the_exit(stub: OutsideServer, agents: Agents) -> None:
+    asked, stopping = threading.Event(), threading.Event()
+
+    def answer(_: Asked) -> Answer:
+        asked.set()
+        stopping.wait(60)
+        return 200, {"data": {"ttl": 0}}
+
+    stub.answer = answer
+    auto_auth = {"method": agents.method, "sink": [{"type": "file", "config": {"path": "token"}}]}
+    process = agents.start(auto_auth=auto_auth, vault={"address": stub.address})
+    asked.wait(60)
+
+    process.terminate()
+    agents.wait_for("log", "stopping")
+    stopping.set()
+
+    assert (process.wait(60), agents.text("token")) == (0, "root")

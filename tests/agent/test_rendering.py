@@ -38,6 +38,9 @@ def test_no_error_quotes_a_secret(arguments: str) -> None:
     [
         ('{{ key "a" }}', 'function "key" not defined'),
         ("{{ loop 1000000 }}", "between 0 and 100000"),
+        ('{{ regexMatch "(?=a)" "a" }}', "error parsing regexp: invalid perl operator"),
+        ('{{ $x := printf "%9000s" "" }}{{ replaceAll " " $x $x }}', "more than 16777216 characters"),
+        ('{{ $x := printf "%9000s" "" }}{{ regexReplaceAll " " $x $x }}', "more than 16777216 characters"),
         ("{{ divide 0 1 }}", "division by zero"),
         ("{{ scratch.Put 1 }}", "can't evaluate field Put"),
         ('{{ sprig_env "A" }}', "function is disabled"),
@@ -59,3 +62,18 @@ def test_side_files_are_written_whole_after_the_rendering(tmp_path: Path) -> Non
     assert not file.exists()
     assert [run.write_side_files(), run.write_side_files()] == [True, False]
     assert (file.read_text(), file.stat().st_mode & 0o777) == ("ab\n", 0o600)
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ('{{ regexMatch "^([a-z]+-?)+$" "' + "a" * 200 + '!" }}', b"false"),
+        ('{{ sprig_regexFind "(a*)*b" "' + "a" * 200 + '" }}', b""),
+        (r'{{ regexReplaceAll `\p{Greek}+` "<$0>" "aβδd" }}', "a<βδ>d".encode()),
+        (r'{{ regexReplaceAll `\Q.\E(?i)B` "-" "a.b" }}', b"a-"),
+        ('{{ base64Decode "Yf9i" | regexReplaceAll "a(.)" "$1$1" }}', b"\xff\xffb"),
+    ],
+    ids=range(5),
+)
+def test_regular_expressions_are_linear_and_have_the_syntax_of_go(text: str, expected: bytes) -> None:
+    assert rendering(text).render() == expected

@@ -6,9 +6,17 @@ argument, which may be a secret. Sources: the documentation of both libraries, a
 
 from typing import Final
 
-from conclave.agent.functions import arithmetic, containers, documents, encoding, surroundings, texts
+from conclave.agent.functions import (
+    arithmetic,
+    containers,
+    documents,
+    encoding,
+    regular_expressions,
+    surroundings,
+    texts,
+)
 
-_MODULES: Final = (arithmetic, containers, documents, encoding, surroundings, texts)
+_MODULES: Final = (arithmetic, containers, documents, encoding, regular_expressions, surroundings, texts)
 _SPRIG: Final = {name: function for module in _MODULES for name, function in module.SPRIG.items()}
 _WITH_MUST: Final = (
     "append", "chunk", "compact", "dateModify", "deepCopy", "first", "has", "initial", "last", "merge", "mergeOverwrite",

@@ -1,80 +1,16 @@
-"""Functions on texts, paths and regular expressions. Patterns are Python's, plus Go's POSIX classes and end anchor."""
+"""Functions on texts and paths."""
 
 import posixpath
 import re
 import textwrap
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Any, Final
 
 from conclave.agent.functions.tables import Table, bounded, of_text, of_texts
+from conclave.gotemplate.budget import reserve
 from conclave.gotemplate.formatting import sprintf
-from conclave.gotemplate.values import bytes_of, printed, text_of
-
-_CLASSES: Final = {
-    "alnum": "0-9A-Za-z", "alpha": "A-Za-z", "ascii": r"\x00-\x7f", "blank": r" \t", "cntrl": r"\x00-\x1f\x7f",
-    "digit": "0-9", "graph": "!-~", "lower": "a-z", "print": " -~", "punct": r"!-/:-@\[-`{-~", "space": r"\s",
-    "upper": "A-Z", "word": r"\w", "xdigit": "0-9A-Fa-f",
-}  # fmt: skip
-_PATTERN_PART: Final = re.compile(r"\\.|\[\^?\]?(?:\[:\w+:\]|\\.|[^\]\\])*\]|\$|\(\?<(?=\w)")
-_REFERENCE: Final = re.compile(r"\$(?:\$|\{(\w+)\}|(\w+))")
-
-
-def _compiled(pattern: str) -> re.Pattern[str]:
-    # Python's `$` also matches before a final newline.
-    spellings = {r"\z": r"\Z", "$": "$" if re.search(r"\(\?[is]*m", pattern) else r"\Z", "(?<": "(?P<"}
-    pattern = _PATTERN_PART.sub(lambda part: spellings.get(part[0], part[0]), pattern)
-    try:
-        return re.compile(re.sub(r"\[:(\w+):\]", lambda name: _CLASSES.get(name[1], name[0]), pattern), re.ASCII)
-    except re.error as error:
-        raise ValueError(f"error parsing regexp at position {error.pos}") from None
-
-
-def _matches(pattern: str, text: str) -> Iterator[re.Match[str]]:
-    """Yield the matches; Go skips an empty one directly after another."""
-    end = -1
-    for found in _compiled(pattern).finditer(text):
-        if found.end() != end:
-            yield found
-        end = found.end()
-
-
-def _substituted(pattern: str, text: str, replacement: Callable[[re.Match[str]], str]) -> str:
-    parts, end = [], 0
-    for found in _matches(pattern, text):
-        parts += [text[end : found.start()], replacement(found)]
-        end = found.end()
-    return "".join(parts) + text[end:]
-
-
-def _regex_replace(pattern: str, replacement: str, text: str) -> str:
-    def expanded(found: re.Match[str]) -> str:
-        groups = {"$": "$", **{str(n): found[n] for n in range(found.re.groups + 1)}, **found.groupdict()}
-        return _REFERENCE.sub(lambda name: groups.get(name[1] or name[2] or "$") or "", replacement)
-
-    return _substituted(pattern, text, expanded)
-
-
-def _sprig_regex_replace(pattern: str, text: str, replacement: str) -> str:
-    return _regex_replace(pattern, replacement, text)
-
-
-def _regex_replace_literal(pattern: str, text: str, replacement: str) -> str:
-    return _substituted(pattern, text, lambda _: replacement)
-
-
-def _regex_find_all(pattern: str, text: str, count: int) -> list[str]:
-    return [found[0] for found in _matches(pattern, text)][: None if count < 0 else count]
-
-
-def _regex_split(pattern: str, text: str, count: int) -> list[str]:
-    cuts = [found for found in _matches(pattern, text) if found.end() and found.start() < len(text)]
-    cuts = cuts[: count - 1] if count > 0 else cuts
-    starts, ends = [0, *(cut.end() for cut in cuts)], [*(cut.start() for cut in cuts), len(text)]
-    return [text[start:end] for start, end in zip(starts, ends, strict=True)] if count else []
-
-
-def _replace(old: str, new: str, text: str) -> str:
-    return text.replace(old, new)
+from conclave.gotemplate.functions import replace
+from conclave.gotemplate.values import bytes_of, joined, printed, text_of
 
 
 def _parts(text: str, separator: str) -> list[str]:
@@ -101,14 +37,16 @@ def _strings(value: Any) -> list[str]:
 
 
 def _join(separator: str, items: Any) -> str:
-    return separator.join(_strings(items))
+    return joined(separator, _strings(items))
 
 
 def _indent_filled_lines(spaces: int, text: str) -> str:
+    reserve(len(text) + spaces * text.count("\n"))
     return re.sub(r"(?m)^(?=.)", " " * bounded(spaces), text)
 
 
 def _indent(spaces: int, text: str) -> str:
+    reserve(len(text) + spaces * text.count("\n"))
     return re.sub(r"(?m)^", " " * bounded(spaces), text)
 
 
@@ -153,9 +91,7 @@ def _clean_path(path: str) -> str:
 OWN: Final[Table] = {
     "indent": _indent_filled_lines,
     "join": _join,
-    "regexMatch": of_texts(lambda text, pattern: _compiled(pattern).search(text) is not None),
-    "regexReplaceAll": _regex_replace,
-    "replaceAll": _replace,
+    "replaceAll": replace,
     "split": _split,
     "splitToMap": _split_to_map,
     "toLower": of_text(lambda text: _recased(text, str.lower)),
@@ -189,15 +125,8 @@ SPRIG: Final[Table] = {
     "nospace": of_text(lambda text: "".join(text.split())),
     "plural": lambda one, many, count: one if count == 1 else many,
     "quote": lambda *values: " ".join(sprintf("%q", [text]) for text in _strings(values)),
-    "regexFind": of_texts(lambda text, pattern: "".join(_regex_find_all(pattern, text, 1))),
-    "regexFindAll": _regex_find_all,
-    "regexMatch": OWN["regexMatch"],
-    "regexQuoteMeta": of_text(lambda text: re.sub(r"[\\.+*?()|\[\]{}^$]", r"\\\g<0>", text)),
-    "regexReplaceAll": _sprig_regex_replace,
-    "regexReplaceAllLiteral": _regex_replace_literal,
-    "regexSplit": _regex_split,
     "repeat": _repeat,
-    "replace": _replace,
+    "replace": replace,
     "snakecase": of_text(lambda text: _words(text, "_")),
     "sortAlpha": lambda items: sorted(_strings(items)),
     "split": of_texts(lambda text, separator: _split_numbered(separator, -1, text)),

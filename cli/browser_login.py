@@ -1,7 +1,8 @@
 """`login -method=oidc`: login through a browser.
 
 The server returns the address of the provider's login page. From there, the browser is redirected to a local listener of this
-command, with a code that the server exchanges for a token. The listener rejects requests that do not belong to this login.
+command, with a code that the server exchanges for a token. In the response mode `form_post`, it posts the code or an ID token
+instead. The listener rejects requests that do not belong to this login.
 
 Source: Vault's page "JWT/OIDC auth method", section "OIDC login (CLI)"; RFC 8252.
 """
@@ -20,6 +21,7 @@ from conclave.cli.secret import Secret
 
 LOGIN_SECONDS_MAX: Final = 600
 """Time limit of the server for a login."""
+FORM_BYTES_MAX: Final = 128 * 1024
 _PATH: Final = "/oidc/callback"
 _DEFAULTS: Final = {
     "role": "",
@@ -29,6 +31,7 @@ _DEFAULTS: Final = {
     "callbackhost": "localhost",
     "callbackport": "",
     "skip_browser": "false",
+    "abort_on_error": "false",
 }
 _TRUE: Final = frozenset({"1", "t", "true"})
 _OPEN: Final = """\
@@ -70,7 +73,7 @@ def browser_login(call: Call, path: str, given: dict[str, Any]) -> Secret:
         listener.expect(client, path, page, nonce)
         call.warn(_OPEN.format(page=page))
         if chosen["skip_browser"].lower() not in _TRUE:
-            _open_browser(call, page)
+            _open_browser(call, page, is_required=chosen["abort_on_error"].lower() in _TRUE)
         return listener.awaited()
 
 
@@ -87,13 +90,15 @@ def _login_page(client: Client, path: str, role: str, redirect_uri: str, nonce: 
     return str(page)
 
 
-def _open_browser(call: Call, page: str) -> None:
+def _open_browser(call: Call, page: str, *, is_required: bool) -> None:
     import webbrowser
 
     try:
         is_open = webbrowser.open(page)
     except webbrowser.Error:
         is_open = False
+    if not is_open and is_required:
+        raise CommandError("Error authenticating: no browser could be started")
     if not is_open:
         call.warn("No browser could be started. Open the link yourself.")
 
@@ -122,11 +127,14 @@ class _Listener(HTTPServer):
 
     def finish(self, query: dict[str, str]) -> None:
         """Finish the login at the server."""
+        path = f"auth/{self.path}/oidc/callback"
         fields = {"state": self.state, "client_nonce": self.nonce, "code": query.get("code", "")}
         fields |= {name: query[name] for name in ("error", "error_description") if name in query}
         try:
             with doing("Error authenticating"):
-                self.secret = self.client.read(f"auth/{self.path}/oidc/callback", fields) or Secret()
+                if id_token := query.get("id_token"):  # It must not be part of an address.
+                    self.client.replaced(wrap_ttl="").request("POST", path, body=fields | {"id_token": id_token})
+                self.secret = self.client.read(path, fields) or Secret()
         except ServerError as error:
             self.error = error
 
@@ -151,10 +159,18 @@ class _Return(BaseHTTPRequestHandler):
     timeout = 10  # seconds, for connections without a request
 
     def do_GET(self) -> None:
-        """Accept the redirect of this login, and reject everything else."""
-        parts = urlsplit(self.path)
-        query = {name: values[0] for name, values in parse_qs(parts.query).items()}
-        if parts.path != _PATH or not secrets.compare_digest(
+        """Accept the redirect of this login."""
+        self._take(urlsplit(self.path).query)
+
+    def do_POST(self) -> None:
+        """Accept the posted form of this login."""
+        length = self.headers.get("Content-Length", "")
+        is_short = length.isdecimal() and len(length) < 10 and int(length) <= FORM_BYTES_MAX
+        self._take(self.rfile.read(int(length)).decode(errors="replace") if is_short else "")
+
+    def _take(self, form: str) -> None:
+        query = {name: values[0] for name, values in parse_qs(form).items()}
+        if urlsplit(self.path).path != _PATH or not secrets.compare_digest(
             query.get("state", "").encode(), self.server.state.encode()
         ):
             self._answer(404, "Not found", "This address only accepts the redirect of the current login.")

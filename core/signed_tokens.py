@@ -81,7 +81,7 @@ class Header(Struct, frozen=True):
     """The header of a token."""
 
     alg: str
-    kid: str = ""
+    kid: str | None = None
     crit: Any = None
 
 

@@ -1,5 +1,6 @@
 """A certificate authority for tests of logins: certificates, revocation lists and OCSP answers."""
 
+from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
 from ipaddress import ip_address
 from pathlib import Path
@@ -68,7 +69,11 @@ class Holder(NamedTuple):
 
 
 def issue(
-    subject: str, issuer: Holder | None, *extensions: x509.ExtensionType, valid: tuple[datetime, datetime] = ALWAYS
+    subject: str,
+    issuer: Holder | None,
+    *extensions: x509.ExtensionType,
+    valid: tuple[datetime, datetime] = ALWAYS,
+    critical: Sequence[x509.ExtensionType] = (),
 ) -> Holder:
     """Return a new certificate for a subject such as "CN=web"; a self-signed one without an issuer."""
     key, name = ec.generate_private_key(ec.SECP256R1()), x509.Name.from_rfc4514_string(subject)
@@ -76,4 +81,6 @@ def issue(
     builder = x509.CertificateBuilder(issuer_name, name, key.public_key(), x509.random_serial_number(), *valid)
     for extension in extensions:
         builder = builder.add_extension(extension, critical=isinstance(extension, x509.BasicConstraints))
+    for extension in critical:
+        builder = builder.add_extension(extension, critical=True)
     return Holder(builder.sign(issuer.key if issuer else key, hashes.SHA256()), key)

@@ -89,6 +89,8 @@ class IdentityProvider:
         user: who is logged in at its page.
         forger: who signs in its place.
         lies: claims of the ID token that are not as they should be.
+        more: answers instead of the usual ones, by path.
+        discovered: further fields of its discovery document.
         broken: what it answers instead of everything else.
     """
 
@@ -100,6 +102,8 @@ class IdentityProvider:
         self.forger: PrivateKey | None = None
         self.lies: dict[str, Any] = {}
         self.broken: Answer | None = None
+        self.more: dict[str, Answer] = {}
+        self.discovered: dict[str, str] = {}
         self._numbers = itertools.count()
         self._codes: dict[str, dict[str, str]] = {}
 
@@ -113,10 +117,12 @@ class IdentityProvider:
     def answer(self, asked: Asked) -> Answer:
         if self.broken is not None:
             return self.broken
+        if asked.path in self.more:
+            return self.more[asked.path]
         if asked.path == "/.well-known/openid-configuration":
             names = ("authorization", "token", "userinfo")
             endpoints = {f"{name}_endpoint": f"{self.address}/{name}" for name in names}
-            return 200, {"issuer": self.address, "jwks_uri": f"{self.address}/keys", **endpoints}
+            return 200, {"issuer": self.address, "jwks_uri": f"{self.address}/keys", **endpoints, **self.discovered}
         if asked.path == "/keys":
             return 200, {"keys": [in_key_set(key, kid) for kid, key in self.keys.items()]}
         if asked.path == "/token":
@@ -126,8 +132,13 @@ class IdentityProvider:
         return 404, {"error": "not_found"}
 
     def visit(self, page: str) -> dict[str, str]:
-        """Return the query with which a browser comes back from the login page."""
+        """Return the fields with which a browser comes back from the login page."""
         query = dict(parse_qsl(urlsplit(page).query))
+        if query["response_type"] == "id_token":
+            return {
+                "id_token": self.token(**{**self.user, "nonce": query["nonce"], **self.lies}),
+                "state": query["state"],
+            }
         code = f"code-{next(self._numbers)}"
         self._codes[code] = query
         return {"code": code, "state": query["state"]}

@@ -3,29 +3,27 @@
 A role defines which claims a token needs, and how they become the name of the entity, its metadata and its external groups.
 If the key is known, a login needs no call to the provider.
 
-* `settings` the configuration
-* `roles`    the fields of a role, and their validation
-* `claims`   checks of a token's claims against a role
-* `provider` the provider's endpoints and keys
-* `browser`  login through a browser
+* `settings`           the configuration; `provider_config` is its part for specific providers
+* `roles`              the fields of a role, and their validation
+* `logins`             the steps from a token to a login
+* `claims`             checks of a token's claims against a role
+* `key_sources`        the keys of a mount; `provider` has the endpoints and keys of one provider
+* `browser`            login through a browser; `form_post` is its second response mode
+* `completion`         groups and fields from a directory: `entra`, or `gsuite` with `google_credentials`
 
 Source: Vault's API page "JWT/OIDC auth method"; texts measured on a real server.
 """
 
-from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
-from functools import partial
-from typing import Annotated, Final
+from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from conclave.core import redirect_uris
 from conclave.core.bodies import decode_fields
 from conclave.core.contract import (
     Context,
+    Feature,
     IssuedToken,
     Later,
-    Login,
     MountContext,
     Response,
     Step,
@@ -33,32 +31,28 @@ from conclave.core.contract import (
     TokenParameters,
     operation,
 )
-from conclave.core.errors import InvalidRequest, NotFound, PermissionDenied, RequestError, Unavailable
-from conclave.core.provider_health import health_of
-from conclave.core.signed_tokens import (
-    ALGORITHMS,
-    BadToken,
-    Claims,
-    PublicKey,
-    SignedToken,
-    audiences,
-    check_audience,
-    check_times,
-    read_public_key,
-    read_token,
-    verified_claims,
+from conclave.core.durations import NANOSECONDS
+from conclave.core.errors import InvalidRequest, NotFound, PermissionDenied, RequestError, unsupported_operation
+from conclave.core.policies import DEFAULT
+from conclave.methods.common import check_origin
+from conclave.methods.jwt import browser, form_post, provider_config
+from conclave.methods.jwt.browser import (
+    ADDRESS_CHARACTERS_MAX,
+    LOGIN_SECONDS_MAX,
+    NONCE_CHARACTERS_MAX,
+    BegunLogin,
+    Returned,
 )
-from conclave.methods.common import check_origin, check_unchanged
-from conclave.methods.jwt import browser
-from conclave.methods.jwt.browser import ADDRESS_CHARACTERS_MAX, LOGIN_SECONDS_MAX, NONCE_CHARACTERS_MAX, BegunLogin
-from conclave.methods.jwt.claims import check_bound, group_names, mapped, user_name
-from conclave.methods.jwt.provider import KEY_SET, LOGIN_ENDPOINTS, USERINFO, Provider
+from conclave.methods.jwt.completion import DIRECTORY
+from conclave.methods.jwt.form_post import POSTED_CODE, POSTED_SUFFIX, Posted, posted_path
+from conclave.methods.jwt.key_sources import health, problem_of, providers_of, status_of
+from conclave.methods.jwt.logins import Attempt, browser_login, token_login
+from conclave.methods.jwt.provider import LOGIN_ENDPOINTS, USERINFO
 from conclave.methods.jwt.roles import BROWSER, Role, WriteRole, changed
 from conclave.methods.jwt.roles import described as described_role
-from conclave.methods.jwt.settings import Config, WriteConfig, checked, described
+from conclave.methods.jwt.settings import FORM_POST, Config, WriteConfig, checked, described
 from conclave.methods.named_roles import RoleMethod, role_at_renewal, role_path
-
-NANOSECONDS: Final = 1_000_000_000
+from conclave.text import clean_value
 
 
 class TokenLogin(Struct):
@@ -66,6 +60,9 @@ class TokenLogin(Struct):
 
     role: Annotated[str, Meta(description="The role; `default_role` of the configuration if not set.")] = ""
     jwt: Annotated[str, Meta(description="The signed token.")] = ""
+    distributed_claim_access_token: Annotated[
+        str, Meta(description="Entra ID: an access token for Microsoft Graph, if groups are fetched from there.")
+    ] = ""
 
 
 class BeginLogin(Struct):
@@ -77,13 +74,19 @@ class BeginLogin(Struct):
 
 
 class EndLogin(Struct):
-    """The query with which the browser returns from the provider."""
+    """The fields with which the browser returns from the provider."""
 
     state: Annotated[str, Meta(description="The `state` of the login page's address.")] = ""
     code: Annotated[str, Meta(description="The authorization code.")] = ""
+    id_token: Annotated[str, Meta(description="The ID token of the response type `id_token`; only in a POST.")] = ""
     client_nonce: Annotated[str, Meta(description="The same text as at the beginning.")] = ""
     error: Annotated[str, Meta(description="The provider's error if there is no code.")] = ""
     error_description: Annotated[str, Meta(description="Details of the error.")] = ""
+
+    @property
+    def problem(self) -> str:
+        """The provider's error; empty if there is none."""
+        return f"{self.error}: {self.error_description}"[:300] if self.error else ""
 
 
 class Jwt(RoleMethod):
@@ -101,17 +104,21 @@ class Jwt(RoleMethod):
     @operation("config", update=WriteConfig)
     async def write_config(self, ctx: MountContext, body: WriteConfig) -> Step:
         """Configure the identity provider or its keys."""
-        before = ctx.storage.get("config", Config)
-        state_key = before.state_key if before is not None else ctx.random(32)
-        config = await ctx.in_thread(lambda: checked(body, state_key))
-        problem = await _problem(config)
+        if body.oidc_response_mode == FORM_POST:
+            ctx.require(Feature.VAULT_FIELDS)
+        before = ctx.storage.get("config", Config) or Config(state_key=ctx.random(32))
+        is_confined = bool(ctx.request.namespace)
+        config = await ctx.call(lambda: checked(body, before, is_confined=is_confined))
+        problem = await problem_of(config)
         if problem and not body.skip_jwks_validation:
             raise InvalidRequest(problem)
 
         def write(step: MountContext) -> Response:
             step.storage.put("config", config)
-            health_of(step, Jwt.type).forget(KEY_SET, LOGIN_ENDPOINTS, USERINFO)
-            return Response(warnings=[problem] if problem else [])
+            health(step).forget(LOGIN_ENDPOINTS, USERINFO, DIRECTORY, *(each.key_set for each in before.providers))
+            return Response(
+                warnings=[*filter(None, [problem]), *provider_config.warnings_about(config.provider_config)]
+            )
 
         return write
 
@@ -121,11 +128,7 @@ class Jwt(RoleMethod):
         config = ctx.storage.get("config", Config)
         if config is None:
             raise NotFound
-        provider = _provider(ctx, config)
-        if provider is not None and not provider.keys:
-            with suppress(Unavailable):
-                await provider.newest_keys()
-        return Response(described(config, provider.status if provider is not None else "valid"))
+        return Response(described(config, await status_of(providers_of(ctx, config))))
 
     # -- roles --
 
@@ -137,8 +140,10 @@ class Jwt(RoleMethod):
         return Response()
 
     def renewal(self, ctx: MountContext, token: IssuedToken) -> TokenParameters:
-        """Return the role's current token parameters."""
+        """Return the role's current token parameters, if it still gives all policies of the token."""
         role = role_at_renewal(ctx, token, Role)
+        if not {DEFAULT, *role.parameters.policies}.issuperset(token.policies):
+            raise InvalidRequest("policies have changed, not renewing")
         return role.parameters
 
     # -- logins with a token --
@@ -150,24 +155,11 @@ class Jwt(RoleMethod):
         name, role = _named_role(ctx, config, body.role)
         if role.type == BROWSER:
             raise InvalidRequest("role with oidc role_type is not allowed")
-        if not body.jwt.strip():
+        text = clean_value(body.jwt)
+        if not text:
             raise InvalidRequest("missing token")
         check_origin(ctx, role.parameters)
-        try:
-            token = read_token(body.jwt.strip())
-        except BadToken as error:
-            raise _unproven(error) from None
-        provider = _provider(ctx, config)
-        algorithms = config.algorithms or ALGORITHMS
-        keys = [read_public_key(text) for text in config.public_keys] if provider is None else provider.keys
-        try:
-            claims = verified_claims(token, _fitting(token, keys), algorithms)
-        except BadToken as error:
-            if provider is None or token.header.alg not in algorithms:
-                raise _unproven(error) from None
-            prove = partial(_proven_by_new_key, provider, token, algorithms)
-            return _login_later(prove, partial(_login, ctx, config, name, role))
-        return Response(login=_login(ctx, config, name, role, claims))
+        return token_login(Attempt(ctx, config, name, role), text, clean_value(body.distributed_claim_access_token))
 
     def login_role(self, ctx: Context, path: str) -> str:
         """Return the role of a login. A login through a browser counts once, at its beginning."""
@@ -192,43 +184,68 @@ class Jwt(RoleMethod):
         if len(body.redirect_uri) > ADDRESS_CHARACTERS_MAX or len(body.client_nonce) > NONCE_CHARACTERS_MAX:
             raise InvalidRequest("redirect_uri or client_nonce is too long")
         name, role = _named_role(ctx, config, body.role)
-        if role.type != BROWSER or not redirect_uris.is_allowed(body.redirect_uri, role.allowed_redirect_uris):
+        redirect_uri, namespace = browser.allowed_redirect(body.redirect_uri, config, role)
+        if role.type != BROWSER or not redirect_uri:
             return Response({"auth_url": ""})
         expires_seconds = ctx.now_ns // NANOSECONDS + LOGIN_SECONDS_MAX
-        begun = BegunLogin(ctx.random(32), name, body.redirect_uri, body.client_nonce, expires_seconds)
-        state = begun.sealed(config.state_key, ctx.random(12))
-        page = await _known_provider(ctx, config).login_page()
-        address = browser.page_address(page, config, role, begun, state)
-        return Response({"auth_url": address})
+        begun = BegunLogin(ctx.random(32), name, redirect_uri, body.client_nonce, expires_seconds)
+        state = begun.sealed(config.state_key, ctx.random(12), namespace)
+        page = await providers_of(ctx, config)[0].login_page()
+        return Response({"auth_url": browser.page_address(page, config, role, begun, state)})
+
+    @operation("oidc/callback", update=EndLogin, authenticated=False)
+    async def post_result(self, ctx: MountContext, body: EndLogin) -> Step:
+        """Take the provider's result in the response mode `form_post`; a read of this path then finishes the login."""
+        config = _configured(ctx)
+        if config.response_mode != FORM_POST:
+            raise unsupported_operation()
+        begun = browser.opened(body.state, config.state_key, ctx.now_ns / NANOSECONDS)
+        if begun is None or not config.client_id:
+            return lambda _: form_post.expired_page()
+        returned = await form_post.storable(ctx, config, begun, Returned(body.code, body.id_token, body.problem))
+
+        def keep(step: MountContext) -> Response:
+            if step.storage.exists(f"ended/{begun.id}"):
+                return form_post.expired_page()
+            step.storage.put(posted_path(begun), Posted(begun.expires_seconds, returned))
+            return form_post.accepted_page(step.mount.path, body.state)
+
+        return keep
 
     @operation("oidc/callback", read=EndLogin, authenticated=False, writes=True)
     async def end_login(self, ctx: MountContext, body: EndLogin) -> Response:
         """Finish a login through a browser."""
         config = _configured(ctx)
         begun = browser.opened(body.state, config.state_key, ctx.now_ns / NANOSECONDS)
-        if begun is None:
+        if begun is None or not config.client_id:
             raise _failed("Expired or missing OAuth state.")
+        posted = ctx.storage.get(posted_path(begun), Posted)
         await ctx.atomically(lambda step: _end(step, begun))
         if begun.client_nonce not in ("", body.client_nonce):
             raise InvalidRequest("invalid client_nonce")
-        if not body.code:
-            reason = f" {body.error}: {body.error_description}"[:300] if body.error else ""
-            raise _failed(f"No code or id_token received.{reason}")
+        has_code = body.code not in ("", POSTED_CODE) and not config.is_implicit
+        returned = Returned(body.code) if has_code else posted.returned if posted else Returned(problem=body.problem)
+        if not (returned.id_token if config.is_implicit else returned.code):
+            raise _failed(f"No code or id_token received. {returned.problem}".strip())
         name, role = _named_role(ctx, config, begun.role)
+        if role.type != BROWSER:
+            raise _failed("The role is no longer of the type oidc.")
         check_origin(ctx, role.parameters)
         try:
-            claims = await _browser_claims(ctx, config, role, begun, body.code)
-            login = _login(ctx, config, name, role, claims)
+            return await browser_login(Attempt(ctx, config, name, role), begun, returned)
         except PermissionDenied:
             raise
         except RequestError as error:
             raise _failed(", ".join(error.messages)) from None
-        return Response(login=login)
 
     def sweep(self, storage: Storage, path: str, now_ns: int) -> None:
-        """Remove the record of a used `state` after its expiration."""
-        ended = storage.get(path)
-        if ended is None or int(ended) * NANOSECONDS < now_ns:
+        """Remove the record of a used `state`, or a posted result, after its expiration."""
+        if path.endswith(POSTED_SUFFIX):
+            posted = storage.get(path, Posted)
+            expires_seconds = posted.expires_seconds if posted else 0
+        else:
+            expires_seconds = int(storage.get(path) or 0)
+        if expires_seconds * NANOSECONDS < now_ns:
             storage.delete(path)
 
 
@@ -236,24 +253,6 @@ class Oidc(Jwt):
     """The same method under its second name."""
 
     type = "oidc"
-
-
-# -- configuration and roles --
-
-
-async def _problem(config: Config) -> str:
-    """Fetch the provider's keys over new connections; return the error, or an empty text."""
-    if config.provider is None:
-        return ""
-    provider = Provider(config.provider)
-    try:
-        await provider.newest_keys()
-    except Unavailable as error:
-        what = "oidc discovery" if config.address else "jwks"
-        return f"error checking {what} URL: {', '.join(error.messages)}"
-    finally:
-        await provider.aclose()
-    return ""
 
 
 def _configured(ctx: Context) -> Config:
@@ -273,98 +272,8 @@ def _named_role(ctx: Context, config: Config, name: str) -> tuple[str, Role]:
     return name, role
 
 
-def _provider(ctx: MountContext, config: Config) -> Provider | None:
-    if config.provider is None:
-        return None
-    return ctx.resource("provider", config.provider, lambda settings: Provider(settings, health_of(ctx, Jwt.type)))
-
-
-def _known_provider(ctx: MountContext, config: Config) -> Provider:
-    provider = _provider(ctx, config)
-    assert provider is not None, "a configuration with a client has a provider"
-    return provider
-
-
-# -- logins --
-
-
-def _refused(reason: object) -> InvalidRequest:
-    return InvalidRequest(f"error validating token: {reason}")
-
-
-def _unproven(reason: object) -> InvalidRequest:
-    return _refused(f"error verifying token signature: {reason}")
-
-
 def _failed(reason: str) -> InvalidRequest:
     return InvalidRequest(f"Conclave login failed. {reason}")
-
-
-def _fitting(token: SignedToken, keys: Sequence[PublicKey]) -> list[PublicKey]:
-    """Return the candidates for a token's signature: keys with its key id, or without any."""
-    return [key for key in keys if not (key.id and token.header.kid) or key.id == token.header.kid]
-
-
-async def _proven_by_new_key(provider: Provider, token: SignedToken, algorithms: Sequence[str]) -> Claims:
-    """Fetch the provider's current keys, and return the claims of a token that is signed with one of them.
-
-    Raises:
-        BadToken: it is signed with none of them.
-        Unavailable: the provider does not answer.
-    """
-    return verified_claims(token, _fitting(token, await provider.newest_keys()), algorithms)
-
-
-async def _login_later(prove: Callable[[], Awaitable[Claims]], login: Callable[[Claims], Login]) -> Response:
-    try:
-        claims = await prove()
-    except BadToken as error:
-        raise _unproven(error) from None
-    except Unavailable as error:
-        raise _unproven(f"fetching keys: {', '.join(error.messages)}") from None
-    return Response(login=login(claims))
-
-
-def _login(ctx: Context, config: Config, name: str, role: Role, claims: Claims) -> Login:
-    """Check verified claims against a role, and return the login.
-
-    Raises:
-        InvalidRequest: a claim is missing or has the wrong value.
-    """
-    if role.type != BROWSER:
-        _check_token(ctx, config, role, claims)
-    if role.bound_subject and claims.get("sub") != role.bound_subject:
-        raise InvalidRequest("sub claim does not match bound subject")
-    user = user_name(claims, role.user_claim, is_pointer=role.is_user_claim_pointer)
-    metadata = mapped(claims, role.claim_mappings) | {"role": name}
-    groups = group_names(claims, role.groups_claim) if role.groups_claim else None
-    check_bound(role.bound_claims, claims, are_globs=role.has_globs)
-
-    def confirm(storage: Storage) -> None:  # Any login may wait: for the provider, or for a second factor.
-        if storage is not ctx.storage:  # otherwise, this is the transaction that has read both
-            check_unchanged(storage, "config", config)
-            check_unchanged(storage, role_path(name), role)
-
-    return Login(user, user, role.parameters, metadata, confirm=confirm, groups=groups, role=name)
-
-
-def _check_token(ctx: Context, config: Config, role: Role, claims: Claims) -> None:
-    try:
-        _check_claims(claims, config, role, ctx.now_ns / NANOSECONDS)
-    except BadToken as error:
-        raise _refused(error) from None
-
-
-def _check_claims(claims: Claims, config: Config, role: Role, now_seconds: float) -> None:
-    if config.bound_issuer and claims.get("iss") != config.bound_issuer:
-        raise BadToken("invalid issuer (iss) claim")
-    if role.bound_subject and claims.get("sub") != role.bound_subject:
-        raise BadToken("invalid subject (sub) claim")
-    if role.bound_audiences:
-        check_audience(claims, role.bound_audiences)
-    check_times(claims, role.leeways, now_seconds)
-    if not role.bound_audiences and audiences(claims):
-        raise InvalidRequest("audience claim found in JWT but no audiences bound to the role")
 
 
 def _end(step: Context, begun: BegunLogin) -> Response:
@@ -372,29 +281,5 @@ def _end(step: Context, begun: BegunLogin) -> Response:
     if step.storage.exists(f"ended/{begun.id}"):
         raise _failed("Expired or missing OAuth state.")
     step.storage.put(f"ended/{begun.id}", str(begun.expires_seconds).encode())
+    step.storage.delete(posted_path(begun))
     return Response()
-
-
-async def _browser_claims(ctx: MountContext, config: Config, role: Role, begun: BegunLogin, code: str) -> Claims:
-    """Exchange the code, and return the claims of the ID token and of the userinfo endpoint."""
-    provider = _known_provider(ctx, config)
-    with provider.watching(LOGIN_ENDPOINTS):
-        answer = await browser.exchanged(provider, config, begun, code)
-    issuer = (await provider.endpoints()).issuer
-    if issuer != (config.bound_issuer or issuer):
-        raise InvalidRequest("the identity provider is not the bound issuer")
-    try:
-        token = read_token(answer["id_token"])
-        algorithms = config.algorithms or ["RS256"]
-        try:
-            claims: Claims = verified_claims(token, _fitting(token, provider.keys), algorithms)
-        except BadToken:
-            claims = await _proven_by_new_key(provider, token, algorithms)
-        browser.check_id_token(claims, config, role, begun, issuer, ctx.now_ns / NANOSECONDS)
-    except BadToken as error:
-        raise InvalidRequest(f"id_token failed verification: {error}") from None
-    access_token, subject = answer.get("access_token"), claims.get("sub")
-    if not isinstance(access_token, str) or not isinstance(subject, str):
-        return claims
-    with provider.watching(USERINFO):
-        return {**claims, **await browser.user_information(provider, access_token, subject)}

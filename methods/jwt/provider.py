@@ -20,6 +20,7 @@ from conclave.core.http_calls import HttpClients, Reply
 from conclave.core.open_things import Copyable
 from conclave.core.provider_health import ProviderHealth
 from conclave.core.signed_tokens import PublicKey, read_key_set
+from conclave.redaction import shown_address
 
 T = TypeVar("T")
 
@@ -42,11 +43,20 @@ class ProviderSettings(Struct, frozen=True):
         address: of the provider, or of its key set.
         authorities_pem: CA certificates for the provider; empty for those of the system.
         is_discovered: whether the address is the provider's, whose discovery document has the address of the key set.
+        tolerated_extensions: OIDs of unknown critical extensions that its certificates may have.
+        number: its position among several key sets, from 1; otherwise 0.
     """
 
     address: str
     authorities_pem: str = ""
     is_discovered: bool = False
+    tolerated_extensions: tuple[str, ...] = ()
+    number: int = 0
+
+    @property
+    def key_set(self) -> str:
+        """The name of its key set in reports of its health."""
+        return f"{KEY_SET} {self.number}" if self.number else KEY_SET
 
 
 class Discovered(Struct, frozen=True):
@@ -58,6 +68,7 @@ class Discovered(Struct, frozen=True):
     token_endpoint: str = ""
     userinfo_endpoint: str = ""
     token_endpoint_auth_methods_supported: list[str] = []
+    msgraph_host: str = ""  # Entra ID names the Microsoft Graph of its cloud.
 
 
 class _KeySet(Struct):
@@ -82,7 +93,7 @@ class Provider(Copyable):
     def __init__(self, settings: ProviderSettings, health: ProviderHealth | None = None) -> None:
         self._health = health
         self._settings = settings
-        self._clients = HttpClients(settings.authorities_pem)
+        self._clients = HttpClients(settings.authorities_pem, settings.tolerated_extensions)
         self._discovered: Discovered | None = None
         self._published = PublishedKeys([])
         self._asked_seconds = float("-inf")
@@ -126,7 +137,9 @@ class Provider(Copyable):
             address = self._settings.address
             found = await self._document(address.rstrip("/") + DISCOVERY_PATH, Discovered)
             if found.issuer.rstrip("/") != address.rstrip("/"):
-                raise Unavailable(f'issuer did not match: expected "{address}", got "{found.issuer[:200]}"')
+                raise Unavailable(
+                    f'issuer did not match: expected "{shown_address(address)}", got "{found.issuer[:200]}"'
+                )
             self._discovered = found
         return self._discovered
 
@@ -159,7 +172,7 @@ class Provider(Copyable):
         try:
             await asyncio.sleep(self._asked_seconds + PAUSE_SECONDS - _now_seconds())
             self._asked_seconds = _now_seconds()
-            with self.watching(KEY_SET):
+            with self.watching(self._settings.key_set):
                 address = (await self.endpoints()).jwks_uri if self._settings.is_discovered else self._settings.address
                 self._published = PublishedKeys((await self._document(address, _KeySet)).keys[:PUBLISHED_KEYS_MAX])
         except RequestError as error:
@@ -174,7 +187,7 @@ class Provider(Copyable):
     async def _document(self, address: str, as_type: type[T]) -> T:
         reply = await self.call("GET", address)
         if not reply.is_success:
-            raise Unavailable(f"{address}: {reply.status} {reply.reason}")
+            raise Unavailable(f"{shown_address(address)}: {reply.status} {reply.reason}")
         return reply.read(as_type)
 
 

@@ -5,6 +5,7 @@ values.
 """
 
 from collections.abc import Mapping
+from functools import cached_property
 from typing import Annotated, Any, Final, TypeVar
 
 import msgspec
@@ -14,10 +15,9 @@ from conclave.core import token_fields
 from conclave.core.contract import TokenParameters
 from conclave.core.durations import Seconds, SignedSeconds
 from conclave.core.errors import InvalidRequest
-from conclave.core.idle_fields import idle
 from conclave.core.signed_tokens import Leeways
 from conclave.core.token_fields import TokenFields
-from conclave.methods.jwt.claims import check_bindable
+from conclave.methods.jwt.claims import bound_values, check_bindable
 
 T = TypeVar("T")
 
@@ -26,10 +26,13 @@ TOKEN: Final = "jwt"  # noqa: S105  (a type of roles)
 GLOB: Final = "glob"
 ENTRIES_MAX: Final = 256
 """The most entries of one list or map of a role."""
+BOUND_VALUES_MAX: Final = 10_000
+"""The most accepted values of all bound claims together."""
+PATTERN_CHARACTERS_MAX: Final = 1024
 _LISTS: Final = ("bound_audiences", "bound_claims", "claim_mappings", "allowed_redirect_uris", "oidc_scopes")
 
 
-class Role(Struct, frozen=True, array_like=True):
+class Role(Struct, frozen=True, array_like=True, dict=True):
     """A role as it is stored. New fields come last, with defaults."""
 
     type: str = BROWSER
@@ -46,11 +49,17 @@ class Role(Struct, frozen=True, array_like=True):
     scopes: list[str] = []
     max_age_seconds: int = 0
     parameters: TokenParameters = TokenParameters()
+    logs_claims: bool = False
 
     @property
     def has_globs(self) -> bool:
         """Whether `*` is a wildcard in bound claims."""
         return self.bound_claims_type == GLOB
+
+    @cached_property
+    def glob_count(self) -> int:
+        """The number of bound values with a wildcard."""
+        return sum("*" in value for value in bound_values(self.bound_claims)) if self.has_globs else 0
 
 
 class WriteRole(TokenFields):
@@ -97,7 +106,9 @@ class WriteRole(TokenFields):
         Seconds | None, Meta(description="Maximum time since the user authenticated at the provider.")
     ] = None
     num_uses: Annotated[int | None, Meta(description="The older name of token_num_uses.")] = None
-    verbose_oidc_logging: Annotated[bool, idle("tokens and claims are never logged")] = False
+    verbose_oidc_logging: Annotated[
+        bool | None, Meta(description="Whether logins through a browser log their claims, at the level `debug`.")
+    ] = None
 
 
 def changed(role: Role | None, sent: WriteRole) -> Role:
@@ -112,6 +123,7 @@ def changed(role: Role | None, sent: WriteRole) -> Role:
     for name in _LISTS:
         if len(getattr(sent, name) or ()) > ENTRIES_MAX:
             raise InvalidRequest(f"'{name}' has at most {ENTRIES_MAX} entries")
+    _check_size(bound_values(sent.bound_claims or {}), are_globs=sent.bound_claims_type == GLOB)
     after = Role(
         type=sent.role_type or BROWSER,
         user_claim=_either(sent.user_claim, before.user_claim),
@@ -131,9 +143,17 @@ def changed(role: Role | None, sent: WriteRole) -> Role:
         scopes=_either(sent.oidc_scopes, before.scopes),
         max_age_seconds=_either(sent.max_age, before.max_age_seconds),
         parameters=token_fields.merged(before.parameters, sent),
+        logs_claims=_either(sent.verbose_oidc_logging, before.logs_claims),
     )
     _check(after)
     return after
+
+
+def _check_size(values: list[Any], *, are_globs: bool) -> None:
+    if len(values) > BOUND_VALUES_MAX:
+        raise InvalidRequest(f"'bound_claims' has at most {BOUND_VALUES_MAX} values")
+    if are_globs and any(isinstance(each, str) and len(each) > PATTERN_CHARACTERS_MAX for each in values):
+        raise InvalidRequest(f"a pattern in 'bound_claims' has at most {PATTERN_CHARACTERS_MAX} characters")
 
 
 def _check(role: Role) -> None:
@@ -183,6 +203,6 @@ def described(role: Role) -> dict[str, Any]:
         "role_type": role.type,
         "user_claim": role.user_claim,
         "user_claim_json_pointer": role.is_user_claim_pointer,
-        "verbose_oidc_logging": False,
+        "verbose_oidc_logging": role.logs_claims,
     }
     return dict(sorted((shown | token_fields.describe(role.parameters)).items()))

@@ -28,8 +28,9 @@ def login(server: FakeServer, shell: Shell, monkeypatch: pytest.MonkeyPatch) -> 
         begun = next(each for each in server.seen if each.path.endswith("/oidc/auth_url"))
         host = urlsplit(begun.body["redirect_uri"]).netloc.replace("localhost", "127.0.0.1")
         for path in paths:
+            target, _, form = path.partition(" ")  # A form is posted.
             try:
-                with build_opener(ProxyHandler({})).open(f"http://{host}{path}", timeout=10) as answer:
+                with build_opener(ProxyHandler({})).open(f"http://{host}{target}", form.encode() or None, 10) as answer:
                     statuses.append(answer.status)
             except HTTPError as error:
                 with error:
@@ -63,6 +64,24 @@ def test_the_browser_brings_the_code_back(server: FakeServer, shell: Shell, logi
     assert (shell.home / ".vault-token").read_text() == "hvs.new"
     assert server.seen[0].body["role"] == "dev"
     assert "X-Vault-Token" not in server.seen[0].headers
+
+
+def test_the_browser_may_post_the_code(server: FakeServer, login: Login) -> None:
+    server.answer(END, body=AUTH)
+
+    done, statuses = login("/oidc/callback state=s2&code=c2", "/oidc/callback state=s1&code=c1")
+
+    assert (done.code, statuses) == (0, [404, 200])
+
+
+def test_a_posted_id_token_is_passed_on_in_a_body(server: FakeServer, login: Login) -> None:
+    server.answer("POST /v1/auth/sso/oidc/callback", body={})
+    server.answer(END.replace("c1", ""), body=AUTH)
+
+    done, statuses = login("/oidc/callback state=s1&id_token=a.b.c")
+
+    assert (done.code, statuses) == (0, [200])
+    assert server.seen[1].body["id_token"] == "a.b.c"
 
 
 def test_what_is_not_the_return_of_this_login_is_turned_away(server: FakeServer, login: Login) -> None:

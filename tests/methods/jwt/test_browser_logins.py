@@ -1,19 +1,24 @@
 """methods/jwt: logins through a browser."""
 
+import hashlib
+import json
+import logging
+import re
 from collections.abc import Iterator
 from typing import Any
 from urllib.parse import parse_qsl, urlsplit
 
 import pytest
 
-from conclave.core.contract import Operation
+from conclave.core.contract import Operation, Response
 from conclave.core.outcomes import Outcome
 from conclave.core.redirect_uris import is_allowed
 from conclave.methods.jwt import provider
 from tests.clients import Client, auth_of, client, is_done, refusal
 from tests.fakes import request_for
-from tests.identity_provider import CURVE, NOW, OTHER_RSA, IdentityProvider
-from tests.outside import outside_server
+from tests.identity_provider import CURVE, NOW, OTHER_RSA, IdentityProvider, packed
+from tests.outside import Answer, outside_server
+from tests.provider_reports import unhealthy
 
 BACK = "https://app.example/cb"
 FAILED = "InvalidRequest: Conclave login failed. "
@@ -24,6 +29,13 @@ class World:
 
     def __init__(self, vault: Client, idp: IdentityProvider) -> None:
         self.vault, self.idp = vault, idp
+
+    def configure(self, **fields: Any) -> Outcome:
+        usual = {"oidc_discovery_url": self.idp.address, "oidc_client_id": "app", "oidc_client_secret": "app-secret"}
+        return self.vault.write("auth/oidc/config", usual | fields)
+
+    def post(self, **fields: str) -> Any:
+        return self.vault.write("auth/oidc/oidc/callback", fields, token="")
 
     def role(self, **fields: Any) -> Outcome:
         usual = {"user_claim": "email", "allowed_redirect_uris": [BACK, "http://localhost/cb"]}
@@ -51,9 +63,8 @@ def world(monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
     with outside_server(idp.answer) as server, client() as vault:
         idp.address = server.address
         vault.write("sys/auth/oidc", {"type": "oidc"})
-        config = {"oidc_discovery_url": idp.address, "oidc_client_id": "app", "oidc_client_secret": "app-secret"}
-        assert is_done(vault.write("auth/oidc/config", config))
         world = World(vault, idp)
+        assert is_done(world.configure())
         assert is_done(world.role())
         yield world
 
@@ -137,7 +148,13 @@ def test_the_program_that_began_has_to_know_its_nonce(world: World) -> None:
         ({"azp": "x"}, "authorized party"),
         ({"iss": "http://x"}, "invalid issuer"),
         ({"exp": NOW - 900}, "token is expired"),
+        ({"exp": NOW - 30}, "token is expired"),
         ({"exp": None}, "missing expiration time"),
+        ({"exp": 0}, "missing expiration time"),
+        ({"sub": None}, "missing subject"),
+        ({"sub": ""}, "missing subject"),
+        ({"at_hash": "AAAAAAAAAAAAAAAAAAAAAA"}, "at_hash"),
+        ({"c_hash": "AAAAAAAAAAAAAAAAAAAAAA"}, "c_hash"),
     ],
 )
 def test_an_id_token_of_another_login_is_refused(world: World, lies: dict[str, Any], reason: str) -> None:
@@ -162,10 +179,138 @@ def test_a_new_key_of_the_provider_counts_at_once(world: World) -> None:
     assert auth_of(world.login())
 
 
-def test_what_the_provider_says_of_another_user_does_not_count(world: World) -> None:
-    world.idp.lies = {"sub": "mallory"}
+def test_the_hashes_of_the_code_and_the_access_token_are_accepted(world: World) -> None:
+    back = world.idp.visit(world.page())
+    values = {"at_hash": "access", "c_hash": back["code"]}
+    world.idp.lies = {name: packed(hashlib.sha256(text.encode()).digest()[:16]) for name, text in values.items()}
 
-    assert "another user" in refusal(world.login())
+    assert auth_of(world.back(**back))
+
+
+@pytest.mark.parametrize("answer", [(403, {}), (500, b""), (200, b"a.b.c"), (200, {"sub": "mallory", "team": "red"})])
+def test_a_login_goes_on_without_a_failing_userinfo_endpoint(world: World, answer: Answer) -> None:
+    world.role(claim_mappings={"team": "team"})
+    world.idp.more["/userinfo"] = answer
+
+    assert auth_of(world.login()).metadata == {"role": "web"}
+    assert unhealthy(world.vault) == ["jwt"]
+    world.role(bound_claims={"team": "red"})
+    assert 'claim "team" is missing' in refusal(world.login())
+
+
+def test_the_response_settings_are_returned_as_they_were_written(world: World) -> None:
+    fields = {"oidc_response_mode": "query", "oidc_response_types": ["code"], "namespace_in_state": False}
+
+    world.configure(**fields)
+    assert fields.items() <= world.vault.data("auth/oidc/config").items()
+    world.configure()
+    assert world.vault.data("auth/oidc/config")["namespace_in_state"] is False
+
+
+@pytest.mark.parametrize("types", ["code", "id_token", "code,id_token"])
+def test_a_posted_result_finishes_one_login(world: World, types: str) -> None:
+    world.configure(oidc_response_mode="form_post", oidc_response_types=types)
+    address = world.page(client_nonce="n")
+    form = world.idp.visit(address)
+
+    page = world.post(**form)
+
+    assert "response_mode=form_post" in address
+    assert ("code_challenge" in address) is (types == "code")
+    message = json.loads(re.findall(rb"postMessage\((.*), window.origin", page.raw)[0])
+    assert message == {"source": "oidc-callback", "path": "oidc", "code": "no_code", "state": form["state"]}
+    assert auth_of(world.back(state=form["state"], code="no_code", client_nonce="n"))
+    assert world.post(**form).status == 400
+    assert "Expired or missing" in refusal(world.back(state=form["state"], code="no_code", client_nonce="n"))
+
+
+def test_a_post_needs_the_response_mode_and_a_state(world: World) -> None:
+    assert refusal(world.post(**world.idp.visit(world.page()))).startswith("UnsupportedOperation")
+    world.configure(oidc_response_mode="form_post")
+    assert world.post(state="x", code="y").status == 400
+
+
+def test_the_page_for_a_post_runs_no_text_of_the_client(world: World) -> None:
+    world.configure(oidc_response_mode="form_post")
+
+    page = world.post(state=world.idp.visit(world.page())["state"] + ",ns=</script><b>", code="c")
+
+    assert isinstance(page, Response)
+    assert b"<b>" not in (page.raw or b"<b>")
+
+
+@pytest.mark.parametrize(
+    ("lies", "forger", "reason"),
+    [({"nonce": "x"}, None, "invalid nonce"), ({"aud": "x"}, None, "audience"), ({}, OTHER_RSA, "no known key")],
+)
+def test_a_posted_id_token_is_checked_like_any_other(world: World, lies: Any, forger: Any, reason: str) -> None:
+    world.configure(oidc_response_mode="form_post", oidc_response_types="id_token")
+    world.idp.lies, world.idp.forger = lies, forger
+    form = world.idp.visit(world.page())
+
+    world.post(**form)
+
+    assert reason in refusal(world.back(state=form["state"]))
+
+
+def test_an_id_token_cannot_replace_the_code(world: World) -> None:
+    world.configure(oidc_response_mode="form_post")
+    form = world.idp.visit(world.page().replace("response_type=code", "response_type=id_token"))
+
+    world.post(**form)
+
+    assert refusal(world.back(**form)) == FAILED + "No code or id_token received."
+
+
+def test_a_posted_result_that_nobody_fetches_is_swept(world: World) -> None:
+    world.configure(oidc_response_mode="form_post")
+    world.post(**world.idp.visit(world.page()))
+    mount = next(each for each in world.vault.fake.services().router.mounts if each.path == "auth/oidc/")
+    storage, engine = world.vault.fake.services().mount_storage(mount.uuid), world.vault.fake.pipeline.engine_of(mount)
+    (name,) = storage.list("ended")
+    assert engine is not None
+
+    engine.sweep(storage, f"ended/{name}", (NOW + 599) * 10**9)
+    assert storage.list("ended") == [name]
+    engine.sweep(storage, f"ended/{name}", (NOW + 601) * 10**9)
+    assert storage.list("ended") == []
+
+
+def test_the_namespace_moves_from_the_redirect_address_to_the_state(world: World) -> None:
+    address = world.page(f"{BACK}?namespace=team/a")
+    back = world.idp.visit(address)
+
+    assert dict(parse_qsl(urlsplit(address).query))["redirect_uri"] == BACK
+    assert back["state"].endswith(",ns=team/a")
+    assert auth_of(world.back(**back))
+    world.configure(namespace_in_state=False)
+    assert world.page(f"{BACK}?namespace=team/a") == ""
+
+
+def test_verbose_logging_shows_claims_but_no_credential(world: World, caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level(logging.DEBUG, "conclave.methods.jwt")
+    world.idp.lies = {"_claim_sources": {"a": {"access_token": "hidden-1"}}, "upstream": world.idp.token()}
+    world.login()
+    world.role(verbose_oidc_logging=True)
+    world.role()
+
+    world.login()
+
+    (text,) = [vars(each)["claims"] for each in caplog.records if hasattr(each, "claims")]
+    claims = json.loads(text)
+    assert (claims["team"], claims["nonce"], claims["upstream"]) == ("blue", "***", "***")
+    assert "hidden-1" not in text
+    assert world.vault.data("auth/oidc/role/web")["verbose_oidc_logging"] is True
+
+
+def test_a_browser_login_asks_for_the_groups_with_its_access_token(world: World) -> None:
+    world.configure(provider_config={"provider": "azure"})
+    world.role(groups_claim="groups", bound_claims={"groups": "g2"})
+    source = {"endpoint": f"{world.idp.address}/members"}
+    world.idp.lies = {"_claim_names": {"groups": "src1"}, "_claim_sources": {"src1": source}}
+    world.idp.more["/members"] = 200, {"value": ["g1", "g2"]}
+
+    assert auth_of(world.login())
 
 
 def test_only_rs256_counts_unless_the_configuration_says_more(world: World) -> None:

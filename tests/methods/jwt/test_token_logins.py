@@ -1,18 +1,22 @@
 """methods/jwt: logins with signed tokens."""
 
 import asyncio
+import ssl
 import threading
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 import pytest
+from cryptography import x509
 
 from conclave.core.contract import Operation
 from conclave.core.outcomes import Outcome
 from conclave.methods.jwt import provider as provider_module
+from tests.certificates import CA, LOOPBACK, issue
 from tests.clients import Client, auth_of, client, is_done, refusal
 from tests.fakes import data_of
-from tests.identity_provider import CURVE, NOW, OTHER_RSA, RSA, IdentityProvider, pem, sign
+from tests.identity_provider import CURVE, NOW, OTHER_RSA, RSA, IdentityProvider, packed, pem, sign, signature
 from tests.outside import Answer, Asked, OutsideServer, outside_server
 
 ROLE = {"role_type": "jwt", "user_claim": "sub", "bound_audiences": "app"}
@@ -300,7 +304,7 @@ def test_many_forged_tokens_are_one_question(remote: World, monkeypatch: pytest.
             {"jwt_validation_pubkeys": pem(RSA), "oidc_client_id": "a", "oidc_client_secret": "b"},
             "'oidc_discovery_url' must be set",
         ),
-        ({"jwt_validation_pubkeys": pem(RSA), "oidc_response_mode": "form_post"}, "invalid response_mode"),
+        ({"jwt_validation_pubkeys": pem(RSA), "oidc_response_mode": "fragment"}, "invalid response_mode"),
         ({"jwt_validation_pubkeys": pem(RSA), "oidc_response_types": "id_token"}, "invalid response_types"),
         ({"jwt_validation_pubkeys": pem(RSA), "provider_config": {"provider": "x"}}, 'provider "x" not found'),
     ],
@@ -382,3 +386,97 @@ def test_a_write_keeps_what_it_does_not_name_but_for_the_types(world: World) -> 
 def test_a_role_that_makes_no_sense_is_refused(world: World, fields: dict[str, Any], reason: str) -> None:
     assert reason in refusal(world.role("bad", **fields))
     assert refusal(world.vault.read("auth/jwt/role/bad")) == "NotFound"
+
+
+def test_a_null_key_id_counts_as_none(world: World) -> None:
+    world.configure(jwks_url=f"{world.idp.address}/keys")
+    header = packed(b'{"alg":"RS256","kid":null}')
+    signed = f"{header}.{world.idp.token().split('.')[1]}"
+
+    assert auth_of(world.login(f"{signed}.{packed(signature(RSA, 'RS256', signed.encode()))}"))
+
+
+def test_bound_claims_may_be_a_list_of_objects(world: World) -> None:
+    world.role(bound_claims=[{"team": "a"}, {"unit": ["b", "c"]}])
+
+    assert world.vault.data("auth/jwt/role/dev")["bound_claims"] == {"team": "a", "unit": ["b", "c"]}
+
+
+@pytest.mark.parametrize(("kind", "form"), [("string", "team-{}-admins"), ("glob", "*-{}-*")])
+def test_thousands_of_bound_values_admit_only_their_own_users(world: World, kind: str, form: str) -> None:
+    world.role(bound_claims_type=kind, bound_claims={"groups": [form.format(number) for number in range(2500)]})
+    others = [f"team-{number}-admins" for number in range(3000, 3999)]
+
+    assert "does not match" in refusal(world.login(world.idp.token(groups=others)))
+    assert auth_of(world.login(world.idp.token(groups=[*others, "team-2499-admins"])))
+
+
+def test_bound_values_have_limits(world: World) -> None:
+    assert "at most 10000 values" in refusal(world.role(bound_claims={"a": ["x"] * 5001, "b": ["x"] * 5000}))
+    assert "at most 1024" in refusal(world.role(bound_claims_type="glob", bound_claims={"a": "*" * 1025}))
+
+
+def test_a_renewal_needs_all_policies_of_the_token_in_the_role(world: World) -> None:
+    world.role(token_policies="a,b")
+    token = auth_of(world.login()).client_token
+
+    world.role(token_policies="a,b,c")
+    assert auth_of(world.vault.write("auth/token/renew-self", token=token)).policies == ["a", "b", "default"]
+    world.role(token_policies="a")
+    assert "policies have changed" in refusal(world.vault.write("auth/token/renew-self", token=token))
+
+
+def test_each_of_several_key_sets_may_sign_while_another_fails(world: World) -> None:
+    other = IdentityProvider()
+    other.keys = {"one": OTHER_RSA}  # the same id as the first provider's key
+    with outside_server(other.answer) as server:
+        pairs = [{"jwks_url": f"{world.idp.address}/keys", "jwks_ca_pem": ""}, {"jwks_url": f"{server.address}/keys"}]
+        assert is_done(world.configure(jwks_pairs=pairs))
+
+        assert world.vault.data("auth/jwt/config")["jwks_pairs"] == pairs
+        assert auth_of(world.login())
+        assert auth_of(world.login(other.token()))
+        assert "no known key" in refusal(world.login(other.token(CURVE)))
+        world.idp.broken, other.keys = (503, b""), {"two": CURVE}
+        assert auth_of(world.login(other.token()))
+        assert auth_of(world.login())
+        assert "error checking jwks URL" in refusal(world.configure(jwks_pairs=pairs))
+
+
+@pytest.mark.parametrize(
+    ("fields", "reason"),
+    [
+        ({"jwks_pairs": ["x"]}, "jwks_pairs"),
+        ({"jwks_pairs": [{"jwks_ca_pem": ""}]}, "each has 'jwks_url'"),
+        ({"jwks_pairs": [{"jwks_url": "http://127.0.0.1:1", "ca": "x"}]}, "nothing else"),
+        ({"jwks_pairs": [{"jwks_url": "http://127.0.0.1:1", "jwks_ca_pem": "x"}]}, "jwks_ca_pem"),
+        ({"jwks_pairs": [{"jwks_url": "http://127.0.0.1:1"}] * 33}, "at most 32"),
+        ({"jwks_pairs": [{"jwks_url": "http://127.0.0.1:1"}], "bound_issuer": "x"}, "bound_issuer"),
+        ({"jwks_url": "http://127.0.0.1:1", "unsupported_critical_cert_extensions": "x"}, "extension OID"),
+    ],
+)
+def test_invalid_key_sets_are_refused(world: World, fields: dict[str, Any], reason: str) -> None:
+    assert reason in refusal(world.configure(**fields))
+
+
+def test_only_the_named_critical_extensions_of_a_provider_are_tolerated(world: World, tmp_path: Path) -> None:
+    first, second = (x509.UnrecognizedExtension(x509.ObjectIdentifier(f"1.2.3.{n}"), b"\x05\x00") for n in (1, 2))
+    root = issue("CN=Root", None, CA)
+    middle = issue("CN=Middle", root, CA, critical=[first])
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(issue("CN=idp", middle, LOOPBACK, critical=[second]).save(tmp_path / "idp.pem", middle))
+    server = OutsideServer(world.idp.answer, tls)
+
+    def configure(oids: str, authority: str = root.pem) -> Outcome:
+        address = f"{server.address}/keys"
+        return world.configure(jwks_url=address, jwks_ca_pem=authority, unsupported_critical_cert_extensions=oids)
+
+    try:
+        assert "critical extension" in refusal(configure(""))
+        assert "critical extension 1.2.3.1" in refusal(configure("1.2.3.2"))
+        assert "not trusted" in refusal(configure("1.2.3.1,1.2.3.2", issue("CN=Root", None, CA).pem))
+        assert server.asked == []
+        assert is_done(configure("1.2.3.1,1.2.3.2"))
+        assert auth_of(world.login())
+    finally:
+        server.stop()

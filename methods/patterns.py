@@ -1,0 +1,39 @@
+"""Compares many patterns with many texts, such as the bound claims of a role with the groups of a user.
+
+Clients write both, and the worst case is their product. So the work comes in small steps. A caller with little work runs them
+at once, with `any`; others use `any_in_turns`, which lets other requests run in between.
+"""
+
+import asyncio
+import time
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final
+
+from conclave.core.globs import matches_glob
+
+TURN_SECONDS: Final = 0.002
+
+
+def glob_steps(patterns: Sequence[str], texts: Iterable[str]) -> Iterator[bool]:
+    """Yield after each step whether it has found a text that matches a pattern."""
+    distinct = set(texts)
+    yield not distinct.isdisjoint(patterns)
+    joined = "\0".join(["", *distinct, ""])
+    for pattern in patterns:
+        pieces = f"\0{pattern}\0".split("*")
+        # A search in all texts at once rules out most patterns.
+        if len(pieces) > 1 and all(piece in joined for piece in (pieces[0], pieces[-1], max(pieces, key=len))):
+            yield from (matches_glob(pattern, text) for text in distinct)
+        yield False
+
+
+async def any_in_turns(steps: Iterable[bool]) -> bool:
+    """Whether a step finds a match."""
+    ends_seconds = time.monotonic() + TURN_SECONDS
+    for is_found in steps:
+        if is_found:
+            return True
+        if time.monotonic() > ends_seconds:
+            await asyncio.sleep(0)
+            ends_seconds = time.monotonic() + TURN_SECONDS
+    return False

@@ -19,7 +19,6 @@ from conclave.core.contract import Context, Engine, Response, operation
 from conclave.core.durations import Seconds, format_duration
 from conclave.core.errors import InternalError, InvalidRequest, RequestError, Unavailable
 from conclave.core.forwarding import NO_LEADER
-from conclave.core.idle_fields import idle
 from conclave.core.privileged import VaultContext
 from conclave.core.timestamps import rfc3339
 from conclave.pem import certificates, private_key
@@ -108,7 +107,9 @@ class Autopilot(Struct):
     server_stabilization_time: Annotated[
         Seconds | None, Meta(description="Time for which a new member must be healthy before it becomes a voter.")
     ] = None
-    disable_upgrade_migration: Annotated[bool | None, idle("there are no automated upgrades")] = None
+    disable_upgrade_migration: Annotated[
+        bool | None, Meta(description="Only stored: there are no automated upgrades.")
+    ] = None
 
 
 class RaftOperations(Engine):
@@ -116,23 +117,6 @@ class RaftOperations(Engine):
 
     type = "system-raft"
     lifecycle: Lifecycle
-
-    @operation("leader", read=True, authenticated=False, is_local=True)
-    def leader(self, ctx: Context) -> Response:
-        """Show the active node."""
-        del ctx
-        vault = self.lifecycle.vault
-        leader = vault.replica.leader
-        data: dict[str, Any] = {"ha_enabled": True, "is_self": vault.is_active}
-        if vault.active_since_ns is not None:
-            data["active_time"] = rfc3339(vault.active_since_ns)
-        data |= {
-            "leader_address": leader.api_address if leader else "",
-            "leader_cluster_address": f"https://{leader.cluster_address}" if leader else "",
-            "raft_committed_index": vault.membership.committed_index,
-            "raft_applied_index": vault.store.applied[0],
-        }
-        return Response(data, is_bare=True)
 
     @operation("ha-status", read=True, writes=True)
     def ha_status(self, ctx: Context) -> Response:
@@ -351,6 +335,7 @@ class RaftOperations(Engine):
             {
                 "cleanup_dead_servers": rules.cleanup_dead_servers,
                 "dead_server_last_contact_threshold": format_duration(rules.dead_server_last_contact_threshold_seconds),
+                "disable_upgrade_migration": rules.disable_upgrade_migration,
                 "last_contact_threshold": format_duration(rules.last_contact_threshold_seconds),
                 "max_trailing_logs": rules.max_trailing_logs,
                 "min_quorum": rules.min_quorum,
@@ -364,6 +349,7 @@ class RaftOperations(Engine):
         given = {
             "cleanup_dead_servers": body.cleanup_dead_servers,
             "dead_server_last_contact_threshold_seconds": body.dead_server_last_contact_threshold,
+            "disable_upgrade_migration": body.disable_upgrade_migration,
             "last_contact_threshold_seconds": body.last_contact_threshold,
             "max_trailing_logs": body.max_trailing_logs,
             "min_quorum": body.min_quorum,

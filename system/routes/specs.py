@@ -48,7 +48,8 @@ class SpecOperations(Engine):
         acl = acl_of_caller(ctx)
         mounts = sorted(ctx.services.router.mounts, key=lambda mount: mount.path)
         described = (_described(ctx, acl, mount, is_generic=body.generic_mount_paths) for mount in mounts)
-        return _document(described) if len(mounts) <= PIECE else _document_later(described)
+        version = "" if acl is None and "version" in ctx.request.redacted else conclave.SERVED_VERSION
+        return _document(described, version) if len(mounts) <= PIECE else _document_later(described, version)
 
     @operation("internal/help/{path...}", read=True, authenticated=False)
     def help_on_path(self, ctx: VaultContext, path: str) -> Response:
@@ -79,12 +80,12 @@ def _described(ctx: VaultContext, acl: Acl | None, mount: Mount, *, is_generic: 
     )
 
 
-def _document(mounts: Iterable[bytes]) -> Response:
-    return Response(raw=specs.openapi(filter(None, mounts), conclave.SERVED_VERSION), content_type=JSON)
+def _document(mounts: Iterable[bytes], version: str) -> Response:
+    return Response(raw=specs.openapi(filter(None, mounts), version), content_type=JSON)
 
 
-async def _document_later(mounts: Iterable[bytes]) -> Response:
-    return _document([described async for described in in_turns(mounts, PIECE)])
+async def _document_later(mounts: Iterable[bytes], version: str) -> Response:
+    return _document([described async for described in in_turns(mounts, PIECE)], version)
 
 
 def _engine_of(ctx: VaultContext, mount: Mount) -> Engine | None:

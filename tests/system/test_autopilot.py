@@ -7,6 +7,7 @@ import pytest
 from conclave.cluster.replica import AutopilotRules
 from conclave.core.contract import Response
 from conclave.core.errors import InternalError, InvalidRequest
+from tests.clients import client, is_done
 from tests.core.test_three_vaults import come_true, trio
 from tests.fakes import data_of, on_loop, started_vault
 
@@ -18,6 +19,7 @@ DEFAULTS = {
     "last_contact_threshold": "10s",
     "max_trailing_logs": 1000,
     "min_quorum": 0,
+    "disable_upgrade_migration": False,
     "server_stabilization_time": "10s",
 }
 
@@ -131,3 +133,10 @@ async def test_every_node_follows_the_rules_also_one_that_is_unsealed_later(monk
         for share in cluster.shares:
             await late.lifecycle.unseal(share)
         await come_true(lambda: late.lifecycle.autopilot.max_trailing_logs == 77)
+
+
+def test_the_rule_about_upgrades_is_read_back() -> None:
+    with client() as vault:
+        assert is_done(vault.write(CONFIGURATION, {"disable_upgrade_migration": True}))
+
+        assert vault.data(CONFIGURATION)["disable_upgrade_migration"] is True

@@ -3,6 +3,7 @@
 import json
 from typing import Any
 
+import msgspec
 import pytest
 
 from conclave.core.contract import Operation, Response
@@ -12,6 +13,7 @@ from conclave.engines.kv import Kv
 from conclave.methods import REGISTRY as METHODS
 from conclave.system import specs
 from conclave.system.routes.specs import PIECE
+from tests.clients import client
 from tests.fakes import FakeVault, data_of, on_loop, request_for, started_vault, until
 
 
@@ -106,3 +108,13 @@ async def test_the_path_of_a_mount_can_be_a_parameter() -> None:
         item = (await described(vault, query={"generic_mount_paths": "true"}))["/{secret_mount_path}/data/{path}"]
 
         assert [parameter["name"] for parameter in item["parameters"]] == ["path", "secret_mount_path"]
+
+
+def test_a_listener_can_hide_the_version_from_clients_without_a_token() -> None:
+    with client() as vault:
+        answers: list[Any] = [
+            vault.read("sys/internal/specs/openapi", token=token, redacted=("version",))
+            for token in ("", vault.fake.root)
+        ]
+
+        assert [bool(msgspec.json.decode(each.raw)["info"]["version"]) for each in answers] == [False, True]

@@ -17,7 +17,7 @@ import msgspec
 from msgspec import Raw, Struct
 
 from conclave.core.base64_text import DATA_KIND
-from conclave.core.body_check import COUNTED_BYTES_MIN, ValueCount, may_be_too_deep, no_json, no_object
+from conclave.core.body_check import COUNTED_BYTES_MIN, VALUES_MAX, ValueCount, may_be_too_deep, no_json, no_object
 from conclave.core.contract import Operation, Request
 from conclave.core.durations import SECONDS_KIND, SIGNED_SECONDS_KIND, parse_seconds
 from conclave.core.errors import InvalidRequest, TooLarge
@@ -391,6 +391,8 @@ def _to_list(value: Any) -> list[Any]:
     if isinstance(value, list):
         return value
     if isinstance(value, str):
+        if value.count(",") >= VALUES_MAX:
+            raise InvalidRequest(f"a list has at most {VALUES_MAX} entries")
         return [each.strip() for each in value.split(",") if each.strip()]
     if isinstance(value, dict):
         raise _mismatch("[]string", value)

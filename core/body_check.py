@@ -19,9 +19,9 @@ import msgspec
 
 from conclave.core.errors import InvalidRequest
 
-VALUES_MAX: Final = 80_000
-"""Limit of values in a body, at any depth: a batch for transit has 10,000 items with up to six fields. Decoding this many
-takes about 30 ms, during which all other requests wait."""
+VALUES_MAX: Final = 110_000
+"""Limit of values in a body, at any depth: a group has up to 100,000 members. Decoding this many
+takes up to 40 ms, during which all other requests wait."""
 DEPTH_MAX: Final = 128
 """Limit of nested lists and objects, because decoders are recursive; real bodies stay far below it."""
 COUNTED_BYTES_MIN: Final = 64 * 1024

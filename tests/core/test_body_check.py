@@ -9,6 +9,7 @@ from hypothesis.strategies import binary, dictionaries, integers, lists, recursi
 from conclave.core.bodies import canonical_json, decode_as_sent
 from conclave.core.body_check import COUNTED_BYTES_MIN, DEPTH_MAX, VALUES_MAX, ValueCount, check_body
 from conclave.core.errors import InvalidRequest
+from tests.clients import client, refusal
 
 JSON = recursive(
     integers() | text(), lambda inner: lists(inner, max_size=3) | dictionaries(text(), inner, max_size=3), max_leaves=9
@@ -104,7 +105,7 @@ def test_what_people_send_is_taken(body: str) -> None:
 
 @pytest.mark.parametrize("item", [b"[]", b"0", b'""', b"{}"])
 def test_too_many_values_are_refused_before_they_are_decoded(item: bytes) -> None:
-    with pytest.raises(InvalidRequest, match="high complexity: a request may have 80000 values"):
+    with pytest.raises(InvalidRequest, match=f"high complexity: a request may have {VALUES_MAX} values"):
         check_body(b'{"role_id":[' + (item + b",") * VALUES_MAX + item + b"]}")
 
 
@@ -113,3 +114,10 @@ def test_too_many_values_are_refused_before_they_are_decoded(item: bytes) -> Non
 def test_deep_nesting_is_refused(opening: bytes, depth: int) -> None:
     with pytest.raises(InvalidRequest, match=f"exceeded max depth of {DEPTH_MAX}"):
         check_body(b'{"a":' + opening * depth)
+
+
+def test_a_list_in_one_text_has_the_same_limit() -> None:
+    with client() as vault:
+        assert f"at most {VALUES_MAX} entries" in refusal(
+            vault.write("sys/capabilities-self", {"paths": "a," * VALUES_MAX})
+        )

@@ -3,6 +3,7 @@
 * expired leases are revoked on time; children of ended tokens and directories to delete are removed
 * expired records of engines are removed (`core/sweeper.py`)
 * namespaces with such work are visited, and deleted ones are emptied (`core/namespace_chores.py`)
+* the members of external groups are indexed after an upgrade (`core/member_indexing.py`)
 * leases are counted after a change of the lease-count quotas
 * the keyring is rotated before a key has sealed too many records
 * records staged by an interrupted restore of a snapshot are dropped; during a restore, all background work pauses
@@ -23,11 +24,13 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 
 import conclave
 from conclave.cluster.errors import ClusterError
+from conclave.cluster.features import Feature
 from conclave.core.durations import NANOSECONDS
 from conclave.core.errands import AREA_ERRANDS
 from conclave.core.keys import Keys
 from conclave.core.lease_quotas import RULES
 from conclave.core.leases import COUNTED_MAX, leases_of
+from conclave.core.member_indexing import INDEXED_MAX, MemberIndexing
 from conclave.core.namespace_chores import NamespaceChores
 from conclave.core.pacing import Throttle
 from conclave.core.revocation import (
@@ -131,6 +134,7 @@ class Background:
         self._unsubscribe: list[Callable[[], None]] = []
         self._sweeper = Sweeper(0)
         self._chores = NamespaceChores()
+        self._indexing = MemberIndexing()
         self._duties = self._new_duties()
 
     def _new_duties(self) -> tuple[_Duty, ...]:
@@ -144,6 +148,7 @@ class Background:
             _Duty(_note_version, 1),
             _Duty(self._sweep, SWEPT_MAX),
             _Duty(self._do_chores, EMPTIED_MAX),
+            _Duty(self._index_members, INDEXED_MAX),
         )
 
     def start(self) -> None:
@@ -151,6 +156,7 @@ class Background:
         self.stop()
         self._sweeper = Sweeper(self._vault.store.now_ns())
         self._chores = NamespaceChores()
+        self._indexing = MemberIndexing()
         self._duties = self._new_duties()
         keys = self._vault.keys
         assert keys is not None, "an active node is unsealed"
@@ -284,6 +290,12 @@ class Background:
 
     def _do_chores(self, services: Services, _keys: Keys, size: int, _skip: int) -> int:
         return self._chores.step(services, size)
+
+    def _index_members(self, services: Services, _keys: Keys, size: int, skip: int) -> int:
+        if self._vault.execution.cluster_version < Feature.LARGE_GROUPS.version:
+            self._indexing = MemberIndexing()  # until the upgrade ends, any namespace can get such groups
+            return 0
+        return 0 if skip else self._indexing.step(services, size)
 
     def _pause_seconds(self) -> float:
         """Return the time until something is due."""

@@ -1,7 +1,8 @@
 """Groups of entities and of groups, and their memberships.
 
-A group's record lists its members, at most a thousand of each kind. Requests need the opposite direction, from an entity
-upwards, so each membership also has its own record:
+A group's record lists at most a thousand members of each kind; further entities, and those of external groups, are in an
+index (`core/member_index.py`). Requests need the opposite direction, from an entity upwards, so each membership also has
+its own record:
 
     group/<id>                     the group; requests read the `GroupHead` of it
     group_name/<name>              → id
@@ -16,6 +17,7 @@ All records are in the area of the identities (`core/identity.py`). Source: Vaul
 """
 
 from collections.abc import Iterable, Iterator, Sequence
+from functools import partial
 from typing import Final
 
 import msgspec
@@ -23,6 +25,7 @@ from msgspec import Struct
 
 from conclave.core.crypto import Random, new_uuid
 from conclave.core.errors import InvalidRequest
+from conclave.core.member_index import MemberIndex
 from conclave.core.namespace_storage import namespace_id_of
 from conclave.core.namespaces import qualified
 from conclave.core.records import Records
@@ -56,7 +59,7 @@ class GroupHead(Struct, array_like=True, frozen=True):
 class Group(GroupHead, array_like=True, frozen=True):
     """Entities and groups with shared policies. New fields go last, with defaults."""
 
-    member_entity_ids: list[str] = []
+    member_entity_ids: list[str] = []  # not those in the index; see `Groups.members`
     member_group_ids: list[str] = []
     modify_index: int = 1
 
@@ -70,21 +73,24 @@ class Groups:
         now_ns: the time.
     """
 
-    __slots__ = ("_left_bytes", "_now_ns", "_random", "_storage")
+    __slots__ = ("_left_bytes", "_now_ns", "_random", "_storage", "index")
 
     def __init__(self, storage: Records, random: Random, now_ns: int) -> None:
         self._storage = storage
         self._random = random
         self._now_ns = now_ns
         self._left_bytes = REWRITTEN_BYTES_MAX
+        self.index = MemberIndex(storage)
 
     # -- finding --
 
     def find(self, group_id: str) -> Group | None:
-        """Return a group by its id, with its present members."""
+        """Return a group by its id, with the present members of its record."""
         group = self._storage.get(f"group/{group_id}", Group) if is_id(group_id) else None
         if group is None:
             return None
+        if self._is_indexed(group):
+            return msgspec.structs.replace(group, member_entity_ids=[])
         moved = {former: self._successor(group_id, former) for former in self._storage.list(f"moved/{group_id}")}
         return _after_moves(group, moved) if moved else group
 
@@ -96,6 +102,26 @@ class Groups:
     def all(self) -> Iterator[Group]:
         """Yield all groups, in order of their ids, reading each on demand."""
         return (group for group in map(self.find, self._storage.list("group")) if group is not None)
+
+    def members(self, group: Group) -> Iterator[list[str]]:
+        """Yield all entities of a group, unordered, in pieces that are read on demand and may be empty."""
+        if self.needs_search(group):
+            yield from self.index.search(group.id)
+        else:
+            yield group.member_entity_ids
+            yield from self.index.members(group.id)
+
+    def needs_search(self, group: GroupHead) -> bool:
+        """Whether a group may have entities that neither its record nor the index has."""
+        return group.type == EXTERNAL and not self.index.is_complete
+
+    def lists_all(self, group: GroupHead) -> bool:
+        """Whether a group's record lists all its entities, and no change in several steps is in progress."""
+        return not (self.needs_search(group) or self.index.has_any(group.id) or self.index.change_of(group.id))
+
+    def _is_indexed(self, group: GroupHead) -> bool:
+        """Whether the list of entities in a group's record is no longer maintained."""
+        return group.type == EXTERNAL and self.index.is_begun
 
     def parent_ids(self, group_id: str) -> list[str]:
         """Return the direct parents of a group."""
@@ -136,20 +162,33 @@ class Groups:
             modify_index=0,
         )
 
-    def save(self, group: Group) -> Group:
-        """Keep a group, new or changed, and return it as it is kept.
+    def check(self, group: Group) -> None:
+        """Check a new or changed group.
 
         Raises:
             InvalidRequest: its name is taken, a member does not exist, or it would be above itself.
         """
-        before = self.find(group.id)
+        self._checked(group, self.find(group.id))
+
+    def _checked(self, group: Group, before: Group | None) -> tuple["_Change", "_Change"]:
+        """Check a group, and return the changes of its entities and of its groups."""
         check_traits(group, before)
         other = self._storage.get(f"group_name/{name_key(group.name)}")
         if other is not None and other.decode() != group.id:
             raise InvalidRequest("group name is already in use")
         entities = _Change(before.member_entity_ids if before else (), group.member_entity_ids)
         groups = _Change(before.member_group_ids if before else (), group.member_group_ids)
-        self._check_members(group, entities.come, groups.come)
+        self.check_entities(group.id, entities.come)
+        self._check_groups(group, groups.come)
+        return entities, groups
+
+    def save(self, group: Group) -> Group:
+        """Store a new or changed group, and return its stored form; errors as for `check`.
+
+        Its list of entities may only be changed if `lists_all` is true.
+        """
+        before = self.find(group.id)
+        entities, groups = self._checked(group, before)
         if before is not None and name_key(before.name) != name_key(group.name):
             self._storage.delete(f"group_name/{name_key(before.name)}")
         self._index("member", entities, group.id)
@@ -161,7 +200,8 @@ class Groups:
         return group
 
     def delete(self, group: Group) -> None:
-        """Remove a group; its policies no longer apply to its members."""
+        """Remove a group; its policies no longer apply. The caller clears its memberships in the index."""
+        self.index.end_change(group.id)
         self._replace("parent", group.id, "")
         self._index("member", _Change(group.member_entity_ids, ()), group.id)
         self._index("parent", _Change(group.member_group_ids, ()), group.id)
@@ -170,11 +210,31 @@ class Groups:
         self._storage.delete(f"group_name/{name_key(group.name)}")
         self._changed()
 
-    def join(self, group_id: str, entity_id: str) -> None:
-        """Let an entity be a member of an external group.
+    def add_entities(self, group_id: str, entity_ids: Iterable[str]) -> None:
+        """Add checked entities to a group's index; those that are deleted or members by now are left out."""
+        for entity_id in entity_ids:
+            if self._storage.exists(f"entity/{entity_id}") and not self._is_member(group_id, entity_id):
+                self.index.add(group_id, entity_id)
+        self._changed()
 
-        The group's record names its first thousand members, as far as the step may write; the others have their rights, too.
-        """
+    def remove_entities(self, group_id: str, entity_ids: Iterable[str]) -> None:
+        """Remove entities from a group, whether its record or the index has them."""
+        listed = {entity_id: "" for entity_id in entity_ids if not self.index.remove(group_id, entity_id)}
+        group = self.find(group_id) if listed else None
+        if group is not None:
+            self._put(group_id, _encode(_after_moves(group, listed)))
+        self._changed()
+
+    def join(self, group_id: str, entity_id: str) -> None:
+        """Make an entity a member of an external group."""
+        if self.index.is_begun:
+            self.index.add(group_id, entity_id)
+        else:
+            self._join_unindexed(group_id, entity_id)
+        self._changed()
+
+    def _join_unindexed(self, group_id: str, entity_id: str) -> None:
+        """Record a membership for older programs, which show the first thousand, as far as a step may write them."""
         self._storage.put(f"member/{entity_id}/{group_id}", b"")
         group = self.find(group_id) if self._left_bytes > 0 else None
         if (
@@ -186,12 +246,30 @@ class Groups:
             encoded = _encode(msgspec.structs.replace(group, member_entity_ids=members))
             self._left_bytes -= len(encoded)
             self._put(group_id, encoded)
-        self._changed()
 
     def leave(self, group_id: str, entity_id: str) -> None:
         """Let an entity be no member of an external group any more."""
         self._move("member", group_id, entity_id, "")
         self._changed()
+
+    def index_step(self, limit: int) -> bool:
+        """Index about `limit` memberships that older programs have recorded; return False if there was nothing to do.
+
+        Only for a cluster in which every member maintains the index.
+        """
+        if self.index.is_complete or not self._storage.exists("group/"):
+            return False
+        while limit > 0 and not self.index.is_complete:
+            entity_id = self.index.next_to_index()
+            group_ids = self._storage.list(f"member/{entity_id}") if entity_id else []
+            for group_id in group_ids:
+                group = self.head(group_id)
+                if group is None:  # deleting a group has left the memberships that its record did not list
+                    self.index.remove(group_id, entity_id)
+                elif group.type == EXTERNAL:
+                    self.index.add(group_id, entity_id)
+            limit -= 1 + len(group_ids)
+        return True
 
     def replace_entity(self, entity_id: str, successor_id: str = "", limit: int | None = None) -> None:
         """Put one entity, or nobody, in the place of another in all its groups, `limit` of them at most."""
@@ -204,7 +282,16 @@ class Groups:
 
     def _move(self, directory: str, group_id: str, former_id: str, successor_id: str) -> None:
         """Do that in one group."""
-        self._storage.delete(f"{directory}/{former_id}/{group_id}")
+        if directory == "member":
+            if successor_id and self._is_member(group_id, successor_id):
+                successor_id = ""
+            head = self.head(group_id)
+            if self.index.remove(group_id, former_id) or head is None or self._is_indexed(head):
+                if successor_id and head is not None:
+                    self.index.add(group_id, successor_id)
+                return
+        else:
+            self._storage.delete(f"{directory}/{former_id}/{group_id}")
         if successor_id:
             self._storage.put(f"{directory}/{successor_id}/{group_id}", b"")
         group = self.find(group_id) if self._left_bytes > 0 else None
@@ -227,18 +314,27 @@ class Groups:
     def _changed(self) -> None:
         self._storage.put(GENERATION, self._random(8))
 
-    def _check_members(self, group: Group, entity_ids: Sequence[str], group_ids: Sequence[str]) -> None:
-        """Check the members of a group, of which these are new."""
-        if len(group.member_entity_ids) > ENTRIES_MAX or len(group.member_group_ids) > ENTRIES_MAX:
-            raise InvalidRequest(f"a group has at most {ENTRIES_MAX} members of each kind")
-        has_many = (
-            self._storage.directory.count("group", limit=ENTRIES_MAX) >= ENTRIES_MAX
-        )  # else nobody can be in all of these
+    def _is_member(self, group_id: str, entity_id: str) -> bool:
+        return self._storage.exists(f"member/{entity_id}/{group_id}")
+
+    def check_entities(self, group_id: str, entity_ids: Sequence[str]) -> None:
+        """Check that entities can be members of a group.
+
+        Raises:
+            InvalidRequest: one does not exist, or is in too many other groups.
+        """
+        count = partial(self._storage.directory.count, limit=ENTRIES_MAX)
+        has_many = bool(entity_ids) and count("group") >= ENTRIES_MAX  # else nobody can be in all of these
         for entity_id in entity_ids:
             if not is_id(entity_id) or not self._storage.exists(f"entity/{entity_id}"):
                 raise InvalidRequest(f'1 error occurred:\n\t* invalid entity ID "{entity_id}"\n\n')
-            if has_many and self._storage.directory.count(f"member/{entity_id}", limit=ENTRIES_MAX) >= ENTRIES_MAX:
+            if has_many and count(f"member/{entity_id}") >= ENTRIES_MAX and not self._is_member(group_id, entity_id):
                 raise InvalidRequest(f'entity "{entity_id}" is in {ENTRIES_MAX} groups already, which is the most')
+
+    def _check_groups(self, group: Group, group_ids: Sequence[str]) -> None:
+        """Check the groups in a group, of which these are new."""
+        if len(group.member_group_ids) > ENTRIES_MAX:
+            raise InvalidRequest(f"a group has at most {ENTRIES_MAX} groups in it")
         if not group_ids:
             return
         above = self._up_from([group.id], GROUPS_ABOVE_MAX)

@@ -16,6 +16,7 @@ from conclave.core.errands import ErrandKind, Errands
 from conclave.core.errors import TooManyRequests
 from conclave.core.identity import Identities
 from conclave.core.leases import LeaseKind, LeaseRecord, leases_of, postpone
+from conclave.core.member_index import MemberIndex
 from conclave.core.mount_homes import forget_home
 from conclave.core.mounts import CUBBYHOLE_PATH, Mount, MountTable
 from conclave.core.namespaces import namespace_id_in, qualified
@@ -53,7 +54,7 @@ _CUBBYHOLE: Final = "cubbyhole-"
 
 
 class Doomed(Struct, array_like=True, frozen=True):
-    """Data to delete in steps: a mount's whole storage, a part of it, or the aliases of an auth mount.
+    """Data to delete in steps: a mount's whole storage, a part of it, an auth mount's aliases, or a group's members.
 
     New fields go last, with defaults.
     """
@@ -61,6 +62,7 @@ class Doomed(Struct, array_like=True, frozen=True):
     mount_uuid: str
     path: str = ""
     alias_accessor: str = ""  # of a removed auth mount, whose aliases must be deleted
+    group_id: str = ""  # of a deleted group, whose memberships must be deleted
 
 
 class _Origins(Struct, array_like=True, frozen=True):
@@ -289,6 +291,13 @@ def doom_aliases(services: Services, mount_accessor: str) -> None:
     services.note_chores()
 
 
+def doom_members(services: Services, group_id: str) -> None:
+    """Mark the indexed memberships of a deleted group for deletion in the background, if it has any."""
+    if MemberIndex(services.area(AREA_IDENTITY)).has_any(group_id):
+        services.area(AREA_DOOMED).put(group_id, Doomed("", group_id=group_id))
+        services.note_chores()
+
+
 def is_clearing_token(services: Services, name: str) -> bool:
     """Return whether an ended token still has data; until it has none, its text cannot be chosen again."""
     storage = services.area(AREA_TOKENS)
@@ -417,6 +426,9 @@ def empty_step(services: Services, limit: int = EMPTIED_MAX, skip: int = 0) -> i
 
 def _is_emptied(services: Services, doomed: Doomed, limit: int) -> bool:
     """Delete some records, and return whether none is left."""
+    if doomed.group_id:
+        index = MemberIndex(services.area(AREA_IDENTITY))
+        return services.namespace.is_deleting or index.clear(doomed.group_id, min(limit, CLEARED_MAX))
     if doomed.alias_accessor:
         identities = Identities(services.area(AREA_IDENTITY), services.random, services.now_ns)
         return (

@@ -4,6 +4,7 @@
 * `entities`       entities, and merging them
 * `aliases`        the names of entities at auth mounts
 * `groups`         groups of entities and of groups
+* `members`        reading and replacing the entities of large groups
 * `group_aliases`  the names of external groups at auth mounts
 * `lookup`         finding an entity or a group by its id, name or alias
 * `mfa_methods`, `mfa_enforcements`  second factors, and the logins that need them

@@ -90,25 +90,28 @@ class Entities(Records[Entity, WriteEntity]):
         ]
         return {"name": record.name, "aliases": aliases} if record.alias_ids else {"name": record.name}
 
-    def description(self, record: Entity) -> dict[str, Any]:
-        """Return all displayed fields of an entity."""
-        direct = self.store.direct_group_ids(record.id)
+    def described(self, record: Entity) -> Response:
+        """Return the answer with all displayed fields of an entity."""
         every = [group.id for group in self.store.groups_of(record.id)]
-        return {
-            "aliases": [described_alias(alias, self.mounts) for alias in self.store.aliases_of(record)],
-            "creation_time": rfc3339(record.created_ns),
-            "direct_group_ids": direct,
-            "disabled": record.is_disabled,
-            "group_ids": every,
-            "id": record.id,
-            "inherited_group_ids": [group_id for group_id in every if group_id not in direct],
-            "last_update_time": rfc3339(record.updated_ns),
-            "merged_entity_ids": record.merged_entity_ids or None,
-            "metadata": record.metadata,
-            "name": record.name,
-            "namespace_id": namespace_id_in(record.id) or ROOT_NAME,
-            "policies": record.policies,
-        }
+        own = set(self.store.direct_group_ids(record.id))
+        direct = [group_id for group_id in every if group_id in own]  # memberships outlive their group for a while
+        return Response(
+            {
+                "aliases": [described_alias(alias, self.mounts) for alias in self.store.aliases_of(record)],
+                "creation_time": rfc3339(record.created_ns),
+                "direct_group_ids": direct,
+                "disabled": record.is_disabled,
+                "group_ids": every,
+                "id": record.id,
+                "inherited_group_ids": [group_id for group_id in every if group_id not in own],
+                "last_update_time": rfc3339(record.updated_ns),
+                "merged_entity_ids": record.merged_entity_ids or None,
+                "metadata": record.metadata,
+                "name": record.name,
+                "namespace_id": namespace_id_in(record.id) or ROOT_NAME,
+                "policies": record.policies,
+            }
+        )
 
     def remove(self, record: Entity) -> Response | Later:
         """Remove an entity, its aliases and its memberships; in several steps if it has many."""
@@ -122,7 +125,7 @@ class EntityOperations(Engine):
     """The operations on entities."""
 
     @operation("entity", update=WriteEntity)
-    def write_entity(self, ctx: VaultContext, body: WriteEntity) -> Response:
+    def write_entity(self, ctx: VaultContext, body: WriteEntity) -> Response | Later:
         """Create an entity, or change the one with this id or name."""
         return Entities(ctx).write(body)
 
@@ -139,12 +142,12 @@ class EntityOperations(Engine):
         return Entities(ctx).list_names()
 
     @operation("entity/id/{entity_id}", read=True)
-    def read_entity(self, ctx: VaultContext, entity_id: str) -> Response:
+    def read_entity(self, ctx: VaultContext, entity_id: str) -> Response | Later:
         """Show an entity."""
         return Entities(ctx).show(entity_id)
 
     @operation("entity/id/{entity_id}", update=WriteEntity)
-    def change_entity(self, ctx: VaultContext, entity_id: str, body: WriteEntity) -> Response:
+    def change_entity(self, ctx: VaultContext, entity_id: str, body: WriteEntity) -> Response | Later:
         """Change an entity."""
         return Entities(ctx).change(entity_id, body)
 
@@ -154,12 +157,12 @@ class EntityOperations(Engine):
         return Entities(ctx).delete(entity_id)
 
     @operation("entity/name/{name...}", read=True)
-    def read_entity_named(self, ctx: VaultContext, name: str) -> Response:
+    def read_entity_named(self, ctx: VaultContext, name: str) -> Response | Later:
         """Show the entity with this name."""
         return Entities(ctx).show_named(name)
 
     @operation("entity/name/{name...}", update=WriteEntity)
-    def write_entity_named(self, ctx: VaultContext, name: str, body: WriteEntity) -> Response:
+    def write_entity_named(self, ctx: VaultContext, name: str, body: WriteEntity) -> Response | Later:
         """Create or change the entity with this name."""
         return Entities(ctx).write_named(name, body)
 

@@ -11,7 +11,15 @@ from conclave.core.groups import EXTERNAL, Group
 from conclave.core.privileged import VaultContext
 from conclave.core.traits import Alias
 from conclave.engines.identity.aliases import check_accessor, described_alias, summary, told
-from conclave.engines.identity.records import Pasted, auth_mounts, group_aliases, identities, in_pieces, listed
+from conclave.engines.identity.records import (
+    Pasted,
+    auth_mounts,
+    group_aliases,
+    identities,
+    in_pieces,
+    listed,
+    new_group,
+)
 
 
 class WriteGroupAlias(Pasted):
@@ -84,7 +92,7 @@ def _group_of(ctx: VaultContext, body: WriteGroupAlias, before: Alias | None) ->
     groups = identities(ctx).groups
     group_id = body.canonical_id or (before.entity_id if before is not None else "")
     if not group_id:
-        return groups.save(msgspec.structs.replace(groups.new(), type=EXTERNAL))
+        return groups.save(msgspec.structs.replace(new_group(ctx), type=EXTERNAL))
     group = groups.find(group_id)
     if group is None:
         raise InvalidRequest("invalid group ID given in 'canonical_id'")

@@ -4,7 +4,7 @@ from typing import Annotated
 
 from msgspec import Meta
 
-from conclave.core.contract import Engine, Response, operation
+from conclave.core.contract import Engine, Later, Response, operation
 from conclave.core.errors import InvalidRequest
 from conclave.core.groups import Group
 from conclave.core.identity import Entity
@@ -36,10 +36,10 @@ class LookupOperations(Engine):
             raise InvalidRequest("'alias_mount_accessor' must be supplied with 'alias_name'")
         entities = Entities(ctx)
         entity = _found(entities, body)
-        return Response() if entity is None else Response(entities.description(entity))
+        return Response() if entity is None else entities.described(entity)
 
     @operation("lookup/group", update=Lookup, writes=False)
-    def look_up_group(self, ctx: VaultContext, body: Lookup) -> Response:
+    def look_up_group(self, ctx: VaultContext, body: Lookup) -> Response | Later:
         """Find a group by its id, name or alias."""
         if not (body.id or body.name or body.alias_id or body.alias_name):
             raise InvalidRequest("query parameter not supplied")
@@ -47,7 +47,7 @@ class LookupOperations(Engine):
             raise InvalidRequest("both 'alias_name' and 'alias_mount_accessor' needs to be set")
         groups = Groups(ctx)
         group = _found_group(groups, body)
-        return Response() if group is None else Response(groups.description(group))
+        return Response() if group is None else groups.described(group)
 
 
 def _found_group(groups: Groups, body: Lookup) -> Group | None:

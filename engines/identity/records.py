@@ -12,7 +12,7 @@ from typing import Any, ClassVar, Final, Generic, Protocol, TypeVar
 
 from msgspec import Struct
 
-from conclave.core.contract import Later, Response
+from conclave.core.contract import Feature, Later, Response
 from conclave.core.errors import InvalidRequest, NotFound
 from conclave.core.group_aliases import GroupAliases
 from conclave.core.groups import Group
@@ -39,7 +39,6 @@ _IDS: Final = frozenset(
         "entity_ids",
         "from_entity_ids",
         "id",
-        "member_entity_ids",
         "member_group_ids",
         "method_id",
         "mount_accessor",
@@ -99,7 +98,7 @@ class Records(ABC, Generic[Record, Fields]):
         """Yield all records, in order of their ids."""
 
     @abstractmethod
-    def save(self, before: Record | None, body: Fields) -> Response:
+    def save(self, before: Record | None, body: Fields) -> Response | Later:
         """Create or change a record, and return the answer."""
 
     @abstractmethod
@@ -107,8 +106,8 @@ class Records(ABC, Generic[Record, Fields]):
         """Return the fields of a record in a listing."""
 
     @abstractmethod
-    def description(self, record: Record) -> dict[str, Any]:
-        """Return all displayed fields of a record."""
+    def described(self, record: Record) -> Response | Later:
+        """Return the answer with all displayed fields of a record."""
 
     @abstractmethod
     def remove(self, record: Record) -> Response | Later:
@@ -125,7 +124,7 @@ class Records(ABC, Generic[Record, Fields]):
             raise InvalidRequest(self.unknown)
         return record
 
-    def write(self, body: Fields) -> Response:
+    def write(self, body: Fields) -> Response | Later:
         """Create a record, or change the one with the id or name in the body."""
         before = None
         if body.id:
@@ -134,16 +133,16 @@ class Records(ABC, Generic[Record, Fields]):
             before = self.find_named(body.name)
         return self.save(before, body)
 
-    def change(self, record_id: str, body: Fields) -> Response:
+    def change(self, record_id: str, body: Fields) -> Response | Later:
         """Change the record with this id."""
         return self.save(self.known(record_id), body)
 
-    def write_named(self, name: str, body: Fields) -> Response:
+    def write_named(self, name: str, body: Fields) -> Response | Later:
         """Create or change the record with this name; a name in the body is ignored."""
         body.name = name
         return self.save(self.find_named(name), body)
 
-    def show(self, record_id: str) -> Response:
+    def show(self, record_id: str) -> Response | Later:
         """Show the record with this id.
 
         Raises:
@@ -151,7 +150,7 @@ class Records(ABC, Generic[Record, Fields]):
         """
         return self._shown(self.find(record_id))
 
-    def show_named(self, name: str) -> Response:
+    def show_named(self, name: str) -> Response | Later:
         """Show the record with this name.
 
         Raises:
@@ -159,10 +158,10 @@ class Records(ABC, Generic[Record, Fields]):
         """
         return self._shown(self.find_named(name))
 
-    def _shown(self, record: Record | None) -> Response:
+    def _shown(self, record: Record | None) -> Response | Later:
         if record is None:
             raise NotFound
-        return Response(self.description(record))
+        return self.described(record)
 
     def delete(self, record_id: str) -> Response | Later:
         """Remove the record with this id, if it exists."""
@@ -216,6 +215,14 @@ def namespace_fields(ctx: VaultContext) -> dict[str, str]:
 def identities(ctx: VaultContext) -> Identities:
     """Return the vault's identities, within the request's transaction."""
     return Identities(ctx.services.area(AREA_IDENTITY), ctx.random, ctx.now_ns)
+
+
+def new_group(ctx: VaultContext, name: str = "") -> Group:
+    """Return a group that is not stored yet; by default with a generated name."""
+    groups = identities(ctx).groups
+    if ctx.supports(Feature.LARGE_GROUPS):
+        groups.index.begin_if_empty()
+    return groups.new(name)
 
 
 def caller(ctx: VaultContext) -> Entity:

@@ -221,7 +221,7 @@ def test_a_login_leaves_an_external_group_that_has_lost_its_alias(identities: Id
     assert identities.rights(one.id).policies == ()
 
 
-def test_a_group_has_more_members_than_its_record_names(
+def test_an_external_group_has_more_members_than_its_record_names_for_older_programs(
     identities: Identities, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("conclave.core.groups.ENTRIES_MAX", 3)

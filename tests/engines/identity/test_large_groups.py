@@ -1,0 +1,263 @@
+"""Groups with more members than a record lists or a step writes, and the members that older programs did not list."""
+
+import asyncio
+from collections.abc import Iterator
+from functools import partial
+from typing import Any
+
+import pytest
+
+from conclave.cluster.features import PROTOCOL
+from conclave.core.contract import Login, TokenParameters
+from conclave.core.errors import Unavailable
+from conclave.core.identity import Identities
+from conclave.core.logins import entity_of
+from conclave.core.privileged import rights_of
+from conclave.core.services import AREA_IDENTITY, Services
+from conclave.engines.identity.members import SUPERSEDED
+from tests.clients import Client, auth_of, client, is_done, refusal
+from tests.core.teams import SEAL, started_teams
+from tests.fakes import data_of
+
+GROUP = "identity/group/name/g"
+OLD_PROTOCOL = 3
+
+
+@pytest.fixture(autouse=True)
+def small_steps(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let a record list three members, and a step handle two."""
+    monkeypatch.setattr("conclave.core.groups.ENTRIES_MAX", 3)
+    monkeypatch.setattr("conclave.engines.identity.groups.ENTRIES_MAX", 3)
+    monkeypatch.setattr("conclave.engines.identity.groups.COUNTED_AT_ONCE_MAX", 7)
+    monkeypatch.setattr("conclave.engines.identity.members.MEMBERS_AT_ONCE", 2)
+    monkeypatch.setattr("conclave.core.member_index.PIECE", 2)
+    monkeypatch.setattr("conclave.core.background.INDEXED_MAX", 2)
+
+
+@pytest.fixture
+def vault() -> Iterator[Client]:
+    with client() as vault:
+        yield vault
+
+
+def identities(services: Services) -> Identities:
+    return Identities(services.area(AREA_IDENTITY), services.random, services.now_ns)
+
+
+def people(vault: Client, count: int) -> list[str]:
+    services = vault.fake.services()
+    store = identities(services)
+    ids = [store.save_entity(store.new_entity()).id for _ in range(count)]
+    vault.commit(services)
+    return sorted(ids)
+
+
+def external(vault: Client, name: str = "g", namespace: str = "") -> None:
+    group = data_of(vault.write(f"{namespace}identity/group/name/{name}", {"type": "external", "policies": [name]}))
+    accessor = vault.data(f"{namespace}sys/auth/token")["accessor"]
+    alias = {"name": name, "mount_accessor": accessor, "canonical_id": group["id"]}
+    data_of(vault.write(f"{namespace}identity/group-alias", alias))
+
+
+def log_in(vault: Client, names: str, groups: tuple[str, ...] = ("g",), namespace: str = "") -> list[str]:
+    """Let each letter log in with these groups, and return the entities."""
+    mount = vault.data(f"{namespace}sys/auth/token")
+    ids = []
+    for name in names:
+        root = vault.fake.services()
+        services = root.within(root.namespaces.descend(root.namespace, namespace)[0])
+        login = Login(name, name, TokenParameters(), groups=groups)
+        ids.append(entity_of(services, mount["accessor"], login, partial(rights_of, services))[0])
+        vault.commit(root)
+    return sorted(ids)
+
+
+def set_version(vault: Client, version: int) -> None:
+    vault.fake.vault.membership.cluster_version = lambda: version  # type: ignore[method-assign]  # of this fake only
+
+
+def settle(vault: Client) -> None:
+    while vault.run(vault.fake.vault.background.step()):
+        pass
+
+
+def check_members(vault: Client, expected: list[str]) -> None:
+    """Check that a read, a listing, a lookup and the rights of all entities agree on the members."""
+    shown, store = vault.data(GROUP), identities(vault.fake.services())
+    assert sorted(shown["member_entity_ids"] or []) == sorted(expected)
+    assert data_of(vault.write("identity/lookup/group", {"name": "g"})) == shown
+    assert data_of(vault.list("identity/group/id"))["key_info"][shown["id"]]["num_member_entities"] == len(expected)
+    assert [each.id for each in store.entities() if "g" in store.rights(each.id).policies] == sorted(expected)
+
+
+def test_each_write_replaces_all_members_whatever_their_number(vault: Client) -> None:
+    ids = people(vault, 14)
+
+    for members in (ids[:2], ids[1:], ids[:6], ids[5:7], [], ids[:3], ids):
+        vault.write(GROUP, {"policies": ["g"], "member_entity_ids": members})
+        check_members(vault, members)
+
+
+def test_a_large_group_is_created_from_pasted_ids_and_keeps_them_when_it_changes(vault: Client) -> None:
+    ids = people(vault, 5)
+
+    made = data_of(
+        vault.write("identity/group", {"name": "g", "member_entity_ids": [f" {each}\n" for each in ids * 2]})
+    )
+    assert is_done(vault.write(f"identity/group/id/{made['id']}", {"policies": ["g"]}))
+
+    check_members(vault, ids)
+
+
+@pytest.mark.parametrize("fault", [{"member_group_ids": ["none"]}, {"policies": ["root"]}, {"member_entity_ids": []}])
+def test_an_invalid_request_changes_no_member(vault: Client, fault: dict[str, Any]) -> None:
+    ids = people(vault, 10)
+    vault.write(GROUP, {"policies": ["g"], "member_entity_ids": ids[:5]})
+    members = ids[5:] + (["unknown"] if "member_entity_ids" in fault else [])
+
+    assert refusal(vault.write(GROUP, fault | {"member_entity_ids": members})).startswith("InvalidRequest")
+
+    check_members(vault, ids[:5])
+
+
+def test_no_step_gives_the_new_policies_to_a_former_member_or_the_old_ones_to_a_new_one(vault: Client) -> None:
+    ids = people(vault, 10)
+    vault.write(GROUP, {"policies": ["old"], "member_entity_ids": ids[:5]})
+    seen: set[tuple[bool, str]] = set()
+
+    async def watch() -> None:
+        fields = {"policies": ["new"], "member_entity_ids": ids[5:]}
+        writing = asyncio.ensure_future(vault.fake.write(GROUP, fields))
+        while not writing.done():
+            await asyncio.sleep(0)
+            store = identities(vault.fake.services())
+            seen.update((each in ids[:5], policy) for each in ids for policy in store.rights(each).policies)
+
+    vault.run(watch())
+
+    assert seen == {(True, "old"), (False, "new")}
+
+
+def test_of_two_simultaneous_writes_the_later_one_applies(vault: Client) -> None:
+    ids = people(vault, 12)
+    vault.write(GROUP, {"policies": ["g"]})
+
+    async def both() -> Any:
+        return await asyncio.gather(
+            *(vault.fake.write(GROUP, {"member_entity_ids": each}) for each in (ids[:6], ids[6:]))
+        )
+
+    first, second = vault.run(both())
+
+    assert (refusal(first), is_done(second)) == (f"InvalidRequest: {SUPERSEDED}", True)
+    check_members(vault, ids[6:])
+
+
+def test_a_member_can_hand_its_own_group_over(vault: Client) -> None:
+    vault.write("sys/policies/acl/g", {"policy": 'path "identity/group/*" { capabilities = ["update"] }'})
+    vault.write("auth/token/roles/r", {"allowed_entity_aliases": "ann"})
+    auth, ids = (
+        auth_of(vault.write("auth/token/create/r", {"entity_alias": "ann", "policies": ["x"]})),
+        people(vault, 5),
+    )
+    vault.write(GROUP, {"policies": ["g"], "member_entity_ids": [auth.entity_id]})
+
+    assert is_done(vault.write(GROUP, {"member_entity_ids": ids}, token=auth.client_token))
+
+    check_members(vault, ids)
+
+
+@pytest.mark.parametrize("is_external", [False, True])
+def test_deleted_and_merged_entities_leave_a_large_group(vault: Client, is_external: bool) -> None:
+    (outsider,) = people(vault, 1)
+    if is_external:
+        external(vault)
+        ids = log_in(vault, "abcdefgh")
+    else:
+        ids = people(vault, 8)
+        vault.write(GROUP, {"policies": ["g"], "member_entity_ids": ids[:2]})  # these stay in the record
+        vault.write(GROUP, {"member_entity_ids": ids})
+    for alias_id in vault.keys("identity/entity-alias/id") if is_external else ():
+        vault.delete(f"identity/entity-alias/id/{alias_id}")
+
+    vault.delete(f"identity/entity/id/{ids[7]}")
+    for source, target in ((ids[0], ids[6]), (ids[5], ids[1]), (ids[4], outsider)):
+        assert is_done(vault.write("identity/entity/merge", {"from_entity_ids": [source], "to_entity_id": target}))
+
+    check_members(vault, [*ids[1:4], ids[6], outsider])
+
+
+def test_a_deleted_group_gives_no_rights_at_once_and_leaves_no_records(vault: Client) -> None:
+    external(vault)
+    ids = log_in(vault, "abcde")
+
+    vault.delete(GROUP)
+
+    assert [vault.data(f"identity/entity/id/{each}")["direct_group_ids"] for each in ids] == [[]] * 5
+    settle(vault)
+    assert {"member/", "group_member/"}.isdisjoint(vault.fake.services().area(AREA_IDENTITY).list())
+
+
+@pytest.mark.parametrize("protocol", [OLD_PROTOCOL, PROTOCOL])
+def test_an_external_group_lists_all_members_and_can_be_emptied(vault: Client, protocol: int) -> None:
+    set_version(vault, protocol)
+    external(vault)
+    ids = log_in(vault, "abcdefghijkl")
+    (left,) = log_in(vault, "l", groups=())
+    check_members(vault, [each for each in ids if each != left])
+
+    assert is_done(vault.write(GROUP, {"member_entity_ids": []}))
+
+    check_members(vault, [])
+
+
+def test_members_from_before_an_upgrade_are_right_at_each_step_of_their_indexing(vault: Client) -> None:
+    set_version(vault, OLD_PROTOCOL)
+    external(vault)
+    external(vault, "gone")
+    members = set(log_in(vault, "abcdefgh", ("g", "gone")))
+    vault.delete("identity/group/name/gone")
+    settle(vault)
+    assert not identities(vault.fake.services()).groups.index.is_begun
+    set_version(vault, PROTOCOL)
+
+    for leaving, joining in zip("ahc", "xyz", strict=True):
+        vault.run(vault.fake.vault.background.step())
+        members = members - set(log_in(vault, leaving, groups=())) | set(log_in(vault, joining))
+        check_members(vault, sorted(members))
+    settle(vault)
+
+    store = identities(vault.fake.services())
+    assert store.groups.index.is_complete
+    assert {len(store.direct_group_ids(each)) for each in members} == {1}
+    check_members(vault, sorted(members))
+
+
+def test_a_sealed_namespace_is_indexed_after_it_is_unsealed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("conclave.core.member_indexing.PAUSE_SECONDS", 0)
+    monkeypatch.setattr("conclave.core.member_indexing.VISITED_MAX", 1)
+    with started_teams() as teams:
+        vault = teams.vault
+        set_version(vault, OLD_PROTOCOL)
+        teams.create("safe", seal=SEAL)
+        external(vault, namespace="safe/")
+        ids = log_in(vault, "abcde", namespace="safe/")
+        vault.write("sys/namespaces/safe/seal")
+        set_version(vault, PROTOCOL)
+        for _ in range(10):
+            vault.run(vault.fake.vault.background.step())
+
+        teams.unseal("safe")
+        settle(vault)
+
+        monkeypatch.delattr("conclave.core.member_index.MemberIndex.search")
+        assert vault.data(f"safe/{GROUP}")["member_entity_ids"] == ids
+
+
+def test_a_large_internal_group_waits_for_the_upgrade(vault: Client) -> None:
+    set_version(vault, OLD_PROTOCOL)
+    ids = people(vault, 4)
+
+    assert isinstance(vault.write(GROUP, {"member_entity_ids": ids}), Unavailable)
+    vault.write(GROUP, {"policies": ["g"], "member_entity_ids": ids[:3]})
+    check_members(vault, ids[:3])

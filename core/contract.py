@@ -112,8 +112,8 @@ class Login(Struct, frozen=True):
     """Called in the step that creates the token: raises if the result of the login is no longer valid. A login that
     waits for a second factor ends if a record that this function reads is changed."""
     groups: Sequence[str] | None = None
-    """The user's groups in the other system; None if it has none. The entity becomes a member of the external groups with
-    these aliases at the mount, and leaves that mount's other groups."""
+    """The user's groups in the other system; None counts as none. The entity becomes a member of the external groups with
+    these aliases at the mount, and leaves that mount's other groups. Each renewal repeats this with the same names."""
     alias_metadata: Mapping[str, str] | None = None
     """The metadata of the entity's alias, instead of `metadata`, which can differ between logins."""
     evidence: str = ""

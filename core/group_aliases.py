@@ -1,7 +1,7 @@
 """Group aliases: the names of external groups at auth mounts, one per group of type `external`.
 
-They are for auth methods that report a user's groups (`Login.groups`). Each login adds the user to the reported groups, and
-removes them from that mount's others (`Identities.follow_groups`).
+They are for auth methods that report a user's groups (`Login.groups`). Each login and renewal adds the user to the reported
+groups, and removes them from that mount's others (`Identities.follow_groups`).
 
     group_alias/<id>                              group_alias_key/<accessor>/<hash of the name>  → id
     group_alias_of/<group>  → id
@@ -67,6 +67,8 @@ class GroupAliases:
         holder = self.named(alias.mount_accessor, alias.name)
         if holder is not None and holder.id != alias.id:
             raise InvalidRequest("combination of mount and group alias name is already in use")
+        if alias == self.of(group.id):
+            return alias  # renewals of older tokens rely on the time of the last change
         for former in (self.find(alias.id), self.of(group.id)):
             if former is not None:
                 self.delete(former)

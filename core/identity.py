@@ -372,30 +372,47 @@ class Identities:
             self._changed()  # templates in policies may use it
         return entity
 
-    def follow_groups(self, mount_accessor: str, entity_id: str, names: Iterable[str]) -> None:
+    def follow_groups(self, mount_accessor: str, entity_id: str, names: Iterable[str]) -> list[str]:
         """Make an entity a member of exactly these external groups of an auth mount, given by their aliases.
+
+        It also leaves all external groups without an alias, because no mount vouches for those.
+
+        Returns:
+            the names that have an alias.
 
         Raises:
             InvalidRequest: there are too many.
         """
         aliases = GroupAliases(self._storage, self._now_ns)
-        wanted = set()
+        wanted: dict[str, str] = {}  # names by the id of their group
         for number, name in enumerate(dict.fromkeys(names)):
             if number == ENTRIES_MAX:
                 raise InvalidRequest(f"a login can have at most {ENTRIES_MAX} groups")
             alias = aliases.named(mount_accessor, name)
             if alias is not None:
-                wanted.add(alias.entity_id)
+                wanted[alias.entity_id] = name
         before = set(self.direct_group_ids(entity_id))
-        for group_id in sorted(before - wanted):
-            group = self.groups.head(group_id)
-            if group is None or group.type != EXTERNAL:
-                continue
-            alias = aliases.of(group_id)
-            if alias is None or alias.mount_accessor == mount_accessor:  # without an alias, no mount vouches for it
+        for group_id, alias in self._external(sorted(before - wanted.keys())):
+            if alias is None or alias.mount_accessor == mount_accessor:
                 self.groups.leave(group_id, entity_id)
-        for group_id in sorted(wanted - before):
+        for group_id in sorted(wanted.keys() - before):
             self.groups.join(group_id, entity_id)
+        return list(wanted.values())
+
+    def group_names(self, mount_accessor: str, entity_id: str, since_ns: int) -> list[str]:
+        """Return the names of an entity's external groups at an auth mount, if their aliases are unchanged since a time."""
+        return [
+            alias.name
+            for _, alias in self._external(self.direct_group_ids(entity_id))
+            if alias is not None and alias.mount_accessor == mount_accessor and alias.updated_ns <= since_ns
+        ]
+
+    def _external(self, group_ids: Iterable[str]) -> Iterator[tuple[str, Alias | None]]:
+        """Yield the external ones of these groups, each with its alias."""
+        aliases = GroupAliases(self._storage, self._now_ns)
+        for group in map(self.groups.head, group_ids):
+            if group is not None and group.type == EXTERNAL:
+                yield group.id, aliases.of(group.id)
 
     def mount_removed(self, mount_accessor: str, limit: int) -> int:
         """Remove aliases of entities and groups at a removed auth mount: at most `limit`, and within the limit of an entry.

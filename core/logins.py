@@ -6,9 +6,9 @@ path of the login, so `sys/leases/revoke-prefix/auth/userpass/` revokes all toke
 Source: Vault's page "Tokens", "Token time-to-live, periodic tokens, and explicit max TTLs".
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from hashlib import blake2b
-from typing import Final, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 
 from msgspec import UNSET, msgpack
 
@@ -29,8 +29,23 @@ from conclave.core.tokens import BATCH, SERVICE, TokenRecord, with_default
 
 KNOWN_LOGINS_MAX: Final = 4096
 """Limit of a namespace's logins whose entity is cached: about 1 MB."""
+GROUP_CHARACTERS_MAX: Final = 8192
+"""Limit of the group names in a token's record, because thousands of records are cached."""
 
-_KnownLogins: TypeAlias = dict[bytes, tuple[str, EntityRights]]
+
+class LoginEntity(NamedTuple):
+    """The entity of a login, and the names of the login's external groups as in `TokenRecord.groups`."""
+
+    id: str
+    rights: EntityRights
+    groups: list[str] | None
+
+
+class ResumedLogin(Login, frozen=True):
+    """A login that has waited for a second factor. Its groups were set then, and a later login may have changed them."""
+
+
+_KnownLogins: TypeAlias = dict[bytes, LoginEntity]
 _encode = msgpack.Encoder().encode
 _TYPES = {"": SERVICE, "service": SERVICE, "default-service": SERVICE, "batch": BATCH, "default-batch": BATCH}
 _AS_THE_MOUNT_SAYS = ("", "default")
@@ -72,7 +87,7 @@ def complete_login(
         raise InvalidRequest(f'cannot assign policy "{RESPONSE_WRAPPING}"')
     is_batch = token_type == BATCH
     lived = lifetime(parameters, mount, created_ns=services.now_ns, now_ns=services.now_ns)
-    entity_id, rights = entity_of(services, mount.accessor, login, rights_of)
+    entity_id, rights, groups = entity_of(services, mount.accessor, login, rights_of)
     text, record = tokens_of(services).create(
         services.area(AREA_TOKENS),
         now_ns=services.now_ns,
@@ -88,6 +103,7 @@ def complete_login(
         display_name=_display_name(mount.path, login.display_name),
         meta=login.metadata or None,
         evidence=login.evidence,
+        groups=groups,
         entity_id=entity_id,
         bound_cidrs=_bound_cidrs(parameters, remote_address),
         is_direct=is_direct,
@@ -120,29 +136,35 @@ def _longest(parameters: TokenParameters, mount: MountInfo) -> int:
 
 def entity_of(
     services: Services, mount_accessor: str, login: Login, rights_of: Callable[[str], EntityRights]
-) -> tuple[str, EntityRights]:
-    """Return the entity of a login; a new one for an unknown name.
+) -> LoginEntity:
+    """Return the entity of a login, a new one for an unknown name, and set its external groups at the mount.
 
     The result is cached until any identity changes, so a repeated login reads one record, whatever its groups.
     """
     if not login.alias_name:
-        return "", NOBODY
+        return LoginEntity("", NOBODY, None)
     storage = services.area(AREA_IDENTITY)
     told = login.metadata if login.alias_metadata is None else dict(login.alias_metadata)
-    key = blake2b(_encode((mount_accessor, login.alias_name, told, login.groups)), digest_size=32).digest()
+    is_resumed = isinstance(login, ResumedLogin)
+    key = blake2b(_encode((mount_accessor, login.alias_name, told, login.groups, is_resumed)), digest_size=32).digest()
     known = _known_logins(storage)
     if key in known:
         return known[key]
     identities = Identities(storage, services.random, services.now_ns)
     entity = identities.logged_in(mount_accessor, login.alias_name, told, login.parameters.alias_metadata)
-    if login.groups is not None:
-        identities.follow_groups(mount_accessor, entity.id, login.groups)
+    names = login.groups if is_resumed else identities.follow_groups(mount_accessor, entity.id, login.groups or ())
     rights = rights_of(entity.id)
     if not rights.is_good:
         raise PermissionDenied("permission denied")
+    found = LoginEntity(entity.id, rights, kept_names(names))
     if _known_logins(storage) is known:  # This login has changed nothing.
-        bounded_put(known, key, (entity.id, rights), KNOWN_LOGINS_MAX)
-    return entity.id, rights
+        bounded_put(known, key, found, KNOWN_LOGINS_MAX)
+    return found
+
+
+def kept_names(names: Sequence[str] | None) -> list[str] | None:
+    """Return the names of external groups for a token's record; None if they are unknown or too long."""
+    return None if names is None or sum(map(len, names)) > GROUP_CHARACTERS_MAX else list(names)
 
 
 def _known_logins(storage: Records) -> _KnownLogins:

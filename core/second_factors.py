@@ -93,7 +93,7 @@ class SecondFactors:
             login.confirm(storage)
         if not any(each.is_personal or each.covers(mount) for each in _records(services).enforcements().values()):
             return None
-        entity_id, _ = logins.entity_of(services, mount.accessor, login, partial(rights_of, services))
+        entity_id, _, groups = logins.entity_of(services, mount.accessor, login, partial(rights_of, services))
         demands = _demands(services, mount, entity_id)
         if not demands:
             return None
@@ -106,7 +106,7 @@ class SecondFactors:
             except PermissionDenied:
                 raise PermissionDenied("permission denied") from None
             return None
-        kept = structs.replace(login, confirm=None, groups=None)  # a later login may report newer groups
+        kept = structs.replace(login, confirm=None, groups=groups)
         digests = _digests(services, mount, storage.paths)
         unfinished = UnfinishedLogin(kept, mount.accessor, request.path, request.remote_address, entity_id, digests)
         request_id = new_uuid(services.random)
@@ -127,7 +127,7 @@ class SecondFactors:
         if mount is None or not _is_current(services, mount, unfinished):
             raise PermissionDenied("the auth method, role or user of this login has changed; log in again")
         self._satisfy(services, unfinished.entity_id, _demands(services, mount, unfinished.entity_id), codes)
-        return mount, unfinished
+        return mount, structs.replace(unfinished, login=logins.ResumedLogin(**structs.asdict(unfinished.login)))
 
     def _satisfy(self, services: Services, entity_id: str, demands: Demands, codes: Codes) -> None:
         if len(codes) > RECORDS_MAX:

@@ -5,6 +5,9 @@
     created by a login           the auth method confirms it (`Engine.renewal`): the user or role must still exist, and
                                  its present lifetimes and policies apply
 
+Each renewal sets the entity's external groups at the token's mount again: to those that the method reports, or else to those
+whose present aliases have the names from the login.
+
 A method that asks another system uses a coroutine; afterwards, the token is looked up again, because it may have ended. The
 token's record contains all necessary data: the path of its login identifies the mount, and its metadata the user or role.
 Source: Vault's page "Tokens"; messages measured on a real server.
@@ -33,7 +36,7 @@ from conclave.core.feature_gates import FeatureGates
 from conclave.core.identity import Identities
 from conclave.core.lifetimes import least, lifetime
 from conclave.core.locations import Location
-from conclave.core.logins import auth_of
+from conclave.core.logins import auth_of, kept_names
 from conclave.core.mount_tools import Helper, MountTools
 from conclave.core.mounts import TOKEN_PATH, Mount
 from conclave.core.privileged import VaultContext, rights_of
@@ -117,13 +120,25 @@ def _prolonged(
         now_ns=ctx.now_ns,
         increment_seconds=increment_seconds,
     )
-    renewed = renew_token(ctx.services, record, left.expires_ns)
-    if isinstance(said, ParametersWithGroups):
-        identities = Identities(ctx.services.area(AREA_IDENTITY), ctx.random, ctx.now_ns)
-        if (entity := identities.bearer(record.entity_id)) is not None:
-            identities.follow_groups(mount.accessor, entity.id, said.groups)
+    groups = _follow_groups(ctx, mount, said, record)
+    renewed = renew_token(ctx.services, structs.replace(record, groups=groups), left.expires_ns)
     rights = rights_of(ctx.services, renewed.entity_id)
     return Response(auth=auth_of(renewed, text, left.ttl_seconds, rights), warnings=list(left.warnings))
+
+
+def _follow_groups(ctx: VaultContext, mount: MountInfo, said: TokenParameters, record: TokenRecord) -> list[str] | None:
+    """Set the external groups of a token's entity at its mount again, and return the names for the next renewal."""
+    identities = Identities(ctx.services.area(AREA_IDENTITY), ctx.random, ctx.now_ns)
+    entity = identities.bearer(record.entity_id)
+    if entity is None:
+        return record.groups
+    names = said.groups if isinstance(said, ParametersWithGroups) else record.groups
+    if names is not None:
+        return kept_names(identities.follow_groups(mount.accessor, entity.id, names))
+    # The login's names are unknown, so it vouches for no new group, and for none whose alias has changed since.
+    names = identities.group_names(mount.accessor, entity.id, record.created_ns)
+    identities.follow_groups(mount.accessor, entity.id, names)
+    return None
 
 
 # -- the origin of a token --

@@ -92,6 +92,7 @@ class TokenRecord(Struct, array_like=True, frozen=True):
     has_lease: bool = False  # even without an expiry; tokens of release 0.1.0 without one have none
     evidence: str = ""  # confidential data of the auth method, for renewals
     namespace_id: str = ""
+    groups: list[str] | None = None  # the names of its login's external groups, for renewals; None: unknown
 
     @property
     def is_root(self) -> bool:
@@ -276,6 +277,7 @@ class Tokens:
         text: str = "",
         max_ttl_seconds: int = 0,
         evidence: str = "",
+        groups: list[str] | None = None,
         is_direct: bool = False,
     ) -> tuple[str, TokenRecord]:
         """Create a token.
@@ -300,6 +302,7 @@ class Tokens:
             text: the token, if chosen by the client; empty for a random one.
             max_ttl_seconds: its maximum age with renewals; 0: the system's.
             evidence: confidential data of the auth method, for renewals.
+            groups: the names of the login's external groups, for renewals.
             is_direct: whether every member can find a direct token.
 
         Returns:
@@ -334,6 +337,7 @@ class Tokens:
             has_lease=not (ttl_seconds or is_batch or path == FIRST_ROOT_PATH),
             evidence="" if is_batch else evidence,
             namespace_id=namespace_id,
+            groups=None if is_batch else groups,
         )
         _check_size(record)
         _check_chain(storage, record)

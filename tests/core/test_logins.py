@@ -8,8 +8,7 @@ import pytest
 
 from conclave.core.contract import Login, TokenParameters
 from conclave.core.errors import PermissionDenied
-from conclave.core.identity import EntityRights
-from conclave.core.logins import entity_of
+from conclave.core.logins import LoginEntity, entity_of
 from conclave.core.privileged import rights_of
 from conclave.storage.overlay import Overlay
 from tests.clients import Client, auth_of, client
@@ -39,15 +38,15 @@ def accessor_of(vault: Client) -> str:
     return str(vault.data("sys/auth")["token/"]["accessor"])
 
 
-def log_in(vault: Client, groups: list[str], **metadata: str) -> tuple[str, EntityRights]:
+def log_in(vault: Client, groups: list[str], **metadata: str) -> LoginEntity:
     """Log in often enough to fill the cache and to use it."""
-    login, results = Login("bob", "bob", TokenParameters(), metadata, groups=groups), set()
+    login, results = Login("bob", "bob", TokenParameters(), metadata, groups=groups), []
     for _ in range(3):
         services = vault.fake.services()
-        results.add(entity_of(services, accessor_of(vault), login, partial(rights_of, services)))
+        results.append(entity_of(services, accessor_of(vault), login, partial(rights_of, services)))
         vault.commit(services)
-    (result,) = results
-    return result
+    assert results == results[:1] * 3
+    return results[0]
 
 
 def test_a_repeated_login_reads_one_record_of_the_identities(vault: Client) -> None:
@@ -74,13 +73,13 @@ def test_a_repeated_login_follows_its_groups_and_their_aliases(vault: Client) ->
 
 def test_a_repeated_login_updates_the_metadata_of_its_alias(vault: Client) -> None:
     for team in ("red", "blue", "red"):
-        entity_id, _ = log_in(vault, [], team=team)
+        entity_id, _, _ = log_in(vault, [], team=team)
 
         assert vault.data(f"identity/entity/id/{entity_id}")["aliases"][0]["metadata"] == {"team": team}
 
 
 def test_a_repeated_login_is_refused_once_its_entity_is_disabled(vault: Client) -> None:
-    entity_id, _ = log_in(vault, [])
+    entity_id, _, _ = log_in(vault, [])
 
     vault.write(f"identity/entity/id/{entity_id}", {"disabled": True})
 

@@ -153,6 +153,7 @@ class Response(Struct):
     content_type: str = ""
     download: Download | None = None  # a streamed body; only for operations about one node
     headers: Mapping[str, str] = {}  # additional headers by name; for engines, only those that the mount allows
+    mount_type: str = ""  # of the mount that answered; the pipeline sets it
 
 
 Later: TypeAlias = Coroutine[Any, Any, "Response"]
@@ -508,6 +509,8 @@ class Engine:
     """Whether it needs `Request.client_certificates`. Listeners provide them while such an engine is mounted."""
     has_lockout: ClassVar[bool] = False
     """Whether failed logins lock a user of this auth method: true if it implements `login_alias`."""
+    plugins: ClassVar[tuple[str, ...]] = ()
+    """The names of its database plugins, for the catalog. It then implements `reload_plugin`."""
     _routes: ClassVar[list[tuple[re.Pattern[str], dict[Operation, Declaration]]]]
 
     def __init_subclass__(cls) -> None:
@@ -603,6 +606,15 @@ class Engine:
     def sweep(self, storage: Storage, path: str, now_ns: int) -> None:
         """Remove a record below `swept` if it has expired. Called for each record, about once a minute."""
         raise NotImplementedError(f"{type(self).__name__} has no records to sweep at {storage}, {path}, {now_ns}")
+
+    def reload_plugin(self, ctx: MountContext, plugin: str) -> int:
+        """Reopen the connections that use one of `plugins`, and return their number."""
+        del ctx, plugin
+        return 0
+
+    def take_over(self, ctx: MountContext) -> None:
+        """Take over the storage of a mount from the engine's earlier version, in the step that changes the mount."""
+        del ctx
 
     def login_alias(self, ctx: Context, path: str) -> str:
         """Return the user name in a login request to this path, for counting failures; empty if it is not a login."""

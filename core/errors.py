@@ -1,9 +1,12 @@
 """The reasons for refusing a request, as exception types; only `api/envelope.py` knows their status codes.
 
-The client sees the message: it names the fault and the remedy, and never contains a secret, key or token.
+The client sees the message: it names the fault and the remedy, and never contains a secret, key or token. Credentials in
+quoted addresses and headers are removed here (`conclave/redaction.py`).
 """
 
 from collections.abc import Mapping
+
+from conclave.redaction import redacted
 
 
 class RequestError(Exception):
@@ -19,8 +22,8 @@ class RequestError(Exception):
     headers: Mapping[str, str] = {}
 
     def __init__(self, *messages: str) -> None:
-        super().__init__(*messages)
-        self.messages: tuple[str, ...] = messages
+        self.messages: tuple[str, ...] = tuple(map(redacted, messages))
+        super().__init__(*self.messages)
 
 
 def kind_of(error: RequestError) -> type[RequestError]:

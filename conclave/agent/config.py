@@ -12,18 +12,21 @@ Verbatim = NewType("Verbatim", str)
 Mode = NewType("Mode", int)
 Command = NewType("Command", tuple[str, ...])
 Share = NewType("Share", float)
+Place = NewType("Place", str)
+"""An address, which may have templates such as `{{ GetPrivateIP }}`."""
 Lending: TypeAlias = Literal["false", "true", "force"]
 Interval: TypeAlias = Annotated[float, Meta(ge=0.01)]
+RENEWAL_THRESHOLD: Final = Share(0.9)
 
 
 class Retry(Struct, frozen=True):
     """`vault.retry`."""
 
-    num_retries: Annotated[int, Meta(ge=-1)] = 0
+    num_retries: int = 0
 
     @property
     def retries_max(self) -> int:
-        """The number of retries: 0 stands for 12, and -1 for none."""
+        """The number of retries: 0 stands for 12, and a negative one for none."""
         return max(self.num_retries or 12, 0)
 
 
@@ -159,7 +162,7 @@ class Wait(Struct, frozen=True):
 class TemplateExec(Struct, frozen=True):
     """`template.exec`."""
 
-    command: Command
+    command: Command = Command(())
     timeout_seconds: float = field(default=0.0, name="timeout")
 
 
@@ -202,7 +205,7 @@ class TemplateConfig(Struct, frozen=True):
 
     exit_on_retry_failure: bool = False
     static_seconds: Interval = field(default=300.0, name="static_secret_render_interval")
-    lease_renewal_threshold: Share = Share(0.9)
+    lease_renewal_threshold: Share = RENEWAL_THRESHOLD
     max_connections_per_host: int = 10
 
 
@@ -249,10 +252,10 @@ class Listener(Struct, frozen=True):
     """`listener`."""
 
     type: Literal["tcp", "unix"]
-    place: str = field(default="", name="address")
+    place: Place = field(default=Place(""), name="address")
     role: Literal["default", "metrics_only"] = "default"
     require_request_header: bool = False
-    max_request_bytes: Annotated[int, Meta(ge=1)] = field(default=32 << 20, name="max_request_size")
+    max_request_bytes: int = field(default=32 << 20, name="max_request_size")
     agent_api: OwnApi = OwnApi()
     socket_mode: Mode | None = None
     socket_user: str = ""
@@ -263,7 +266,7 @@ class Listener(Struct, frozen=True):
     tls_client_ca_file: str = ""
     tls_require_and_verify_client_cert: bool = False
     tls_disable_client_certs: bool = False
-    tls_min_version: Literal["tls12", "tls13"] = "tls12"
+    tls_min_version: Literal["tls10", "tls11", "tls12", "tls13"] = "tls12"
     tls_max_version: Literal["tls12", "tls13"] = "tls13"
     tls_cipher_suites: tuple[str, ...] = ()
 

@@ -1,7 +1,7 @@
 """Reads the configuration from HCL and JSON files, and checks that its blocks fit together.
 
 A block's label may be written as its key `type`. Lists of blocks are combined from all files; otherwise the last value
-applies. Unknown keys are warnings, but errors in templates and `exec`, as in Vault.
+applies. Keys may have any case. Unknown keys are warnings, but errors in templates and `exec`, as in Vault.
 """
 
 import re
@@ -12,12 +12,13 @@ from typing import Any, Final, get_args, get_origin
 
 from msgspec import Struct, structs
 
+from conclave.address_templates import TemplateError, resolve
 from conclave.agent import config as blocks
 from conclave.agent.config import METHODS, Config
 from conclave.agent.errors import AgentError
 from conclave.config_values import WrongValue, convert, is_empty
 from conclave.core.hcl import HclError, Item, Object, parse
-from conclave.text import TextError, decode_text, read_file
+from conclave.text import TextError, clean_value, decode_text, read_file
 
 _LABELS: Final[Mapping[type, str]] = {
     **dict.fromkeys((blocks.Method, blocks.Sink, blocks.Listener, blocks.Persist), "type"),
@@ -31,6 +32,7 @@ _ALIASES: Final[Mapping[type, Mapping[str, str]]] = {
     blocks.Listener: {"proxy_api": "agent_api"},
 }
 _STRICT: Final = (blocks.FileTemplate, blocks.EnvTemplate, blocks.Exec)
+_TRUTHS: Final = {"1": "true", "t": "true", "0": "false", "f": "false"}
 _AGENT_ONLY: Final = ("template", "env_template", "exec")
 _PARTS: Final = frozenset({"auto-auth", "caching", "proxying", "templating"})
 
@@ -75,8 +77,9 @@ class _Reader:
     def collect(self, kind: type[Struct], items: Sequence[Item], values: dict[str, Any]) -> None:
         """Add the items to `values`, by the field names of `kind`."""
         fields = {field.encode_name: field for field in structs.fields(kind)}
-        for item in sorted(items, key=lambda item: item.key != "type"):
-            field = fields.get(_ALIASES.get(kind, {}).get(item.key, item.key))
+        for item in sorted(items, key=lambda item: item.key.lower() != "type"):
+            key = item.key.lower()
+            field = fields.get(_ALIASES.get(kind, {}).get(key, key))
             if field is None and kind in _STRICT:
                 raise HclError(f"unknown key {item.key!r}", item.line, self._source)
             if field is None:
@@ -90,8 +93,11 @@ class _Reader:
     def _take(self, field: structs.FieldInfo, item: Item, values: dict[str, Any]) -> None:
         kind = next(iter(get_args(field.type)), field.type)  # of a list's elements, or without None
         if kind is Struct:
-            kind = _method_config(values.get("type", ""))
-        if kind in _CONVERSIONS:
+            values["type"] = values.get("type", "").lower()
+            kind = _method_config(values["type"])
+        if field.name == "lending":
+            values[field.name] = convert(field, _TRUTHS.get(str(item.value).lower(), item.value))
+        elif kind in _CONVERSIONS:
             try:
                 values[field.name] = _CONVERSIONS[kind](item.value)
             except WrongValue as error:
@@ -113,12 +119,14 @@ class _Reader:
             yield self._block(kind, item, [Item(key, (), value, item.line) for key, value in pairs])
             return
         for body in item.value if isinstance(item.value, list) else [item.value]:
-            if not isinstance(body, Object) or len(item.labels) > (kind in _LABELS):
+            if not isinstance(body, Object) or len(item.labels) > (kind in _LABELS or kind is blocks.FileTemplate):
                 raise WrongValue(f"{item.key} must be a block with {'one' if kind in _LABELS else 'no'} label")
             is_nested = all(isinstance(each.value, Object | list) and each.key != "config" for each in body.items)
-            if item.labels:
+            if item.labels and kind in _LABELS and not body.get(_LABELS[kind]):  # otherwise the label is only a name
                 yield self._block(kind, item, [Item(_LABELS[kind], (), item.labels[0], item.line), *body.items])
-            elif kind in _LABELS and body.items and is_nested:  # JSON: {"LABEL": {…}}, or "sinks": [{"sink": {…}}]
+            elif (
+                not item.labels and kind in _LABELS and body.items and is_nested
+            ):  # JSON: {"LABEL": {…}}, or "sinks": [{"sink": {…}}]
                 for inner in body.items:
                     labels = inner.labels if inner.key == "sink" else (inner.key,)
                     yield from self._blocks(kind, Item(item.key, labels, inner.value, inner.line))
@@ -136,6 +144,8 @@ class _Reader:
         block = kind(**values)
         if fault := _fault(block):
             raise WrongValue(f"{item.key}: {fault}")
+        if warning := _warning(block):
+            self._warnings.append(f"{self._source}:{item.line}: {warning}")
         return block
 
 
@@ -150,8 +160,6 @@ def _fault(block: Struct) -> str:
     match block:
         case blocks.AnyTemplate() if bool(block.source) == bool(block.contents):
             return "set either source or contents"
-        case blocks.FileTemplate() if block.command and block.exec:
-            return "set either command or exec"
         case blocks.Wait() if 0 < block.max_seconds < block.min_seconds:
             return "min is greater than max"
         case blocks.Method() if block.min_backoff_seconds > block.max_backoff_seconds:
@@ -166,6 +174,16 @@ def _fault(block: Struct) -> str:
             return "address is missing"
         case blocks.Listener(type="tcp", tls_disable=False, tls_cert_file=""):
             return "set tls_cert_file and tls_key_file, or tls_disable"
+    return ""
+
+
+def _warning(block: Struct) -> str:
+    """Describe a value that Vault takes, and that does not have the effect that it names; "" if there is none."""
+    match block:
+        case blocks.FileTemplate() if block.command and block.exec and block.exec.command:
+            return "command has no effect, because exec has one too"
+        case blocks.Listener(tls_min_version="tls10" | "tls11"):
+            return "tls_min_version is raised to tls12"
     return ""
 
 
@@ -212,7 +230,16 @@ def _command(value: object) -> tuple[str, ...]:
     return tuple(map(_verbatim, value if isinstance(value, list) else [value]))
 
 
+def _place(value: object) -> str:
+    try:
+        return resolve(clean_value(_verbatim(value)))
+    except TemplateError as error:
+        raise WrongValue(str(error)) from error
+
+
 def _share(value: object) -> float:
+    if str(value) in {"0", "0.0"}:
+        return blocks.RENEWAL_THRESHOLD
     if not re.fullmatch(r"0?\.0*[1-9][0-9]*|1(\.0*)?", str(value)):
         raise WrongValue("expected a number above 0 and up to 1")
     return float(str(value))
@@ -229,6 +256,7 @@ _CONVERSIONS: Final[Mapping[object, Callable[[object], object]]] = {
     blocks.Verbatim: _verbatim,
     blocks.Mode: _mode,
     blocks.Command: _command,
+    blocks.Place: _place,
     blocks.Share: _share,
     signal.Signals: _signal,
 }

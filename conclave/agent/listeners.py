@@ -4,6 +4,7 @@ import http.client
 import logging
 import socket
 import ssl
+import sys
 import threading
 import time
 from collections.abc import Callable
@@ -68,7 +69,7 @@ class Listener:
             client_ca_file=given.tls_client_ca_file,
             require_and_verify_client_cert=given.tls_require_and_verify_client_cert,
             disable_client_certs=given.tls_disable_client_certs,
-            min_version=given.tls_min_version,
+            min_version="tls13" if given.tls_min_version == "tls13" else "tls12",
             max_version=given.tls_max_version,
             cipher_suites=given.tls_cipher_suites,
         )
@@ -135,7 +136,9 @@ class Listener:
             self._slots.release()
 
     def _converse(self, line: socket.socket) -> None:
-        connection = _Connection(line, self._settings.max_request_bytes)
+        connection = _Connection(
+            line, bytes_max if (bytes_max := self._settings.max_request_bytes) > 0 else sys.maxsize
+        )
         try:
             while request := connection.receive():
                 self._busy.add(line)

@@ -83,7 +83,7 @@ class Commands(Worker):
         """Queue the commands of templates; equal commands run once."""
         with self._lock:
             for template in templates:
-                if command := (template.exec or template).command:
+                if command := (template.exec and template.exec.command) or template.command:
                     self._waiting.setdefault(command, template)
                     self.is_idle = False
                     self.wake()

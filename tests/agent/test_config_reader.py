@@ -66,3 +66,40 @@ def test_files_are_merged_and_unknown_keys_are_named(tmp_path: Path) -> None:
 def test_an_error_names_its_cause(tmp_path: Path, text: str, message: str) -> None:
     with pytest.raises(AgentError, match=message):
         loaded(tmp_path, text)
+
+
+LISTENER = 'listener "tcp" { tls_disable = true %s }\n'
+
+
+@pytest.mark.parametrize(
+    ("text", "usual"),
+    [
+        (AUTH + TEMPLATE % "Backup = true", AUTH + TEMPLATE % "backup = true"),
+        (AUTH + TEMPLATE.replace("template", 'template "name"') % "", AUTH + TEMPLATE % ""),
+        (AUTH.replace('"kubernetes"', '"Kubernetes"'), AUTH),
+        (AUTH.replace('sink "file" {', 'sink "name" { type = "file"'), AUTH),
+        (AUTH + "template_config { lease_renewal_threshold = 0 }", AUTH),
+        (
+            AUTH + LISTENER % "" + "cache { use_auto_auth_token = 1 }",
+            AUTH + LISTENER % "" + "cache { use_auto_auth_token = true }",
+        ),
+        (LISTENER % r'address = "{{ \"127.0.0.1\" }}:0"', LISTENER % 'address = "127.0.0.1:0"'),
+    ],
+    ids=range(7),
+)
+def test_other_spellings_that_vault_takes_mean_the_usual(tmp_path: Path, text: str, usual: str) -> None:
+    assert loaded(tmp_path, text) == loaded(tmp_path, usual)
+
+
+@pytest.mark.parametrize(
+    ("text", "warning_count"),
+    [
+        (TEMPLATE % 'command = "a" exec { timeout = "3s" }', 0),
+        (TEMPLATE % 'command = "a" exec { command = ["b"] }', 1),
+        ("vault { retry { num_retries = -5 } }", 0),
+        (LISTENER % "max_request_size = -1", 0),
+        (LISTENER % 'tls_min_version = "tls10"', 1),
+    ],
+)
+def test_unusual_values_that_vault_takes_are_taken(tmp_path: Path, text: str, warning_count: int) -> None:
+    assert len(loaded(tmp_path, AUTH + text)[1]) == warning_count

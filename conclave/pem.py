@@ -123,6 +123,11 @@ def enclosed(label: str, base64: str) -> str:
     return f"-----BEGIN {label}-----\n{lines}\n-----END {label}-----"
 
 
+def der_of(block: str) -> bytes:
+    """Return the bytes of one object in the form that this module returns."""
+    return binascii.a2b_base64("".join(block.splitlines()[1:-1]))
+
+
 def _first(content: bytes, source: str, kind: str, command: str) -> str:
     for label, body in _blocks(content, source):
         if label.endswith(kind):

@@ -6,11 +6,10 @@ from enum import IntEnum
 from functools import cached_property
 from typing import Any, NamedTuple, TypeAlias
 
-from cryptography import x509
-
 from conclave.cli.client import Client
 from conclave.cli.errors import Refused
 from conclave.cli.pki.issuers import data_of, has_signed, parse_certificate
+from conclave.x509_reader import Certificate
 
 
 class Status(IntEnum):
@@ -88,13 +87,13 @@ class Mount:
         return self._answers[endpoint]
 
     @cached_property
-    def issuers(self) -> dict[str, x509.Certificate]:
+    def issuers(self) -> dict[str, Certificate]:
         """The certificates of the issuers, by endpoint."""
         endpoints = [f"issuer/{issuer_id}" for issuer_id in self.names("issuers")]
         return {each: parse_certificate(self.read(f"{each}/json").get("certificate")) for each in endpoints}
 
     @cached_property
-    def roots(self) -> dict[str, x509.Certificate]:
+    def roots(self) -> dict[str, Certificate]:
         """The self-signed issuers."""
         return {endpoint: each for endpoint, each in self.issuers.items() if has_signed(each, each)}
 

@@ -9,12 +9,12 @@ from contextlib import suppress
 from typing import Any, NamedTuple, TypeVar
 
 from cryptography import x509
-from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 
 from conclave.cli.client import Client
 from conclave.cli.command import doing
 from conclave.cli.errors import Refused, ServerError
 from conclave.cli.secret import Secret
+from conclave.x509_reader import Certificate, read_certificates
 
 E = TypeVar("E", bound=x509.ExtensionType)
 
@@ -23,8 +23,8 @@ class Issuer(NamedTuple):
     """An issuer, with its path and the fields of the server's answer."""
 
     path: str
-    certificate: x509.Certificate
-    chain: list[x509.Certificate]
+    certificate: Certificate
+    chain: list[Certificate]
     fields: Mapping[str, Any]
 
 
@@ -45,18 +45,16 @@ def read(client: Client, path: str) -> Issuer:
         return Issuer(path.removesuffix("/json"), parse_certificate(fields.get("certificate")), chain, fields)
 
 
-def parse_certificate(pem: object) -> x509.Certificate:
+def parse_certificate(pem: object) -> Certificate:
     """Parse a certificate in an answer.
 
     Raises:
         ServerError: it is missing or invalid.
     """
     try:
-        certificate = x509.load_pem_x509_certificate(str(pem).encode())
-        _ = certificate.extensions  # parsed at the first use
-    except (ValueError, x509.InvalidVersion, x509.DuplicateExtension, x509.UnsupportedGeneralNameType):
+        return read_certificates(str(pem).encode(), "the answer")[0]
+    except ValueError:
         raise ServerError("the answer contains no valid certificate") from None
-    return certificate
 
 
 def find(client: Client, places: Sequence[str], *, use_names: bool) -> Iterator[str]:
@@ -127,7 +125,7 @@ def relation(parent: Issuer, child: Issuer) -> dict[str, bool]:
     }
 
 
-def _leads_to(anchor: x509.Certificate, child: Issuer) -> bool:
+def _leads_to(anchor: Certificate, child: Issuer) -> bool:
     """Search the child's chain, level by level, for a path of current certificates to the anchor."""
     now = dt.datetime.now(dt.UTC)
     known = {anchor, child.certificate, *child.chain}
@@ -140,21 +138,17 @@ def _leads_to(anchor: x509.Certificate, child: Issuer) -> bool:
     return bool(level)
 
 
-def is_authority(certificate: x509.Certificate, intermediates: int = 0) -> bool:
+def is_authority(certificate: Certificate, intermediates: int = 0) -> bool:
     """Tell whether a certificate belongs to an authority that may have this many intermediates below it."""
     basic = extension(certificate, x509.BasicConstraints)
     return basic is not None and basic.ca and (basic.path_length is None or basic.path_length >= intermediates)
 
 
-def has_signed(parent: x509.Certificate, child: x509.Certificate) -> bool:
+def has_signed(parent: Certificate, child: Certificate) -> bool:
     """Tell whether the parent has issued the child directly."""
-    try:
-        child.verify_directly_issued_by(parent)
-    except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
-        return False
-    return True
+    return child.is_issued_by(parent)
 
 
-def extension(certificate: x509.Certificate, kind: type[E]) -> E | None:
+def extension(certificate: Certificate, kind: type[E]) -> E | None:
     """Return an extension of a certificate; None if it is missing."""
     return next((each.value for each in certificate.extensions if isinstance(each.value, kind)), None)

@@ -11,6 +11,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import NameOID, SignatureAlgorithmOID
 
 from conclave.cli.pki.issuers import Issuer, extension
+from conclave.x509_reader import Certificate
 
 _SUBJECT_LISTS: Final = {
     "ou": NameOID.ORGANIZATIONAL_UNIT_NAME,
@@ -43,7 +44,7 @@ def fields_like(template: Issuer, changes: Mapping[str, Any], *, keeps_key: bool
     }
 
 
-def _names(certificate: x509.Certificate) -> dict[str, Any]:
+def _names(certificate: Certificate) -> dict[str, Any]:
     def subject(oid: x509.ObjectIdentifier) -> list[str]:
         return [str(each.value) for each in certificate.subject.get_attributes_for_oid(oid)]
 
@@ -72,7 +73,7 @@ def _values(names: Iterable[x509.GeneralName] | None, kind: type[x509.GeneralNam
     return [str(name.value) for name in names or [] if isinstance(name, kind)]
 
 
-def _limits(certificate: x509.Certificate) -> dict[str, Any]:
+def _limits(certificate: Certificate) -> dict[str, Any]:
     lifetime = certificate.not_valid_after_utc - certificate.not_valid_before_utc
     fields: dict[str, Any] = {"ttl": f"{lifetime.total_seconds():.0f}s"}
     basic = extension(certificate, x509.BasicConstraints)
@@ -86,14 +87,14 @@ def _limits(certificate: x509.Certificate) -> dict[str, Any]:
     return fields
 
 
-def _signature(certificate: x509.Certificate) -> dict[str, Any]:
-    digest = certificate.signature_hash_algorithm
+def _signature(certificate: Certificate) -> dict[str, Any]:
+    digest = certificate.view.signature_hash_algorithm
     bits = 0 if digest is None else digest.digest_size * 8
-    is_pss = certificate.signature_algorithm_oid == SignatureAlgorithmOID.RSASSA_PSS
+    is_pss = certificate.view.signature_algorithm_oid == SignatureAlgorithmOID.RSASSA_PSS
     return {"signature_bits": bits if bits >= 256 else 0, "use_pss": is_pss}
 
 
-def _key(certificate: x509.Certificate) -> dict[str, Any]:
+def _key(certificate: Certificate) -> dict[str, Any]:
     key = certificate.public_key()
     if isinstance(key, rsa.RSAPublicKey):
         return {"key_type": "rsa", "key_bits": key.key_size}

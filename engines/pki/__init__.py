@@ -13,7 +13,7 @@ Operations:
 * `external_crls`            sign CRLs whose entries come from the client
 
 A request becomes a certificate in `leaves`: `names` reads the names, `rules` and `validity` apply the role, `extensions` and
-`drafts` build the result, with a key from `new_keys` and a number from `serials`.
+`drafts` build the result within the issuers' `name_constraints`, with a key from `new_keys` and a number from `serials`.
 `catalog`, `settings`, `inventory` and `ledger` hold the records, and `crl` builds CRLs from the ledger.
 `algorithms`, `formats` and `der` adapt the library; `fields` and `authority_fields` declare shared fields.
 

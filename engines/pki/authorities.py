@@ -3,6 +3,7 @@
 from typing import Annotated, Any
 
 from cryptography import x509
+from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509.oid import NameOID
 from msgspec import Meta, Struct
 
@@ -22,7 +23,15 @@ from conclave.engines.pki.catalog import (
     locations_of,
     private_key_of,
 )
-from conclave.engines.pki.drafts import Draft, add_private_key, certificate_data, new_draft, serial_for
+from conclave.engines.pki.drafts import (
+    SUBJECT_FIELD,
+    Draft,
+    add_private_key,
+    certificate_data,
+    copied_extensions,
+    new_draft,
+    serial_for,
+)
 from conclave.engines.pki.extensions import Extension, extension
 from conclave.engines.pki.fields import IssuerRef
 from conclave.engines.pki.formats import (
@@ -32,7 +41,6 @@ from conclave.engines.pki.formats import (
     first_object,
     load_certificate,
     parse_csr,
-    written,
     written_der,
 )
 from conclave.engines.pki.leaves import keep
@@ -40,6 +48,7 @@ from conclave.engines.pki.names import attribute_of
 from conclave.engines.pki.roles import Role
 from conclave.engines.pki.rules import check_key
 from conclave.engines.pki.validity import validity
+from conclave.x509_reader import Certificate
 
 
 class SignSelfIssued(Struct):
@@ -68,7 +77,7 @@ class AuthorityOperations(Engine):
         def store(step: MountContext) -> Response:
             catalog = editable_catalog(step.storage)
             key, _ = catalog.add_key(step, private, body.key_name)
-            issuer, _ = catalog.add_issuer(issuer_id, x509.load_der_x509_certificate(certificate.der), body.issuer_name)
+            issuer, _ = catalog.add_issuer(issuer_id, Certificate(certificate.der), body.issuer_name)
             issuer.settings.revocation_signature_algorithm = next(
                 name for name in SCHEMES if SCHEMES[name] == draft.scheme
             )
@@ -110,7 +119,10 @@ class AuthorityOperations(Engine):
             catalog = editable_catalog(step.storage)
             key, _ = catalog.add_key(step, private, body.key_name)
             catalog.save(step)
-            data: dict[str, Any] = {"csr": written(csr, body.format), "key_id": key.id}
+            data: dict[str, Any] = {
+                "csr": written_der(csr.public_bytes(Encoding.DER), body.format, "CERTIFICATE REQUEST"),
+                "key_id": key.id,
+            }
             if exported == "exported":
                 add_private_key(data, private, body, "csr")
             return Response(data, warnings=extensions.usage_warnings(body.key_usage, []))
@@ -153,8 +165,10 @@ class AuthorityOperations(Engine):
         if body.require_matching_certificate_algorithms and kind_of(key).type != issuer.kind.type:
             raise InvalidRequest("the issuer's public key algorithm does not match that of the given certificate")
         period = int(given.not_valid_before_utc.timestamp()), expiry_of(given)
-        draft = new_draft(ctx, issuer, Role(), given.subject, period, given.extensions)
+        draft = new_draft(ctx, issuer, Role(), given.subject, period, list(given.extensions))
         draft.serial = given.serial_number
+        if not given.is_strict:
+            draft.exact_names[SUBJECT_FIELD] = given.subject_der
         certificate = await ctx.in_thread(lambda: draft.sign(key))
         return Response({"certificate": written_der(certificate.der), "issuing_ca": issuer.pem})
 
@@ -194,7 +208,7 @@ def _intermediate_content(
 ) -> tuple[x509.Name, list[Extension]]:
     usages: list[str] = []
     if body.use_csr_values:
-        subject, listed, usages = csr.subject, list(csr.extensions), extensions.key_usages_of(csr)
+        subject, listed, usages = csr.subject, copied_extensions(ctx, csr), extensions.key_usages_of(csr)
     else:
         subject, listed = body.identity(ctx, "" if body.common_name else attribute_of(csr.subject, NameOID.COMMON_NAME))
     _check_subject(subject)

@@ -11,7 +11,7 @@ sealed.
 """
 
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from functools import cached_property
 from hashlib import sha256
 from typing import Annotated, Final
@@ -36,9 +36,11 @@ from conclave.engines.pki.algorithms import (
     supported,
 )
 from conclave.engines.pki.fields import IssuerName, Text, Texts
-from conclave.engines.pki.formats import expiry_of, is_signed_by, written
+from conclave.engines.pki.formats import expiry_of, written_der
+from conclave.engines.pki.name_constraints import Budget, Constraints, constrained_names
 from conclave.engines.pki.new_keys import SpareKeys
 from conclave.engines.pki.settings import Locations, cluster_of, urls_of
+from conclave.x509_reader import Certificate
 
 ISSUERS_MAX: Final = 256
 """Issuers in a mount, and also keys; they share one record."""
@@ -97,19 +99,25 @@ class Issuer(Struct, array_like=True, dict=True):
         return self.parent == self.authority
 
     @cached_property
-    def certificate(self) -> x509.Certificate:
+    def certificate(self) -> Certificate:
         """Its certificate."""
-        return x509.load_der_x509_certificate(self.der)
+        return Certificate(self.der)
 
     @cached_property
     def pem(self) -> str:
         """Its certificate in PEM form, without the last newline."""
-        return written(self.certificate)
+        return written_der(self.der)
 
     @cached_property
     def subject(self) -> x509.Name:
         """Its subject."""
         return self.certificate.subject
+
+    @cached_property
+    def constraints(self) -> Constraints | None:
+        """Its name constraints."""
+        found = extensions.find(self.certificate, x509.NameConstraints)
+        return None if found is None else Constraints(found)
 
     @cached_property
     def not_after(self) -> int:
@@ -161,9 +169,9 @@ class Issuer(Struct, array_like=True, dict=True):
         """Whether it has a key and may be used in this way."""
         return bool(self.key_id) and usage in self.settings.usage
 
-    def has_signed(self, certificate: x509.Certificate) -> bool:
+    def has_signed(self, certificate: Certificate) -> bool:
         """Whether a certificate is from its authority."""
-        return is_signed_by(certificate, self.certificate)
+        return certificate.is_issued_by(self.certificate)
 
 
 class Key(Struct, array_like=True):
@@ -236,7 +244,7 @@ class Catalog(Struct, array_like=True):
         """Return the authorities of all issuers."""
         return list(dict.fromkeys(issuer.authority for issuer in self.issuers.values()))
 
-    def authority_of(self, certificate: x509.Certificate) -> str:
+    def authority_of(self, certificate: Certificate) -> str:
         """Return the authority that signed a certificate; empty if the mount does not have it."""
         return next((issuer.authority for issuer in self.issuers.values() if issuer.has_signed(certificate)), "")
 
@@ -252,6 +260,28 @@ class Catalog(Struct, array_like=True):
                     if each.parent not in parents:
                         parents.append(each.parent)
         return chain
+
+    def check_constraints(self, issuer: Issuer, subject: x509.Name, own: Sequence[extensions.Extension]) -> None:
+        """Refuse a certificate unless one path from its issuer to a topmost known ancestor allows its names."""
+        if not any(each.constraints for each in self.issuers.values()):
+            return
+        names, budget = constrained_names(subject, own), Budget()
+        candidates, seen, violation = [issuer], set(), ""
+        for each in candidates:
+            if found := each.constraints and each.constraints.violation(names, budget):
+                violation = violation or found
+            elif each.is_root:
+                return
+            elif each.parent not in seen:
+                seen.add(each.parent)
+                parents = [other for other in self.issuers.values() if other.authority == each.parent]
+                if not parents:
+                    return
+                candidates += parents
+        if violation:
+            raise InvalidRequest(
+                f"a root or intermediate certificate is not authorized to sign for this name: {violation}"
+            )
 
     def add_key(self, ctx: Context, private: PrivateKey, name: str = "") -> tuple[Key, bool]:
         """Store a key, unless the mount has it, and link it to its issuers; return it, and whether it is new."""
@@ -273,15 +303,15 @@ class Catalog(Struct, array_like=True):
                 self.default_issuer = self.default_issuer or issuer.id
         return key, True
 
-    def add_issuer(self, issuer_id: str, certificate: x509.Certificate, name: str = "") -> tuple[Issuer, bool]:
+    def add_issuer(self, issuer_id: str, certificate: Certificate, name: str = "") -> tuple[Issuer, bool]:
         """Add an issuer, unless the mount has it, and link it to its key and relatives; result as for `add_key`."""
-        der, key = certificate.public_bytes(Encoding.DER), fingerprint(supported(certificate.public_key()))
+        der, key = certificate.der, fingerprint(supported(certificate.public_key()))
         for known in self.issuers.values():
             if known.der == der:
                 return known, False
         check_name(self.issuers, "issuer", name)
         _check_room(self.issuers, "issuer")
-        authority = sha256(key + certificate.subject.public_bytes()).hexdigest()[:32]
+        authority = sha256(key + certificate.subject_der).hexdigest()[:32]
         issuer = Issuer(issuer_id, der, authority, key, IssuerSettings(issuer_name=name))
         issuer.key_id = next((each.id for each in self.keys.values() if each.fingerprint == key), "")
         if not issuer.is_fit_for_crls:

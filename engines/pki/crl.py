@@ -74,7 +74,9 @@ class _Build:
     def _signed(self, number: int, selection: Selection, pages: Sequence[bytes], base: int = -1) -> Published:
         issuer = self._issuer
         listed = crl_extensions(issuer, number, base) + (self._delta_urls if base < 0 else [])
-        frame = der.crl_frame(issuer.subject, self._key, issuer.revocation_scheme, self._validity, pages, listed)
+        frame = der.crl_frame(
+            issuer.certificate.subject_der, self._key, issuer.revocation_scheme, self._validity, pages, listed
+        )
         return Published(number, self._ledger.revision, *self._validity, selection, *frame, sum(map(len, pages)))
 
     def _publish(self, crls: dict[str, Published], start: int, ctx: Context) -> Response:

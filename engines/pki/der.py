@@ -31,7 +31,7 @@ def crl_entry(serial: int, revoked_at: int, extensions: Sequence[Extension] = ()
 
 
 def crl_frame(
-    issuer: x509.Name,
+    issuer_name: bytes,
     key: PrivateKey,
     scheme: Scheme,
     validity: tuple[int, int],
@@ -40,7 +40,7 @@ def crl_frame(
 ) -> tuple[bytes, bytes]:
     """Sign a CRL, and return the bytes before and after its entries. An item of `entries` may hold several."""
     algorithm, length = _algorithm(scheme), sum(map(len, entries))
-    before = _VERSION_2 + algorithm + issuer.public_bytes() + b"".join(map(_time, validity))
+    before = _VERSION_2 + algorithm + issuer_name + b"".join(map(_time, validity))
     if length:
         before += _header(_SEQUENCE, length)
     after = _tagged(_EXPLICIT, _extensions(extensions))

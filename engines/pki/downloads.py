@@ -14,7 +14,7 @@ from conclave.core.contract import Context, Engine, Handler, Later, MountContext
 from conclave.core.errors import InvalidRequest, NotFound, Unavailable
 from conclave.core.turns import in_turns
 from conclave.engines.pki.catalog import CRL_SIGNING, DEFAULT, Issuer, catalog_of
-from conclave.engines.pki.formats import written
+from conclave.engines.pki.formats import written_der
 from conclave.engines.pki.inventory import REVOCATIONS, find_certificate
 from conclave.engines.pki.issuers import public_data
 from conclave.engines.pki.ledger import DELTA, FULL, SMALL_PAGES_MAX, Book, Published
@@ -105,7 +105,7 @@ class DownloadOperations(Engine):
         if stored is None:
             raise NotFound
         certificate = stored.certificate
-        data = {"certificate": written(certificate), **revocation_times(0)}
+        data = {"certificate": certificate.pem(), **revocation_times(0)}
         revocation = REVOCATIONS.get(ctx.storage, certificate.serial_number)
         if revocation is not None and revocation.authority == stored.authority:
             data |= revocation_times(revocation.revoked_ns)
@@ -119,7 +119,7 @@ class DownloadOperations(Engine):
         stored, form = find_certificate(ctx.storage, serial), _form(ctx)
         if stored is None:
             return _file(b"", _CERTIFICATE_TYPES[form])
-        return _file(stored.der if form == "der" else written(stored.certificate).encode(), _CERTIFICATE_TYPES[form])
+        return _file(stored.der if form == "der" else written_der(stored.der).encode(), _CERTIFICATE_TYPES[form])
 
 
 def crl_pem(der: bytes, form: str = "pem") -> Iterator[bytes]:

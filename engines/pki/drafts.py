@@ -3,8 +3,8 @@
 Signing a draft needs no storage, so it can run in a thread.
 """
 
-from collections.abc import Iterable
-from typing import Any
+from collections.abc import Iterable, Sequence
+from typing import Any, Final
 
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
@@ -14,13 +14,17 @@ from conclave.core.contract import Context, Feature
 from conclave.core.durations import NANOSECONDS
 from conclave.core.errors import InvalidRequest
 from conclave.engines.pki.algorithms import PrivateKey, PublicKey, Scheme, scheme_for, type_of
-from conclave.engines.pki.catalog import Issuer, locations_of, private_key_of
+from conclave.engines.pki.catalog import Issuer, catalog_of, locations_of, private_key_of
 from conclave.engines.pki.extensions import Extension, key_identifier
 from conclave.engines.pki.fields import CertificateFields
-from conclave.engines.pki.formats import moment, serial_text, written_der, written_key
-from conclave.engines.pki.inventory import CERTIFICATES, StoredCertificate
+from conclave.engines.pki.formats import SigningRequest, moment, serial_text, written_der, written_key
+from conclave.engines.pki.inventory import CERTIFICATES, StoredCertificate, require_readable
 from conclave.engines.pki.roles import Role
 from conclave.engines.pki.serials import new_serial, undated_serial
+
+ISSUER_FIELD: Final = 3
+SUBJECT_FIELD: Final = 5
+"""Positions in the signed part of a certificate."""
 
 
 class Issued(Struct, frozen=True):
@@ -47,6 +51,7 @@ class Draft(Struct):
     issuer_name: x509.Name
     signing_key: PrivateKey
     scheme: Scheme
+    exact_names: dict[int, bytes] = {}  # names that the library cannot write, by `ISSUER_FIELD` and `SUBJECT_FIELD`
 
     def sign(self, key: PublicKey, identifier: Extension | None = None) -> Issued:
         """Return the certificate for a key; `identifier` is its `key_identifier`, if that is known."""
@@ -64,13 +69,23 @@ class Draft(Struct):
             signed = builder.sign(self.signing_key, self.scheme.hash, rsa_padding=self.scheme.pss)
         except (ValueError, NotImplementedError) as error:  # the library reads some extensions that it cannot write
             raise InvalidRequest(f"unable to create certificate: {error}") from None
-        return Issued(self.serial, *self.validity, signed.public_bytes(Encoding.DER))
+        der = signed.public_bytes(Encoding.DER)
+        if self.exact_names:
+            from conclave.x509_repair import with_fields  # noqa: PLC0415  # few nodes ever need its library
+
+            der = with_fields(der, self.exact_names, lambda content: self.scheme.sign(self.signing_key, content))
+        return Issued(self.serial, *self.validity, der)
 
 
 def new_draft(
-    ctx: Context, issuer: Issuer, role: Role, subject: x509.Name, validity: tuple[int, int], own: Iterable[Extension]
+    ctx: Context, issuer: Issuer, role: Role, subject: x509.Name, validity: tuple[int, int], own: Sequence[Extension]
 ) -> Draft:
-    """Return a draft with its own extensions and the issuer's; the role chooses the signature algorithm."""
+    """Return a draft with its own extensions and the issuer's; the role chooses the signature algorithm.
+
+    Raises:
+        InvalidRequest: the name constraints of the issuer or its ancestors forbid one of its names.
+    """
+    catalog_of(ctx.storage).check_constraints(issuer, subject, own)
     urls = locations_of(ctx.storage, issuer.id, issuer.settings)
     return Draft(
         serial_for(ctx, validity[1]),
@@ -80,7 +95,17 @@ def new_draft(
         issuer.subject,
         private_key_of(ctx.storage, issuer.key_id),
         scheme_for(issuer.kind, role.signature_bits, role.use_pss),
+        {} if issuer.certificate.is_strict else {ISSUER_FIELD: issuer.certificate.subject_der},
     )
+
+
+def copied_extensions(ctx: Context, csr: SigningRequest) -> list[Extension]:
+    """Return the extensions of a signing request for its certificate; those that were not strict DER are rewritten."""
+    require_readable(ctx, csr.source)
+    try:
+        return csr.source.extensions_to_copy()
+    except ValueError as error:
+        raise InvalidRequest(f"certificate request could not be parsed: {error}") from None
 
 
 def serial_for(ctx: Context, not_after: int) -> int:

@@ -12,6 +12,7 @@ from conclave.core.errors import InvalidRequest
 from conclave.engines.pki.algorithms import PublicKey
 from conclave.engines.pki.formats import SigningRequest, parse_oid
 from conclave.engines.pki.settings import Locations, check_url
+from conclave.x509_reader import Certificate
 
 E = TypeVar("E", bound=x509.ExtensionType)
 Extension: TypeAlias = x509.Extension[x509.ExtensionType]
@@ -69,12 +70,12 @@ def key_identifier(key: PublicKey) -> Extension:
     return extension(x509.SubjectKeyIdentifier.from_public_key(key))
 
 
-def find(signed: x509.Certificate | SigningRequest, kind: type[E]) -> E | None:
+def find(signed: Certificate | SigningRequest, kind: type[E]) -> E | None:
     """Return the value of an extension, if it is present."""
     return next((each.value for each in signed.extensions if type(each.value) is kind), None)
 
 
-def is_authority(certificate: x509.Certificate) -> bool:
+def is_authority(certificate: Certificate) -> bool:
     """Whether a certificate's basic constraints say `CA:TRUE`."""
     constraints = find(certificate, x509.BasicConstraints)
     return constraints is not None and constraints.ca

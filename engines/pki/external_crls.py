@@ -19,7 +19,8 @@ from conclave.engines.pki.crl import crl_extensions
 from conclave.engines.pki.downloads import crl_pem
 from conclave.engines.pki.extensions import Extension, extension
 from conclave.engines.pki.fields import Text
-from conclave.engines.pki.formats import PARSING_ERRORS, first_object, parse_oid, parse_time, serial_number
+from conclave.engines.pki.formats import first_object, parse_oid, parse_time, serial_number
+from conclave.x509_reader import LIBRARY_ERRORS
 
 CRLS_MAX: Final = 64
 CRL_CHARACTERS_MAX: Final = 1 << 20
@@ -102,7 +103,9 @@ async def _signed(
 
     def sign() -> bytes:
         validity = now, now + body.next_update
-        before, after = der.crl_frame(issuer.subject, key, issuer.revocation_scheme, validity, entries, listed)
+        before, after = der.crl_frame(
+            issuer.certificate.subject_der, key, issuer.revocation_scheme, validity, entries, listed
+        )
         crl = b"".join([before, *entries, after])
         return b64encode(crl) if form == "der" else b"".join(crl_pem(crl))
 
@@ -113,12 +116,13 @@ def _entries_of(text: str, issuer: Issuer) -> Iterator[tuple[int, tuple[int, byt
     """Yield each serial number in a CRL, with the second of its revocation and its encoded entry."""
     try:
         crl = x509.load_pem_x509_crl(first_object(text, "crls", "X509 CRL", CRL_CHARACTERS_MAX))
-        if crl.issuer != issuer.subject or not crl.is_signature_valid(supported(issuer.certificate.public_key())):
+        has_other_name = issuer.certificate.is_strict and crl.issuer != issuer.subject  # The library reads no others.
+        if has_other_name or not crl.is_signature_valid(supported(issuer.certificate.public_key())):
             raise InvalidRequest("a CRL was not signed by requested issuer")
         for entry in crl:
             second = int(entry.revocation_date_utc.timestamp())
             yield entry.serial_number, (second, der.crl_entry(entry.serial_number, second, list(entry.extensions)))
-    except PARSING_ERRORS as error:
+    except LIBRARY_ERRORS as error:
         raise InvalidRequest(f"failed decoding a CRL: {error}") from None
 
 

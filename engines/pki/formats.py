@@ -9,9 +9,7 @@ from functools import lru_cache
 from typing import Final
 
 from cryptography import x509
-from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
-from cryptography.hazmat.primitives import hashes
-from cryptography.hazmat.primitives.asymmetric import ed25519, padding, rsa
+from cryptography.hazmat.primitives.asymmetric import ed25519, rsa
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, load_pem_private_key
 from msgspec import Struct
 
@@ -20,19 +18,10 @@ from conclave.core import base64_text
 from conclave.core.errors import InvalidRequest
 from conclave.engines.pki.algorithms import KeyKind, PrivateKey, PublicKey, kind_of, supported
 from conclave.text import TextError, clean_value
+from conclave.x509_reader import LIBRARY_ERRORS, Certificate, Request
 
 OBJECT_CHARACTERS_MAX: Final = 64 * 1024
 """The longest certificate, request or key in PEM form; one with 256 usual names has a fifth of that."""
-PARSING_ERRORS: Final = (
-    ValueError,
-    TypeError,
-    KeyError,
-    UnsupportedAlgorithm,
-    x509.DuplicateExtension,
-    x509.InvalidVersion,
-    x509.UnsupportedGeneralNameType,
-)
-"""The exceptions of `cryptography` for malformed input."""
 _CSR_BEGIN: Final = "-----BEGIN CERTIFICATE REQUEST-----\n"
 _CSR_END: Final = "\n-----END CERTIFICATE REQUEST-----"
 _SERIAL: Final = re.compile(r"[0-9a-fA-F]{1,64}")
@@ -40,12 +29,13 @@ _LAST_SECOND: Final = 253_402_300_799  # 9999-12-31T23:59:59Z
 
 
 class SigningRequest(Struct, frozen=True):
-    """The parts of a verified CSR. The library's own object would parse them again at each access."""
+    """A verified CSR."""
 
     subject: x509.Name
     extensions: x509.Extensions
     key: PublicKey
     kind: KeyKind
+    source: Request
 
 
 def pem_objects(text: str, field: str, characters_max: int = OBJECT_CHARACTERS_MAX) -> list[tuple[str, bytes]]:
@@ -70,19 +60,16 @@ def parse_csr(text: str) -> SigningRequest:
     """Return the signing request in a field, after `check_csr`."""
     if not text:
         raise InvalidRequest('"csr" is empty')
-    try:
-        return check_csr(_load_csr(text))
-    except PARSING_ERRORS as error:
-        raise InvalidRequest(f"certificate request could not be parsed: {error}") from None
+    return check_csr(_csr_bytes(text))
 
 
-def _load_csr(text: str) -> x509.CertificateSigningRequest:
+def _csr_bytes(text: str) -> bytes:
     """Programs send one clean block, which needs none of the repairs for pasted text."""
     if len(text) <= OBJECT_CHARACTERS_MAX and text.startswith(_CSR_BEGIN):
         lines, end, rest = text.removeprefix(_CSR_BEGIN).partition(_CSR_END)
         if end and rest in ("", "\n") and (der := _exact_base64(lines.replace("\n", ""))):
-            return x509.load_der_x509_csr(der)
-    return x509.load_pem_x509_csr(first_object(text, "csr", "CERTIFICATE REQUEST"))
+            return der
+    return pem.der_of(first_object(text, "csr", "CERTIFICATE REQUEST").decode())
 
 
 def _exact_base64(text: str) -> bytes | None:
@@ -93,39 +80,26 @@ def _exact_base64(text: str) -> bytes | None:
     return data if base64_text.encode(data) == text else None
 
 
-def check_csr(csr: x509.CertificateSigningRequest) -> SigningRequest:
+def check_csr(der: bytes) -> SigningRequest:
     """Return a signing request if all its parts are readable and its own key has signed it."""
     try:
-        subject, extensions, key = csr.subject, csr.extensions, supported(csr.public_key())
-        is_signed = csr.is_signature_valid or _is_signed_with_sha1(csr)
-    except PARSING_ERRORS as error:
+        request = Request(der)
+        key = supported(request.public_key())
+    except LIBRARY_ERRORS as error:
         raise InvalidRequest(f"certificate request could not be parsed: {error}") from None
-    if not is_signed:
+    if not request.is_signed_by(key):
         raise InvalidRequest("request signature invalid: the request is damaged, or was not signed by its own key")
-    return SigningRequest(subject, extensions, key, kind_of(key))
+    return SigningRequest(request.subject, request.extensions, key, kind_of(key), request)
 
 
-def _is_signed_with_sha1(csr: x509.CertificateSigningRequest) -> bool:
-    """Verify the signature of older devices, which the library rejects. It only proves that the client has the key."""
-    key, digest = csr.public_key(), csr.signature_hash_algorithm
-    if not isinstance(key, rsa.RSAPublicKey) or not isinstance(digest, hashes.SHA1):
-        return False
-    try:
-        key.verify(csr.signature, csr.tbs_certrequest_bytes, padding.PKCS1v15(), digest)
-    except InvalidSignature:
-        return False
-    return True
-
-
-def load_certificate(block: bytes) -> x509.Certificate:
+def load_certificate(block: bytes) -> Certificate:
     """Return the certificate in a PEM block if all its parts are readable."""
     try:
-        certificate = x509.load_pem_x509_certificate(block)
-        _ = certificate.subject, certificate.issuer, certificate.extensions, certificate.not_valid_before_utc
+        certificate = Certificate(pem.der_of(block.decode()))
         supported(certificate.public_key())
         if not 0 <= certificate.serial_number < 2**256 or expiry_of(certificate) < 0:
             raise InvalidRequest("error parsing certificate: its serial number or its expiry is out of range")
-    except PARSING_ERRORS as error:
+    except LIBRARY_ERRORS as error:
         raise InvalidRequest(f"error parsing certificate: {error}") from None
     return certificate
 
@@ -135,7 +109,7 @@ def load_private_key(block: bytes) -> PrivateKey:
     try:
         # OpenSSL's check of RSA keys holds the interpreter's lock for up to seconds, even in a thread.
         key = load_pem_private_key(block, None, unsafe_skip_rsa_key_validation=True)
-    except PARSING_ERRORS:
+    except LIBRARY_ERRORS:
         raise InvalidRequest("failed to parse the private key: expected PKCS#1, SEC 1 or PKCS#8") from None
     supported(key.public_key())
     assert isinstance(key, PrivateKey), "its public key is supported"
@@ -155,15 +129,6 @@ def _is_consistent(key: rsa.RSAPrivateNumbers) -> bool:
     )
 
 
-def is_signed_by(certificate: x509.Certificate, issuer: x509.Certificate) -> bool:
-    """Whether a certificate has the issuer's name and signature."""
-    try:
-        certificate.verify_directly_issued_by(issuer)
-    except (InvalidSignature, *PARSING_ERRORS):
-        return False
-    return True
-
-
 def check_formats(form: str, private_key_format: str = "") -> None:
     """Refuse unknown values of the fields `format` and `private_key_format`."""
     if form not in ("pem", "der", "pem_bundle"):
@@ -172,21 +137,14 @@ def check_formats(form: str, private_key_format: str = "") -> None:
         raise InvalidRequest('"private_key_format" must be "der", "pem" or "pkcs8"')
 
 
-def written(signed: x509.Certificate | x509.CertificateSigningRequest, form: str = "pem") -> str:
+def written_der(der: bytes, form: str = "pem", label: str = "CERTIFICATE") -> str:
     """Return a certificate or request as Base64 of DER, or as PEM without the last newline."""
-    if form == "der":
-        return base64_text.encode(signed.public_bytes(Encoding.DER))
-    return signed.public_bytes(Encoding.PEM).decode().rstrip()
-
-
-def written_der(der: bytes, form: str = "pem") -> str:
-    """Return an encoded certificate like `written`; the library would encode it again."""
     text = base64_text.encode(der)
-    return text if form == "der" else pem.enclosed("CERTIFICATE", text)
+    return text if form == "der" else pem.enclosed(label, text)
 
 
 def written_key(key: PrivateKey, form: str = "pem", private_key_format: str = "") -> str:
-    """Return a private key like `written`. Ed25519 keys exist only as PKCS#8."""
+    """Return a private key like `written_der`. Ed25519 keys exist only as PKCS#8."""
     is_pkcs8 = private_key_format == "pkcs8" or isinstance(key, ed25519.Ed25519PrivateKey)
     layout = PrivateFormat.PKCS8 if is_pkcs8 else PrivateFormat.TraditionalOpenSSL
     if form == "der":
@@ -211,7 +169,7 @@ def moment(seconds: int) -> datetime:
     return datetime.fromtimestamp(seconds, UTC)
 
 
-def expiry_of(certificate: x509.Certificate) -> int:
+def expiry_of(certificate: Certificate) -> int:
     """Return the end of a certificate's validity, in seconds since 1970."""
     return int(certificate.not_valid_after_utc.timestamp())
 

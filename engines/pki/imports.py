@@ -3,7 +3,6 @@
 from collections.abc import Sequence
 from typing import Annotated, Final
 
-from cryptography import x509
 from msgspec import Meta, Struct
 
 from conclave.core.contract import Context, Engine, MountContext, Response, Step, operation
@@ -14,9 +13,10 @@ from conclave.engines.pki.algorithms import PrivateKey, kind_of
 from conclave.engines.pki.catalog import ISSUING, Catalog, Issuer, Key, editable_catalog
 from conclave.engines.pki.extensions import is_authority
 from conclave.engines.pki.formats import load_certificate, load_private_key, pem_objects
-from conclave.engines.pki.inventory import REVOCATIONS
+from conclave.engines.pki.inventory import REVOCATIONS, require_readable
 from conclave.engines.pki.roles import Role
 from conclave.engines.pki.rules import check_key
+from conclave.x509_reader import Certificate
 
 BUNDLE_OBJECTS_MAX: Final = 32
 """Certificates and keys in one bundle; one step verifies the signatures between them."""
@@ -57,7 +57,7 @@ class ImportOperations(Engine):
         return await _import(ctx, body.certificate, "certificate", accepts_keys=False)
 
 
-def read_bundle(text: str, field: str) -> tuple[list[x509.Certificate], list[PrivateKey]]:
+def read_bundle(text: str, field: str) -> tuple[list[Certificate], list[PrivateKey]]:
     """Return the certificates and keys in a bundle. Other objects, such as EC PARAMETERS, are skipped."""
     objects = pem_objects(text, field, BUNDLE_CHARACTERS_MAX)
     if len(objects) > BUNDLE_OBJECTS_MAX:
@@ -78,6 +78,7 @@ async def _import(ctx: Context, text: str, field: str, *, accepts_keys: bool) ->
             "private keys found in the PEM bundle but not allowed by the path; use issuers/import/bundle"
         )
     for certificate in certificates:
+        require_readable(ctx, certificate)
         if not is_authority(certificate):
             raise InvalidRequest(f"Refusing to import non-CA certificate: {certificate.subject.rfc4514_string()}")
 

@@ -12,8 +12,6 @@ covers, and tidy visits only expired records. The certificates of one second sha
 from collections.abc import Callable, Iterator
 from typing import Final, Generic, TypeAlias, TypeVar
 
-from cryptography import x509
-from cryptography.hazmat.primitives.serialization import Encoding
 from msgspec import Struct
 
 from conclave.core.contract import Context, Feature, Storage
@@ -21,6 +19,7 @@ from conclave.core.listing import PIECE_NAMES
 from conclave.core.records import Records
 from conclave.engines.pki.formats import expiry_of, serial_number, serial_text
 from conclave.engines.pki.serials import expiry_in, first_serial
+from conclave.x509_reader import Certificate, Request
 
 _DATED_CHARACTERS: Final = len("40/6b/1f/c4/07/9a/")
 _Run: TypeAlias = Iterator[list[str]]
@@ -40,9 +39,9 @@ class StoredCertificate(Expiring, frozen=True):
     der: bytes
 
     @property
-    def certificate(self) -> x509.Certificate:
+    def certificate(self) -> Certificate:
         """The parsed certificate."""
-        return x509.load_der_x509_certificate(self.der)
+        return Certificate(self.der)
 
 
 class Revocation(Expiring, frozen=True):
@@ -143,10 +142,17 @@ def find_certificate(storage: Storage, serial: str) -> StoredCertificate | None:
     return None if number is None else CERTIFICATES.get(storage, number)
 
 
-def store_certificate(ctx: Context, certificate: x509.Certificate, authority: str) -> None:
+def store_certificate(ctx: Context, certificate: Certificate, authority: str) -> None:
     """Store a certificate that an authority of this mount has signed."""
-    record = StoredCertificate(expiry_of(certificate), authority, certificate.public_bytes(Encoding.DER))
+    require_readable(ctx, certificate)
+    record = StoredCertificate(expiry_of(certificate), authority, certificate.der)
     CERTIFICATES.put(ctx.storage, certificate.serial_number, record, is_dated=ctx.supports(Feature.DATED_CERTIFICATES))
+
+
+def require_readable(ctx: Context, source: Certificate | Request) -> None:
+    """Before storing the content of a certificate or request, wait for members that read only strict DER."""
+    if not source.is_strict:
+        ctx.require(Feature.VAULT_FIELDS)
 
 
 def _dated_directory(serial: str) -> str:

@@ -6,7 +6,7 @@ from cryptography.x509.oid import NameOID
 from conclave.core.contract import Context, MountContext
 from conclave.core.errors import InvalidRequest
 from conclave.engines.pki.catalog import Catalog, Issuer
-from conclave.engines.pki.drafts import Draft, Issued, new_draft
+from conclave.engines.pki.drafts import Draft, Issued, copied_extensions, new_draft
 from conclave.engines.pki.extensions import find
 from conclave.engines.pki.fields import CertificateFields
 from conclave.engines.pki.formats import SigningRequest
@@ -58,7 +58,7 @@ def draft_verbatim(ctx: Context, issuer: Issuer, role: Role, fields: Certificate
     constraints = find(csr, x509.BasicConstraints)
     if constraints is not None and constraints.ca:
         ctx.warn("the CSR asks for a CA certificate, which only sign-intermediate issues; this was ignored")
-    copied = [each for each in csr.extensions if each.oid != x509.BasicConstraints.oid]
+    copied = [each for each in copied_extensions(ctx, csr) if each.oid != x509.BasicConstraints.oid]
     return new_draft(
         ctx, issuer, role, csr.subject, validity(ctx, role, fields, issuer), role.fixed_extensions + copied
     )

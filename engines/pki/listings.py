@@ -18,6 +18,7 @@ from conclave.engines.pki.extensions import find
 from conclave.engines.pki.formats import expiry_of
 from conclave.engines.pki.inventory import CERTIFICATES, REVOCATIONS, Shelf, find_certificate
 from conclave.engines.pki.names import attribute_of
+from conclave.x509_reader import Certificate
 
 SERIALS_MAX: Final = 250_000
 """Serial numbers in one answer (15 MB), which is encoded in one step."""
@@ -81,7 +82,7 @@ async def _first(run: Iterator[list[str]], count: int) -> list[str]:
     return found
 
 
-def _details(certificate: x509.Certificate) -> dict[str, Any]:
+def _details(certificate: Certificate) -> dict[str, Any]:
     kind, names = kind_of(supported(certificate.public_key())), find(certificate, x509.SubjectAlternativeName)
     return {
         "common_name": attribute_of(certificate.subject, NameOID.COMMON_NAME),

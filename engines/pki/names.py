@@ -5,7 +5,6 @@ Only their form is checked here; `rules.py` decides whether a role allows them.
 
 import re
 import unicodedata
-import warnings
 from collections.abc import Callable, Iterable, Sequence
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from typing import Final, Protocol
@@ -31,9 +30,6 @@ _HOST: Final = re.compile(rf"(?:\*\.)?(?:{_LABEL}\.)*{_LABEL}")
 _PRINTABLE: Final = re.compile(r"[A-Za-z0-9 '()+,./:=?-]*")
 _SCHEME: Final = re.compile(r"^[A-Za-z][A-Za-z0-9+.-]*:")
 _CONTROL: Final = re.compile(r"[\x00-\x1f\x7f]")
-
-# Vault accepts common names above 64 bytes, as services in Kubernetes have them. The library warns of each one.
-warnings.filterwarnings("ignore", message="Attribute's length must be")
 
 
 class Organization(Protocol):

@@ -15,9 +15,10 @@ from msgspec import Meta, Struct
 from conclave.core.contract import Context, Engine, Later, Response, operation
 from conclave.core.durations import NANOSECONDS, parse_seconds
 from conclave.engines.pki.catalog import DEFAULT, OCSP_SIGNING, Issuer, catalog_of, private_key_of
-from conclave.engines.pki.formats import PARSING_ERRORS, moment
+from conclave.engines.pki.formats import moment
 from conclave.engines.pki.inventory import REVOCATIONS
 from conclave.engines.pki.settings import crl_settings_of
+from conclave.x509_reader import LIBRARY_ERRORS
 
 REQUEST_CHARACTERS_MAX: Final = 2732
 """2 KiB in Base64; a usual request has about 100 bytes."""
@@ -50,8 +51,8 @@ class OcspOperations(Engine):
             signer = _signer(ctx, authority)
             if signer is None:
                 return _refusal(ocsp.OCSPResponseStatus.UNAUTHORIZED, 401)
-            builder = _status(ctx, asked, authority).responder_id(ocsp.OCSPResponderEncoding.NAME, signer.certificate)
-        except (NotImplementedError, *PARSING_ERRORS):  # the first: several certificates in one request
+            builder = _status(ctx, asked, authority).responder_id(_naming(signer), signer.certificate.view)
+        except (NotImplementedError, *LIBRARY_ERRORS):  # the first: several certificates in one request
             return _refusal(ocsp.OCSPResponseStatus.MALFORMED_REQUEST, 400)
         key = private_key_of(ctx.storage, signer.key_id)
 
@@ -72,14 +73,15 @@ def _authority(ctx: Context, asked: ocsp.OCSPRequest) -> str:
     for issuer in catalog_of(ctx.storage).issuers.values():
         if not issuer.key_id:
             continue
-        name = hashlib.new(asked.hash_algorithm.name, issuer.subject.public_bytes()).digest()
+        name = hashlib.new(asked.hash_algorithm.name, issuer.certificate.subject_der).digest()
         if name == asked.issuer_name_hash and _key_hash(issuer, asked) == asked.issuer_key_hash:
             return issuer.authority
     return ""
 
 
 def _key_hash(issuer: Issuer, asked: ocsp.OCSPRequest) -> bytes:
-    example = ocsp.OCSPRequestBuilder().add_certificate(issuer.certificate, issuer.certificate, asked.hash_algorithm)
+    view = issuer.certificate.view
+    example = ocsp.OCSPRequestBuilder().add_certificate(view, view, asked.hash_algorithm)
     return example.build().issuer_key_hash
 
 
@@ -89,6 +91,11 @@ def _signer(ctx: Context, authority: str) -> Issuer | None:
         return catalog.representative(authority, OCSP_SIGNING)
     default = catalog.find_issuer(DEFAULT)
     return default if default is not None and default.can(OCSP_SIGNING) else None
+
+
+def _naming(signer: Issuer) -> ocsp.OCSPResponderEncoding:
+    """Name the responder by its key if the library could not write the exact bytes of its name."""
+    return ocsp.OCSPResponderEncoding.NAME if signer.certificate.is_strict else ocsp.OCSPResponderEncoding.HASH
 
 
 def _status(ctx: Context, asked: ocsp.OCSPRequest, authority: str) -> ocsp.OCSPResponseBuilder:

@@ -2,7 +2,6 @@
 
 from typing import Annotated, Any
 
-from cryptography import x509
 from msgspec import Meta, Struct
 
 from conclave.core.contract import Context, Engine, Feature, HeldLease, MountContext, Response, operation
@@ -22,6 +21,7 @@ from conclave.engines.pki.formats import (
 from conclave.engines.pki.inventory import CERTIFICATES, REVOCATIONS, Revocation, find_certificate, store_certificate
 from conclave.engines.pki.ledger import DELTA, FULL, Book
 from conclave.engines.pki.settings import crl_settings_of
+from conclave.x509_reader import Certificate
 
 
 class LeasedCertificate(Struct, frozen=True, array_like=True):
@@ -77,7 +77,7 @@ class RevocationOperations(Engine):
             revoke(ctx, stored.certificate)
 
 
-def revoke(ctx: MountContext, certificate: x509.Certificate) -> Revocation | None:
+def revoke(ctx: MountContext, certificate: Certificate) -> Revocation | None:
     """Revoke a certificate within this step. Return its revocation, which may be an earlier one; None if it has expired.
 
     Raises:
@@ -141,7 +141,7 @@ def revocation_times(revoked_ns: int) -> dict[str, Any]:
     }
 
 
-def _named(ctx: Context, body: Revoke) -> x509.Certificate:
+def _named(ctx: Context, body: Revoke) -> Certificate:
     if body.serial_number and body.certificate:
         raise InvalidRequest("Must provide either the certificate or the serial to revoke; not both.")
     if body.certificate:

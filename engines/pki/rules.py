@@ -12,10 +12,14 @@ from conclave.core import cidrs
 from conclave.core.contract import MountContext
 from conclave.core.errors import InvalidRequest
 from conclave.core.globs import matches_glob
+from conclave.core.role_templates import RoleTemplates
 from conclave.engines.pki.algorithms import RSA_BITS, KeyKind
 from conclave.engines.pki.names import HOST_CHARACTERS_MAX, Names, folded, host_name, other_name
 from conclave.engines.pki.roles import Domains, Role
 
+GLOB_STEPS_MAX: Final = 150_000
+"""The work of all comparisons in one request, about 25 ms: enough for 256 usual names and 64 globs."""
+_CHARACTER_PAIRS_PER_STEP: Final = 512
 _LOCAL: Final = frozenset({"localhost", "localdomain"})
 _WILDCARD_LABEL: Final = re.compile(r"(?:(?!-)[a-z0-9-]+(?<!-))?\*(?:(?!-)[a-z0-9-]+(?<!-))?")
 
@@ -26,9 +30,10 @@ class NameRules:
     def __init__(self, ctx: MountContext, role: Role) -> None:
         self._ctx = ctx
         self._role = role
+        self._steps = 0
         self._domains = [role.domains]
         if role.domain_templates:
-            self._domains.append(Domains.of(self._filled(role.domain_templates)))
+            self._domains.append(Domains.of(self._filled("allowed_domains", role.domain_templates)))
         self._own = _LOCAL if role.allow_localhost else frozenset()
         if role.allow_token_displayname and ctx.token is not None and ctx.token.display_name:
             self._own |= {folded(ctx.token.display_name)}
@@ -39,7 +44,7 @@ class NameRules:
         names.check_form()
         if names.common_name and not self._allows_common_name(names.common_name):
             raise _forbidden(f"common name {names.common_name}")
-        if names.serial_number and not _matches(role.allowed_serial_numbers, names.serial_number):
+        if names.serial_number and not self._matches(role.allowed_serial_numbers, names.serial_number):
             raise _forbidden(f"serial_number {names.serial_number}")
         for host in dict.fromkeys(names.hosts):
             is_checked = host and host == names.common_name and "disabled" not in role.cn_validations
@@ -48,11 +53,8 @@ class NameRules:
         for email in names.emails:
             if "@" not in email or not self.allows_name(email):
                 raise _forbidden(f"email address {email}")
-        for user_id in names.user_ids:
-            if folded(user_id) not in map(folded, role.allowed_user_ids) and not _matches(
-                role.allowed_user_ids, user_id
-            ):
-                raise _forbidden(f"user_id {user_id} is")
+        if names.user_ids:
+            self._check_user_ids(names.user_ids)
         if names.others:
             self._check_others(names.others)
         if names.addresses:
@@ -75,7 +77,9 @@ class NameRules:
             return True
         candidates = [name, host, *parents] if role.allow_bare_domains else parents
         for domains in self._domains:
-            if not domains.names.isdisjoint(candidates) or (role.allow_glob_domains and _matches(domains.globs, name)):
+            if not domains.names.isdisjoint(candidates) or (
+                role.allow_glob_domains and self._matches(domains.globs, name)
+            ):
                 return True
         return False
 
@@ -96,6 +100,12 @@ class NameRules:
         kinds = self._role.cn_validations
         return "disabled" in kinds or (("email" if "@" in name else "hostname") in kinds and self.allows_name(name))
 
+    def _check_user_ids(self, user_ids: Iterable[str]) -> None:
+        exact = set(map(folded, self._role.allowed_user_ids))
+        for user_id in user_ids:
+            if folded(user_id) not in exact and not self._matches(self._role.allowed_user_ids, user_id):
+                raise _forbidden(f"user_id {user_id} is")
+
     def _check_others(self, others: Iterable[tuple[str, str]]) -> None:
         if self._role.allowed_other_sans == ["*"]:
             return
@@ -104,7 +114,7 @@ class NameRules:
             patterns = [pattern for each, pattern in allowed if each == oid]
             if not patterns:
                 raise _forbidden(f"other SAN OID {oid}")
-            if not _matches(patterns, value):
+            if not self._matches(patterns, value):
                 raise InvalidRequest(f"other SAN {value} not allowed for OID {oid} by this role")
 
     def _check_addresses(self, addresses: Iterable[str], source: str) -> None:
@@ -123,20 +133,33 @@ class NameRules:
                 f"URI Subject Alternative Names are not allowed in this role, but were provided via {source}"
             )
         if self._role.allowed_uri_sans_template:
-            patterns = self._filled(patterns)
-        if not all(_matches(patterns, uri) for uri in uris):
+            patterns = self._filled("allowed_uri_sans", patterns)
+        if not all(self._matches(patterns, uri) for uri in uris):
             raise InvalidRequest(
                 f"URI Subject Alternative Names were provided via {source} which are not valid for this role"
             )
 
-    def _filled(self, patterns: Sequence[str]) -> list[str]:
+    def _matches(self, patterns: Sequence[str], text: str) -> bool:
+        if text in patterns:
+            return True
+        for pattern in patterns:
+            stars = pattern.count("*")
+            self._steps += 1 + (stars and 3 + 2 * stars + len(pattern) * len(text) // _CHARACTER_PAIRS_PER_STEP)
+            if self._steps > GLOB_STEPS_MAX:
+                raise InvalidRequest(
+                    "the names take too long to compare with the role's globs; use fewer or shorter names or globs"
+                )
+            if stars and matches_glob(pattern, text):
+                return True
+        return False
+
+    def _filled(self, field: str, patterns: Sequence[str]) -> list[str]:
         """Return patterns with the client's identity in their templates; one without a value allows nothing."""
-        accepts_globs = self._role.allow_globs_in_identity_templates
+        accepts_globs, templates = self._role.allow_globs_in_identity_templates, RoleTemplates(self._ctx, field)
         return [
             filled
             for pattern in patterns
-            if (filled := self._ctx.fill_identity(pattern) if "{{" in pattern else pattern)
-            and (accepts_globs or filled.count("*") == pattern.count("*"))
+            if (filled := templates.fill(pattern)) and (accepts_globs or filled.count("*") == pattern.count("*"))
         ]
 
 
@@ -156,10 +179,6 @@ def _parents(host: str) -> list[str]:
         host = host.partition(".")[2]
         parents.append(host)
     return parents
-
-
-def _matches(patterns: Iterable[str], text: str) -> bool:
-    return any(matches_glob(pattern, text) if "*" in pattern else pattern == text for pattern in patterns)
 
 
 def _forbidden(name: str) -> InvalidRequest:

@@ -4,7 +4,6 @@ from typing import Annotated, Any, Final
 
 import msgspec
 from cryptography import x509
-from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.serialization import Encoding
 from msgspec import Meta, Struct
 
@@ -14,20 +13,13 @@ from conclave.core.errors import InvalidRequest
 from conclave.engines.transit import batches, keyset
 from conclave.engines.transit.keyset import Key
 from conclave.engines.transit.primitives import HASHES
+from conclave.x509_reader import LIBRARY_ERRORS, Certificate, Request, read_certificates
 
 PEM_CHARACTERS_MAX: Final = 64 << 10
 """The longest template or chain; a certificate of ML-DSA takes 10 KB."""
 TEMPLATE_MICROSECONDS: Final = 1000
 """Estimated time for reading a template."""
 _HASH_NAMES: Final = {"ecdsa-p384": "sha2-384", "ecdsa-p521": "sha2-512"}
-_MALFORMED: Final = (
-    ValueError,
-    TypeError,
-    UnsupportedAlgorithm,
-    x509.DuplicateExtension,
-    x509.InvalidVersion,
-    x509.UnsupportedGeneralNameType,
-)
 
 
 class SigningRequest(Struct):
@@ -66,7 +58,7 @@ class CertificateOperations(Engine):
         def signed() -> dict[str, Any]:
             try:
                 request = _builder(body.csr).sign(private, algorithm)
-            except (*_MALFORMED, NotImplementedError) as error:
+            except (*LIBRARY_ERRORS, NotImplementedError) as error:
                 raise InvalidRequest(f"could not create the csr: {error}") from None
             return {"csr": request.public_bytes(Encoding.PEM).decode(), "name": name, "type": key.type}
 
@@ -106,21 +98,21 @@ def _certifiable(ctx: Context, name: str) -> Key:
 def _builder(template_text: str) -> x509.CertificateSigningRequestBuilder:
     if not template_text:
         return x509.CertificateSigningRequestBuilder(x509.Name([]))
-    template = x509.load_pem_x509_csr(pem.signing_request(template_text.encode(), "csr").encode())
-    return x509.CertificateSigningRequestBuilder(template.subject, list(template.extensions))
+    template = Request(pem.der_of(pem.signing_request(template_text.encode(), "csr")))
+    return x509.CertificateSigningRequestBuilder(template.subject, template.extensions_to_copy())
 
 
 def _checked_chain(text: str) -> tuple[str, object]:
     """Return a chain as clean PEM, and the public key of its first certificate."""
     try:
         chain = pem.certificates(text.encode(), "certificate_chain")
-        certificates = x509.load_pem_x509_certificates(chain.encode())
+        certificates = read_certificates(chain.encode(), "certificate_chain")
         if not all(map(_is_authority, certificates[1:])):
             raise InvalidRequest("only the first certificate of the chain may be a leaf certificate")
         return chain, certificates[0].public_key()
-    except _MALFORMED as error:
+    except LIBRARY_ERRORS as error:
         raise InvalidRequest(f"could not parse a certificate in the certificate chain: {error}") from None
 
 
-def _is_authority(certificate: x509.Certificate) -> bool:
+def _is_authority(certificate: Certificate) -> bool:
     return any(isinstance(each.value, x509.BasicConstraints) and each.value.ca for each in certificate.extensions)

@@ -10,6 +10,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID as Usage
 
 from conclave.core.contract import Operation
+from tests import loose_der
 from tests.acme.client import Acme, b64, csr, names_of, new_key, signed
 from tests.acme.conftest import API, DAY, NAME, ROLE, Authority
 from tests.processes.nodes import wait_until
@@ -209,3 +210,18 @@ def test_nobody_else_can_revoke(ca: Authority, acme: Acme) -> None:
     assert ca.stranger(key=key).revoke(copy.sign(key, hashes.SHA256())).problem == "404 malformed"
     assert acme.revoke(real, reason=7).problem == "400 badRevocationReason"
     assert revoked(ca) == []
+
+
+@pytest.mark.parametrize("kind", ["critical false", "sha-1 and latin-1", "ca false"])
+def test_a_request_that_is_not_strict_der_is_finalized(acme: Acme, kind: str) -> None:
+    order = acme.finalize(acme.proven(NAME), loose_der.request(**loose_der.REQUESTS[kind]))
+
+    assert names_of(acme.download(order)[0]) == {NAME}
+
+
+def test_an_order_outside_the_name_constraints_is_refused(ca: Authority) -> None:
+    ca.write("root/generate/internal", common_name="A B", issuer_name="few", key_type="ec", permitted_dns_domains=NAME)
+    acme = ca.account("issuer/few/")
+
+    assert acme.order("other.acme.test").problem == "400 rejectedIdentifier"
+    assert names_of(acme.obtain(NAME)) == {NAME}

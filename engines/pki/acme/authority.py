@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from ipaddress import ip_address
 from typing import Final, NamedTuple
 
+from cryptography import x509
 from msgspec import structs
 
 from conclave.core.contract import Context, MountContext
@@ -66,8 +67,10 @@ def issuer_id(ctx: Context, reference: str) -> str:
 
 
 def check_names(ctx: MountContext, terms: Terms, identifiers: Sequence[Identifier]) -> None:
-    """Refuse identifiers that the role forbids."""
-    NameRules(ctx, terms.role).check(_names(identifiers), "the order")
+    """Refuse identifiers that the role or the issuer's name constraints forbid."""
+    names, subject = _names(identifiers), x509.Name([])
+    NameRules(ctx, terms.role).check(names, "the order")
+    catalog_of(ctx.storage).check_constraints(terms.issuer, subject, names.alternatives(subject))
 
 
 def draft(ctx: MountContext, terms: Terms, identifiers: Sequence[Identifier], request: SigningRequest) -> Draft:

@@ -1,6 +1,5 @@
 """The certificates of orders: finalization, download and revocation (RFC 8555, sections 7.4 and 7.6)."""
 
-from cryptography import x509
 from msgspec import Struct
 
 from conclave.core.contract import Response
@@ -12,8 +11,9 @@ from conclave.engines.pki.acme.problems import Problem, missing, reported_as
 from conclave.engines.pki.acme.records import ORDERS, SERIALS, Order, Status
 from conclave.engines.pki.catalog import catalog_of
 from conclave.engines.pki.drafts import Issued
-from conclave.engines.pki.formats import PARSING_ERRORS, serial_text, written
+from conclave.engines.pki.formats import serial_text, written_der
 from conclave.engines.pki.inventory import REVOCATIONS, find_certificate
+from conclave.x509_reader import LIBRARY_ERRORS, Certificate
 
 
 class _Finalization(Struct):
@@ -59,7 +59,7 @@ def download(call: Call, order_id: str) -> Response:
     stored, issuer = find_certificate(call.ctx.storage, order.serial), catalog.find_issuer(order.issuer_id)
     if stored is None or issuer is None:
         raise missing("the certificate or its issuer")
-    chain = [written(stored.certificate), *(each.pem for each in catalog.chain(issuer))]
+    chain = [written_der(stored.der), *(each.pem for each in catalog.chain(issuer))]
     return Response(raw="\n".join(chain).encode() + b"\n", content_type="application/pem-certificate-chain")
 
 
@@ -88,10 +88,10 @@ def revoke(call: Call) -> Response:
     return Response(raw=b"")
 
 
-def _stored(call: Call, der: bytes) -> x509.Certificate:
+def _stored(call: Call, der: bytes) -> Certificate:
     try:
-        certificate = x509.load_der_x509_certificate(der)
-    except PARSING_ERRORS:
+        certificate = Certificate(der)
+    except LIBRARY_ERRORS:
         raise Problem("malformed", "the certificate cannot be parsed; DER is expected") from None
     stored = find_certificate(call.ctx.storage, serial_text(abs(certificate.serial_number)))
     if stored is None or stored.der != der:
@@ -99,7 +99,7 @@ def _stored(call: Call, der: bytes) -> x509.Certificate:
     return certificate
 
 
-def _may_revoke(call: Call, certificate: x509.Certificate) -> bool:
+def _may_revoke(call: Call, certificate: Certificate) -> bool:
     if call.signer is None:
         return bool(certificate.public_key() == call.key.public().key)
     storage, now_ns = call.ctx.storage, call.ctx.now_ns

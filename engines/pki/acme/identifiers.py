@@ -13,7 +13,7 @@ from cryptography import x509
 from msgspec import Struct
 
 from conclave.engines.pki.acme.problems import Problem, reported_as
-from conclave.engines.pki.formats import PARSING_ERRORS, SigningRequest, check_csr
+from conclave.engines.pki.formats import SigningRequest, check_csr
 
 NAME_CHARACTERS_MAX: Final = 253
 _LABEL: Final = re.compile(r"(?!-)[a-z0-9-]{1,63}(?<!-)")
@@ -81,12 +81,9 @@ def read_request(der: bytes, ordered: Collection[Identifier]) -> SigningRequest:
     Raises:
         Problem: it is invalid, or asks for something else.
     """
-    try:
-        with reported_as("badCSR"):
-            request = check_csr(x509.load_der_x509_csr(der))
-        asked = {*common_names(request), *alternative_names(request.extensions)}
-    except PARSING_ERRORS:
-        raise Problem("badCSR", "the CSR cannot be parsed; PKCS#10 in DER form is expected") from None
+    with reported_as("badCSR"):
+        request = check_csr(der)
+    asked = {*common_names(request), *alternative_names(request.extensions)}
     if any(isinstance(each.value, x509.BasicConstraints) and each.value.ca for each in request.extensions):
         raise Problem("badCSR", "the CSR asks for a CA certificate")
     if different := asked.symmetric_difference(ordered):

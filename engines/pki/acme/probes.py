@@ -29,7 +29,7 @@ from conclave.engines.pki.acme import jws
 from conclave.engines.pki.acme.identifiers import Identifier, alternative_names, of_text
 from conclave.engines.pki.acme.problems import Problem
 from conclave.engines.pki.acme.settings import Settings, resolver_address
-from conclave.engines.pki.formats import PARSING_ERRORS
+from conclave.x509_reader import LIBRARY_ERRORS, Certificate
 
 T = TypeVar("T")
 
@@ -196,9 +196,9 @@ async def _body(reply: httpx.Response) -> bytes:
 
 def _check_certificate(der: bytes, host: str, expected: str) -> None:
     try:
-        extensions = x509.load_der_x509_certificate(der).extensions
+        extensions = Certificate(der).extensions
         proof = extensions.get_extension_for_oid(_ACME_IDENTIFIER)
-    except (*PARSING_ERRORS, x509.ExtensionNotFound):
+    except (*LIBRARY_ERRORS, x509.ExtensionNotFound):
         raise Problem("incorrectResponse", f"{host} sent no certificate with an acmeIdentifier") from None
     if alternative_names(extensions) != [Identifier("dns", host)]:
         raise Problem("incorrectResponse", f"the challenge's certificate must have {host} as its only name")

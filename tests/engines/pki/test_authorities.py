@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import rsa
-from cryptography.x509.verification import PolicyBuilder, Store, VerificationError
+from cryptography.x509.verification import PolicyBuilder, Store
 
 from conclave.engines.pki import catalog
 from conclave.engines.pki.formats import written_key
@@ -33,8 +33,7 @@ def test_an_intermediate_is_trusted_within_its_name_constraints(pki: Mount) -> N
     child = intermediate(pki, permitted_dns_domains="example.com", excluded_dns_domains="hr.example.com")
 
     assert verify(child.issue(), pki.read("cert/ca"), "www.example.com") == 3
-    with pytest.raises(VerificationError):
-        verify(child.issue(common_name="hr.example.com"), pki.read("cert/ca"), "hr.example.com")
+    assert "excluded by a constraint" in child.refusal("issue/any", common_name="hr.example.com")
 
 
 def test_the_path_length_shrinks_with_each_level(pki: Mount) -> None:

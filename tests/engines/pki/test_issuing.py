@@ -278,3 +278,22 @@ def test_odd_values_in_any_field_cause_no_internal_error(pki: Mount) -> None:
                 if isinstance(outcome, Response):
                     after = pki.vault.write(f"{mount.path}/issue/r", usual)
                     assert isinstance(after, Response | InvalidRequest), (path, field, value)
+
+
+@pytest.mark.parametrize(
+    ("allowed", "asked", "prefix"),
+    [("allowed_uri_sans", "uri_sans", "a:"), ("allowed_user_ids", "user_ids", "")],
+)
+def test_globs_are_limited_by_their_work(pki: Mount, allowed: str, asked: str, prefix: str) -> None:
+    globs = [prefix + "*a" * 400 + f"*b{number}*" for number in range(255)]
+    pki.write("roles/globs", allow_any_name=True, key_type="ec", **{allowed: [*globs, "*"]})
+    names = [prefix + "a" * 900 + str(number) for number in range(200)]
+
+    assert "take too long" in pki.refusal("issue/globs", common_name="x", **{asked: names})
+
+
+def test_many_usual_names_and_globs_are_within_the_limit(pki: Mount) -> None:
+    globs = [f"*.team{number}.example.com" for number in range(64)]
+    pki.write("roles/globs", allowed_domains=globs, allow_glob_domains=True, key_type="ec", require_cn=False)
+
+    assert pki.write("issue/globs", alt_names=[f"host{number}.team63.example.com" for number in range(256)])

@@ -42,6 +42,7 @@ class _Wire(Struct, array_like=True, omit_defaults=True):
     location: str = ""
     headers: dict[str, str] = {}
     retry_after_seconds: int = 1
+    mount_type: str = ""
 
 
 def encode(outcome: Outcome) -> bytes:
@@ -78,6 +79,7 @@ def encode(outcome: Outcome) -> bytes:
             raw=outcome.raw,
             content_type=outcome.content_type,
             headers=dict(outcome.headers),
+            mount_type=outcome.mount_type,
         )
     )
 
@@ -112,6 +114,7 @@ def decode(encoded: bytes) -> Outcome:
         raw=wire.raw,
         content_type=wire.content_type,
         headers=wire.headers,
+        mount_type=wire.mount_type,
     )
 
 

@@ -4,6 +4,8 @@ import pytest
 from hypothesis import given
 from hypothesis.strategies import text
 
+from conclave.agent.errors import Rejected
+from conclave.core.errors import Unavailable
 from conclave.redaction import CHARACTERS_MAX, redacted, shown_address
 
 
@@ -69,3 +71,10 @@ def test_a_long_message_keeps_its_start_and_its_end() -> None:
 @given(text("/?#@:= '\"\\%[]\n1é", max_size=6))
 def test_a_shown_address_has_no_password_whatever_its_characters(odd: str) -> None:
     assert "canary" not in shown_address(f"https://app:canary{odd}canary@host/path?key=canary{odd}canary")
+
+
+def test_errors_of_the_server_and_of_the_agent_lose_credentials() -> None:
+    message = "cannot reach amqp://app:canary@host"
+
+    assert Unavailable(message).messages == (str(Unavailable(message)),) == ("cannot reach amqp://host",)
+    assert str(Rejected(message, 500)) == "cannot reach amqp://host"

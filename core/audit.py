@@ -22,8 +22,8 @@ from msgspec import Struct
 
 from conclave.core.audit_ahead import HashedRequests
 from conclave.core.audit_devices import Device, DeviceFailed, open_device
-from conclave.core.audit_options import is_switched_on
-from conclave.core.audit_records import Style, Subject, encode, hasher, request_record, response_record
+from conclave.core.audit_options import is_jsonx, is_switched_on
+from conclave.core.audit_records import Style, Subject, hasher, request_record, response_record
 from conclave.core.contract import Request, Response, Storage
 from conclave.core.errors import InternalError, InvalidRequest, RequestError, Unavailable
 from conclave.core.metrics import Counter, Metrics, Summary
@@ -62,7 +62,7 @@ class AuditDevice(Struct, array_like=True, frozen=True):
         is_raw = is_switched_on(self.options, "log_raw")
         hide = (lambda text: text) if is_raw else hasher(self.key)
         hide_accessor = hide if is_switched_on(self.options, "hmac_accessor", default=True) else lambda text: text
-        return Style(hide, hide_accessor, is_switched_on(self.options, "elide_list_responses"))
+        return Style(hide, hide_accessor, is_switched_on(self.options, "elide_list_responses"), is_jsonx(self.options))
 
 
 class AuditTable:
@@ -224,7 +224,7 @@ class Auditor:
         """Return the records of a large answer, in a thread, for `response`."""
         now_ns = self._now_ns()
         styles = [opened.style for opened in list(self._open.values())]
-        return {style: encode(response_record(subject, now_ns, style, outcome)) for style in styles}
+        return {style: style.line(response_record(subject, now_ns, style, outcome)) for style in styles}
 
     # -- recording --
 
@@ -246,7 +246,7 @@ class Auditor:
         """
         now_ns, metrics = self._now_ns(), self.metrics
         self._write(
-            lambda _path, style: encode(
+            lambda _path, style: style.line(
                 request_record(subject, now_ns, style, error, self._hashed.get(subject.request, style))
             ),
             metrics.audit_request,
@@ -269,7 +269,8 @@ class Auditor:
         now_ns, metrics = self._now_ns(), self.metrics
         self._write(
             lambda _path, style: (
-                lines.get(style) or encode(response_record(subject, now_ns, style, outcome, is_admitted=is_admitted))
+                lines.get(style)
+                or style.line(response_record(subject, now_ns, style, outcome, is_admitted=is_admitted))
             ),
             metrics.audit_response,
             metrics.audit_response_failure,
@@ -329,7 +330,8 @@ def probe(record: AuditDevice, subject: Subject, forbidden: Sequence[Path], now_
     """
     device = open_device(record.type, record.options, forbidden, patience_seconds=PROBE_SECONDS_MAX)
     try:
-        device.write(encode(request_record(subject, now_ns, record.style())) + b"\n")
+        style = record.style()
+        device.write(style.line(request_record(subject, now_ns, style)) + b"\n")
     except DeviceFailed as error:
         raise InvalidRequest(str(error)) from None
     finally:

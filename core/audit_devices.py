@@ -30,7 +30,7 @@ CONNECT_SECONDS_MAX: Final = 5.0
 RECONNECT_SECONDS: Final = 1.0
 """Pause before an unreachable address is tried again."""
 PORT_MAX: Final = 65_535
-RECORD_STARTS: Final = (b'{"time":', b'{"request":', b'{"auth":')
+RECORD_STARTS: Final = (b'{"time":', b'{"request":', b'{"auth":', b"<json:")
 """The first bytes of each line of an audit log."""
 STANDARD_OUTPUT: Final = "stdout"
 DISCARD: Final = "discard"

@@ -31,8 +31,8 @@ def check_options(kind: str, options: Mapping[str, str]) -> list[str]:
     """
     if kind not in _BY_TYPE:
         raise InvalidRequest(f'unknown backend type: "{kind}"')
-    if options.get("format", "json") not in ("", "json"):
-        raise InvalidRequest(f"format {options['format']!r} is not supported: records are JSON")
+    if options.get("format", "").lower() not in ("", "json", "jsonx"):
+        raise InvalidRequest(f"format {options['format']!r} is not supported: use json or jsonx")
     for name in _SWITCHES:
         if options.get(name, "").lower() not in _TRUE | _FALSE | {""}:
             raise InvalidRequest(f"{name}: {options[name]!r} is neither true nor false")
@@ -45,6 +45,11 @@ def is_switched_on(options: Mapping[str, str], name: str, *, default: bool = Fal
     """Return a boolean option; an invalid one, stored by an earlier version, counts as not given."""
     text = options.get(name, "").lower()
     return text in _TRUE or (default and text not in _FALSE)
+
+
+def is_jsonx(options: Mapping[str, str]) -> bool:
+    """Tell whether records are XML."""
+    return options.get("format", "").lower() == "jsonx"
 
 
 def file_mode(options: Mapping[str, str]) -> int:

@@ -19,6 +19,7 @@ from typing import Any, Final
 import msgspec
 from msgspec import Raw, Struct
 
+from conclave.core.audit_jsonx import as_jsonx
 from conclave.core.bodies import decode_as_sent
 from conclave.core.contract import AuditedHeader, Auth, Operation, Request, Response
 from conclave.core.doorkeeper import RepeatCache
@@ -59,7 +60,6 @@ _CLEAR_KEYS: Final = frozenset(
 _TIME: Final = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2}(?:\.[0-9]{1,9})?Z")
 _ACCESSORS: Final = frozenset({"accessor", "wrapped_accessor", "secret_id_accessor"})
 encode: Final = msgspec.json.Encoder().encode
-"""Encodes a record as a line."""
 
 
 class Bearer(Struct, frozen=True):
@@ -80,13 +80,19 @@ class Style(Struct, frozen=True, eq=False):
         hide: for texts.
         hide_accessor: for accessors, which some devices do not hash.
         elides_lists: whether a listing's names are replaced by their number.
+        is_jsonx: whether records are XML.
         bearers: cached data of tokens, by their records' names.
     """
 
     hide: Hide
     hide_accessor: Hide
     elides_lists: bool = False
+    is_jsonx: bool = False
     bearers: RepeatCache[str, Bearer] = msgspec.field(default_factory=lambda: RepeatCache(BEARERS_CACHED_MAX))
+
+    def line(self, record: dict[str, Any]) -> bytes:
+        """Encode a record, without the line break."""
+        return as_jsonx(encode(record)) if self.is_jsonx else encode(record)
 
 
 class Shown(Struct, frozen=True):

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from conclave.core.admission import NeedsLeader
 from conclave.core.audit import AuditDevice
 from conclave.core.audit_ahead import LARGE_BODY_BYTES, is_large_answer
-from conclave.core.audit_records import Subject, encode, request_record, response_record
+from conclave.core.audit_records import Subject, request_record, response_record
 from conclave.core.contract import Request, Response
 from conclave.core.outcomes import Outcome
 from conclave.workers.messages import Record
@@ -37,6 +37,6 @@ class Recorder:
         styles = self._styles.items()
         return Record(
             self._generation,
-            {path: encode(request_record(subject, began_ns, style)) for path, style in styles},
-            {path: encode(response_record(subject, ended_ns, style, outcome)) for path, style in styles},
+            {path: style.line(request_record(subject, began_ns, style)) for path, style in styles},
+            {path: style.line(response_record(subject, ended_ns, style, outcome)) for path, style in styles},
         )

@@ -10,9 +10,9 @@ from msgspec import Meta, Struct
 
 from conclave.core import audit
 from conclave.core.audit import AuditDevice, AuditTable
-from conclave.core.audit_options import check_options
+from conclave.core.audit_options import check_options, is_jsonx
 from conclave.core.audit_records import Subject, hasher
-from conclave.core.contract import Context, Engine, Operation, Request, Response, Step, operation
+from conclave.core.contract import Context, Engine, Feature, Operation, Request, Response, Step, operation
 from conclave.core.errors import InvalidRequest
 from conclave.core.privileged import VaultContext
 from conclave.core.services import AREA_AUDIT
@@ -37,7 +37,7 @@ class EnableAudit(Struct):
     options: Annotated[
         dict[str, Any],
         Meta(
-            description="`file_path`, `mode`; `address`, `socket_type`; `facility`, `tag`; and `log_raw`, `prefix` for each."
+            description="`file_path`, `mode`; `address`, `socket_type`; `facility`, `tag`; `format`, `log_raw`, `prefix`."
         ),
     ] = {}
     local: Annotated[
@@ -82,6 +82,8 @@ class AuditOperations(Engine):
             is_local=body.local,
         )
         idle = check_options(device.type, device.options)
+        if is_jsonx(device.options):  # an older node would write JSON
+            ctx.require(Feature.VAULT_FIELDS)
         subject = Subject(Request(ctx.request.id, Operation.UPDATE, audit.TEST_PATH), Operation.UPDATE)
         forbidden = self.lifecycle.vault.auditor.forbidden
         await asyncio.to_thread(audit.probe, device, subject, forbidden, ctx.now_ns)  # a collector may be slow

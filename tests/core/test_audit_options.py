@@ -14,7 +14,7 @@ from tests.clients import client, refusal
     ("kind", "options", "problem"),
     [
         ("http", {}, 'unknown backend type: "http"'),
-        ("file", {"format": "jsonx"}, "format 'jsonx' is not supported"),
+        ("file", {"format": "xml"}, "format 'xml' is not supported"),
         ("file", {"log_raw": "x"}, "log_raw: 'x' is neither true nor false"),
         ("file", {"hmac_accessor": "no"}, "hmac_accessor: 'no' is neither true nor false"),
         ("file", {"mode": "9"}, "mode '9' is not an octal number"),

@@ -22,7 +22,16 @@ TUESDAY = dt.datetime(2026, 12, 22, 10, 30, 20, tzinfo=dt.UTC)
         ("0 0 1 jan *", "2027-01-01 00:00"),
         ("0 0 29 2 *", "2028-02-29 00:00"),
         ("0 12 25 * MON", "2026-12-25 12:00"),
-        ("0 12 */2 * MON", "2027-01-11 12:00"),
+        ("0 12 */2 * MON", "2026-12-23 12:00"),
+        ("0 12 ? * MON", "2026-12-28 12:00"),
+        ("0 12 * * ,1,", "2026-12-28 12:00"),
+        ("0 12 * * SUN-SUN", "2026-12-27 12:00"),
+        ("CRON_TZ=Europe/Berlin 0 3 * * SAT", "2026-12-26 02:00"),
+        ("TZ=Pacific/Auckland 45 23 * * TUE", "2026-12-22 10:45"),
+        ("TZ=Pacific/Kiritimati 45 0 * * WED", "2026-12-22 10:45"),
+        ("CRON_TZ=Europe/Berlin 0 3 1 7 *", "2027-07-01 01:00"),
+        ("CRON_TZ=Europe/Berlin 30 2 28 3 *", "2027-03-28 01:30"),
+        ("\ufeffTZ=Local 0 3 * * *\r\n", "2026-12-23 03:00"),
         ("10/30 10 * * *", "2026-12-22 10:40"),
     ],
 )
@@ -39,6 +48,12 @@ def test_the_next_time_is_the_first_that_fits(schedule: str, expected: str) -> N
 def test_a_schedule_that_cannot_be_read_is_refused(schedule: str) -> None:
     with pytest.raises(InvalidRequest, match="schedule"):
         parse_schedule(schedule)
+
+
+@pytest.mark.parametrize("zone", ["No/Where", "../../etc/passwd", "/etc/passwd", "Europe", "zone.tab", "a\0"])
+def test_an_unknown_zone_is_refused(zone: str) -> None:
+    with pytest.raises(InvalidRequest, match="time zone"):
+        parse_schedule(f"CRON_TZ={zone} 0 3 * * *")
 
 
 def test_a_day_that_never_comes_is_refused() -> None:

@@ -2,20 +2,22 @@
 
 * `records`     the stored data
 * `fields`      the fields that clients send, and their validation
-* `statements`  operators' statements, with names and passwords put in safely
+* `statements`  operators' statements, with names and passwords put in safely; `places` finds where they stand
 * `plugins`     kinds of databases; `postgresql`, `mysql` and `redis` are those there are
+* `*_address`   the forms of `connection_url`; `tls` makes the contexts that they ask for
 * `pool`        connections that are used again
 * `rotation`    changing passwords, so that none is ever lost
 
 Source: Vault's page "Database secrets engine (API)".
 """
 
-from typing import Annotated, Any
+from typing import Any
 
-from msgspec import Meta, Struct, structs
+from msgspec import structs
 
 from conclave.core.account_names import account_text
-from conclave.core.contract import Context, Engine, HeldLease, Lease, MountContext, Response, Step, operation
+from conclave.core.contract import Context, Engine, Feature, HeldLease, Lease, MountContext, Response, Step, operation
+from conclave.core.cron import is_new_form
 from conclave.core.errors import InternalError, InvalidRequest, NotFound, RequestError
 from conclave.engines.database import rotation
 from conclave.engines.database.fields import (
@@ -31,17 +33,14 @@ from conclave.engines.database.fields import (
     has_password_in_address,
     is_allowed,
 )
-from conclave.engines.database.plugins import PLUGINS, Plugin, open_plugin, plugin_class
+from conclave.engines.database.mysql_address import hosts_in
+from conclave.engines.database.plugins import PLUGINS, Plugin, open_plugin, plugin_class, scanned
+from conclave.engines.database.pool import OPEN_MAX
 from conclave.engines.database.records import Account, Connection, Role, StaticRole
 from conclave.engines.database.rotation import connection_path, database, settings_of, static_path
+from conclave.engines.database.statements import has_statements, plain_name, takes_any_name
 
 UNIQUE = "Role and Static Role names must be unique"
-
-
-class VerifyField(Struct):
-    """Whether a connection is tried."""
-
-    verify_connection: Annotated[bool, Meta(description="Whether to log in before the write succeeds.")] = True
 
 
 class Database(Engine):
@@ -58,14 +57,16 @@ class Database(Engine):
         """Create or change a connection."""
         connection = changed_connection(ctx.storage.get(connection_path(name), Connection), body)
         try:
-            opened = open_plugin(settings_of(ctx, connection))
+            opened = open_plugin(structs.replace(settings_of(ctx, connection), is_new=True))
         except InvalidRequest as error:
             raise InvalidRequest(f"error creating database object: {error}") from None
+        if opened.needs_upgrade or not 0 <= (body.max_open_connections or 0) <= OPEN_MAX:
+            ctx.require(Feature.VAULT_FIELDS)
         if connection.password_policy:
             ctx.password(connection.password_policy)
-        _account_name(ctx, connection, "role")
+        _account_name(ctx, connection, "role", "name")
         try:
-            if body.verify_connection:
+            if connection.is_verified:
                 await opened.verify()
         except RequestError as error:
             raise InvalidRequest(f"error creating database object: error verifying connection: {error}") from None
@@ -136,7 +137,9 @@ class Database(Engine):
         """Create or change a role."""
         if ctx.storage.exists(static_path(name)):
             raise InvalidRequest(UNIQUE)
-        ctx.storage.put(f"role/{name}", changed_role(ctx.storage.get(f"role/{name}", Role), body))
+        role = changed_role(ctx.storage.get(f"role/{name}", Role), body)
+        _check_creation(ctx, role, body)
+        ctx.storage.put(f"role/{name}", role)
         return Response()
 
     @operation("roles/{name}", read=True)
@@ -164,10 +167,14 @@ class Database(Engine):
         connection = rotation.connection_of(ctx, role.db_name, name)
         if role.credential_type != "password":
             raise InvalidRequest(f'unsupported credential_type: "{role.credential_type}"')
-        statements = role.creation_statements or plugin_class(connection.plugin).default_creation
+        statements = role.creation_statements
+        if not has_statements(statements):
+            statements = plugin_class(connection.plugin).default_creation
         if not statements:
             raise InternalError("empty creation statements")
-        account = Account(role.db_name, _account_name(ctx, connection, name), name, role.revocation_statements)
+        username = _account_name(ctx, connection, name, await _display_name(ctx, connection, role))
+        hosts = await scanned(statements, lambda: hosts_in(statements)) if connection.plugin.startswith("mysql") else []
+        account = Account(role.db_name, username, name, role.revocation_statements, hosts)
         password = ctx.password(role.credential_config.get("password_policy") or connection.password_policy)
         lease = await ctx.begin_lease(
             account, ttl_seconds=role.default_ttl, max_ttl_seconds=role.max_ttl, target=role.db_name
@@ -176,9 +183,14 @@ class Database(Engine):
         return Response({"password": password, "username": account.name}, lease=lease)
 
     async def end_lease(self, ctx: MountContext, lease: HeldLease) -> None:
-        """Delete the account."""
+        """Delete the account, with the present statements of its role."""
         account = lease.read(Account)
-        await self._open(ctx, account.db_name).delete(account.name, account.revocation_statements)
+        role = ctx.storage.get(f"role/{account.role}", Role)
+        if role is None or role.db_name != account.db_name:  # statements for another database do not count
+            role = Role(account.db_name, revocation_statements=account.revocation_statements)
+        # The leases of older programs have no hosts.
+        hosts = account.hosts or await scanned(role.creation_statements, lambda: hosts_in(role.creation_statements))
+        await self._open(ctx, account.db_name).delete(account.name, role.revocation_statements, hosts)
 
     async def extend_lease(self, ctx: MountContext, lease: HeldLease) -> Lease:
         """Let the account live longer."""
@@ -187,7 +199,8 @@ class Database(Engine):
         if role is None:
             raise InvalidRequest(f'error during renew: could not find role with name "{account.role}"')
         renewed = ctx.renewed(lease, ttl_seconds=role.default_ttl, max_ttl_seconds=role.max_ttl)
-        await self._open(ctx, account.db_name).renew(account.name, renewed.expires_ns, role.renew_statements)
+        statements = role.renew_statements if role.db_name == account.db_name else []
+        await self._open(ctx, account.db_name).renew(account.name, renewed.expires_ns, statements)
         return renewed
 
     def _open(self, ctx: MountContext, name: str) -> Plugin:
@@ -205,8 +218,12 @@ class Database(Engine):
             raise InvalidRequest(UNIQUE)
         before = ctx.storage.get(static_path(name), StaticRole)
         role = changed_static_role(before, body)
+        if is_new_form(body.rotation_schedule or ""):
+            ctx.require(Feature.VAULT_FIELDS)
         if before is None or not before.rotated_ns:
-            rotation.connection_of(ctx, role.db_name, name)
+            skips = rotation.connection_of(ctx, role.db_name, name).skips_import_rotation
+            if before is None and (skips if body.skip_import_rotation is None else body.skip_import_rotation):
+                return lambda step: rotation.keep_imported(step, name, role)
             return await rotation.rotate(ctx, name, new_role=role)
         return lambda step: rotation.keep_changed(step, name, role)
 
@@ -262,16 +279,41 @@ def _listed(ctx: Context, folder: str) -> Response:
     return Response({"keys": names})
 
 
-def _account_name(ctx: Context, connection: Connection, role: str) -> str:
-    template = connection.details.get("username_template") or plugin_class(connection.plugin).name_template
-    fields = {"DisplayName": ctx.token.display_name if ctx.token else "", "RoleName": role}
+def _check_creation(ctx: Context, role: Role, sent: WriteRole) -> None:
+    """Refuse statements that were sent but are empty, as an empty file gives them."""
+    if sent.creation_statements is None or has_statements(role.creation_statements):
+        return
+    connection = ctx.storage.get(connection_path(role.db_name), Connection)
+    has_default = connection is not None and plugin_class(connection.plugin).default_creation
+    if not has_default and (connection is not None or sent.creation_statements != []):
+        raise InvalidRequest("empty creation statements: creation_statements contains no statement")
+
+
+async def _display_name(ctx: Context, connection: Connection, role: Role) -> str:
+    """Return the client's name, without the characters that the role's statements might not keep as text."""
+    name, syntax = ctx.token.display_name if ctx.token else "", plugin_class(connection.plugin).syntax
+    if syntax is None:
+        return "-".join(name.split())
+    if name == plain_name(name):
+        return name
+    statements = [*role.creation_statements, *role.renew_statements, *role.revocation_statements]
+    is_pattern = "%" in name  # in the name of a database in MySQL's grants
+    is_kept = (
+        name.isprintable() and not is_pattern and await scanned(statements, lambda: takes_any_name(statements, syntax))
+    )
+    return name if is_kept else plain_name(name)
+
+
+def _account_name(ctx: Context, connection: Connection, role: str, display_name: str) -> str:
+    plugin = plugin_class(connection.plugin)
+    template = connection.details.get("username_template") or plugin.name_template
     try:
-        name = account_text(template, fields, ctx.now_ns, ctx.random)
+        name = account_text(template, {"DisplayName": display_name, "RoleName": role}, ctx.now_ns, ctx.random)
     except InvalidRequest as error:
         raise InvalidRequest(f"invalid username template: {error}") from None
     if not name:
         raise InvalidRequest("invalid username template: it gives an empty name")
-    return name
+    return name.encode()[: plugin.name_bytes_max or None].decode(errors="ignore")
 
 
 __all__ = ["Database", "is_allowed"]

@@ -4,13 +4,25 @@ A new kind is a class like `Plugin` and a line in `PLUGINS`. Drivers are optiona
 opened.
 """
 
+import asyncio
 import importlib
-from collections.abc import Sequence
-from typing import Any, ClassVar, Final, Protocol, cast
+import re
+from collections.abc import Callable, Sequence
+from typing import Any, ClassVar, Final, Protocol, TypeVar, cast
 
 from msgspec import Struct
 
 from conclave.core.errors import InvalidRequest, RequestError, Unavailable
+from conclave.engines.database.places import Syntax
+from conclave.engines.database.statements import filled
+
+T = TypeVar("T")
+INLINE_CHARACTERS_MAX: Final = 2_048
+"""Longer statements are scanned in a thread, because that can take more than 5 ms."""
+MESSAGE_CHARACTERS_MAX: Final = 1_000
+FRAGMENT_CHARACTERS_MIN: Final = 6
+"""The shortest part of a new password that is hidden in a message."""
+_ABOUT_ACCOUNTS: Final = re.compile(r"\b(?:role|user)\b", re.IGNORECASE)
 
 
 class Settings(Struct, frozen=True):
@@ -22,6 +34,7 @@ class Settings(Struct, frozen=True):
         passwords: of that account; the first that opens the database counts.
         opened: see `records.Connection`.
         is_confined: whether it is in a namespace, and so must not use the node's files, sockets and passwords.
+        is_new: whether it is being written. Stored connections keep working with parameters that a write refuses.
     """
 
     plugin: str
@@ -30,6 +43,7 @@ class Settings(Struct, frozen=True):
     passwords: tuple[str, ...]
     opened: int = 0
     is_confined: bool = False
+    is_new: bool = False
 
     def __repr__(self) -> str:
         return f"Settings({self.plugin!r})"
@@ -40,7 +54,15 @@ class NotReached(Unavailable):
 
 
 class Refused(InvalidRequest):
-    """The database refuses a statement; nothing has changed."""
+    """The database refuses a statement.
+
+    Attributes:
+        code: the database's code of the error; empty if the statement was not sent.
+    """
+
+    def __init__(self, message: str, code: str = "") -> None:
+        super().__init__(message)
+        self.code = code
 
 
 class Plugin(Protocol):
@@ -49,6 +71,14 @@ class Plugin(Protocol):
     name_template: ClassVar[str]
     default_creation: ClassVar[list[str]]
     """Statements for roles that have none; none: such a role is refused."""
+    syntax: ClassVar[Syntax | None]
+    """How its statements are read by default; None if they are not SQL."""
+    name_bytes_max: ClassVar[int]
+    """Where the database would cut a name off; 0 if it does not."""
+    tls_fields: ClassVar[tuple[str, ...]]
+    """The fields about TLS that it applies."""
+    needs_upgrade: bool
+    """Whether programs before `Feature.VAULT_FIELDS` would misread its settings."""
 
     def __init__(self, settings: Settings) -> None:
         """Take the settings; nothing is opened yet.
@@ -66,8 +96,11 @@ class Plugin(Protocol):
     async def renew(self, name: str, expires_ns: int, statements: Sequence[str]) -> None:
         """Let an account live longer."""
 
-    async def delete(self, name: str, statements: Sequence[str]) -> None:
-        """Delete an account, if it is there."""
+    async def delete(self, name: str, statements: Sequence[str], hosts: Sequence[str]) -> None:
+        """Delete an account, if it is there. If that is refused, take as much of its access away as possible.
+
+        `hosts` are those that its creation has named, in MySQL.
+        """
 
     async def set_password(self, name: str, password: str, statements: Sequence[str]) -> None:
         """Give an existing account another password."""
@@ -125,3 +158,45 @@ def reason(error: BaseException) -> str:
     if isinstance(error, RequestError):
         return str(error)
     return str(error) or type(error).__name__
+
+
+def hidden(text: str, passwords: Sequence[str], new_passwords: Sequence[str] = ()) -> str:
+    """Return a message of a database without the passwords that it may quote.
+
+    Args:
+        text: the message.
+        passwords: of the engine's account.
+        new_passwords: those in statements. Messages quote them with escapes, or cut off, so their parts are hidden too.
+    """
+    size = FRAGMENT_CHARACTERS_MIN
+    forms = [form for each in new_passwords for form in (each, re.sub(r"""['\\]""", r"\g<0>\g<0>", each))]
+    parts = {form[at : at + size] for form in forms for at in range(len(form) - size + 1)}
+    characters = list(text[:MESSAGE_CHARACTERS_MAX])
+    for secret in filter(None, {*passwords, *forms, *parts}):
+        at = text.find(secret, 0, len(characters) + len(secret))
+        while 0 <= at < len(characters):
+            characters[at : at + len(secret)] = "\0" * len(secret)
+            at = text.find(secret, at + len(secret), MESSAGE_CHARACTERS_MAX + len(secret))
+    return re.sub("\0+", "[password]", "".join(characters))
+
+
+async def scanned(statements: Sequence[str], work: Callable[[], T]) -> T:
+    """Return the result of work on statements, without delaying other requests."""
+    return work() if sum(map(len, statements)) <= INLINE_CHARACTERS_MAX else await asyncio.to_thread(work)
+
+
+async def prepared(statements: Sequence[str], values: dict[str, str], syntax: Syntax) -> list[str]:
+    """Return the single statements of a field with their values; see `statements.filled`.
+
+    Raises:
+        Refused: a value cannot be quoted.
+    """
+    try:
+        return await scanned(statements, lambda: filled(statements, values, syntax))
+    except InvalidRequest as error:
+        raise Refused(str(error)) from None
+
+
+def is_about_accounts(statements: Sequence[str]) -> bool:
+    """Tell whether expanded statements manage the database's own accounts, rather than rows of an application's table."""
+    return any(_ABOUT_ACCOUNTS.search(statement) for statement in statements)

@@ -35,7 +35,7 @@ def limits(details: dict[str, Any]) -> Limits:
     """Return the limits that the fields of a connection set.
 
     Raises:
-        InvalidRequest: they are out of range.
+        InvalidRequest: the lifetime is not a duration.
     """
     max_open = int(details.get("max_open_connections") or 4)
     max_idle = int(details.get("max_idle_connections") or 0)
@@ -43,8 +43,7 @@ def limits(details: dict[str, Any]) -> Limits:
         lifetime = parse_seconds(details.get("max_connection_lifetime") or 0)
     except ValueError as error:
         raise InvalidRequest(f"invalid max_connection_lifetime: {error}") from None
-    if not 0 < max_open <= OPEN_MAX:
-        raise InvalidRequest(f"max_open_connections must be between 1 and {OPEN_MAX}")
+    max_open = OPEN_MAX if max_open < 0 else min(max_open, OPEN_MAX)  # a negative number means no limit
     return Limits(max_open, max_open if max_idle == 0 else max(0, min(max_idle, max_open)), lifetime)
 
 

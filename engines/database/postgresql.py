@@ -3,24 +3,40 @@
 * All statements of an operation are one message to the database, and one transaction: if one fails, nothing has changed.
 * Accounts can be made at the same time. PostgreSQL refuses some grants on the same objects then; these are tried again.
 * The database ends an account by itself (`VALID UNTIL`) a few seconds after the lease.
+* If an account cannot be deleted, it loses its login and its rights, each in a transaction of its own.
+* No prepared statement outlives its transaction, so a pooler such as PgBouncer may be in between.
 
 Source: Vault's page "PostgreSQL database plugin HTTP API"; RFC 5802 and RFC 7677 for SCRAM-SHA-256.
 """
 
 import asyncio
 import base64
+import contextlib
 import hashlib
 import hmac
 import os
+import ssl
+import time
 import unicodedata
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Sequence
 from typing import Any, ClassVar, Final
-from urllib.parse import parse_qsl, quote, unquote, urlencode, urlsplit, urlunsplit
 
 from conclave.core.errors import InvalidRequest, Unavailable
-from conclave.engines.database.plugins import NotReached, Refused, Settings, driver, reason
+from conclave.engines.database.places import POSTGRESQL, Syntax
+from conclave.engines.database.plugins import (
+    NotReached,
+    Refused,
+    Settings,
+    driver,
+    hidden,
+    is_about_accounts,
+    prepared,
+    reason,
+)
 from conclave.engines.database.pool import Pool, limits
-from conclave.engines.database.statements import expanded, expiration, filled, hidden
+from conclave.engines.database.postgresql_address import Address, address_of
+from conclave.engines.database.statements import expanded, expiration, has_statements
+from conclave.engines.database.tls import tls_context
 
 GRACE_NS: Final = 5 * 10**9
 """How much longer than its lease the database lets an account live."""
@@ -33,22 +49,38 @@ _CONFLICTS: Final = frozenset({"40001", "40P01", "XX000"})
 """Serialization failure, deadlock, and "tuple concurrently updated", which has no code of its own."""
 _AWAY: Final = ("08", "25006", "53", "57P", "58")
 """How the codes of errors begin that say that the server cannot work: it ends, begins, lacks something or is a replica."""
-_DEPENDENCIES: Final = """
-SELECT current_database(), count(refobjid), array_agg(DISTINCT nspname) FILTER (WHERE nspname IS NOT NULL)
-FROM pg_roles
-LEFT JOIN pg_shdepend ON refclassid = 'pg_authid'::regclass AND refobjid = pg_roles.oid
-LEFT JOIN pg_database ON dbid = pg_database.oid AND datname = current_database()
-LEFT JOIN pg_class ON datname IS NOT NULL AND classid = 'pg_class'::regclass AND objid = pg_class.oid
-LEFT JOIN pg_namespace ON pg_namespace.oid = relnamespace
-    OR datname IS NOT NULL AND classid = 'pg_namespace'::regclass AND objid = pg_namespace.oid
-WHERE rolname = $1
-GROUP BY pg_roles.oid
+_DENIED: Final = ("28", "08P01")
+"""How the codes of a refused login begin; the second is PgBouncer's."""
+_WRONG_PASSWORD: Final = "28P01"  # noqa: S105  # a code
+_NO_SUCH_OBJECT: Final = "42704"
+_LOCK_TIMEOUT: Final = "SET LOCAL lock_timeout = '2s'"
+"""An open transaction of the account must not delay its revocation until the time for the lock-out is gone."""
+_ROLE: Final = "SELECT 1 FROM pg_roles WHERE rolname = $1::text::name"
+_RIGHTS: Final = """
+SELECT DISTINCT CASE classid
+    WHEN 'pg_default_acl'::regclass THEN (
+        SELECT 'ALTER DEFAULT PRIVILEGES FOR ROLE ' || defaclrole::regrole
+            || coalesce(' IN SCHEMA ' || nullif(defaclnamespace, 0)::regnamespace, '') || ' REVOKE ALL ON '
+            || CASE defaclobjtype WHEN 'r' THEN 'TABLES' WHEN 'S' THEN 'SEQUENCES' WHEN 'f' THEN 'FUNCTIONS'
+                WHEN 'T' THEN 'TYPES' WHEN 'n' THEN 'SCHEMAS' ELSE 'LARGE OBJECTS' END
+        FROM pg_default_acl WHERE pg_default_acl.oid = objid)
+    ELSE 'REVOKE ALL ON ' || CASE classid
+        WHEN 'pg_class'::regclass THEN 'TABLE'
+        WHEN 'pg_proc'::regclass THEN 'ROUTINE'
+        WHEN 'pg_foreign_server'::regclass THEN 'FOREIGN SERVER'
+        ELSE replace(replace((pg_identify_object(classid, objid, 0)).type, '-', ' '), ' ACL', '')
+    END || ' ' || (pg_identify_object(classid, objid, 0)).identity
+END
+FROM pg_shdepend JOIN pg_roles ON refclassid = 'pg_authid'::regclass AND refobjid = pg_roles.oid
+WHERE rolname = $1::text::name AND deptype = 'a'
+    AND dbid IN (0, (SELECT oid FROM pg_database WHERE datname = current_database()))
 """
-"""How many objects of the server name a role, and in which schemas of this database; no row if there is no such role."""
-_IGNORED: Final = frozenset({"connect_timeout"})
-"""Parameters of an address that asyncpg would pass on to the server, which does not know them."""
-_OF_FILES: Final = frozenset({"passfile", "service", "sslcert", "sslcrl", "sslkey", "sslrootcert"})
-"""Parameters that make asyncpg read a file."""
+"""The beginning of a statement that revokes each right of a role, in this database and on the server."""
+_MEMBERSHIPS: Final = """
+SELECT 'REVOKE ' || roleid::regrole FROM pg_auth_members JOIN pg_roles ON member = pg_roles.oid
+WHERE rolname = $1::text::name
+"""
+_END_SESSIONS: Final = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = $1::text::name"
 
 
 class PostgreSql:
@@ -59,144 +91,235 @@ class PostgreSql:
         " | truncate 63 }}"
     )
     default_creation: ClassVar[list[str]] = []
+    syntax: ClassVar[Syntax | None] = POSTGRESQL
+    name_bytes_max: ClassVar[int] = 63
+    tls_fields: ClassVar[tuple[str, ...]] = ("tls_ca", "tls_certificate", "private_key")
 
     def __init__(self, settings: Settings) -> None:
-        self._url = str(settings.details.get("connection_url") or "")
-        if not self._url:
-            raise InvalidRequest("connection_url cannot be empty")
-        self._settings = settings
-        self._is_scram = settings.details.get("password_authentication") == "scram-sha-256"
-        self._password = ""
+        self._addresses = {password: address_of(settings, password) for password in settings.passwords}
+        self._password = settings.passwords[0]
+        self._is_confined = settings.is_confined
+        self.needs_upgrade = self._addresses[self._password].needs_upgrade
+        self._secrets = [
+            *settings.passwords,
+            *(each.parameters.get("password", "") for each in self._addresses.values()),
+        ]
+        authentication = settings.details.get("password_authentication") or "password"
+        if settings.is_new and authentication not in {"password", "scram-sha-256"}:
+            raise InvalidRequest("password_authentication must be password or scram-sha-256")
+        self._is_scram = authentication == "scram-sha-256"
+        self._context: ssl.SSLContext | None = None
         self._pool: Pool[Any] = Pool(self._connect, _close, limits(settings.details), _is_lost)
-        if settings.is_confined:
-            try:
-                for password in settings.passwords:
-                    _check_confined(self._address(password))
-            except ValueError:
-                raise InvalidRequest("connection_url is not a valid address") from None
+
+    # -- connecting --
 
     async def _connect(self) -> Any:
-        asyncpg = driver("asyncpg", "postgresql")
-        failure: Exception | None = None
-        for password in dict.fromkeys((self._password or self._settings.passwords[0], *self._settings.passwords)):
-            try:
-                opened = await asyncpg.connect(self._address(password), timeout=CONNECT_SECONDS_MAX)
-            except asyncpg.InvalidAuthorizationSpecificationError as error:
-                failure = error
-            except (OSError, TimeoutError, ValueError, asyncpg.PostgresError, asyncpg.InterfaceError) as error:
-                failure = error
-                break
-            else:
+        if self._addresses[self._password].parameters.get("service"):  # its parameters may ask for TLS
+            raise NotReached("the service of connection_url is not in the node's service file")
+        tls = self._addresses[self._password].tls
+        if tls is not None and (self._context is None or tls.has_files):  # files may have been renewed
+            self._context = await asyncio.to_thread(tls_context, tls)
+        failures: list[Exception] = []
+        for password in dict.fromkeys((self._password, *self._addresses)):
+            failures = []
+            opened = await self._first_host(self._addresses[password], failures)
+            if opened is not None:
                 self._password = password
                 return opened
-        assert failure is not None, "there is at least one password"
-        raise NotReached(hidden(reason(failure), self._settings.passwords)) from None
+            if not any(_code(failure).startswith(_DENIED) for failure in failures):
+                break
+        raise NotReached(hidden("; ".join(dict.fromkeys(map(reason, failures))), self._secrets))
 
-    def _address(self, password: str) -> str:
-        escape = (
-            (lambda text: text) if self._settings.details.get("disable_escaping") else lambda text: quote(text, safe="")
+    async def _first_host(self, address: Address, failures: list[Exception]) -> Any:
+        """Return a connection to the first host that lets the engine in; None if there is none."""
+        asyncpg = driver("asyncpg", "postgresql")
+        wanted = address.parameters.get("target_session_attrs", "any")
+        kinds = ("standby", "any") if wanted == "prefer-standby" else (wanted,)
+        candidates = [(host, kind) for kind in kinds for host in address.hosts]
+        ends = time.monotonic() + CONNECT_SECONDS_MAX
+        for number, (host, kind) in enumerate(candidates):
+            share_seconds = (ends - time.monotonic()) / (
+                len(candidates) - number
+            )  # a silent host leaves time for the rest
+            for uses_tls in address.uses_tls:
+                try:
+                    return await self._log_in(address, host, kind, share_seconds, uses_tls=uses_tls)
+                except (
+                    OSError,
+                    ValueError,
+                    asyncpg.PostgresError,
+                    asyncpg.InterfaceError,
+                    asyncpg.InternalClientError,
+                ) as error:
+                    failures.append(error)
+                    if _code(error) == _WRONG_PASSWORD:
+                        return None
+                    if isinstance(error, TimeoutError):
+                        break
+                    if len(address.uses_tls) > 1 and str(error).endswith("rejected SSL upgrade"):
+                        failures.pop()  # that is allowed, and would hide the cause
+        return None
+
+    async def _log_in(
+        self, address: Address, host: tuple[str | None, int], kind: str, seconds: float, *, uses_tls: bool
+    ) -> Any:
+        given = address.parameters
+        return await driver("asyncpg", "postgresql").connect(
+            host=host[0],
+            port=host[1],
+            user=given.get("user"),
+            password=given.get("password", "" if self._is_confined else None),  # None: the node's password file
+            passfile=given.get("passfile"),
+            database=given.get("dbname"),
+            ssl=self._context if uses_tls else False,
+            direct_tls=uses_tls and given.get("sslnegotiation") == "direct",
+            server_settings=address.server_settings,
+            target_session_attrs=kind,
+            krbsrvname=given.get("krbsrvname"),
+            gsslib=given.get("gsslib"),
+            timeout=min(seconds, address.connect_seconds or seconds),
+            statement_cache_size=0,
         )
-        url = self._url.replace("{{username}}", escape(self._settings.username)).replace(
-            "{{password}}", escape(password)
-        )
-        if "://" not in url:
-            url = _url_of(url)
-        parts = urlsplit(url)
-        query = urlencode([pair for pair in parse_qsl(parts.query, keep_blank_values=True) if pair[0] not in _IGNORED])
-        return urlunsplit(parts._replace(query=query))
 
     async def verify(self) -> str:
         """See `Plugin`."""
-        async with self._pool.connection(is_fresh=True) as connection:
+        async with self._connection(is_fresh=True) as connection:
             await connection.execute("SELECT 1")
         return self._password
 
-    async def _run(self, statements: Sequence[str], *, secrets: Sequence[str] = ()) -> None:
-        """Run statements in one transaction.
+    @contextlib.asynccontextmanager
+    async def _connection(self, new_passwords: Sequence[str] = (), *, is_fresh: bool = False) -> AsyncIterator[Any]:
+        """Yield a connection, and convert the driver's errors."""
+        asyncpg = driver("asyncpg", "postgresql")
+        refusal = None
+        try:
+            async with self._pool.connection(is_fresh=is_fresh) as connection:
+                try:
+                    yield connection
+                except asyncpg.PostgresError as error:
+                    if _code(error).startswith(_AWAY):
+                        raise
+                    refusal = Refused(hidden(reason(error), self._secrets, new_passwords), _code(error))
+                    await connection.execute("ROLLBACK")  # a statement may have begun a transaction of its own
+        except (OSError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError) as error:
+            text = hidden(reason(error), self._secrets, new_passwords)
+            raise Unavailable(f"the connection to the database broke: {text}") from None
+        if refusal is not None:
+            raise refusal
+
+    # -- statements --
+
+    async def _run(
+        self, statements: Sequence[str], values: dict[str, str] | None, new_passwords: Sequence[str] = ()
+    ) -> None:
+        """Run statements in one transaction; without values, they are sent unchanged.
 
         They are one message, so that all of them arrive or nothing: a node that stops half way leaves nothing open.
         """
-        script = "\n;\n".join(statements)  # a statement may end in a comment
         for attempt in range(1, TRIES_MAX + 1):
-            error = await self._refusal(script)
-            if error is None:
+            try:
+                async with self._connection(new_passwords) as connection:
+                    singles = statements if values is None else await prepared(statements, values, _syntax(connection))
+                    await connection.execute("\n;\n".join(singles) or "SELECT 1")  # a statement may end in a comment
+                    if connection.is_in_transaction():  # a statement has begun one of its own
+                        await connection.execute("COMMIT")
+            except Refused as refusal:
+                if refusal.code not in _CONFLICTS or attempt == TRIES_MAX:
+                    raise
+                await asyncio.sleep(0.005 * attempt)
+            else:
                 return
-            if error.sqlstate not in _CONFLICTS or attempt == TRIES_MAX:
-                raise Refused(hidden(reason(error), [*secrets, *self._settings.passwords]))
-            await asyncio.sleep(0.005 * attempt)
 
-    async def _refusal(self, script: str) -> Any:
-        """Run a script, and return the error of a statement that the database refuses; None if all is done."""
-        asyncpg = driver("asyncpg", "postgresql")
-        try:
-            async with self._pool.connection() as connection:
-                try:
-                    await connection.execute(script)
-                except asyncpg.PostgresError as error:
-                    if str(error.sqlstate).startswith(_AWAY):
-                        raise
-                    return error
-                if connection.is_in_transaction():  # a statement has begun one of its own
-                    await connection.execute("COMMIT")
-        except (OSError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError) as error:
-            raise Unavailable(f"the connection to the database broke: {reason(error)}") from None
-        return None
+    async def _column(self, query: str, name: str) -> list[Any]:
+        async with self._connection() as connection:
+            rows = await connection.fetch(query, name)
+        return [row[0] for row in rows]
 
     async def create(self, name: str, password: str, expires_ns: int, statements: Sequence[str]) -> None:
         """See `Plugin`."""
         sent = scram_verifier(password) if self._is_scram else password
         values = {"name": name, "username": name, "password": sent, "expiration": _until(expires_ns)}
-        await self._run([filled(each, values) for each in expanded(statements)], secrets=[password, sent])
+        await self._run(statements, values, [password, sent])
 
     async def renew(self, name: str, expires_ns: int, statements: Sequence[str]) -> None:
         """See `Plugin`."""
         values = {"name": name, "username": name, "expiration": _until(expires_ns)}
-        await self._run([filled(each, values) for each in expanded(statements) or [RENEWAL]])
-
-    async def delete(self, name: str, statements: Sequence[str]) -> None:
-        """See `Plugin`."""
-        found = await self._rows(_DEPENDENCIES, name)
-        if not found:
-            return
-        own = [filled(each, {"name": name, "username": name}) for each in expanded(statements)]
-        try:
-            await self._run(own or _removal(name, *found[0]))
-        except Refused:
-            if await self._rows(_DEPENDENCIES, name):  # else somebody else has deleted it meanwhile
-                raise
+        await self._run(statements if has_statements(statements) else [RENEWAL], values)
 
     async def set_password(self, name: str, password: str, statements: Sequence[str]) -> None:
         """See `Plugin`."""
         sent = scram_verifier(password) if self._is_scram else password
         values = {"name": name, "username": name, "password": sent}
-        await self._run([filled(each, values) for each in expanded(statements) or [ROTATION]], secrets=[password, sent])
+        await self._run(statements if has_statements(statements) else [ROTATION], values, [password, sent])
 
-    async def _rows(self, query: str, name: str) -> list[Any]:
-        asyncpg = driver("asyncpg", "postgresql")
+    # -- revocation --
+
+    async def delete(self, name: str, statements: Sequence[str], hosts: Sequence[str]) -> None:
+        """See `Plugin`."""
+        del hosts
+        if not has_statements(statements):
+            if await self._exists(name):
+                await self._drop(name)
+            return
         try:
-            async with self._pool.connection() as connection:
-                return list(await connection.fetch(query, name))
-        except (OSError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError) as error:
-            raise Unavailable(f"the database does not answer: {reason(error)}") from None
+            # They stop at an error: DROP OWNED must not follow a REASSIGN OWNED that has failed.
+            await self._run([_LOCK_TIMEOUT, *statements], {"name": name, "username": name})
+        except Refused as refusal:
+            if await self._exists(name):
+                await self._lock_out(name)
+                raise
+            if not (refusal.code == _NO_SUCH_OBJECT or is_about_accounts(expanded(statements))):
+                raise
+
+    async def _exists(self, role: str) -> bool:
+        return bool(await self._column(_ROLE, role))
+
+    async def _drop(self, role: str) -> None:
+        drop = f"DROP ROLE IF EXISTS {_identifier(role)}"
+        try:
+            await self._run([_LOCK_TIMEOUT, *await self._revocations(_RIGHTS, role), drop], None)
+        except Refused:
+            await self._lock_out(role)
+            await self._run([_LOCK_TIMEOUT, drop], None)
+
+    async def _lock_out(self, role: str) -> None:
+        """Forbid a role's logins, take its rights, and end its sessions, as far as the engine's account may."""
+        await self._end_sessions(role)  # they may hold locks
+        await self._run_possible([f"ALTER ROLE {_identifier(role)} NOLOGIN"])
+        await self._end_sessions(role)
+        for query in (_MEMBERSHIPS, _RIGHTS):
+            with contextlib.suppress(Refused):
+                await self._run_possible(await self._revocations(query, role))
+
+    async def _end_sessions(self, role: str) -> None:
+        with contextlib.suppress(Refused):
+            await self._column(_END_SESSIONS, role)
+
+    async def _revocations(self, query: str, role: str) -> list[str]:
+        return [f"{each} FROM {_identifier(role)} CASCADE" for each in await self._column(query, role) if each]
+
+    async def _run_possible(self, statements: Sequence[str]) -> None:
+        """Run those of independent statements that the database does not refuse, in few transactions."""
+        try:
+            if statements:
+                await self._run([_LOCK_TIMEOUT, *statements], None)
+        except Refused:
+            if half := len(statements) // 2:
+                await self._run_possible(statements[:half])
+                await self._run_possible(statements[half:])
 
     async def aclose(self) -> None:
         """See `Plugin`."""
         await self._pool.aclose()
 
 
-def _removal(name: str, database: str, dependencies: int, schemas: Sequence[str] | None) -> list[str]:
-    """Return the statements that take an account's rights, without which it cannot be dropped, and drop it."""
-    role = _identifier(name)
-    statements = []
-    if dependencies:
-        for schema in map(_identifier, schemas or []):
-            statements += [
-                f"REVOKE ALL PRIVILEGES ON ALL TABLES IN SCHEMA {schema} FROM {role}",
-                f"REVOKE ALL PRIVILEGES ON ALL SEQUENCES IN SCHEMA {schema} FROM {role}",
-                f"REVOKE ALL PRIVILEGES ON SCHEMA {schema} FROM {role}",
-            ]
-        statements.append(f"REVOKE ALL PRIVILEGES ON DATABASE {_identifier(database)} FROM {role}")
-    return [*statements, f"DROP ROLE IF EXISTS {role}"]
+def _syntax(connection: Any) -> Syntax:
+    is_standard = getattr(connection.get_settings(), "standard_conforming_strings", "on") == "on"
+    return POSTGRESQL if is_standard else POSTGRESQL._replace(escaping="'")
+
+
+def _code(error: Exception) -> str:
+    return str(getattr(error, "sqlstate", ""))
 
 
 def _is_lost(connection: Any) -> bool:
@@ -213,46 +336,6 @@ def _identifier(name: str) -> str:
 
 def _until(expires_ns: int) -> str:
     return expiration(expires_ns + GRACE_NS)
-
-
-def _check_confined(url: str) -> None:
-    """Refuse an address for which asyncpg would use the node's files, sockets or passwords."""
-    parts = urlsplit(url)
-    query = dict(parse_qsl(parts.query))
-    account, hosts = parts.netloc.split("@", 1) if "@" in parts.netloc else ("", parts.netloc)  # as asyncpg splits it
-    if named := sorted(_OF_FILES.intersection(query)):
-        raise InvalidRequest(f"in a namespace, connection_url cannot name files of the node: remove {', '.join(named)}")
-    if not hosts or "/" in unquote(hosts):
-        raise InvalidRequest("in a namespace, connection_url must name a host, not a Unix socket")
-    if not (account.partition(":")[2] or query.get("password")):
-        raise InvalidRequest("in a namespace, a connection needs a password")
-
-
-def _url_of(text: str) -> str:
-    """Return an address in the form "host=… port=…" as a URL."""
-    pairs = dict(pair.split("=", 1) for pair in _words(text))
-    user, password = (quote(pairs.pop(name, ""), safe="") for name in ("user", "password"))
-    host, port = pairs.pop("host", "localhost"), pairs.pop("port", "5432")
-    database = quote(pairs.pop("dbname", ""), safe="")
-    return f"postgresql://{user}:{password}@{quote(host, safe='.:[]')}:{port}/{database}?{urlencode(pairs)}"
-
-
-def _words(text: str) -> list[str]:
-    """Split "a=b c='d e'" as libpq does."""
-    words, word, is_quoted, is_escaped = [], "", False, False
-    for character in text.strip() + " ":
-        if is_escaped:
-            word, is_escaped = word + character, False
-        elif character == "\\":
-            is_escaped = True
-        elif character == "'":
-            is_quoted = not is_quoted
-        elif character.isspace() and not is_quoted:
-            words += [word] if "=" in word else []
-            word = ""
-        else:
-            word += character
-    return words
 
 
 def scram_verifier(password: str, salt: bytes = b"") -> str:

@@ -15,6 +15,9 @@ class Connection(Struct, frozen=True, array_like=True):
         password: of that account.
         next_password: written down before the database hears of it; either may be the valid one until it is empty again.
         opened: grows when the connections are to be opened again.
+        is_verified: whether a write logs in first.
+        skips_import_rotation: the default of its static roles.
+        is_rotation_disabled: Vault's `disable_automated_rotation`; only shown.
     """
 
     plugin: str
@@ -26,6 +29,9 @@ class Connection(Struct, frozen=True, array_like=True):
     password_policy: str = ""
     next_password: str = ""
     opened: int = 0
+    is_verified: bool = True
+    skips_import_rotation: bool = False
+    is_rotation_disabled: bool = False
 
     def __repr__(self) -> str:
         return f"Connection({self.plugin!r})"
@@ -46,12 +52,18 @@ class Role(Struct, frozen=True, array_like=True):
 
 
 class Account(Struct, frozen=True, array_like=True):
-    """What a lease stands for; it can be undone without its role."""
+    """What a lease stands for; it can be undone without its role.
+
+    Attributes:
+        revocation_statements: those of the role when the account was made; they count if the role is gone.
+        hosts: from which the account may log in, in MySQL.
+    """
 
     db_name: str
     name: str
     role: str
     revocation_statements: list[str] = []
+    hosts: list[str] = []
 
 
 class StaticRole(Struct, frozen=True, array_like=True):
@@ -59,12 +71,13 @@ class StaticRole(Struct, frozen=True, array_like=True):
 
     Attributes:
         period_seconds: between two changes; 0 where there is a schedule.
-        schedule: when to change it, in cron's notation, UTC.
+        schedule: when to change it, in cron's notation.
         window_seconds: how long after a scheduled time it may still happen; 0: any time.
         password: the one that is shown.
         next_password: written down before the database hears of it; either may be the valid one until it is empty again.
         attempts: how often `next_password` was tried.
         rotated_ns: when the password was last changed; 0: the role is not complete yet, and nobody sees it.
+        skips_import_rotation: whether the account kept its password at first; `password` is empty until the first change.
     """
 
     db_name: str
@@ -79,6 +92,7 @@ class StaticRole(Struct, frozen=True, array_like=True):
     next_password: str = ""
     attempts: int = 0
     rotated_ns: int = 0
+    skips_import_rotation: bool = False
 
     def __repr__(self) -> str:
         return f"StaticRole({self.username!r})"

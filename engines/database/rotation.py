@@ -16,8 +16,7 @@ from conclave.core.contract import Context, MountContext, Response, Step
 from conclave.core.cron import next_ns
 from conclave.core.durations import NANOSECONDS
 from conclave.core.errors import InternalError, InvalidRequest, NotFound
-from conclave.core.timestamps import rfc3339
-from conclave.engines.database.fields import is_allowed
+from conclave.engines.database.fields import has_password_in_address, is_allowed, last_rotation
 from conclave.engines.database.plugins import NotReached, Plugin, Refused, Settings, open_plugin
 from conclave.engines.database.records import Connection, StaticRole
 
@@ -149,6 +148,16 @@ def keep_changed(ctx: MountContext, name: str, sent: StaticRole) -> Response:
     return Response()
 
 
+def keep_imported(ctx: MountContext, name: str, role: StaticRole) -> Response:
+    """Store a new role whose account keeps its password until the first change is due."""
+    if ctx.storage.exists(static_path(name)):
+        raise InvalidRequest("another request is creating this role; try again")
+    role = structs.replace(role, rotated_ns=ctx.now_ns, skips_import_rotation=True)
+    ctx.storage.put(static_path(name), role)
+    ctx.schedule(STATIC_TASK + name, due_ns(role), target=role.db_name)
+    return Response()
+
+
 def due_ns(role: StaticRole) -> int:
     """Return when a password is to be changed next."""
     if role.schedule:
@@ -162,10 +171,12 @@ def shown_credentials(role: StaticRole, now_ns: int) -> dict[str, Any]:
     if role.schedule:
         times = {"rotation_schedule": role.schedule}
         times |= {"rotation_window": role.window_seconds} if role.window_seconds else {}
+    is_missed = due_ns(role) < now_ns and _is_too_late(role, now_ns)
+    next_change_ns = next_ns(role.schedule, now_ns) if is_missed else due_ns(role)
     return {
-        "last_vault_rotation": rfc3339(role.rotated_ns),
+        "last_vault_rotation": last_rotation(role),
         "password": role.password,
-        "ttl": max(0, (due_ns(role) - now_ns) // NANOSECONDS),
+        "ttl": max(0, (next_change_ns - now_ns) // NANOSECONDS),
         "username": role.username,
         **times,
     }
@@ -181,6 +192,8 @@ async def rotate_root(ctx: MountContext, name: str) -> Step:
         raise InvalidRequest(f'failed to find entry for connection with name: "{name}"')
     if not connection.username or not connection.password:
         raise InvalidRequest("unable to rotate root credentials: no username and password in configuration")
+    if has_password_in_address(connection) and "{{password}}" not in connection.details["connection_url"]:
+        raise InvalidRequest("unable to rotate root credentials: write {{password}} for the password in connection_url")
     valid = await database(ctx, name, connection).verify()
 
     def write_down(step: MountContext) -> Response:
@@ -230,10 +243,10 @@ async def run_task(ctx: MountContext, task: str) -> Step | None:
 
 
 def _is_too_late(role: StaticRole, now_ns: int) -> bool:
-    """Whether the window of a scheduled change is over."""
+    """Whether no window of a scheduled change is open."""
     if not role.schedule or not role.window_seconds or role.next_password:
         return False
-    return now_ns > due_ns(role) + role.window_seconds * NANOSECONDS
+    return next_ns(role.schedule, now_ns - role.window_seconds * NANOSECONDS - 1) > now_ns
 
 
 def _plan_next(ctx: MountContext, name: str) -> Response:

@@ -1,10 +1,9 @@
-r"""Statements that operators write, with names and passwords put in so that any character is safe.
+"""Statements that operators write, with names and passwords put in so that they never become SQL.
 
     CREATE ROLE "{{name}}" LOGIN PASSWORD '{{password}}' VALID UNTIL '{{expiration}}';
 
-Values are quoted for their place: the surrounding quote character is doubled, and so is a backslash where the language has
-escapes. A place without quotes accepts only values that need none. If a value contains the delimiter of a dollar-quoted body
-(`$$`), the body gets another delimiter.
+A value is quoted for a place that is read once. Other places (see `places`) accept only values that need no quoting there. If
+a value contains `$`, dollar-quoted texts get another delimiter.
 
 A statement may also be a JSON list of statements, or either in Base64, as Vault takes them. Pure.
 """
@@ -12,44 +11,38 @@ A statement may also be a JSON list of statements, or either in Base64, as Vault
 import base64
 import re
 import time
-from collections.abc import Iterator, Mapping, Sequence
-from functools import lru_cache
-from typing import Any, Final, NamedTuple
+from collections.abc import Mapping, Sequence
+from itertools import count
+from typing import Any, Final
 
 import msgspec
 
 from conclave.core.durations import NANOSECONDS
 from conclave.core.errors import InvalidRequest
+from conclave.engines.database.places import QUOTES, Kind, Place, Syntax, places
+from conclave.text import TextError, clean_value, decode_text
 
 STATEMENTS_MAX: Final = 100
 STATEMENT_CHARACTERS_MAX: Final = 65_536
-PARSED_MAX: Final = 128
-"""Statements that stay parsed; they are cached without their values."""
-_PIECE: Final = re.compile(
-    r"""(?P<comment>--[^\n]*|/\*.*?\*/)
-    |(?P<placeholder>\{\{\s*(\w+)\s*\}\})
-    |(?P<dollar>\$(?:[^\W\d]\w*)?\$)
-    |(?P<quote>['"`])
-    |(?P<end>;)""",
-    re.VERBOSE | re.DOTALL,
-)
-_PLAIN: Final = re.compile(r"[\w.:+\-]*\Z")
-
-
-class Place(NamedTuple):
-    """A piece of a statement, and the quote character that it stands in; empty for none."""
-
-    text: str
-    kind: str
-    quote: str
-    has_escapes: bool
+MARKS_MAX: Final = 20_000
+"""The most placeholders and semicolons in a field: each costs memory when the statements are filled."""
+FILLED_CHARACTERS_MAX: Final = 4 * 1024 * 1024
+"""The most that the values of one operation may add to its statements."""
+_NOT_PLAIN: Final = re.compile(r"[^\w.:+@\-]")
+_BLANK: Final = re.compile(r"(?:[\s;]++|--[^\n]*+|/\*(?!M?!).*?\*/)*", re.DOTALL)
+_EXECUTES: Final = re.compile(r"\b(?:execute\b(?!\s*+(?:,|on\b))|prepare\b|dblink)")
+_JOINS: Final = re.compile(r"\|\||%[\d$*-]{0,16}s|\b(?:concat|concat_ws|replace|array_to_string|string_agg)\s*+\(")
+_OTHER_LANGUAGE: Final = re.compile(r"\blanguage\s++'?pl(?!pgsql)")
+_CALLS: Final = re.compile(r"\b(?:call|select|perform|execute|prepare)\b(?!\s*+(?:,|on\b))")
+_FORMATS: Final = re.compile(r"\bformat\s*+\(")
+_BODY_TAG: Final = re.compile(r"body(\d{1,9})")
 
 
 def statement_list(value: Any, name: str) -> list[str]:
     """Return a field that is one statement or a list of them.
 
     Raises:
-        InvalidRequest: it is neither, or too long.
+        InvalidRequest: it is neither, is too long, or is not text.
     """
     given = [] if value is None or value == "" else [value] if isinstance(value, str) else value
     if not isinstance(given, list) or not all(isinstance(each, str) for each in given):
@@ -58,63 +51,51 @@ def statement_list(value: Any, name: str) -> list[str]:
         raise InvalidRequest(
             f"{name} can have {STATEMENTS_MAX} statements of {STATEMENT_CHARACTERS_MAX} characters at the most"
         )
+    marks = 0
+    for statement in given:
+        texts = _decoded(statement)
+        whole = "".join(texts)
+        if "\0" in statement or "\0" in whole:
+            raise InvalidRequest(f"{name} contains a null character; save the statements as text in UTF-8")
+        marks += len(texts) + whole.count(";") + whole.count("{{")
+        if marks > MARKS_MAX:
+            raise InvalidRequest(f"{name} can have {MARKS_MAX} statements and placeholders at the most")
     return given
 
 
 def expanded(statements: Sequence[str]) -> list[str]:
-    """Return the statements that JSON lists and Base64 stand for."""
-    found: list[str] = []
-    for statement in statements:
-        text = _without_base64(statement)
-        try:
-            found += msgspec.json.decode(text, type=list[str])
-        except msgspec.DecodeError:
-            found.append(text)
-    return [text for text in found if text.strip()]
+    """Return the statements that JSON lists and Base64 stand for, without those that are blank."""
+    return [text for statement in statements for text in _decoded(statement) if not _is_blank(text)]
+
+
+def has_statements(statements: Sequence[str]) -> bool:
+    """Tell whether there is anything to run."""
+    return any(not _is_blank(text) for statement in statements for text in _decoded(statement))
+
+
+def _decoded(statement: str) -> list[str]:
+    text = _without_base64(clean_value(statement))
+    try:
+        return msgspec.json.decode(text, type=list[str])
+    except msgspec.DecodeError:
+        return [text]
 
 
 def _without_base64(text: str) -> str:
     try:
-        decoded = base64.b64decode(text.strip(), validate=True).decode()
+        content = base64.b64decode(text.encode("ascii").translate(None, b" \t\r\n"), validate=True)
+        try:
+            decoded = decode_text(content, "statement").strip()
+        except TextError:
+            decoded = content.decode()  # with a null character, which `statement_list` names as the cause
     except ValueError:
         return text
-    return decoded if decoded and decoded.isprintable() else text
+    return decoded if "".join(decoded.replace("\0", "").split()).isprintable() else text
 
 
-def _places(statement: str, *, has_escapes: bool) -> Iterator[Place]:
-    """Yield the pieces of a statement; `has_escapes`: whether a backslash escapes in every text, as in MySQL."""
-    quote, at, escapes = "", 0, has_escapes
-    while found := _PIECE.search(statement, at):
-        start, end, kind, text = found.start(), found.end(), found.lastgroup or "", found.group()
-        if quote and kind not in {"placeholder", "quote"}:
-            end = start + 1  # only text: look again behind its first character
-            yield Place(statement[at:end], "text", quote, escapes)
-            at = end
-            continue
-        before = statement[at:start]
-        if quote and escapes and kind == "quote" and (len(before) - len(before.rstrip("\\"))) % 2:
-            yield Place(statement[at:end], "text", quote, escapes)  # an escaped quote
-            at = end
-            continue
-        if before:
-            yield Place(before, "text", quote, escapes)
-        if kind == "quote":
-            if not quote:
-                quote = text
-                escapes = text == "'" and (has_escapes or bool(re.search(r"(?<!\w)[eE]\Z", before)))
-            elif quote == text:
-                quote = ""
-            yield Place(text, "text", "", escapes)
-        else:
-            yield Place(found.group(3) if kind == "placeholder" else text, kind, quote, escapes)
-        at = end
-    if at < len(statement):
-        yield Place(statement[at:], "text", quote, escapes)
-
-
-@lru_cache(maxsize=PARSED_MAX)
-def _parsed(statement: str, *, has_escapes: bool) -> tuple[Place, ...]:
-    return tuple(_places(statement, has_escapes=has_escapes))
+def _is_blank(text: str) -> bool:
+    found = _BLANK.match(text)
+    return found is not None and found.end() == len(text)
 
 
 def expiration(time_ns: int) -> str:
@@ -122,57 +103,96 @@ def expiration(time_ns: int) -> str:
     return time.strftime("%Y-%m-%d %H:%M:%S+0000", time.gmtime(time_ns // NANOSECONDS))
 
 
-def filled(statement: str, values: Mapping[str, str], *, has_escapes: bool = False) -> str:
-    """Return a statement with its placeholders replaced; an unknown one stays as it is.
+def plain_name(text: str) -> str:
+    """Return a name with a dash for each character that could mean something in SQL."""
+    return re.sub("--+", "-", _NOT_PLAIN.sub("-", text))
+
+
+def takes_any_name(statements: Sequence[str], syntax: Syntax) -> bool:
+    """Tell whether names are only used as they stand: within quotes, and never passed to a function."""
+    return all(
+        _CALLS.search(text.lower()) is None
+        and _OTHER_LANGUAGE.search(text.lower()) is None
+        and all(place.kind is Kind.DIRECT for place in places(text, syntax) if place.name in {"name", "username"})
+        for text in expanded(statements)
+    )
+
+
+def filled(statements: Sequence[str], values: Mapping[str, str], syntax: Syntax) -> list[str]:
+    """Return the single statements of a field, with their placeholders replaced; an unknown one stays as it is.
 
     Raises:
-        InvalidRequest: a value that needs quotes stands where there are none.
+        InvalidRequest: a value cannot be quoted for one of its places.
     """
-    places = _parsed(statement, has_escapes=has_escapes)
-    delimiters = {place.text for place in places if place.kind == "dollar"}
-    renamed = {
-        delimiter: f"$body{number}$"
-        for number, delimiter in enumerate(sorted(delimiters))
-        if any(delimiter.strip("$") in value or "$" in value for value in values.values())
-    }
-    written = []
-    for place in places:
-        if place.kind == "placeholder":
-            written.append(_quoted(place, values[place.text]) if place.text in values else "{{" + place.text + "}}")
-        else:
-            written.append(renamed.get(place.text, place.text) if place.kind == "dollar" else place.text)
-    return "".join(written)
-
-
-def _quoted(place: Place, value: str) -> str:
-    if "\0" in value:
+    if any("\0" in value for value in values.values()):
         raise InvalidRequest("a name or password has a null character")
-    if not place.quote:
-        if not _PLAIN.match(value):
-            raise InvalidRequest(f"{{{{{place.text}}}}} must stand in quotes: its value has characters that need them")
+    texts = expanded(statements)
+    filling = _Filling(texts, values)
+    singles = [single.strip() for text in texts for single in filling.singles(text, syntax)]
+    return [single for single in singles if not _is_blank(single)]
+
+
+class _Filling:
+    """The values of one operation, and what its statements do with texts."""
+
+    def __init__(self, texts: Sequence[str], values: Mapping[str, str]) -> None:
+        self._values = values
+        whole = "\n".join(texts).lower()
+        self._joins_sql = bool(_EXECUTES.search(whole) and _JOINS.search(whole))
+        self._has_other_language = _OTHER_LANGUAGE.search(whole) is not None
+        self._has_format = _FORMATS.search(whole) is not None
+        self._renames = "$" in whole and any("$" in value for value in values.values())
+        taken = set(_BODY_TAG.findall(" ".join((whole, *values.values())))) if self._renames else set()
+        self._free_tags = (f"$body{number}$" for number in count() if str(number) not in taken)
+        self._tags: dict[str, str] = {}
+        self._room = FILLED_CHARACTERS_MAX
+
+    def singles(self, text: str, syntax: Syntax) -> list[str]:
+        """Return the filled statements of a text, which are separated by semicolons."""
+        singles, parts, at = [], [], 0
+        for place in places(text, syntax):
+            parts.append(text[at : place.start])
+            at, written = place.end, text[place.start : place.end]
+            if place.kind is Kind.END:
+                singles.append("".join(parts))
+                parts.clear()
+            elif place.kind is Kind.DELIMITER:
+                parts.append(self._delimiter(written))
+            elif place.name in self._values:
+                parts.append(self._value(place))
+            else:
+                parts.append(written)
+        return [*singles, "".join(parts) + text[at:]]
+
+    def _delimiter(self, written: str) -> str:
+        if self._renames and written not in self._tags:
+            self._tags[written] = next(self._free_tags)
+        return self._tags.get(written, written)
+
+    def _value(self, place: Place) -> str:
+        value = self._values[place.name]
+        self._room -= len(value)
+        if self._room < 0:
+            raise InvalidRequest(f"the values would add more than {FILLED_CHARACTERS_MAX} characters to the statements")
+        may_lose_quotes = self._has_other_language or (self._joins_sql and not place.is_protected)
+        kind = Kind.OPEN if may_lose_quotes and place.kind is not Kind.BARE else place.kind
+        if kind is Kind.DIRECT:
+            value = value.replace("\\", "\\\\") if place.has_escapes else value
+            return value.replace(place.quote, place.quote * 2) if place.quote else value
+        if kind is Kind.BARE:
+            if _NOT_PLAIN.search(value) or "--" in value:
+                raise InvalidRequest(
+                    f"{{{{{place.name}}}}} must stand in quotes: its value has characters that need them"
+                )
+            return value
+        forbidden = QUOTES + "\\"
+        if place.kind is not Kind.DIRECT:
+            forbidden += "%" * self._has_format + "$" * place.has_dollars
+        # The other values are useless without quotes around them, so they have some at every level.
+        is_unquoted = kind is Kind.OPEN and place.name not in {"password", "expiration"}
+        if any(each in value for each in forbidden) or (is_unquoted and _NOT_PLAIN.search(value)):
+            raise InvalidRequest(
+                f"{{{{{place.name}}}}} stands in a text that may be executed, and its value has characters that cannot be "
+                f"quoted there; pass '{{{{{place.name}}}}}' to format() with %I or %L, or to QUOTE() in MySQL"
+            )
         return value
-    if place.has_escapes:
-        value = value.replace("\\", "\\\\")
-    return value.replace(place.quote, place.quote * 2)
-
-
-def split(statement: str, *, has_escapes: bool = False) -> list[str]:
-    """Return the single statements of a text that has several, cut at semicolons outside quotes and bodies."""
-    parts, part, body = [], "", ""
-    for place in _places(statement, has_escapes=has_escapes):
-        if place.kind == "dollar":
-            body = "" if body == place.text else body or place.text
-        if place.kind == "end" and not body:
-            parts.append(part)
-            part = ""
-        else:
-            part += "{{" + place.text + "}}" if place.kind == "placeholder" else place.text
-    return [each.strip() for each in (*parts, part) if each.strip()]
-
-
-def hidden(text: str, secrets: Sequence[str]) -> str:
-    """Return a message of a database without the passwords that it may quote."""
-    for secret in secrets:
-        if secret:
-            text = text.replace(secret, "[password]")
-    return text

@@ -1,70 +1,39 @@
 """The database engine with a real PostgreSQL."""
 
 import asyncio
+import base64
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 
 import pytest
 
-from conclave.core.contract import Response
+from conclave.core.contract import Operation, Response
 from conclave.core.outcomes import Outcome
-from tests.clients import Client, client, is_done, refusal
-from tests.fakes import data_of
-from tests.servers import PostgresServer, postgres_server
+from tests.clients import is_done, refusal
+from tests.database_servers import PgBouncer, running
+from tests.engines.database.world import AUTHORITY, CERTIFICATE, HOLDER, OTHER_AUTHORITY, WILD, World, database_world
+from tests.servers import PostgresServer, free_port
 
 CREATE = """CREATE ROLE "{{name}}" LOGIN PASSWORD '{{password}}' VALID UNTIL '{{expiration}}';"""
-WILD = 'length = 30\nrule "charset" {\n  charset = "ab%@:/?#&;$\'{}"\n}\n'
 
 
 @pytest.fixture(scope="module")
 def server() -> Iterator[PostgresServer]:
-    with postgres_server() as server:
+    with running(PostgresServer((CERTIFICATE.pem, CERTIFICATE.key_pem, AUTHORITY.pem))) as server:
+        server.ask("CREATE ROLE keeper SUPERUSER LOGIN; CREATE ROLE holder SUPERUSER LOGIN")
+        server.ask(
+            "CREATE ROLE modest CREATEROLE LOGIN PASSWORD 'keeper-0'; GRANT pg_read_all_data TO modest WITH ADMIN OPTION"
+        )
+        server.ask(
+            "CREATE TABLE cards (n int); ALTER TABLE cards OWNER TO modest; GRANT CREATE ON SCHEMA public TO PUBLIC"
+        )
         yield server
-
-
-class World:
-    def __init__(self, vault: Client, server: PostgresServer) -> None:
-        self.vault, self.server = vault, server
-
-    def configure(self, **fields: object) -> Outcome:
-        usual: dict[str, object] = {
-            "plugin_name": "postgresql-database-plugin",
-            "connection_url": self.server.url(),
-            "username": "keeper",
-            "password": "keeper-0",
-            "allowed_roles": "*",
-        }
-        return self.vault.write("database/config/pg", usual | fields)
-
-    def role(self, **fields: object) -> Outcome:
-        return self.vault.write("database/roles/app", {"db_name": "pg", "creation_statements": CREATE} | fields)
-
-    def credentials(self) -> tuple[tuple[str, str], str]:
-        answer = self.vault.read("database/creds/app")
-        assert isinstance(answer, Response), answer
-        assert answer.lease is not None
-        return (data_of(answer)["username"], data_of(answer)["password"]), answer.lease.lease_id
-
-    def is_served(self, login: tuple[str, str]) -> bool:
-        return self.server.ask("SELECT 1", login) == "1"
-
-    def wait(self, condition: Callable[[], bool]) -> None:
-        for _ in range(3000):
-            if condition():
-                return
-            self.vault._loop.run_until_complete(asyncio.sleep(0.01))  # the database is another process
-        raise AssertionError("what was waited for has not come about")
 
 
 @pytest.fixture
 def world(server: PostgresServer) -> Iterator[World]:
-    server.ask("DROP ROLE IF EXISTS keeper")
-    server.ask("CREATE ROLE keeper SUPERUSER LOGIN PASSWORD 'keeper-0'")
-    with client() as vault:
-        assert is_done(vault.write("sys/mounts/database", {"type": "database"}))
-        world = World(vault, server)
-        assert is_done(world.configure())
-        assert is_done(world.role(default_ttl="1h", max_ttl="24h"))
+    server.ask("ALTER ROLE keeper PASSWORD 'keeper-0'")
+    with database_world(server, "postgresql", server.url(), CREATE) as world:
         yield world
 
 
@@ -141,7 +110,7 @@ def test_a_static_role_takes_an_account_over_and_changes_its_password(world: Wor
     world.server.ask("DROP ROLE IF EXISTS alice")
     world.server.ask("CREATE ROLE alice LOGIN PASSWORD 'alice-0'")
 
-    fields = {"db_name": "pg", "username": "alice", "rotation_period": 3600}
+    fields = {"db_name": "db", "username": "alice", "rotation_period": 3600}
     assert is_done(world.vault.write("database/static-roles/alice", fields))
     first = world.vault.data("database/static-creds/alice")
     assert is_done(world.vault.write("database/rotate-role/alice"))
@@ -156,21 +125,21 @@ def test_a_static_role_takes_an_account_over_and_changes_its_password(world: Wor
 def test_a_change_that_was_interrupted_is_finished(world: World) -> None:
     world.server.ask("DROP ROLE IF EXISTS bob")
     world.server.ask("CREATE ROLE bob LOGIN PASSWORD 'bob-0'")
-    fields = {"db_name": "pg", "username": "bob", "rotation_period": 3600}
+    fields = {"db_name": "db", "username": "bob", "rotation_period": 3600}
     assert is_done(world.vault.write("database/static-roles/bob", fields))
 
     world.server.stop()
     refusal(world.vault.write("database/rotate-role/bob"))
     world.server.resume()
-    world.vault.fake.clock.advance(30)
-
     before = world.vault.data("database/static-creds/bob")["password"]
+    world.pass_time(30)
+
     world.wait(lambda: world.vault.data("database/static-creds/bob")["password"] != before)
     assert world.is_served(("bob", world.vault.data("database/static-creds/bob")["password"]))
 
 
 def test_an_account_that_does_not_exist_gets_no_role(world: World) -> None:
-    fields = {"db_name": "pg", "username": "ghost", "rotation_period": 3600}
+    fields = {"db_name": "db", "username": "ghost", "rotation_period": 3600}
 
     assert "ghost" in refusal(world.vault.write("database/static-roles/ghost", fields))
 
@@ -178,11 +147,11 @@ def test_an_account_that_does_not_exist_gets_no_role(world: World) -> None:
 
 
 def test_the_engines_own_password_changes_and_nobody_can_read_it(world: World) -> None:
-    assert is_done(world.vault.write("database/rotate-root/pg"))
+    assert is_done(world.vault.write("database/rotate-root/db"))
 
     assert not world.is_served(("keeper", "keeper-0"))
     assert world.is_served(world.credentials()[0])
-    assert "password" not in world.vault.data("database/config/pg")["connection_details"]
+    assert "password" not in world.vault.data("database/config/db")["connection_details"]
 
 
 def test_the_databases_log_has_no_password_with_scram(world: World) -> None:
@@ -210,7 +179,11 @@ def test_the_databases_log_has_no_password_with_scram(world: World) -> None:
         ),
         ({"username": "{{username}}"}, "must not contain"),
         ({"username_template": "{{.Nothing}}"}, "invalid username template"),
-        ({"max_open_connections": 1000}, "max_open_connections"),
+        ({"password_authentication": "scram"}, "password_authentication"),
+        ({"rotation_period": "24h"}, "rotation_period is not supported"),
+        ({"rotation_schedule": "0 3 * * *"}, "rotation_schedule is not supported"),
+        ({"auth_type": "gcp_iam"}, "not supported"),
+        ({"tls": True}, "does not use tls"),
     ],
 )
 def test_a_connection_that_cannot_work_is_refused(world: World, fields: dict[str, object], cause: str) -> None:
@@ -225,4 +198,279 @@ def test_a_password_in_the_address_is_hidden(world: World) -> None:
 
     assert isinstance(answer, Response)
     assert "templated url" in answer.warnings[0]
-    assert ":xxxxx@" in world.vault.data("database/config/pg")["connection_details"]["connection_url"]
+    assert ":xxxxx@" in world.vault.data("database/config/db")["connection_details"]["connection_url"]
+
+
+# -- revocation --
+
+
+@pytest.mark.parametrize("statements", ["", 'REVOKE ALL ON cards FROM "{{name}}"; DROP ROLE "{{name}}"'])
+@pytest.mark.parametrize("grant", ["SELECT ON cards", "pg_read_all_data"])
+def test_an_account_that_cannot_be_dropped_loses_its_access(world: World, grant: str, statements: str) -> None:
+    world.configure(username="modest")
+    world.role(creation_statements=[CREATE, f'GRANT {grant} TO "{{{{name}}}}"'], revocation_statements=statements)
+    login, lease = world.credentials()
+    assert world.server.ask(f'CREATE TABLE "{login[0]}" (i int); SELECT count(*) FROM cards', login) == "0"
+
+    assert "depend on it" in refusal(world.revoke(lease))
+
+    assert not world.is_served(login)
+    assert world.server.ask(f"SELECT has_table_privilege('{login[0]}', 'cards', 'SELECT')") == "f"
+
+
+def test_the_present_statements_of_a_role_free_a_stuck_lease(world: World) -> None:
+    login, lease = world.credentials()
+    world.server.ask("CREATE TABLE own (i int)", login)
+    refusal(world.revoke(lease))
+
+    world.role(revocation_statements='REASSIGN OWNED BY "{{name}}" TO keeper; DROP ROLE "{{name}}";')
+
+    assert is_done(world.revoke(lease))
+
+
+def test_no_statement_runs_after_one_that_failed(world: World) -> None:
+    world.role(revocation_statements=["BEGIN", 'REASSIGN OWNED BY "{{name}}" TO nobody; DROP OWNED BY "{{name}}"'])
+    login, lease = world.credentials()
+    world.server.ask("CREATE TABLE precious (i int)", login)
+
+    assert "nobody" in refusal(world.revoke(lease))
+
+    assert world.server.ask("SELECT count(*) FROM precious") == "0"
+    assert not world.is_served(login)
+
+
+@pytest.mark.parametrize("fields", [None, {"db_name": "other", "revocation_statements": "SELECT 1"}])
+def test_without_its_role_a_lease_ends_with_its_first_statements(world: World, fields: dict[str, str] | None) -> None:
+    world.server.ask("CREATE TABLE IF NOT EXISTS members (name text)")
+    world.role(
+        creation_statements="INSERT INTO members VALUES ('{{name}}')",
+        revocation_statements="DELETE FROM members WHERE name = '{{name}}'",
+    )
+    _, lease = world.credentials()
+    world.vault.ask(Operation.UPDATE if fields else Operation.DELETE, "database/roles/app", fields)
+
+    assert is_done(world.revoke(lease))
+
+    assert world.server.ask("SELECT count(*) FROM members") == "0"
+
+
+def test_statements_for_an_account_that_is_gone_succeed(world: World) -> None:
+    world.role(revocation_statements='DROP ROLE "{{name}}"')
+    login, lease = world.credentials()
+    world.server.ask(f'DROP ROLE "{login[0]}"')
+
+    assert is_done(world.revoke(lease))
+
+
+def test_rights_on_any_kind_of_object_are_revoked(world: World) -> None:
+    world.server.ask(
+        "CREATE FUNCTION f(int) RETURNS int LANGUAGE sql AS 'SELECT 1'; CREATE SEQUENCE s; CREATE DOMAIN d int;"
+        "CREATE FOREIGN DATA WRAPPER w; CREATE SERVER far FOREIGN DATA WRAPPER w; SELECT lo_create(7)"
+    )
+    objects = (
+        "FUNCTION f", "SEQUENCE s", "DOMAIN d", "DATABASE template1", "LANGUAGE plpgsql", "TABLESPACE pg_default",
+        "FOREIGN DATA WRAPPER w", "FOREIGN SERVER far", "LARGE OBJECT 7", "PARAMETER work_mem",
+    )  # fmt: skip
+    grants = [f'GRANT ALL ON {each} TO "{{{{name}}}}"' for each in objects]
+    defaults = [
+        f'ALTER DEFAULT PRIVILEGES {each} GRANT SELECT ON TABLES TO "{{{{name}}}}"' for each in ("", "IN SCHEMA public")
+    ]
+    world.role(creation_statements=[CREATE, *grants, *defaults])
+
+    assert is_done(world.revoke(world.credentials()[1]))
+
+
+# -- names and statements --
+
+
+@pytest.mark.parametrize(
+    "statement",
+    [
+        CREATE,
+        """DO $$ BEGIN EXECUTE 'CREATE ROLE "{{name}}" LOGIN'; END $$""",
+        """DO 'BEGIN CREATE ROLE "{{name}}" LOGIN; END'""",
+        """DO $$ BEGIN EXECUTE 'CREATE ROLE ' || quote_ident('{{name}}'); END $$""",
+        """DO $$ DECLARE n text := '{{name}}'; BEGIN EXECUTE 'CREATE ROLE "' || n || '"'; END $$""",
+        """DO $$ BEGIN EXECUTE format($q$CREATE ROLE "{{name}}" PASSWORD %L$q$, '{{password}}'); END $$""",
+        """DO 'BEGIN EXECUTE format(''CREATE ROLE "%s"'', ''{{name}}''); END'""",
+        """/* /* */ ' */ CREATE ROLE "{{name}}" -- it's""",
+    ],
+)
+def test_a_users_name_never_becomes_sql(world: World, monkeypatch: pytest.MonkeyPatch, statement: str) -> None:
+    world.configure(username_template="{{.DisplayName}}-{{random 4}}", password_authentication="scram-sha-256")
+    world.role(creation_statements=statement)
+    names = ('ann" CREATEDB --', "ann' $$ $q$ \\", "ann%L", "ä" * 40 + str(len(statement)))
+
+    logins = [world.credentials(world.token_of(name, monkeypatch)) for name in names]
+
+    roles = world.server.ask("SELECT rolname FROM pg_roles WHERE NOT rolcreatedb") or ""
+    assert {login[0] for login, _ in logins} <= set(roles.splitlines())
+    assert all(is_done(world.revoke(lease)) for _, lease in logins)
+
+
+def test_a_name_stays_as_it_is_if_no_statement_can_misread_it(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    url = world.server.url() + "&standard_conforming_strings=off"
+    world.configure(username_template="{{.DisplayName}}", connection_url=url)
+    world.role(creation_statements=[CREATE, """COMMENT ON ROLE "{{name}}" IS '{{name}}'"""])
+
+    login, _ = world.credentials(world.token_of("Ann O\\'Hara", monkeypatch))
+
+    assert login[0] == "Ann O\\'Hara"
+    assert world.is_served(login)
+
+
+def test_the_name_of_a_static_role_never_becomes_sql(world: World) -> None:
+    statement = """DO $$ BEGIN EXECUTE 'ALTER ROLE "{{name}}" PASSWORD ''{{password}}'''; END $$"""
+    fields = {"db_name": "db", "username": 'modest" SUPERUSER --', "rotation_period": 3600}
+
+    refused = world.vault.write("database/static-roles/odd", fields | {"rotation_statements": statement})
+
+    assert "cannot be quoted" in refusal(refused)
+
+
+def test_statements_in_base64_may_have_several_lines(world: World) -> None:
+    text = f'\ufeff{CREATE}\r\n\tGRANT pg_read_all_data TO "{{{{name}}}}";\n'
+    world.role(creation_statements=base64.encodebytes(text.encode()).decode())
+
+    assert world.is_served(world.credentials()[0])
+
+
+@pytest.mark.parametrize(
+    "statements", ["", [], [""], " \n", ";", "-- soon\n", "[]", "Cg==", "SELECT 1\0", "U0VMRUNUIDEA"]
+)
+def test_a_role_without_usable_statements_is_refused(world: World, statements: object) -> None:
+    assert refusal(world.role(creation_statements=statements)).startswith("InvalidRequest")
+
+
+# -- addresses and TLS --
+
+
+@pytest.mark.parametrize(
+    "address",
+    [
+        "{url}?default_query_exec_mode=simple_protocol&statement_cache_capacity=0&description_cache_capacity=0",
+        "{url}?channel_binding=disable&sslsni=0&sslmode=require&connect_timeout=5&krbspn=x&application_name=a+b",
+        "{url}?target_session_attrs=prefer-standby&options=-c%20work_mem%3D1MB&sslmode=allow",
+        "postgres://{{username}}:{{password}}@127.0.0.1:{closed},127.0.0.1:{port}/postgres?target_session_attrs=primary",
+        "postgres:///?host=127.0.0.1&port={port}&user={{username}}&password={{password}}&database=postgres",
+        "host=127.0.0.1,127.0.0.1 port={closed},{port} user={{username}} password={{password}} dbname=postgres",
+        "\ufeff host = 127.0.0.1,localhost port={port}\r\nuser='{{username}}' password='{{password}}' dbname=postgres\n",
+        "host={folder} port={port} user={{username}} password={{password}} dbname=postgres",
+    ],
+)
+def test_addresses_of_vaults_driver_work(world: World, address: str) -> None:
+    password = "a b'c@d/e%41\\"
+    world.server.ask(f"ALTER ROLE keeper PASSWORD $${password}$$")
+    url = world.server.url().partition("?")[0]
+    for name, value in {
+        "url": url,
+        "port": world.server.port,
+        "closed": free_port(),
+        "folder": world.server.folder,
+    }.items():
+        address = address.replace(f"{{{name}}}", str(value))
+
+    assert is_done(world.configure(connection_url=address, password=password))
+
+    assert world.vault.data("database/config/db")["connection_details"]["connection_url"] == address
+
+
+def test_accounts_come_and_go_through_pgbouncer(world: World) -> None:
+    async def at_once(operation: Operation, paths: list[str]) -> list[Outcome]:
+        return await asyncio.gather(*(world.vault.fake.ask(operation, path) for path in paths))
+
+    with running(PgBouncer(world.server, ("keeper", "keeper-0"))) as bouncer:
+        url = f"postgres://{{{{username}}}}:{{{{password}}}}@127.0.0.1:{bouncer.port}/postgres"
+        assert is_done(world.configure(connection_url=url))
+        made = world.vault.run(at_once(Operation.READ, ["database/creds/app"] * 8))
+        paths = [
+            f"sys/leases/revoke/{each.lease.lease_id}" for each in made if isinstance(each, Response) and each.lease
+        ]
+
+        assert [is_done(each) for each in world.vault.run(at_once(Operation.UPDATE, paths))] == [True] * 8
+        # PgBouncer offers no TLS here.
+        assert "SSL" in refusal(world.configure(connection_url=url, tls_ca=AUTHORITY.pem))
+        assert "SSL" in refusal(world.configure(connection_url=url + "?sslmode=require"))
+
+
+@pytest.mark.parametrize("mode", ["prefer", "require", "verify-ca", "verify-full"])
+def test_the_servers_certificate_must_lead_to_the_given_authority(world: World, mode: str) -> None:
+    url = world.server.url().replace("disable", mode)
+
+    assert "certificate verify failed" in refusal(world.configure(connection_url=url, tls_ca=OTHER_AUTHORITY.pem))
+    assert is_done(world.configure(connection_url=url, tls_ca=AUTHORITY.pem.replace("\n", "\r\n")))
+
+
+def test_only_verify_full_checks_the_servers_name(world: World) -> None:
+    root = world.server.folder / "data/root.crt"
+    url = (
+        world.server.url().replace("127.0.0.1", "localhost").replace("sslmode=disable", f"sslrootcert={root}&sslmode=")
+    )
+
+    assert is_done(world.configure(connection_url=url + "verify-ca"))
+    assert "mismatch" in refusal(world.configure(connection_url=url + "verify-full"))
+
+
+def test_the_engine_logs_in_with_a_client_certificate(world: World) -> None:
+    url = f"postgresql://holder@127.0.0.1:{world.server.port}/postgres?sslmode=verify-full"
+    tls = {"tls_ca": AUTHORITY.pem, "tls_certificate": HOLDER.pem}
+
+    assert is_done(world.configure(connection_url=url, private_key=HOLDER.key_pem, **tls))
+
+    assert world.is_served(world.credentials()[0])
+    assert world.vault.data("database/config/db")["connection_details"] == {
+        "connection_url": url,
+        "username": "keeper",
+        **tls,
+    }
+
+
+# -- fields --
+
+
+def test_a_connection_is_read_with_vaults_fields(world: World) -> None:
+    empty = {"rotation_period": 0, "rotation_schedule": "", "rotation_window": 0, "rotation_policy": ""}
+    fields = {"verify_connection": False, "disable_automated_rotation": True, "skip_static_role_import_rotation": True}
+
+    assert is_done(world.configure(max_open_connections=-1, **fields, **empty))
+    assert is_done(world.configure(password="wrong"))
+
+    assert world.vault.data("database/config/db").items() >= (fields | empty).items()
+
+
+@pytest.mark.parametrize("fields", [{"tls_ca": AUTHORITY.pem}, {"connection_url": "host=127.0.0.1 sslsni=0"}])
+def test_what_an_older_leader_would_misread_waits_for_the_upgrade(world: World, fields: dict[str, str]) -> None:
+    world.vault.fake.replica.cluster_version = lambda: 3  # type: ignore[method-assign]
+
+    assert "upgraded" in refusal(world.configure(**{"connection_url": "host=127.0.0.1"} | fields))
+    assert is_done(world.configure())
+    assert is_done(world.revoke(world.credentials()[1]))
+
+
+def test_a_password_in_the_address_cannot_be_rotated(world: World) -> None:
+    world.configure(connection_url=world.server.url("keeper", "keeper-0"))
+
+    assert "connection_url" in refusal(world.vault.write("database/rotate-root/db"))
+
+
+def test_a_missed_window_delays_the_change_to_the_next_one(world: World) -> None:
+    world.server.ask("CREATE ROLE carol LOGIN PASSWORD 'carol-0'")
+    fields = {"db_name": "db", "username": "carol", "rotation_window": 3600, "skip_import_rotation": True}
+    assert is_done(
+        world.vault.write("database/static-roles/c", fields | {"rotation_schedule": "TZ=Asia/Tokyo 0 3 * * *"})
+    )
+
+    world.pass_time(world.vault.data("database/static-creds/c")["ttl"] + 7200)
+    assert world.is_served(("carol", "carol-0"))
+    world.pass_time(world.vault.data("database/static-creds/c")["ttl"] + 60)
+
+    world.wait(lambda: world.vault.data("database/static-creds/c")["password"] != "")
+    assert world.is_served(("carol", world.vault.data("database/static-creds/c")["password"]))
+
+
+def test_a_schedule_that_never_matches_leaves_the_password(world: World) -> None:
+    fields = {"db_name": "db", "username": "keeper", "rotation_schedule": "0 0 31 2 *"}
+
+    assert "never matches" in refusal(world.vault.write("database/static-roles/k", fields))
+
+    assert world.is_served(("keeper", "keeper-0"))

@@ -1,4 +1,4 @@
-"""engines/database/statements.py: names and passwords are put into statements so that any character is safe."""
+"""engines/database/statements.py: names and passwords are put into statements so that they never become SQL."""
 
 import base64
 
@@ -7,47 +7,75 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from conclave.core.errors import InvalidRequest
-from conclave.engines.database.statements import expanded, filled, hidden, split, statement_list
+from conclave.engines.database.places import MYSQL, POSTGRESQL, Syntax
+from conclave.engines.database.plugins import hidden
+from conclave.engines.database.statements import MARKS_MAX, expanded, filled, plain_name, statement_list
 
 ODD = 'O\'Hara "x" `y` \\ $$ ; --'
 
 
 @pytest.mark.parametrize(
-    ("statement", "expected"),
+    ("syntax", "statement", "expected"),
     [
-        ("""'{{password}}'""", """'O''Hara "x" `y` \\ $$ ; --'"""),
-        ('''"{{password}}"''', '''"O'Hara ""x"" `y` \\ $$ ; --"'''),
-        ("`{{password}}`", """`O'Hara "x" ``y`` \\ $$ ; --`"""),
-        ("E'{{password}}'", """E'O''Hara "x" `y` \\\\ $$ ; --'"""),
-        ("'it''s {{password}}'", """'it''s O''Hara "x" `y` \\ $$ ; --'"""),
-        ("DO $$ '{{password}}' $$", """DO $body0$ 'O''Hara "x" `y` \\ $$ ; --' $body0$"""),
-        ("-- don't\n'{{ password }}'", """-- don't\n'O''Hara "x" `y` \\ $$ ; --'"""),
+        (POSTGRESQL, """'{{name}}'""", """'O''Hara "x" `y` \\ $$ ; --'"""),
+        (POSTGRESQL, '''"{{name}}"''', '''"O'Hara ""x"" `y` \\ $$ ; --"'''),
+        (POSTGRESQL, "E'{{name}}'", """E'O''Hara "x" `y` \\\\ $$ ; --'"""),
+        (POSTGRESQL, "DO $$ '{{name}}' $$", """DO $body0$ 'O''Hara "x" `y` \\ $$ ; --' $body0$"""),
+        (POSTGRESQL, "IS $${{name}}$$ -- body0", f"IS $body1${ODD}$body1$ -- body0"),
+        (POSTGRESQL, "$$'$$ a$$b '{{name}}'", """$$'$$ a$$b 'O''Hara "x" `y` \\ $$ ; --'"""),
+        (POSTGRESQL, "-- don't\n'{{ name }}'", """-- don't\n'O''Hara "x" `y` \\ $$ ; --'"""),
+        (MYSQL, "`{{name}}`", """`O'Hara "x" ``y`` \\ $$ ; --`"""),
+        (MYSQL, '"{{name}}"', '''"O'Hara ""x"" `y` \\\\ $$ ; --"'''),
+        (MYSQL, "'\\'' 1--'{{name}}'", """'\\'' 1--'O''Hara "x" `y` \\\\ $$ ; --'"""),
     ],
 )
-def test_a_value_is_quoted_for_its_place(statement: str, expected: str) -> None:
-    assert filled(statement, {"password": ODD}) == expected
+def test_a_value_is_quoted_for_a_place_that_is_read_once(syntax: Syntax, statement: str, expected: str) -> None:
+    assert filled([statement], {"name": ODD}, syntax) == [expected]
 
 
-def test_a_value_in_mysql_keeps_its_backslashes() -> None:
-    assert filled("'{{password}}'", {"password": "a\\'b"}, has_escapes=True) == "'a\\\\''b'"
-    assert filled("'\\'{{password}}'", {"password": "a'b"}, has_escapes=True) == "'\\'a''b'"
+@pytest.mark.parametrize(
+    ("syntax", "statement", "value"),
+    [
+        (POSTGRESQL, "DROP ROLE {{name}}", "a; DROP TABLE t"),
+        (POSTGRESQL, "CREATE ROLE {{name}} NOLOGIN", "a--"),
+        (POSTGRESQL, """DO $$ BEGIN EXECUTE 'DROP ROLE "{{name}}"'; END $$""", 'a", "b'),
+        (POSTGRESQL, "DO $$ BEGIN EXECUTE 'DROP ROLE {{name}}'; END $$", "a, b"),
+        (POSTGRESQL, "DO $$ BEGIN EXECUTE 'DROP ROLE ' || '{{name}}'; END $$", "a, b"),
+        (POSTGRESQL, "DO $$ BEGIN EXECUTE format('DROP ROLE %1$s', '{{name}}'); END $$", "a, b"),
+        (POSTGRESQL, """DO $$ BEGIN EXECUTE format('DROP ROLE "{{name}}"', 1); END $$""", "%I"),
+        (POSTGRESQL, """DO 'BEGIN EXECUTE $$DROP ROLE "{{name}}"$$; END'""", "a$$"),
+        (POSTGRESQL, "DO '{{name}}'", "BEGIN END"),
+        (POSTGRESQL, "SELECT run('SET x = ''{{name}}''')", "a'"),
+        (POSTGRESQL, """DO $$ name = "{{name}}" $$ LANGUAGE plpython3u""", "a\\"),
+        (MYSQL, "PREPARE s FROM 'DROP USER \\'{{name}}\\''", "a\\"),
+        (MYSQL, "SET @n = '{{name}}'; SET @s = CONCAT('DROP USER ', @n); PREPARE s FROM @s", "a, b"),
+        (MYSQL, "/*!99999 DROP USER '{{name}}' */", "a*/"),
+    ],
+)
+def test_a_place_that_may_be_read_again_takes_only_harmless_values(syntax: Syntax, statement: str, value: str) -> None:
+    with pytest.raises(InvalidRequest, match="quote"):
+        filled([statement], {"name": value}, syntax)
+
+    assert plain_name(value) in "".join(filled([statement], {"name": plain_name(value)}, syntax))
 
 
-def test_a_place_without_quotes_takes_plain_values_only() -> None:
-    assert filled("DROP ROLE {{name}}", {"name": "v-app_1"}) == "DROP ROLE v-app_1"
-    with pytest.raises(InvalidRequest, match="must stand in quotes"):
-        filled("DROP ROLE {{name}}", {"name": "a; DROP TABLE t"})
+def test_nested_places_take_spaces_and_scram_verifiers() -> None:
+    statement = """DO $$ BEGIN EXECUTE 'CREATE ROLE "{{name}}" PASSWORD ''{{password}}'''; END $$"""
+
+    assert filled([statement], {"name": "Ann Lee", "password": "S$1:a/%"}, POSTGRESQL) == [
+        """DO $body0$ BEGIN EXECUTE 'CREATE ROLE "Ann Lee" PASSWORD ''S$1:a/%'''; END $body0$"""
+    ]
 
 
 def test_an_unknown_placeholder_stays() -> None:
-    assert filled("'{{other}} {{name}}'", {"name": "a"}) == "'{{other}} a'"
+    assert filled(["'{{other}} {{name}}'"], {"name": "a"}, POSTGRESQL) == ["'{{other}} a'"]
 
 
-@given(st.text(st.characters(exclude_characters="\0", exclude_categories=["Cs"])))
-def test_a_filled_statement_is_one_statement(value: str) -> None:
-    statement = filled("""CREATE ROLE "{{name}}" PASSWORD '{{name}}'""", {"name": value})
+@given(st.text(st.characters(exclude_characters="\0", exclude_categories=["Cs"])), st.sampled_from([POSTGRESQL, MYSQL]))
+def test_a_filled_statement_is_one_statement(value: str, syntax: Syntax) -> None:
+    statements = filled(["""CREATE ROLE "{{name}}" PASSWORD '{{name}}'; COMMIT"""], {"name": value}, syntax)
 
-    assert split(statement) == [statement.strip()]
+    assert filled(["; ".join(statements)], {}, syntax) == statements
 
 
 @pytest.mark.parametrize(
@@ -56,28 +84,45 @@ def test_a_filled_statement_is_one_statement(value: str) -> None:
         ("a; b ;", ["a", "b"]),
         ("a ';' b", ["a ';' b"]),
         ("DO $$ BEGIN a; b; END $$; c", ["DO $$ BEGIN a; b; END $$", "c"]),
-        ("a -- x; y\n; b", ["a -- x; y", "b"]),
-        ("CREATE USER '{{name}}'; GRANT x TO '{{name}}'", ["CREATE USER '{{name}}'", "GRANT x TO '{{name}}'"]),
+        ("a -- x; y\n; b; -- z", ["a -- x; y", "b"]),
+        ("a /* /* ; */ ; */; b", ["a /* /* ; */ ; */", "b"]),
         (" ; ", []),
     ],
 )
 def test_a_text_is_cut_at_semicolons_outside_quotes(text: str, expected: list[str]) -> None:
-    assert split(text) == expected
+    assert filled([text], {}, POSTGRESQL) == expected
 
 
-def test_lists_and_base64_are_read() -> None:
-    encoded = base64.b64encode(b"DROP ROLE x;").decode()
+@pytest.mark.parametrize("piece", ["/* ", "'/* ", "/* /* */", "$a$ ", "{{ ", "--", "\\"])
+@pytest.mark.parametrize("syntax", [POSTGRESQL, MYSQL])
+def test_a_statement_is_scanned_once(piece: str, syntax: Syntax) -> None:
+    """With quadratic work, a text of this size would take an hour."""
+    text = "SELECT '{{name}}' " + piece * (600_000 // len(piece) if piece == "/* " else 10_000)
 
-    assert expanded(['["a", "b"]', encoded, "SELECT 1", " "]) == ["a", "b", "DROP ROLE x;", "SELECT 1"]
+    assert filled([text], {"name": "a"}, syntax) == [text.replace("{{name}}", "a").strip()]
+
+
+def test_the_filled_statements_have_a_limit() -> None:
+    with pytest.raises(InvalidRequest, match="more than"):
+        filled(["'{{name}}'" * 5_000], {"name": "a" * 1_000}, POSTGRESQL)
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_lists_and_base64_are_read(encoding: str) -> None:
+    text = "DROP ROLE x;\r\n\t" * 9 + "COMMIT"
+    encoded = base64.encodebytes(f"{text}\n".encode(encoding)).decode()
+
+    assert expanded(['["a", "b"]', encoded, "ROLLBACK", " "]) == ["a", "b", text, "ROLLBACK"]
 
 
 def test_statements_are_a_text_or_a_list() -> None:
     assert statement_list("GRANT SELECT, INSERT ON t", "x") == ["GRANT SELECT, INSERT ON t"]
     assert statement_list(["a", "b"], "x") == ["a", "b"]
-    for wrong in (7, [7], {"a": "b"}, ["a"] * 1000, "a" * 100_000):
+    for wrong in (7, [7], {"a": "b"}, ["a"] * 1000, "a" * 100_000, ";" * MARKS_MAX, '["\\u0000"]'):
         with pytest.raises(InvalidRequest, match="creation_statements"):
             statement_list(wrong, "creation_statements")
 
 
-def test_a_message_hides_passwords() -> None:
+def test_a_message_hides_passwords_and_parts_of_new_ones() -> None:
     assert hidden('syntax error at "pw-1"', ["pw-1", ""]) == 'syntax error at "[password]"'
+    assert hidden("near ab''cdefg...", [], ["ab'cdefghij"]) == "near [password]..."

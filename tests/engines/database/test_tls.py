@@ -2,18 +2,17 @@
 
 import ssl
 
-from conclave.engines.database.mysql import _tls
 from conclave.engines.database.plugins import Settings
 from conclave.engines.database.redis import Redis
+from conclave.engines.database.tls import Tls, tls_context
 from tests.certificates import CA, issue
 
 AUTHORITY = issue("CN=private", None, CA).pem
 
 
-def test_mysql_verifies_certificates_but_not_strictly() -> None:
-    context = _tls({"tls_ca": AUTHORITY}, "")
+def test_sql_databases_verify_certificates_but_not_strictly() -> None:
+    context = tls_context(Tls(checks_chain=True, checks_name=True, authorities=AUTHORITY))
 
-    assert context is not None
     assert context.verify_mode == ssl.CERT_REQUIRED
     assert ssl.VERIFY_X509_STRICT not in context.verify_flags
 

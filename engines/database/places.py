@@ -1,0 +1,169 @@
+r"""Finds the placeholders of a statement, and how the database will read the text at each of them.
+
+    CREATE ROLE "{{name}}"                      direct: read once, within quotes, so any value can be quoted for it
+    EXECUTE 'CREATE ROLE "{{name}}"'            nested: the text may be read again as SQL, so no value may contain a quote
+    EXECUTE 'CREATE ROLE ' || '{{name}}'        open: as nested, and it may be read without any quotes around it
+    CREATE ROLE {{name}}                        bare: no quotes at all
+
+Whether a text is executed later cannot be known, so every doubt counts against the value. The time is linear. Pure.
+
+Source: the chapters on lexical structure in the manuals of PostgreSQL and MySQL.
+"""
+
+import re
+from collections.abc import Iterator
+from enum import Enum, auto
+from typing import Final, NamedTuple
+
+PLACEHOLDER: Final = re.compile(r"\{\{\s*+(\w++)\s*+\}\}")
+QUOTES: Final = "'\"`"
+_LOOK_BACK_CHARACTERS: Final = 64
+_EVERYWHERE: Final = r"""(?P<placeholder>\{\{\s*+\w++\s*+\}\})|(?P<end>;)|(?P<block>/\*)"""
+_POSTGRESQL: Final = re.compile(
+    _EVERYWHERE + r"""|(?P<line>--[^\n\r]*)|(?P<quote>['"])|(?P<dollar>(?<![\w$])\$(?:[^\W\d]\w*+)?\$)"""
+)
+_MYSQL: Final = re.compile(_EVERYWHERE + r"""|(?P<line>(?:--(?=[\x00-\x20]|\Z)|\#)[^\n]*)|(?P<quote>['"`])""")
+_COMMENT_MARK: Final = re.compile(r"/\*|\*/")
+_ESCAPE_PREFIX: Final = re.compile(r"""(?<![\w$])(?:[eE]'|[uU]&['"])\Z""")
+_BEFORE_BODY: Final = re.compile(r"\b(?:DO|AS|LANGUAGE\s+'?plpgsql'?)\s*\Z", re.IGNORECASE)
+_BEFORE_CODE: Final = re.compile(r"\b(?:DO|EXECUTE|IMMEDIATE)\s*E?\Z", re.IGNORECASE)
+_BEFORE_QUOTED: Final = re.compile(r"\bquote(?:_ident|_literal|_nullable)?\s*\(\s*\Z", re.IGNORECASE)
+
+
+class Syntax(NamedTuple):
+    """How a database reads statements.
+
+    Attributes:
+        is_mysql: otherwise PostgreSQL.
+        escaping: the quotes within which a backslash escapes; it depends on the server's settings.
+    """
+
+    is_mysql: bool
+    escaping: str
+
+
+POSTGRESQL: Final = Syntax(is_mysql=False, escaping="")
+MYSQL: Final = Syntax(is_mysql=True, escaping="'\"")
+
+
+class Kind(Enum):
+    """What a place holds. The first four are placeholders, as described above."""
+
+    DIRECT = auto()
+    NESTED = auto()
+    OPEN = auto()
+    BARE = auto()
+    DELIMITER = auto()  # of a dollar-quoted text with placeholders
+    END = auto()  # a semicolon between statements
+
+
+class Place(NamedTuple):
+    """A part of a statement.
+
+    Attributes:
+        name: of a placeholder.
+        quote: the character around a direct placeholder; empty within dollar quotes.
+        has_escapes: whether a backslash escapes there.
+        is_protected: whether it keeps its quotes if SQL is joined from texts: an identifier, or an argument of `quote_ident`.
+        has_dollars: whether the longer text around it may have dollar quotes of its own.
+    """
+
+    kind: Kind
+    start: int
+    end: int
+    name: str = ""
+    quote: str = ""
+    has_escapes: bool = False
+    is_protected: bool = False
+    has_dollars: bool = False
+
+
+def places(text: str, syntax: Syntax, start: int = 0, end: int | None = None) -> Iterator[Place]:
+    """Yield the places of a statement in their order; `start` and `end` select the body of a function or block."""
+    is_body, end = end is not None, len(text) if end is None else end
+    pattern, at = _MYSQL if syntax.is_mysql else _POSTGRESQL, start
+    while found := pattern.search(text, at, end):
+        begin, at = found.span()
+        match found.lastgroup:
+            case "placeholder":
+                yield Place(Kind.BARE, begin, at, found[0][2:-2].strip())
+            case "end" if not is_body:
+                yield Place(Kind.END, begin, at)
+            case "block":
+                inner, at = at, _comment_end(text, at, end, syntax)
+                if syntax.is_mysql and text.startswith(("!", "M!"), inner):  # MySQL executes such a comment
+                    yield from _within_text(text, inner, at, is_open=True)
+            case "quote":
+                has_escapes = found[0] in syntax.escaping or (
+                    not syntax.is_mysql and _ESCAPE_PREFIX.search(text, max(0, begin - 2), at) is not None
+                )
+                closing = _closing_quote(text, found[0], at, end, has_escapes=has_escapes)
+                yield from _within_quotes(text, begin, closing, syntax, has_escapes=has_escapes)
+                at = closing + 1
+            case "dollar":
+                closing = text.find(found[0], at, end)
+                if closing < 0:  # the database refuses it
+                    return
+                yield from _within_dollars(text, found, closing, syntax, may_be_body=not is_body)
+                at = closing + len(found[0])
+
+
+def _comment_end(text: str, at: int, end: int, syntax: Syntax) -> int:
+    first = text.find("*/", at, end)
+    if first < 0 or syntax.is_mysql:
+        return end if first < 0 else first + 2
+    depth = 1  # PostgreSQL's comments nest
+    for mark in _COMMENT_MARK.finditer(text, at, end):
+        depth += 1 if mark[0] == "/*" else -1
+        if not depth:
+            return mark.end()
+    return end
+
+
+def _closing_quote(text: str, quote: str, at: int, end: int, *, has_escapes: bool) -> int:
+    marks = re.compile(f"{quote}{quote}?" + (r"|\\." if has_escapes else ""), re.DOTALL)
+    return next((mark.start() for mark in marks.finditer(text, at, end) if mark[0] == quote), end)
+
+
+def _within_quotes(text: str, opening: int, closing: int, syntax: Syntax, *, has_escapes: bool) -> Iterator[Place]:
+    quote = text[opening]
+    is_identifier = quote == ("`" if syntax.is_mysql else '"')
+    # DO '…' and EXECUTE '…' run their text.
+    if not is_identifier and (
+        not PLACEHOLDER.fullmatch(text, opening + 1, closing) or _follows(_BEFORE_CODE, text, opening)
+    ):
+        yield from _within_text(text, opening + 1, closing)
+        return
+    for found in PLACEHOLDER.finditer(text, opening + 1, closing):
+        is_protected = is_identifier or _follows(_BEFORE_QUOTED, text, opening)
+        yield Place(Kind.DIRECT, *found.span(), found[1], quote, has_escapes, is_protected)
+
+
+def _within_dollars(
+    text: str, opening: re.Match[str], closing: int, syntax: Syntax, *, may_be_body: bool
+) -> Iterator[Place]:
+    if text.find("{{", opening.end(), closing) < 0:
+        return
+    yield Place(Kind.DELIMITER, *opening.span())
+    if may_be_body and _follows(_BEFORE_BODY, text, opening.start()):
+        yield from places(text, syntax, opening.end(), closing)
+    elif found := PLACEHOLDER.fullmatch(text, opening.end(), closing):
+        yield Place(Kind.DIRECT, *found.span(), found[1], is_protected=_follows(_BEFORE_QUOTED, text, opening.start()))
+    else:
+        yield from _within_text(text, opening.end(), closing)
+    yield Place(Kind.DELIMITER, closing, closing + len(opening[0]))
+
+
+def _within_text(text: str, start: int, end: int, *, is_open: bool = False) -> Iterator[Place]:
+    """Yield the placeholders of a longer text, which may be SQL itself."""
+    has_dollars = text.find("$", start, end) >= 0
+    for found in PLACEHOLDER.finditer(text, start, end):
+        before = text[found.start() - 1] if found.start() > start else ""
+        after = text[found.end() : min(found.end() + 2, end)].lstrip("\\")[:1]
+        is_enclosed = not is_open and before != "" and before in QUOTES and before == after
+        kind, is_protected = Kind.NESTED if is_enclosed else Kind.OPEN, is_enclosed and before != "'"
+        yield Place(kind, *found.span(), found[1], is_protected=is_protected, has_dollars=has_dollars)
+
+
+def _follows(pattern: re.Pattern[str], text: str, at: int) -> bool:
+    return pattern.search(text, max(0, at - _LOOK_BACK_CHARACTERS), at) is not None

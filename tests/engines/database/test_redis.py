@@ -1,0 +1,58 @@
+"""The database engine with a real Redis; its account has only `+@admin`, as Vault's documentation asks."""
+
+from collections.abc import Iterator
+
+import pytest
+
+from tests.clients import is_done, refusal
+from tests.database_servers import RedisServer, running
+from tests.engines.database.world import AUTHORITY, CERTIFICATE, OTHER_AUTHORITY, WILD, World, database_world
+
+
+@pytest.fixture(scope="module")
+def server() -> Iterator[RedisServer]:
+    with running(RedisServer(CERTIFICATE)) as server:
+        server.ask("ACL", "SETUSER", "keeper", "ON", ">keeper-0", "+@admin")
+        yield server
+
+
+@pytest.fixture
+def world(server: RedisServer) -> Iterator[World]:
+    with database_world(server, "redis", f"redis://127.0.0.1:{server.port}", "") as world:
+        yield world
+
+
+def test_names_and_passwords_never_become_rules(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    world.vault.write("sys/policies/password/wild", {"policy": WILD.replace("ab", "a b")})
+    world.configure(password_policy="wild")
+
+    login, lease = world.credentials(world.token_of('ann" +@all (\r\n', monkeypatch))
+
+    assert world.server.ask("DBSIZE", login=login) == "0"
+    assert world.server.ask("SET", "a", "b", login=login).startswith("NOPERM")
+    assert is_done(world.revoke(lease))
+    assert login[0] not in world.server.ask("ACL", "USERS")
+
+
+def test_the_field_tls_counts_whatever_the_scheme_is(world: World) -> None:
+    url = f"redis://127.0.0.1:{world.server.secure_port}"
+
+    assert "verify failed" in refusal(world.configure(connection_url=url, tls=True, ca_cert=OTHER_AUTHORITY.pem))
+    assert is_done(world.configure(connection_url=url, tls=True, ca_cert=AUTHORITY.pem))
+
+
+@pytest.mark.parametrize(
+    ("fields", "cause"),
+    [
+        ({"ca_cert": AUTHORITY.pem}, "without TLS"),
+        ({"tls_ca": AUTHORITY.pem}, "does not use tls_ca"),
+        ({"tls": True, "ca_cert": "nothing"}, "ca_cert"),
+        ({"connection_url": "redis://127.0.0.1:1?ssl=true"}, "rediss://"),
+        ({"connection_url": "redis://keeper:hunter/2@127.0.0.1:1"}, "invalid host or port"),
+    ],
+)
+def test_settings_that_would_be_ignored_are_refused(world: World, fields: dict[str, object], cause: str) -> None:
+    said = refusal(world.configure(**fields))
+
+    assert cause in said
+    assert "hunter" not in said

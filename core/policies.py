@@ -18,6 +18,7 @@ but not deleted. Names are lower case. Source: Vault's page "Policies"; features
 import base64
 import binascii
 import json
+import math
 import re
 from collections.abc import Iterable, Sequence
 from datetime import datetime
@@ -168,7 +169,8 @@ class StoredPolicy(Struct, frozen=True, array_like=True, dict=True):
     @cached_property
     def parsed(self) -> Policy:
         """The parsed document. It was valid when it was written, perhaps by a version with fewer checks."""
-        return structs.replace(parse_policy(self.name, self.text, allows_colons=True), ends_ns=self.ends_ns)
+        parsed = parse_policy(self.name, self.text, allows_colons=True, tokens_max=math.inf)
+        return structs.replace(parsed, ends_ns=self.ends_ns)
 
 
 ROOT_POLICY: Final = Policy(ROOT, ())
@@ -179,19 +181,22 @@ _BUILT_IN_CEILING: Final = StoredPolicy(CEILING, CEILING_POLICY, 0, 0)
 # -- the language --
 
 
-def parse_policy(name: str, text: str, *, allows_colons: bool = False) -> Policy:
+def parse_policy(
+    name: str, text: str, *, allows_colons: bool = False, tokens_max: float = hcl.CLIENT_TOKENS_MAX
+) -> Policy:
     """Parse a policy document.
 
     Args:
         name: the name of the policy.
         text: HCL or JSON.
         allows_colons: whether to accept `capabilities: [...]`, which is not HCL.
+        tokens_max: the limit of words and signs, which bounds the work.
 
     Raises:
         InvalidRequest: it is invalid; the message is Vault's.
     """
     try:
-        document = hcl.parse(text, allows_colons=allows_colons)
+        document = hcl.parse(text, allows_colons=allows_colons, tokens_max=tokens_max)
         _check_keys(document.body)
         blocks = document.body.blocks("path")
     except hcl.HclError as error:

@@ -486,3 +486,11 @@ def test_the_default_policy_allows_the_older_path_of_renewals() -> None:
         assert data_of(vault.write("sys/capabilities-self", {"path": "sys/renew"}, token=token))["sys/renew"] == [
             "update"
         ]
+
+
+def test_a_document_of_too_many_words_is_refused_unless_it_is_stored() -> None:
+    text = 'path"a"{}' * 14_000
+
+    with pytest.raises(InvalidRequest, match="words and signs"):
+        parse_policy("p", text)
+    assert len(StoredPolicy("p", text, 1, 1).parsed.rules) == 14_000

@@ -8,7 +8,7 @@ never existed; it is a consistent snapshot only if a single step is sufficient.
 import asyncio
 from collections.abc import Callable, Iterable, Iterator
 from heapq import merge
-from itertools import islice
+from itertools import chain, groupby, islice
 from typing import Annotated, Final, TypeAlias
 
 from msgspec import Meta, Struct
@@ -56,8 +56,26 @@ def list_names(
 
 def list_selected(storage: Storage, directories: Iterable[str], page: Page, select: _Select) -> Response | Later:
     """Answer like `list_names`, with the selected names of several directories."""
-    pieces = (names for directory in directories for names in _names(storage, directory, is_deep=False))
-    return _answer(pieces, page, _listed, select)
+    return list_merged(storage, directories, page, select=select)
+
+
+def list_merged(
+    storage: Storage,
+    directories: Iterable[str],
+    page: Page,
+    show: Callable[[list[str]], Response] | None = None,
+    *,
+    is_deep: bool = False,
+    select: _Select = bool,
+) -> Response | Later:
+    """Answer like `list_names`, or with `is_deep` like `scan_names`, for directories that are read one after the other."""
+    pieces = (names for directory in directories for names in _names(storage, directory, is_deep=is_deep))
+    return _answer(pieces, page, show or (_scanned if is_deep else _listed), select)
+
+
+def all_paths(storage: Storage, directory: str) -> Iterator[str]:
+    """Yield the paths of the records below a directory, unordered; they are read in pieces, and may be deleted meanwhile."""
+    return chain.from_iterable(_names(storage, directory, is_deep=True))
 
 
 def scan_names(
@@ -67,11 +85,11 @@ def scan_names(
 
     Without records, the answer is empty, as measured, instead of a refusal.
     """
+    return list_merged(storage, [directory], page, show, is_deep=True)
 
-    def scanned(names: list[str]) -> Response:
-        return Response({"keys": names} if names else {})
 
-    return _answer(_names(storage, directory, is_deep=True), page, show or scanned)
+def _scanned(names: list[str]) -> Response:
+    return Response({"keys": names} if names else {})
 
 
 def _names(storage: Storage, directory: str, *, is_deep: bool) -> Iterator[list[str]]:
@@ -125,5 +143,6 @@ async def _answer_later(
 
 
 def _paged(names: Iterator[str], page: Page) -> Iterator[str]:
-    behind = (name for name in names if name > page.after) if page.after else names
+    """Return a page of sorted names, each once."""
+    behind = (name for name, _ in groupby(names) if name > page.after)
     return islice(behind, page.limit if page.limit > 0 else None)

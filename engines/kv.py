@@ -3,7 +3,8 @@
 `kv_records.py` stores the versions, and removes old ones. A write may contain the version that it replaces (`options.cas`); 0
 means that there must be none.
 
-Version 1 is in `engines/kv1.py`. Source: Vault's API page "KV secrets engine, version 2"; messages and JSON recorded from a
+Version 1 is in `kv1.py`, the upgrade from it in `kv_upgrade.py`.
+Source: Vault's API page "KV secrets engine, version 2"; messages and JSON recorded from a
 real server.
 """
 
@@ -15,12 +16,14 @@ import msgspec
 from msgspec import Meta, Raw, Struct
 
 from conclave.core.bodies import bounded, merge_patch
-from conclave.core.contract import Context, Engine, Later, Response, Step, operation
+from conclave.core.contract import Context, Engine, Later, MountContext, Response, Step, operation
 from conclave.core.durations import Seconds, SignedSeconds, format_duration
 from conclave.core.errors import InvalidRequest, NotFound, unsupported_operation
-from conclave.core.listing import Page, list_names, scan_names
+from conclave.core.listing import Page, list_merged
 from conclave.core.timestamps import rfc3339
 from conclave.core.values import SENT_BYTES_MAX, stored_json
+from conclave.engines import kv_upgrade
+from conclave.engines.kv_authors import describe_author
 from conclave.engines.kv_records import (
     REMOVED_MAX,
     VERSIONS_MAX,
@@ -33,8 +36,11 @@ from conclave.engines.kv_records import (
     deleted,
     deletion_ns,
     destroyed,
+    directories,
+    exists,
     load,
     load_config,
+    load_to_change,
     remove,
     save,
     shorten,
@@ -85,6 +91,12 @@ class Which(Struct):
     """The version to read."""
 
     version: Annotated[int, Meta(description="Its number; the newest by default.")] = 0
+
+
+class Names(Page):
+    """A listing of secrets."""
+
+    exclude_deleted: Annotated[bool, Meta(description="Leave out secrets whose newest version is deleted.")] = False
 
 
 class Subkeys(Struct):
@@ -149,7 +161,16 @@ class Kv(Engine):
         area, _, name = path.partition("/")
         if area not in ("data", "metadata") or not name or name.endswith("/"):
             return None
-        return ctx.storage.exists("meta/" + name)
+        return exists(ctx, name)
+
+    def take_over(self, ctx: MountContext) -> None:
+        """Make each secret of version 1 the first version of a versioned secret."""
+        kv_upgrade.begin(ctx)
+
+    async def run_task(self, ctx: MountContext, task: str) -> None:
+        """Continue the upgrade."""
+        assert task == kv_upgrade.TASK, "there is no other"
+        await kv_upgrade.run(ctx)
 
     # data
 
@@ -175,9 +196,10 @@ class Kv(Engine):
         _check_path(path)
         data = _checked_data(bytes(body.data))
         config = load_config(ctx)
-        secret = load(ctx, path) or Secret(ctx.now_ns, ctx.now_ns)
+        before = load_to_change(ctx, path)
+        secret = before or Secret(ctx.now_ns, ctx.now_ns)
         _check_and_set(secret, config, body.options)
-        secret = add_version(ctx, path, secret, config, data)
+        secret = add_version(ctx, path, secret, config, data, "create" if before is None else "update")
         return Response(_describe_version(secret, secret.current_version))
 
     @operation("data/{path...}", patch=Write, body_bytes_max=SENT_BYTES_MAX)
@@ -186,7 +208,7 @@ class Kv(Engine):
         _check_path(path)
         change = _checked_data(bytes(body.data))
         config = load_config(ctx)
-        secret = load(ctx, path)
+        secret = load_to_change(ctx, path)
         if secret is not None:
             _check_and_set(secret, config, body.options)
         newest = secret.versions.get(secret.current_version) if secret is not None else None
@@ -195,7 +217,7 @@ class Kv(Engine):
         if not newest.is_readable(ctx.now_ns):
             return Response(_describe_version(secret, secret.current_version), status=404)
         before = data_of(ctx, path, secret, secret.current_version)
-        secret = add_version(ctx, path, secret, config, bounded(merge_patch(before, change)))
+        secret = add_version(ctx, path, secret, config, bounded(merge_patch(before, change)), "patch")
         return Response(_describe_version(secret, secret.current_version))
 
     @operation("data/{path...}", delete=True)
@@ -203,7 +225,7 @@ class Kv(Engine):
         """Delete the newest version; it can be undeleted."""
         secret = load(ctx, path)
         if secret is not None:
-            change_versions(ctx, path, [secret.current_version], deleted(ctx.now_ns))
+            change_versions(ctx, path, [secret.current_version], deleted(ctx.now_ns), "delete")
         return Response()
 
     @operation("delete/{path...}", update=Numbers)
@@ -217,7 +239,7 @@ class Kv(Engine):
         """Undelete versions; if versions expire, their time starts again."""
         wanted, secret = _wanted(body), load(ctx, path)
         if secret is not None:
-            change_versions(ctx, path, wanted, undeleted(deletion_ns(secret, load_config(ctx), ctx.now_ns)))
+            change_versions(ctx, path, wanted, undeleted(deletion_ns(secret, load_config(ctx), ctx.now_ns)), "undelete")
         return Response()
 
     @operation("destroy/{path...}", update=Numbers)
@@ -253,29 +275,31 @@ class Kv(Engine):
 
     # metadata
 
-    @operation("metadata", list=Page)
-    @operation("metadata/{path...}", list=Page)
-    def list_names(self, ctx: Context, body: Page, path: str = "") -> Response | Later:
+    @operation("metadata", list=Names)
+    @operation("metadata/{path...}", list=Names)
+    def list_names(self, ctx: Context, body: Names, path: str = "") -> Response | Later:
         """List the names of secrets and directories."""
-        return list_names(ctx.storage, "meta/" + path, body)
+        select = partial(_is_undeleted, ctx, path) if body.exclude_deleted else bool
+        return list_merged(ctx.storage, directories(ctx, path), body, select=select)
 
     @operation("metadata", scan=Page)
     @operation("metadata/{path...}", scan=Page)
     def scan(self, ctx: Context, body: Page, path: str = "") -> Response | Later:
         """List the paths of all secrets below a directory."""
-        return scan_names(ctx.storage, "meta/" + path, body)
+        return list_merged(ctx.storage, directories(ctx, path), body, is_deep=True)
 
     @operation("detailed-metadata", list=Page)
     @operation("detailed-metadata/{path...}", list=Page)
     def list_in_detail(self, ctx: Context, body: Page, path: str = "") -> Response | Later:
         """List the names of secrets and directories, with details of each secret."""
-        return list_names(ctx.storage, "meta/" + path, _detailed(body), partial(_show_in_detail, ctx, path))
+        return list_merged(ctx.storage, directories(ctx, path), _detailed(body), partial(_show_in_detail, ctx, path))
 
     @operation("detailed-metadata", scan=Page)
     @operation("detailed-metadata/{path...}", scan=Page)
     def scan_in_detail(self, ctx: Context, body: Page, path: str = "") -> Response | Later:
         """List the paths of all secrets below a directory, with details of each."""
-        return scan_names(ctx.storage, "meta/" + path, _detailed(body), partial(_show_in_detail, ctx, path))
+        show = partial(_show_in_detail, ctx, path)
+        return list_merged(ctx.storage, directories(ctx, path), _detailed(body), show, is_deep=True)
 
     @operation("metadata/{path...}", read=True)
     def read_metadata(self, ctx: Context, path: str) -> Response:
@@ -292,7 +316,7 @@ class Kv(Engine):
         sent = ctx.request.parameters()
         if _METADATA_NAMES.isdisjoint(sent):
             return Response()  # without fields nothing changes, not even the version of the metadata
-        secret = load(ctx, path) or Secret(ctx.now_ns, ctx.now_ns)
+        secret = load_to_change(ctx, path) or Secret(ctx.now_ns, ctx.now_ns)
         custom = body.custom_metadata if "custom_metadata" in sent else secret.custom_metadata  # null removes it
         _save_metadata(ctx, path, secret, body, custom)
         return Response()
@@ -300,7 +324,7 @@ class Kv(Engine):
     @operation("metadata/{path...}", patch=MetadataPatch)
     def patch_metadata(self, ctx: Context, path: str, body: MetadataPatch) -> Response:
         """Change the settings of a secret."""
-        secret = load(ctx, path)
+        secret = load_to_change(ctx, path)
         if secret is None:
             return Response(status=404, raw=b"", content_type="application/json")  # no body at all, as measured
         sent = ctx.request.parameters()
@@ -537,6 +561,16 @@ def _deletion_time(version: Version) -> str:
     return rfc3339(version.deletion_ns) if version.deletion_ns else ""
 
 
+def _is_undeleted(ctx: Context, path: str, name: str) -> bool:
+    secret = load(ctx, _as_directory(path) + name)
+    newest = None if secret is None else secret.versions.get(secret.current_version)
+    return newest is None or not 0 < newest.deletion_ns <= ctx.now_ns
+
+
+def _as_directory(path: str) -> str:
+    return f"{path.rstrip('/')}/" if path.strip("/") else ""
+
+
 def _detailed(page: Page) -> Page:
     return Page(page.after, min(page.limit, DETAILED_MAX) if page.limit > 0 else DETAILED_MAX)
 
@@ -545,7 +579,7 @@ def _show_in_detail(ctx: Context, path: str, names: list[str]) -> Response:
     """Return names, with the details of each secret within the limits."""
     if not names:
         raise NotFound
-    directory = f"{path.rstrip('/')}/" if path.strip("/") else ""
+    directory = _as_directory(path)
     details: dict[str, Any] = {}
     versions = 0
     for name in names:
@@ -560,6 +594,7 @@ def _show_in_detail(ctx: Context, path: str, names: list[str]) -> Response:
 
 
 def _describe_secret(secret: Secret) -> dict[str, Any]:
+    authors = {number: describe_author(author) for number, author in secret.authors.items()}
     return {
         "cas_required": secret.cas_required,
         "created_time": rfc3339(secret.created_ns),
@@ -567,13 +602,16 @@ def _describe_secret(secret: Secret) -> dict[str, Any]:
         "current_version": secret.current_version,
         "custom_metadata": secret.custom_metadata,
         "delete_version_after": format_duration(secret.delete_version_after_seconds),
+        "last_updated_by": authors.get(secret.updated_by),
         "max_versions": secret.max_versions,
         "metadata_cas_required": secret.metadata_cas_required,
         "oldest_version": secret.oldest_version,
         "updated_time": rfc3339(secret.updated_ns),
         "versions": {
             str(number): {
+                "created_by": authors.get(version.created_by),
                 "created_time": rfc3339(version.created_ns),
+                "deleted_by": authors.get(version.deleted_by),
                 "deletion_time": _deletion_time(version),
                 "destroyed": version.is_destroyed,
             }

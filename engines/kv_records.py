@@ -8,11 +8,13 @@
   `max_versions`, the oldest are removed.
 * One step removes the data of a limited number of versions; then other requests get a turn. If a removal is interrupted, the
   secret remains intact, with fewer versions.
+* While a mount is upgraded from version 1 (`kv_upgrade.py`), a secret may still be in `data/<path>`. It is read as version 1,
+  and converted before its first change. A secret is never in both places.
 """
 
 from collections.abc import Callable, Iterable
 from itertools import islice
-from typing import Final
+from typing import Final, TypeAlias
 
 import msgspec
 from msgspec import Struct
@@ -20,6 +22,7 @@ from msgspec import Struct
 from conclave.core.contract import Context
 from conclave.core.crypto import hash_text
 from conclave.core.durations import NANOSECONDS
+from conclave.engines.kv_authors import UPGRADE, Author, author_of, with_author
 
 VERSIONS_DEFAULT: Final = 10
 """Number of versions that are kept by default."""
@@ -32,6 +35,8 @@ store two such records in a page. A larger record would make writes slower, beca
 version."""
 REMOVED_MAX: Final = 256
 """Versions whose data one step removes."""
+UNVERSIONED: Final = "data/"
+"""The directory in which version 1 of the engine keeps its secrets."""
 
 
 class Version(Struct, array_like=True, frozen=True, gc=False):
@@ -40,10 +45,16 @@ class Version(Struct, array_like=True, frozen=True, gc=False):
     created_ns: int
     deletion_ns: int = 0  # 0: never; may be in the future (delete_version_after)
     is_destroyed: bool = False
+    created_by: int = 0  # this and the next: a number in `Secret.authors`
+    deleted_by: int = 0
 
     def is_readable(self, now_ns: int) -> bool:
         """Whether its data can be read."""
         return not self.is_destroyed and not 0 < self.deletion_ns <= now_ns
+
+
+Change: TypeAlias = Callable[[Version, int], Version]
+"""Returns a changed version; the number is that of the change's author."""
 
 
 class Secret(Struct, array_like=True, frozen=True):
@@ -62,6 +73,8 @@ class Secret(Struct, array_like=True, frozen=True):
     metadata_cas_required: bool = False
     newest_data: bytes = b""  # JSON text, never empty; b"": in a separate record, destroyed, or never written
     older_data: dict[int, bytes] = {}  # the same for others, by number, oldest first
+    authors: dict[int, Author] = {}
+    updated_by: int = 0
 
 
 class Config(Struct, array_like=True, frozen=True):
@@ -71,16 +84,38 @@ class Config(Struct, array_like=True, frozen=True):
     cas_required: bool = False
     delete_version_after_seconds: int = 0
     metadata_cas_required: bool = False
+    upgrade_ns: int = 0  # the start of the upgrade from version 1, until it has ended
 
 
 # -- reading --
 
 
 def load(ctx: Context, path: str) -> Secret | None:
-    """Return the metadata of the secret at a path; None if there is none."""
+    """Return the metadata of the secret at a path; None if there is none. Use `load_to_change` before a change."""
     if not path or path.endswith("/"):
         return None
-    return ctx.storage.get("meta/" + path, Secret)
+    return ctx.storage.get("meta/" + path, Secret) or _unversioned(ctx, path)
+
+
+def exists(ctx: Context, path: str) -> bool:
+    """Tell whether there is a secret at a path."""
+    if ctx.storage.exists("meta/" + path):
+        return True
+    return load_config(ctx).upgrade_ns > 0 and ctx.storage.exists(UNVERSIONED + path)
+
+
+def directories(ctx: Context, path: str) -> list[str]:
+    """Return the directories with the secrets below a path. Secrets move to the last one, so list them in this order."""
+    return [UNVERSIONED + path, "meta/" + path] if load_config(ctx).upgrade_ns else ["meta/" + path]
+
+
+def _unversioned(ctx: Context, path: str) -> Secret | None:
+    since_ns = load_config(ctx).upgrade_ns
+    data = ctx.storage.get(UNVERSIONED + path) if since_ns else None
+    if data is None:
+        return None
+    versions = {1: Version(since_ns, created_by=1)}
+    return Secret(since_ns, since_ns, 1, 1, versions, newest_data=data, authors={1: UPGRADE}, updated_by=1)
 
 
 def load_config(ctx: Context) -> Config:
@@ -109,15 +144,36 @@ def _versions_name(path: str) -> str:
 # -- writing --
 
 
+def load_to_change(ctx: Context, path: str) -> Secret | None:
+    """Return the metadata of a secret like `load`, after converting it if it is still unversioned."""
+    if not path or path.endswith("/"):
+        return None
+    return ctx.storage.get("meta/" + path, Secret) or convert(ctx, path)
+
+
+def convert(ctx: Context, path: str) -> Secret | None:
+    """Store an unversioned secret as version 1, and return its metadata; None if there is none."""
+    secret = _unversioned(ctx, path)
+    if secret is None:
+        return None
+    if len(secret.newest_data) > BESIDE_BYTES_MAX:
+        ctx.storage.put(_version_name(path, 1), secret.newest_data)
+        secret = msgspec.structs.replace(secret, newest_data=b"")
+    save(ctx, path, secret)
+    ctx.storage.delete(UNVERSIONED + path)
+    return secret
+
+
 def save(ctx: Context, path: str, secret: Secret) -> None:
     """Store the metadata of a secret."""
     ctx.storage.put("meta/" + path, secret)
 
 
-def add_version(ctx: Context, path: str, secret: Secret, config: Config, data: bytes) -> Secret:
+def add_version(ctx: Context, path: str, secret: Secret, config: Config, data: bytes, operation: str) -> Secret:
     """Write a new version, remove surplus ones, and return the new metadata."""
     number = secret.current_version + 1
-    version = Version(ctx.now_ns, deletion_ns(secret, config, ctx.now_ns))
+    authors, author = _with_client(ctx, secret, operation)
+    version = Version(ctx.now_ns, deletion_ns(secret, config, ctx.now_ns), False, author)
     kept = max(secret.max_versions, config.max_versions) or VERSIONS_DEFAULT  # the larger, as measured
     versions = secret.versions | {number: version}
     oldest = max(secret.oldest_version, number - kept + 1)
@@ -148,9 +204,18 @@ def add_version(ctx: Context, path: str, secret: Secret, config: Config, data: b
         versions=versions,
         newest_data=data if is_beside else b"",
         older_data=beside,
+        authors=authors,
+        updated_by=author,
     )
     save(ctx, path, secret)
     return secret
+
+
+def _with_client(ctx: Context, secret: Secret, operation: str) -> tuple[dict[int, Author], int]:
+    def used() -> set[int]:
+        return {number for each in secret.versions.values() for number in (each.created_by, each.deleted_by)}
+
+    return with_author(secret.authors, author_of(ctx, operation), used)
 
 
 def _make_room(ctx: Context, path: str, beside: dict[int, bytes], new_bytes: int) -> None:
@@ -168,17 +233,21 @@ def _remove_data(ctx: Context, path: str, numbers: Iterable[int]) -> None:
         ctx.storage.delete(f"{name}.{number}")
 
 
-def change_versions(ctx: Context, path: str, numbers: Iterable[int], change: Callable[[Version], Version]) -> None:
+def change_versions(ctx: Context, path: str, numbers: Iterable[int], change: Change, operation: str = "update") -> None:
     """Change the metadata of versions, and remove the data of destroyed ones; missing versions are ignored."""
-    secret = load(ctx, path)
+    secret = load_to_change(ctx, path)
     found = [number for number in dict.fromkeys(numbers) if secret is not None and number in secret.versions]
     if secret is None or not found:
         return
-    versions = secret.versions | {number: change(secret.versions[number]) for number in found}
+    authors, author = _with_client(ctx, secret, operation)
+    versions = secret.versions | {number: change(secret.versions[number], author) for number in found}
     newest = b"" if versions[secret.current_version].is_destroyed else secret.newest_data
     older = {number: data for number, data in secret.older_data.items() if not versions[number].is_destroyed}
     _remove_data(ctx, path, [number for number in found if versions[number].is_destroyed])
-    save(ctx, path, msgspec.structs.replace(secret, versions=versions, newest_data=newest, older_data=older))
+    changed = msgspec.structs.replace(
+        secret, versions=versions, newest_data=newest, older_data=older, authors=authors, updated_by=author
+    )
+    save(ctx, path, changed)
 
 
 def shorten(ctx: Context, path: str) -> bool:
@@ -197,7 +266,7 @@ def shorten(ctx: Context, path: str) -> bool:
 
 def remove(ctx: Context, path: str) -> None:
     """Remove a secret with its versions, which must fit into one step."""
-    secret = load(ctx, path)
+    secret = load_to_change(ctx, path)
     if secret is not None:
         _remove_data(ctx, path, [number for number in secret.versions if number not in secret.older_data])
         ctx.storage.delete("meta/" + path)
@@ -220,18 +289,22 @@ def deletion_ns(secret: Secret, config: Config, now_ns: int) -> int:
     return now_ns + after_seconds * NANOSECONDS if after_seconds else 0
 
 
-def deleted(now_ns: int) -> Callable[[Version], Version]:
+def deleted(now_ns: int) -> Change:
     """Return a function that deletes a readable version."""
-    return lambda version: (
-        msgspec.structs.replace(version, deletion_ns=now_ns) if version.is_readable(now_ns) else version
+    return lambda version, author: (
+        msgspec.structs.replace(version, deletion_ns=now_ns, deleted_by=author)
+        if version.is_readable(now_ns)
+        else version
     )
 
 
-def undeleted(deletion_ns: int) -> Callable[[Version], Version]:
+def undeleted(deletion_ns: int) -> Change:
     """Return a function that restores a version, unless it is destroyed, with a new time of deletion; 0: never."""
-    return lambda version: version if version.is_destroyed else Version(version.created_ns, deletion_ns)
+    return lambda version, _: (
+        version if version.is_destroyed else msgspec.structs.replace(version, deletion_ns=deletion_ns, deleted_by=0)
+    )
 
 
-def destroyed(version: Version) -> Version:
+def destroyed(version: Version, _author: int) -> Version:
     """Return a version marked as destroyed."""
     return msgspec.structs.replace(version, is_destroyed=True)

@@ -18,6 +18,7 @@ from conclave.core.bodies import convert_fields
 from conclave.core.contract import Engine, Feature, Later, Response, operation
 from conclave.core.crypto import new_uuid
 from conclave.core.durations import parse_seconds
+from conclave.core.errand_runner import ErrandRunner
 from conclave.core.errors import InvalidRequest, NotFound, PermissionDenied, Unavailable, unsupported_path
 from conclave.core.field_marks import needed_features, needs
 from conclave.core.idle_fields import idle, idle_warnings
@@ -28,6 +29,7 @@ from conclave.core.mounts import (
     BUILT_IN_TYPES,
     CUBBYHOLE_PATH,
     FIXED_PATHS,
+    GENERIC,
     IDENTITY_PATH,
     OLDER_TYPES,
     RUNNING_VERSION,
@@ -46,6 +48,7 @@ from conclave.core.quotas import RateLimitTable
 from conclave.core.revocation import doom_aliases, end_mount, is_clearing, revoke_moved
 from conclave.core.services import AREA_MOUNTS, AREA_QUOTAS, Limits, Services
 from conclave.core.turns import in_turns
+from conclave.system.lifecycle import Lifecycle
 
 DESCRIBED_AT_ONCE: Final = 128
 """How many mounts are described before others have a turn: about 2 ms."""
@@ -142,9 +145,10 @@ class Migrations(Struct, array_like=True, frozen=True):
 
 
 class MountOperations(Engine):
-    """The mount tables' part of `sys/`; mixed into `System`."""
+    """The mount tables' part of `sys/`; mixed into `System`, which provides the lifecycle."""
 
     type = "system-mounts"
+    lifecycle: Lifecycle
 
     @operation("mounts", read=True)
     def list_mounts(self, ctx: VaultContext) -> Response | Later:
@@ -159,7 +163,7 @@ class MountOperations(Engine):
     @operation("mounts/{path...}/tune", update=Tune)
     def tune_mount(self, ctx: VaultContext, path: str, body: Tune) -> Response:
         """Change settings of a secrets engine."""
-        return _tune(ctx, normalize(path, is_auth=False), body)
+        return _tune(ctx, self.lifecycle.vault.errands, normalize(path, is_auth=False), body)
 
     @operation("mounts/{path...}", read=True)
     def read_mount(self, ctx: VaultContext, path: str) -> Response:
@@ -195,7 +199,7 @@ class MountOperations(Engine):
     @operation("auth/{path...}/tune", update=Tune, sudo=True)
     def tune_method(self, ctx: VaultContext, path: str, body: Tune) -> Response:
         """Change settings of an auth method."""
-        return _tune(ctx, normalize(path, is_auth=True), body)
+        return _tune(ctx, self.lifecycle.vault.errands, normalize(path, is_auth=True), body)
 
     @operation("auth/{path...}", read=True, sudo=True)
     def read_method(self, ctx: VaultContext, path: str) -> Response:
@@ -445,7 +449,7 @@ def _move(ctx: VaultContext, source: str, target: str) -> None:
 # -- tuning --
 
 
-def _tune(ctx: VaultContext, path: str, body: Tune) -> Response:
+def _tune(ctx: VaultContext, errands: ErrandRunner, path: str, body: Tune) -> Response:
     mount = _table(ctx).at(path)
     if mount is None:
         raise InvalidRequest(f'tune of path "{path}" failed: no mount entry found')
@@ -461,9 +465,14 @@ def _tune(ctx: VaultContext, path: str, body: Tune) -> Response:
     if body.description is not None:
         changed = msgspec.structs.replace(changed, description=body.description)
     if body.options:
-        changed = msgspec.structs.replace(changed, options=_merged_options(ctx, mount, body.options))
+        changed = _with_options(changed, body.options)
     _table(ctx).put(changed)
     _set_home(ctx, ctx.services, changed)
+    if changed.engine_key != mount.engine_key:
+        if mount.type == GENERIC or ctx.services.mount_storage(mount.uuid).directory.count(limit=1):
+            ctx.require(Feature.KV_UPGRADE)
+        context = errands.context(changed, ctx.services)
+        context.engine.take_over(context)
     return Response()
 
 
@@ -542,21 +551,14 @@ def _has_signing_key(ctx: VaultContext, name: str) -> bool:
     )
 
 
-def _merged_options(ctx: VaultContext, mount: Mount, given: dict[str, str]) -> dict[str, str]:
-    """Return a mount's options with some changed; a kv mount may go from version 1 to 2 as long as it holds nothing."""
-    before = mount.options or {}
-    merged = before | given
-    if mount.type != "kv" or "version" not in given:
-        return merged
+def _with_options(mount: Mount, given: dict[str, str]) -> Mount:
+    """Return a mount with some options changed; a kv mount may go from version 1 to 2."""
+    changed = msgspec.structs.replace(mount, options=(mount.options or {}) | given)
+    if mount.type not in ("kv", GENERIC) or "version" not in given:
+        return changed
     version = given["version"]
     if version not in _KV_VERSIONS:
         raise InvalidRequest(f"invalid version provided: {version}")
     if mount.engine_key == "kv-v2" and version == "1":
         raise InvalidRequest("cannot downgrade mount from version 2")
-    if (
-        mount.engine_key != "kv-v2"
-        and version == "2"
-        and ctx.services.mount_storage(mount.uuid).directory.list_piece(limit=1)[0]
-    ):
-        raise InvalidRequest("cannot upgrade a mount that holds secrets; copy them to a new mount of version 2")
-    return merged
+    return msgspec.structs.replace(changed, is_versioned=mount.type == GENERIC and version == "2")

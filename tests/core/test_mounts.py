@@ -191,15 +191,6 @@ def test_an_empty_kv_mount_can_become_versioned() -> None:
         assert data_of(vault.write("m/data/a", {"data": {}}))["version"] == 1
 
 
-def test_a_kv_mount_with_secrets_cannot() -> None:
-    with client() as vault:
-        vault.write("sys/mounts/m", {"type": "kv"})
-        vault.write("m/a", {"x": 1})
-
-        assert refusal(vault.write("sys/mounts/m/tune", {"options": {"version": "2"}})).startswith("InvalidRequest")
-        assert vault.data("m/a") == {"x": 1}
-
-
 # -- the end of a mount --
 
 

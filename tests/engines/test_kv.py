@@ -465,6 +465,7 @@ def test_metadata_is_written_patched_and_read() -> None:
             "current_version": 0,
             "custom_metadata": {"z": "1"},
             "delete_version_after": "3h0m0s",
+            "last_updated_by": None,
             "max_versions": 3,
             "metadata_cas_required": False,
             "oldest_version": 0,
@@ -677,3 +678,12 @@ def test_metadata_of_which_nothing_is_said_keeps_its_version(fields: dict[str, A
         vault.patch("secret/metadata/a", fields)
 
         assert vault.data("secret/metadata/a")["current_metadata_version"] == 1
+
+
+def test_a_listing_can_leave_out_deleted_secrets() -> None:
+    with client() as vault:
+        for name in ("d/gone", "d/kept", "d/sub/x"):
+            vault.write(f"secret/data/{name}", {"data": {}})
+        vault.delete("secret/data/d/gone")
+
+        assert vault.keys("secret/metadata/d", query={"exclude_deleted": "true"}) == ["kept", "sub/"]

@@ -6,6 +6,7 @@ from msgspec import Struct
 
 from conclave.core.one_time_codes import CodeKey
 from conclave.engines import totp
+from conclave.engines.kv_authors import Author
 from conclave.engines.kv_records import Secret, Version
 from conclave.engines.ssh.issuers import Issuer, Issuers
 from conclave.engines.ssh.passwords import Password
@@ -32,7 +33,7 @@ SECRET = Secret(
     updated_ns=2,
     current_version=3,
     oldest_version=2,
-    versions={2: Version(5), 3: Version(6, 7, is_destroyed=True)},
+    versions={2: Version(5), 3: Version(6, 7, is_destroyed=True, created_by=1, deleted_by=2)},
     max_versions=4,
     cas_required=True,
     delete_version_after_seconds=8,
@@ -41,15 +42,18 @@ SECRET = Secret(
     metadata_cas_required=True,
     newest_data=b"{}",
     older_data={2: b"[]"},
+    authors={1: Author("a", "o", "c", is_entity=True)},
+    updated_by=1,
 )
-SECRET_BYTES = "9d01020302" + "8202930500c203930607c3" + "04c30881a161a16209c3" + "c4027b7d" + "8102c4025b5d"
+SECRET_SETTINGS = "04c30881a161a16209c3" + "c4027b7d" + "8102c4025b5d"
+SECRET_BYTES = "9f01020302" + "8202950500c2000003950607c30102" + SECRET_SETTINGS + "810194a161a16fa163c3" + "01"
 
 
 @pytest.mark.parametrize(
     ("record", "written"),
     [
         (KEY, "dc0012" + KEY_FIELDS.replace(VERSIONS, VERSIONS_WITH_CHAINS) + "c2c3c2"),
-        (Issuers({"i": Issuer("i", "n", b"k", "p")}, "i"), "92" + "81a169" + "94a169a16ec4016ba170" + "a169"),
+        (Issuers({"i": Issuer("i", "n", b"k", "p")}, "i"), "92" + "81a169" + "95a169a16ec4016ba170a0" + "a169"),
         (
             Role("ca", "u", "*", ttl=1, max_ttl=2, allow_user_certificates=True, allow_subdomains=True),
             "dc001ea26361a175a12aa0a016" + "a764656661756c74" * 2 + "01021e" + "c3c2c2a0c2c3c2a080a080a080" + "c2" * 6,
@@ -68,3 +72,12 @@ def test_a_record_has_this_layout(record: Struct, written: str) -> None:
 
 def test_a_key_of_release_0_1_0_opens() -> None:
     assert msgspec.msgpack.decode(bytes.fromhex("9f" + KEY_FIELDS), type=Key) == KEY
+
+
+def test_a_secret_without_authors_opens() -> None:
+    written = "9d01020302" + "8202930500c203930607c3" + SECRET_SETTINGS
+    versions = {2: Version(5), 3: Version(6, 7, is_destroyed=True)}
+
+    opened = msgspec.msgpack.decode(bytes.fromhex(written), type=Secret)
+
+    assert opened == msgspec.structs.replace(SECRET, versions=versions, authors={}, updated_by=0)

@@ -85,7 +85,7 @@ def answer(request: Request, outcome: Outcome) -> Answer:
         return Answer(outcome.status or 200, _bare(outcome.data), headers=headers)
     if _says_nothing(outcome):
         return Answer(outcome.status or 204, headers=headers)
-    return Answer(outcome.status or 200, _envelope(request.id, outcome), headers=headers)
+    return Answer(outcome.status or 200, _envelope(request, outcome), headers=headers)
 
 
 def refusal(error: errors.RequestError) -> Answer:
@@ -188,7 +188,7 @@ def _bare(data: Any) -> bytes:
     return escape_html(text) + b"\n"
 
 
-def _envelope(request_id: str, outcome: Response) -> bytes:
+def _envelope(request: Request, outcome: Response) -> bytes:
     data = b"null" if outcome.data is None else json_text(outcome.data)
     lease = outcome.lease
     if lease is None:
@@ -199,16 +199,22 @@ def _envelope(request_id: str, outcome: Response) -> bytes:
             b"true" if lease.renewable else b"false",
             lease.duration_seconds,
         )
-    text = b'{%b"request_id":"%b",%b,"data":%b,"wrap_info":%b,"warnings":%b,"auth":%b}\n' % (
+    text = b'{%b"request_id":"%b",%b,"data":%b,"wrap_info":%b,"warnings":%b,"auth":%b,"mount_type":"%b"}\n' % (
         _doubled(data) if outcome.is_doubled else b"",
-        b"" if outcome.wrap_info is not None else request_id.encode(),
+        b"" if outcome.wrap_info is not None else request.id.encode(),
         lease_text,
         data,
         b"null" if outcome.wrap_info is None else _wrap_info(outcome.wrap_info),
         _plain_encoder.encode(outcome.warnings) if outcome.warnings else b"null",
         b"null" if outcome.auth is None else _auth_encoder.encode(outcome.auth),
+        _mount_type(request, outcome).encode(),
     )
     return escape_html(text)  # no copy, where nothing is to be escaped
+
+
+def _mount_type(request: Request, outcome: Response) -> str:
+    """Return the type to show. Vault Proxy would cache an answer of type `kv` until an event arrives, and there are none."""
+    return "" if request.is_from_proxy and outcome.mount_type == "kv" else outcome.mount_type
 
 
 def _doubled(data: bytes) -> bytes:

@@ -40,6 +40,7 @@ class Secret(NamedTuple):
     warnings: list[str] | None = None
     auth: dict[str, Any] | None = None
     wrap_info: dict[str, Any] | None = None
+    mount_type: str = ""
 
     def document(self) -> Fields:
         """Return the object for `-format=json`."""
@@ -55,6 +56,8 @@ class Secret(NamedTuple):
             shown["auth"] = Fields({name: self.auth.get(name, default) for name, default in _AUTH_FIELDS.items()})
         if self.wrap_info is not None:
             shown["wrap_info"] = Fields({name: self.wrap_info.get(name, "") for name in _WRAP_FIELDS})
+        if self.mount_type:
+            shown["mount_type"] = self.mount_type
         return shown
 
 
@@ -71,4 +74,5 @@ def secret_of(answer: dict[str, Any]) -> Secret:
         warnings=answer.get("warnings"),
         auth=answer.get("auth"),
         wrap_info=answer.get("wrap_info"),
+        mount_type=answer.get("mount_type") or "",
     )

@@ -7,6 +7,7 @@ The namespace is that of the header, followed by the leading segments of the pat
 """
 
 import re
+from collections.abc import Iterator
 from typing import Final
 
 from msgspec import structs
@@ -118,6 +119,15 @@ def check_open(services: Services, path: str = "") -> None:
         raise Sealed(NAMESPACE_SEALED)
     if is_system_path(path) and not _IN_NAMESPACES.match(path):
         raise InvalidRequest(ONLY_IN_ROOT)
+
+
+def open_namespaces(services: Services) -> Iterator[Services]:
+    """Yield the records of a namespace and of all below it, except those that are sealed or being deleted."""
+    yield services
+    for namespace in services.namespaces.descendants(services.namespace):
+        below = services.within(namespace)
+        if not (below.is_sealed or namespace.is_deleting):
+            yield below
 
 
 def selected(header: str, path: str) -> str:

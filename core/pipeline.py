@@ -24,7 +24,7 @@ from typing import Any, Final
 
 from msgspec import structs
 
-from conclave.core import logins, namespace_routing, wrapping
+from conclave.core import activity, logins, namespace_routing, wrapping
 from conclave.core.acl import CACHED_PATH_CHARACTERS_MAX
 from conclave.core.admission import Admission, NeedsLeader
 from conclave.core.bodies import bounded, decode_fields, refuse_long
@@ -402,7 +402,7 @@ class Pipeline:
         if context.attempt is not None and context.attempt.is_concluded:
             return answer
         if context.attempt is None or not _tells_something(answer):
-            return _warned(answer, context.warnings)
+            return _typed(_warned(answer, context.warnings), context.plan)
         # The answer may depend on uncommitted changes. A step waits for these, and completes the answer.
         return await self.runtime.atomically(context, lambda _: answer, is_last=True)
 
@@ -488,6 +488,7 @@ class Pipeline:
 
     def complete(self, response: Response, plan: Plan, request: Request, services: Services) -> Response:
         """Complete an answer: create the token of a login, and wrap the answer on request."""
+        mount = plan.location.mount
         if response.headers and plan.info is not None and plan.info.path != IDENTITY_PATH:  # OAuth prescribes some
             allowed = plan.info.response_headers
             if response.status == HTTPStatus.TOO_MANY_REQUESTS:
@@ -495,9 +496,11 @@ class Pipeline:
             response.headers = {name: text for name, text in response.headers.items() if name.lower() in allowed}
         if response.login is not None:
             self._complete_login(response, response.login, plan, request, services)
-        elif response.auth is not None and _makes_token(plan):
-            assert plan.location.mount is not None, "tokens come from a mount"
-            self._count_token(response.auth, plan.location.mount, services)
+        elif response.auth is not None and mount is not None and mount.path == TOKEN_PATH:
+            activity.note_client(services, mount, response.auth)
+            if plan.location.relative_path.startswith("create"):
+                self._count_token(response.auth, mount, services)
+        _typed(response, plan)
         if plan.is_local or not request.wrap_ttl_seconds or not wrapping.is_wrappable(response):
             return response  # the leader wraps another node's answer about itself later
         return Response(wrap_info=wrapping.wrap(services, response, request))
@@ -535,6 +538,7 @@ class Pipeline:
             is_direct=self.runtime.cluster_version >= Feature.DIRECT_TOKENS.version,
         )
         self._count_token(auth, mount, services)
+        activity.note_client(services, mount, auth)
         return auth, warnings
 
 
@@ -550,11 +554,14 @@ def _as_planned(request: Request, plan: Plan) -> Request:
     return request if request.path == plan.location.path else structs.replace(request, path=plan.location.path)
 
 
-def _makes_token(plan: Plan) -> bool:
-    """Whether an operation creates a token without a login."""
-    mount, declaration = plan.location.mount, plan.declaration
-    is_of_tokens = mount is not None and mount.path == TOKEN_PATH
-    return is_of_tokens and declaration is not None and declaration.pattern.startswith("create")
+def _typed(response: Response, plan: Plan) -> Response:
+    """Give an answer the type of its mount. As in Vault, those without a token or with a status of their own have none."""
+    if not plan.is_authenticated or response.status or plan.location.mount is None:
+        return response
+    is_unwrapped = plan.location.path in namespace_routing.UNWRAPPING_PATHS  # it keeps the type that it had
+    if not is_unwrapped and (response.data is not None or response.warnings or _tells_something(response)):
+        response.mount_type = plan.location.mount.type
+    return response
 
 
 async def _timed(work: Coroutine[Any, Any, Response], times: Times | None, began_seconds: float) -> Response:

@@ -44,6 +44,7 @@ class _Wrapped(Struct):
     wrap_info: None = None
     warnings: list[str] | None = None
     auth: Auth | None = None
+    mount_type: str = ""
     is_absent: bool | UnsetType = UNSET  # its status is 404
     batch_failure_code: int | UnsetType = UNSET  # its status, if unusual
 
@@ -82,6 +83,7 @@ def wrap(services: Services, response: Response, request: Request) -> WrapInfo:
         renewable=lease.renewable,
         lease_duration=lease.duration_seconds,
         warnings=response.warnings or None,
+        mount_type=response.mount_type,
         is_absent=response.status == HTTPStatus.NOT_FOUND or UNSET,
         batch_failure_code=(response.status if response.status != HTTPStatus.NOT_FOUND else 0) or UNSET,
     )
@@ -138,6 +140,7 @@ def unwrap(ctx: VaultContext, text: str = "") -> Response:
         lease=lease if lease.lease_id or lease.duration_seconds else None,
         warnings=wrapped.warnings or [],
         status=_status_of(wrapped),
+        mount_type=wrapped.mount_type,
     )
 
 

@@ -3,7 +3,7 @@
     seal        init, seal-status, unseal, seal          raft      leader, ha-status, step-down, storage/raft
     health      health, host-info, state/sanitized       keyring   key-status, rotate
     mounts      mounts, auth, remount, internal/ui       policies  policies, capabilities
-    leases      leases                                   tools     wrapping, tools, plugins, loggers
+    leases      leases                                   tools     wrapping, tools, loggers
     audit       audit, audit-hash                        usage     version-history, locked-users
     ceremonies  generate-root                            telemetry  metrics
     rekeying    rotate/root, rotate/recovery, rekey
@@ -11,6 +11,8 @@
     quotas      quotas                                  configuration  config/cors, reload, headers
     inspection  internal/inspect, raw                monitor   monitor, in-flight-req
     mfa         mfa/validate                            namespaces, namespace_seals  namespaces
+    plugins     plugins                              absent    replication, experiments, well-known …
+    activity    internal/counters/activity           billing   billing
 
 For a new topic, add a file with a class of operations, and a line in the bases of `System`.
 """
@@ -20,7 +22,10 @@ from pathlib import Path
 from typing import Any
 
 from conclave.system.lifecycle import Lifecycle
+from conclave.system.routes.absent import AbsentOperations
+from conclave.system.routes.activity import ActivityOperations
 from conclave.system.routes.audit import AuditOperations
+from conclave.system.routes.billing import BillingOperations
 from conclave.system.routes.ceremonies import CeremonyOperations
 from conclave.system.routes.configuration import ConfigurationOperations, no_configuration
 from conclave.system.routes.explanations import ExplainOperations
@@ -34,6 +39,7 @@ from conclave.system.routes.mounts import MountOperations
 from conclave.system.routes.namespace_seals import NamespaceSealOperations
 from conclave.system.routes.namespaces import NamespaceLockOperations, NamespaceOperations
 from conclave.system.routes.passwords import PasswordOperations
+from conclave.system.routes.plugins import PluginOperations
 from conclave.system.routes.policies import PolicyOperations
 from conclave.system.routes.quotas import QuotaOperations
 from conclave.system.routes.raft import RaftOperations
@@ -70,6 +76,10 @@ class System(
     InspectionOperations,
     MonitorOperations,
     MfaOperations,
+    PluginOperations,
+    AbsentOperations,
+    ActivityOperations,
+    BillingOperations,
     NamespaceOperations,  # its paths take any name, and the paths of later classes are tried first
     NamespaceSealOperations,
     NamespaceLockOperations,

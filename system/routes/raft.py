@@ -1,4 +1,4 @@
-"""sys/leader, ha-status, step-down and sys/storage/raft: the members of the cluster, leadership, joining and removal.
+"""sys/ha-status, step-down and sys/storage/raft: the members of the cluster, leadership, joining and removal.
 
 JSON recorded from a real server; where its consensus differs from this server's (for instance, its standbys may return
 outdated state), the operation says so.

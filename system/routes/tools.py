@@ -1,8 +1,8 @@
-"""sys/tools, sys/wrapping, sys/plugins/catalog, sys/loggers, sys/decode-token: utilities for clients and operators.
+"""sys/tools, sys/wrapping, sys/loggers, sys/decode-token: utilities for clients and operators.
 
-`core/wrapping.py` has the wrapping of answers. The catalog lists the built-in engines and methods; nothing can be added.
+`core/wrapping.py` has the wrapping of answers.
 
-Source: Vault's API pages "sys/tools", "sys/wrapping-*", "sys/plugins-catalog", "sys/loggers"; recorded from a real server.
+Source: Vault's API pages "sys/tools", "sys/wrapping-*", "sys/loggers"; recorded from a real server.
 """
 
 import base64
@@ -19,8 +19,7 @@ from conclave.core.base64_text import Data
 from conclave.core.bodies import canonical_object
 from conclave.core.contract import Context, Engine, Later, Response, operation
 from conclave.core.drbg import SEED_BYTES, hmac_drbg
-from conclave.core.errors import InvalidRequest, NotFound
-from conclave.core.mounts import BUILT_IN_TYPES, RUNNING_VERSION
+from conclave.core.errors import InvalidRequest
 from conclave.core.privileged import VaultContext
 
 RANDOM_BYTES_DEFAULT: Final = 32
@@ -175,52 +174,6 @@ class ToolOperations(Engine):
         """Look up a wrapping token without unwrapping it."""
         return Response(wrapping.lookup(ctx, body.token))
 
-    # the catalog
-
-    @operation("plugins/catalog", read=True)
-    def read_catalog(self, ctx: VaultContext) -> Response:
-        """List all engines and auth methods."""
-        kinds = {kind: _built_in(ctx, kind) for kind in ("auth", "secret")}
-        detailed = [
-            {
-                "builtin": True,
-                "deprecation_status": "supported",
-                "name": name,
-                "type": kind,
-                "version": RUNNING_VERSION,
-            }
-            for kind, names in kinds.items()
-            for name in names
-        ]
-        return Response({**kinds, "database": [], "detailed": detailed})
-
-    @operation("plugins/catalog/{kind}", list=True, sudo=True)
-    def list_catalog(self, ctx: VaultContext, kind: str) -> Response:
-        """List the engines (`secret`) or methods (`auth`)."""
-        names = _built_in(ctx, kind)
-        if not names:
-            raise NotFound
-        return Response({"keys": names})
-
-    @operation("plugins/catalog/{kind}/{name}", read=True, sudo=True)
-    def read_plugin(self, ctx: VaultContext, kind: str, name: str) -> Response:
-        """Describe an engine or a method."""
-        if name not in _built_in(ctx, kind):
-            raise NotFound
-        return Response(
-            {
-                "args": None,
-                "builtin": True,
-                "command": "",
-                "declarative": False,
-                "deprecation_status": "supported",
-                "name": name,
-                "oci": False,
-                "sha256": "",
-                "version": RUNNING_VERSION,
-            }
-        )
-
     # loggers of this node
 
     @operation("loggers", read=True, is_local=True)
@@ -317,15 +270,6 @@ def _hashed(body: Hash, algorithm: str) -> Response:
     if body.format not in _ENCODINGS:
         raise InvalidRequest(f'unsupported encoding format {body.format}; must be "hex" or "base64"')
     return Response({"sum": _ENCODINGS[body.format](_HASHES[algorithm](data).digest())})
-
-
-# -- the catalog --
-
-
-def _built_in(ctx: VaultContext, kind: str) -> list[str]:
-    """Return the mountable types, sorted; empty for an unknown kind."""
-    registries = {"auth": ctx.services.methods, "secret": ctx.services.engines}
-    return sorted({name for name in registries.get(kind, {}) if name != "kv-v2"} - BUILT_IN_TYPES)
 
 
 # -- loggers --

@@ -23,7 +23,7 @@ def test_data_stands_in_the_envelope_with_its_keys_sorted() -> None:
     assert body(Response(data)) == (
         b'{"request_id":"d5a943d3-ecbb-7c7e-cca6-999c64c71bac","lease_id":"","renewable":false,"lease_duration":0,'
         b'"data":{"created_time":"2026-11-24T00:06:01.265583619Z","custom_metadata":null,"version":1},'
-        b'"wrap_info":null,"warnings":null,"auth":null}\n'
+        b'"wrap_info":null,"warnings":null,"auth":null,"mount_type":""}\n'
     )
 
 
@@ -60,7 +60,7 @@ def test_an_auth_block_keeps_its_order() -> None:
     assert body(Response(auth=auth)).endswith(
         b'"auth":{"client_token":"t","accessor":"a","policies":["root"],"token_policies":["root"],'
         b'"metadata":{"a":"1","b":"2"},"lease_duration":3600,"renewable":true,"entity_id":"","token_type":"service",'
-        b'"orphan":false,"mfa_requirement":null,"num_uses":0}}\n'
+        b'"orphan":false,"mfa_requirement":null,"num_uses":0},"mount_type":""}\n'
     )
 
 
@@ -70,7 +70,7 @@ def test_a_wrapped_answer_has_no_request_id_and_no_data() -> None:
     assert body(Response(wrap_info=info)) == (
         b'{"request_id":"","lease_id":"","renewable":false,"lease_duration":0,"data":null,"wrap_info":{"token":"s.z",'
         b'"accessor":"sS","ttl":45,"creation_time":"2026-11-24T00:07:40.412285321Z","creation_path":"kv/wrap"},'
-        b'"warnings":null,"auth":null}\n'
+        b'"warnings":null,"auth":null,"mount_type":""}\n'
     )
 
 

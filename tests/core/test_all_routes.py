@@ -89,6 +89,9 @@ OPEN: Final = {
     "sys/init",
     "sys/internal/help/{path...}",
     "sys/internal/specs/openapi",
+    "sys/internal/ui/authenticated-messages",
+    "sys/internal/ui/feature-flags",
+    "sys/internal/ui/unauthenticated-messages",
     "sys/internal/ui/mounts",
     "sys/internal/ui/mounts/{path...}",
     "sys/leader",
@@ -99,6 +102,7 @@ OPEN: Final = {
     "sys/rekey-recovery-key/update",
     "sys/rekey/verify",
     "sys/rekey-recovery-key/verify",
+    "sys/replication/status",
     "sys/seal-status",
     "sys/storage/raft/bootstrap/address",
     "sys/storage/raft/bootstrap/answer",
@@ -212,3 +216,14 @@ def test_every_request_and_every_answer_is_recorded(mount: str, tmp_path: Path) 
     for kind in ("request", "response"):
         found = {record["request"]["id"] for record in recorded if record["type"] == kind}
         assert [asked[each] for each in asked if each not in found] == [], kind
+
+
+def test_no_part_of_sys_hides_a_handler_of_another() -> None:
+    names = [
+        name
+        for part in System.__bases__
+        if issubclass(part, Engine)
+        for name in {declared.handler_name for declared in part.declarations()}
+    ]
+
+    assert len(names) == len(set(names))

@@ -1,4 +1,4 @@
-"""system/routes/tools.py: random bytes, hashes, wrapping, the catalog and loggers."""
+"""system/routes/tools.py: random bytes, hashes, wrapping and loggers."""
 
 import base64
 import hashlib
@@ -118,15 +118,6 @@ def test_wrapping_needs_a_lifetime() -> None:
         unwrapped = vault.write("sys/wrapping/wrap", {"a": 1})
 
         assert refusal(unwrapped) == "InvalidRequest: endpoint requires response wrapping to be used"
-
-
-def test_the_catalog_lists_what_is_built_in() -> None:
-    with client() as vault:
-        assert "kv" in vault.keys("sys/plugins/catalog/secret")
-        assert "userpass" in vault.keys("sys/plugins/catalog/auth")
-        assert vault.data("sys/plugins/catalog/secret/kv")["builtin"] is True
-        assert refusal(vault.read("sys/plugins/catalog/secret/none")) == "NotFound"
-        assert not {"system", "cubbyhole", "token"} & set(vault.data("sys/plugins/catalog")["secret"])
 
 
 def test_a_logger_is_set_and_reset() -> None:

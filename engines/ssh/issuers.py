@@ -15,6 +15,7 @@ from conclave.core.contract import Context, Engine, Response, Step, operation
 from conclave.core.crypto import new_uuid
 from conclave.core.errors import InvalidRequest, NotFound
 from conclave.core.listing import Page
+from conclave.core.managed_keys import ManagedKey, refuse_managed_key
 from conclave.engines.ssh import keys
 from conclave.engines.ssh.certificates import Signer
 from conclave.engines.ssh.keys import TEXT_CHARACTERS_MAX, PrivateKey
@@ -113,6 +114,8 @@ class NewAuthority(Name):
         str, Meta(description="An existing key without a passphrase.", max_length=TEXT_CHARACTERS_MAX)
     ] = ""
     public_key: Annotated[str, Meta(description="Its public key.", max_length=TEXT_CHARACTERS_MAX)] = ""
+    managed_key_name: ManagedKey = ""
+    managed_key_id: ManagedKey = ""
 
 
 class NewIssuer(NewAuthority):
@@ -248,6 +251,7 @@ def _refuse_replacement(ctx: Context) -> None:
 
 
 def _private_key(body: NewAuthority) -> PrivateKey:
+    refuse_managed_key(body.managed_key_name, body.managed_key_id)
     has_keys = bool(body.private_key or body.public_key)
     if not has_keys and body.generate_signing_key is not False:
         return keys.generate(keys.kind_to_generate(body.key_type, body.key_bits))

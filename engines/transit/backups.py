@@ -1,4 +1,7 @@
-"""transit/backup and restore: a key with all its versions and settings, unencrypted, in Conclave's own format."""
+"""transit/backup and restore: a key with all its versions and settings, unencrypted, in Conclave's own format.
+
+`restore` also takes the backups of Vault and OpenBao (`vault_backups.py`).
+"""
 
 import base64
 import binascii
@@ -8,23 +11,29 @@ from typing import Annotated, Final
 import msgspec
 from msgspec import Meta, Struct
 
-from conclave.core.contract import Context, Engine, MountContext, Response, Step, operation
+from conclave.core.base64_text import Data
+from conclave.core.contract import Context, Engine, Feature, MountContext, Response, Step, operation
 from conclave.core.durations import Seconds
 from conclave.core.errors import InvalidRequest, NotFound
-from conclave.engines.transit import keyset, primitives
+from conclave.engines.transit import keyset, primitives, vault_backups
 from conclave.engines.transit.keyset import Key, KeyVersion
 from conclave.engines.transit.primitives import KEY_TYPES
 from conclave.engines.transit.rotation import check_period, keep
+from conclave.text import clean_value
 
 BACKUP_VERSION: Final = 1
 BACKUP_CHARACTERS_MAX: Final = 2 << 20
 """The longest accepted backup; a key with the maximum of versions is shorter."""
+VAULT_CHARACTERS_MAX: Final = 5 << 20
+"""The same for Vault's format, which has each version twice, and numbers in decimal."""
+BODY_BYTES_MAX: Final = VAULT_CHARACTERS_MAX + (64 << 10)
+_JSON_START: Final = "ey"  # in base64
 
 
 class Backup(Struct):
     """The backup to restore."""
 
-    backup: Annotated[str, Meta(description="The result of `backup`.")] = ""
+    backup: Annotated[Data, Meta(description="The result of `backup`, also of Vault or OpenBao.")] = ""
     name: Annotated[str, Meta(description="Another name for the key.")] = ""
     force: Annotated[bool, Meta(description="Replace an existing key.")] = False
     auto_rotate_period: Annotated[Seconds | None, Meta(description="The rotation period, instead of the backup's.")] = (
@@ -50,23 +59,26 @@ class BackupOperations(Engine):
         packed = bytes([BACKUP_VERSION]) + msgspec.msgpack.encode(key)
         return Response({"backup": base64.b64encode(packed).decode()})
 
-    @operation("restore", update=Backup)
+    @operation("restore", update=Backup, body_bytes_max=BODY_BYTES_MAX)
     async def restore(self, ctx: Context, body: Backup) -> Step:
         """Restore a key from a backup, under its own name or another one."""
         return await _restore(ctx, body, body.name)
 
-    @operation("restore/{name}", update=Backup)
+    @operation("restore/{name}", update=Backup, body_bytes_max=BODY_BYTES_MAX)
     async def restore_as(self, ctx: Context, name: str, body: Backup) -> Step:
         """Restore a key from a backup under this name."""
         return await _restore(ctx, body, name)
 
 
 async def _restore(ctx: Context, body: Backup, name: str) -> Step:
-    key = await ctx.in_thread(lambda: _unpacked(body))
+    is_foreign = body.backup[:16].lstrip("\ufeff \t\r\n").startswith(_JSON_START)
+    key = await ctx.in_thread(lambda: _unpacked(ctx, body.backup, is_foreign=is_foreign))
+    if is_foreign or key.has_counter_kdf:
+        ctx.require(Feature.VAULT_BACKUPS)
     name = name or key.name
     highest_minimum = max(key.min_decryption_version, key.min_encryption_version, key.min_available_version)
     is_whole = key.latest_version in key.versions and highest_minimum <= key.latest_version
-    if "/" in name or key.type not in KEY_TYPES or not is_whole:
+    if not name or "/" in name or key.type not in KEY_TYPES or not is_whole or not _has_sound_derivation(key):
         raise InvalidRequest("the backup is damaged, or the name is invalid")
     keyset.check_room(list(key.versions.values()))
     if key.is_imported or not key.allows_rotation:
@@ -86,6 +98,14 @@ async def _restore(ctx: Context, body: Backup, name: str) -> Step:
         return Response()
 
     return put
+
+
+def _has_sound_derivation(key: Key) -> bool:
+    if key.has_counter_kdf and (key.is_convergent or not key.kind.is_symmetric or key.kind.key_bytes != 32):
+        return False
+    return (
+        key.kind.derives and (key.kind.encrypts or not key.is_convergent) if key.is_derived else not key.is_convergent
+    )
 
 
 def _pieces(key: Key) -> Iterator[list[KeyVersion]]:
@@ -110,15 +130,18 @@ def _check_versions(key: Key, versions: Sequence[KeyVersion]) -> None:
         raise InvalidRequest("the backup contains an invalid key") from None
 
 
-def _unpacked(body: Backup) -> Key:
-    if not body.backup:
+def _unpacked(ctx: Context, text: str, *, is_foreign: bool) -> Key:
+    if not text:
         raise InvalidRequest("'backup' must be supplied")
-    if len(body.backup) > BACKUP_CHARACTERS_MAX:
-        raise InvalidRequest(f"a backup has at most {BACKUP_CHARACTERS_MAX} characters")
+    characters_max = VAULT_CHARACTERS_MAX if is_foreign else BACKUP_CHARACTERS_MAX
+    if len(text) > characters_max:
+        raise InvalidRequest(f"a backup has at most {characters_max} characters")
     try:
-        packed = primitives.decode_base64(body.backup)
+        packed = primitives.decode_base64(clean_value(text))
     except ValueError as error:
         raise InvalidRequest(f"1 error occurred:\n\t* {error}\n\n") from None
+    if is_foreign:
+        return vault_backups.convert(packed, ctx.random)
     try:
         if packed[:1] != bytes([BACKUP_VERSION]):
             raise InvalidRequest("the backup comes from an unknown version of this server")

@@ -13,6 +13,7 @@ from msgspec import Meta, Raw, Struct
 
 from conclave.core.contract import Context, Engine, Feature, Later, Response, operation
 from conclave.core.errors import InvalidRequest
+from conclave.core.idle_fields import idle
 from conclave.engines.transit import batches, keyset, primitives
 from conclave.engines.transit.batches import MISSING
 from conclave.engines.transit.keys import mount_config
@@ -22,6 +23,7 @@ DATA_KEY_BITS: Final = (128, 256, 512)
 Padding: TypeAlias = Annotated[
     str, Meta(description="For an RSA key: oaep (the default), or pkcs1v15 for old systems.")
 ]
+Nonce: TypeAlias = Annotated[str, Meta(description="Must be empty: the server chooses each nonce.")]
 
 
 class Item(Struct):
@@ -36,6 +38,7 @@ class Item(Struct):
     padding_scheme: str = ""
     decrypt_padding_scheme: str = ""
     encrypt_padding_scheme: str = ""
+    nonce: str = ""
 
 
 class Encrypt(Struct):
@@ -50,6 +53,8 @@ class Encrypt(Struct):
     convergent_encryption: Annotated[bool, Meta(description="For a new key.")] = False
     partial_failure_response_code: Annotated[int, Meta(description="HTTP code if some of a batch fail.")] = 0
     padding_scheme: Padding = ""
+    nonce: Nonce = ""
+    iv: Annotated[str, idle("no key type uses CBC")] = ""
 
 
 class Decrypt(Struct):
@@ -61,6 +66,7 @@ class Decrypt(Struct):
     batch_input: Annotated[Raw, Meta(description="Several values at once, each with the fields above.")] = Raw(b"")
     partial_failure_response_code: Annotated[int, Meta(description="HTTP code if some of a batch fail.")] = 0
     padding_scheme: Padding = ""
+    nonce: Annotated[str, idle("a ciphertext contains its nonce")] = ""
 
 
 class Rewrap(Struct):
@@ -73,6 +79,7 @@ class Rewrap(Struct):
     batch_input: Annotated[Raw, Meta(description="Several values at once, each with the fields above.")] = Raw(b"")
     decrypt_padding_scheme: Padding = ""
     encrypt_padding_scheme: Padding = ""
+    nonce: Nonce = ""
 
 
 class DataKey(Struct):
@@ -83,6 +90,7 @@ class DataKey(Struct):
     associated_data: Annotated[str, Meta(description="Authenticated together with the ciphertext; base64.")] = ""
     key_version: Annotated[int, Meta(description="The version to encrypt it with; 0 for the latest.")] = 0
     padding_scheme: Padding = ""
+    nonce: Nonce = ""
 
 
 class CryptOperations(Engine):
@@ -100,6 +108,7 @@ class CryptOperations(Engine):
     @operation("encrypt/{name}", update=Encrypt, only_creates=True)
     def encrypt(self, ctx: Context, name: str, body: Encrypt) -> Response | Later:
         """Encrypt a value, or a batch of them."""
+        _refuse_nonce(body.nonce)
         items = batches.parse_items(body.batch_input, Item, [("plaintext", "encrypt")])
         if items is None and body.plaintext == MISSING:
             raise InvalidRequest("missing plaintext to encrypt")
@@ -137,6 +146,7 @@ class CryptOperations(Engine):
     @operation("rewrap/{name}", update=Rewrap, writes=False)
     def rewrap(self, ctx: Context, name: str, body: Rewrap) -> Response | Later:
         """Encrypt data again with a newer version of its key, without showing the plaintext."""
+        _refuse_nonce(body.nonce)
         items = batches.parse_items(body.batch_input, Item, [("ciphertext", "decrypt")])
         if items is None and body.ciphertext in (MISSING, ""):
             raise InvalidRequest("missing ciphertext to decrypt")
@@ -155,6 +165,7 @@ class CryptOperations(Engine):
     @operation("datakey/{form}/{name}", update=DataKey, writes=False)
     def data_key(self, ctx: Context, form: str, name: str, body: DataKey) -> Response:
         """Generate a data key: encrypted, and with `plaintext` also in clear."""
+        _refuse_nonce(body.nonce)
         if form not in ("plaintext", "wrapped"):
             raise InvalidRequest("Invalid path, must be 'plaintext' or 'wrapped'")
         key = keyset.usable(ctx, name)
@@ -242,6 +253,7 @@ def _seal(ctx: Context, key: Key, plaintext: bytes, item: Item | Encrypt, paddin
     kind = key.kind
     if not kind.encrypts:
         raise InvalidRequest(f"message encryption not supported for key type {key.type}")
+    _refuse_nonce(item.nonce)
     number = key.for_making(item.key_version, "encryption")
     if kind.is_symmetric:
         context = batches.decoded(item.context)
@@ -285,6 +297,11 @@ def _open(key: Key, item: Item, padding: str) -> bytes:
 def _rewrap(ctx: Context, key: Key, body: Rewrap, item: Item) -> dict[str, Any]:
     plaintext = _open(key, item, item.decrypt_padding_scheme or body.decrypt_padding_scheme)
     return _seal(ctx, key, plaintext, item, item.encrypt_padding_scheme or body.encrypt_padding_scheme)
+
+
+def _refuse_nonce(nonce: str) -> None:
+    if nonce:
+        raise InvalidRequest("provided nonce not allowed for this key")
 
 
 def _refuse_associated(key: Key, item: Item | Encrypt) -> None:

@@ -10,6 +10,7 @@ from conclave.core.durations import Seconds
 from conclave.core.errors import InvalidRequest, NotFound
 from conclave.core.idle_fields import idle
 from conclave.core.listing import Page, list_names
+from conclave.core.managed_keys import ManagedKey, refuse_managed_key
 from conclave.engines.transit import batches, keyset
 from conclave.engines.transit.keyset import Key
 from conclave.engines.transit.primitives import HMAC_BYTES_MAX, HMAC_BYTES_MIN, KeyType
@@ -39,6 +40,9 @@ class CreateKey(Struct):
         Seconds, Meta(description="Maximum age of a version before the next rotation; 0, or at least an hour.")
     ] = 0
     context: Annotated[str, Meta(description="For a derived ed25519 key: shows the public key of this context.")] = ""
+    managed_key_name: ManagedKey = ""
+    managed_key_id: ManagedKey = ""
+    external_key_ref: ManagedKey = ""
 
 
 class ReadKey(Struct):
@@ -213,6 +217,7 @@ class KeyOperations(Engine):
 
 
 def _checked(ctx: Context, body: CreateKey) -> KeyType:
+    refuse_managed_key(body.managed_key_name, body.managed_key_id, body.external_key_ref)
     kind = keyset.kind_named(ctx, body.type)
     if body.convergent_encryption and not body.derived:
         raise InvalidRequest("convergent encryption requires derivation to be enabled")

@@ -90,6 +90,7 @@ class Key(Struct, array_like=True, frozen=True, dict=True):
     is_imported: bool = False  # its latest version was imported
     allows_rotation: bool = True
     derives_like_vault: bool = False  # convergent nonces and derived Ed25519 keys; False: as in release 0.1.0
+    has_counter_kdf: bool = False  # restored from a Vault that created it before it had HKDF
 
     @property
     def kind(self) -> KeyType:
@@ -119,7 +120,8 @@ class Key(Struct, array_like=True, frozen=True, dict=True):
             "type": self.type,
         }
         if self.is_derived:
-            described |= {"kdf": "hkdf_sha256", "convergent_encryption": self.is_convergent}
+            kdf = "hmac-sha256-counter" if self.has_counter_kdf else "hkdf_sha256"
+            described |= {"kdf": kdf, "convergent_encryption": self.is_convergent}
         if self.is_imported:
             described["imported_key_allow_rotation"] = self.allows_rotation
         if self.is_convergent:
@@ -248,6 +250,8 @@ class Key(Struct, array_like=True, frozen=True, dict=True):
         version = self.versions[number]
         if not self.is_derived:
             return version.key
+        if self.has_counter_kdf:
+            return primitives.derive_by_counter(version.key, self._context(context))
         return primitives.derive(version.key, self._context(context), self.kind.key_bytes)
 
     def convergent_nonce(self, number: int, context: bytes, plaintext: bytes, associated: bytes) -> bytes:

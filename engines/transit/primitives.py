@@ -251,6 +251,11 @@ def derive(key: bytes, context: bytes, length: int) -> bytes:
     return HKDF(algorithm=hashes.SHA256(), length=length, salt=None, info=context).derive(key)
 
 
+def derive_by_counter(key: bytes, context: bytes) -> bytes:
+    """Return 32 bytes for a context as Vault's oldest keys do: NIST SP 800-108 in counter mode, but counting from 0."""
+    return hmac.digest(key, bytes(4) + context + (256).to_bytes(4), "sha256")
+
+
 def derive_ed25519(parent: PrivateKey, context: bytes, *, is_like_vault: bool) -> ed25519.Ed25519PrivateKey:
     """Return the signing key for a context. Vault derives it from seed and public key, release 0.1.0 from the seed."""
     assert isinstance(parent, ed25519.Ed25519PrivateKey), "only Ed25519 signing keys are derived"

@@ -11,6 +11,7 @@ from msgspec import Meta, Raw, Struct
 from conclave.core.base64_text import Data
 from conclave.core.contract import Context, Engine, Later, Response, operation
 from conclave.core.errors import InvalidRequest
+from conclave.core.idle_fields import idle
 from conclave.engines.transit import batches, keyset, primitives, signatures
 from conclave.engines.transit.batches import MISSING
 from conclave.engines.transit.keyset import Key
@@ -35,6 +36,7 @@ class Item(Struct):
     hmac: str = ""
     context: str = ""
     reference: str = ""
+    signature_context: str = ""
 
 
 class Sign(Struct):
@@ -58,6 +60,7 @@ class Sign(Struct):
         "auto"
     )
     batch_input: Annotated[Raw, Meta(description="Several messages at once, each with input and context.")] = Raw(b"")
+    signature_context: Annotated[str, Meta(description="Must be empty: no signature scheme here has a context.")] = ""
 
 
 class Verify(Sign):
@@ -65,6 +68,7 @@ class Verify(Sign):
 
     signature: Annotated[str, Meta(description="The result of `sign`.")] = ""
     hmac: Annotated[str, Meta(description="The result of `hmac`.")] = ""
+    cmac: Annotated[str, Meta(description="Must be empty: there are no CMAC keys.")] = ""
 
 
 class Hmac(Struct):
@@ -90,6 +94,7 @@ class RandomBytes(Struct):
     bytes: Annotated[int, Meta(description="How many.")] = 32
     format: Annotated[str, Meta(description="hex or base64.")] = "base64"
     source: Annotated[str, Meta(description="platform, seal or all; each is the system's source.")] = "platform"
+    drbg: Annotated[str, idle("all bytes come from the system's source")] = ""
 
 
 class SignOperations(Engine):
@@ -121,6 +126,8 @@ class SignOperations(Engine):
     def verify(self, ctx: Context, name: str, body: Verify, algorithm: str = "") -> Response | Later:
         """Verify a signature or an HMAC."""
         items = batches.parse_items(body.batch_input, Item)
+        if body.cmac:
+            raise InvalidRequest("key type cmac is not supported")
         if items is None and not body.signature and not body.hmac:
             raise InvalidRequest("neither a 'signature' nor an 'hmac' were given to verify")
         given = items or [Item(input=body.input, signature=body.signature, hmac=body.hmac, context=body.context)]
@@ -187,6 +194,8 @@ class SignOperations(Engine):
             raise InvalidRequest(f'unsupported entropy source "{source}"; must be "platform" or "seal", or "all"')
         if source == "seal":
             ctx.warn("no seal/entropy augmentation available, using platform entropy source")
+        if body.drbg not in ("", "auto", "hmacdrbg"):
+            raise InvalidRequest('invalid setting for drbg; must be absent, "auto" or "hmacdrbg"')
         count = body.bytes
         if count_text:
             if not (count_text.isascii() and count_text.isdecimal()) or len(count_text) > 9:
@@ -224,6 +233,9 @@ def _rules(ctx: Context, key: Key, body: Sign, algorithm: str) -> SignatureRules
     scheme = body.signature_algorithm or "pss"
     if key.type.startswith("rsa-") and scheme not in ("pss", "pkcs1v15"):
         raise InvalidRequest(f"1 error occurred:\n\t* unsupported rsa signature algorithm {scheme}\n\n")
+    _refuse_signature_context(body)
+    if key.type == "ed25519" and body.prehashed and hash_name != MU:
+        raise InvalidRequest("only Pure Ed25519 signatures supported, prehashed must be false")
     if hash_name == MU:
         if not (body.prehashed and key.type.startswith("mldsa-")):
             raise InvalidRequest(f"hash_algorithm={MU} requires prehashed=true and an ML-DSA key")
@@ -282,7 +294,14 @@ def _check_signature(key: Key, rules: SignatureRules, item: Item) -> dict[str, A
     return {"valid": signatures.verifies(public, message, signature, rules)}
 
 
+def _refuse_signature_context(item: Item | Sign) -> None:
+    """A signature that ignored its context would be valid in every other one."""
+    if item.signature_context:
+        raise InvalidRequest("only pure signatures are supported, signature_context must be empty")
+
+
 def _message(item: Item | Sign) -> bytes:
+    _refuse_signature_context(item)
     if item.input == MISSING:
         raise InvalidRequest("missing input")
     return batches.decoded(item.input, _BAD_INPUT)

@@ -10,6 +10,7 @@ from msgspec import Meta, Struct
 from conclave.core.contract import Context, Engine, MountContext, Response, Step, operation
 from conclave.core.crypto import new_uuid
 from conclave.core.errors import InvalidRequest
+from conclave.core.managed_keys import refuse_managed_key
 from conclave.engines.pki import crl, extensions
 from conclave.engines.pki.algorithms import SCHEMES, PrivateKey, key_kind, kind_of, scheme_for, supported
 from conclave.engines.pki.authority_fields import GenerateCsr, GenerateRoot, SignIntermediate
@@ -175,6 +176,7 @@ class AuthorityOperations(Engine):
 
 async def _key_for(ctx: Context, exported: str, body: GenerateRoot | GenerateCsr) -> PrivateKey:
     check_formats(body.format, body.private_key_format)
+    refuse_managed_key(body.managed_key_name, body.managed_key_id, body.external_key_ref)
     catalog = catalog_of(ctx.storage)
     if exported == "existing":
         if ctx.request.parameters().keys() & {"key_type", "key_bits", "key_name"}:

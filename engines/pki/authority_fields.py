@@ -11,6 +11,7 @@ from conclave.core.contract import Context
 from conclave.core.durations import Seconds
 from conclave.core.errors import InvalidRequest
 from conclave.core.idle_fields import idle
+from conclave.core.managed_keys import ManagedKey
 from conclave.engines.pki import extensions, fields
 from conclave.engines.pki.catalog import DEFAULT
 from conclave.engines.pki.extensions import Extension, extension
@@ -49,8 +50,12 @@ class GenerateCsr(AuthorityFields):
     key_bits: fields.KeyBits = 0
     key_name: fields.KeyName = ""
     key_ref: fields.KeyRef = DEFAULT
+    managed_key_name: ManagedKey = ""
+    managed_key_id: ManagedKey = ""
+    external_key_ref: ManagedKey = ""
     add_basic_constraints: Annotated[bool, Meta(description="Ask for `CA:TRUE`, as Active Directory requires.")] = False
     ttl: Annotated[Seconds, idle("the signer chooses the validity")] = 0
+    not_before_duration: Annotated[Seconds, idle("the signer chooses the validity")] = 0
     not_before: Annotated[str, idle("the signer chooses the validity")] = ""
     not_after: Annotated[str, idle("the signer chooses the validity")] = ""
 
@@ -115,6 +120,9 @@ class GenerateRoot(ConstrainedFields):
     key_bits: fields.KeyBits = 0
     key_name: fields.KeyName = ""
     key_ref: fields.KeyRef = DEFAULT
+    managed_key_name: ManagedKey = ""
+    managed_key_id: ManagedKey = ""
+    external_key_ref: ManagedKey = ""
 
 
 class SignIntermediate(ConstrainedFields):
@@ -122,6 +130,7 @@ class SignIntermediate(ConstrainedFields):
 
     csr: fields.Csr = ""
     issuer_ref: fields.IssuerRef = DEFAULT
+    issuer_name: Annotated[Text, idle("the certificate becomes an issuer only by an import")] = ""
     use_csr_values: Annotated[bool, Meta(description="Take the subject and the extensions from the CSR.")] = False
     skid: Annotated[Text, Meta(description="The subject key identifier in hexadecimal; computed by default.")] = ""
     enforce_leaf_not_after_behavior: Annotated[

@@ -132,10 +132,18 @@ class Issuer(Struct, array_like=True, dict=True):
     @cached_property
     def key_identifier(self) -> extensions.Extension:
         """The extension by which certificates and CRLs refer to its key."""
-        own = extensions.find(self.certificate, x509.SubjectKeyIdentifier)
-        own = own or x509.SubjectKeyIdentifier.from_public_key(self.certificate.public_key())
-        identifier = x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(own)
+        identifier = x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(self._own_identifier)
         return extensions.encoded(extensions.extension(identifier))
+
+    @cached_property
+    def key_id_text(self) -> str:
+        """The `authority_key_id` of its certificates."""
+        return self._own_identifier.digest.hex(":")
+
+    @property
+    def _own_identifier(self) -> x509.SubjectKeyIdentifier:
+        own = extensions.find(self.certificate, x509.SubjectKeyIdentifier)
+        return own or x509.SubjectKeyIdentifier.from_public_key(self.certificate.public_key())
 
     def references(self, urls: Locations) -> list[extensions.Extension]:
         """Return the extensions by which certificates refer to its key and its URLs; cached while the URLs stay the same."""

@@ -70,6 +70,7 @@ class ConfigOperations(Engine):
         """Set the options of CRLs and OCSP; a change rebuilds the CRLs."""
         present = settings.crl_settings_of(ctx.storage)
         changed = merged(ctx, present, body)
+        changed.max_crl_entries = changed.max_crl_entries or present.max_crl_entries  # Clients send 0 for no change.
         changed.check()
         if changed != present:
             ctx.storage.put(settings.CRL, changed)

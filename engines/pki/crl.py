@@ -9,7 +9,6 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import takewhile
-from operator import not_
 from typing import Final
 
 from cryptography import x509
@@ -21,7 +20,7 @@ from conclave.core.turns import in_turns
 from conclave.engines.pki import der
 from conclave.engines.pki.catalog import CRL_SIGNING, Issuer, catalog_of, locations_of, private_key_of
 from conclave.engines.pki.extensions import Extension, delta_locations, extension
-from conclave.engines.pki.ledger import DELTA, FULL, PAGE_ENTRIES, SMALL_PAGES_MAX, Book, Published, Selection
+from conclave.engines.pki.ledger import DELTA, FULL, PAGE_ENTRIES, SMALL_PAGES_MAX, Book, Entries, Published, Selection
 from conclave.engines.pki.settings import crl_settings_of
 
 TASK_PREFIX: Final = "crl/"
@@ -53,31 +52,36 @@ class _Build:
         """Build and publish the CRL now if that is quick; return whether it was."""
         if not self._selection.is_small or self._issuer.kind.bits > STEP_KEY_BITS_MAX:
             return False
-        self._sign(list(self._book.read(self._selection)))(ctx)
+        self._sign(list(self._book.read_counted(self._selection)))(ctx)
         return True
 
     async def in_turns(self, ctx: Context) -> Step:
         """Build the CRL while other requests go on, and return the step that publishes it."""
-        pages = [page async for page in in_turns(self._book.read(self._selection), SMALL_PAGES_MAX)]
+        pages = [page async for page in in_turns(self._book.read_counted(self._selection), SMALL_PAGES_MAX)]
         return await ctx.in_thread(lambda: self._sign(pages))
 
-    def _sign(self, pages: Sequence[bytes]) -> "partial[Response]":
+    def _sign(self, pages: Sequence[Entries]) -> "partial[Response]":
         number, selection, start = self._ledger.crl_number + 1, self._selection, self._ledger.start
         if self._base is not None:
             return partial(self._publish, {DELTA: self._signed(number, selection, pages, self._base.number)}, start)
         if not self._is_disabled:  # later builds skip the leading pages that tidy has emptied
-            start = min(selection.end, (selection.pages.start + len(list(takewhile(not_, pages)))) * PAGE_ENTRIES)
+            start = min(
+                selection.end,
+                (selection.pages.start + len(list(takewhile(lambda page: not page.number, pages)))) * PAGE_ENTRIES,
+            )
         nothing = Selection(selection.end, selection.end, selection.cutoff)
         crls = {FULL: self._signed(number, selection, pages), DELTA: self._signed(number + 1, nothing, [], number)}
         return partial(self._publish, crls, start)
 
-    def _signed(self, number: int, selection: Selection, pages: Sequence[bytes], base: int = -1) -> Published:
-        issuer = self._issuer
+    def _signed(self, number: int, selection: Selection, pages: Sequence[Entries], base: int = -1) -> Published:
+        issuer, contents, count = self._issuer, [page.content for page in pages], sum(page.number for page in pages)
         listed = crl_extensions(issuer, number, base) + (self._delta_urls if base < 0 else [])
         frame = der.crl_frame(
-            issuer.certificate.subject_der, self._key, issuer.revocation_scheme, self._validity, pages, listed
+            issuer.certificate.subject_der, self._key, issuer.revocation_scheme, self._validity, contents, listed
         )
-        return Published(number, self._ledger.revision, *self._validity, selection, *frame, sum(map(len, pages)))
+        return Published(
+            number, self._ledger.revision, *self._validity, selection, *frame, sum(map(len, contents)), count
+        )
 
     def _publish(self, crls: dict[str, Published], start: int, ctx: Context) -> Response:
         book = Book(ctx.storage, self._issuer.authority)

@@ -8,17 +8,21 @@ from base64 import b64encode
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from email.utils import formatdate, parsedate_to_datetime
-from typing import Final
+from typing import Any, Final
+
+from cryptography import x509
 
 from conclave.core.contract import Context, Engine, Handler, Later, MountContext, Response, operation
 from conclave.core.errors import InvalidRequest, NotFound, Unavailable
 from conclave.core.turns import in_turns
 from conclave.engines.pki.catalog import CRL_SIGNING, DEFAULT, Issuer, catalog_of
+from conclave.engines.pki.extensions import find
 from conclave.engines.pki.formats import written_der
 from conclave.engines.pki.inventory import REVOCATIONS, find_certificate
 from conclave.engines.pki.issuers import public_data
 from conclave.engines.pki.ledger import DELTA, FULL, SMALL_PAGES_MAX, Book, Published
 from conclave.engines.pki.revocation import revocation_times
+from conclave.x509_reader import Certificate
 
 JSON_CRL_BYTES_MAX: Final = 4 << 20
 """The largest CRL within JSON, about 100,000 entries: an answer is encoded in one step. Files have no limit."""
@@ -62,7 +66,7 @@ class DownloadOperations(Engine):
     def read_default_certificate(self, ctx: MountContext) -> Response:
         """Return the certificate of the default issuer."""
         issuer = catalog_of(ctx.storage).issuer(DEFAULT)
-        return _unmodified(ctx) or Response({"certificate": issuer.pem, **revocation_times(issuer.revoked_ns)})
+        return _unmodified(ctx) or Response(_described(issuer.certificate) | revocation_times(issuer.revoked_ns))
 
     @_public("ca_chain")
     def download_chain(self, ctx: Context) -> Response:
@@ -73,8 +77,11 @@ class DownloadOperations(Engine):
     @_public("cert/ca_chain")
     def read_chain(self, ctx: Context) -> Response:
         """Return the chain of the default issuer."""
-        chain = _chain(ctx, catalog_of(ctx.storage).issuer(DEFAULT))
-        return Response({"certificate": chain, "ca_chain": chain, **revocation_times(0)})
+        issuer = catalog_of(ctx.storage).issuer(DEFAULT)
+        chain = _chain(ctx, issuer)
+        return Response(
+            _described(issuer.certificate) | {"certificate": chain, "ca_chain": chain, **revocation_times(0)}
+        )
 
     @_public("issuer/{issuer_ref}/crl/der", "issuer/{issuer_ref}/crl/pem")
     @_public("crl", "crl/pem", "cert/crl/raw", "cert/crl/raw/pem")
@@ -105,7 +112,7 @@ class DownloadOperations(Engine):
         if stored is None:
             raise NotFound
         certificate = stored.certificate
-        data = {"certificate": certificate.pem(), **revocation_times(0)}
+        data = _described(certificate) | revocation_times(0)
         revocation = REVOCATIONS.get(ctx.storage, certificate.serial_number)
         if revocation is not None and revocation.authority == stored.authority:
             data |= revocation_times(revocation.revoked_ns)
@@ -120,6 +127,11 @@ class DownloadOperations(Engine):
         if stored is None:
             return _file(b"", _CERTIFICATE_TYPES[form])
         return _file(stored.der if form == "der" else written_der(stored.der).encode(), _CERTIFICATE_TYPES[form])
+
+
+def _described(certificate: Certificate) -> dict[str, Any]:
+    data, signer = {"certificate": certificate.pem()}, find(certificate, x509.AuthorityKeyIdentifier)
+    return data | {"authority_key_id": signer.key_identifier.hex(":")} if signer and signer.key_identifier else data
 
 
 def crl_pem(der: bytes, form: str = "pem") -> Iterator[bytes]:

@@ -30,6 +30,11 @@ class LeafFields(fields.CertificateFields):
     """The fields of all three operations."""
 
     remove_roots_from_chain: Annotated[bool, Meta(description="Omit self-signed issuers from `ca_chain`.")] = False
+    issuer_ref: Annotated[
+        fields.Text,
+        Meta(description="The issuer for `sign-verbatim` without a role; else the path or the role names it."),
+    ] = ""
+    cert_metadata: Annotated[str, Meta(description="Must be empty: certificates have no metadata.")] = ""
 
 
 class Issue(LeafFields):
@@ -48,7 +53,6 @@ class Sign(LeafFields):
 class SignVerbatim(Sign):
     """The fields of `sign-verbatim`. Usages in the CSR override those given here."""
 
-    issuer_ref: fields.IssuerRef = ""
     role: Annotated[fields.Text, Meta(description="A role for the issuer, the lifetimes, leases and storage.")] = ""
     key_usage: fields.KeyUsages = field(default_factory=lambda: list(LEAF_USAGES))
     ext_key_usage: fields.Purposes = []
@@ -71,7 +75,7 @@ class IssuingOperations(Engine):
         rules = role_of(ctx.storage, role)
         check_formats(body.format, body.private_key_format)
         catalog = catalog_of(ctx.storage)
-        issuer = catalog.signer(issuer_ref or rules.issuer_ref)
+        issuer = _issuer_for(ctx, catalog, issuer_ref or rules.issuer_ref, body)
         kind = _kind_to_generate(ctx, rules, body)
         draft, order = draft_leaf(ctx, issuer, rules, body), _Order(issuer, rules, body)
         wanted = KeyOrder(kind, body.format, body.private_key_format)
@@ -93,8 +97,6 @@ class IssuingOperations(Engine):
         """Issue a certificate with the subject and extensions of a signing request, without checking its names."""
         role = role or body.role
         base = role_of(ctx.storage, role) if role else Role(issuer_ref=body.issuer_ref or "default")
-        if body.issuer_ref not in ("", issuer_ref or base.issuer_ref):
-            ctx.warn("issuer_ref has no effect: the path or the role names the issuer")
         if ignored := [name for name in _NAME_FIELDS if getattr(body, name)]:
             ctx.warn(f"sign-verbatim takes all names from the CSR, and ignores {', '.join(ignored)}")
         for warning in usage_warnings(body.key_usage, body.ext_key_usage):
@@ -121,6 +123,16 @@ def _verbatim_role(base: Role, body: SignVerbatim) -> Role:
     )
 
 
+def _issuer_for(ctx: Context, catalog: Catalog, reference: str, body: LeafFields) -> Issuer:
+    """Return the issuer of the path or the role. The body cannot name another, because policies grant paths."""
+    if body.cert_metadata:
+        raise InvalidRequest("certificate metadata is not supported; omit cert_metadata")
+    issuer = catalog.signer(reference)
+    if body.issuer_ref and catalog.find_issuer(body.issuer_ref) is not issuer:
+        ctx.warn("issuer_ref has no effect: the path or the role names the issuer")
+    return issuer
+
+
 def _kind_to_generate(ctx: Context, role: Role, body: Issue) -> KeyKind:
     if role.key_type != "any":
         if body.key_type or body.key_bits:
@@ -140,7 +152,7 @@ def _sign(
 ) -> Answer:
     check_formats(body.format)
     catalog = catalog_of(ctx.storage)
-    issuer = catalog.signer(issuer_ref or role.issuer_ref)
+    issuer = _issuer_for(ctx, catalog, issuer_ref or role.issuer_ref, body)
     csr = parse_csr(body.csr)
     draft, order = make_draft(ctx, issuer, role, body, csr), _Order(issuer, role, body)
     if issuer.kind.is_quick:
@@ -165,7 +177,7 @@ class _Order(Struct, frozen=True):
         if self.body.remove_roots_from_chain:
             chain = [each for each in chain if not each.is_root]
         data = certificate_data(certificate, self.issuer, chain, self.body.format)
-        data["not_before"] = certificate.not_before
+        data["not_before"], data["authority_key_id"] = certificate.not_before, self.issuer.key_id_text
         if key is not None:
             add_written_key(data, key.private_text, key.type, self.body.format)
         if not self.role.generate_lease:

@@ -8,6 +8,7 @@ from msgspec import Meta, Struct
 from conclave.core.contract import Context, Engine, MountContext, Response, Step, operation
 from conclave.core.errors import InvalidRequest
 from conclave.core.listing import Page
+from conclave.core.managed_keys import ManagedKey, refuse_managed_key
 from conclave.engines.pki import crl, fields
 from conclave.engines.pki.algorithms import PrivateKey, key_kind
 from conclave.engines.pki.catalog import Key, catalog_of, check_name, editable_catalog, private_key_of
@@ -27,6 +28,9 @@ class GenerateKey(NameKey):
 
     key_type: fields.KeyType = "rsa"
     key_bits: fields.KeyBits = 0
+    managed_key_name: ManagedKey = ""
+    managed_key_id: ManagedKey = ""
+    external_key_ref: ManagedKey = ""
 
 
 class ImportKey(NameKey):
@@ -50,6 +54,7 @@ class KeyOperations(Engine):
     @operation("keys/generate/{exported}", update=GenerateKey)
     async def generate_key(self, ctx: Context, exported: str, body: GenerateKey) -> Step:
         """Create a key, `internal` or `exported`."""
+        refuse_managed_key(body.managed_key_name, body.managed_key_id, body.external_key_ref)
         if exported not in ("internal", "exported"):
             raise InvalidRequest('the "exported" path parameter must be "internal" or "exported"')
         check_name(catalog_of(ctx.storage).keys, "key", body.key_name)

@@ -14,7 +14,7 @@ after CRLs with a later cutoff are published.
 import asyncio
 from collections.abc import Iterator
 from functools import cached_property
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec import Struct
 
@@ -67,6 +67,7 @@ class Published(Struct, array_like=True, dict=True):
     before: bytes
     after: bytes
     entry_bytes: int
+    entry_count: int = -1  # -1: unknown, because an earlier release has built it
 
     @cached_property
     def assembled(self) -> dict[str, bytes]:
@@ -77,6 +78,13 @@ class Published(Struct, array_like=True, dict=True):
     def assembling(self) -> asyncio.Lock:
         """Lets simultaneous downloads share one copy."""
         return asyncio.Lock()
+
+
+class Entries(NamedTuple):
+    """Encoded entries of a CRL."""
+
+    content: bytes
+    number: int
 
 
 class _Page(Struct, array_like=True):
@@ -129,12 +137,22 @@ class Book:
         else:
             self._storage.delete(path)
 
+    def count(self) -> int:
+        """Return the number of entries that the next full CRL will have at most; 0 if that is unknown."""
+        full = self.published(FULL)
+        return 0 if full is None or full.entry_count < 0 else full.entry_count + self.ledger().end - full.selection.end
+
     def read(self, selection: Selection) -> Iterator[bytes]:
         """Yield the selected entries of each page."""
+        return (page.content for page in self.read_counted(selection))
+
+    def read_counted(self, selection: Selection) -> Iterator[Entries]:
+        """Yield the selected entries of each page, with their number."""
         start, end, cutoff = selection.start, selection.end, selection.cutoff
         for number in selection.pages:
             _, entries = self._page(number)
-            yield b"".join([der for position, expiry, der in entries if start <= position < end and expiry >= cutoff])
+            chosen = [der for position, expiry, der in entries if start <= position < end and expiry >= cutoff]
+            yield Entries(b"".join(chosen), len(chosen))
 
     def _page(self, number: int) -> tuple[str, list[tuple[int, int, bytes]]]:
         path = f"{self._directory}/pages/{number}"

@@ -20,7 +20,7 @@ from conclave.engines.pki.formats import (
 )
 from conclave.engines.pki.inventory import CERTIFICATES, REVOCATIONS, Revocation, find_certificate, store_certificate
 from conclave.engines.pki.ledger import DELTA, FULL, Book
-from conclave.engines.pki.settings import crl_settings_of
+from conclave.engines.pki.settings import CRL_ENTRIES_DEFAULT, crl_settings_of
 from conclave.x509_reader import Certificate
 
 
@@ -81,7 +81,7 @@ def revoke(ctx: MountContext, certificate: Certificate) -> Revocation | None:
     """Revoke a certificate within this step. Return its revocation, which may be an earlier one; None if it has expired.
 
     Raises:
-        InvalidRequest: this mount did not sign it, or it is one of the mount's issuers.
+        InvalidRequest: this mount did not sign it, it is one of the mount's issuers, or the CRL is full.
     """
     serial, catalog = certificate.serial_number, catalog_of(ctx.storage)
     for issuer in catalog.issuers.values():
@@ -101,12 +101,24 @@ def revoke(ctx: MountContext, certificate: Certificate) -> Revocation | None:
     if has_expired and not crl_settings_of(ctx.storage).allow_expired_cert_revocation:
         ctx.warn(f"certificate with serial {serial_text(serial)} already expired; refusing to add to CRL")
         return None
+    _check_room(ctx, authority)
     if stored is None:
         store_certificate(ctx, certificate, authority)
     revocation = record_revocation(ctx, serial, expiry_of(certificate), authority)
     if not crl.update(ctx, authority):
         ctx.warn("the CRL is being rebuilt in the background; OCSP already reports the revocation")
     return revocation
+
+
+def _check_room(ctx: Context, authority: str) -> None:
+    """Enforce `max_crl_entries`. Its default does not stop a CRL that is larger already, as earlier releases allowed."""
+    settings, count = crl_settings_of(ctx.storage), Book(ctx.storage, authority).count()
+    limit = settings.max_crl_entries
+    if 0 < limit <= count and not settings.disable and not CRL_ENTRIES_DEFAULT == limit < count:
+        raise InvalidRequest(
+            f"revocation list size ({count + 1}) exceeds configured maximum ({limit}); the certificate was not revoked. "
+            "Raise max_crl_entries in config/crl, or run tidy with tidy_revoked_certs=true"
+        )
 
 
 def earlier_revocation(ctx: Context, serial: int, authority: str) -> Revocation | None:

@@ -5,7 +5,7 @@ A write replaces the whole role; a PATCH changes single fields. Record: `roles/<
 
 from collections.abc import Iterable
 from functools import cached_property
-from typing import Annotated, Final
+from typing import Annotated, Any, Final
 
 import msgspec
 from cryptography import x509
@@ -161,7 +161,7 @@ class RoleOperations(Engine):
         role = find_role(ctx.storage, name)
         if role is None:
             raise NotFound
-        return Response(structs.asdict(role))
+        return Response(_shown(role))
 
     @operation("roles/{name}", update=Role)
     def write_role(self, ctx: Context, name: str, body: Role) -> Response:
@@ -208,7 +208,11 @@ def _store(ctx: Context, name: str, role: Role) -> Response:
     if catalog_of(ctx.storage).find_issuer(role.issuer_ref) is None:
         ctx.warn(f"the issuer {role.issuer_ref} does not exist yet; this role cannot issue certificates without it")
     ctx.storage.put(f"roles/{name}", role)
-    return Response(structs.asdict(role), warnings=extensions.usage_warnings(role.key_usage, role.ext_key_usage))
+    return Response(_shown(role), warnings=extensions.usage_warnings(role.key_usage, role.ext_key_usage))
+
+
+def _shown(role: Role) -> dict[str, Any]:
+    return structs.asdict(role) | {"signature_bits": role.signature_bits or 256}
 
 
 def _complete(ctx: Context, role: Role) -> None:

@@ -9,9 +9,10 @@ from typing import Annotated, Final, TypeAlias
 
 from msgspec import Meta, Struct
 
-from conclave.core.contract import Storage
+from conclave.core.contract import Feature, Storage
 from conclave.core.durations import parse_seconds
 from conclave.core.errors import InvalidRequest
+from conclave.core.field_marks import needs
 from conclave.core.idle_fields import idle
 from conclave.engines.pki.fields import Text
 
@@ -20,6 +21,7 @@ URLS: Final = "config/urls"
 CRL: Final = "config/crl"
 URLS_MAX: Final = 16
 """URLs of one kind; each certificate contains them all."""
+CRL_ENTRIES_DEFAULT: Final = 100_000
 _URL: Final = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://[!-z|~][ -z|~]*")  # paths of LDAP URLs often have spaces
 _UrlList: TypeAlias = Annotated[list[Text], Meta(max_length=URLS_MAX)]
 _Replicated: TypeAlias = Annotated[bool, idle("there is no replication between clusters")]
@@ -104,6 +106,11 @@ class CrlSettings(Struct):
     cross_cluster_revocation: _Replicated = False
     unified_crl: _Replicated = False
     unified_crl_on_existing_paths: _Replicated = False
+    max_crl_entries: Annotated[
+        int,
+        Meta(description="The most entries of one CRL; further revocations fail. -1: no limit.", ge=-1),
+        needs(Feature.VAULT_FIELDS),
+    ] = CRL_ENTRIES_DEFAULT
 
     def check(self) -> None:
         """Refuse malformed durations and options that contradict each other."""

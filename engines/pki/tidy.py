@@ -1,10 +1,10 @@
 """The operations that start, cancel, schedule and report runs of tidy; `tidy_runs.py` does the work."""
 
-from typing import Annotated, Any, Final
+from typing import Annotated, Any, Final, TypeAlias
 
 from msgspec import Meta, structs
 
-from conclave.core.contract import Context, Engine, MountContext, Response, operation
+from conclave.core.contract import Context, Engine, Feature, MountContext, Response, operation
 from conclave.core.durations import NANOSECONDS, Seconds
 from conclave.core.errors import InvalidRequest
 from conclave.core.idle_fields import idle
@@ -19,8 +19,19 @@ COUNTS: Final = (
     "cert_store_deleted_count",
     "revoked_cert_deleted_count",
     "missing_issuer_cert_count",
+    "revocation_queue_deleted_count",
+    "cross_revoked_cert_deleted_count",
+    "cert_metadata_deleted_count",
+    "cmpv2_nonce_deleted_count",
     *cleanup.Progress().counts(),
 )
+_IDLE_SECONDS: Final = {
+    "min_startup_backoff_duration": 300,
+    "max_startup_backoff_duration": 900,
+    "revocation_queue_safety_buffer": 48 * 3600,
+}
+"""Vault's defaults of durations that are only stored. Their fields default to None, so that only a given value warns."""
+_Backoff: TypeAlias = Annotated[Seconds | None, idle("the schedule is stored, so a start of the server causes no run")]
 _SETTINGS: Final = "config/auto-tidy"
 _NULL_BY_DEFAULT: Final = (
     "error",
@@ -40,6 +51,8 @@ class AutoTidy(TidyOptions):
     interval_duration: Annotated[Seconds, Meta(description="The time between two runs.", ge=1)] = 12 * 3600
     maintain_stored_certificate_counts: Annotated[bool, idle("stored certificates are not counted")] = False
     publish_stored_certificate_count_metrics: Annotated[bool, idle("stored certificates are not counted")] = False
+    min_startup_backoff_duration: _Backoff = None
+    max_startup_backoff_duration: _Backoff = None
 
 
 class TidyOperations(Engine):
@@ -94,6 +107,7 @@ class TidyOperations(Engine):
         changed.tidy_revoked_certs |= changed.tidy_revocation_list
         changed.tidy_revocation_list = False
         duration_seconds(changed.pause_duration, "pause_duration")
+        _check_idle_durations(ctx, changed)
         if changed.enabled and not changed.has_targets:
             raise InvalidRequest(
                 "Auto-tidy enabled but no tidy operations were requested; set tidy_cert_store, for example"
@@ -114,6 +128,17 @@ def start_automatically(ctx: MountContext) -> None:
         _plan(ctx, settings)
 
 
+def _check_idle_durations(ctx: Context, settings: AutoTidy) -> None:
+    seconds = {name: value for name, value in _shown(settings).items() if name in _IDLE_SECONDS}
+    if seconds != _IDLE_SECONDS:
+        ctx.require(Feature.VAULT_FIELDS)
+    for name, value in seconds.items():
+        if value < 1:
+            raise InvalidRequest(f"{name} must be at least 1 second")
+    if seconds["max_startup_backoff_duration"] < seconds["min_startup_backoff_duration"]:
+        raise InvalidRequest("max_startup_backoff_duration must be greater or equal to min_startup_backoff_duration")
+
+
 def _plan(ctx: MountContext, settings: AutoTidy) -> None:
     ctx.schedule(AUTOMATIC_TASK, ctx.now_ns + settings.interval_duration * NANOSECONDS)
 
@@ -123,6 +148,8 @@ def _settings(ctx: Context) -> AutoTidy:
 
 
 def _shown(options: TidyOptions) -> dict[str, Any]:
-    data = structs.asdict(options)
+    data = {
+        name: _IDLE_SECONDS.get(name) if value is None else value for name, value in structs.asdict(options).items()
+    }
     data["tidy_revoked_certs"] |= data.pop("tidy_revocation_list")
     return data | {"revoked_safety_buffer": options.revoked_safety_buffer or options.safety_buffer}

@@ -11,8 +11,9 @@ from typing import Annotated, Final, TypeAlias
 
 from msgspec import Meta, Struct, field
 
-from conclave.core.contract import MountContext, Response, Step, Storage
+from conclave.core.contract import Feature, MountContext, Response, Step, Storage
 from conclave.core.durations import NANOSECONDS, Seconds, parse_duration_ns
+from conclave.core.field_marks import needs
 from conclave.core.idle_fields import idle
 from conclave.engines.pki import crl
 from conclave.engines.pki.acme import cleanup
@@ -54,6 +55,9 @@ class TidyOptions(Struct):
     tidy_move_legacy_ca_bundle: Annotated[bool, idle("there is no legacy bundle")] = False
     tidy_revocation_queue: _Replicated = False
     tidy_cross_cluster_revoked_certs: _Replicated = False
+    revocation_queue_safety_buffer: Annotated[Seconds | None, idle("there is no replication between clusters")] = None
+    tidy_cert_metadata: Annotated[bool, idle("certificates have no metadata"), needs(Feature.VAULT_FIELDS)] = False
+    tidy_cmpv2_nonce_store: Annotated[bool, idle("there is no CMPv2"), needs(Feature.VAULT_FIELDS)] = False
 
     @property
     def has_targets(self) -> bool:

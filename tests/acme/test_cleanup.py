@@ -128,3 +128,9 @@ def test_tidy_removes_unfinished_orders_that_an_earlier_release_left_to_a_revoke
     acme.post(acme.kid, {"status": "deactivated"})
 
     assert tidy(ca, after_days=0) == [1, 0, 0]
+
+
+def test_a_refused_client_is_told_when_to_retry(acme: Acme, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "ACCOUNT_OPEN_NAMES_MAX", 0)
+
+    assert acme.order(NAME).headers["Retry-After"] == "3600"

@@ -199,3 +199,37 @@ def test_crls_of_a_client_are_signed_and_merged(pki: Mount) -> None:
     assert (number(merged), [each.serial_number for each in merged]) == (9, [256, serial])
     assert merged[0].extensions[0].value == x509.CRLReason(x509.ReasonFlags.key_compromise)
     assert "not signed by" in pki.refusal("issuer/other/resign-crls", crls=[own])
+
+
+@pytest.mark.parametrize("auto_rebuild", [False, True])
+def test_a_full_crl_refuses_revocations_until_its_limit_is_raised(pki: Mount, auto_rebuild: bool) -> None:
+    assert pki.read("config/crl")["max_crl_entries"] == 100_000
+    pki.write("config/crl", max_crl_entries=2, auto_rebuild=auto_rebuild)
+    pki.revoked()
+    pki.revoked()
+    serial = pki.issue()["serial_number"]
+
+    assert "exceeds configured maximum (2)" in pki.refusal("revoke", serial_number=serial)
+    assert pki.read(f"cert/{serial}")["revocation_time"] == 0
+    assert pki.write("config/crl", max_crl_entries=0)["max_crl_entries"] == 2
+
+    pki.write("config/crl", max_crl_entries=-1)
+    assert pki.write("revoke", serial_number=serial)["state"] == "revoked"
+
+
+def test_tidy_makes_room_in_a_full_crl(pki: Mount) -> None:
+    pki.write("config/crl", max_crl_entries=1)
+    pki.revoked(ttl="1h")
+    pki.pass_time(7200)
+
+    pki.tidy(tidy_revoked_certs=True)
+
+    assert [pki.revoked()] == pki.listed()
+
+
+def test_the_default_limit_spares_a_crl_that_is_larger_already(pki: Mount, monkeypatch: pytest.MonkeyPatch) -> None:
+    serials = [pki.revoked(), pki.revoked()]
+    monkeypatch.setattr("conclave.engines.pki.revocation.CRL_ENTRIES_DEFAULT", 1)
+    pki.write("config/crl", max_crl_entries=1)
+
+    assert [*serials, pki.revoked()] == pki.listed()

@@ -153,7 +153,7 @@ class Groups:
 
     def new(self, name: str = "") -> Group:
         """Return a group that is not kept yet, with a name of its own if none is given."""
-        name = name or f"group_{self._random(4).hex()}"
+        name = name or free_name(self._storage, "group", self._random)
         return Group(
             qualified(new_uuid(self._random), namespace_id_of(self._storage)),
             name,
@@ -388,6 +388,14 @@ def _successors(members: list[str], moved: dict[str, str]) -> list[str]:
             current = moved[current]
         found.append(current)
     return [each for each in dict.fromkeys(found) if each]
+
+
+def free_name(storage: Records, kind: str, random: Random) -> str:
+    """Return an unused name for an "entity" or a "group". With 32 random bits, two of 100,000 would probably be equal."""
+    while True:
+        name = f"{kind}_{random(4).hex()}"
+        if not storage.exists(f"{kind}_name/{name}"):
+            return name
 
 
 def is_id(text: str) -> bool:

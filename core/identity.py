@@ -23,7 +23,7 @@ from msgspec import Struct
 from conclave.core.crypto import Random, hash_text, new_uuid
 from conclave.core.errors import InvalidRequest
 from conclave.core.group_aliases import GroupAliases
-from conclave.core.groups import EXTERNAL, GENERATION, GroupHead, Groups, is_id
+from conclave.core.groups import EXTERNAL, GENERATION, GroupHead, Groups, free_name, is_id
 from conclave.core.mfa import MfaRecords
 from conclave.core.namespace_storage import namespace_id_of
 from conclave.core.namespaces import qualified
@@ -139,7 +139,7 @@ class Identities:
         """Return a new entity that is not stored yet; by default with a generated name."""
         return Entity(
             qualified(new_uuid(self._random), namespace_id_of(self._storage)),
-            name or f"entity_{self._random(4).hex()}",
+            name or free_name(self._storage, "entity", self._random),
             self._now_ns,
             self._now_ns,
         )

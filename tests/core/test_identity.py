@@ -75,3 +75,11 @@ def test_a_name_that_an_earlier_version_left_behind_is_free(identities: Identiti
 
     assert entity.id != gone.id
     assert identities.logged_in("auth_up_1", "ann", {}).id == entity.id
+
+
+def test_a_generated_name_is_never_one_that_is_taken(identities: Identities) -> None:
+    numbers = iter([1, 1, 2, 3, 3, 4])
+    it = Identities(identities._storage, lambda size: next(numbers).to_bytes(4) if size == 4 else os.urandom(size), 1)
+
+    assert [it.logged_in("auth_1", name, {}).name for name in "ab"] == ["entity_00000001", "entity_00000002"]
+    assert [it.groups.save(it.groups.new()).name for _ in "ab"] == ["group_00000003", "group_00000004"]

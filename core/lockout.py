@@ -13,7 +13,6 @@ A new leader starts from zero. Each setting comes from the first of these places
 `VAULT_DISABLE_USER_LOCKOUT` overrides all of them. Source: Vault's page "User lockout".
 """
 
-from collections import OrderedDict
 from collections.abc import Callable, Mapping
 from typing import Annotated, Any, Final
 
@@ -23,9 +22,10 @@ from msgspec import Meta, Struct
 from conclave.core.crypto import hash_text
 from conclave.core.durations import NANOSECONDS, Seconds
 from conclave.core.errors import InvalidRequest
+from conclave.core.shared_table import SharedTable
 
 NAMES_MAX: Final = 100_000
-"""Limit of counted names; the one with the oldest failure is dropped first."""
+"""Limit of counted names; the mount with the most loses the one with its oldest failure."""
 NAME_CHARACTERS_MAX: Final = 128
 """Longer names are counted by their hash, because clients choose them, and they need not exist."""
 ALL_METHODS: Final = "all"
@@ -119,7 +119,7 @@ class Lockouts:
     ) -> None:
         self._configured = dict(configured or {})
         self._is_disabled = is_disabled
-        self._failures: OrderedDict[tuple[str, str], _Failures] = OrderedDict()
+        self._failures = SharedTable[str, _Failures](NAMES_MAX)
 
     def rules(self, method_type: str, tuning: LockoutSettings | None = None) -> LockoutSettings:
         """Return the complete settings for a mount of this type with this tuning."""
@@ -136,30 +136,27 @@ class Lockouts:
 
     def has_failures(self, accessor: str, name: str) -> bool:
         """Whether this name has failed logins."""
-        return _key(accessor, name) in self._failures
+        return self._failures.get(accessor, _key(name)) is not None
 
     def is_locked(self, accessor: str, name: str, now_ns: int, rules: LockoutSettings = DEFAULTS) -> bool:
         """Whether logins with this name are refused at the mount with this accessor."""
-        found = self._failures.get(_key(accessor, name))
+        found = self._failures.get(accessor, _key(name))
         return found is not None and _locks(found, now_ns, rules)
 
     def failed(self, accessor: str, name: str, now_ns: int, rules: LockoutSettings = DEFAULTS) -> None:
         """Count a failed login."""
         if rules.is_disabled:
             return
-        key = _key(accessor, name)
-        found = self._failures.pop(key, None)
+        found = self._failures.get(accessor, _key(name))
         if found is None or now_ns - found.last_ns >= rules.counter_reset_seconds * NANOSECONDS:
             found = _Failures(0, now_ns)
         found.count += 1
         found.last_ns = now_ns
-        self._failures[key] = found
-        if len(self._failures) > NAMES_MAX:
-            self._failures.popitem(last=False)
+        self._failures.put(accessor, _key(name), found)
 
     def succeeded(self, accessor: str, name: str) -> None:
         """Reset the failures of a name after a successful login or an unlock."""
-        self._failures.pop(_key(accessor, name), None)
+        self._failures.remove(accessor, _key(name))
 
     def locked(
         self, now_ns: int, rules_of: Callable[[str], LockoutSettings] = lambda _: DEFAULTS
@@ -180,5 +177,5 @@ def _locks(failures: _Failures, now_ns: int, rules: LockoutSettings) -> bool:
     )
 
 
-def _key(accessor: str, name: str) -> tuple[str, str]:
-    return accessor, name if len(name) <= NAME_CHARACTERS_MAX else hash_text(name, "conclave-lockout")
+def _key(name: str) -> str:
+    return name if len(name) <= NAME_CHARACTERS_MAX else hash_text(name, "conclave-lockout")

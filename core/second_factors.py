@@ -29,6 +29,7 @@ from conclave.core.mounts import Mount
 from conclave.core.privileged import rights_of
 from conclave.core.records import Records
 from conclave.core.services import AREA_IDENTITY, Services
+from conclave.core.shared_table import SharedTable
 from conclave.text import clean_value, one_word
 
 Codes: TypeAlias = Sequence[tuple[str, str]]
@@ -39,7 +40,7 @@ Demands: TypeAlias = Mapping[str, Sequence[Method]]
 PAUSE_SECONDS_MAX: Final = 900
 """The longest pause after wrong codes. The first lasts one period, and each further one twice as long."""
 COUNTERS_MAX: Final = 100_000
-"""Limit of the authenticators whose wrong codes are counted; the oldest counter is dropped."""
+"""Limit of the authenticators whose wrong codes are counted; the namespace with the most loses its oldest counter."""
 _VALID_STEPS_MAX: Final = 3  # with the largest skew
 _TICKET: Final = "mfa-login"
 _UNFINISHED: Final = "This login is subject to MFA validation. Finish it with a request to sys/mfa/validate."
@@ -75,7 +76,8 @@ class SecondFactors:
     """Checks the one-time codes of logins, on the leader."""
 
     def __init__(self) -> None:
-        self._failures: dict[bytes, tuple[int, int]] = {}  # hash of a secret -> wrong codes in a row, end of the pause
+        # By namespace and hash of a secret: the wrong codes in a row, and the end of the pause.
+        self._failures = SharedTable[bytes, tuple[int, int]](COUNTERS_MAX)
 
     def challenge(
         self, services: Services, mount: Mount, login: Login, request: Request
@@ -154,27 +156,25 @@ class SecondFactors:
             raise _BadCode(f'MFA secret not present in entity "{entity_id}"')
         key, now_ns = authenticator.key, services.now_ns
         counter = hashlib.sha256(key.secret).digest()
-        _, paused_until_ns = self._failures.get(counter, (0, 0))
+        _, paused_until_ns = self._failures.get(services.namespace.id, counter) or (0, 0)
         if now_ns < paused_until_ns:
             seconds = -((now_ns - paused_until_ns) // NANOSECONDS)
             raise _BadCode(f"maximum TOTP validation attempts exceeded; try again in {seconds} seconds")
         step = key.matching_step(one_word(given[0]).removeprefix("passcode="), now_ns, method.skew)
         if step is None:
-            self._count_failure(counter, method, now_ns)
+            self._count_failure(services, counter, method)
             raise _BadCode("failed to validate TOTP passcode")
         if step in authenticator.used_steps:
             raise _BadCode("code already used; wait for the next one")
-        self._failures.pop(counter, None)
+        self._failures.remove(services.namespace.id, counter)
         used_steps = sorted([*authenticator.used_steps, step])[-_VALID_STEPS_MAX:]
         records.set_authenticator(entity_id, method.id, Authenticator(key, used_steps))
 
-    def _count_failure(self, counter: bytes, method: Method, now_ns: int) -> None:
-        count = self._failures.pop(counter, (0, 0))[0] + 1
+    def _count_failure(self, services: Services, counter: bytes, method: Method) -> None:
+        count = (self._failures.get(services.namespace.id, counter) or (0, 0))[0] + 1
         rounds, rest = divmod(count, method.max_validation_attempts)
         pause_seconds = 0 if rest else min(method.period_seconds << (rounds - 1), PAUSE_SECONDS_MAX)
-        self._failures[counter] = count, now_ns + pause_seconds * NANOSECONDS
-        if len(self._failures) > COUNTERS_MAX:
-            del self._failures[next(iter(self._failures))]
+        self._failures.put(services.namespace.id, counter, (count, services.now_ns + pause_seconds * NANOSECONDS))
 
 
 def _records(services: Services) -> MfaRecords:

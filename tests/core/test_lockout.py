@@ -102,3 +102,16 @@ def test_lockouts_of_a_method_whose_logins_are_not_counted_cannot_be_tuned() -> 
         outcome = vault.write("sys/auth/token/tune", {"user_lockout_config": {"lockout_threshold": 3}})
 
     assert 'user lockout configuration for auth type "token" not allowed' in refusal(outcome)
+
+
+def test_failures_at_one_mount_do_not_unlock_the_users_of_another(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("conclave.core.lockout.NAMES_MAX", 4)
+    lockouts = Lockouts()
+    for _ in range(5):
+        lockouts.failed("auth_1", "ann", 0)
+
+    for number in range(10):
+        lockouts.failed("auth_2", str(number), 0)
+
+    assert lockouts.is_locked("auth_1", "ann", 0)
+    assert [number for number in range(10) if lockouts.has_failures("auth_2", str(number))] == [7, 8, 9]

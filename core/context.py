@@ -16,6 +16,8 @@ from conclave.core.feature_gates import FeatureGates
 from conclave.core.locations import Location
 from conclave.core.mount_tools import Helper, MountTools
 from conclave.core.services import Services
+from conclave.core.templates import Person
+from conclave.core.threads import NODE, Requester
 from conclave.core.tokens import TokenRecord
 
 if TYPE_CHECKING:
@@ -75,7 +77,7 @@ class Runtime(Protocol):
     def cluster_version(self) -> int:
         """The lowest protocol version among the members."""
 
-    async def in_thread(self, work: Callable[[], T]) -> T:
+    async def in_thread(self, work: Callable[[], T], requester: Requester = NODE) -> T:
         """Run a computation in a thread."""
 
     async def atomically(self, context: "RequestContext", step: Step, *, is_last: bool = False) -> Response:
@@ -103,6 +105,7 @@ class RequestContext(MountTools, FeatureGates):
 
     __slots__ = (
         "_caches",
+        "_person",
         "_runtime",
         "_storage",
         "attempt",
@@ -134,6 +137,7 @@ class RequestContext(MountTools, FeatureGates):
         self._caches = caches
         self._runtime = runtime
         self._storage: Storage | None = None
+        self._person: Person | None = None
 
     @property
     def storage(self) -> Storage:
@@ -189,7 +193,17 @@ class RequestContext(MountTools, FeatureGates):
 
     async def in_thread(self, work: Callable[[], T]) -> T:
         """Run a computation in a thread."""
-        return await self._runtime.in_thread(work)
+        request, is_anonymous = self.request, not self.plan.is_authenticated
+        requester = Requester(
+            self.services.namespace.id, self.mount.uuid, request.remote_address, request.path, is_anonymous
+        )
+        return await self._runtime.in_thread(work, requester)
+
+    def person(self) -> Person | None:
+        """Return the entity of the request's token; it is read once, however many templates there are."""
+        if self._person is None:
+            self._person = super().person()
+        return self._person
 
     async def atomically(self, step: Step) -> Response:
         """Run one atomic step, and return its answer after the commit."""

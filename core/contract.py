@@ -255,7 +255,14 @@ class Context(Protocol):
         """Add a warning to the answer."""
 
     async def in_thread(self, work: Callable[[], T]) -> T:
-        """Run a computation that takes longer than 5 ms (key generation, password hashing); only for coroutines."""
+        """Run a computation that takes longer than 5 ms (key generation, password hashing); only for coroutines.
+
+        Namespaces and clients take turns. A check of a password raises `InvalidCredentials` within `work`, so that a burst of
+        failed logins does not delay good ones.
+
+        Raises:
+            TooManyRequests: the request has no token, and too many such requests are waiting.
+        """
 
     async def atomically(self, step: Step) -> Response:
         """Run one atomic step on the latest state, and return its answer after the commit.

@@ -15,7 +15,6 @@ its entry was not settled in time. See docs/adr/0004-execution-on-the-leader.md.
 import asyncio
 import logging
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import TYPE_CHECKING, Final, TypeVar
 
@@ -30,6 +29,7 @@ from conclave.core.mount_tools import Helper
 from conclave.core.outcomes import Outcome
 from conclave.core.secret_leases import make_live
 from conclave.core.store import Settlement, settlement_of
+from conclave.core.threads import NODE, Requester, Threads
 from conclave.core.trail import Trail, hash_first
 from conclave.core.unlogged import Unlogged
 from conclave.storage.errors import LimitExceeded, StorageError
@@ -48,8 +48,6 @@ OVERLOADED: Final = "too many writes are in flight; try again"
 ANSWER_LOST: Final = "this request was carried out, but its answer was lost with the leader; read before you repeat it"
 UNDO_SECONDS_MAX: Final = 3.0
 """How long a refusal waits until the request's work in other systems is reverted; after that, this continues by itself."""
-THREADS_MAX: Final = 4
-"""Number of threads for the computations of coroutines (password hashes, key generation)."""
 
 
 class Execution:
@@ -62,11 +60,11 @@ class Execution:
     def __init__(self, vault: "Vault") -> None:
         self._vault = vault
         self._unlogged = Unlogged(vault.store.monotonic_seconds)
-        self._threads = ThreadPoolExecutor(THREADS_MAX, thread_name_prefix="arithmetic")
+        self._threads = Threads()
 
     def stop(self) -> None:
         """Stop the threads; unfinished results are discarded."""
-        self._threads.shutdown(wait=False, cancel_futures=True)
+        self._threads.stop()
 
     def forget(self) -> None:
         """Drop the answers in memory, when the node is sealed."""
@@ -329,9 +327,9 @@ class Execution:
         """The lowest protocol version among the members."""
         return self._vault.membership.cluster_version()
 
-    async def in_thread(self, work: Callable[[], T]) -> T:
+    async def in_thread(self, work: Callable[[], T], requester: Requester = NODE) -> T:
         """Run a computation in a thread."""
-        return await asyncio.get_running_loop().run_in_executor(self._threads, work)
+        return await self._threads.run(work, requester)
 
     async def atomically(self, context: RequestContext, step: Step, *, is_last: bool = False) -> Response:
         """Run a step in a transaction of its own, and return its answer after the commit.

@@ -15,7 +15,7 @@ from conclave.core.mounts import SYSTEM_PATH, MountTable
 from conclave.core.passwords import DEFAULT_POLICY, generate_password, parse_password_policy, stored_policy
 from conclave.core.secret_leases import Terms
 from conclave.core.services import AREA_MOUNTS
-from conclave.core.templates import fill_text, person_of
+from conclave.core.templates import Person, fill_text, person_of
 
 if TYPE_CHECKING:
     from conclave.core.context import Attempt
@@ -71,6 +71,9 @@ class Tooled(Protocol):
     def helper(self) -> Helper:
         """The node's resources and threads for engines."""
 
+    def person(self) -> Person | None:
+        """Return the entity of the request's token."""
+
     def warn(self, text: str) -> None:
         """Add a warning to the answer."""
 
@@ -97,8 +100,12 @@ class MountTools:
         """Fill identity templates; see `MountContext.fill_identity`."""
         if "{{" not in text:
             return text
+        return fill_text(text, self.person(), forbidden)
+
+    def person(self: Tooled) -> Person | None:
+        """Return the entity of the request's token; None if it has none."""
         record = self.token_record
-        return fill_text(text, person_of(self.services, record.entity_id) if record else None, forbidden)
+        return person_of(self.services, record.entity_id) if record else None
 
     # -- leases --
 

@@ -15,15 +15,14 @@ value, where it is an ordinary character.
 
 import re
 from collections.abc import Callable, Mapping, Sequence
+from functools import cache, cached_property
 from typing import Final
-
-from msgspec import Struct
 
 from conclave.core.errors import InvalidRequest
 from conclave.core.groups import GroupHead
 from conclave.core.identity import Entity, Identities
 from conclave.core.services import AREA_IDENTITY, Services
-from conclave.core.traits import Alias
+from conclave.core.traits import NAME_CHARACTERS_MAX, Alias
 
 _TEMPLATE: Final = re.compile(r"\{\{([^{}]*(?:(?:\{(?!\{)|\}(?!\}))[^{}]*)*)\}\}")
 """Reads each character at most twice, for any input, such as unbalanced braces or a thousand spaces. It has no possessive
@@ -31,12 +30,31 @@ quantifier, because these can fail to match up to Python 3.11.4 (gh-106052)."""
 _WIDENING: Final = ("/", "*")
 
 
-class Person(Struct, frozen=True):
-    """The entity of a token; aliases and groups are looked up only if a template needs them."""
+class Person:
+    """The entity of a token; aliases and groups are read at most once, and only if a template needs them.
 
-    entity: Entity
-    aliases: Callable[[], Sequence[Alias]]
-    groups: Callable[[], Sequence[GroupHead]]  # the entity's groups and their ancestors
+    Args:
+        entity: the entity.
+        aliases: returns its aliases.
+        groups: returns its groups and their ancestors.
+    """
+
+    def __init__(
+        self, entity: Entity, aliases: Callable[[], Sequence[Alias]], groups: Callable[[], Sequence[GroupHead]]
+    ) -> None:
+        self.entity = entity
+        self.aliases = cache(aliases)
+        self.groups = cache(groups)
+
+    @cached_property
+    def groups_by_id(self) -> Mapping[str, GroupHead]:
+        """Its groups by their ids."""
+        return {group.id: group for group in self.groups()}
+
+    @cached_property
+    def groups_by_name(self) -> Mapping[str, GroupHead]:
+        """Its groups by their names."""
+        return {group.name: group for group in self.groups()}
 
 
 class ForbiddenValue(ValueError):
@@ -113,9 +131,9 @@ def _value(name: str, person: Person) -> str | None:
         case ["identity", "entity", *rest]:
             return _attribute(person.entity.id, person.entity.name, {"metadata": person.entity.metadata}, rest)
         case ["identity", "groups", "ids", rest]:
-            return _of_group({group.id: group for group in person.groups()}, rest)
+            return _of_group(person.groups_by_id, rest)
         case ["identity", "groups", "names", rest]:
-            return _of_group({group.name: group for group in person.groups()}, rest)
+            return _of_group(person.groups_by_name, rest)
     return None
 
 
@@ -130,10 +148,14 @@ def _of_alias(person: Person, rest: str) -> str | None:
 
 def _of_group(groups: Mapping[str, GroupHead], rest: str) -> str | None:
     """Return an attribute of a group, whose name may contain dots."""
-    for key, group in groups.items():
-        attribute = rest.removeprefix(f"{key}.")
-        if attribute != rest:
-            return _attribute(group.id, group.name, {"metadata": group.metadata}, attribute.split(".", 1))
+    end = rest.find(".")
+    while 0 <= end <= NAME_CHARACTERS_MAX:
+        group = groups.get(rest[:end])
+        if group is not None:
+            value = _attribute(group.id, group.name, {"metadata": group.metadata}, rest[end + 1 :].split(".", 1))
+            if value is not None:
+                return value
+        end = rest.find(".", end + 1)
     return None
 
 

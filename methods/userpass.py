@@ -103,11 +103,8 @@ class Userpass(Engine):
         if not body.password:
             raise InvalidRequest("missing password")
         name = username.lower()
-        user = ctx.storage.get(_place(name), User)
-        hashed = _NOBODYS_HASH if user is None else user.password_hash
-        fits = await ctx.in_thread(lambda: password_fits(body.password, hashed))
-        if user is None or not fits:
-            raise InvalidCredentials(_REFUSED)
+        stored = ctx.storage.get(_place(name), User)
+        user = await ctx.in_thread(lambda: _verified(stored, body.password))
         check_origin(ctx, user.parameters)
 
         def confirm(storage: Storage) -> None:
@@ -174,6 +171,14 @@ class Userpass(Engine):
         sent = TokenFields(token_policies=body.token_policies, policies=body.policies)
         ctx.storage.put(_place(username), _changed(user, sent))
         return Response()
+
+
+def _verified(user: User | None, password: str) -> User:
+    """Return the user if this is the password. It raises within the thread, whose queue counts failed logins."""
+    fits = password_fits(password, _NOBODYS_HASH if user is None else user.password_hash)
+    if user is None or not fits:
+        raise InvalidCredentials(_REFUSED)
+    return user
 
 
 def _place(username: str) -> str:

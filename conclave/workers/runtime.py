@@ -1,8 +1,6 @@
 """The services that handlers have in a worker. Those that need the main process raise `NeedsLeader`."""
 
-import asyncio
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from typing import NoReturn, TypeVar, cast
 
 from msgspec import Struct
@@ -11,8 +9,8 @@ from conclave.cluster.features import PROTOCOL
 from conclave.core.admission import NeedsLeader
 from conclave.core.caches import bounded_put
 from conclave.core.contract import MountInfo, Open
-from conclave.core.execution import THREADS_MAX
 from conclave.core.open_things import OPEN_MAX, Copy
+from conclave.core.threads import NODE, Requester, Threads
 from conclave.workers.briefing import from_main
 from conclave.workers.channel import Channel
 from conclave.workers.messages import Borrow, Reply, Verdict
@@ -33,7 +31,7 @@ class WorkerRuntime:
         self.borrowed: list[tuple[str, str, bytes]] | None = None
         self._channel = channel
         self._copies: dict[tuple[str, str], Copy] = {}
-        self._threads = ThreadPoolExecutor(THREADS_MAX, thread_name_prefix="arithmetic")
+        self._threads = Threads()
 
     @property
     def helper(self) -> "WorkerRuntime":
@@ -47,9 +45,9 @@ class WorkerRuntime:
             raise NeedsLeader
         return PROTOCOL
 
-    async def in_thread(self, work: Callable[[], T]) -> T:
+    async def in_thread(self, work: Callable[[], T], requester: Requester = NODE) -> T:
         """Run a computation in a thread."""
-        return await asyncio.get_running_loop().run_in_executor(self._threads, work)
+        return await self._threads.run(work, requester)
 
     def resource(self, mount: MountInfo, name: str, settings: S, make: Callable[[S], R]) -> R:
         """Return the copy of a resource (`open_things.Copyable`); without one, ask for it for later requests."""

@@ -7,7 +7,6 @@ of records, so listings are read in steps, with turns for other requests.
 
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Iterable, Iterator, Mapping
-from functools import cache
 from typing import Any, ClassVar, Final, Generic, Protocol, TypeVar
 
 from msgspec import Struct
@@ -240,7 +239,7 @@ def caller(ctx: VaultContext) -> Entity:
 def person(ctx: VaultContext, entity: Entity) -> Person:
     """Return an entity for templates; its aliases and groups are read at most once."""
     store = identities(ctx)
-    return Person(entity, cache(lambda: store.aliases_of(entity)), cache(lambda: store.groups_of(entity.id)))
+    return Person(entity, lambda: store.aliases_of(entity), lambda: store.groups_of(entity.id))
 
 
 def group_aliases(ctx: VaultContext) -> GroupAliases:

@@ -19,6 +19,7 @@ from conclave.core.execution import ANSWER_LOST
 from conclave.core.forwarding import LOST_IN_THE_MIDST, VERSION, Ask, LeaderReply, Question, Reply
 from conclave.core.outcomes import Outcome
 from conclave.core.store import SETTLE_SECONDS_MAX
+from conclave.core.threads import Threads
 from conclave.core.wrapping import is_wrappable
 from conclave.storage.writeset import ENTRY_BYTES_MAX
 from tests.clients import auth_of, refusal
@@ -127,7 +128,7 @@ async def pair() -> AsyncIterator[Pair]:
         cheap_hash = bcrypt.hashpw(b"pw", bcrypt.gensalt(PASSWORD_COST_MIN)).decode()
         await leader.write("auth/userpass/users/bob", {"password_hash": cheap_hash})
         for each in (leader, standby):
-            each.vault.execution._threads = AtOnce()  # type: ignore[assignment]  # all that it is asked for is `submit`
+            each.vault.execution._threads = Threads(AtOnce())
         yield Pair(leader, standby)
 
 

@@ -16,6 +16,7 @@ from conclave.core import errors
 from conclave.core.bodies import escape_html
 from conclave.core.contract import Request, Response, WrapInfo
 from conclave.core.outcomes import Outcome, json_text
+from conclave.redaction import redacted
 
 STATUS: Final[dict[type[errors.RequestError], int]] = {
     errors.InvalidRequest: 400,
@@ -205,7 +206,7 @@ def _envelope(request: Request, outcome: Response) -> bytes:
         lease_text,
         data,
         b"null" if outcome.wrap_info is None else _wrap_info(outcome.wrap_info),
-        _plain_encoder.encode(outcome.warnings) if outcome.warnings else b"null",
+        _plain_encoder.encode(list(map(redacted, outcome.warnings))) if outcome.warnings else b"null",
         b"null" if outcome.auth is None else _auth_encoder.encode(outcome.auth),
         _mount_type(request, outcome).encode(),
     )

@@ -161,3 +161,7 @@ def test_a_narrower_error_of_an_engine_has_the_status_of_its_kind() -> None:
         pass
 
     assert refusal(Refused("no such table")).status == 400
+
+
+def test_a_warning_does_not_quote_the_password_of_an_address() -> None:
+    assert b"hunter2" not in body(Response(warnings=["cannot reach postgresql://app:hunter2@db/shop"]))

@@ -148,7 +148,7 @@ def _settings(ctx: Context) -> AutoTidy:
 
 
 def _shown(options: TidyOptions) -> dict[str, Any]:
-    data = {
+    data: dict[str, Any] = {
         name: _IDLE_SECONDS.get(name) if value is None else value for name, value in structs.asdict(options).items()
     }
     data["tidy_revoked_certs"] |= data.pop("tidy_revocation_list")

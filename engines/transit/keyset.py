@@ -120,8 +120,9 @@ class Key(Struct, array_like=True, frozen=True, dict=True):
             "type": self.type,
         }
         if self.is_derived:
-            kdf = "hmac-sha256-counter" if self.has_counter_kdf else "hkdf_sha256"
-            described |= {"kdf": kdf, "convergent_encryption": self.is_convergent}
+            described |= {"kdf": "hkdf_sha256", "convergent_encryption": self.is_convergent}
+        if self.has_counter_kdf:
+            described |= dict.fromkeys(("kdf", "kdf_mode"), "hmac-sha256-counter")
         if self.is_imported:
             described["imported_key_allow_rotation"] = self.allows_rotation
         if self.is_convergent:

@@ -195,9 +195,7 @@ def _converted(kind: KeyType, given: _Version, random: Callable[[int], bytes]) -
     public = private.public_key() if private else _public_key(kind, given)
     chain = (pem.enclosed("CERTIFICATE", primitives.encode_base64(each)) for each in given.certificate_chain or [])
     stored = primitives.private_bytes(private) if private else b""
-    return KeyVersion(
-        created_ns, stored, hmac_key, primitives.public_text(public), "".join(f"{each}\n" for each in chain)
-    )
+    return KeyVersion(created_ns, stored, hmac_key, primitives.public_text(public), "\n".join(chain))
 
 
 def _created_ns(given: _Version) -> int:

@@ -17,9 +17,11 @@ class RequestError(Exception):
 
     Attributes:
         headers: additional headers of the answer, by name.
+        data: fields that the answer and its audit record have beside the messages.
     """
 
     headers: Mapping[str, str] = {}
+    data: Mapping[str, str] = {}
 
     def __init__(self, *messages: str) -> None:
         self.messages: tuple[str, ...] = tuple(map(redacted, messages))

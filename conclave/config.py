@@ -5,6 +5,7 @@ the field's name ends in it (`default_lease_ttl_seconds` holds the key `default_
 
 * A key that does not exist is a warning with its place: a configuration written for Vault must not keep a node down.
 * A value that cannot be right is an error with its place: a typing error must not become a default.
+* A value that Vault takes and this server cannot use is limited, with a warning: `config_limits.py`.
 * An empty value is as if the key was not there, and 0 stands for the default, unless the field says `ge=0`.
 * What other servers would do and this one does not is named in a warning: `config_elsewhere.py`.
 * Environment variables override files: `BAO_…`, then `VAULT_…`.
@@ -13,7 +14,7 @@ How text becomes these is in `config_reader.py`. Source: Vault's and OpenBao's d
 """
 
 from collections.abc import Mapping
-from typing import Annotated, Final, Literal, TypeAlias
+from typing import Annotated, Any, Final, Literal, TypeAlias
 
 from msgspec import Meta, Struct, field
 
@@ -275,6 +276,18 @@ class UserLockout(Struct, frozen=True):
     disable_lockout: Annotated[bool | None, Meta(description="Switch the lockout off.")] = None
 
 
+class Initialize(Struct, frozen=True):
+    """`initialize "NAME"`: requests that a new node sends to itself, by name. `self_init/` checks them when it needs them."""
+
+    name: str
+    requests: tuple[tuple[str, Mapping[str, Any]], ...] = ()
+    when: Any = True
+
+    def __repr__(self) -> str:
+        """Leave out the requests, which may contain passwords."""
+        return f'initialize "{self.name}"'
+
+
 class ServerConfig(Struct, frozen=True):
     """The whole configuration of one node."""
 
@@ -369,12 +382,16 @@ class ServerConfig(Struct, frozen=True):
         tuple[str, ...],
         Meta(description='Ceremonies that need no token: "rekey", "generate-root". The active node\'s setting counts.'),
     ] = ()
+    initialize: Annotated[
+        tuple[Initialize, ...],
+        Meta(description="Requests with which a new node [initialises itself](auto-unseal.md#self-initialisation)."),
+    ] = ()
 
 
-def is_open(ceremony: str, listener: AnyListener, config: ServerConfig) -> bool:
-    """Tell whether a listener serves one of `CEREMONIES` to clients without a token."""
+def is_open(ceremony: str, listener: AnyListener, enabled: tuple[str, ...]) -> bool:
+    """Tell whether a listener serves one of `CEREMONIES` without a token, if these are `enabled` for the whole node."""
     is_closed = getattr(listener, CEREMONIES[ceremony])
-    return ceremony in config.enable_unauthenticated_access if is_closed is None else not is_closed
+    return ceremony in enabled if is_closed is None else not is_closed
 
 
 def listener_name(listener: Listener | UnixListener) -> str:

@@ -49,7 +49,6 @@ ELSEWHERE: Final[Mapping[str, Elsewhere]] = {
     "ui": Elsewhere("there is no web interface; use the API or the command line", NO),
     "ha_storage": Elsewhere("consensus and data share one storage"),
     "service_registration.*": Elsewhere("nodes register only in Kubernetes, by namespace and pod_name"),
-    "initialize": Elsewhere("initialise through sys/init or `conclave operator init`"),
     "plugin": Elsewhere(_PLUGINS),
     "plugin_*": Elsewhere(_PLUGINS, (*NOTHING, *NO)),
     "disable_mlock": Elsewhere("memory is never locked; turn swap off or encrypt it", YES),

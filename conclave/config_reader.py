@@ -9,6 +9,7 @@ listeners, audit devices and seals are combined.
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from difflib import get_close_matches
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, TypeAlias, get_args, get_origin
 
@@ -19,6 +20,7 @@ from conclave.config import (
     AuditDevice,
     ConsulRegistration,
     HeaderTable,
+    Initialize,
     InmemStorage,
     KubernetesRegistration,
     Listener,
@@ -52,7 +54,7 @@ _BLOCKS: Final[Mapping[str, _Kinds]] = {
 }
 """Blocks with a label, and the type for each label."""
 _ALIASES: Final = {"backend": "storage"}
-_COMBINED: Final = ("listener", "audit", "seal")
+_COMBINED: Final = ("listener", "audit", "seal", "initialize")
 """Blocks that are combined from all files."""
 _RESERVED_HEADERS: Final = "x-vault-"
 _SECRETS_OF_INIT: Final = frozenset({"unseal_keys_b64", "keys_base64", "recovery_keys_b64", "root_token"})
@@ -142,7 +144,9 @@ class _Reader:
             prefix = target.removesuffix(key)
             field = next(field for field in structs.fields(kinds[prefix]) if field.encode_name == key)
             try:
-                self._overrides.setdefault(prefix, {})[field.name] = convert(field, value)
+                self._overrides.setdefault(prefix, {})[field.name] = convert(
+                    field, value, partial(self._warn_at, found)
+                )
             except WrongValue as error:
                 raise ConfigError(f"{found}: {error}") from error
 
@@ -217,11 +221,22 @@ class _Reader:
             return self._one_or_all(kind, key, [each for _, each in found], items)
         if key == "audit":
             return tuple(self._audit(block, inner) for block in self._blocks(body, key, 2))
+        if key == "initialize":
+            return tuple(self._initialize(block, inner) for block in self._blocks(body, key, 1))
         struct = get_args(kind)[0] if get_origin(kind) is tuple else kind
         if isinstance(struct, type) and issubclass(struct, Struct):
-            found_blocks = [self._block(struct, block, inner) for block in self._blocks(body, key, 0)]
+            blocks = [block for block in self._blocks(body, key, 0) if not self._is_discovery(block, inner)]
+            found_blocks = [self._block(struct, block, inner) for block in blocks]
             return self._one_or_all(kind, key, found_blocks, items)
         return self._scalar(field, items[-1])
+
+    def _is_discovery(self, block: Item, prefix: str) -> bool:
+        """Tell whether a `retry_join` block has only `auto_join`, and warn of it."""
+        items = {item.key: item for item in block.value.items if not is_empty(item.value)}
+        if block.key != "retry_join" or "auto_join" not in items or "leader_api_addr" in items:
+            return False
+        self._warn_of(items["auto_join"], prefix, ())
+        return True
 
     def _blocks(self, body: Object, key: str, labels: int) -> list[Item]:
         return body.blocks(key, labels=labels, source=self._source)
@@ -253,6 +268,13 @@ class _Reader:
         assert isinstance(device, AuditDevice), "the requested type"
         return device
 
+    def _initialize(self, block: Item, prefix: str) -> Initialize:
+        for item in block.value.items:
+            if item.key not in ("request", "when"):
+                self._warn_of(item, prefix, ("request", "when"))
+        requests = tuple((each.labels[0], each.value.plain()) for each in self._blocks(block.value, "request", 1))
+        return Initialize(block.labels[0], requests, block.value.plain().get("when", True))
+
     def _scalar(self, field: structs.FieldInfo, item: Item) -> Any:
         value = item.value.plain() if isinstance(item.value, Object) else item.value
         try:
@@ -260,7 +282,7 @@ class _Reader:
                 return self._headers(headers(_plain(value)), item)
             if plain_type(field) == Mapping[str, str]:
                 return options(_plain(value))
-            return convert(field, _plain(value))
+            return convert(field, _plain(value), partial(self._warn_at, self._place(item)))
         except WrongValue as error:
             problem = str(error).removeprefix(f"{field.encode_name}: ")
             raise HclError(f"{field.encode_name}: {problem}", item.line, self._source) from error
@@ -285,6 +307,9 @@ class _Reader:
             return
         near = get_close_matches(item.key, fields, 1, 0.8) if self._warnings_count < WARNINGS_MAX else []
         self._warn(f"{self._place(item)}: unknown key, ignored{f'; did you mean {near[0]}?' if near else ''}")
+
+    def _warn_at(self, place: str, text: str) -> None:
+        self._warn(f"{place}: {text}")
 
     def _warn(self, text: str) -> None:
         self._warnings_count += 1

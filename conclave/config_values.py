@@ -14,7 +14,9 @@ from msgspec import Meta, structs
 
 from conclave.address_templates import TemplateError, resolve
 from conclave.config import WORKERS_MAX, HeaderTable
+from conclave.config_limits import limited
 from conclave.core.durations import NANOSECONDS, format_duration, parse_duration_ns
+from conclave.redaction import redacted
 from conclave.text import clean_value
 
 _TRUTHS: Final = {"true": True, "1": True, "t": True, "false": False, "0": False, "f": False}
@@ -41,8 +43,10 @@ def is_empty(value: Any) -> bool:
     return value is None or (isinstance(value, str) and not clean_value(value))
 
 
-def convert(field: structs.FieldInfo, value: Any) -> Any:
+def convert(field: structs.FieldInfo, value: Any, warn: Callable[[str], None] | None = None) -> Any:
     """Convert a value to the type of its field.
+
+    With `warn`, a value that only Vault can use is replaced (`config_limits.py`), and `warn` gets a sentence about that.
 
     Raises:
         WrongValue: that is impossible.
@@ -51,7 +55,7 @@ def convert(field: structs.FieldInfo, value: Any) -> Any:
     converted: Any
     try:
         if get_origin(kind) is Literal:
-            converted = _choice(value, get_args(kind))
+            converted = _choice(value)
         elif field.name.endswith("_seconds"):
             converted = _seconds(value)
         else:
@@ -60,6 +64,14 @@ def convert(field: structs.FieldInfo, value: Any) -> Any:
             return field.default
         if field.name in _TEMPLATES:
             converted = resolve(converted)
+        if warn is not None and (used := limited(field, meta_of(field), converted)) != converted:
+            is_default = used == field.default and not used
+            warn(
+                f"{_shown(field, converted)} is not supported; using {'the default' if is_default else _shown(field, used)}"
+            )
+            if used == field.default:
+                return used
+            converted = used
         _check_range(field, converted)
         if field.name in _CHECKS and converted:
             _CHECKS[field.name](converted)
@@ -132,7 +144,9 @@ def _option(value: Any) -> str:
 
 
 def _boolean(value: Any) -> bool:
-    truth = _TRUTHS.get(clean_value(str(value)).lower()) if isinstance(value, bool | int | str) else None
+    if isinstance(value, int):
+        return bool(value)
+    truth = _TRUTHS.get(clean_value(str(value)).lower()) if isinstance(value, str) else None
     if truth is None:
         raise WrongValue(f"{value!r} is neither true nor false")
     return truth
@@ -162,18 +176,18 @@ def _strings(value: Any) -> tuple[str, ...]:
 def _seconds(value: Any) -> float:
     if isinstance(value, bool) or not isinstance(value, str | int | float):
         raise WrongValue('expected a duration like "30s"')
-    seconds = parse_duration_ns(clean_value(value)) / NANOSECONDS if isinstance(value, str) else float(value)
-    if seconds < 0:
-        raise WrongValue("a duration cannot be negative")
-    return seconds
+    return parse_duration_ns(clean_value(value)) / NANOSECONDS if isinstance(value, str) else float(value)
 
 
-def _choice(value: Any, choices: Sequence[str]) -> str:
+def _choice(value: Any) -> str:
     chosen = clean_value(str(value)).lower()
-    chosen = _LEVELS.get(chosen, chosen)
-    if chosen not in choices:
-        raise WrongValue(f"{value!r} is not one of {', '.join(choice for choice in choices if choice)}")
-    return chosen
+    return _LEVELS.get(chosen, chosen)
+
+
+def _shown(field: structs.FieldInfo, value: Any) -> str:
+    if isinstance(value, tuple):
+        return ", ".join(value)
+    return format_duration(value) if field.name.endswith("_seconds") else redacted(str(value))
 
 
 def _is_zero_the_default(field: structs.FieldInfo) -> bool:
@@ -181,7 +195,11 @@ def _is_zero_the_default(field: structs.FieldInfo) -> bool:
 
 
 def _check_range(field: structs.FieldInfo, value: Any) -> None:
-    meta = meta_of(field)
+    meta, kind = meta_of(field), plain_type(field)
+    if get_origin(kind) is Literal and value not in get_args(kind):
+        raise WrongValue(f"{value!r} is not one of {', '.join(filter(None, get_args(kind)))}")
+    if field.name.endswith("_seconds") and value < 0:
+        raise WrongValue("a duration cannot be negative")
     if (meta.ge is None or value >= meta.ge) and (meta.le is None or value <= meta.le):
         return
     shown = format_duration if field.name.endswith("_seconds") else str

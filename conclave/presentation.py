@@ -50,12 +50,14 @@ def sanitized(config: ServerConfig, where: Addresses) -> dict[str, Any]:
     """Return the configuration for sys/config/state/sanitized, in Vault's form."""
     plain: dict[str, Any] = msgspec.to_builtins(config)
     storage = plain.pop("storage")
+    plain["initialize"] = [block.name for block in config.initialize]
     for target in storage.get("retry_join", ()):
         for name in _PEM_TEXTS & target.keys():
             target[name] = bool(target[name])
     kinds = ["unix" if isinstance(listener, UnixListener) else "tcp" for listener in config.listener]
+    enabled = config.enable_unauthenticated_access
     for shown, listener in zip(plain["listener"], config.listener, strict=True):
-        shown |= {key: not is_open(ceremony, listener, config) for ceremony, key in CEREMONIES.items()}
+        shown |= {key: not is_open(ceremony, listener, enabled) for ceremony, key in CEREMONIES.items()}
     listeners = [
         {"type": kind, "config": listener} for kind, listener in zip(kinds, plain.pop("listener"), strict=True)
     ]

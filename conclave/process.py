@@ -60,7 +60,7 @@ class DevOptions(NamedTuple):
 
 
 class Options(NamedTuple):
-    """The command-line options of a server; "" leaves a setting to the configuration.
+    """The command-line options of a server; "" or None leaves a setting to the configuration.
 
     Attributes:
         config_paths: files or folders.
@@ -72,6 +72,9 @@ class Options(NamedTuple):
     log_level: str = ""
     log_format: str = ""
     log_file: str = ""
+    log_rotate_bytes: int | None = None
+    log_rotate_seconds: float | None = None
+    log_rotate_max_files: int | None = None
 
 
 class Signals:

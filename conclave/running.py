@@ -91,7 +91,9 @@ async def run(loaded: Loaded, options: Options, signals: Signals, template: Temp
     signals.obey(loop, {signal.SIGTERM: stopped.set, signal.SIGINT: stopped.set})
     where = node_addresses(config)
     try:
-        logs.configure(config.log_level, config.log_format, options.log_file or config.log_file, _rotation(config))
+        logs.configure(
+            config.log_level, config.log_format, options.log_file or config.log_file, log_rotation(config, options)
+        )
     except OSError as error:
         raise StartFailed(f"the log file cannot be opened: {error}") from error
     signals.interrupt(signal.SIGUSR2, log_stacks)
@@ -113,6 +115,7 @@ async def run(loaded: Loaded, options: Options, signals: Signals, template: Temp
         try:
             if options.dev is not None:
                 await _prepare_dev(server, options.dev)
+            await server.initialize_itself()
             show("==> Conclave server started! Log data will stream in below:\n")
             settle_memory()
             reloader = Reloader(config, lambda: _configuration(options).config, server.reloads())
@@ -141,8 +144,14 @@ def end_within(seconds: float) -> None:
     timer.start()
 
 
-def _rotation(config: ServerConfig) -> Rotation:
-    return Rotation(config.log_rotate_bytes, config.log_rotate_duration_seconds, config.log_rotate_max_files)
+def log_rotation(config: ServerConfig, options: Options) -> Rotation:
+    """Return the rotation of the log file: the flags override the configuration."""
+    size, seconds, kept = options.log_rotate_bytes, options.log_rotate_seconds, options.log_rotate_max_files
+    return Rotation(
+        config.log_rotate_bytes if size is None else max(size, 0),
+        config.log_rotate_duration_seconds if seconds is None else max(seconds, 0),
+        config.log_rotate_max_files if kept is None else max(kept, -1),
+    )
 
 
 def _reload(server: "Server", manager: Notifier, reloader: Reloader) -> Action:

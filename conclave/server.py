@@ -43,6 +43,7 @@ from conclave.process import StartFailed
 from conclave.recover import recover_stores, use_peers_file
 from conclave.reloading import in_use
 from conclave.runtime import CollectorWatch
+from conclave.self_init import procedure as self_init
 from conclave.service_registration import PodLabels
 from conclave.settings import (
     declared_devices,
@@ -68,6 +69,7 @@ from conclave.storage.memory import MemoryLog, MemoryState
 from conclave.storage.overlay import Overlay
 from conclave.storage.state import LmdbState, StateStore
 from conclave.system.declared_audit import DeclaredAudit, check
+from conclave.system.joining import JoinTarget
 from conclave.system.lifecycle import Lifecycle
 from conclave.system.measuring import Measuring
 from conclave.system.routes import System
@@ -176,13 +178,14 @@ class Server:
         """
         try:
             check(declared_devices(self.config))
-            targets = [each for each in join_targets(self.config) if each.leader_api_address != self.where.api]
+            targets = self._join_targets()
             require_free_addresses(self.config, self.where)
             await self.listeners.prepare()
             if self._pool is not None:
                 await self._pool.start()
             self.store.start()
             await self.node.start()
+            self_init.require_complete(self.config, self.lifecycle)
             self.lifecycle.announce()
             self.lifecycle.start()
             if self.scheduled_snapshots is not None:
@@ -198,6 +201,18 @@ class Server:
         except StartFailed:
             await self.stop()
             raise
+
+    def _join_targets(self) -> list[JoinTarget]:
+        return [each for each in join_targets(self.config) if each.leader_api_address != self.where.api]
+
+    async def initialize_itself(self) -> None:
+        """Run the `initialize` blocks, if this started node is new.
+
+        Raises:
+            StartFailed: they have failed.
+        """
+        if self.config.initialize:
+            await self_init.initialize(self.config, self.lifecycle, self._join_targets(), os.environ)
 
     async def stop(self) -> None:
         """Hand leadership over, answer what is in flight, stop every part; each within its bound."""

@@ -119,11 +119,11 @@ def _response_headers(
 
 def _rules(listener: Listener | UnixListener, config: ServerConfig) -> Rules:
     """Return a listener's restrictions; ceremonies without a token need another listener that allows them."""
-    allowed = allowances(config)
+    allowed, enabled = allowances(config), config.enable_unauthenticated_access
     closed = []
-    if allowed.unauthed_rekey and not is_open("rekey", listener, config):
+    if allowed.unauthed_rekey and not is_open("rekey", listener, enabled):
         closed.append(REKEY_PREFIX)
-    if allowed.unauthed_root_generation and not is_open("generate-root", listener, config):
+    if allowed.unauthed_root_generation and not is_open("generate-root", listener, enabled):
         closed.append(ROOT_GENERATION_PREFIX)
     return Rules(
         metrics_only=listener.telemetry.metrics_only,
@@ -139,9 +139,10 @@ def _rules(listener: Listener | UnixListener, config: ServerConfig) -> Rules:
 
 def allowances(config: ServerConfig) -> Allowances:
     """Return the operations that any listener allows; the others require a token individually (`_rules`)."""
+    enabled = config.enable_unauthenticated_access
     return Allowances(
-        unauthed_rekey=any(is_open("rekey", each, config) for each in config.listener),
-        unauthed_root_generation=any(is_open("generate-root", each, config) for each in config.listener),
+        unauthed_rekey=any(is_open("rekey", each, enabled) for each in config.listener),
+        unauthed_root_generation=any(is_open("generate-root", each, enabled) for each in config.listener),
         audit_creation=config.unsafe_allow_api_audit_creation,
     )
 

@@ -218,22 +218,16 @@ def test_nothing_is_said_of_a_key_whose_value_asks_for_what_is_so_anyway(loading
                 'or "awskms" or "gcpckms" or "azurekeyvault"'
             ),
         ),
-        (MINIMAL + 'max_lease_ttl = "500ms"', 3, "max_lease_ttl: 500ms is less than 1s"),
         (
             MINIMAL + 'user_lockout "cert" {}',
             3,
             'user_lockout "cert" is not supported: use "all" or "approle" or "ldap" or "userpass"',
         ),
-        (MINIMAL + 'user_lockout "all" { lockout_threshold = 0 }', 3, "lockout_threshold: 0 is less than 1"),
+        (MINIMAL + 'user_lockout "all" { lockout_threshold = -1 }', 3, "lockout_threshold: -1 is less than 1"),
         (MINIMAL + "snapshots { retain = 0 }", 3, "retain: 0 is not between 1 and 10000"),
         (MINIMAL + "telemetry = 1", 3, "'telemetry' must be a block without a label"),
         ('\nstorage "raft" {}', 2, "storage: path is missing"),
         ('storage "consul" {}', 1, 'storage "consul" is not supported: use "raft" or "inmem"'),
-        (
-            'storage "raft" {\n  path = "/d"\n  performance_multiplier = 11\n}',
-            3,
-            "performance_multiplier: 11 is not between 0 and 10",
-        ),
         (
             'storage "raft" {\n  path = "/d"\n  performance_multiplier = "x"\n}',
             3,

@@ -27,6 +27,8 @@ GROUPS: Final = {
     "operator raft autopilot": "Show and configure the automatic management of the cluster's members",
     "operator raft snapshot": "Save, check and restore snapshots",
     "pki": "Create, compare and check certificate authorities",
+    "plugin": "List and reload the built-in plugins",
+    "plugin runtime": "List the runtimes of plugins",
     "policy": "Manage policies",
     "print": "Print what the command line would use",
     "secrets": "Manage secrets engines",
@@ -84,6 +86,7 @@ REGISTRY: Final = {
     "namespace unlock": _AT + "namespaces:unlock",
     "namespace unseal": _AT + "namespaces:unseal",
     "operator bootstrap": _AT + "bootstrap:bootstrap",
+    "operator diagnose": _AT + "diagnose:diagnose",
     "operator generate-root": _AT + "generate_root:generate_root",
     "operator init": _AT + "operator:init",
     "operator key-status": _AT + "operator:key_status",
@@ -107,6 +110,7 @@ REGISTRY: Final = {
     "operator seal": _AT + "operator:seal",
     "operator step-down": _AT + "operator:step_down",
     "operator unseal": _AT + "operator:unseal",
+    "operator usage": _AT + "usage:usage",
     "patch": _AT + "generic:patch",
     "path-help": _AT + "generic:path_help",
     "pki health-check": _AT + "pki:health_check",
@@ -114,6 +118,10 @@ REGISTRY: Final = {
     "pki list-intermediates": _AT + "pki:list_intermediates",
     "pki reissue": _AT + "pki:reissue",
     "pki verify-sign": _AT + "pki:verify_sign",
+    "plugin info": _AT + "plugins:info",
+    "plugin list": _AT + "plugins:list_plugins",
+    "plugin reload": _AT + "plugins:reload",
+    "plugin runtime list": _AT + "plugins:list_runtimes",
     "policy delete": _AT + "policy:delete",
     "policy explain": _AT + "policy:explain",
     "policy fmt": _AT + "policy:fmt",
@@ -146,3 +154,23 @@ REGISTRY: Final = {
     "write": _AT + "generic:write",
 }
 """The full name of each command, and the place of its declaration as "module:attribute"."""
+
+_BUILT_IN: Final = "all engines and auth methods are built in; `conclave plugin list` shows them"
+ABSENT: Final = {
+    "-autocomplete-install": (
+        "add `source <(conclave completion bash)` to ~/.bashrc; `conclave completion -h` has zsh and fish"
+    ),
+    "-autocomplete-uninstall": "remove the line with `conclave completion` from your shell's start file",
+    "events": "there is no event stream; follow changes with an audit device, or with templates of `conclave agent`",
+    "operator migrate": (
+        "there is one kind of storage. To move a cluster, use `conclave operator raft snapshot save` and `restore`; "
+        "to move from Vault, copy the data through the API"
+    ),
+    "plugin deregister": _BUILT_IN,
+    "plugin register": _BUILT_IN,
+    "plugin reload-status": "a reload is complete when `conclave plugin reload` returns",
+    "plugin runtime deregister": _BUILT_IN,
+    "plugin runtime info": _BUILT_IN,
+    "plugin runtime register": _BUILT_IN,
+}
+"""Commands of Vault that Conclave does not have, and what to do instead."""

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final, NamedTuple, TextIO
 
-from conclave.cli.errors import CommandError, ServerError, UsageError
+from conclave.cli.errors import EXIT_LOCAL, CommandError, ServerError, UsageError
 from conclave.cli.flags import Flag, Kind, Values, parse_flags
 
 if TYPE_CHECKING:
@@ -59,6 +59,7 @@ class Command(NamedTuple):
         flags: its own; `is_http` adds those of the client.
         arguments: minimum and maximum of their number.
         passes_arguments: whether they are for another program, so that none of them is read as a flag.
+        usage_exit_code: the exit code for wrong usage.
     """
 
     usage: str
@@ -68,6 +69,7 @@ class Command(NamedTuple):
     is_http: bool
     run: "Callable[[Call], int]"
     passes_arguments: bool = False
+    usage_exit_code: int = EXIT_LOCAL
 
     @property
     def synopsis(self) -> str:
@@ -81,7 +83,12 @@ class Command(NamedTuple):
 
 
 def command(
-    usage: str, *flags: Flag, arguments: tuple[int, int] = (0, 0), is_http: bool = True, passes_arguments: bool = False
+    usage: str,
+    *flags: Flag,
+    arguments: tuple[int, int] = (0, 0),
+    is_http: bool = True,
+    passes_arguments: bool = False,
+    usage_exit_code: int = EXIT_LOCAL,
 ) -> "Callable[[Callable[[Call], int]], Command]":
     """Turn a function into a command; its docstring becomes the help."""
 
@@ -89,7 +96,7 @@ def command(
         lines = (function.__doc__ or "").strip().split("\n")
         indentation = "    " if sys.version_info < (3, 13) else ""  # later versions remove it when they compile
         text = "\n".join(line.removeprefix(indentation) for line in lines)
-        return Command(usage, text, flags, arguments, is_http, function, passes_arguments)
+        return Command(usage, text, flags, arguments, is_http, function, passes_arguments, usage_exit_code)
 
     return declare
 

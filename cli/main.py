@@ -11,7 +11,7 @@ import sys
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from conclave.cli import GROUPS, REGISTRY
+from conclave.cli import ABSENT, GROUPS, REGISTRY
 from conclave.cli.errors import (
     EXIT_INTERRUPTED,
     EXIT_LOCAL,
@@ -19,6 +19,7 @@ from conclave.cli.errors import (
     EXIT_UNKNOWN_COMMAND,
     CommandError,
     OutputOnly,
+    UsageError,
 )
 from conclave.text import TextError
 
@@ -52,6 +53,10 @@ def _dispatch(words: list[str]) -> int:
     if words and words[0] in _VERSION:
         words = ["version", *words[1:]]
     name, rest = find(words)
+    unknown = " ".join([*name.split(), *rest[:1]]).replace("--", "-", 1)
+    if unknown in ABSENT:
+        sys.stderr.write(f"`conclave {unknown}` is not supported: {ABSENT[unknown]}\n")
+        return EXIT_LOCAL
     if name in REGISTRY:
         declared = load(name)
         if any(word in _HELP for word in _flags_in_front(rest)):
@@ -103,7 +108,7 @@ def _run(declared: "Command", words: list[str]) -> int:
         return shown.exit_code
     except CommandError as error:
         sys.stderr.write(f"{error}\n")
-        return error.exit_code
+        return declared.usage_exit_code if isinstance(error, UsageError) else error.exit_code
     except TextError as error:
         sys.stderr.write(f"Error reading {error}\n")
         return EXIT_LOCAL

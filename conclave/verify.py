@@ -4,12 +4,17 @@ It checks the exact format, all checksums, and that the records are complete and
 snapshot was sealed by its keys, which it does before a restore.
 """
 
+from collections import Counter
 from pathlib import Path
+from typing import Final
 
 from msgspec import Struct
 
-from conclave.storage.archive import verify_file
+from conclave.storage.archive import Checking, verify_file
 from conclave.storage.errors import StorageError
+
+_DIRECTORY_BYTES: Final = 16
+"""A storage key starts with the id of its directory or table (docs/storage.md)."""
 
 
 class DamagedSnapshot(Exception):
@@ -45,3 +50,25 @@ def verify_snapshot(file: Path) -> Verified:
         except StorageError as error:
             raise DamagedSnapshot(str(error)) from error
     return Verified(meta.snapshot_id, meta.index, meta.term, manifest.count, meta.size)
+
+
+def count_records(file: Path, *, is_by_directory: bool, prefix: str = "") -> list[tuple[str, int, int]]:
+    """Return name, number and bytes of the records whose names ("DIRECTORY/RECORD", in hex) have a prefix; most first.
+
+    Raises:
+        DamagedSnapshot, OSError: as `verify_snapshot`.
+    """
+    counts: Counter[str] = Counter()
+    sizes: Counter[str] = Counter()
+    with file.open("rb") as source:
+        try:
+            for key, value in (pair for _, pairs in Checking(source).records() for pair in pairs):
+                directory = key[:_DIRECTORY_BYTES].hex()
+                whole = f"{directory}/{key[_DIRECTORY_BYTES:].hex()}"
+                if whole.startswith(prefix):
+                    name = directory if is_by_directory else whole
+                    counts[name] += 1
+                    sizes[name] += len(key) + len(value)
+        except StorageError as error:
+            raise DamagedSnapshot(str(error)) from error
+    return [(name, count, sizes[name]) for name, count in counts.most_common()]

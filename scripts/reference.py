@@ -57,14 +57,13 @@ OTHER_SERVERS_FLAGS: Final = frozenset(
     {
         "auto-join-port",
         "auto-join-scheme",
-        "backup",
-        "backup-delete",
-        "backup-retrieve",
-        "pgp-key",
-        "pgp-keys",
+        "dr-token",
+        "experiment",
         "policy-override",
-        "recovery-pgp-keys",
-        "root-token-pgp-key",
+        "pprof-dump-dir",
+        "recovery",
+        "recovery-token",
+        "stored-shares",
     }
 )
 """Flags that the command line has for Vault and OpenBao servers, and that Conclave refuses or ignores."""

@@ -1,7 +1,16 @@
 """`server`: runs a server instead of talking to one. The server's code is imported only when this command runs."""
 
+from typing import Final
+
 from conclave.cli.command import Call, command
+from conclave.cli.errors import UsageError
 from conclave.cli.flags import Flag, Kind
+
+_NO_RECOVERY_MODE: Final = """\
+-recovery is not supported: there is no recovery mode. Instead:
+  the cluster has lost its quorum    conclave operator raft recover
+  a stored record must be changed    set raw_storage_endpoint = true, and use sys/raw
+  nobody has a valid token           set enable_unauthenticated_access = ["generate-root"]"""
 
 
 @command(
@@ -15,6 +24,12 @@ from conclave.cli.flags import Flag, Kind
     Flag("log-level", "trace, debug, info, warn or error; overrides the configuration."),
     Flag("log-format", "standard or json; overrides the configuration."),
     Flag("log-file", "Also log to this file, in addition to standard error."),
+    Flag("log-rotate-bytes", "Begin a new log file at this size; overrides the configuration.", Kind.INTEGER),
+    Flag("log-rotate-duration", "Begin a new log file after this time; overrides the configuration.", Kind.DURATION),
+    Flag("log-rotate-max-files", "Number of older log files to keep; 0: all, -1: none.", Kind.INTEGER),
+    Flag("recovery", "Refused: there is no recovery mode.", Kind.BOOLEAN),
+    Flag("experiment", "Accepted for compatibility, with a warning: there are no experiments.", Kind.TEXTS),
+    Flag("pprof-dump-dir", "Accepted for compatibility, with a warning: no profiles are written."),
     Flag("dev", "One node in memory, initialized and unsealed: for experiments.", Kind.BOOLEAN),
     Flag("dev-root-token-id", "The root token of -dev; random by default.", variable="DEV_ROOT_TOKEN_ID"),
     Flag("dev-listen-address", "Listen address of -dev.", default="127.0.0.1:8200", variable="DEV_LISTEN_ADDRESS"),
@@ -41,6 +56,14 @@ def server(call: Call) -> int:
     from conclave.process import DevOptions, Options, main
 
     flags = call.flags
+    if flags.boolean("recovery"):
+        raise UsageError(_NO_RECOVERY_MODE)
+    for name in filter(flags.is_given, ("experiment", "pprof-dump-dir")):
+        call.warn(f"-{name} has no effect")
+    size, duration_ns, kept = (
+        flags.integer(name) if flags.is_given(name) else None
+        for name in ("log-rotate-bytes", "log-rotate-duration", "log-rotate-max-files")
+    )
     dev = None
     if any(flags.boolean(name) for name in ("dev", "dev-kv-v1", "dev-no-kv", "dev-tls")):
         dev = DevOptions(
@@ -60,5 +83,8 @@ def server(call: Call) -> int:
             log_level=flags.text("log-level"),
             log_format=flags.text("log-format"),
             log_file=flags.text("log-file"),
+            log_rotate_bytes=size,
+            log_rotate_seconds=None if duration_ns is None else duration_ns / 1e9,
+            log_rotate_max_files=kept,
         )
     )

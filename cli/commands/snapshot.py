@@ -14,14 +14,14 @@ import zlib
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from conclave.cli.command import FORMAT, Call, command, doing
 from conclave.cli.document import parse_json
 from conclave.cli.errors import EXIT_OK, EXIT_SERVER, CommandError
 from conclave.cli.flags import Flag, Kind
-from conclave.cli.output import show_document, show_rows
-from conclave.cli.table import rows_of
+from conclave.cli.output import record, show_document, show_rows
+from conclave.cli.table import rows_of, table
 
 _MANIFEST: Final = "meta.json"
 _SUMS: Final = "SHA256SUMS"
@@ -104,14 +104,49 @@ def restore(call: Call) -> int:
     return EXIT_OK
 
 
-@command("operator raft snapshot inspect [options] FILE", FORMAT, arguments=(1, 1), is_http=False)
+@command(
+    "operator raft snapshot inspect [options] FILE",
+    FORMAT,
+    Flag("details", "Also print the number and size of the records in each directory.", Kind.BOOLEAN),
+    Flag("depth", "1 counts by directory; 0, or 2 and more, by record. Implies -details.", Kind.COUNT, 1),
+    Flag("filter", "Count only the keys that start with this text. Implies -details."),
+    arguments=(1, 1),
+    is_http=False,
+)
 def inspect(call: Call) -> int:
     """Check a snapshot's checksums and print its manifest, without a server.
 
-    $ conclave operator raft snapshot inspect backup.snap
+    Names are secret, so the keys in -details are hashes: DIRECTORY/RECORD, in hex.
+
+        $ conclave operator raft snapshot inspect backup.snap
     """
-    manifest = _check(Path(call.argument(0)).expanduser())
-    return EXIT_OK if show_document(call, manifest) else show_rows(call, rows_of(manifest))
+    flags, file = call.flags, Path(call.argument(0)).expanduser()
+    is_implied = any([flags.is_given("depth"), flags.is_given("filter")])
+    has_details = flags.boolean("details") if flags.is_given("details") else is_implied
+    manifest = _check(file)
+    details = _details(file, flags.integer("depth"), flags.text("filter")) if has_details else {}
+    if show_document(call, manifest | details):
+        return EXIT_OK
+    show_rows(call, rows_of(manifest))
+    if details:
+        rows = [[str(value) for value in each.values()] for each in details["StatsKV"]]
+        total = ["Total", str(details["TotalCountKV"]), str(details["TotalSizeKV"])]
+        call.out("\n" + table(["Key Name", "Count", "Size"], [*rows, total]))
+    return EXIT_OK
+
+
+def _details(file: Path, depth: int, prefix: str) -> dict[str, Any]:
+    from conclave.verify import DamagedSnapshot, count_records
+
+    try:
+        counted = count_records(file, is_by_directory=depth == 1, prefix=prefix)
+    except DamagedSnapshot as error:
+        raise CommandError(f"{file} is not a valid snapshot: {error}") from error
+    return {
+        "StatsKV": [record(Name=name, Count=count, Size=size) for name, count, size in counted],
+        "TotalCountKV": sum(count for _, count, _ in counted),
+        "TotalSizeKV": sum(size for _, _, size in counted),
+    }
 
 
 @command("operator raft snapshot verify [options] FILE", FORMAT, arguments=(1, 1), is_http=False)

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 from cryptography import x509
 
+from conclave.api.gate import Rules
 from conclave.api.listener import Listeners, ListenerSettings
 from conclave.api.tls import TlsSettings
 from tests.api.conftest import READ_SECONDS_MAX, Served, serve
@@ -62,6 +63,26 @@ def test_a_client_that_never_begins_keeps_nobody_from_stopping(tmp_path: Path) -
         writer.close()
 
     serve(scenario, tls=tls_of(Authority(tmp_path)))
+
+
+def test_the_rules_of_a_listener_change_at_a_reload() -> None:
+    async def scenario(served: Served) -> bytes:
+        await served.listeners.reload([ListenerSettings(name="a", rules=Rules(closed_prefixes=("sys/rekey",)))])
+        async with served.connect() as client:
+            client.send(b"GET /v1/sys/rekey/init HTTP/1.1\r\nHost: a\r\n\r\n")
+            return await client.receive()
+
+    assert serve(scenario, name="a").startswith(b"HTTP/1.1 403")
+
+
+def test_the_nonce_of_a_cancelled_rekeying_reaches_the_vault() -> None:
+    async def scenario(served: Served) -> object:
+        async with served.connect() as client:
+            client.send(b'DELETE /v1/sys/rekey/init HTTP/1.1\r\nHost: a\r\nContent-Length: 13\r\n\r\n{"nonce":"n"}')
+            await client.receive()
+        return served.vault.requests[0].parameters()
+
+    assert serve(scenario) == {"nonce": "n"}
 
 
 def test_what_cannot_change_while_a_listener_runs_is_named(caplog: pytest.LogCaptureFixture) -> None:

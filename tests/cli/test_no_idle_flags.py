@@ -35,6 +35,7 @@ WORDS = {
     "operator raft join": [["provider=x"]],
     "operator rekey": [["-init"], ["x"]],
     "operator rotate-keys": [["-init"], ["x"]],
+    "plugin info": [["auth", "x"]],
     "patch": [["p/x"], ["p/x", "a=b"]],
     "write": [["p/x"], ["p/x", "a=b"]],
 }

@@ -52,3 +52,14 @@ def test_a_file_that_is_not_there_is_an_error(shell: Shell) -> None:
 
     assert code == 1
     assert "Error opening snapshot file" in err
+
+
+@pytest.mark.parametrize(
+    ("flags", "counts"),
+    [(["-details"], [3]), (["-depth=0"], [1, 1, 1]), ([f"-filter={'0' * 32}/{'0' * 31}2"], [1]), (["-filter=f"], [])],
+)
+def test_the_details_count_records(shell: Shell, snapshot: Path, flags: list[str], counts: list[int]) -> None:
+    shown = json.loads(shell("operator", "raft", "snapshot", "inspect", "-format=json", *flags, str(snapshot)).out)
+
+    assert [each["Count"] for each in shown["StatsKV"]] == counts
+    assert shown["TotalSizeKV"] == sum(counts) * (32 + 300)

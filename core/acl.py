@@ -287,16 +287,19 @@ def _precedence(path: str) -> tuple[int, bool, int, int, str]:
 
 
 def _matcher(path: str) -> Callable[[str], object]:
-    """Return a function that matches a pattern with `+`."""
+    """Return a function that matches a pattern with `+`. Compiling a policy's patterns could take a second."""
     prefix = path[: f"/{path}/".index("/+/")]  # the part before the first wildcard
-    fullmatch: list[Callable[[str], object]] = []  # compiled on demand: of thousands, few are ever needed
+    is_open = path.endswith("*")
+    *folders, last = (path[:-1] if is_open else path).split("/")
 
-    def matches(asked: str) -> object:
+    def matches(asked: str) -> bool:
         if not asked.startswith(prefix):
             return False
-        if not fullmatch:
-            fullmatch.append(_expression(path).fullmatch)
-        return fullmatch[0](asked)
+        *asked_folders, rest = asked.split("/", len(folders))
+        if len(asked_folders) != len(folders):
+            return False
+        ends_well = (is_open or "/" not in rest) if last == "+" else rest.startswith(last) if is_open else rest == last
+        return ends_well and all(wanted in ("+", given) for wanted, given in zip(folders, asked_folders, strict=True))
 
     return matches
 

@@ -15,7 +15,7 @@ from conclave.core.listing import all_paths
 from conclave.engines.kv_records import UNVERSIONED, convert, load_config
 
 TASK: Final = "upgrade"
-STEP_RECORDS_MAX: Final = 64
+STEP_RECORDS_MAX: Final = 24
 """Records, including those of directories, after which a step ends: about 5 ms."""
 STEP_BYTES_MAX: Final = 512 << 10
 """Data after which a step ends."""

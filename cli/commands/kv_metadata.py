@@ -4,6 +4,7 @@ from typing import Any, Final
 
 from conclave.cli.command import FORMAT, Call, command, doing
 from conclave.cli.commands.kv import path_heading, section
+from conclave.cli.document import compact_json
 from conclave.cli.durations import go_duration
 from conclave.cli.errors import EXIT_OK, ServerError
 from conclave.cli.flags import Flag, Kind, Values
@@ -38,7 +39,8 @@ def get(call: Call) -> int:
     call.out(path_heading("Metadata Path", path))
     call.out(section("Metadata", {name: value for name, value in secret.data.items() if name != "versions"}))
     for number in sorted(versions, key=int):
-        call.out("\n" + section(f"Version {number}", versions[number]))
+        rows = {name: compact_json(each) if isinstance(each, dict) else each for name, each in versions[number].items()}
+        call.out("\n" + section(f"Version {number}", rows))
     return EXIT_OK
 
 

@@ -376,7 +376,8 @@ class _Parser:
             return None
         key, label, inner_key, values = fits.groups()
         line, inner_line = self._line_at(self._start), self._line_at(fits.start(3))
-        self._count(_RULE_TOKENS - 1 + values.count(",") // 4)
+        counted = 2 if self._is_json else 1  # its first word, and the comma after it
+        self._count(_RULE_TOKENS - counted + values.count(",") // 4)
         self._end = fits.end()
         self._next()
         return Item(

@@ -172,6 +172,7 @@ def response_record(
     """Return the record of an answer before it is sent."""
     response: dict[str, Any] = {}
     given: dict[str, Any] | None = None
+    clear = subject.mount.audit_non_hmac_response_keys if subject.mount is not None else ()
     if isinstance(outcome, Response):
         if outcome.auth is not None and outcome.auth.mfa_requirement is None:
             given = response["auth"] = _given_auth(outcome.auth, style)
@@ -179,7 +180,6 @@ def response_record(
         if outcome.lease is not None:
             response["secret"] = {"lease_id": outcome.lease.lease_id} if outcome.lease.lease_id else {}
         if outcome.data is not None:
-            clear = subject.mount.audit_non_hmac_response_keys if subject.mount is not None else ()
             response["data"] = _response_data(subject, outcome, style, clear)
         if outcome.wrap_info is not None:
             response["wrap_info"] = hidden(msgspec.to_builtins(outcome.wrap_info), style, _WRAP_CLEAR)
@@ -188,7 +188,7 @@ def response_record(
     else:
         response |= _mount(subject.mount, "mount_running_plugin_version")
         if not _is_nothing(outcome):
-            response["data"] = {"error": style.hide(_error_text(outcome))}
+            response["data"] = hidden(dict(outcome.data), style, clear) | {"error": style.hide(_error_text(outcome))}
     shown = _shown(subject, style, is_allowed=is_admitted)
     record: dict[str, Any] = {
         "time": rfc3339(now_ns),

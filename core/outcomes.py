@@ -54,6 +54,7 @@ def encode(outcome: Outcome) -> bytes:
                 VERSION,
                 error=errors.kind_of(outcome).__name__,
                 messages=list(outcome.messages),
+                data=msgspec.json.encode(dict(outcome.data)) if outcome.data else b"",
                 location=location,
                 headers=dict(outcome.headers),
                 retry_after_seconds=outcome.retry_after_seconds if isinstance(outcome, errors.Unavailable) else 1,
@@ -98,6 +99,8 @@ def decode(encoded: bytes) -> Outcome:
     if wire.error:
         error = _KINDS.get(wire.error, errors.InternalError)(*wire.messages)
         error.headers = wire.headers
+        if wire.data:
+            error.data = msgspec.json.decode(wire.data)
         if isinstance(error, errors.Unavailable):
             error.retry_after_seconds = wire.retry_after_seconds
         return error

@@ -8,6 +8,7 @@ from hypothesis import given
 from hypothesis.strategies import binary, text
 from msgspec import Raw, json, structs
 
+from conclave.core import outcomes
 from conclave.core.audit_records import PREFIX, Style, Subject, encode, hasher, hidden, request_record, response_record
 from conclave.core.contract import AuditedHeader, Lease, Operation, Request, Response
 from conclave.core.errors import InvalidRequest, NotFound, PermissionDenied, RequestError, Unavailable
@@ -221,3 +222,12 @@ def test_a_warning_has_no_credential() -> None:
     record = response_record(subject(token_record()), 1, STYLE, Response(warnings=["http://a:canary@host is down"]))
 
     assert record["response"]["warnings"] == ["http://host is down"]
+
+
+def test_the_data_of_a_forwarded_error_is_hashed() -> None:
+    error = InvalidRequest("refused")
+    error.data = {"common_name": "ann"}
+
+    record = response_record(subject(token_record()), 1, STYLE, outcomes.decode(outcomes.encode(error)))
+
+    assert record["response"]["data"] == {"common_name": STYLE.hide("ann"), "error": STYLE.hide("refused")}

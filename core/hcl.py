@@ -253,7 +253,7 @@ class _Parser:
             assert fits is not None, "the last alternative is empty"
             kind = fits.lastgroup or ""
             self._start, self._end = fits.span(kind)
-        self._kind, self._value = kind, fits[kind]
+        self._kind, self._value = kind, self._text[self._start : self._end]
         if kind == "string":
             self._value = self._value[1:-1]
         elif kind == "quote":

@@ -10,7 +10,7 @@ Its calls block, so they run in threads (`MountContext.call`). Rules it enforces
 
 * Everything within `connected` together takes `CALL_SECONDS_MAX` at most, and nothing is sent after that.
 * Addresses are tried in their order until one answers. Of several passwords, the first that the directory accepts counts.
-* Certificates are checked, against the given authorities or the system's.
+* Certificates are checked, against the given authorities or the system's. If StartTLS fails, nothing is sent.
 * Referrals are not followed: credentials would go to an address that nobody configured.
 * Names are escaped where they become part of a DN (`dn_value`) or a filter (`filter_value`).
 * Messages name address and cause, and never a password.
@@ -33,6 +33,7 @@ from msgspec.structs import replace
 
 from conclave.core.errors import InvalidRequest, Unavailable
 from conclave.pem import as_file
+from conclave.text import clean_value
 
 CALL_SECONDS_MAX: Final = 8.0
 """Below `contract.CALL_SECONDS_MAX`, so that the client gets the cause."""
@@ -49,8 +50,11 @@ TLS_VERSIONS: Final = {
     "tls13": ssl.TLSVersion.TLSv1_3,
 }
 _URL: Final = re.compile(
-    r"(?P<scheme>ldaps?)://(?P<host>\[[0-9a-fA-F:.]+\]|[^\s/:\[\]]+)(?::(?P<port>\d{1,5}))?/?\Z", re.IGNORECASE
+    r"(?P<server>ldaps?://(?:\[[0-9a-fA-F:.]++\]|[^\s/:?@\[\]]++)(?::(?P<port>[0-9]{1,5}))?)(?P<rest>[/?].*)?\Z",
+    re.IGNORECASE,
 )
+_STARTS_TLS: Final = re.compile(r"(?:\A|\?)!?(?:x-)?(?:starttls|1\.3\.6\.1\.4\.1\.1466\.20037)\Z", re.IGNORECASE)
+"""The extension of an address with which other clients ask for TLS."""
 _INVALID_CREDENTIALS: Final = 49
 _BUSY: Final = {51, 52}
 _WORDS: Final = re.compile(r"(?<=[a-z])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])")
@@ -283,8 +287,8 @@ def _opened(url: str, settings: DirectorySettings, ends: float) -> Any:
     connection = ldap3.Connection(server, auto_referrals=False, check_names=False, return_empty_attributes=False)
     try:
         connection.open(read_server_info=False)
-        if settings.starts_tls and not server.ssl:
-            connection.start_tls(read_server_info=False)
+        if settings.starts_tls and not server.ssl and not connection.start_tls(read_server_info=False):
+            raise ldap3.core.exceptions.LDAPStartTLSError("StartTLS failed")
     except (ldap3.core.exceptions.LDAPExceptionError, OSError) as error:
         if connection.socket is not None:  # the library leaves it open
             connection.socket.close()
@@ -332,19 +336,30 @@ def tls_context(settings: DirectorySettings) -> ssl.SSLContext:
 
 
 def check_urls(text: str) -> tuple[str, ...]:
-    """Return the addresses of a list with commas.
+    """Return scheme, host and port of the addresses in a list with commas. A DN after the host is ignored (RFC 4516).
 
     Raises:
-        InvalidRequest: one of them is none.
+        InvalidRequest: one of them is none. The message does not quote it, because it may contain a password.
     """
-    urls = tuple(each.strip() for each in text.split(",") if each.strip())
+    urls: list[str] = []
+    is_in_path = False
+    for part in filter(None, map(clean_value, text.split(","))):
+        found = _URL.match(part)
+        if found is not None and int(found["port"] or 1) in range(1, 65_536):
+            urls.append(found["server"])
+            is_in_path = (found["rest"] or "/") != "/"
+        elif not is_in_path or "://" in part:  # a DN has commas too
+            raise InvalidRequest(f"url must be ldap://host:port or ldaps://host:port; address {len(urls) + 1} is not")
+        if _STARTS_TLS.search(part):
+            raise InvalidRequest("url cannot ask for StartTLS; set starttls=true")
     if not urls:
         raise InvalidRequest("at least one url must be provided")
-    for url in urls:
-        found = _URL.match(url)
-        if found is None or int(found["port"] or 1) not in range(1, 65_536):
-            raise InvalidRequest(f"url must be ldap://host:port or ldaps://host:port, not {url[:200]!r}")
-    return tuple(url.rstrip("/") for url in urls)
+    return tuple(urls)
+
+
+def has_paths(text: str) -> bool:
+    """Tell whether a list of addresses has one with a DN, which programs before `Feature.VAULT_FIELDS` refuse."""
+    return any((found := _URL.match(clean_value(part))) and (found["rest"] or "/") != "/" for part in text.split(","))
 
 
 def password_changes(schema: str, password: str, *, is_phrase: bool = False) -> list[ValueChange]:

@@ -1,4 +1,4 @@
-"""The fields with which Vault Enterprise changes the password of an engine's own account on a schedule. Pure.
+"""The fields with which Vault Enterprise changes the password of a mount's own account on a schedule. Pure.
 
 Clients such as Terraform send them empty, and expect them in a read. A schedule is refused, as by Vault's community edition.
 """
@@ -10,7 +10,7 @@ from msgspec import Meta, Struct
 from conclave.core.durations import Seconds
 from conclave.core.errors import InvalidRequest
 
-_ONLY_EMPTY = Meta(description="Must be empty: the engine's own password is not changed on a schedule.")
+_ONLY_EMPTY = Meta(description="Must be empty: the mount's own password is not changed on a schedule.")
 
 
 class RootRotation(Struct):
@@ -21,7 +21,7 @@ class RootRotation(Struct):
     rotation_window: Annotated[Seconds | None, _ONLY_EMPTY] = None
     rotation_policy: Annotated[str | None, _ONLY_EMPTY] = None
     disable_automated_rotation: Annotated[
-        bool | None, Meta(description="The engine's own password is never changed on a schedule, whatever this says.")
+        bool | None, Meta(description="The mount's own password is never changed on a schedule, whatever this says.")
     ] = None
 
 
@@ -34,7 +34,7 @@ def refuse_schedule(sent: RootRotation) -> None:
     for name in ("rotation_period", "rotation_schedule", "rotation_window", "rotation_policy"):
         if getattr(sent, name):
             raise InvalidRequest(
-                f"{name} is not supported: as in Vault's community edition, the engine's own password is not changed on a "
+                f"{name} is not supported: as in Vault's community edition, the mount's own password is not changed on a "
                 "schedule; change it with a job of your own"
             )
 

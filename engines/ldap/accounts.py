@@ -47,6 +47,7 @@ class Account(Struct, frozen=True, array_like=True):
         period_seconds: of a static role: how long a password is valid.
         counted_ns: when that time began.
         rotated_ns: when the password was last changed; 0: never.
+        password_policy: of a static role; empty: that of the configuration.
     """
 
     username: str
@@ -60,6 +61,7 @@ class Account(Struct, frozen=True, array_like=True):
     period_seconds: int = 0
     counted_ns: int = 0
     rotated_ns: int = 0
+    password_policy: str = ""
 
     def __repr__(self) -> str:
         return f"Account({self.username!r})"
@@ -73,6 +75,10 @@ class Account(Struct, frozen=True, array_like=True):
     def due_ns(self) -> int:
         """When its password is to be changed; 0: when it is returned."""
         return self.counted_ns + self.period_seconds * NANOSECONDS if self.period_seconds else 0
+
+    def needs_change(self, now_ns: int) -> bool:
+        """Tell whether a change of its password is due, or not finished."""
+        return bool(self.next_password) or 0 < self.due_ns <= now_ns
 
     @property
     def is_incomplete(self) -> bool:
@@ -128,6 +134,7 @@ async def change_passwords(
     *,
     prepare: Callable[[MountContext], object] | None = None,
     give_up: Callable[[MountContext], Response] | None = None,
+    only_if_due: bool = False,
 ) -> Callable[[MountContext], None]:
     """Give accounts new passwords, and return what writes down that it is done, for the last step.
 
@@ -136,6 +143,7 @@ async def change_passwords(
         usernames: of accounts that are managed when `prepare` has run.
         prepare: changes more in the step that writes down the new passwords.
         give_up: undoes that if it fails and it is certain which passwords are valid; without it, a task goes on.
+        only_if_due: for the task, which may have waited for a request that has changed the password.
 
     Raises:
         RequestError: the directory refuses, or cannot be reached.
@@ -147,8 +155,9 @@ async def change_passwords(
         config = configured(step)
         found = [account for name in usernames if (account := find(step.storage, name)) is not None]
         begun = [
-            account if account.next_password else replace(account, next_password=new_password(step, config))
+            replace(account, next_password=account.next_password or new_password(step, config, account.password_policy))
             for account in found
+            if not only_if_due or account.needs_change(step.now_ns)
         ]
         for account in begun:
             save(step, account)
@@ -188,7 +197,7 @@ def _after_failure(ctx: MountContext, done: Sequence[Account], refused: Sequence
     for account in refused:
         current = find(ctx.storage, account.username)
         if current is not None and current.next_password == account.next_password:
-            save(ctx, replace(current, next_password=new_password(ctx, configured(ctx))))
+            save(ctx, replace(current, next_password=new_password(ctx, configured(ctx), current.password_policy)))
     return Response()
 
 
@@ -217,8 +226,8 @@ async def run_password_task(ctx: MountContext, task: str) -> Step:
     path = f"account/{task.removeprefix(TASK)}"
     account = ctx.storage.get(path, Account)
     settle = None
-    if account is not None and (account.next_password or 0 < account.due_ns <= ctx.now_ns):
-        settle = await change_passwords(ctx, [account.username])
+    if account is not None and account.needs_change(ctx.now_ns):
+        settle = await change_passwords(ctx, [account.username], only_if_due=True)
 
     def finish(step: MountContext) -> Response:
         if settle is not None:

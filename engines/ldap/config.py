@@ -5,24 +5,27 @@ valid one: connections try both, and a planned task sets the new one again.
 """
 
 import re
-from typing import Annotated, Final, Literal
+from typing import Annotated, Any, Final, Literal
 
 from msgspec import Meta, Struct
 from msgspec.structs import asdict, replace
 
-from conclave.core.contract import Context, Engine, MountContext, Response, Step, operation
+from conclave.core.contract import Context, Engine, Feature, MountContext, Response, Step, operation
 from conclave.core.crypto import new_base62
 from conclave.core.directory import (
     CALL_SECONDS_MAX,
     Directory,
     DirectorySettings,
     EntryChange,
+    ValueChange,
     check_tls,
     check_urls,
+    has_paths,
     password_changes,
 )
 from conclave.core.durations import NANOSECONDS, Seconds
 from conclave.core.errors import InvalidRequest, NotFound
+from conclave.core.root_rotation import RootRotation, described_rotation, refuse_schedule
 from conclave.core.timestamps import rfc3339
 from conclave.engines.ldap.calls import TARGET, ask, failure, in_turn
 
@@ -36,7 +39,26 @@ ROOT_TASK: Final = "root"
 USER_ATTRIBUTES: Final = {"openldap": "cn", "racf": "racfid", "ad": "userPrincipalName"}
 """By schema, the attribute that holds a user's name."""
 _ATTRIBUTE: Final = re.compile(r"[A-Za-z][A-Za-z0-9-]{0,63}|\d+(\.\d+){1,31}")
-_SECRET: Final = ("bindpass", "client_tls_key", "last_password", "next_password", "rotated_ns")
+_SECRET: Final = ("bindpass", "client_tls_key", "last_password", "next_password", "rotated_ns", "only_shown")
+_ONLY_SHOWN: Final[dict[str, Any]] = {
+    "anonymous_group_search": False,
+    "case_sensitive_names": False,
+    "deny_null_bind": True,
+    "dereference_aliases": "never",
+    "disable_automated_rotation": False,
+    "discoverdn": False,
+    "enable_samaccountname_login": False,
+    "groupattr": "cn",
+    "groupdn": "",
+    "groupfilter": "(|(memberUid={{.Username}})(member={{.UserDN}})(uniqueMember={{.UserDN}}))",
+    "max_page_size": 0,
+    "use_pre111_group_cn_behavior": None,
+    "use_token_groups": False,
+    "userfilter": "({{.UserAttr}}={{.Username}})",
+    "username_as_alias": False,
+}
+"""Fields that Vault's engine stores without using them, most of them for the auth method, with their defaults."""
+_OF_LOGINS: Final = Meta(description="A setting of the ldap auth method; the engine only stores it.")
 
 
 class Config(Struct, frozen=True, array_like=True):
@@ -46,6 +68,7 @@ class Config(Struct, frozen=True, array_like=True):
         next_password: of the engine's entry, written down before the directory hears of it; empty when it is in use.
         last_password: the former one.
         rotated_ns: when the engine last changed the password; 0: never.
+        only_shown: the fields of `_ONLY_SHOWN` that were written.
     """
 
     url: str = "ldap://127.0.0.1"
@@ -71,6 +94,7 @@ class Config(Struct, frozen=True, array_like=True):
     next_password: str = ""
     last_password: str = ""
     rotated_ns: int = 0
+    only_shown: dict[str, Any] = {}
 
     def __repr__(self) -> str:
         return f"Config({self.url!r})"
@@ -96,13 +120,20 @@ class Config(Struct, frozen=True, array_like=True):
         """Return the DN of a user."""
         return directory.find_one(self.userdn, self.userattr, name)
 
+    def remove_password(self, directory: Directory, dn: str, unknown: str) -> None:
+        """Forbid logins as an entry. Where it must have a password, it gets one that nobody knows."""
+        if self.schema == "openldap":
+            directory.change(EntryChange("modify", dn, [ValueChange("replace", "userPassword")]))
+        else:
+            self.set_password(directory, dn, unknown)
+
     def set_password(self, directory: Directory, dn: str, password: str) -> None:
         """Give an entry a new password."""
         changes = password_changes(self.schema, password, is_phrase=self.credential_type == "phrase")
         directory.change(EntryChange("modify", dn, changes))
 
 
-class WriteConfig(Struct):
+class WriteConfig(RootRotation):
     """The fields of `config`; those that are not sent stay as they are."""
 
     binddn: Annotated[str | None, Meta(description="The entry that manages the others.")] = None
@@ -144,6 +175,20 @@ class WriteConfig(Struct):
     connection_timeout: Annotated[
         Seconds | None, Meta(description="How long connecting may take; never more than 8 seconds.")
     ] = None
+    anonymous_group_search: Annotated[bool | None, _OF_LOGINS] = None
+    case_sensitive_names: Annotated[bool | None, _OF_LOGINS] = None
+    deny_null_bind: Annotated[bool | None, _OF_LOGINS] = None
+    dereference_aliases: Annotated[str | None, _OF_LOGINS] = None
+    discoverdn: Annotated[bool | None, _OF_LOGINS] = None
+    enable_samaccountname_login: Annotated[bool | None, _OF_LOGINS] = None
+    groupattr: Annotated[str | None, _OF_LOGINS] = None
+    groupdn: Annotated[str | None, _OF_LOGINS] = None
+    groupfilter: Annotated[str | None, _OF_LOGINS] = None
+    max_page_size: Annotated[int | None, _OF_LOGINS] = None
+    use_pre111_group_cn_behavior: Annotated[bool | None, _OF_LOGINS] = None
+    use_token_groups: Annotated[bool | None, _OF_LOGINS] = None
+    userfilter: Annotated[str | None, _OF_LOGINS] = None
+    username_as_alias: Annotated[bool | None, _OF_LOGINS] = None
 
 
 class ConfigOperations(Engine):
@@ -152,9 +197,16 @@ class ConfigOperations(Engine):
     @operation("config", update=WriteConfig)
     def write_config(self, ctx: MountContext, body: WriteConfig) -> Response:
         """Set how the directory is reached; nothing is tried."""
-        before = ctx.storage.get("config", Config)
+        refuse_schedule(body)
+        if has_paths(body.url or ""):
+            ctx.require(Feature.VAULT_FIELDS)
+        before = ctx.storage.get("config", Config) or Config()
         sent = {name: value for name, value in asdict(body).items() if value is not None}
-        config = replace(before or Config(), **sent)
+        config = replace(
+            before,
+            only_shown=before.only_shown | {name: sent[name] for name in _ONLY_SHOWN if name in sent},
+            **{name: sent[name] for name in Config.__struct_fields__ if name in sent},
+        )
         if config.schema not in USER_ATTRIBUTES:
             known = ", ".join(USER_ATTRIBUTES)
             raise failure(f"the configured schema {config.schema} is not valid. Supported schemas: {known}")
@@ -168,7 +220,11 @@ class ConfigOperations(Engine):
         if "bindpass" in sent or "binddn" in sent:
             config = replace(config, next_password="", last_password="", rotated_ns=0)
             ctx.unschedule(ROOT_TASK)
-        check_tls(config.settings(ctx.now_ns))
+        settings = config.settings(ctx.now_ns)
+        check_tls(settings)
+        is_clear = not config.starttls and any(url.lower().startswith("ldap:") for url in settings.urls)
+        if is_clear and (config.certificate or config.client_tls_cert):
+            ctx.warn("The certificates are not used with an ldap:// address: use ldaps://, or set starttls=true.")
         ctx.storage.put("config", config)
         return Response()
 
@@ -179,9 +235,9 @@ class ConfigOperations(Engine):
         if config is None:
             raise NotFound
         shown = {name: value for name, value in asdict(config).items() if name not in _SECRET}
+        shown |= described_rotation(is_disabled=False) | _ONLY_SHOWN | config.only_shown
         hidden = {name for name in ("length", "password_policy") if not shown[name]}
-        if config.schema != "racf":
-            hidden.add("credential_type")
+        hidden |= {name for name, value in shown.items() if value is None}
         if config.rotated_ns:
             shown["last_bind_password_rotation"] = rfc3339(config.rotated_ns)
         return Response({name: value for name, value in sorted(shown.items()) if name not in hidden})
@@ -263,8 +319,8 @@ def configured(ctx: Context) -> Config:
     return config
 
 
-def new_password(ctx: MountContext, config: Config) -> str:
-    """Return a password by the configured policy, or of letters and digits."""
-    if config.password_policy:
-        return ctx.password(config.password_policy)
+def new_password(ctx: MountContext, config: Config, role_policy: str = "") -> str:
+    """Return a password by a role's policy, or by the configured one, or of letters and digits."""
+    if policy := role_policy or config.password_policy:
+        return ctx.password(policy)
     return new_base62(ctx.random, config.length or PASSWORD_CHARACTERS)

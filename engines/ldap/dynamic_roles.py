@@ -1,28 +1,34 @@
 """Dynamic roles: entries that are made for a lease, and end with it.
 
-A role has LDIF texts, which are templates: one makes the entries, one deletes them, and one tidies up after a failure. The
-deletion is kept with the lease, so it works without the role. If an entry is already gone, that is a success.
+A role has LDIF texts, which are templates: one makes the entries, one deletes them, and one tidies up after a failure. If an
+entry is already gone, that is a success. An entry that cannot be deleted loses its password.
+
+The role's present deletion counts. The first one is kept with the lease, for when the role is gone, or has changed so that it
+no longer finds the entries.
 """
 
 import binascii
 import hashlib
 from base64 import b64decode
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from itertools import count
-from typing import Annotated, Final
+from typing import Annotated, Final, NamedTuple
 
 from msgspec import Meta, Struct
 from msgspec.structs import asdict, replace
 
 from conclave.core.account_names import account_text
-from conclave.core.contract import Context, Engine, HeldLease, Later, Lease, MountContext, Response, operation
+from conclave.core.contract import Context, Engine, Feature, HeldLease, Later, Lease, MountContext, Response, operation
+from conclave.core.crypto import hash_text, new_base62
 from conclave.core.directory import Directory, DirectoryRefusal, EntryChange, dn_value
 from conclave.core.durations import NANOSECONDS, Seconds
 from conclave.core.errors import InvalidRequest, NotFound, RequestError
+from conclave.core.field_marks import needs
 from conclave.core.listing import Page, list_names
 from conclave.core.timestamps import rfc3339
 from conclave.engines.ldap.calls import TARGET, ask, failure
-from conclave.engines.ldap.config import Config, configured, new_password
+from conclave.engines.ldap.config import PASSWORD_CHARACTERS, Config, configured, new_password
 from conclave.engines.ldap.ldif import LdifError, parse_ldif
 from conclave.engines.ldap.names import checked
 
@@ -46,13 +52,7 @@ class Role(Struct, frozen=True, array_like=True):
     username_template: str = ""
     default_ttl: int = 0
     max_ttl: int = 0
-
-
-class Made(Struct, frozen=True, array_like=True, tag="made"):
-    """What a lease stands for. New fields come last, with defaults."""
-
-    role: str
-    deletion: list[EntryChange]
+    password_policy: str = ""
 
 
 class WriteRole(Struct):
@@ -70,10 +70,15 @@ class WriteRole(Struct):
     max_ttl: Annotated[
         Seconds | None, Meta(description="How long renewals can keep them; 0 for the mount's maximum.")
     ] = None
+    password_policy: Annotated[
+        str | None,
+        Meta(description="The password policy for its passwords; by default that of the configuration."),
+        needs(Feature.VAULT_FIELDS),
+    ] = None
 
 
-class Subject(Struct, frozen=True):
-    """For whom entries are made, and when; what templates are filled with."""
+class Subject(Struct, frozen=True, array_like=True):
+    """For whom entries are made, and when; what templates are filled with. New fields come last, with defaults."""
 
     username: str
     password: str
@@ -117,11 +122,26 @@ class Subject(Struct, frozen=True):
         return account_text(template, fields, self.issued_ns, random, {"utf16le": _utf16le})
 
 
+class Made(Struct, frozen=True, array_like=True, tag="made"):
+    """What a lease stands for. New fields come last, with defaults.
+
+    Attributes:
+        deletion: by the role's LDIF when the entries were made.
+        deletion_hash: of that LDIF.
+        subject: without the password, for a later LDIF; None in the leases of older programs.
+    """
+
+    role: str
+    deletion: list[EntryChange]
+    deletion_hash: str = ""
+    subject: Subject | None = None
+
+
 class DynamicRoleOperations(Engine):
     """Dynamic roles and their credentials."""
 
     @operation("role/{name...}", update=WriteRole)
-    def write_role(self, ctx: Context, name: str, body: WriteRole) -> Response:
+    def write_role(self, ctx: MountContext, name: str, body: WriteRole) -> Response:
         """Create or change a role."""
         path = f"role/{checked(name)}"
         sent = {field: value for field, value in asdict(body).items() if value is not None}
@@ -130,6 +150,8 @@ class DynamicRoleOperations(Engine):
                 sent[field] = _without_base64(sent[field])
         role = replace(ctx.storage.get(path, Role) or Role(), **sent)
         _check(ctx, role)
+        if body.password_policy:
+            ctx.password(body.password_policy)
         ctx.storage.put(path, role)
         return Response()
 
@@ -139,7 +161,9 @@ class DynamicRoleOperations(Engine):
         role = ctx.storage.get(f"role/{checked(name)}", Role)
         if role is None:
             raise NotFound
-        return Response(dict(sorted(asdict(role).items())))
+        return Response(
+            {field: value for field, value in sorted(asdict(role).items()) if value or field != "password_policy"}
+        )
 
     @operation("role/{name...}", delete=True)
     def delete_role(self, ctx: Context, name: str) -> Response:
@@ -165,9 +189,9 @@ class DynamicRoleOperations(Engine):
         if role is None:
             raise NotFound
         config = configured(ctx)
-        subject = _subject(ctx, role, name, _writable_password(ctx, config))
+        subject = _subject(ctx, role, name, _writable_password(ctx, config, role))
         lease = await ctx.begin_lease(
-            Made(name, subject.changes(role.deletion_ldif)),
+            Made(name, subject.changes(role.deletion_ldif), _hash(role.deletion_ldif), replace(subject, password="")),
             ttl_seconds=role.default_ttl,
             max_ttl_seconds=role.max_ttl,
             target=TARGET,
@@ -190,8 +214,31 @@ class DynamicRoleOperations(Engine):
 
 async def delete_entries(ctx: MountContext, made: Made) -> None:
     """Delete what was made for a lease."""
-    settings = configured(ctx).settings(ctx.now_ns)
-    await ask(ctx, settings, lambda directory: _undo(directory, made.deletion))
+    config, role = configured(ctx), ctx.storage.get(f"role/{made.role}", Role)
+    present = []
+    if role is not None and made.subject is not None and _hash(role.deletion_ldif) != made.deletion_hash:
+        with suppress(InvalidRequest):  # it cannot be filled for this user
+            present = made.subject.changes(role.deletion_ldif)
+    unknown = new_base62(ctx.random, PASSWORD_CHARACTERS)
+
+    def delete(directory: Directory) -> None:
+        undone = _undo(directory, present)
+        failures = undone.failures
+        if not present or undone.done < undone.tried:
+            first = _undo(directory, made.deletion)
+            failures = failures or ([] if undone.done else first.failures)
+            for change, _ in (*undone.failures, *first.failures):
+                if change.kind == "delete":
+                    with suppress(DirectoryRefusal):
+                        config.remove_password(directory, change.dn, unknown)
+        if failures:
+            raise failures[0][1]
+
+    await ask(ctx, config.settings(ctx.now_ns), delete, secrets=[unknown])
+
+
+def _hash(ldif: str) -> str:
+    return hash_text(ldif, "ldap deletion")
 
 
 def renewed(ctx: MountContext, lease: HeldLease, made: Made) -> Lease:
@@ -207,31 +254,34 @@ def _make(directory: Directory, creation: Iterable[EntryChange], rollback: Seque
         for change in creation:
             directory.change(change)
     except DirectoryRefusal as refusal:
-        try:
-            _undo(directory, rollback)
-        except DirectoryRefusal as another:
-            raise DirectoryRefusal(f"{refusal}; failed to roll back: {another}", refusal.code) from None
+        if failures := _undo(directory, rollback).failures:
+            raise DirectoryRefusal(f"{refusal}; failed to roll back: {failures[0][1]}", refusal.code) from None
         raise
 
 
-def _undo(directory: Directory, changes: Iterable[EntryChange]) -> None:
-    """Do as many of the changes as possible; a change that is already done is no failure.
+class _Undone(NamedTuple):
+    """How many changes were tried and done, and those that the directory has refused. The others were done before."""
 
-    Raises:
-        DirectoryRefusal: the first one of what the directory refuses.
-    """
-    failures = []
+    tried: int
+    done: int
+    failures: list[tuple[EntryChange, DirectoryRefusal]]
+
+
+def _undo(directory: Directory, changes: Iterable[EntryChange]) -> _Undone:
+    """Do as many of the changes as possible; a change that is already done is no failure."""
+    tried, done, failures = 0, 0, []
     for change in changes:
         # A change of several attributes is refused as a whole if one of them is done already.
         parts = [replace(change, changes=[each]) for each in change.changes] if change.kind == "modify" else [change]
         for part in parts:
+            tried += 1
             try:
                 directory.change(part)
+                done += 1
             except DirectoryRefusal as refusal:
                 if refusal.code not in GONE[part.kind]:
-                    failures.append(refusal)
-    if failures:
-        raise failures[0]
+                    failures.append((part, refusal))
+    return _Undone(tried, done, failures)
 
 
 def _subject(ctx: Context, role: Role, name: str, password: str) -> Subject:
@@ -245,10 +295,10 @@ def _subject(ctx: Context, role: Role, name: str, password: str) -> Subject:
     return Subject(username, password, display_name, name, ctx.now_ns, expires_ns, ctx.random(32))
 
 
-def _writable_password(ctx: MountContext, config: Config) -> str:
+def _writable_password(ctx: MountContext, config: Config, role: Role) -> str:
     """Return a password that stands in LDIF as it is: one that begins with a space or a colon would be changed."""
     for _ in range(PASSWORD_TRIES_MAX):
-        password = new_password(ctx, config)
+        password = new_password(ctx, config, role.password_policy)
         if password[0] not in " :<" and not password.endswith(" "):
             return password
     raise InvalidRequest(

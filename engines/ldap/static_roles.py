@@ -5,9 +5,10 @@ from typing import Annotated, Final
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from conclave.core.contract import Context, Engine, Later, MountContext, Response, Step, operation
+from conclave.core.contract import Context, Engine, Feature, Later, MountContext, Response, Step, operation
 from conclave.core.durations import NANOSECONDS, Seconds
 from conclave.core.errors import InternalError, InvalidRequest, NotFound, RequestError
+from conclave.core.field_marks import needs
 from conclave.core.listing import Page, list_names
 from conclave.core.timestamps import rfc3339
 from conclave.engines.ldap.accounts import Account, change_passwords, check_free, find, forget, save
@@ -40,6 +41,11 @@ class WriteStaticRole(Struct):
     skip_import_rotation: Annotated[
         bool | None, Meta(description="Whether the user keeps the present password until it is due.")
     ] = None
+    password_policy: Annotated[
+        str | None,
+        Meta(description="The password policy for its passwords; by default that of the configuration."),
+        needs(Feature.VAULT_FIELDS),
+    ] = None
 
 
 class StaticRoleOperations(Engine):
@@ -49,6 +55,8 @@ class StaticRoleOperations(Engine):
     async def write_static_role(self, ctx: MountContext, name: str, body: WriteStaticRole) -> Step:
         """Take over an account, which changes its password, or change its role."""
         name = checked(name)
+        if body.password_policy:
+            ctx.password(body.password_policy)
         if _account(ctx, name) is not None:
             return lambda step: _update(step, name, body)
         account = _new_account(ctx, name, body)
@@ -75,6 +83,8 @@ class StaticRoleOperations(Engine):
         if account is None:
             raise NotFound
         data = {"dn": account.dn, "rotation_period": account.period_seconds, "username": account.username}
+        if account.password_policy:
+            data["password_policy"] = account.password_policy
         return Response(({"last_vault_rotation": rfc3339(account.rotated_ns)} if account.rotated_ns else {}) | data)
 
     @operation("static-role/{name...}", delete=True)
@@ -147,7 +157,13 @@ def _new_account(ctx: Context, name: str, body: WriteStaticRole) -> Account:
     if body.rotation_period is None:
         raise InvalidRequest("rotation_period is required to create static accounts")
     _check_period(body.rotation_period)
-    return Account(body.username, f"static-role/{name}", body.dn or "", period_seconds=body.rotation_period)
+    return Account(
+        body.username,
+        f"static-role/{name}",
+        body.dn or "",
+        period_seconds=body.rotation_period,
+        password_policy=body.password_policy or "",
+    )
 
 
 def _check_period(seconds: int) -> None:
@@ -180,6 +196,8 @@ def _update(ctx: MountContext, name: str, body: WriteStaticRole) -> Response:
     if body.rotation_period is not None:
         _check_period(body.rotation_period)
         account = replace(account, period_seconds=body.rotation_period)
+    if body.password_policy is not None:
+        account = replace(account, password_policy=body.password_policy)
     save(ctx, account if body.dn is None else replace(account, dn=body.dn))
     return Response()
 

@@ -64,8 +64,31 @@ def test_addresses_are_a_list_with_commas() -> None:
     )
 
 
+def test_the_dn_of_an_address_is_ignored() -> None:
+    assert check_urls("ldap://a/dc=example,dc=org?cn?sub, ldaps://b:636/o=My Corp\r\n") == ("ldap://a", "ldaps://b:636")
+
+
+def test_a_password_in_an_address_is_not_quoted() -> None:
+    with pytest.raises(InvalidRequest) as refused:
+        check_urls("ldap://admin:hunter,2@a")
+
+    assert "hunter" not in str(refused.value)
+
+
 @pytest.mark.parametrize(
-    "text", ["", ",", "a.example", "http://a.example", "ldap://", "ldap://a:0", "ldap://a:70000", "ldap://a/dc=b"]
+    "text",
+    [
+        "",
+        ",",
+        "a.example",
+        "http://a.example",
+        "ldap://",
+        "ldap://a:0",
+        "ldap://a:70000",
+        "ldap://a,dc=b",
+        "ldap://a/dc=b,http://c",
+        "ldap://a/????!StartTLS",
+    ],
 )
 def test_what_is_no_address_is_refused(text: str) -> None:
     with pytest.raises(InvalidRequest, match="url"):

@@ -1,13 +1,15 @@
 """engines/ldap: passwords that the engine changes: its own, those of static roles, and those of accounts that it lends."""
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager
 from typing import Any
 
 import pytest
 
 from conclave.core.contract import Operation, Response
 from conclave.core.outcomes import Outcome
+from conclave.engines.ldap.calls import ask, in_turn
 from tests.clients import is_done, refusal
 from tests.core.test_forwarding import Pair
 from tests.engines.ldap.world import (
@@ -90,6 +92,33 @@ def test_a_static_role_takes_an_account_over_and_shows_its_password(world: World
         "username": "alice",
     }
     assert world.vault.keys("ldap/static-role") == ["web"]
+
+
+def test_a_task_that_has_waited_for_a_slow_request_changes_nothing(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    is_released = asyncio.Event()
+
+    @asynccontextmanager
+    async def late_turn(*_: object) -> AsyncIterator[None]:
+        monkeypatch.setattr("conclave.engines.ldap.accounts.in_turn", in_turn)
+        await is_released.wait()
+        yield
+
+    async def slow_ask(*arguments: Any, **named: Any) -> None:
+        monkeypatch.setattr("conclave.engines.ldap.accounts.ask", ask)
+        monkeypatch.setattr("conclave.engines.ldap.accounts.in_turn", late_turn)
+        world.pass_time(4)
+        await come_about(lambda: bool(world.vault.fake.vault.errands._running))
+        await ask(*arguments, **named)
+
+    monkeypatch.setattr("conclave.engines.ldap.accounts.ask", slow_ask)
+    assert is_done(take_over(world))
+
+    is_released.set()
+    world.wait(lambda: not world.vault.fake.vault.errands._running)
+
+    assert world.vault.data("ldap/static-cred/web")["last_password"] == ""
 
 
 def test_a_password_changes_by_hand_and_when_its_time_is_over(world: World) -> None:

@@ -28,23 +28,27 @@ def test_the_configuration_is_read_without_passwords_and_changed_field_by_field(
 
     config = world.vault.data("ldap/config")
 
-    assert config == {
-        "binddn": KEEPER,
-        "certificate": "",
-        "client_tls_cert": "",
-        "connection_timeout": 30,
-        "insecure_tls": False,
-        "request_timeout": 5,
-        "schema": "openldap",
-        "skip_static_role_import_rotation": False,
-        "starttls": False,
-        "tls_max_version": "tls12",
-        "tls_min_version": "tls12",
-        "upndomain": "",
-        "url": "ldap://directory.example",
-        "userattr": "uid",
-        "userdn": PEOPLE,
-    }
+    assert (
+        config.items()
+        >= {
+            "binddn": KEEPER,
+            "certificate": "",
+            "client_tls_cert": "",
+            "connection_timeout": 30,
+            "insecure_tls": False,
+            "request_timeout": 5,
+            "schema": "openldap",
+            "skip_static_role_import_rotation": False,
+            "starttls": False,
+            "tls_max_version": "tls12",
+            "tls_min_version": "tls12",
+            "upndomain": "",
+            "url": "ldap://directory.example",
+            "userattr": "uid",
+            "userdn": PEOPLE,
+        }.items()
+    )
+    assert not {"bindpass", "client_tls_key", "last_password", "next_password", "only_shown"} & config.keys()
 
 
 @pytest.mark.parametrize(("schema", "attribute"), [("openldap", "cn"), ("ad", "userPrincipalName"), ("racf", "racfid")])
@@ -256,3 +260,53 @@ def test_everything_needs_a_configuration(world: World) -> None:
     ):
         assert refusal(outcome) == "InvalidRequest: missing LDAP configuration"
     assert refusal(world.vault.read("ldap/config")).startswith("NotFound")
+
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+def test_a_role_that_has_moved_or_is_gone_still_deletes_its_first_entries(world: World, is_deleted: bool) -> None:
+    world.write_role()
+    made, lease = world.credentials()
+    world.write_role(creation_ldif=CREATE.replace("people", "apps"), deletion_ldif=DELETE.replace("people", "apps"))
+    if is_deleted:
+        world.vault.delete("ldap/role/app")
+
+    assert is_done(world.vault.write(f"sys/leases/revoke/{lease}"))
+
+    assert not world.opens(made["username"], made["password"])
+
+
+def test_the_present_deletion_replaces_the_first(world: World) -> None:
+    world.write_role()
+    made, lease = world.credentials()
+    world.write_role(deletion_ldif=DELETE.replace("delete", "modify\nreplace: userPassword\nuserPassword: locked"))
+
+    assert is_done(world.vault.write(f"sys/leases/revoke/{lease}"))
+
+    assert world.opens(made["username"], "locked")
+
+
+def test_roles_have_password_policies_of_their_own(world: World) -> None:
+    world.vault.write("sys/policies/password/x", {"policy": 'length = 8\nrule "charset" { charset = "x" }'})
+    static = {"username": "alice", "rotation_period": 60}
+    assert "none" in refusal(world.write_role(password_policy="none"))
+    assert "none" in refusal(world.vault.write("ldap/static-role/web", static | {"password_policy": "none"}))
+
+    assert is_done(world.write_role(password_policy="x"))
+    assert is_done(world.vault.write("ldap/static-role/web", static | {"password_policy": "x"}))
+
+    assert world.credentials()[0]["password"] == world.vault.data("ldap/static-cred/web")["password"] == "x" * 8
+    assert [world.vault.data(f"ldap/{path}")["password_policy"] for path in ("role/app", "static-role/web")] == [
+        "x",
+        "x",
+    ]
+
+
+def test_the_configuration_keeps_the_fields_that_vault_only_stores(world: World) -> None:
+    fields = {"userfilter": "(uid=x)", "max_page_size": 5, "deny_null_bind": False, "disable_automated_rotation": True}
+
+    assert is_done(world.configure(rotation_period=0, **fields))
+    assert is_done(world.configure())
+
+    defaults = {"credential_type": "password", "groupattr": "cn", "rotation_period": 0, "rotation_schedule": ""}
+    assert world.vault.data("ldap/config").items() >= (fields | defaults).items()
+    assert "rotation_period is not supported" in refusal(world.configure(rotation_period="24h"))

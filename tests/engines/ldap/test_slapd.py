@@ -3,10 +3,12 @@
 from collections.abc import Iterator
 
 import pytest
+from msgspec.structs import replace
 
 from conclave.core.contract import Response
 from conclave.core.directory import DirectoryRefusal, connected
-from tests.clients import client, is_done
+from conclave.core.errors import Unavailable
+from tests.clients import client, is_done, refusal
 from tests.engines.ldap.world import CREATE, DELETE
 from tests.fakes import data_of
 from tests.slapd import ADMIN, PEOPLE, Slapd, slapd_server
@@ -45,3 +47,27 @@ def test_entries_and_passwords_are_those_of_the_directory(server: Slapd) -> None
         assert opens(server, dn, password)
         assert is_done(vault.write("sys/leases/revoke", {"lease_id": made.lease.lease_id, "sync": True}))
         assert not opens(server, dn, password)
+
+
+def test_nothing_is_sent_if_the_directory_lacks_starttls(server: Slapd) -> None:
+    with pytest.raises(Unavailable, match="startTLS failed"), connected(replace(server.settings(), starts_tls=True)):
+        pass
+
+
+def test_an_entry_that_cannot_be_deleted_loses_its_password_until_the_role_is_corrected(server: Slapd) -> None:
+    config = {"url": f"{server.url}/{PEOPLE}", "binddn": ADMIN[0], "bindpass": ADMIN[1]}
+    with client() as vault:
+        vault.write("sys/mounts/ldap", {"type": "ldap"})
+        assert is_done(vault.write("ldap/config", config))
+        vault.write("ldap/role/app", {"creation_ldif": CREATE, "deletion_ldif": DELETE})
+        made = vault.read("ldap/creds/app")
+        assert isinstance(made, Response)
+        assert made.lease is not None
+        (dn,), password = data_of(made)["distinguished_names"], data_of(made)["password"]
+        server.add(f"ou=own,{dn}", {"objectClass": ["organizationalUnit"], "ou": ["own"]})
+
+        assert "Result Code 66" in refusal(vault.write(f"sys/leases/revoke/{made.lease.lease_id}"))
+        assert not opens(server, dn, password)
+
+        vault.write("ldap/role/app", {"deletion_ldif": DELETE.replace("dn: ", "dn: ou=own,") + "\n" + DELETE})
+        assert is_done(vault.write(f"sys/leases/revoke/{made.lease.lease_id}"))

@@ -17,6 +17,7 @@ from conclave.core.contract import Context, Engine, HeldLease, Lease, MountConte
 from conclave.core.durations import Seconds
 from conclave.core.errors import InvalidRequest, NotFound, RequestError
 from conclave.core.http_calls import HttpClient, HttpSettings, check_address, refused
+from conclave.core.root_rotation import RootRotation, refuse_schedule
 
 NAME_TEMPLATE: Final = '{{ printf "%s-%s" (.DisplayName) (uuid) }}'
 RIGHTS_MAX: Final = 1_000
@@ -69,7 +70,7 @@ class Account(Struct, frozen=True, array_like=True):
     name: str
 
 
-class WriteConnection(Struct):
+class WriteConnection(RootRotation):
     """The fields of `config/connection`; each write replaces all of them."""
 
     connection_uri: Annotated[
@@ -114,6 +115,7 @@ class RabbitMq(Engine):
     @operation("config/connection", update=WriteConnection)
     async def configure(self, ctx: MountContext, body: WriteConnection) -> Response:
         """Set how the broker is reached."""
+        refuse_schedule(body)
         for name in ("connection_uri", "username", "password"):
             if not getattr(body, name):
                 raise InvalidRequest(f"missing {name}")
@@ -254,14 +256,16 @@ async def _verify(connection: Connection) -> None:
 async def _put(client: HttpClient, path: str, value: Any, what: str) -> None:
     reply = await client.call("PUT", path, value)
     if not reply.is_success:
-        raise refused(reply, what)
+        password = value.get("password", "") if isinstance(value, dict) else ""
+        error = refused(reply, what)
+        raise type(error)(str(error).replace(password, "[password]")) if password else error
 
 
 def _account_name(ctx: Context, template: str, role: str) -> str:
     fields = {"DisplayName": ctx.token.display_name if ctx.token else "", "RoleName": role}
     name = account_text(template, fields, ctx.now_ns, ctx.random)
-    if not name:
-        raise InvalidRequest("the username template gives an empty name")
+    if name in {"", ".", ".."}:  # in a path of the API, they would name something else
+        raise InvalidRequest("the username template gives an empty name, or only dots")
     return name
 
 

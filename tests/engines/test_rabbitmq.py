@@ -181,3 +181,22 @@ def test_roles_are_kept_as_they_were_written(world: World) -> None:
     assert world.vault.keys("rabbitmq/roles") == ["app"]
     assert is_done(world.vault.delete("rabbitmq/roles/app"))
     assert refusal(world.vault.read("rabbitmq/creds/app")) == "InvalidRequest: unknown role: app"
+
+
+def test_a_schedule_for_the_engines_own_password_is_refused(world: World) -> None:
+    assert "rotation_period is not supported" in refusal(world.configure(rotation_period="24h"))
+
+
+@pytest.mark.parametrize("login", ["operator:hunter2@", "operator:hunter/2@"])
+def test_a_password_in_the_address_is_not_quoted(world: World, login: str) -> None:
+    assert "hunter" not in refusal(world.configure(connection_uri=f"http://{login}127.0.0.1:1"))
+
+
+def test_an_https_address_never_falls_back_to_clear_text(world: World) -> None:
+    asked = len(world.server.asked)
+
+    assert "failed to validate" in refusal(
+        world.configure(connection_uri=world.server.address.replace("http", "https"))
+    )
+
+    assert len(world.server.asked) == asked

@@ -24,6 +24,8 @@ from conclave.text import TextError, clean_value, decode_text
 
 STATEMENTS_MAX: Final = 100
 STATEMENT_CHARACTERS_MAX: Final = 65_536
+FIELD_CHARACTERS_MAX: Final = 262_144
+"""Of all statements of a field; checking them takes up to 15 ms."""
 MARKS_MAX: Final = 20_000
 """The most placeholders and semicolons in a field: each costs memory when the statements are filled."""
 FILLED_CHARACTERS_MAX: Final = 4 * 1024 * 1024
@@ -51,6 +53,8 @@ def statement_list(value: Any, name: str) -> list[str]:
         raise InvalidRequest(
             f"{name} can have {STATEMENTS_MAX} statements of {STATEMENT_CHARACTERS_MAX} characters at the most"
         )
+    if sum(map(len, given)) > FIELD_CHARACTERS_MAX:
+        raise InvalidRequest(f"{name} can have {FIELD_CHARACTERS_MAX} characters in all")
     marks = 0
     for statement in given:
         texts = _decoded(statement)

@@ -96,7 +96,7 @@ def test_a_text_is_cut_at_semicolons_outside_quotes(text: str, expected: list[st
 @pytest.mark.parametrize("piece", ["/* ", "'/* ", "/* /* */", "$a$ ", "{{ ", "--", "\\"])
 @pytest.mark.parametrize("syntax", [POSTGRESQL, MYSQL])
 def test_a_statement_is_scanned_once(piece: str, syntax: Syntax) -> None:
-    """With quadratic work, a text of this size would take an hour."""
+    """With quadratic work, a text of this size would take minutes."""
     text = "SELECT '{{name}}' " + piece * (600_000 // len(piece) if piece == "/* " else 10_000)
 
     assert filled([text], {"name": "a"}, syntax) == [text.replace("{{name}}", "a").strip()]
@@ -118,7 +118,7 @@ def test_lists_and_base64_are_read(encoding: str) -> None:
 def test_statements_are_a_text_or_a_list() -> None:
     assert statement_list("GRANT SELECT, INSERT ON t", "x") == ["GRANT SELECT, INSERT ON t"]
     assert statement_list(["a", "b"], "x") == ["a", "b"]
-    for wrong in (7, [7], {"a": "b"}, ["a"] * 1000, "a" * 100_000, ";" * MARKS_MAX, '["\\u0000"]'):
+    for wrong in (7, [7], {"a": "b"}, ["a"] * 1000, "a" * 100_000, ["a" * 60_000] * 5, ";" * MARKS_MAX, '["\\u0000"]'):
         with pytest.raises(InvalidRequest, match="creation_statements"):
             statement_list(wrong, "creation_statements")
 

@@ -19,6 +19,9 @@ BYTES_MAX: Final = 16 << 10
 """The largest input; usual ones have 2 KiB."""
 ELEMENTS_MAX: Final = 512
 """Members of one sequence or set."""
+FIELDS_MAX: Final = 16
+"""Members of a structure, attributes of a request, and attributes in one part of a name."""
+NAME_PARTS_MAX: Final = 32
 EXTENSIONS_MAX: Final = 64
 """Each one is parsed separately; usual certificates have ten."""
 BOOLEAN, INTEGER, BITS, OCTETS, OID, UTF8, PRINTABLE, T61, TIME = 0x01, 0x02, 0x03, 0x04, 0x06, 0x0C, 0x13, 0x14, 0x18
@@ -40,15 +43,15 @@ class Element(NamedTuple):
     content: bytes
     encoded: bytes
 
-    def members(self, tag: int = SEQUENCE) -> list["Element"]:
+    def members(self, tag: int = SEQUENCE, most: int = ELEMENTS_MAX) -> list["Element"]:
         """Return the values in it; it must have this tag."""
         if self.tag != tag:
             raise ValueError("an ASN.1 value has the wrong type")
         found: list[Element] = []
         rest = self.content
         while rest:
-            if len(found) == ELEMENTS_MAX:
-                raise ValueError(f"an ASN.1 list has more than {ELEMENTS_MAX} members")
+            if len(found) == most:
+                raise ValueError(f"an ASN.1 list has more than {most} members")
             found.append(_first(rest))
             rest = rest[len(found[-1].encoded) :]
         return found
@@ -128,7 +131,7 @@ def request_parts(der: bytes) -> Parts:
     signed, algorithm, signature = _signed(der)
     _, subject, key, attributes = _leading(signed, 4)
     requests: dict[bytes, list[Element]] = {}
-    for attribute in attributes.members(FIRST):
+    for attribute in attributes.members(FIRST, FIELDS_MAX):
         with suppress(ValueError):
             oid, values = _leading(attribute, 2)
             if oid.encoded in _EXTENSION_REQUESTS:
@@ -166,7 +169,7 @@ def _first(data: bytes) -> Element:
 
 
 def _leading(sequence: Element, count: int) -> list[Element]:
-    members = sequence.members()
+    members = sequence.members(most=FIELDS_MAX)
     if len(members) < count:
         raise ValueError("an ASN.1 sequence is incomplete")
     return members[:count]
@@ -190,7 +193,8 @@ def _time(time: Element) -> bytes:
 
 
 def _name(name: Element, *, only_texts: bool = False) -> bytes:
-    pairs = ([_leading(attribute, 2) for attribute in each.members(SET)] for each in name.members())
+    parts = name.members(most=NAME_PARTS_MAX)
+    pairs = ([_leading(attribute, 2) for attribute in each.members(SET, FIELDS_MAX)] for each in parts)
     sets = (sorted({_attribute(*pair) for pair in each if pair[1].tag in _TEXTS or not only_texts}) for each in pairs)
     return encode(SEQUENCE, *(encode(SET, *attributes) for attributes in sets if attributes))
 
@@ -208,7 +212,7 @@ def _attribute(oid: Element, value: Element) -> bytes:
 def _extensions(listed: Element) -> list[Extension]:
     found = []
     for extension in listed.members():
-        match [each for each in extension.members() if each.encoded != _FALSE]:
+        match [each for each in extension.members(most=FIELDS_MAX) if each.encoded != _FALSE]:
             case [oid, flag, value] if oid.tag == OID and flag.encoded == _TRUE and value.tag == OCTETS:
                 found.append(Extension(oid.encoded, is_critical=True, value=value.content))
             case [oid, value] if oid.tag == OID and value.tag == OCTETS:

@@ -41,7 +41,7 @@ def test_sha1_links_no_certificates() -> None:
         (certificate(extensions=[ext(37, b"\x05\x00")]), "extended key usage is malformed"),
         (certificate(LATIN, [ext(99, bytes(20_000))]), "more than 16 KiB"),
         (certificate(LATIN, [ext(number, b"") for number in range(100, 200)]), "more than 64 extensions"),
-        (certificate(seq(tlv(0x31) * 600)), "more than 512 members"),
+        (certificate(seq(tlv(0x31) * 600)), "more than 32 members"),
     ],
     ids=lambda value: value if isinstance(value, str) else "",
 )

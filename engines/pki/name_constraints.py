@@ -23,8 +23,8 @@ from conclave.engines.pki.extensions import Extension
 from conclave.engines.pki.names import HOST_CHARACTERS_MAX, folded, host_name
 
 DNS, EMAIL, URI, ADDRESS, DIRECTORY = "DNS name", "email address", "URI", "IP address", "directory name"
-LOOKUPS_MAX: Final = 50_000
-"""For one certificate: about 20 ms. 256 usual names take 2,000 for each authority with constraints."""
+LOOKUPS_MAX: Final = 30_000
+"""For one certificate: about 15 ms. 256 usual names take 3,000 for each authority with constraints."""
 _USER_PRINCIPAL_NAME: Final = x509.ObjectIdentifier("1.3.6.1.4.1.311.20.2.3")
 
 
@@ -70,14 +70,14 @@ class Constraints:
 
     def violation(self, names: Sequence[x509.GeneralName], budget: Budget) -> str:
         """Return why the first forbidden name is forbidden; empty if all are allowed."""
-        budget.spend(len(names))
+        budget.spend(4 * len(names))
         for name in names:
             kind = _kind(name)
             permitted, excluded = self._permitted.by_kind.get(kind), self._excluded.by_kind.get(kind)
             if permitted is None and excluded is None:
                 continue
             keys = _enclosing(name, self._prefix_lengths)
-            budget.spend(4 + len(keys) * (10 if kind == DIRECTORY else 1))
+            budget.spend(len(keys) * (10 if kind == DIRECTORY else 1))
             if not keys:
                 return f"{_shown(name)} cannot be matched against constraints"
             if excluded and (not excluded.isdisjoint(keys) or self._covers_excluded_host(name)):

@@ -17,9 +17,9 @@ from conclave.engines.pki.algorithms import RSA_BITS, KeyKind
 from conclave.engines.pki.names import HOST_CHARACTERS_MAX, Names, folded, host_name, other_name
 from conclave.engines.pki.roles import Domains, Role
 
-GLOB_STEPS_MAX: Final = 150_000
-"""The work of all comparisons in one request, about 25 ms: enough for 256 usual names and 64 globs."""
-_CHARACTER_PAIRS_PER_STEP: Final = 512
+GLOB_STEPS_MAX: Final = 75_000
+"""The work of all comparisons in one request, about 15 ms: enough for 256 usual names and 256 usual globs."""
+_CHARACTER_PAIRS_PER_STEP: Final = 256
 _LOCAL: Final = frozenset({"localhost", "localdomain"})
 _WILDCARD_LABEL: Final = re.compile(r"(?:(?!-)[a-z0-9-]+(?<!-))?\*(?:(?!-)[a-z0-9-]+(?<!-))?")
 
@@ -31,6 +31,7 @@ class NameRules:
         self._ctx = ctx
         self._role = role
         self._steps = 0
+        self._shapes: dict[str, tuple[str, str, int]] = {}
         self._domains = [role.domains]
         if role.domain_templates:
             self._domains.append(Domains.of(self._filled("allowed_domains", role.domain_templates)))
@@ -142,16 +143,19 @@ class NameRules:
     def _matches(self, patterns: Sequence[str], text: str) -> bool:
         if text in patterns:
             return True
+        self._spend(len(patterns))
         for pattern in patterns:
-            stars = pattern.count("*")
-            self._steps += 1 + (stars and 3 + 2 * stars + len(pattern) * len(text) // _CHARACTER_PAIRS_PER_STEP)
-            if self._steps > GLOB_STEPS_MAX:
-                raise InvalidRequest(
-                    "the names take too long to compare with the role's globs; use fewer or shorter names or globs"
-                )
-            if stars and matches_glob(pattern, text):
-                return True
+            start, end, stars = self._shapes.get(pattern) or self._shapes.setdefault(pattern, _shape(pattern))
+            if stars and text.endswith(end) and text.startswith(start):
+                self._spend(8 + 2 * stars + len(pattern) * len(text) // _CHARACTER_PAIRS_PER_STEP)
+                if matches_glob(pattern, text):
+                    return True
         return False
+
+    def _spend(self, steps: int) -> None:
+        self._steps += steps
+        if self._steps > GLOB_STEPS_MAX:
+            raise InvalidRequest("the names take too long to compare with the role's globs; use fewer or shorter ones")
 
     def _filled(self, field: str, patterns: Sequence[str]) -> list[str]:
         """Return patterns with the client's identity in their templates; one without a value allows nothing."""
@@ -179,6 +183,11 @@ def _parents(host: str) -> list[str]:
         host = host.partition(".")[2]
         parents.append(host)
     return parents
+
+
+def _shape(pattern: str) -> tuple[str, str, int]:
+    """Return the fixed start and end of a glob, which rule out most names, and its number of stars."""
+    return pattern.partition("*")[0], pattern.rpartition("*")[2], pattern.count("*")
 
 
 def _forbidden(name: str) -> InvalidRequest:

@@ -293,7 +293,7 @@ def test_globs_are_limited_by_their_work(pki: Mount, allowed: str, asked: str, p
 
 
 def test_many_usual_names_and_globs_are_within_the_limit(pki: Mount) -> None:
-    globs = [f"*.team{number}.example.com" for number in range(64)]
+    globs = [f"*.team{number}.example.com" for number in range(128)]
     pki.write("roles/globs", allowed_domains=globs, allow_glob_domains=True, key_type="ec", require_cn=False)
 
-    assert pki.write("issue/globs", alt_names=[f"host{number}.team63.example.com" for number in range(256)])
+    assert pki.write("issue/globs", alt_names=[f"host{number}.team127.example.com" for number in range(256)])

@@ -38,6 +38,7 @@ class Store:
         self._root_serials = set(self._page(""))
         self._ask("POST", "roles/any", allow_any_name=True, key_type="ec", ttl="24h")
         self._ask("POST", "config/crl", auto_rebuild=True, enable_delta=True, allow_expired_cert_revocation=True)
+        self._ask("POST", "config/crl", max_crl_entries=-1)
 
     def fill(self, issued: int, revoked: int) -> None:
         """Issue and revoke certificates until the mount has at least these numbers."""

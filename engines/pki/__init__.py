@@ -15,7 +15,7 @@ Operations:
 A request becomes a certificate in `leaves`: `names` reads the names, `rules` and `validity` apply the role, `extensions` and
 `drafts` build the result within the issuers' `name_constraints`, with a key from `new_keys` and a number from `serials`.
 `catalog`, `settings`, `inventory` and `ledger` hold the records, and `crl` builds CRLs from the ledger.
-`algorithms`, `formats` and `der` adapt the library; `fields` and `authority_fields` declare shared fields.
+`algorithms`, `formats`, `der` and `keystores` adapt the library; `fields` and `authority_fields` declare shared fields.
 
 Sources: RFC 5280; Vault's page "PKI secrets engine (API)"; answers and messages measured on a real server.
 """

@@ -27,6 +27,7 @@ from conclave.engines.pki.catalog import (
 from conclave.engines.pki.drafts import (
     SUBJECT_FIELD,
     Draft,
+    add_keystore,
     add_private_key,
     certificate_data,
     copied_extensions,
@@ -34,10 +35,9 @@ from conclave.engines.pki.drafts import (
     serial_for,
 )
 from conclave.engines.pki.extensions import Extension, extension
-from conclave.engines.pki.fields import IssuerRef
+from conclave.engines.pki.fields import KEYSTORE_FORMATS, IssuerRef
 from conclave.engines.pki.formats import (
     SigningRequest,
-    check_formats,
     expiry_of,
     first_object,
     load_certificate,
@@ -91,6 +91,7 @@ class AuthorityOperations(Engine):
             data |= {"issuer_id": issuer.id, "issuer_name": issuer.name, "key_id": key.id, "key_name": key.name}
             if exported == "exported":
                 add_private_key(data, private, body)
+            add_keystore(step, data, body)
             return Response(data)
 
         return store
@@ -107,6 +108,8 @@ class AuthorityOperations(Engine):
     @operation("intermediate/generate/{exported}", update=GenerateCsr)
     async def generate_csr(self, ctx: Context, body: GenerateCsr, exported: str = "existing") -> Step:
         """Create the signing request of an intermediate; its key is `internal`, `exported` or `existing`."""
+        if body.format in KEYSTORE_FORMATS:
+            raise InvalidRequest(f"a signing request has no certificate for the format {body.format}")
         subject, listed = body.identity(ctx)
         listed += extensions.key_usage(body.key_usage)
         if body.add_basic_constraints:
@@ -134,7 +137,7 @@ class AuthorityOperations(Engine):
     @operation("root/sign-intermediate", update=SignIntermediate)
     async def sign_intermediate(self, ctx: Context, body: SignIntermediate, issuer_ref: str = "") -> Step:
         """Issue the certificate of an intermediate authority."""
-        check_formats(body.format)
+        body.check_formats()
         issuer = catalog_of(ctx.storage).signer(issuer_ref or body.issuer_ref or DEFAULT)
         csr, role = parse_csr(body.csr), body.as_role()
         check_key(role, csr.kind)
@@ -148,6 +151,7 @@ class AuthorityOperations(Engine):
         def store(step: Context) -> Response:
             chain = keep(step, catalog_of(step.storage), issuer, role, certificate)
             data = certificate_data(certificate, issuer, chain, body.format)
+            add_keystore(step, data, body)
             return Response(data | {"ca_chain": [written_der(certificate.der, body.format), *data["ca_chain"]]})
 
         return store
@@ -175,7 +179,7 @@ class AuthorityOperations(Engine):
 
 
 async def _key_for(ctx: Context, exported: str, body: GenerateRoot | GenerateCsr) -> PrivateKey:
-    check_formats(body.format, body.private_key_format)
+    body.check_formats()
     refuse_managed_key(body.managed_key_name, body.managed_key_id, body.external_key_ref)
     catalog = catalog_of(ctx.storage)
     if exported == "existing":

@@ -10,14 +10,16 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 from msgspec import Struct
 
+from conclave import pem
+from conclave.core import base64_text
 from conclave.core.contract import Context, Feature
 from conclave.core.durations import NANOSECONDS
 from conclave.core.errors import InvalidRequest
 from conclave.engines.pki.algorithms import PrivateKey, PublicKey, Scheme, scheme_for, type_of
 from conclave.engines.pki.catalog import Issuer, catalog_of, locations_of, private_key_of
 from conclave.engines.pki.extensions import Extension, key_identifier
-from conclave.engines.pki.fields import CertificateFields
-from conclave.engines.pki.formats import SigningRequest, moment, serial_text, written_der, written_key
+from conclave.engines.pki.fields import KEYSTORE_FORMATS, CertificateFields
+from conclave.engines.pki.formats import SigningRequest, load_private_key, moment, serial_text, written_der, written_key
 from conclave.engines.pki.inventory import CERTIFICATES, StoredCertificate, require_readable
 from conclave.engines.pki.roles import Role
 from conclave.engines.pki.serials import new_serial, undated_serial
@@ -144,3 +146,21 @@ def add_written_key(data: dict[str, Any], text: str, key_type: str, form: str, b
     data["private_key"], data["private_key_type"] = text, key_type
     if form == "pem_bundle":
         data[bundle] = f"{text}\n{data[bundle]}"
+
+
+def add_keystore(ctx: Context, data: dict[str, Any], fields: CertificateFields) -> None:
+    """For the format of a key store, replace the answer's `certificate` by a file that also has its chain and its key."""
+    if fields.format not in KEYSTORE_FORMATS:
+        return
+    from conclave.engines.pki import keystores  # noqa: PLC0415  # few nodes ever need its library
+
+    certificates, key = [pem.der_of(each) for each in (data["certificate"], *data.get("ca_chain", ()))], b""
+    if "private_key" in data:
+        key = pem.der_of(written_key(load_private_key(data["private_key"].encode()), "pem", "pkcs8"))
+    if fields.format == "jks_bundle":
+        alias, now_ms = fields.jks_private_key_alias or "1", ctx.now_ns // 1_000_000
+        file = keystores.jks(certificates, key, fields.jks_password, ctx.random, alias=alias, now_ms=now_ms)
+    else:
+        has_pbmac1 = fields.pkcs12_encoder != "modern2023"
+        file = keystores.pkcs12(certificates, key, fields.pkcs12_password, ctx.random, has_pbmac1=has_pbmac1)
+    data["certificate"] = base64_text.encode(file)

@@ -6,6 +6,7 @@ from msgspec import Meta, Struct, structs
 
 from conclave.core.contract import Context, Operation
 from conclave.core.durations import Seconds
+from conclave.core.errors import InvalidRequest
 
 S = TypeVar("S", bound=Struct)
 
@@ -13,6 +14,8 @@ NAMES_MAX: Final = 256
 """Names in one certificate, and entries in most lists. Public authorities allow 100 to 250."""
 TEXT_CHARACTERS_MAX: Final = 1024
 """The longest name, pattern or URL."""
+KEYSTORE_FORMATS: Final = ("pkcs12_bundle", "jks_bundle")
+KEYSTORE_PASSWORD: Final = "changeit"  # noqa: S105  # Java's well-known default
 
 Text: TypeAlias = Annotated[str, Meta(max_length=TEXT_CHARACTERS_MAX)]
 Texts: TypeAlias = Annotated[list[Text], Meta(max_length=NAMES_MAX)]
@@ -49,8 +52,31 @@ class CertificateFields(Struct):
     ttl: Annotated[Seconds, Meta(description="The lifetime; by default that of the role or mount.")] = 0
     not_before: Annotated[Text, Meta(description="The start of the validity, as `YYYY-MM-DDTHH:MM:SSZ`.")] = ""
     not_after: Annotated[Text, Meta(description="The end of the validity, instead of `ttl`.")] = ""
-    format: Annotated[str, Meta(description="`pem`, `der` (in Base64) or `pem_bundle`.")] = "pem"
+    format: Annotated[
+        str, Meta(description="`pem`, `pem_bundle`; in Base64: `der`, `pkcs12_bundle` or `jks_bundle`.")
+    ] = "pem"
     private_key_format: Annotated[str, Meta(description="`pkcs8` returns a private key as PKCS#8.")] = "der"
+    pkcs12_password: Annotated[Text, Meta(description="The password of a `pkcs12_bundle`.")] = KEYSTORE_PASSWORD
+    pkcs12_encoder: Annotated[
+        Text, Meta(description="`modern2026` uses PBMAC1; programs that lack it need `modern2023`.")
+    ] = "modern2026"
+    jks_password: Annotated[Text, Meta(description="The password of a `jks_bundle`.")] = KEYSTORE_PASSWORD
+    jks_private_key_alias: Annotated[Text, Meta(description="The name of the key in a `jks_bundle`.")] = "1"
+
+    def check_formats(self) -> None:
+        """Refuse unknown formats and options."""
+        if self.format not in ("pem", "der", "pem_bundle", *KEYSTORE_FORMATS):
+            raise InvalidRequest(
+                'the "format" path parameter must be "pem", "der", or "pem_bundle", or a key store: "pkcs12_bundle" or '
+                '"jks_bundle"'
+            )
+        if self.private_key_format not in ("", "der", "pem", "pkcs8"):
+            raise InvalidRequest('"private_key_format" must be "der", "pem" or "pkcs8"')
+        if self.pkcs12_encoder not in ("", "modern2026", "modern2023"):
+            raise InvalidRequest('"pkcs12_encoder" must be "modern2026" or "modern2023"')
+        alias = self.jks_private_key_alias  # Java encodes NUL and characters beyond 16 bits in its own way.
+        if not alias.isprintable() or max(alias, default="") > "\uffff":
+            raise InvalidRequest('"jks_private_key_alias" must have only printable characters of 16 bits')
 
 
 def merged(ctx: Context, present: S, body: S) -> S:

@@ -129,14 +129,6 @@ def _is_consistent(key: rsa.RSAPrivateNumbers) -> bool:
     )
 
 
-def check_formats(form: str, private_key_format: str = "") -> None:
-    """Refuse unknown values of the fields `format` and `private_key_format`."""
-    if form not in ("pem", "der", "pem_bundle"):
-        raise InvalidRequest('the "format" path parameter must be "pem", "der", or "pem_bundle"')
-    if private_key_format not in ("", "der", "pem", "pkcs8"):
-        raise InvalidRequest('"private_key_format" must be "der", "pem" or "pkcs8"')
-
-
 def written_der(der: bytes, form: str = "pem", label: str = "CERTIFICATE") -> str:
     """Return a certificate or request as Base64 of DER, or as PEM without the last newline."""
     text = base64_text.encode(der)

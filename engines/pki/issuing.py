@@ -14,9 +14,9 @@ from conclave.core.errors import InvalidRequest
 from conclave.engines.pki import fields
 from conclave.engines.pki.algorithms import KeyKind, key_kind
 from conclave.engines.pki.catalog import Catalog, Issuer, catalog_of
-from conclave.engines.pki.drafts import Draft, Issued, add_written_key, certificate_data
+from conclave.engines.pki.drafts import Draft, Issued, add_keystore, add_written_key, certificate_data
 from conclave.engines.pki.extensions import LEAF_USAGES, usage_warnings
-from conclave.engines.pki.formats import SigningRequest, check_formats, parse_csr
+from conclave.engines.pki.formats import SigningRequest, parse_csr
 from conclave.engines.pki.leaves import draft_leaf, draft_verbatim, keep
 from conclave.engines.pki.new_keys import KeyOrder, NewKey, new_keys
 from conclave.engines.pki.revocation import LeasedCertificate
@@ -73,7 +73,7 @@ class IssuingOperations(Engine):
     def issue(self, ctx: MountContext, role: str, body: Issue, issuer_ref: str = "") -> Answer:
         """Generate a private key and its certificate under a role; the key is not stored."""
         rules = role_of(ctx.storage, role)
-        check_formats(body.format, body.private_key_format)
+        body.check_formats()
         catalog = catalog_of(ctx.storage)
         issuer = _issuer_for(ctx, catalog, issuer_ref or rules.issuer_ref, body)
         kind = _kind_to_generate(ctx, rules, body)
@@ -150,7 +150,7 @@ def _sign(
     issuer_ref: str,
     make_draft: Callable[[MountContext, Issuer, Role, Sign, SigningRequest], Draft],
 ) -> Answer:
-    check_formats(body.format)
+    body.check_formats()
     catalog = catalog_of(ctx.storage)
     issuer = _issuer_for(ctx, catalog, issuer_ref or role.issuer_ref, body)
     csr = parse_csr(body.csr)
@@ -180,6 +180,7 @@ class _Order(Struct, frozen=True):
         data["not_before"], data["authority_key_id"] = certificate.not_before, self.issuer.key_id_text
         if key is not None:
             add_written_key(data, key.private_text, key.type, self.body.format)
+        add_keystore(ctx, data, self.body)
         if not self.role.generate_lease:
             return Response(data)
         seconds = max(1, certificate.not_after - ctx.now_ns // NANOSECONDS)

@@ -159,7 +159,7 @@ def _show_state(call: Call, data: dict[str, Any]) -> int:
     rows = [["Nonce", shown["nonce"]], ["Started", scalar(shown["started"], none="")]]
     if shown["started"]:
         rows += [
-            ["Progress", f"{shown['progress']}/{shown['required']}"],
+            ["Progress", f"{shown['progress']}/{data.get('required', shown['t'])}"],
             ["New Shares", cell(shown["n"])],
             ["New Threshold", cell(shown["t"])],
             ["Verification Required", scalar(shown["verification_required"], none="")],
@@ -200,4 +200,6 @@ def _show_keys(call: Call, data: dict[str, Any]) -> int:
         call.out(f"Verification nonce: {shown.get('verification_nonce', '')}")
     elif keys:
         call.out(f"\nThe {len(keys)} new shares are in effect; the old ones are no longer valid.")
+    elif call.flags.boolean("verify"):
+        call.out("\nThe new shares are verified and in effect; the old ones are no longer valid.")
     return EXIT_OK

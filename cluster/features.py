@@ -23,6 +23,7 @@ class Feature(Enum):
     DIRECT_TOKENS = 3, "tokens without an index record"
     ADDRESS_BOUND_TOKENS = 3, "tokens that are bound to the login's address"
     MORE_ENGINES = 3, "engines and auth methods other than kv, transit, approle and userpass"
+    FORWARDING_EXTENSIONS = 3, "SCAN, namespaces and wrapped responses through a standby"
     NAMESPACES = 3, "namespaces"
     LOGIN_MFA = 3, "login MFA"
     IDENTITY_TOKENS = 3, "identity tokens"
@@ -33,6 +34,7 @@ class Feature(Enum):
     SEAL_MIGRATION = 3, "seal migration"
 
     VERSIONED_SNAPSHOTS = 4, "snapshots that name their cluster version"
+    CEREMONY_TOKENS = 4, "a token for sys/rekey and sys/generate-root"
     VAULT_FIELDS = 4, "this setting"
     LARGE_GROUPS = 4, "groups of more than 1,000 members"
     KV_UPGRADE = 4, "the upgrade of a kv mount with secrets"

@@ -29,7 +29,7 @@ from conclave.core.admission import NeedsLeader
 from conclave.core.audit import Auditor, AuditTable
 from conclave.core.background import Background
 from conclave.core.bodies import FIELDS_BYTES_MAX
-from conclave.core.contract import Later, Operation, Request, Response
+from conclave.core.contract import Feature, Later, Operation, Request, Response
 from conclave.core.errand_runner import ErrandRunner
 from conclave.core.errors import (
     InternalError,
@@ -420,7 +420,7 @@ class Vault:
 
     async def _wrap(self, request: Request, response: Response) -> Response:
         """Let the leader wrap this node's answer about itself, and return the location of the wrapped answer."""
-        self._check_leader_knows()
+        self._check_leader_knows(Feature.FORWARDING_EXTENSIONS)
         outcome: Outcome | Reply | None
         outcome = await self.forwarder.forward(request, retry_here=lambda: self.is_active, answer=response)
         if outcome is None:
@@ -631,20 +631,22 @@ class Vault:
             assert not isinstance(outcome, Reply)
             done(outcome)
 
-    def _check_leader_knows(self) -> None:
-        """Refuse a request that a leader of release 0.1.0 does not support, instead of repeating it.
+    def _check_leader_knows(self, feature: Feature) -> None:
+        """Refuse a request that an older leader does not support, instead of repeating it.
 
         Raises:
             Unavailable: such a node leads.
         """
         leader = self.replica.leader
-        if not self.is_active and leader is not None and not leader.protocol:
+        if not self.is_active and leader is not None and (leader.protocol or 0) < feature.version:
             raise Unavailable(OLDER_LEADER)
 
     async def _forward(self, request: Request, done: Done) -> None:
         try:
             if request.operation is Operation.SCAN or request.namespace:
-                self._check_leader_knows()
+                self._check_leader_knows(Feature.FORWARDING_EXTENSIONS)
+            if request.needs_token:  # an older leader with an open listener would accept any token
+                self._check_leader_knows(Feature.CEREMONY_TOKENS)
             if len(request.body) > FIELDS_BYTES_MAX:
                 self.pipeline.refuse_long(request, self.services(self.serving_keys(), self.store.reading()))
             outcome = await self.forwarder.forward(request, retry_here=lambda: self.is_active)

@@ -327,6 +327,16 @@ async def test_an_older_leader_is_not_asked_for_what_it_does_not_know() -> None:
         assert refusal(outcome) == f"Unavailable: {OLDER_LEADER}"
 
 
+@on_loop
+async def test_a_leader_that_would_not_check_the_token_of_a_ceremony_is_not_asked() -> None:
+    async with started_vault() as leader, started_standby(leader) as standby:
+        leader.replica.protocol = 3
+
+        outcome = await standby.ask(Operation.UPDATE, "sys/generate-root/attempt", token=leader.root, needs_token=True)
+
+        assert refusal(outcome) == f"Unavailable: {OLDER_LEADER}"
+
+
 @pytest.mark.parametrize(
     ("protocol", "version"), [(PROTOCOL, PROTOCOL), (PROTOCOL - 1, PROTOCOL - 1), (0, 0), (None, 0)]
 )

@@ -187,7 +187,7 @@ async def test_a_file_of_a_vault_with_other_keys_is_refused_unless_it_is_forced(
     [(3, 3, True), (3, 4, True), (4, 4, True), (4, 3, False), (PROTOCOL + 1, PROTOCOL, False)],
 )
 @on_loop
-async def test_a_file_is_restored_only_by_a_cluster_of_its_version_or_later(saved_at, restored_at, is_taken) -> None:
+async def test_a_file_is_restored_only_by_a_cluster_of_its_version_or_later(saved_at, restored_at, is_taken):
     async with started_vault() as fake:
         fake.replica.cluster_version = lambda: saved_at
         content = await saved_before(fake)

@@ -3,6 +3,7 @@
 import signal
 import threading
 from pathlib import Path
+from typing import Any
 
 from conclave.core.forwarding import LOST_IN_THE_MIDST, UNKNOWN_OUTCOME
 from tests.processes.nodes import Cluster, Node, wait_until
@@ -40,7 +41,7 @@ class Applications(threading.Thread):
                 if data := self._ask(node, "GET", "database/creds/live", None):
                     self.logins.append((data["username"], data["password"]))
 
-    def _ask(self, node: Node, method: str, path: str, fields):
+    def _ask(self, node: Node, method: str, path: str, fields: Any) -> Any:
         status, answer = node.request(method, path, fields, self._cluster.token)
         if status == 503 and answer["errors"][0] in (LOST_IN_THE_MIDST, UNKNOWN_OUTCOME):
             # A handover rolls back an account that is half created. Vault's clients repeat a request after 503.

@@ -11,7 +11,7 @@ import socket
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -105,13 +105,21 @@ class Node:
         name: its id in the cluster.
         known_port: the cluster port that it names to its peers, if something stands between them and the node.
         more_environment: variables for its process beside our own.
+        program: the command of another server than ours.
     """
 
     def __init__(
-        self, folder: Path, name: str, *, known_port: int = 0, more_environment: Mapping[str, str] | None = None
+        self,
+        folder: Path,
+        name: str,
+        *,
+        known_port: int = 0,
+        more_environment: Mapping[str, str] | None = None,
+        program: Sequence[str] = (),
     ) -> None:
         self.folder = folder
         self.name = name
+        self.program = program or conclave()
         self.api_port, self.cluster_port = free_ports(2)
         self.config = folder / f"{name}.hcl"
         self.config.write_text(
@@ -139,7 +147,7 @@ class Node:
         """Start the process and wait until it answers."""
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(
-                conclave("server", f"-config={self.config}"),
+                [*self.program, "server", f"-config={self.config}"],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,

@@ -12,7 +12,7 @@ STEADY_MINUTES ?= 30
 BURNERS ?= 6
 GROWTH ?= secrets=1000,10000,100000,1000000 connections=1,4,16,64,256,1024 nodes=1,3,5 values=100,1000,10000,65536 leases=100,10000,100000,1000000
 
-.PHONY: install tools demo demo-stop test check docs simulate replay pki-roles chaos kills failover orphans seals steady test-acme test-chart test-compose test-systemd test-setup bench bench-peer bench-growth bench-floors bench-agent bench-check stress clean
+.PHONY: install tools demo demo-stop test check docs simulate replay pki-roles chaos kills failover orphans seals steady test-acme test-vault test-terraform test-kubernetes test-chart test-compose test-systemd test-setup bench bench-peer bench-growth bench-floors bench-agent bench-check stress clean
 
 # An environment of another interpreter is out of date, whatever its age.
 ifneq ($(shell scripts/install "$(PYTHON)" "$(VENV)" --fits && echo fits),fits)
@@ -52,7 +52,7 @@ simulate: tools
 	$(BIN)/python -m tests.simulator --workers $(if $(HOURS),--hours $$(awk 'BEGIN { print $(HOURS) / 20 }'),--seeds $$(( ($(SEEDS) + 19) / 20 )))
 
 replay: tools
-	$(BIN)/python -m tests.compat.replay
+	$(BIN)/python -m tests.compat.replay --vault "$$(scripts/programs vault vault=2.0.1)/vault"
 
 pki-roles: tools
 	$(BIN)/python -m tests.engines.pki.random_roles
@@ -77,6 +77,15 @@ steady: tools
 
 test-acme: tools
 	tests/acme/run
+
+test-vault: tools
+	tests/vault/run
+
+test-terraform: tools
+	tests/terraform/run
+
+test-kubernetes: tools
+	tests/kubernetes/run
 
 test-chart: tools
 	CHART_VALUES="$(VALUES)" tests/chart/run

@@ -8,6 +8,7 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
+ABSENT: Final = "<absent>"
 NEAR_SECONDS: Final = 5
 """Two servers answer the same step so many seconds apart, at most."""
 
@@ -107,7 +108,7 @@ def differences(there: Any, here: Any, where: str = "", name: str = "") -> Itera
             return
         for key in sorted(there.keys() | here.keys()):
             below = f"{where}.{key}" if where else key
-            yield from differences(there.get(key, "<absent>"), here.get(key, "<absent>"), below, key)
+            yield from differences(there.get(key, ABSENT), here.get(key, ABSENT), below, key)
     elif isinstance(there, list) and isinstance(here, list) and len(there) == len(here):
         for number, (one, other) in enumerate(zip(there, here, strict=True)):
             yield from differences(one, other, f"{where}.{number}", name)

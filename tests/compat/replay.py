@@ -1,11 +1,12 @@
-"""The same requests to a real server and to ours: every difference in the answers is listed with its reason, or fails.
+"""The same requests to Vault, to OpenBao and to Conclave: every difference is listed with its reason, or fails.
 
-    python -m tests.compat.replay
+    make replay
 
-Two clusters of three nodes are started beside each other and play `requests.txt` step by step. Status, headers that
-clients read, and bodies are compared after ids, times, tokens and addresses have been made neutral (masks.py). The list
-of what may differ is `differences.md`; a row that matches nothing fails too, so that the list stays true, unless its reason
-begins with "Sometimes:".
+Three clusters of three nodes are started beside each other and play `requests.txt` step by step. Status, headers that
+clients read, and bodies are compared after ids, times, tokens and addresses have been made neutral (masks.py). Where the two
+peers differ, Conclave may follow either, but it accepts what either accepts and returns the fields of both. The list of what
+may differ beyond that is `differences.md`. A row that matches nothing fails too, so that the list stays true, unless its
+reason begins with "Sometimes:".
 """
 
 import argparse
@@ -15,14 +16,14 @@ import re
 import sys
 import sysconfig
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Any, Final
 
 from msgspec import Struct
 
-from tests.compat.masks import Masks, differences
+from tests.compat.masks import ABSENT, Masks, differences
 from tests.compat.stand import Answer, Stand, started
 
 HERE: Final = Path(__file__).parent
@@ -37,6 +38,8 @@ HEADERS: Final = (
     "content-length",
 )
 """`content-length` only of answers without a body."""
+LACKING: Final = frozenset({("Vault", "namespaces"), ("Vault", "seal")})
+"""Peers, and the sections whose subject they lack. Vault does not seal a standby."""
 
 _STEP = re.compile(r"(?P<method>[A-Z]+) (?P<node>[abcl]) (?P<path>\S+)(?: @(?P<token>\S+))?(?P<rest>.*)")
 _HEADER = re.compile(r"-H '([^:]+): ?([^']*)'")
@@ -198,24 +201,46 @@ def view(answer: Answer, masks: Masks) -> dict[str, Any]:
     }
 
 
-def replay(theirs: Player, ours: Player, listed: list[Listed], *, shows_all: bool, shows_steps: bool) -> int:
-    """Play every step on both; print what differs without being listed, and return how often that was."""
+def deviations(peers: Mapping[str, dict[str, Any]], ours: dict[str, Any]) -> Iterator[tuple[str, str, Any, Any]]:
+    """Yield peer, place, its value and ours for each difference that no other peer explains; the arguments are views."""
+    judges = [name for name, theirs in peers.items() if theirs["status"] < 400 <= ours["status"]] or list(peers)
+    alike = [name for name in judges if peers[name]["status"] == ours["status"]] or judges
+    found = {name: list(differences(peers[name], ours)) for name in alike}
+    for name, each in found.items():
+        for where, expected, got in each:
+            is_shared = all(any(_overlap(where, other[0]) for other in others) for others in found.values())
+            if is_shared or (got == ABSENT and not where.rpartition(".")[2].isdecimal()):
+                yield name, where, expected, got
+
+
+def _overlap(one: str, other: str) -> bool:
+    """Tell whether one place is within the other."""
+    return f"{one}.".startswith(f"{other}.") or f"{other}.".startswith(f"{one}.")
+
+
+def replay(
+    peers: Mapping[str, Player], ours: Player, listed: list[Listed], *, shows_all: bool, shows_steps: bool
+) -> int:
+    """Play every step on all; print what differs without being listed, and return how often that was."""
     found = played = 0
     for step in parse_steps((HERE / "requests.txt").read_text(encoding="utf-8")):
-        there, here = theirs.play(step), ours.play(step)
-        if there is None or here is None:
+        asked = {name: peer for name, peer in peers.items() if (name, step.section) not in LACKING}
+        there = {name: view(answer, peer.masks) for name, peer in asked.items() if (answer := peer.play(step))}
+        here = ours.play(step)
+        if here is None:
             continue
         played += 1
         if shows_steps:
-            sys.stdout.write(f"{there.status} {here.status} {step.node} {step.name}\n")
-        for where, expected, got in differences(view(there, theirs.masks), view(here, ours.masks)):
+            statuses = " ".join(str(each["status"]) for each in there.values())
+            sys.stdout.write(f"{statuses} {here.status} {step.node} {step.name}\n")
+        for name, where, expected, got in deviations(there, view(here, ours.masks)):
             rows = [each for each in listed if fnmatchcase(step.name, each.request) and fnmatchcase(where, each.where)]
             for row in rows[:1]:
                 row.is_used = True
             if not rows or shows_all:
                 found += not rows
                 sys.stdout.write(
-                    f"[{step.section}] {step.name} {step.body or ''}\n  {where}\n  - {expected}\n  + {got}\n"
+                    f"[{step.section}] {step.name} {step.body or ''}\n  {where}\n  - {name}: {expected}\n  + {got}\n"
                 )
     for row in listed:
         if row.is_sure and not row.is_used:
@@ -226,9 +251,10 @@ def replay(theirs: Player, ours: Player, listed: list[Listed], *, shows_all: boo
 
 
 def main() -> int:
-    """Start both clusters, and compare; 1 if something differs that is not listed."""
+    """Start the clusters, and compare; 1 if something differs that is not listed."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--port", type=int, default=PORT, help="the first of twelve loopback ports")
+    parser.add_argument("--port", type=int, default=PORT, help="the first of eighteen loopback ports")
+    parser.add_argument("--vault", default="vault", help="the path of Vault's program")
     parser.add_argument("--all", action="store_true", help="show listed differences too")
     parser.add_argument("--steps", action="store_true", help="show each request with both statuses")
     arguments = parser.parse_args()
@@ -236,10 +262,12 @@ def main() -> int:
     listed = parse_listed(LISTED.read_text(encoding="utf-8"))
     with (
         tempfile.TemporaryDirectory(prefix="replay-") as folder,
-        started([bao, "server"], Path(folder) / "theirs", arguments.port) as theirs,
+        started([bao, "server"], Path(folder) / "openbao", arguments.port) as openbao,
+        started([arguments.vault, "server"], Path(folder) / "vault", arguments.port + 12) as vault,
         started([sys.executable, "-m", "conclave", "server"], Path(folder) / "ours", arguments.port + 6) as ours,
     ):
-        found = replay(Player(theirs), Player(ours), listed, shows_all=arguments.all, shows_steps=arguments.steps)
+        peers = {"Vault": Player(vault), "OpenBao": Player(openbao)}
+        found = replay(peers, Player(ours), listed, shows_all=arguments.all, shows_steps=arguments.steps)
     return 1 if found else 0
 
 

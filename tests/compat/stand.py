@@ -27,6 +27,7 @@ _CONFIG: Final = """\
 disable_mlock = true
 ui = false
 unsafe_allow_api_audit_creation = true
+enable_unauthenticated_access = ["rekey", "generate-root"]
 storage "raft" {{
   path    = "{folder}/data-{name}"
   node_id = "{name}1"

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from tests.compat.masks import Masks, differences
-from tests.compat.replay import HERE, LISTED, Step, parse_listed, parse_steps
+from tests.compat.replay import HERE, LISTED, Step, deviations, parse_listed, parse_steps
 
 MASKS = Masks({"127.0.0.1:8200": "<api a>"})
 
@@ -45,6 +45,24 @@ def test_another_status_is_one_difference() -> None:
     there, here = {"status": 200, "body": {"a": 1}}, {"status": 404, "body": {"errors": []}}
 
     assert list(differences(there, here)) == [("status", "200 {'a': 1}", "404 {'errors': []}")]
+
+
+@pytest.mark.parametrize(
+    ("vault", "openbao", "ours", "places"),
+    [
+        ((200, {"a": 1}), (200, {"a": 2}), (200, {"a": 2}), set()),
+        ((200, {"a": 1}), (200, {"a": 2}), (200, {"a": 3}), {"body.a"}),
+        ((200, {"a": 1}), (200, {"b": 2}), (200, {"a": 1, "b": 2}), set()),
+        ((200, {"a": 1}), (200, {"b": 2}), (200, {"a": 1}), {"body.b"}),
+        ((404, {}), (200, {"a": 1}), (200, {"a": 1}), set()),
+        ((404, {}), (200, {"a": 1}), (404, {}), {"status"}),
+        ((400, {}), (500, {}), (400, {}), set()),
+    ],
+)
+def test_either_peer_may_be_followed_but_nothing_of_them_may_be_missing(vault, openbao, ours, places):
+    theirs, other, own = ({"status": status, "body": body} for status, body in (vault, openbao, ours))
+
+    assert {where for _, where, _, _ in deviations({"Vault": theirs, "OpenBao": other}, own)} == places
 
 
 def test_steps_are_read_as_they_are_written() -> None:

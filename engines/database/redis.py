@@ -49,7 +49,8 @@ class Redis:
                 raise InvalidRequest(f"{name} cannot be empty")
         if details.get("tls") and not details.get("ca_cert") and not details.get("insecure_tls"):
             raise InvalidRequest("ca_cert cannot be empty if tls is set")
-        if settings.is_new and details.get("ca_cert") and not details.get("tls"):
+        # Terraform's provider sends "0" for an unset ca_cert.
+        if settings.is_new and "-----BEGIN" in str(details.get("ca_cert")) and not details.get("tls"):
             raise InvalidRequest("ca_cert has no effect without TLS: set tls=true, or ca_cert to an empty text")
         if not 0 < int(details["port"]) < 65_536:
             raise InvalidRequest("port must be between 1 and 65535")

@@ -41,6 +41,10 @@ def test_the_field_tls_counts_whatever_the_scheme_is(world: World) -> None:
     assert is_done(world.configure(connection_url=url, tls=True, ca_cert=AUTHORITY.pem))
 
 
+def test_terraforms_value_for_an_unset_authority_is_accepted(world: World) -> None:
+    assert is_done(world.configure(tls=False, ca_cert="0"))
+
+
 @pytest.mark.parametrize(
     ("fields", "cause"),
     [

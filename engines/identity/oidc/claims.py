@@ -21,7 +21,7 @@ from conclave.core.bodies import decode_object
 from conclave.core.durations import NANOSECONDS, parse_seconds
 from conclave.core.errors import InvalidRequest
 from conclave.core.identity import Entity
-from conclave.core.namespaces import ROOT_NAME, namespace_id_in
+from conclave.core.privileged import VaultContext
 from conclave.core.templates import Person
 from conclave.core.traits import Alias
 from conclave.text import TextError, clean_value, decode_text, one_word
@@ -87,16 +87,16 @@ def filled(templates: Iterable[str], person: Person, now_ns: int) -> dict[str, A
     return {name: value for name, value in claims.items() if name not in RESERVED}
 
 
-def standard_claims(issuer: str, subject: str, audience: str, now_ns: int, ttl_seconds: int) -> dict[str, Any]:
+def standard_claims(ctx: VaultContext, issuer: str, subject: str, audience: str, ttl_seconds: int) -> dict[str, Any]:
     """Return the claims that every token has."""
-    now = now_ns // NANOSECONDS
+    now = ctx.now_ns // NANOSECONDS
     return {
         "iss": issuer,
         "sub": subject,
         "aud": audience,
         "iat": now,
         "exp": now + ttl_seconds,
-        "namespace": namespace_id_in(subject) or ROOT_NAME,
+        "namespace": ctx.services.namespace.shown_id,
     }
 
 

@@ -134,7 +134,7 @@ def _user_tokens(ctx: VaultContext, provider: Provider, client: Client, key: Key
     )
     pair, issuer = key.pairs[0], provider_issuer(ctx, provider)
     claims = _scope_claims(ctx, provider, entity, grant.scope)
-    claims |= standard_claims(issuer, entity.id, client.client_id, ctx.now_ns, client.id_token_ttl_seconds)
+    claims |= standard_claims(ctx, issuer, entity.id, client.client_id, client.id_token_ttl_seconds)
     claims |= {"at_hash": pair.half_hash(access_token), "c_hash": pair.half_hash(body.code)}
     if grant.nonce:
         claims["nonce"] = grant.nonce
@@ -147,7 +147,7 @@ def _client_token(ctx: VaultContext, provider: Provider, client: Client, key: Ke
     """Return a signed access token about the client itself."""
     seconds = min(client.access_token_ttl_seconds, key.verification_ttl_seconds)
     granted = oauth.scope_text(oauth.granted_scopes(ctx, provider, scope))
-    claims = standard_claims(provider_issuer(ctx, provider), client.client_id, client.client_id, ctx.now_ns, seconds)
+    claims = standard_claims(ctx, provider_issuer(ctx, provider), client.client_id, client.client_id, seconds)
     claims |= {"client_id": client.client_id, "jti": new_uuid(ctx.random), "scope": granted}
     return {"access_token": key.pairs[0].sign(claims, "at+jwt"), "expires_in": seconds}
 

@@ -74,7 +74,7 @@ class TokenOperations(Engine):
                 f'the key "{key.name}" does not list the client ID of the role "{name}" as an allowed client ID'
             )
         claims = filled([role.template], person(ctx, entity), ctx.now_ns)
-        claims |= standard_claims(token_issuer(ctx), entity.id, role.client_id, ctx.now_ns, role.ttl_seconds)
+        claims |= standard_claims(ctx, token_issuer(ctx), entity.id, role.client_id, role.ttl_seconds)
         return Response({"client_id": role.client_id, "token": key.pairs[0].sign(claims), "ttl": role.ttl_seconds})
 
     @operation("oidc/introspect", update=Introspect, writes=False)

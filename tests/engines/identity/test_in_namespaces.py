@@ -50,3 +50,13 @@ def test_the_provider_serves_at_the_path_of_its_namespace(company: Company, team
     assert team.verified(tokens["id_token"], PROVIDER, app.id)["iss"] == f"https://example.com/v1/team/{PROVIDER}"
     assert userinfo(company, tokens["access_token"], f"team/{PROVIDER}") == {"sub": team.alice}
     assert userinfo(company, tokens["access_token"])["error"] == "invalid_token"
+
+
+def test_a_token_about_a_client_names_its_namespace(company: Company, team: Company) -> None:
+    team.put(f"{OIDC}/assignment/staff")
+    team.put(PROVIDER, allowed_client_ids="*", issuer="https://example.com")
+    service = Application(team, "service", client_credentials=True)
+
+    token = service.exchange("", grant_type="client_credentials", scope="openid")["access_token"]
+
+    assert team.verified(token, PROVIDER, service.id)["namespace"] == company.vault.data("sys/namespaces/team")["id"]

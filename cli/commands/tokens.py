@@ -3,13 +3,14 @@
 from typing import Any, Final
 
 from conclave.cli.command import FORMAT, OUTPUT_FLAGS, Call, command, doing
-from conclave.cli.durations import go_duration
-from conclave.cli.errors import EXIT_OK, ServerError, UsageError
+from conclave.cli.durations import NANOSECONDS, go_duration
+from conclave.cli.errors import EXIT_LOCAL, EXIT_OK, ServerError, UsageError
 from conclave.cli.flags import Flag, Kind
 from conclave.cli.output import show_document, show_secret
 from conclave.cli.secret import Secret
 
 _LENGTHS: Final = {"ttl": "ttl", "period": "period", "explicit-max-ttl": "explicit_max_ttl"}
+_CAPPED: Final = "Token renewal completed with capped duration, failing the command because of --fail-if-not-fulfilled"
 
 
 @command(
@@ -96,6 +97,7 @@ def lookup(call: Call) -> int:
     "token renew [options] [TOKEN | ACCESSOR]",
     FORMAT,
     Flag("accessor", "The argument is an accessor.", Kind.BOOLEAN),
+    Flag("fail-if-not-fulfilled", "Exit with 1 if the token gets less than the requested lifetime.", Kind.BOOLEAN),
     Flag("increment", "The requested lifetime.", Kind.DURATION, aliases=("i",)),
     arguments=(0, 1),
 )
@@ -116,7 +118,14 @@ def renew(call: Call) -> int:
             secret = call.client.write("auth/token/renew", {"token": token, **body})
         else:
             secret = call.client.write("auth/token/renew-self", body)
+    if call.flags.boolean("fail-if-not-fulfilled") and _is_capped(_found(secret), call.flags.integer("increment")):
+        call.out(_CAPPED)
+        return EXIT_LOCAL
     return show_secret(call, _found(secret))
+
+
+def _is_capped(secret: Secret, increment_ns: int) -> bool:
+    return bool((secret.auth or {}).get("lease_duration", 0) < increment_ns // NANOSECONDS)
 
 
 @command(
@@ -159,15 +168,26 @@ def _revocation(token: str, mode: str, *, is_accessor: bool, is_self: bool) -> t
     return "auth/token/revoke", {"token": token}
 
 
-@command("token capabilities [options] [TOKEN] PATH", FORMAT, arguments=(1, 2))
+@command(
+    "token capabilities [options] [TOKEN | ACCESSOR] PATH",
+    FORMAT,
+    Flag("accessor", "The first argument is an accessor.", Kind.BOOLEAN),
+    arguments=(1, 2),
+)
 def capabilities(call: Call) -> int:
     """Print the capabilities of a token at a path; by default, of the client's own.
 
     $ conclave token capabilities secret/data/app
     """
     path = call.arguments[-1].strip()
+    if call.flags.boolean("accessor") and len(call.arguments) == 1:
+        raise UsageError("Not enough arguments with -accessor (expected 2, got 1)")
     with doing("Error listing capabilities"):
-        if len(call.arguments) == 1:
+        if call.flags.boolean("accessor"):
+            answer = call.client.fetch(
+                "POST", "sys/capabilities-accessor", {"accessor": call.argument(0).strip(), "path": path}
+            )
+        elif len(call.arguments) == 1:
             answer = call.client.fetch("POST", "sys/capabilities-self", {"path": path})
         else:
             answer = call.client.fetch("POST", "sys/capabilities", {"token": call.argument(0).strip(), "path": path})

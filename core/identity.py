@@ -7,6 +7,7 @@ tokens. When entities are merged, the tokens of the removed ones belong to the r
     entity/<id>                             entity_name/<name>  → id
     alias/<id>                              alias_key/<accessor>/<hash of the name>  → id
     merged/<id of a removed entity>          → id of the entity that it was merged into
+    entity_external_id/<hash of the external id>  → id
 
 All records are in the area `identity`. Names are case-insensitive.
 
@@ -46,6 +47,7 @@ class Entity(Struct, array_like=True, frozen=True):
     is_disabled: bool = False
     alias_ids: list[str] = []
     merged_entity_ids: list[str] = []
+    external_id: str = ""  # its id in another system; unique
 
 
 class EntityRights(Struct, frozen=True):
@@ -130,6 +132,11 @@ class Identities:
         entity_id = self._storage.get(f"entity_name/{name_key(name)}")
         return None if entity_id is None else self.entity(entity_id.decode())
 
+    def entity_by_external_id(self, external_id: str) -> Entity | None:
+        """Return an entity by its id in another system."""
+        entity_id = self._storage.get(_external_key(external_id)) if external_id else None
+        return None if entity_id is None else self.entity(entity_id.decode())
+
     def entities(self) -> Iterator[Entity]:
         """Yield all entities, in order of their ids, reading each on demand."""
         found = (self._storage.get(f"entity/{entity_id}", Entity) for entity_id in self._storage.list("entity"))
@@ -148,7 +155,7 @@ class Identities:
         """Store a new or changed entity, and return its stored form.
 
         Raises:
-            InvalidRequest: its name is taken, or a field exceeds its limit.
+            InvalidRequest: its name or external id is taken, or a field exceeds its limit.
         """
         before = self.entity(entity.id)
         check_traits(entity, before)
@@ -157,11 +164,22 @@ class Identities:
             raise InvalidRequest("entity name is already in use")
         if before is not None and name_key(before.name) != name_key(entity.name):
             self._storage.delete(f"entity_name/{name_key(before.name)}")
+        self._index_external_id(entity.id, before.external_id if before else "", entity.external_id)
         entity = msgspec.structs.replace(entity, updated_ns=self._now_ns)
         self._storage.put(f"entity/{entity.id}", entity)
         self._storage.put(f"entity_name/{name_key(entity.name)}", entity.id.encode())
         self._changed()
         return entity
+
+    def _index_external_id(self, entity_id: str, before: str, after: str) -> None:
+        if after == before:
+            return
+        if self.entity_by_external_id(after) is not None:
+            raise InvalidRequest("entity external_id is already in use")
+        if before:
+            self._storage.delete(_external_key(before))
+        if after:
+            self._storage.put(_external_key(after), entity_id.encode())
 
     def delete_entity(self, entity: Entity) -> None:
         """Remove an entity, its aliases and its memberships; its tokens become invalid."""
@@ -239,6 +257,7 @@ class Identities:
 
     def _forget_entity(self, entity: Entity) -> None:
         self.mfa.forget_entity(entity.id)
+        self._index_external_id(entity.id, entity.external_id, "")
         self._storage.delete(f"entity/{entity.id}")
         self._storage.delete(f"entity_name/{name_key(entity.name)}")
         self._changed()
@@ -434,6 +453,10 @@ class Identities:
                 return number
             self.delete_alias(alias)
         return len(hashes) or GroupAliases(self._storage, self._now_ns).mount_removed(mount_accessor, limit)
+
+
+def _external_key(external_id: str) -> str:
+    return f"entity_external_id/{hash_text(external_id, 'conclave-entity')}"
 
 
 def _alias_keys(mount_accessor: str, name: str) -> list[str]:

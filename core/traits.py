@@ -29,6 +29,8 @@ class Alias(Struct, array_like=True, frozen=True):
     metadata: dict[str, str] | None = None  # from the last login
     custom_metadata: dict[str, str] | None = None
     merged_from_ids: list[str] = []  # entities that had it before they were merged
+    external_id: str = ""  # the user's id at an identity provider
+    issuer: str = ""  # that provider
 
 
 class Traits(Protocol):

@@ -6,13 +6,15 @@ from typing import Annotated, Any
 import msgspec
 from msgspec import Meta
 
-from conclave.core.contract import Engine, Later, Response, operation
+from conclave.core.contract import Engine, Feature, Later, Response, operation
 from conclave.core.errors import InvalidRequest, NotFound
+from conclave.core.field_marks import needs
 from conclave.core.mounts import Mount
 from conclave.core.privileged import VaultContext
 from conclave.core.timestamps import rfc3339
 from conclave.core.traits import Alias
 from conclave.engines.identity.records import Pasted, auth_mounts, identities, in_pieces, listed
+from conclave.engines.identity.settings import Name
 
 
 class WriteAlias(Pasted):
@@ -24,11 +26,16 @@ class WriteAlias(Pasted):
     canonical_id: Annotated[str, Meta(description="The id of its entity.")] = ""
     entity_id: Annotated[str, Meta(description="The older name of canonical_id.")] = ""
     custom_metadata: Annotated[dict[str, str] | None, Meta(description="Free text by name.")] = None
+    external_id: Annotated[
+        Name, Meta(description="The user's id at an identity provider; cannot be changed."), needs(Feature.VAULT_FIELDS)
+    ] = ""
+    issuer: Annotated[Name, Meta(description="That provider; cannot be changed."), needs(Feature.VAULT_FIELDS)] = ""
 
 
 class AliasOperations(Engine):
-    """The operations on aliases; `alias` is the older name of `entity-alias`."""
+    """The operations on aliases; `alias` and `persona` are older names of `entity-alias`."""
 
+    @operation("persona", update=WriteAlias)
     @operation("alias", update=WriteAlias)
     @operation("entity-alias", update=WriteAlias)
     def write_alias(self, ctx: VaultContext, body: WriteAlias) -> Response:
@@ -41,6 +48,7 @@ class AliasOperations(Engine):
         existing = identities(ctx).alias_named(body.mount_accessor, body.name)
         return _make_alias(ctx, body) if existing is None else _change_alias(ctx, existing.id, body)
 
+    @operation("persona/id", list=True)
     @operation("alias/id", list=True)
     @operation("entity-alias/id", list=True)
     @operation("entity-alias/id/", list=True)
@@ -48,6 +56,7 @@ class AliasOperations(Engine):
         """List the ids of all aliases, with their details."""
         return _listed(ctx)
 
+    @operation("persona/id/{alias_id}", read=True)
     @operation("alias/id/{alias_id}", read=True)
     @operation("entity-alias/id/{alias_id}", read=True)
     def read_alias(self, ctx: VaultContext, alias_id: str) -> Response:
@@ -55,14 +64,16 @@ class AliasOperations(Engine):
         alias = identities(ctx).alias(alias_id)
         if alias is None:
             raise NotFound
-        return Response(described_alias(alias, auth_mounts(ctx)) | {"namespace_id": ctx.services.namespace.shown_id})
+        return read_answer(ctx, alias)
 
+    @operation("persona/id/{alias_id}", update=WriteAlias)
     @operation("alias/id/{alias_id}", update=WriteAlias)
     @operation("entity-alias/id/{alias_id}", update=WriteAlias)
     def change_alias(self, ctx: VaultContext, alias_id: str, body: WriteAlias) -> Response:
         """Change an alias: its name, mount, metadata or entity."""
         return _change_alias(ctx, alias_id, body)
 
+    @operation("persona/id/{alias_id}", delete=True)
     @operation("alias/id/{alias_id}", delete=True)
     @operation("entity-alias/id/{alias_id}", delete=True)
     def delete_alias(self, ctx: VaultContext, alias_id: str) -> Response:
@@ -86,7 +97,10 @@ def _make_alias(ctx: VaultContext, body: WriteAlias) -> Response:
     if entity is None:
         raise InvalidRequest("invalid canonical ID")
     made = store.new_alias(name=body.name, mount_accessor=body.mount_accessor, entity_id=entity.id)
-    return told(store.save_alias(msgspec.structs.replace(made, custom_metadata=body.custom_metadata or {})))
+    made = msgspec.structs.replace(
+        made, custom_metadata=body.custom_metadata or {}, external_id=body.external_id, issuer=body.issuer
+    )
+    return told(store.save_alias(made))
 
 
 def _change_alias(ctx: VaultContext, alias_id: str, body: WriteAlias) -> Response:
@@ -94,6 +108,12 @@ def _change_alias(ctx: VaultContext, alias_id: str, body: WriteAlias) -> Respons
     before = store.alias(alias_id)
     if before is None:
         raise InvalidRequest("invalid alias ID provided")
+    for name, sent, kept in (
+        ("issuer", body.issuer, before.issuer),
+        ("external_id", body.external_id, before.external_id),
+    ):
+        if sent and sent != kept:
+            raise InvalidRequest(f"changes to {name} after alias creation are prohibited")
     after = msgspec.structs.replace(
         before,
         name=body.name or before.name,
@@ -106,6 +126,12 @@ def _change_alias(ctx: VaultContext, alias_id: str, body: WriteAlias) -> Respons
     if after.mount_accessor != before.mount_accessor:
         check_accessor(ctx, after.mount_accessor)
     return told(store.save_alias(after))
+
+
+def read_answer(ctx: VaultContext, alias: Alias) -> Response:
+    """Return the answer to a read of an entity's or a group's alias."""
+    own = {"external_id": alias.external_id, "issuer": alias.issuer, "namespace_id": ctx.services.namespace.shown_id}
+    return Response(described_alias(alias, auth_mounts(ctx)) | own)
 
 
 def told(alias: Alias) -> Response:

@@ -7,15 +7,17 @@ from typing import Annotated, Any, Final
 import msgspec
 from msgspec import Meta, field
 
-from conclave.core.contract import Engine, Later, Response, operation
+from conclave.core.contract import Engine, Feature, Later, Response, operation
 from conclave.core.errors import InvalidRequest
+from conclave.core.field_marks import needs
 from conclave.core.identity import Entity
 from conclave.core.mounts import Mount
 from conclave.core.namespaces import ROOT_NAME, namespace_id_in
 from conclave.core.privileged import VaultContext
 from conclave.core.timestamps import rfc3339
 from conclave.engines.identity.aliases import described_alias, place
-from conclave.engines.identity.records import Pasted, Records, auth_mounts, changes, identities
+from conclave.engines.identity.records import Pasted, Records, WriteRecord, auth_mounts, changes, identities
+from conclave.engines.identity.settings import Name
 
 DELETED_AT_ONCE_MAX: Final = 10_000
 """Limit of entities deleted by one request, in steps."""
@@ -25,7 +27,7 @@ MEMBERSHIPS_AT_ONCE: Final = 500
 """Entities and memberships per step; then other requests get a turn."""
 
 
-class WriteEntity(Pasted):
+class WriteEntity(WriteRecord):
     """The fields of an entity; missing ones stay unchanged."""
 
     id: Annotated[str, Meta(description="The id of the entity to change.")] = ""
@@ -33,6 +35,9 @@ class WriteEntity(Pasted):
     policies: Annotated[list[str] | None, Meta(description="Policies of its tokens.")] = None
     metadata: Annotated[dict[str, str] | None, Meta(description="Free text by name.")] = None
     disabled: Annotated[bool | None, Meta(description="Refuse its tokens.")] = None
+    external_id: Annotated[
+        Name | None, Meta(description="Its unique id in another system."), needs(Feature.VAULT_FIELDS)
+    ] = None
 
 
 class Ids(Pasted):
@@ -80,7 +85,10 @@ class Entities(Records[Entity, WriteEntity]):
         """Create or change an entity; the answer has the id of a new one, and is empty after a change, as in Vault."""
         entity = before or self.store.new_entity(body.name)
         disabled = entity.is_disabled if body.disabled is None else body.disabled
-        saved = self.store.save_entity(msgspec.structs.replace(entity, **changes(entity, body), is_disabled=disabled))
+        external_id = entity.external_id if body.external_id is None else body.external_id
+        saved = self.store.save_entity(
+            msgspec.structs.replace(entity, **changes(entity, body), is_disabled=disabled, external_id=external_id)
+        )
         return Response({"aliases": None, "id": saved.id, "name": saved.name}) if before is None else Response()
 
     def summary(self, record: Entity) -> dict[str, Any]:
@@ -101,6 +109,7 @@ class Entities(Records[Entity, WriteEntity]):
                 "creation_time": rfc3339(record.created_ns),
                 "direct_group_ids": direct,
                 "disabled": record.is_disabled,
+                **({"external_id": record.external_id} if record.external_id else {}),
                 "group_ids": every,
                 "id": record.id,
                 "inherited_group_ids": [group_id for group_id in every if group_id not in own],
@@ -126,8 +135,10 @@ class EntityOperations(Engine):
 
     @operation("entity", update=WriteEntity)
     def write_entity(self, ctx: VaultContext, body: WriteEntity) -> Response | Later:
-        """Create an entity, or change the one with this id or name."""
-        return Entities(ctx).write(body)
+        """Create an entity, or change the one with this id, external id or name."""
+        entities = Entities(ctx)
+        known = None if body.id else entities.store.entity_by_external_id(body.external_id or "")
+        return entities.write(body) if known is None else entities.save(known, body)
 
     @operation("entity/id", list=True)
     @operation("entity/id/", list=True)

@@ -10,7 +10,7 @@ from conclave.core.errors import InvalidRequest, NotFound
 from conclave.core.groups import EXTERNAL, Group
 from conclave.core.privileged import VaultContext
 from conclave.core.traits import Alias
-from conclave.engines.identity.aliases import check_accessor, described_alias, summary, told
+from conclave.engines.identity.aliases import check_accessor, read_answer, summary, told
 from conclave.engines.identity.records import (
     Pasted,
     auth_mounts,
@@ -51,7 +51,7 @@ class GroupAliasOperations(Engine):
         alias = group_aliases(ctx).find(alias_id)
         if alias is None:
             raise NotFound
-        return Response(described_alias(alias, auth_mounts(ctx)) | {"namespace_id": ctx.services.namespace.shown_id})
+        return read_answer(ctx, alias)
 
     @operation("group-alias/id/{alias_id}", update=WriteGroupAlias)
     def change_group_alias(self, ctx: VaultContext, alias_id: str, body: WriteGroupAlias) -> Response:

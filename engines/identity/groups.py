@@ -22,8 +22,8 @@ from conclave.core.traits import ENTRIES_MAX
 from conclave.engines.identity.aliases import described_alias, place
 from conclave.engines.identity.members import all_members, few_members, replace_members
 from conclave.engines.identity.records import (
-    Pasted,
     Records,
+    WriteRecord,
     auth_mounts,
     changes,
     group_aliases,
@@ -39,7 +39,7 @@ COUNTED_AT_ONCE_MAX: Final = 20_000
 """Limit of the members that a listing of groups counts without a turn for other requests."""
 
 
-class WriteGroup(Pasted):
+class WriteGroup(WriteRecord):
     """The fields of a group; missing ones stay unchanged."""
 
     id: Annotated[str, Meta(description="The id of the group to change.")] = ""

@@ -25,7 +25,7 @@ KEY_BYTES_MAX: Final = 128
 
 
 class WriteMethod(Struct):
-    """The settings of a TOTP method; missing ones stay unchanged."""
+    """The stored settings of a TOTP method, as fields of a request."""
 
     name: Annotated[Name, Meta(description="A unique name, which logins may use instead of the id.")] = field(
         default="", name="method_name"
@@ -44,6 +44,27 @@ class WriteMethod(Struct):
     digits: Annotated[int | None, Meta(description="Length of a code: 6 (default) or 8.")] = None
     skew: Annotated[int | None, Meta(description="Tolerance for clocks, in periods: 0 or 1 (default).")] = None
     max_validation_attempts: Annotated[int, Meta(description="Wrong codes before a pause; 5 by default.", ge=0)] = 0
+
+
+class WriteTotp(WriteMethod):
+    """The settings of a TOTP method; missing ones stay unchanged."""
+
+    enable_self_enrollment: Annotated[bool, Meta(description="Refused: a login cannot set up an authenticator.")] = (
+        False
+    )
+
+    def settings(self) -> WriteMethod:
+        """Return the stored ones of these fields.
+
+        Raises:
+            InvalidRequest: self-enrollment is requested, which Vault's community edition refuses, too.
+        """
+        if self.enable_self_enrollment:
+            raise InvalidRequest(
+                "enable_self_enrollment is not supported; let users call identity/mfa/method/totp/generate before the "
+                "method is enforced, or use admin-generate"
+            )
+        return WriteMethod(*(getattr(self, name) for name in WriteMethod.__struct_fields__))
 
 
 class OwnSecret(Pasted):
@@ -77,17 +98,17 @@ class MfaMethodOperations(Engine):
         identities(ctx).mfa.set_authenticator(body.entity_id, _method_for(ctx, body).id, None)
         return Response()
 
-    @operation("mfa/method/totp", update=WriteMethod)
-    def create_method(self, ctx: VaultContext, body: WriteMethod) -> Response:
+    @operation("mfa/method/totp", update=WriteTotp)
+    def create_method(self, ctx: VaultContext, body: WriteTotp) -> Response:
         """Create a TOTP method, or change the one with this name."""
         method = _named(ctx, body.name) or Method(new_uuid(ctx.random))
-        _save(ctx, updated(method, body))
+        _save(ctx, updated(method, body.settings()))
         return Response({"method_id": method.id})
 
-    @operation("mfa/method/totp/{method_id}", update=WriteMethod)
-    def change_method(self, ctx: VaultContext, method_id: str, body: WriteMethod) -> Response:
+    @operation("mfa/method/totp/{method_id}", update=WriteTotp)
+    def change_method(self, ctx: VaultContext, method_id: str, body: WriteTotp) -> Response:
         """Change a TOTP method."""
-        _save(ctx, updated(_known(ctx, method_id), body))
+        _save(ctx, updated(_known(ctx, method_id), body.settings()))
         return Response()
 
     @operation("mfa/method", list=True)

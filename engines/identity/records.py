@@ -7,9 +7,9 @@ of records, so listings are read in steps, with turns for other requests.
 
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Iterable, Iterator, Mapping
-from typing import Any, ClassVar, Final, Generic, Protocol, TypeVar
+from typing import Annotated, Any, ClassVar, Final, Generic, Protocol, TypeVar
 
-from msgspec import Struct
+from msgspec import Meta, Struct
 
 from conclave.core.contract import Feature, Later, Response
 from conclave.core.errors import InvalidRequest, NotFound
@@ -36,6 +36,7 @@ _IDS: Final = frozenset(
         "conflicting_alias_ids_to_keep",
         "entity_id",
         "entity_ids",
+        "external_id",
         "from_entity_ids",
         "id",
         "member_group_ids",
@@ -59,6 +60,18 @@ class Pasted(Struct):
                 setattr(self, field, [clean_value(each) for each in value])
             elif value:
                 setattr(self, field, clean_value(value))
+
+
+class WriteRecord(Pasted):
+    """The common part of requests that write an entity or a group."""
+
+    scim_client_id: Annotated[str, Meta(description="Refused: there is no provisioning by SCIM.")] = ""
+
+    def __post_init__(self) -> None:
+        """Refuse a record that only a SCIM client may change."""
+        super().__post_init__()
+        if self.scim_client_id:
+            raise InvalidRequest("cannot set scim_client_id")
 
 
 class Written(Protocol):

@@ -76,6 +76,7 @@ def revoked() -> bytes:
         (lambda: base64.b64encode(BINARY[:20]).decode(), "damaged"),
         (lambda: base64.b64encode(BINARY + bytes(Holder().certificate)).decode(), "several keys"),
         (lambda: base64.b64encode(revoked()).decode(), "revoked"),
+        (lambda: "A" * (encryption.KEY_CHARACTERS_MAX + 1), "export-minimal"),
     ],
 )
 def test_an_unusable_key_is_refused_with_its_position(key: Callable[[], str], reason: str) -> None:

@@ -11,7 +11,6 @@ from conclave.cli.output import record, show_document
 from conclave.cli.public_keys import public_key, public_keys
 from conclave.cli.reading import document
 from conclave.cli.table import columns, table
-from conclave.redaction import shown_address
 from conclave.text import clean_value
 
 SHARES: Final = Flag("key-shares", "Number of shares of the unseal key.", Kind.INTEGER, 5, aliases=("n",))
@@ -164,6 +163,8 @@ def seal(call: Call) -> int:
 @command("operator step-down [options]")
 def step_down(call: Call) -> int:
     """Make the active node hand over leadership to a standby."""
+    from conclave.redaction import shown_address
+
     with doing("Error stepping down"):
         call.client.request("PUT", "sys/step-down")
     call.out(f"Success! Stepped down: {shown_address(call.client.settings.address)}")

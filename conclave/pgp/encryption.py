@@ -17,7 +17,9 @@ from conclave.pgp.keys import PgpError, binary_key
 
 SECONDS_MAX: Final = 8
 """Time limit for all keys together: less than a standby waits for the leader. An RSA key takes about 10 ms."""
-TOO_COMPLEX: Final = "the keys take too much time or memory; export them with `--export-options export-minimal`"
+KEY_CHARACTERS_MAX: Final = 256 << 10
+"""Limit of one key as text, because it is decoded in this process. Only signatures of others make a key that long."""
+TOO_COMPLEX: Final = "it takes too much time or memory; export the key with `--export-options export-minimal`"
 
 _CHILD: Final = Path(__file__).with_name("child.py")
 
@@ -38,8 +40,10 @@ def encrypt(keys: Sequence[str], texts: Sequence[str]) -> list[Encrypted]:
     """
     pairs = []
     for number, (key, text) in enumerate(zip(keys, texts, strict=True), 1):
+        if len(key) > KEY_CHARACTERS_MAX:
+            raise _at(number, len(keys), TOO_COMPLEX)
         try:
-            pairs.append((binary_key(key.encode()), text.encode()))
+            pairs.append((binary_key(key.encode(errors="replace")), text.encode()))
         except PgpError as error:
             raise _at(number, len(keys), str(error)) from None
     results = _run(msgspec.msgpack.encode(pairs))

@@ -107,7 +107,7 @@ async def test_nothing_that_was_made_is_readable_in_the_state() -> None:
 async def test_seal_status_in_each_state() -> None:
     fake = FakeVault()
     keys = ["type", "initialized", "sealed", "t", "n", "progress", "nonce", "recovery_seal", "version", "build_date"]
-    keys += ["commit_date", "migration", "storage_type"]
+    keys += ["commit_date", "migration", "storage_type", "removed_from_cluster"]
 
     status = data_of(await fake.read("sys/seal-status", token=""))
     assert list(status) == keys
@@ -120,7 +120,7 @@ async def test_seal_status_in_each_state() -> None:
 
     await fake.unseal()
     status = data_of(await fake.read("sys/seal-status", token=""))
-    assert list(status) == [*keys[:-1], "cluster_name", "cluster_id", "storage_type"]
+    assert list(status) == [*keys[:-2], "cluster_name", "cluster_id", *keys[-2:]]
     assert (status["sealed"], status["progress"], status["nonce"]) == (False, 0, "")
     await fake.stop()
 
@@ -140,7 +140,7 @@ async def test_health_in_each_state() -> None:
     await fake.initialize()
     assert (await look())["initialized"] is True
     await fake.unseal()
-    assert (await look())["replication_performance_mode"] == "primary"
+    assert (await look())["replication_performance_mode"] == "disabled"
     fake.replica.follow()
     assert (await look())["standby"] is True
     fake.store.standing_changed(Standing.REMOVED, 9)

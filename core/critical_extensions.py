@@ -13,6 +13,8 @@ from typing import Any, Final
 from cryptography import x509
 from cryptography.x509.oid import ExtensionOID
 
+from conclave.x509_reader import read_certificates
+
 _UNDERSTOOD: Final = frozenset(
     {
         ExtensionOID.BASIC_CONSTRAINTS,
@@ -31,9 +33,9 @@ _IGNORE_CRITICAL: Final = 0x10
 """OpenSSL's X509_V_FLAG_IGNORE_CRITICAL, for which `ssl` has no name."""
 
 
-def unknown_critical(certificate: x509.Certificate) -> set[str]:
+def unknown_critical(extensions: x509.Extensions) -> set[str]:
     """Return the dotted OIDs of the critical extensions that the validation of a path does not understand."""
-    return {each.oid.dotted_string for each in certificate.extensions if each.critical and each.oid not in _UNDERSTOOD}
+    return {each.oid.dotted_string for each in extensions if each.critical and each.oid not in _UNDERSTOOD}
 
 
 def tolerate(context: ssl.SSLContext, oids: Collection[str]) -> None:
@@ -51,9 +53,9 @@ def tolerate(context: ssl.SSLContext, oids: Collection[str]) -> None:
 
 def _check(chain: Any, tolerated: Collection[str]) -> None:
     try:
-        certificates = [x509.load_pem_x509_certificate(each.public_bytes().encode()) for each in chain]
-        unknown = sorted({oid for each in certificates for oid in unknown_critical(each)}.difference(tolerated))
-    except (ValueError, x509.InvalidVersion, x509.DuplicateExtension, x509.UnsupportedGeneralNameType):
+        certificates = [read_certificates(each.public_bytes().encode(), "the server's chain")[0] for each in chain]
+        unknown = sorted({oid for each in certificates for oid in unknown_critical(each.extensions)} - set(tolerated))
+    except ValueError:
         raise _untrusted("its extensions cannot be read") from None
     if unknown:
         raise _untrusted(f"unhandled critical extension {unknown[0]}")

@@ -17,12 +17,12 @@ from collections.abc import Sequence
 from datetime import UTC, datetime
 from typing import Annotated, Final, NamedTuple
 
-from cryptography import x509
 from msgspec import Meta, Struct, structs
 
 from conclave.core.bodies import decode_fields
 from conclave.core.contract import (
     Context,
+    Feature,
     IssuedToken,
     Later,
     Login,
@@ -32,19 +32,20 @@ from conclave.core.contract import (
     TokenParameters,
     operation,
 )
-from conclave.core.errors import InvalidRequest, NotFound, Unavailable
-from conclave.core.idle_fields import idle
+from conclave.core.errors import InvalidRequest, NotFound, RequestError, Unavailable
 from conclave.core.listing import Page, list_names
 from conclave.core.provider_health import health_of
 from conclave.methods.cert import chains
-from conclave.methods.cert.responders import CacheSettings, Responders
+from conclave.methods.cert.responders import CacheSettings, Responders, Unverifiable
 from conclave.methods.cert.revocation_lists import RevocationListOperations, is_revoked
-from conclave.methods.cert.roles import Role, WriteRole, changed
+from conclave.methods.cert.roles import Role, WriteRole, changed, is_strict
 from conclave.methods.common import check_origin, check_same_policies, check_unchanged, overwritten, shown_fields
+from conclave.x509_reader import Certificate
 
 ROLES_MAX: Final = 4096
 """Limit of the roles of a mount: a login without a role's name tries them all."""
-OCSP_CACHE_MAX: Final = 100_000
+CACHE_MAX: Final = 100_000
+OCSP_CACHE_DEFAULT: Final = 100
 _UNTRUSTED: Final = "invalid certificate or no client certificate supplied"
 _NO_MATCH: Final = "no chain matching all constraints could be found for this login certificate"
 
@@ -54,7 +55,10 @@ class Config(Struct, frozen=True, array_like=True):
 
     disable_binding: bool = False
     enable_identity_alias_metadata: bool = False
-    ocsp_cache_size: int = 100
+    ocsp_cache_size: int = OCSP_CACHE_DEFAULT
+    enable_metadata_on_failures: bool = False
+    role_cache_size: int = 0
+    has_default_cache: bool = False  # A read shows `ocsp_cache_size` as 0, which older nodes must not find stored.
 
 
 class WriteConfig(Struct):
@@ -66,8 +70,13 @@ class WriteConfig(Struct):
     enable_identity_alias_metadata: Annotated[
         bool | None, Meta(description="Whether the entity's alias gets the metadata of the token.")
     ] = None
-    ocsp_cache_size: Annotated[int | None, Meta(description="Number of cached OCSP answers; 100 by default.")] = None
-    role_cache_size: Annotated[int, idle("roles share the cache of all settings")] = 0
+    ocsp_cache_size: Annotated[int | None, Meta(description="Number of cached OCSP answers; 0: 100.")] = None
+    enable_metadata_on_failures: Annotated[
+        bool | None, Meta(description="Whether a refused login returns the metadata of the client's certificate.")
+    ] = None
+    role_cache_size: Annotated[int | None, Meta(description="Only stored: roles share the cache of all settings.")] = (
+        None
+    )
 
 
 class CertificateLogin(Struct):
@@ -79,7 +88,7 @@ class CertificateLogin(Struct):
 class _Match(NamedTuple):
     name: str
     role: Role
-    chain: Sequence[x509.Certificate]
+    chain: Sequence[Certificate]
 
 
 class Cert(RevocationListOperations):
@@ -93,28 +102,12 @@ class Cert(RevocationListOperations):
     @operation("login", update=CertificateLogin, authenticated=False)
     async def login(self, ctx: MountContext, body: CertificateLogin) -> Response:
         """Log in with the client certificate of the connection."""
-        name, role, chain = await _match(ctx, body.name.lower())
-        check_origin(ctx, role.parameters)
-        metadata = chains.metadata(chain[0], role) | {"cert_name": name}
-        if not metadata["common_name"]:
-            raise InvalidRequest("missing name in alias: the certificate has no common name")
-
-        def confirm(storage: Storage) -> None:
-            check_unchanged(storage, _place(name), role)
-            if is_revoked(storage, chain):
-                raise InvalidRequest(_NO_MATCH)
-
-        login = Login(
-            alias_name=metadata["common_name"],
-            display_name=role.display_name,
-            parameters=role.parameters,
-            metadata=metadata,
-            alias_metadata=metadata if _config(ctx).enable_identity_alias_metadata else {},
-            confirm=confirm,
-            evidence=chains.identity(chain[0]),
-            role=name,
-        )
-        return Response(login=login)
+        try:
+            return await _login(ctx, body.name.lower())
+        except RequestError as error:
+            if _config(ctx).enable_metadata_on_failures and ctx.request.client_certificates:
+                error.data = chains.unproven_metadata(ctx.request.client_certificates[0])
+            raise
 
     def login_role(self, ctx: Context, path: str) -> str:
         """Return the role that a login names. Searching all roles would cost the time that a rate limit is to save."""
@@ -137,15 +130,23 @@ class Cert(RevocationListOperations):
     def write_config(self, ctx: Context, body: WriteConfig) -> Response:
         """Change the configuration."""
         config = overwritten(_config(ctx), body)
-        if not 2 <= config.ocsp_cache_size <= OCSP_CACHE_MAX:
-            raise InvalidRequest(f"invalid cache size, must be >= 2 and <= {OCSP_CACHE_MAX}")
+        if config.ocsp_cache_size and not 2 <= config.ocsp_cache_size <= CACHE_MAX:
+            raise InvalidRequest(f"invalid cache size, must be >= 2 and <= {CACHE_MAX}")
+        if not -1 <= config.role_cache_size <= CACHE_MAX:
+            raise InvalidRequest(f"invalid role cache size, must be >= -1 and <= {CACHE_MAX}")
+        if body.ocsp_cache_size is not None:
+            size = body.ocsp_cache_size
+            config = structs.replace(config, ocsp_cache_size=size or OCSP_CACHE_DEFAULT, has_default_cache=not size)
         ctx.storage.put("config", config)
         return Response()
 
     @operation("config", read=True)
     def read_config(self, ctx: Context) -> Response:
         """Return the configuration."""
-        return Response(structs.asdict(_config(ctx)))
+        fields = structs.asdict(_config(ctx))
+        if fields.pop("has_default_cache"):
+            fields["ocsp_cache_size"] = 0
+        return Response(fields)
 
     @operation("certs/{name}", update=WriteRole)
     def write_role(self, ctx: MountContext, name: str, body: WriteRole) -> Response:
@@ -153,7 +154,10 @@ class Cert(RevocationListOperations):
         before = ctx.storage.get(_place(name), Role)
         if before is None and len(ctx.storage.list("cert")) >= ROLES_MAX:
             raise InvalidRequest(f"a mount has at most {ROLES_MAX} roles")
-        ctx.storage.put(_place(name), changed(before or Role(), body, name.lower()))
+        role = changed(before or Role(), body, name.lower())
+        if not is_strict(role):
+            ctx.require(Feature.VAULT_FIELDS, "a certificate that is not strict DER")
+        ctx.storage.put(_place(name), role)
         health_of(ctx, self.type).forget(_responder_of(name))
         return Response()
 
@@ -178,6 +182,31 @@ class Cert(RevocationListOperations):
         return list_names(ctx.storage, "cert", body)
 
 
+async def _login(ctx: MountContext, wanted: str) -> Response:
+    name, role, chain = await _match(ctx, wanted)
+    check_origin(ctx, role.parameters)
+    metadata = chains.metadata(chain[0], role) | {"cert_name": name}
+    if not metadata["common_name"]:
+        raise InvalidRequest("missing name in alias: the certificate has no common name")
+
+    def confirm(storage: Storage) -> None:
+        check_unchanged(storage, _place(name), role)
+        if is_revoked(storage, chain):
+            raise InvalidRequest(_NO_MATCH)
+
+    login = Login(
+        alias_name=metadata["common_name"],
+        display_name=role.display_name,
+        parameters=role.parameters,
+        metadata=metadata,
+        alias_metadata=metadata if _config(ctx).enable_identity_alias_metadata else {},
+        confirm=confirm,
+        evidence=chains.identity(chain[0]),
+        role=name,
+    )
+    return Response(login=login)
+
+
 async def _match(ctx: MountContext, wanted: str) -> _Match:
     """Return the named role if it accepts the client's certificate; without a name, the first role that does.
 
@@ -191,7 +220,7 @@ async def _match(ctx: MountContext, wanted: str) -> _Match:
         role = ctx.storage.recall(_place(name), Role) if "/" not in name else None
         if role is not None and (chain := chains.trusted_chain(presented, role, now)):
             refusal = _NO_MATCH
-            if chains.meets_constraints(chain[0], role) and not is_revoked(ctx.storage, chain):
+            if await chains.meets_constraints(chain[0], role) and not is_revoked(ctx.storage, chain):
                 problem = await _ocsp_problem(ctx, name, role, chain, now) if role.ocsp_enabled else ""
                 if not problem:
                     return _Match(name, role, chain)
@@ -201,7 +230,7 @@ async def _match(ctx: MountContext, wanted: str) -> _Match:
 
 
 async def _ocsp_problem(
-    ctx: MountContext, name: str, role: Role, certificates: Sequence[x509.Certificate], now: datetime
+    ctx: MountContext, name: str, role: Role, certificates: Sequence[Certificate], now: datetime
 ) -> str:
     """Return why OCSP forbids a login with the first of the certificates; empty if it does not."""
     responders = ctx.resource("responders", CacheSettings(_config(ctx).ocsp_cache_size), Responders)
@@ -210,14 +239,18 @@ async def _ocsp_problem(
         try:
             with health_of(ctx, Cert.type).watching(_responder_of(name)):
                 status = await responders.ask(role, certificates, now)
+        except Unverifiable:
+            return "its OCSP status is unavailable: there is no valid answer; the server's log has the reason"
         except Unavailable:
-            status = "unavailable"
+            status = None
+    if status != "good" and responders.was_revoked(certificates[0]):
+        status = "revoked"
     is_allowed = status == "good" or (role.ocsp_fail_open and status != "revoked")
-    return "" if is_allowed else f"its OCSP status is {status}"
+    return "" if is_allowed else f"its OCSP status is {status or 'unavailable'}"
 
 
 def _config(ctx: Context) -> Config:
-    return ctx.storage.recall("config", Config) or Config()
+    return ctx.storage.recall("config", Config) or Config(has_default_cache=True)
 
 
 def _place(name: str) -> str:

@@ -1,4 +1,4 @@
-"""Reads X.509 certificates and their parts. Pure.
+"""Reads X.509 certificates and their parts, also those that are not strict DER. Pure.
 
 Source: RFC 5280, section 4.
 """
@@ -7,47 +7,38 @@ from functools import lru_cache
 from typing import Final, TypeVar
 
 from cryptography import x509
-from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
-from conclave import pem
+from conclave.x509_reader import LIBRARY_ERRORS, Certificate, read_certificates
 
 E = TypeVar("E", bound=x509.ExtensionType)
 
-UNREADABLE: Final = (
-    ValueError,
-    TypeError,
-    UnsupportedAlgorithm,
-    x509.InvalidVersion,
-    x509.DuplicateExtension,
-    x509.UnsupportedGeneralNameType,
-)
+UNREADABLE: Final = LIBRARY_ERRORS
 """The library's errors for malformed certificates, CRLs and OCSP answers."""
 _TEXT_TAGS: Final = {0x0C: "utf-8", 0x12: "ascii", 0x13: "ascii", 0x14: "latin-1", 0x16: "ascii", 0x1E: "utf-16-be"}
 """The encodings of ASN.1's string types, by tag."""
 
 
 @lru_cache(maxsize=1024)
-def read_bundle(text: str) -> tuple[x509.Certificate, ...]:
+def read_bundle(text: str) -> tuple[Certificate, ...]:
     """Return the certificates of a PEM text; none for an empty text. Raises one of `UNREADABLE`."""
     if not text:
         return ()
-    return tuple(map(parsed, x509.load_pem_x509_certificates(pem.certificates(text.encode(), "certificate").encode())))
+    return tuple(map(with_key, read_certificates(text.encode(), "certificate")))
 
 
-def parsed(certificate: x509.Certificate) -> x509.Certificate:
-    """Parse the parts that the library reads lazily, so that later uses cannot fail. Raises one of `UNREADABLE`."""
-    _ = certificate.subject, certificate.issuer, certificate.extensions, certificate.public_key()
-    _ = certificate.not_valid_before_utc, certificate.not_valid_after_utc
+def with_key(certificate: Certificate) -> Certificate:
+    """Parse the key, which the library reads lazily, so that later uses cannot fail. Raises one of `UNREADABLE`."""
+    certificate.public_key()
     return certificate
 
 
-def extension(certificate: x509.Certificate, kind: type[E]) -> E | None:
+def extension(certificate: Certificate, kind: type[E]) -> E | None:
     """Return an extension, if the certificate has it."""
     return next((each.value for each in certificate.extensions if isinstance(each.value, kind)), None)
 
 
-def extension_bytes(certificate: x509.Certificate, oid: str) -> bytes | None:
+def extension_bytes(certificate: Certificate, oid: str) -> bytes | None:
     """Return the DER value of the extension with this dotted OID, if the certificate has it."""
     return next((each.value.public_bytes() for each in certificate.extensions if each.oid.dotted_string == oid), None)
 
@@ -60,23 +51,14 @@ def text_in(der: bytes) -> str:
     return der[2 + length_bytes :].decode(_TEXT_TAGS[der[0]], "replace")
 
 
-def is_authority(certificate: x509.Certificate) -> bool:
+def is_authority(certificate: Certificate) -> bool:
     """Whether a certificate may issue others."""
     constraints = extension(certificate, x509.BasicConstraints)
     return constraints is not None and constraints.ca
 
 
-def allows_clients(certificate: x509.Certificate) -> bool:
+def allows_clients(certificate: Certificate) -> bool:
     """Whether the extended key usage, if there is one, allows client authentication."""
     usages = extension(certificate, x509.ExtendedKeyUsage)
     wanted = {ExtendedKeyUsageOID.CLIENT_AUTH, ExtendedKeyUsageOID.ANY_EXTENDED_KEY_USAGE}
     return usages is None or not wanted.isdisjoint(usages)
-
-
-def has_issued(issuer: x509.Certificate, certificate: x509.Certificate) -> bool:
-    """Whether a certificate has the issuer's name and signature."""
-    try:
-        certificate.verify_directly_issued_by(issuer)
-    except (InvalidSignature, *UNREADABLE):
-        return False
-    return True

@@ -1,7 +1,8 @@
 """Checks of a client's certificates against a role: the path to a trusted certificate, and the role's constraints.
 
 OpenSSL validates the path: signatures, validity periods, path lengths and name constraints. Every CA of a role is a trust
-anchor, even an intermediate one. A role with a client's certificate accepts exactly that certificate.
+anchor, even an intermediate one. A role with a client's certificate accepts exactly that certificate. Only CAs sign, and
+no certificate may have an unknown critical extension.
 
 Source: RFC 5280, section 6.
 """
@@ -16,6 +17,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from cryptography.x509.oid import NameOID
 
+from conclave.core.critical_extensions import unknown_critical
 from conclave.core.errors import InvalidRequest
 from conclave.core.globs import matches_glob
 from conclave.methods.cert.certificates import (
@@ -24,21 +26,24 @@ from conclave.methods.cert.certificates import (
     extension,
     extension_bytes,
     is_authority,
-    parsed,
     read_bundle,
     text_in,
+    with_key,
 )
 from conclave.methods.cert.roles import Role
+from conclave.methods.patterns import any_in_turns, glob_steps
+from conclave.x509_reader import Certificate
 
 if TYPE_CHECKING:
     from OpenSSL.crypto import X509
 
 CHAIN_MAX: Final = 10
 """Limit of the certificates that a client presents."""
+UNPROVEN_CHARACTERS_MAX: Final = 256
 _WEAK_HASHES: Final = frozenset({"md5", "sha1"})
 
 
-def presented(encoded: Sequence[bytes], now: datetime) -> list[x509.Certificate]:
+def presented(encoded: Sequence[bytes], now: datetime) -> list[Certificate]:
     """Return a client's certificates, its own first.
 
     Raises:
@@ -49,7 +54,7 @@ def presented(encoded: Sequence[bytes], now: datetime) -> list[x509.Certificate]
     if len(encoded) > CHAIN_MAX:
         raise InvalidRequest(f"a client's chain has at most {CHAIN_MAX} certificates")
     try:
-        chain = [parsed(x509.load_der_x509_certificate(each)) for each in encoded]
+        chain = [with_key(Certificate(each)) for each in encoded]
     except UNREADABLE:
         raise InvalidRequest("failed to parse the client's certificate") from None
     if not chain[0].not_valid_before_utc <= now <= chain[0].not_valid_after_utc:
@@ -57,15 +62,17 @@ def presented(encoded: Sequence[bytes], now: datetime) -> list[x509.Certificate]
     return chain
 
 
-def trusted_chain(chain: Sequence[x509.Certificate], role: Role, now: datetime) -> list[x509.Certificate]:
+def trusted_chain(chain: Sequence[Certificate], role: Role, now: datetime) -> list[Certificate]:
     """Return the path from a client's certificate to one that the role trusts; empty if there is none."""
     from OpenSSL import crypto  # noqa: PLC0415  # Only nodes with a TLS listener load it.
 
     trusted = read_bundle(role.certificate)
     if not is_authority(trusted[0]):
-        return [chain[0]] if chain[0] == trusted[0] else []
+        return [chain[0]] if chain[0] == trusted[0] and not unknown_critical(chain[0].extensions) else []
     issuers = [each.issuer for each in chain]
-    anchors = [each for each in trusted if each in chain or each.subject in issuers]
+    anchors = [
+        each for each in trusted if each == chain[0] or (_may_sign(each) and (each in chain or each.subject in issuers))
+    ]
     if not anchors:
         return []
     store = crypto.X509Store()
@@ -75,21 +82,29 @@ def trusted_chain(chain: Sequence[x509.Certificate], role: Role, now: datetime) 
         for anchor in anchors:
             store.add_cert(_for_openssl(anchor))
         own, *others = map(_for_openssl, chain)
-        path = [each.to_cryptography() for each in crypto.X509StoreContext(store, own, others).get_verified_chain()]
-        hashes = {algorithm.name for each in path[:-1] if (algorithm := each.signature_hash_algorithm)}
+        verified = crypto.X509StoreContext(store, own, others).get_verified_chain()
+        given = {_for_openssl(each).digest("sha256"): each for each in (*chain, *anchors)}
+        path = [given[each.digest("sha256")] for each in verified]
+        hashes = {algorithm.name for each in path[:-1] if (algorithm := each.view.signature_hash_algorithm)}
     except (crypto.X509StoreContextError, crypto.Error, *UNREADABLE):
         return []
-    return path if hashes.isdisjoint(_WEAK_HASHES) and all(map(allows_clients, path)) else []
+    is_sound = hashes.isdisjoint(_WEAK_HASHES) and all(map(_may_sign, path[1:]))
+    return path if is_sound and all(map(allows_clients, path)) else []
+
+
+def _may_sign(certificate: Certificate) -> bool:
+    """OpenSSL also takes a trust anchor whose key usage alone allows it. Roots of version 1 cannot have constraints."""
+    return is_authority(certificate) or certificate.view.version is x509.Version.v1
 
 
 @lru_cache(maxsize=256)
-def _for_openssl(certificate: x509.Certificate) -> "X509":
-    from OpenSSL.crypto import X509  # noqa: PLC0415  # as above
+def _for_openssl(certificate: Certificate) -> "X509":
+    from OpenSSL.crypto import FILETYPE_ASN1, load_certificate  # noqa: PLC0415  # as above
 
-    return X509.from_cryptography(certificate)
+    return load_certificate(FILETYPE_ASN1, certificate.der)
 
 
-def meets_constraints(certificate: x509.Certificate, role: Role) -> bool:
+async def meets_constraints(certificate: Certificate, role: Role) -> bool:
     """Whether each list of patterns in the role matches one value, and every required extension matches."""
     names = extension(certificate, x509.SubjectAlternativeName) or ()
     common = [_common_name(certificate)]
@@ -105,12 +120,12 @@ def meets_constraints(certificate: x509.Certificate, role: Role) -> bool:
         (role.allowed_organizations, _subject(certificate, NameOID.ORGANIZATION_NAME)),
     )
     for patterns, values in constraints:
-        if patterns and not any(matches_glob(pattern, value) for pattern in patterns for value in values):
+        if patterns and not await any_in_turns(glob_steps(patterns, values)):
             return False
-    return all(_has_extension(certificate, required) for required in role.required_extensions or ())
+    return not await any_in_turns(not _has_extension(certificate, each) for each in role.required_extensions or ())
 
 
-def _has_extension(certificate: x509.Certificate, required: str) -> bool:
+def _has_extension(certificate: Certificate, required: str) -> bool:
     oid, _, pattern = required.removeprefix("hex:").partition(":")
     value = extension_bytes(certificate, oid)
     if value is None:
@@ -120,7 +135,7 @@ def _has_extension(certificate: x509.Certificate, required: str) -> bool:
     return matches_glob(pattern, text_in(value))
 
 
-def metadata(certificate: x509.Certificate, role: Role) -> dict[str, str]:
+def metadata(certificate: Certificate, role: Role) -> dict[str, str]:
     """Return the metadata that a token gets from a certificate."""
     subject_key = extension(certificate, x509.SubjectKeyIdentifier)
     authority_key = extension(certificate, x509.AuthorityKeyIdentifier)
@@ -133,16 +148,24 @@ def metadata(certificate: x509.Certificate, role: Role) -> dict[str, str]:
     }
 
 
-def identity(certificate: x509.Certificate) -> str:
+def unproven_metadata(der: bytes) -> dict[str, str]:
+    """Return the metadata of a refused certificate, shortened because anybody can send one; none if it is malformed."""
+    try:
+        return {key: text[:UNPROVEN_CHARACTERS_MAX] for key, text in metadata(Certificate(der), Role()).items()}
+    except UNREADABLE:
+        return {}
+
+
+def identity(certificate: Certificate) -> str:
     """Return a hash of the key, subject and issuer. A certificate that is reissued for the same key keeps it."""
     key = certificate.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
     return hashlib.sha256(key + certificate.subject.public_bytes() + certificate.issuer.public_bytes()).hexdigest()
 
 
-def _common_name(certificate: x509.Certificate) -> str:
+def _common_name(certificate: Certificate) -> str:
     """Return the most specific common name, which is the last."""
     return next(reversed(_subject(certificate, NameOID.COMMON_NAME)), "")
 
 
-def _subject(certificate: x509.Certificate, oid: x509.ObjectIdentifier) -> list[str]:
+def _subject(certificate: Certificate, oid: x509.ObjectIdentifier) -> list[str]:
     return [str(each.value) for each in certificate.subject.get_attributes_for_oid(oid)]

@@ -4,13 +4,16 @@ An answer counts if it is about this certificate, is current, and is signed by t
 `ocsp_ca_certificates`, or by a responder that one of these has certified for OCSP. It is cached until its `nextUpdate`.
 Addresses come from the role, or from a certificate that the role already trusts.
 
+A role that fails open admits a client only if no responder can be reached, or they do not know the certificate. An invalid
+answer is not an outage, and a revocation counts however old it is.
+
 Source: RFC 6960, sections 3.2 and 4.2.2.2, and appendix A.
 """
 
 import asyncio
+import hashlib
 from collections import OrderedDict
 from collections.abc import Sequence
-from contextlib import suppress
 from datetime import datetime, timedelta
 from typing import Final, Literal, NamedTuple
 
@@ -25,10 +28,12 @@ from msgspec import Struct
 
 from conclave.core.errors import Unavailable
 from conclave.core.http_calls import CALL_SECONDS_MAX, HttpClients
-from conclave.methods.cert.certificates import UNREADABLE, extension, has_issued, read_bundle
+from conclave.methods.cert.certificates import UNREADABLE, extension, read_bundle
 from conclave.methods.cert.roles import RESPONDERS_MAX, Role
+from conclave.redaction import shown_address
+from conclave.x509_reader import Certificate
 
-Status = Literal["good", "revoked", "unknown", "unavailable"]
+Status = Literal["good", "revoked", "unknown"]
 
 ANSWER_BYTES_MAX: Final = 32 * 1024
 RETRY_SECONDS: Final = 0.1
@@ -41,6 +46,10 @@ _STATUS: Final[dict[ocsp.OCSPCertStatus, Status]] = {
 }
 
 
+class Unverifiable(Unavailable):
+    """There is no status, and not because of an outage: an answer is invalid, or no request can be made."""
+
+
 class CacheSettings(Struct, frozen=True):
     """The number of cached answers."""
 
@@ -49,7 +58,7 @@ class CacheSettings(Struct, frozen=True):
 
 class _Question(NamedTuple):
     request: ocsp.OCSPRequest
-    signers: Sequence[x509.Certificate]
+    signers: Sequence[Certificate]
     role: Role
     now: datetime
 
@@ -65,32 +74,35 @@ class Responders:
     def __init__(self, settings: CacheSettings) -> None:
         self._size = settings.size
         self._clients = HttpClients()
-        self._answers: OrderedDict[x509.Certificate, tuple[Role, _Answer]] = OrderedDict()
+        self._answers: OrderedDict[Certificate, tuple[Role, _Answer]] = OrderedDict()
 
-    def cached(self, role: Role, certificate: x509.Certificate, now: datetime) -> Status | None:
+    def cached(self, role: Role, certificate: Certificate, now: datetime) -> Status | None:
         """Return a status that is still current, and was obtained with the same settings."""
         if certificate not in self._answers:
             return None
         asked_for, answer = self._answers[certificate]
         return answer.status if asked_for == role and now < answer.cached_until else None
 
-    async def ask(self, role: Role, certificates: Sequence[x509.Certificate], now: datetime) -> Status:
+    def was_revoked(self, certificate: Certificate) -> bool:
+        """Whether the last answer, current or not, calls a certificate revoked."""
+        return certificate in self._answers and self._answers[certificate][1].status == "revoked"
+
+    async def ask(self, role: Role, certificates: Sequence[Certificate], now: datetime) -> Status:
         """Return the status of the first certificate. Its issuer is among the others, or in the role.
 
         Raises:
-            Unavailable: no responder gives a valid answer.
+            Unverifiable: see there.
+            Unavailable: no responder can be reached.
         """
         own, extra = certificates[0], read_bundle(role.ocsp_ca_certificates)
         candidates = (*read_bundle(role.certificate), *extra, *certificates)
-        issuer = next((each for each in candidates if has_issued(each, own)), None)
+        issuer = next((each for each in candidates if own.is_issued_by(each)), None)
         addresses = role.ocsp_servers_override or _addresses_in(own)
         if issuer is None:
-            raise Unavailable("the certificate's issuer is unknown: add it to ocsp_ca_certificates")
+            raise Unverifiable("the certificate's issuer is unknown: add it to ocsp_ca_certificates")
         if not addresses:
-            raise Unavailable("the certificate names no OCSP responder: set ocsp_servers_override")
-        name_hash = hashes.SHA1()  # noqa: S303  # It only names the issuer, and many responders support no other.
-        request = ocsp.OCSPRequestBuilder().add_certificate(own, issuer, name_hash).build()
-        answer = await self._decide(addresses, _Question(request, (issuer, *extra), role, now))
+            raise Unverifiable("the certificate names no OCSP responder: set ocsp_servers_override")
+        answer = await self._decide(addresses, _Question(_request(own, issuer), (issuer, *extra), role, now))
         if answer.status != "unknown":
             self._answers[own] = role, answer
             if len(self._answers) > self._size:
@@ -102,42 +114,63 @@ class Responders:
         await self._clients.aclose()
 
     async def _decide(self, addresses: Sequence[str], question: _Question) -> _Answer:
-        """Ask the responders in order. "revoked" overrides "good", which overrides "unknown"."""
+        """Ask the responders in order. "revoked" overrides "good", then come invalid answers, then "unknown"."""
         answers: dict[Status, _Answer] = {}
-        failures = []
+        failures: list[Unavailable] = []
         for address in addresses:
-            try:
-                async with asyncio.timeout(CALL_SECONDS_MAX / len(addresses)):
-                    answer = await self._with_retries(address, question)
-            except (TimeoutError, Unavailable) as error:
-                failures.append(str(error) or f"{address} does not answer in time")
+            answer = await self._with_retries(address, question, CALL_SECONDS_MAX / len(addresses), failures)
+            if answer is None:
                 continue
             if answer.status == "revoked" or (answer.status == "good" and not question.role.ocsp_query_all_servers):
                 return answer
             answers[answer.status] = answer
+        if "good" in answers:
+            return answers["good"]
+        reasons = dict.fromkeys(map(str, failures))
+        if any(isinstance(each, Unverifiable) for each in failures):
+            raise Unverifiable(*reasons)
         if not answers:
-            raise Unavailable(*failures)
-        return answers.get("good") or answers["unknown"]
+            raise Unavailable(*reasons)
+        return answers["unknown"]
 
-    async def _with_retries(self, address: str, question: _Question) -> _Answer:
-        for _ in range(question.role.ocsp_max_retries):
-            with suppress(Unavailable):
-                return await self._once(address, question)
-            await asyncio.sleep(RETRY_SECONDS)
-        return await self._once(address, question)
+    async def _with_retries(
+        self, address: str, question: _Question, seconds_max: float, failures: list[Unavailable]
+    ) -> _Answer | None:
+        """Return a responder's answer; without one, add the failures of all attempts."""
+        failed: list[Unavailable] = []
+        try:
+            async with asyncio.timeout(seconds_max):
+                for retry in range(question.role.ocsp_max_retries + 1):
+                    await asyncio.sleep(RETRY_SECONDS if retry else 0)
+                    try:
+                        return await self._once(address, question)
+                    except Unavailable as error:
+                        failed.append(error)
+        except TimeoutError:
+            failed.append(Unavailable(f"{shown_address(address)} does not answer in time"))
+        failures.extend(failed)
+        return None
 
     async def _once(self, address: str, question: _Question) -> _Answer:
         content, headers = question.request.public_bytes(Encoding.DER), {"Content-Type": "application/ocsp-request"}
         reply = await self._clients.call("POST", address.strip(), value=content, headers=headers)
         if not reply.is_success:
-            raise Unavailable(f"{address}: {reply.status} {reply.reason}")
+            raise Unverifiable(f"{shown_address(address)}: {reply.status} {reply.reason}")
         try:
             return _verified(reply.body, question)
         except UNREADABLE as error:
-            raise Unavailable(f"{address}: invalid OCSP answer: {str(error)[:200]}") from None
+            raise Unverifiable(f"{shown_address(address)}: invalid OCSP answer: {str(error)[:200]}") from None
 
 
-def _addresses_in(certificate: x509.Certificate) -> list[str]:
+def _request(own: Certificate, issuer: Certificate) -> ocsp.OCSPRequest:
+    """Return a request with the issuer's name in its original bytes."""
+    algorithm = hashes.SHA1()  # noqa: S303  # It only names the issuer, and many responders support no other.
+    key_hash = ocsp.OCSPRequestBuilder().add_certificate(own.view, issuer.view, algorithm).build().issuer_key_hash
+    name_hash = hashlib.sha1(own.issuer_der, usedforsecurity=False).digest()
+    return ocsp.OCSPRequestBuilder().add_certificate_by_hash(name_hash, key_hash, own.serial_number, algorithm).build()
+
+
+def _addresses_in(certificate: Certificate) -> list[str]:
     return [
         each.access_location.value
         for each in extension(certificate, x509.AuthorityInformationAccess) or ()
@@ -150,16 +183,27 @@ def _verified(content: bytes, question: _Question) -> _Answer:
     """Return a responder's answer, or raise one of `UNREADABLE` with the reason."""
     if len(content) > ANSWER_BYTES_MAX:
         raise ValueError(f"it has more than {ANSWER_BYTES_MAX} bytes")
-    response, now = ocsp.load_der_ocsp_response(content), question.now
+    response = ocsp.load_der_ocsp_response(content)
     if response.response_status is not ocsp.OCSPResponseStatus.SUCCESSFUL:
         raise ValueError(f"its status is {response.response_status.name}")
-    delegates = [each for each in response.certificates if _is_delegate(each, question)]
+    enclosed = [Certificate(each.public_bytes(Encoding.DER)) for each in response.certificates]
+    delegates = [each for each in enclosed if _is_delegate(each, question)]
     if not any(_has_signed(signer, response) for signer in (*question.signers, *delegates)):
         raise ValueError("its signer is not trusted")
     single = next((each for each in response.responses if _subject_of(each) == _subject_of(question.request)), None)
     if single is None:
         raise ValueError("it is about another certificate")
-    issued, expires = single.this_update_utc, single.next_update_utc
+    try:
+        return _Answer(_STATUS[single.certificate_status], _current_until(single, question))
+    except ValueError:
+        if single.certificate_status is ocsp.OCSPCertStatus.REVOKED:
+            return _Answer("revoked", question.now)
+        raise
+
+
+def _current_until(single: ocsp.OCSPSingleResponse, question: _Question) -> datetime:
+    """Return how long an answer may be cached, or raise `ValueError` if it is not current."""
+    issued, expires, now = single.this_update_utc, single.next_update_utc, question.now
     if issued > now + CLOCK_TOLERANCE or (expires is not None and expires < now):
         raise ValueError("it is not current")
     left_seconds = ((expires or now) - now).total_seconds()
@@ -167,22 +211,22 @@ def _verified(content: bytes, question: _Question) -> _Answer:
         left_seconds = min(left_seconds, question.role.ocsp_this_update_max_age - (now - issued).total_seconds())
         if left_seconds < 0:
             raise ValueError("it is older than ocsp_this_update_max_age")
-    return _Answer(_STATUS[single.certificate_status], now + timedelta(seconds=left_seconds))
+    return now + timedelta(seconds=left_seconds)
 
 
 def _subject_of(message: ocsp.OCSPRequest | ocsp.OCSPSingleResponse) -> tuple[int, bytes, bytes]:
     return message.serial_number, message.issuer_name_hash, message.issuer_key_hash
 
 
-def _is_delegate(certificate: x509.Certificate, question: _Question) -> bool:
+def _is_delegate(certificate: Certificate, question: _Question) -> bool:
     return (
         ExtendedKeyUsageOID.OCSP_SIGNING in (extension(certificate, x509.ExtendedKeyUsage) or ())
         and certificate.not_valid_before_utc <= question.now <= certificate.not_valid_after_utc
-        and any(has_issued(signer, certificate) for signer in question.signers)
+        and any(certificate.is_issued_by(signer) for signer in question.signers)
     )
 
 
-def _has_signed(signer: x509.Certificate, response: ocsp.OCSPResponse) -> bool:
+def _has_signed(signer: Certificate, response: ocsp.OCSPResponse) -> bool:
     key, algorithm = signer.public_key(), response.signature_hash_algorithm
     signed = response.signature, response.tbs_response_bytes
     try:

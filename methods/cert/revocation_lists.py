@@ -6,8 +6,9 @@ every certificate of a chain, whatever its issuer. If a refresh fails, the last 
 Source: RFC 5280, section 5.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import aclosing
+from datetime import datetime
 from typing import Annotated, Final
 
 from cryptography import x509
@@ -22,15 +23,21 @@ from conclave.core.listing import Page, list_names
 from conclave.core.provider_health import health_of
 from conclave.core.timestamps import rfc3339
 from conclave.methods.cert.certificates import UNREADABLE
+from conclave.redaction import shown_address
 from conclave.text import TextError
+from conclave.x509_reader import Certificate
 
 LISTS_MAX: Final = 64
 """Limit of the lists of a mount; each login looks at all of them."""
 SERIALS_MAX: Final = 20_000
 """Limit of the entries of a list, which is one record."""
+LENIENT_BYTES_MAX: Final = 512 * 1024
+"""Limit of a list that the slow, lenient parser reads."""
 REFRESH_SECONDS_MIN: Final = 60
 REFRESH_SECONDS_MAX: Final = 3600
 """A list is fetched when it expires, or after this time."""
+_FIELD_COUNTS: Final = 3, 7
+"""Of a list and of its signed part, with the optional ones."""
 
 
 class RevocationList(Struct, frozen=True, array_like=True):
@@ -122,7 +129,7 @@ class RevocationListOperations(Engine):
         return keep
 
 
-def is_revoked(storage: Storage, chain: Sequence[x509.Certificate]) -> bool:
+def is_revoked(storage: Storage, chain: Sequence[Certificate]) -> bool:
     """Whether a list of the mount has the serial number of a certificate in the chain."""
     lists = (storage.recall(_place(name), RevocationList) for name in storage.list("crls"))
     return any(f" {each.serial_number} " in found.serials for found in lists if found is not None for each in chain)
@@ -142,32 +149,57 @@ async def _fetched(ctx: Context, url: str, *, issued_seconds_min: int) -> Revoca
     async with aclosing(HttpClients()) as clients:
         reply = await clients.call("GET", url)
     if not reply.is_success:
-        raise Unavailable(f"{url}: {reply.status} {reply.reason}")
+        raise Unavailable(f"{shown_address(url)}: {reply.status} {reply.reason}")
     try:
         found = await ctx.in_thread(lambda: _read(reply.body, url))
     except InvalidRequest as error:
-        raise Unavailable(f"{url}: {error}") from None
+        raise Unavailable(f"{shown_address(url)}: {error}") from None
     if found.issued_seconds < issued_seconds_min:
-        raise Unavailable(f"{url}: the list is older than the stored one")
+        raise Unavailable(f"{shown_address(url)}: the list is older than the stored one")
     return found
 
 
 def _read(content: bytes, url: str) -> RevocationList:
     """Return the list in a PEM or DER file, or raise `InvalidRequest`."""
     try:
-        if url and content.startswith(b"\x30"):
-            crl = x509.load_der_x509_crl(content)
-        else:
-            crl = x509.load_pem_x509_crl(pem.revocation_list(content, "crl").encode())
-        if len(crl) > SERIALS_MAX:
-            raise InvalidRequest(f"a CRL has at most {SERIALS_MAX} entries; use OCSP for more")
-        serials = " ".join(str(entry.serial_number) for entry in crl)
-        expires_seconds = int(crl.next_update_utc.timestamp()) if crl.next_update_utc else 0
-        return RevocationList(f" {serials} ", url, int(crl.last_update_utc.timestamp()), expires_seconds)
+        is_der = url and content.startswith(b"\x30")
+        der = content if is_der else pem.der_of(pem.revocation_list(content, "crl"))
+        try:
+            return _strict(der, url)
+        except UNREADABLE:
+            return _lenient(der, url)
     except TextError as error:
         raise InvalidRequest(f"failed to parse CRL: {error.problem}") from None
-    except UNREADABLE:
-        raise InvalidRequest("failed to parse CRL: it is damaged, or not of version 2") from None
+    except (AttributeError, OverflowError, RecursionError, *UNREADABLE):
+        raise InvalidRequest("failed to parse CRL: it is damaged") from None
+
+
+def _strict(der: bytes, url: str) -> RevocationList:
+    crl = x509.load_der_x509_crl(der)
+    serials = (entry.serial_number for entry in crl)
+    return _record(serials, len(crl), url, crl.last_update_utc, crl.next_update_utc)
+
+
+def _lenient(der: bytes, url: str) -> RevocationList:
+    """Read a list that is not strict DER, or is of version 1."""
+    from asn1crypto.crl import CertificateList  # noqa: PLC0415  # Few nodes ever need it.
+
+    if len(der) > LENIENT_BYTES_MAX:
+        raise InvalidRequest(f"a CRL that is not strict DER has at most {LENIENT_BYTES_MAX} bytes")
+    crl = CertificateList.load(der, strict=True)
+    signed = crl["tbs_cert_list"]
+    if (len(crl), len(signed)) != _FIELD_COUNTS:  # The parser appends what it cannot place, which may be the entries.
+        raise ValueError("it has unknown fields")
+    entries = signed["revoked_certificates"]
+    serials = (int(entry["user_certificate"].native) for entry in entries)
+    return _record(serials, len(entries), url, signed["this_update"].native, signed["next_update"].native)
+
+
+def _record(serials: Iterable[int], count: int, url: str, issued: datetime, expires: datetime | None) -> RevocationList:
+    if count > SERIALS_MAX:
+        raise InvalidRequest(f"a CRL has at most {SERIALS_MAX} entries; use OCSP for more")
+    text = " ".join(map(str, serials))
+    return RevocationList(f" {text} ", url, int(issued.timestamp()), int(expires.timestamp()) if expires else 0)
 
 
 def _stored(ctx: Context, name: str) -> RevocationList:

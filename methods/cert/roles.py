@@ -3,7 +3,6 @@
 import re
 from typing import Annotated, Final
 
-from cryptography import x509
 from msgspec import Meta, Struct, structs
 
 from conclave.core import token_fields
@@ -14,6 +13,7 @@ from conclave.core.http_calls import check_address
 from conclave.core.token_fields import TokenFields
 from conclave.methods.cert.certificates import UNREADABLE, allows_clients, is_authority, read_bundle
 from conclave.methods.common import overwritten
+from conclave.x509_reader import Certificate
 
 BUNDLE_CHARACTERS_MAX: Final = 64 * 1024
 PATTERNS_MAX: Final = 256
@@ -108,7 +108,12 @@ def changed(before: Role, sent: WriteRole, name: str) -> Role:
     return structs.replace(role, display_name=role.display_name or name, parameters=parameters)
 
 
-def _bundle(text: str, field: str) -> tuple[x509.Certificate, ...]:
+def is_strict(role: Role) -> bool:
+    """Whether all certificates of a valid role are strict DER; older nodes can read no others."""
+    return all(each.is_strict for text in (role.certificate, role.ocsp_ca_certificates) for each in read_bundle(text))
+
+
+def _bundle(text: str, field: str) -> tuple[Certificate, ...]:
     if len(text) > BUNDLE_CHARACTERS_MAX:
         raise InvalidRequest(f"'{field}' has at most {BUNDLE_CHARACTERS_MAX} characters")
     try:

@@ -1,16 +1,19 @@
 """methods/cert: trust, constraints, revocation and renewal."""
 
+import ssl
 from collections.abc import Iterator
 from random import Random
 from typing import Any
 
 import pytest
 from cryptography import x509
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509.oid import AuthorityInformationAccessOID, ExtendedKeyUsageOID
 
 from conclave.core.errors import InvalidRequest
-from conclave.core.outcomes import Outcome
+from conclave.core.outcomes import Outcome, decode, encode
 from tests.certificates import CA, HOUR, NOW, Holder, issue
 from tests.clients import Client, auth_of, client, is_done, refusal
 from tests.outside import outside_server
@@ -230,6 +233,8 @@ def test_the_responder_in_the_certificate_is_asked_once_until_its_answer_expires
 
 INVALID_ANSWERS = {
     "nonsense": b"<html>",
+    "try later": bytes.fromhex("30030a0103"),
+    "revoked, by a stranger": ROOT.ocsp_answer(WEB, "REVOKED", signer=MAIL),
     "about another certificate": ROOT.ocsp_answer(MAIL),
     "signed by the client": ROOT.ocsp_answer(WEB, signer=WEB),
     "signed by a stranger": ROOT.ocsp_answer(WEB, signer=issue("CN=Root", None, CA, OCSP_SIGNING)),
@@ -240,7 +245,7 @@ INVALID_ANSWERS = {
 
 
 @pytest.mark.parametrize("case", INVALID_ANSWERS)
-def test_an_invalid_ocsp_answer_admits_nobody_unless_the_role_fails_open(vault: Client, case: str) -> None:
+def test_an_invalid_ocsp_answer_admits_nobody_even_if_the_role_fails_open(vault: Client, case: str) -> None:
     with outside_server(lambda _: (200, INVALID_ANSWERS[case])) as server:
         role(vault, ocsp_enabled=True, ocsp_servers_override=server.address)
         role(vault, ocsp_max_retries=0, ocsp_this_update_max_age="10m")
@@ -248,7 +253,37 @@ def test_an_invalid_ocsp_answer_admits_nobody_unless_the_role_fails_open(vault: 
         assert "OCSP status is unavailable" in refusal(login(vault, WEB))
         assert unhealthy(vault) == ["cert"]
         role(vault, ocsp_fail_open=True)
+        assert "OCSP status is unavailable" in refusal(login(vault, WEB))
+
+
+def test_a_role_fails_open_only_for_an_unknown_certificate_or_an_unreachable_responder(vault: Client) -> None:
+    role(vault, ocsp_enabled=True, ocsp_fail_open=True, ocsp_max_retries=0)
+    assert NO_MATCH in refusal(login(vault, WEB))  # It names no responder.
+    with outside_server(lambda _: (200, ROOT.ocsp_answer(WEB, "UNKNOWN"))) as server:
+        role(vault, ocsp_servers_override=server.address)
         assert auth_of(login(vault, WEB))
+        server.answer = lambda _: (500, b"")
+        assert NO_MATCH in refusal(login(vault, WEB))
+    assert auth_of(login(vault, WEB))
+
+
+def test_a_revocation_does_not_grow_stale(vault: Client) -> None:
+    with outside_server(lambda _: (200, ROOT.ocsp_answer(WEB, "REVOKED", issued=NOW - 2 * HOUR))) as server:
+        role(vault, ocsp_enabled=True, ocsp_fail_open=True, ocsp_max_retries=0, ocsp_servers_override=server.address)
+
+        assert "OCSP status is revoked" in refusal(login(vault, WEB))
+    assert "OCSP status is revoked" in refusal(login(vault, WEB))
+
+
+def test_a_token_outlives_a_renewal_without_its_responder(vault: Client) -> None:
+    token = auth_of(login(vault, WEB)).client_token
+    with outside_server(lambda _: (200, b"")) as server:
+        role(vault, ocsp_enabled=True, ocsp_max_retries=0, ocsp_servers_override=server.address)
+
+    assert "OCSP status is unavailable" in refusal(renew(vault, token, WEB))
+    assert vault.data("auth/token/lookup-self", token=token)["ttl"] > 0
+    role(vault, ocsp_fail_open=True)
+    assert auth_of(renew(vault, token, WEB))
 
 
 def test_one_revocation_counts_if_all_responders_are_asked(vault: Client) -> None:
@@ -259,3 +294,90 @@ def test_one_revocation_counts_if_all_responders_are_asked(vault: Client) -> Non
         assert auth_of(login(vault, WEB))
         role(vault, ocsp_query_all_servers=True, ocsp_fail_open=True)
         assert "OCSP status is revoked" in refusal(login(vault, WEB))
+
+
+def test_only_authorities_of_a_bundle_may_sign(vault: Client) -> None:
+    signer = issue("CN=Signer", None, x509.KeyUsage(*(bit == 5 for bit in range(9))))  # only keyCertSign
+    role(vault, certificate=ROOT.pem + signer.pem)
+
+    assert "invalid certificate" in refusal(login(vault, issue("CN=web", signer)))
+    assert "invalid certificate" in refusal(login(vault, *below(signer)))
+    assert auth_of(login(vault, WEB))
+
+
+def test_an_unknown_critical_extension_is_refused_also_in_a_pinned_certificate(vault: Client) -> None:
+    own = issue("CN=web", ROOT, critical=[TIER])
+
+    assert "invalid certificate" in refusal(login(vault, own))
+    role(vault, certificate=own.pem)
+    assert "invalid certificate" in refusal(login(vault, own))
+
+
+def loosened(holder: Holder, issuer: Holder) -> bytes:
+    """Return a certificate that spells out "not critical", and has Latin-1 in its names."""
+    signed = holder.certificate.tbs_certificate_bytes
+    signed = signed.replace(b"\x1d\x13\x01\x01\xff", b"\x1d\x13\x01\x01\x00")  # behind the OID of basic constraints
+    signed = signed.replace(b"\x0c\x06Muller", b"\x14\x06M\xfcller")
+    signature = b"\0" + issuer.key.sign(signed, ec.ECDSA(hashes.SHA256()))
+    content = signed + bytes.fromhex("300a06082a8648ce3d040302") + bytes([3, len(signature)]) + signature
+    return b"\x30\x82" + len(content).to_bytes(2) + content
+
+
+def test_certificates_need_not_be_strict_der(vault: Client) -> None:
+    root = issue("CN=Muller", None, CA)
+    own = loosened(issue("CN=Muller,O=Corp", root, x509.BasicConstraints(ca=False, path_length=None)), root)
+    assert is_done(role(vault, certificate=ssl.DER_cert_to_PEM_cert(loosened(root, root)), allowed_common_names="Mü*"))
+
+    def login_with(der: bytes) -> Outcome:
+        return vault.write("auth/cert/login", token="", client_certificates=(der,))
+
+    assert (auth_of(login_with(own)).metadata or {})["common_name"] == "Müller"
+    assert "invalid certificate" in refusal(login_with(own.replace(b"Corp", b"Carp")))
+
+
+def test_a_role_that_older_nodes_cannot_read_waits_for_them(vault: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(vault.fake.replica, "cluster_version", lambda: 3)
+
+    assert "not strict DER" in refusal(role(vault, certificate=ssl.DER_cert_to_PEM_cert(loosened(ROOT, ROOT))))
+
+
+def test_a_crl_need_not_be_strict_der(vault: Client) -> None:
+    der = ROOT.revocation_list(WEB, encoding=Encoding.DER).replace(b"\x0c\x04Root", b"\x13\x04R_ot")
+
+    def write(content: bytes) -> Outcome:
+        text = ssl.DER_cert_to_PEM_cert(content).replace("CERTIFICATE", "X509 CRL")
+        return vault.write("auth/cert/crls/root", {"crl": text})
+
+    assert is_done(write(der))
+    assert NO_MATCH in refusal(login(vault, WEB))
+    assert "failed to parse CRL" in refusal(write(der[:-1]))
+    assert "failed to parse CRL" in refusal(write(WEB.der))
+
+
+def test_the_configuration_is_returned_as_it_was_written(vault: Client) -> None:
+    fields = {"enable_metadata_on_failures": True, "role_cache_size": -1}
+
+    vault.write("auth/cert/config", fields)
+    assert (fields | {"ocsp_cache_size": 0}).items() <= vault.data("auth/cert/config").items()
+    vault.write("auth/cert/config", {"ocsp_cache_size": 100})
+    assert vault.data("auth/cert/config")["ocsp_cache_size"] == 100
+    assert "role cache size" in refusal(vault.write("auth/cert/config", {"role_cache_size": -2}))
+
+
+def test_a_refusal_names_the_certificate_if_the_configuration_asks_for_it(vault: Client) -> None:
+    stranger = issue("CN=stranger", None)
+
+    def data_of(outcome: Outcome) -> Any:
+        forwarded = decode(encode(outcome))
+        assert isinstance(forwarded, InvalidRequest)
+        return forwarded.data
+
+    assert data_of(login(vault, stranger)) == {}
+    vault.write("auth/cert/config", {"enable_metadata_on_failures": True})
+    assert data_of(login(vault, stranger)) == {
+        "authority_key_id": "",
+        "common_name": "stranger",
+        "serial_number": str(stranger.certificate.serial_number),
+        "subject_key_id": "",
+    }
+    assert data_of(login(vault)) == {}

@@ -7,6 +7,7 @@ anonymous logins. Clients cannot tell an unknown user from a wrong password by t
 * `settings`   the configuration
 * `mappings`   policies of users and groups
 * `accounts`   the steps of a login at the directory
+* `rotation`   a new password for the method's own account
 * `connection` connections on the event loop
 * `messages`   their encoding
 
@@ -35,14 +36,13 @@ from conclave.methods.common import (
     check_current,
     check_origin,
     check_same_policies,
-    check_unchanged,
-    shown_fields,
     with_policies,
 )
 from conclave.methods.ldap.accounts import Account, Misconfigured, log_in
 from conclave.methods.ldap.connection import Connector
 from conclave.methods.ldap.mappings import NAME_CHARACTERS_MAX, MappingOperations, groups_and_policies
-from conclave.methods.ldap.settings import Config, WriteConfig, changed, warnings_about
+from conclave.methods.ldap.rotation import RotationOperations
+from conclave.methods.ldap.settings import Config, WriteConfig, changed, described, warnings_about
 
 PASSWORD_CHARACTERS_MAX: Final = 1024
 _PROVIDER: Final = "directory"
@@ -56,7 +56,7 @@ class Credentials(Struct):
     password: Annotated[str, Meta(description="The user's password in the directory.")] = ""
 
 
-class Ldap(MappingOperations):
+class Ldap(MappingOperations, RotationOperations):
     """Login with an account of an LDAP directory or of Active Directory."""
 
     type = "ldap"
@@ -73,7 +73,9 @@ class Ldap(MappingOperations):
         groups, policies = groups_and_policies(ctx.storage, config, name, account.groups)
 
         def confirm(storage: Storage) -> None:
-            check_unchanged(storage, "config", config)
+            check_current(
+                config.without_passwords(), (storage.recall("config", Config) or Config()).without_passwords()
+            )
             check_current((groups, policies), groups_and_policies(storage, config, name, account.groups))
 
         login = Login(
@@ -123,7 +125,7 @@ class Ldap(MappingOperations):
     def read_config(self, ctx: Context) -> Response:
         """Return the configuration, without its secrets."""
         config = ctx.storage.get("config", Config) or Config()
-        return Response(shown_fields(config, "bindpass", "client_tls_key"))
+        return Response(described(config))
 
 
 def _normalized(name: str) -> str:
@@ -154,7 +156,7 @@ async def _account(ctx: MountContext, config: Config, name: str, password: str) 
     connector = ctx.resource("directory", config.connection(), Connector)
     try:
         with health_of(ctx, Ldap.type).watching(_PROVIDER):
-            account = await connector.run(lambda connection: log_in(connection, config, name, password))
+            account = await connector.run(lambda connection: log_in(connection, config, name, password, ctx.now_ns))
     except Misconfigured:
         raise InvalidRequest(f"{_REFUSED}; the server's log has the reason") from None
     except Unavailable:

@@ -10,6 +10,8 @@
 import re
 from typing import Final, NamedTuple
 
+from msgspec import structs
+
 from conclave.core.directory import REASON_CHARACTERS_MAX, DirectoryRefusal, Entry, dn_value, hidden
 from conclave.core.errors import Unavailable
 from conclave.methods.ldap.connection import Connection
@@ -39,33 +41,54 @@ class Account(NamedTuple):
     groups: list[str]
 
 
-async def log_in(connection: Connection, config: Config, name: str, password: str) -> Account | None:
+async def log_in(connection: Connection, config: Config, name: str, password: str, now_ns: int) -> Account | None:
     """Return a user's account; None if there is no such user, or the directory rejects the password.
 
     Raises:
         Unavailable: the directory fails, or does not fit the configuration.
     """
     assert password, "a bind without a password always succeeds"
+    secrets = password, *config.reader_passwords(now_ns)
     try:
+        if config.has_reader:
+            config = await _bind_as_reader(connection, config, now_ns)
         find = _search_then_bind if config.has_reader or config.discoverdn else _bind_then_search
         user = await find(connection, config, name, password)
         if user is None:
             return None
         groups = await _groups(connection, config, name, user.dn)
     except DirectoryRefusal as refusal:
-        reason = hidden(str(refusal), (password, config.bindpass))[:REASON_CHARACTERS_MAX]
+        reason = hidden(str(refusal), secrets)[:REASON_CHARACTERS_MAX]
         raise Misconfigured(f"{connection.url}: {reason}") from None
     names = _texts(user)
     if not names and not config.username_as_alias:
         raise Misconfigured(f"the entry of a user has no readable {config.userattr!r} for the alias")
+    if len(names) > 1 and not config.username_as_alias:  # Any of them may be the name of another user's entity.
+        raise Misconfigured(
+            f"the entry of a user has several values of {config.userattr!r} for the alias: "
+            "choose another 'userattr', or set 'username_as_alias'"
+        )
     if len(groups) > GROUPS_MAX:
         raise Misconfigured(f"a user has more than {GROUPS_MAX} groups")
     return Account(names[0] if names else name, sorted(groups - {""}))
 
 
+async def _bind_as_reader(connection: Connection, config: Config, now_ns: int) -> Config:
+    """Log in with the method's own account, and return the configuration with the password that was accepted."""
+    *earlier, last = config.reader_passwords(now_ns)
+    for password in earlier:
+        try:
+            await connection.bind_as_reader(config.binddn, password)
+        except DirectoryRefusal as refusal:
+            if refusal.code not in _REJECTIONS:
+                raise
+        else:
+            return structs.replace(config, bindpass=password)
+    await connection.bind_as_reader(config.binddn, last)
+    return structs.replace(config, bindpass=last)
+
+
 async def _search_then_bind(connection: Connection, config: Config, name: str, password: str) -> Entry | None:
-    if config.has_reader:
-        await connection.bind_as_reader(config.binddn, config.bindpass)
     user = await _find_user(connection, config, name)
     return user if user is not None and await _accepts(connection, user.dn, password) else None
 
@@ -124,7 +147,7 @@ async def _groups(connection: Connection, config: Config, name: str, dn: str) ->
     )
     # A group without the attribute is named by its DN. A user without `memberOf` is not a group.
     return {
-        common_name(text)
+        common_name(text, needs_capitals=config.use_pre111_group_cn_behavior)
         for entry in await connection.search(search)
         for text in _texts(entry) or ([] if entry.dn.lower() == dn.lower() else [entry.dn])
     }
@@ -143,10 +166,13 @@ async def _token_groups(connection: Connection, dn: str) -> set[str]:
     return groups
 
 
-def common_name(text: str) -> str:
-    """Return the first CN of a DN without its escapes (RFC 4514); any other text unchanged."""
+def common_name(text: str, *, needs_capitals: bool = False) -> str:
+    """Return the first CN of a DN without its escapes (RFC 4514); any other text unchanged.
+
+    With `needs_capitals`, `cn=` does not count, as in Vault before 1.1.1.
+    """
     parts = _NAME_PART.findall(text) if _NAME_PART.match(text) else []
-    value = next((value for kind, value in parts if kind.lower() == "cn"), None)
+    value = next((value for kind, value in parts if (kind if needs_capitals else kind.upper()) == "CN"), None)
     if value is None:
         return text
     return _ESCAPE.sub(lambda found: found[2] or bytes([int(found[1], 16)]), value.encode()).decode(errors="replace")

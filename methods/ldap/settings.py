@@ -9,21 +9,29 @@ from msgspec import Meta, Struct, structs
 
 from conclave import pem
 from conclave.core import token_fields
-from conclave.core.contract import TokenParameters
+from conclave.core.contract import Feature, TokenParameters
 from conclave.core.directory import CALL_SECONDS_MAX, DirectorySettings, check_tls, check_urls, filter_value
-from conclave.core.durations import Seconds
+from conclave.core.durations import NANOSECONDS, Seconds
 from conclave.core.errors import InvalidRequest
+from conclave.core.field_marks import needs
+from conclave.core.root_rotation import RootRotation, described_rotation, refuse_schedule
 from conclave.core.token_fields import TokenFields
 from conclave.gotemplate import Record, Template, TemplateError
-from conclave.methods.common import overwritten
+from conclave.methods.common import overwritten, shown_fields
 from conclave.methods.ldap.messages import Codec, Search
 from conclave.text import TextError
 
+OLD_PASSWORD_SECONDS: Final = 600
+"""How long the former password of `binddn` is tried as well: replicas get the new one later."""
 TEXT_CHARACTERS_MAX: Final = 4096
 """Limit of filters, names and lists of addresses."""
 USER_FILTER: Final = "({{.UserAttr}}={{.Username}})"
 GROUP_FILTER: Final = "(|(memberUid={{.Username}})(member={{.UserDN}})(uniqueMember={{.UserDN}}))"
 _PEM_FIELDS: Final = ("certificate", "client_tls_cert", "client_tls_key")
+SCHEMAS: Final = ("openldap", "ad", "racf")
+_SECRET_FIELDS: Final = ("bindpass", "client_tls_key", "next_password", "last_password", "rotated_ns")
+_UNIQUE_IN_A_DOMAIN: Final = frozenset({"samaccountname", "userprincipalname", "distinguishedname"})
+_NO_SCHEDULE: Final = Meta(description="Must be empty: `bindpass` is not changed on a schedule.")
 _ATTRIBUTE: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9;._-]*")
 
 
@@ -59,6 +67,14 @@ class Config(Struct, frozen=True, array_like=True):
     client_tls_cert: str = ""
     client_tls_key: str = ""
     parameters: TokenParameters = TokenParameters()
+    use_pre111_group_cn_behavior: bool = False
+    password_policy: str = ""
+    schema: str = "openldap"
+    rotation_url: str = ""
+    disable_automated_rotation: bool = False
+    next_password: str = ""  # of `binddn`, stored before the directory gets it; empty unless a rotation is in progress
+    last_password: str = ""  # the one before the last rotation
+    rotated_ns: int = 0
 
     def __repr__(self) -> str:
         return f"Config({self.url!r})"
@@ -67,6 +83,15 @@ class Config(Struct, frozen=True, array_like=True):
     def has_reader(self) -> bool:
         """Whether the method has an account of its own for searches."""
         return bool(self.binddn and self.bindpass)
+
+    def reader_passwords(self, now_ns: int) -> tuple[str, ...]:
+        """Return the passwords that `binddn` may have, the most likely first."""
+        is_recent = now_ns - self.rotated_ns < OLD_PASSWORD_SECONDS * NANOSECONDS
+        return tuple(filter(None, (self.bindpass, self.next_password, self.last_password if is_recent else "")))
+
+    def without_passwords(self) -> "Config":
+        """Return the settings that a rotation does not change."""
+        return structs.replace(self, bindpass="", next_password="", last_password="", rotated_ns=0)
 
     def canonical(self, name: str) -> str:
         """Return the stored form of the name of a user or group."""
@@ -152,6 +177,21 @@ class WriteConfig(TokenFields):
     tls_max_version: Annotated[str | None, Meta(description="The newest version; both are tls12 by default.")] = None
     client_tls_cert: Annotated[str | None, Meta(description="A client certificate for the directory, as PEM.")] = None
     client_tls_key: Annotated[str | None, Meta(description="Its private key, as PEM.")] = None
+    use_pre111_group_cn_behavior: Annotated[
+        bool | None,
+        Meta(description="Whether only `CN=` in capitals shortens the DN of a group to its name."),
+        needs(Feature.VAULT_FIELDS),
+    ] = None
+    password_policy: Annotated[str | None, Meta(description="The password policy for `config/rotate-root`.")] = None
+    schema: Annotated[
+        str | None, Meta(description="How `config/rotate-root` sets a password: openldap (the default), ad or racf.")
+    ] = None
+    rotation_url: Annotated[str | None, Meta(description="Addresses for `config/rotate-root`, instead of url.")] = None
+    rotation_period: Annotated[Seconds | None, _NO_SCHEDULE] = None
+    rotation_schedule: Annotated[str | None, _NO_SCHEDULE] = None
+    rotation_window: Annotated[Seconds | None, _NO_SCHEDULE] = None
+    rotation_policy: Annotated[str | None, _NO_SCHEDULE] = None
+    disable_automated_rotation: Annotated[bool | None, Meta(description="Only stored: there is no schedule.")] = None
 
 
 def changed(before: Config, sent: WriteConfig) -> Config:
@@ -160,7 +200,10 @@ def changed(before: Config, sent: WriteConfig) -> Config:
     Raises:
         InvalidRequest: a field is invalid, or the library is not installed.
     """
+    refuse_schedule(overwritten(RootRotation(), sent))
     config = overwritten(before, sent)
+    if (config.binddn, config.bindpass) != (before.binddn, before.bindpass):
+        config = structs.replace(config, next_password="", last_password="", rotated_ns=0)
     for field, value in structs.asdict(config).items():
         if isinstance(value, str) and field not in _PEM_FIELDS and len(value) > TEXT_CHARACTERS_MAX:
             raise InvalidRequest(f"'{field}' has at most {TEXT_CHARACTERS_MAX} characters")
@@ -172,11 +215,20 @@ def changed(before: Config, sent: WriteConfig) -> Config:
     )
     if not (_ATTRIBUTE.fullmatch(config.userattr) and _ATTRIBUTE.fullmatch(config.groupattr)):
         raise InvalidRequest("'userattr' and 'groupattr' must be names of attributes")
+    if config.schema.lower() not in ("", *SCHEMAS):
+        raise InvalidRequest(f"'schema' must be one of {', '.join(SCHEMAS)}")
+    if config.rotation_url:
+        check_urls(config.rotation_url)
     check_tls(config.connection())
     _check_filter("userfilter", lambda: config.user_filter("name"))
     if config.groupfilter:
         _check_filter("groupfilter", lambda: config.group_filter("name", "cn=name"))
     return config
+
+
+def described(config: Config) -> dict[str, object]:
+    """Return the configuration for a read, without its secrets."""
+    return shown_fields(config, *_SECRET_FIELDS) | described_rotation(is_disabled=config.disable_automated_rotation)
 
 
 def warnings_about(config: Config) -> list[str]:
@@ -186,6 +238,11 @@ def warnings_about(config: Config) -> list[str]:
         warnings.append("'deny_null_bind' has no effect: empty passwords are always refused")
     if config.userfilter and ".UserAttr" not in config.userfilter and not config.username_as_alias:
         warnings.append("'userfilter' does not use {{.UserAttr}}: users with the same 'userattr' share one entity")
+    if config.upndomain and config.userattr not in _UNIQUE_IN_A_DOMAIN and not config.username_as_alias:
+        warnings.append(
+            f"with 'upndomain', users with the same {config.userattr} share one entity and its policies: "
+            "set 'userattr' to sAMAccountName or userPrincipalName, or set 'username_as_alias'"
+        )
     return warnings
 
 

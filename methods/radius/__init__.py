@@ -200,12 +200,8 @@ def _changed(before: Config, sent: WriteConfig) -> Config:
         raise InvalidRequest("'nas_port' must be between 0 and 4294967295")
     if max(len(config.nas_identifier.encode()), len(config.secret.encode())) > ATTRIBUTE_BYTES_MAX:
         raise InvalidRequest(f"'nas_identifier' and 'secret' have at most {ATTRIBUTE_BYTES_MAX} bytes")
-    return structs.replace(
-        config,
-        host=host,
-        unregistered_user_policies=policy_names(config.unregistered_user_policies),
-        parameters=token_fields.merged(before.parameters, sent),
-    )
+    policy_names(config.unregistered_user_policies)  # They are checked, but stored as written.
+    return structs.replace(config, host=host, parameters=token_fields.merged(before.parameters, sent))
 
 
 def _configured(ctx: Context) -> Config:
@@ -217,7 +213,7 @@ def _configured(ctx: Context) -> Config:
 
 def _policies(storage: Storage, config: Config, name: str) -> list[str]:
     user = _user(storage, name)
-    return config.unregistered_user_policies if user is None else user.policies
+    return policy_names(config.unregistered_user_policies) if user is None else user.policies
 
 
 def _user(storage: Storage, name: str) -> User | None:

@@ -1,21 +1,25 @@
 """methods/ldap, against a real slapd."""
 
 import asyncio
+import socket
 from collections.abc import Iterator
+from contextlib import ExitStack
 from random import Random
 from typing import Any
 
 import pytest
 
-from conclave.core.errors import InvalidRequest
+from conclave.core.directory import Directory, EntryChange, connected
+from conclave.core.errors import InvalidRequest, Unavailable
 from conclave.core.outcomes import Outcome
 from conclave.methods.ldap.accounts import common_name
 from conclave.methods.ldap.connection import Connection
+from conclave.methods.ldap.settings import Config
 from tests.certificates import CA, LOOPBACK, issue
 from tests.clients import Client, auth_of, client, is_done, refusal
 from tests.fakes import data_of
 from tests.provider_reports import unhealthy
-from tests.slapd import GROUPS, PEOPLE, Slapd, listening, relay, slapd_server
+from tests.slapd import CONFIG, GROUPS, PEOPLE, Slapd, listening, relay, slapd_server
 
 AUTHORITY = issue("CN=Directory", None, CA)
 REFUSED = "InvalidCredentials: ldap operation failed: failed to bind as user"
@@ -29,7 +33,9 @@ BOUND = bytes.fromhex("300c02010161070a010004000400")
 @pytest.fixture(scope="module")
 def slapd() -> Iterator[Slapd]:
     own = issue("CN=slapd", AUTHORITY, LOOPBACK)
-    with slapd_server((own.pem, own.key_pem)) as server:
+    with pytest.MonkeyPatch.context() as patched, ExitStack() as stack:
+        patched.setattr("tests.slapd.CONFIG", CONFIG + "access to * by self write by * read\n")
+        server = stack.enter_context(slapd_server((own.pem, own.key_pem)))
         alice = server.add_person(
             "alice",
             title=["engineer"],
@@ -91,7 +97,7 @@ def test_a_token_has_the_policies_of_the_mount_the_user_and_all_groups(vault: Cl
     ],
 )
 def test_each_way_to_find_users_and_groups_checks_the_password(vault: Client, name: str, fields: Any) -> None:
-    assert is_done(configure(vault, **fields))
+    assert not isinstance(configure(vault, **fields), InvalidRequest)
 
     assert auth_of(login(vault, name)).policies == ["default", "ops"]
     assert refusal(login(vault, name, "wrong")) == REFUSED
@@ -233,3 +239,115 @@ def test_an_invalid_configuration_is_refused(vault: Client, fields: Any, cause: 
 )
 def test_a_groups_name_is_the_cn_of_a_dn(text: str, name: str) -> None:
     assert common_name(text) == name
+
+
+def test_several_values_of_the_naming_attribute_give_no_alias(vault: Client, slapd: Slapd) -> None:
+    slapd.add_person("twice", uid=["boss", "twice"])
+    configure(vault, userattr="uid")
+
+    assert "the server's log has the reason" in refusal(login(vault, "twice", "twice-0"))
+    configure(vault, username_as_alias=True)
+    assert auth_of(login(vault, "twice", "twice-0"))
+
+
+@pytest.mark.parametrize(
+    ("fields", "count"), [({}, 1), ({"userattr": "sAMAccountName"}, 0), ({"username_as_alias": True}, 0)]
+)
+def test_a_domain_whose_users_may_share_an_entity_causes_a_warning(vault: Client, fields: Any, count: int) -> None:
+    outcome: Any = configure(vault, upndomain="corp.example", **fields)
+
+    assert sum("share one entity" in each for each in outcome.warnings) == count
+
+
+def test_groups_may_keep_the_names_of_old_versions_of_vault(vault: Client) -> None:
+    configure(vault, groupdn=PEOPLE, groupfilter="(cn={{.Username}})", groupattr="seeAlso")
+    configure(vault, use_pre111_group_cn_behavior=True)
+    vault.write(f"auth/ldap/groups/cn=ops,{GROUPS}", {"policies": "old"})
+
+    assert auth_of(login(vault)).policies == ["default", "old"]
+
+
+def test_the_settings_of_a_rotation_are_returned_and_a_schedule_is_refused(vault: Client, slapd: Slapd) -> None:
+    fields = {"schema": "ad", "password_policy": "long", "rotation_url": slapd.url, "rotation_period": 0}
+
+    assert is_done(configure(vault, disable_automated_rotation=True, **fields))
+
+    assert (fields | {"disable_automated_rotation": True}).items() <= vault.data("auth/ldap/config").items()
+    assert "community edition" in refusal(configure(vault, rotation_period="24h"))
+    assert "'schema' must be" in refusal(configure(vault, schema="other"))
+
+
+def with_reader(vault: Client, slapd: Slapd, name: str) -> str:
+    dn = slapd.add_person(name)
+    assert is_done(configure(vault, binddn=dn, bindpass=f"{name}-0"))
+    return dn
+
+
+def password_of(slapd: Slapd, dn: str) -> str:
+    with connected(slapd.settings()) as directory:
+        (entry,) = directory.search(dn, "(objectClass=*)", scope="base", attributes=["userPassword"])
+    return entry.attributes["userPassword"][0].decode()
+
+
+def test_a_rotation_gives_the_reader_a_password_that_only_the_method_knows(vault: Client, slapd: Slapd) -> None:
+    dn = with_reader(vault, slapd, "reader1")
+    vault.write("sys/policies/password/pin", {"policy": 'length = 30\nrule "charset" { charset = "0123456789" }'})
+    configure(vault, password_policy="pin")
+
+    assert is_done(vault.write("auth/ldap/config/rotate-root"))
+
+    assert password_of(slapd, dn).isdecimal()
+    assert password_of(slapd, dn) not in str(vault.data("auth/ldap/config"))
+    vault.fake.clock.advance(601)
+    assert auth_of(login(vault)).policies == ["default", "ops"]
+
+
+def test_a_refused_rotation_changes_nothing(vault: Client, slapd: Slapd) -> None:
+    dn = with_reader(vault, slapd, "reader2")
+    configure(vault, schema="ad")
+
+    assert "LDAP Result Code" in refusal(vault.write("auth/ldap/config/rotate-root"))
+
+    assert password_of(slapd, dn) == "reader2-0"
+    assert auth_of(login(vault))
+    configure(vault, **NO_READER)
+    assert "no root to rotate" in refusal(vault.write("auth/ldap/config/rotate-root"))
+
+
+def test_a_rotation_whose_answer_is_lost_keeps_logins_working_and_is_finished_later(
+    vault: Client, slapd: Slapd, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    dn, change = with_reader(vault, slapd, "reader3"), Directory.change
+
+    def change_and_fail(directory: Directory, entry: EntryChange) -> None:
+        change(directory, entry)
+        raise Unavailable("the connection is lost")
+
+    with monkeypatch.context() as patched:
+        patched.setattr(Directory, "change", change_and_fail)
+        assert "connection is lost" in refusal(vault.write("auth/ldap/config/rotate-root"))
+    password = password_of(slapd, dn)
+    assert auth_of(login(vault)).policies == ["default", "ops"]
+
+    mount = next(each for each in vault.fake.services().router.mounts if each.path == "auth/ldap/")
+    vault.fake.clock.advance(60)
+    vault.fake.vault.errands._wake.set()  # The runner sleeps by the real clock.
+    while (vault.fake.services().mount_storage(mount.uuid).get("config", Config) or Config()).bindpass != password:
+        vault.turn()
+    assert password_of(slapd, dn) == password != "reader3-0"
+
+
+def test_a_token_and_its_groups_outlive_a_renewal_without_the_directory(vault: Client, slapd: Slapd) -> None:
+    vault.write("identity/group", {"name": "ops", "type": "external", "policies": "outer"})
+    group, accessor = vault.data("identity/group/name/ops")["id"], vault.data("sys/auth/ldap")["accessor"]
+    vault.write("identity/group-alias", {"name": "Ops", "mount_accessor": accessor, "canonical_id": group})
+    token = auth_of(login(vault)).client_token
+
+    with socket.socket() as deaf:
+        deaf.bind(("127.0.0.1", 0))
+        configure(vault, url=f"ldap://127.0.0.1:{deaf.getsockname()[1]}")
+        assert "no valid answer" in refusal(vault.write("auth/token/renew-self", token=token))
+
+    assert vault.data("auth/token/lookup-self", token=token)["identity_policies"] == ["outer"]
+    configure(vault, url=slapd.url, groupdn="", token_policies="ops")
+    assert auth_of(vault.write("auth/token/renew-self", token=token)).policies == ["default", "ops"]

@@ -97,3 +97,20 @@ def test_a_lost_request_is_sent_again(vault: Client, server: RadiusServer, monke
 )
 def test_an_invalid_setting_is_named(vault: Client, fields: dict[str, Any]) -> None:
     assert next(iter(fields)) in refusal(vault.write("auth/radius/config", fields))
+
+
+def test_the_policies_of_unregistered_users_are_returned_as_they_were_written(vault: Client) -> None:
+    vault.write("auth/radius/config", {"unregistered_user_policies": "b,A"})
+
+    assert vault.data("auth/radius/config")["unregistered_user_policies"] == ["b", "A"]
+    assert auth_of(login(vault)).policies == ["a", "b", "default"]
+
+
+def test_a_token_outlives_a_renewal_without_the_server(vault: Client, server: RadiusServer) -> None:
+    token = auth_of(login(vault)).client_token
+    with radius_server() as stopped:
+        vault.write("auth/radius/config", stopped.config)
+
+    assert "no valid answer" in refusal(vault.write("auth/token/renew-self", token=token))
+    vault.write("auth/radius/config", server.config)
+    assert auth_of(vault.write("auth/token/renew-self", token=token))

@@ -20,11 +20,22 @@ def glob_steps(patterns: Sequence[str], texts: Iterable[str]) -> Iterator[bool]:
     yield not distinct.isdisjoint(patterns)
     joined = "\0".join(["", *distinct, ""])
     for pattern in patterns:
-        pieces = f"\0{pattern}\0".split("*")
-        # A search in all texts at once rules out most patterns.
-        if len(pieces) > 1 and all(piece in joined for piece in (pieces[0], pieces[-1], max(pieces, key=len))):
-            yield from (matches_glob(pattern, text) for text in distinct)
+        if "*" not in pattern:
+            continue
+        # Plain searches rule out most patterns and texts, at a fraction of the cost of a match.
+        for piece in f"\0{pattern}\0".split("*"):
+            yield False
+            if piece not in joined:
+                break
+        else:
+            yield from _narrowed_steps(pattern, distinct)
+
+
+def _narrowed_steps(pattern: str, texts: Iterable[str]) -> Iterator[bool]:
+    for piece in filter(None, pattern.split("*")):
+        texts = [text for text in texts if piece in text]
         yield False
+    yield from (matches_glob(pattern, text) for text in texts)
 
 
 async def any_in_turns(steps: Iterable[bool]) -> bool:

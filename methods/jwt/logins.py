@@ -1,11 +1,10 @@
 """From a token to a login: the checks of its signature and claims, for logins with a token and through a browser."""
 
+import json
 import logging
 import re
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
-
-import msgspec
 
 from conclave.core.contract import Later, Login, MountContext, Response, Storage
 from conclave.core.durations import NANOSECONDS
@@ -34,7 +33,7 @@ from conclave.methods.named_roles import role_path
 log = logging.getLogger(__name__)
 
 GLOB_WORK_MAX: Final = 50_000
-"""Patterns times bytes of claims that are compared without a pause: a few milliseconds at worst."""
+"""Wildcards times bytes of claims that are compared without a pause: a few milliseconds at worst."""
 LOGGED_CHARACTERS_MAX: Final = 16 * 1024
 _CONFIDENTIAL: Final = re.compile(r"token|secret|passw|credential|jwt|nonce|_hash|^sid$|key$", re.IGNORECASE)
 """Names of claims whose values are not logged."""
@@ -148,7 +147,9 @@ async def browser_login(attempt: Attempt, begun: BegunLogin, returned: Returned)
         raise InvalidRequest("sub claim does not match bound subject")
     claims = {**claims, **await browser.user_information(provider, access_token, claims["sub"])}
     if role.logs_claims:
-        text = msgspec.json.encode(_loggable(claims)).decode()[:LOGGED_CHARACTERS_MAX]
+        text = json.dumps(_loggable(claims))[
+            :LOGGED_CHARACTERS_MAX
+        ]  # Its spaces end addresses for the log's redaction.
         log.debug("claims of an OIDC login", extra={"mount": ctx.mount.path, "role": name, "claims": text})
     return await _login_later(attempt, claims, access_token)
 

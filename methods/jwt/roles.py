@@ -58,8 +58,8 @@ class Role(Struct, frozen=True, array_like=True, dict=True):
 
     @cached_property
     def glob_count(self) -> int:
-        """The number of bound values with a wildcard."""
-        return sum("*" in value for value in bound_values(self.bound_claims)) if self.has_globs else 0
+        """The number of wildcards in the bound values."""
+        return sum(value.count("*") for value in bound_values(self.bound_claims)) if self.has_globs else 0
 
 
 class WriteRole(TokenFields):

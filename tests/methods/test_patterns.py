@@ -19,9 +19,9 @@ def test_the_steps_find_what_each_pair_would(globs: list[str], texts: list[str])
 
 
 def test_the_steps_of_usual_patterns_do_not_grow_with_the_texts() -> None:
-    steps = glob_steps([f"team-{number}-*" for number in range(250)], [f"unit-{number}" for number in range(1000)])
+    globs, texts = [f"*-{number}-*" for number in range(250)], [f"unit-{number}" for number in range(1000)]
 
-    assert len(list(steps)) == 251
+    assert len(list(glob_steps(globs, texts))) == len(list(glob_steps(globs, texts[:1])))
 
 
 def test_other_work_runs_between_the_steps(monkeypatch: pytest.MonkeyPatch) -> None:

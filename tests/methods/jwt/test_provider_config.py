@@ -77,7 +77,6 @@ def test_a_text_of_groups_is_split_for_memberships_and_bound_claims(vault: Clien
         ("azure", {"x": "x" * 70_000}, "at most"),
         ("azure", {"x": 1 << 70}, "too large"),
         ("gsuite", {"groups_recurse_max_depth": -1}, "groups_recurse_max_depth"),
-        ("gsuite", {"gsuite_service_account": "/missing/hidden"}, "nor a readable file"),
         ("gsuite", {"gsuite_service_account": '{"private_key": "hidden"}'}, "error parsing service account"),
     ],
 )
@@ -95,6 +94,15 @@ def test_a_setting_of_another_provider_is_kept_with_a_warning(vault: Client) -> 
     assert "does not use these settings: fetch_groups" in outcome.warnings[0]
     assert vault.data("auth/jwt/config")["provider_config"] == {"provider": "ibmisam", "fetch_groups": True}
     assert groups_of(login(vault, groups="devs")) == {"devs"}
+
+
+def test_a_login_by_a_role_without_groups_leaves_those_of_the_mount(vault: Client) -> None:
+    configure(vault, "ibmisam")
+    assert groups_of(login(vault, groups="devs")) == {"devs"}
+
+    role(vault, groups_claim="")
+
+    assert groups_of(login(vault, groups="devs")) == set()
 
 
 # -- azure --
@@ -157,7 +165,7 @@ def test_the_retired_graph_is_replaced_by_its_successor(named: str, asked: str) 
 def test_fetch_groups_always_asks_the_graph_of_the_provider(
     vault: Client, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(entra, "GRAPH_HOST", "127.0.0.1:1")
+    monkeypatch.setattr(entra, "GRAPH_HOST", "")  # Only the discovery document names a host.
     root, tls, idp = issue("CN=Root", None, CA), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), IdentityProvider()
     tls.load_cert_chain(issue("CN=idp", root, LOOPBACK).save(tmp_path / "idp.pem"))
     server = OutsideServer(lambda it: graph(it) if it.path == "/v1.0/me/getMemberObjects" else idp.answer(it), tls)
@@ -250,6 +258,7 @@ def test_only_the_root_namespace_may_use_the_files_and_credentials_of_the_node(
     assert is_done(configure(vault, "gsuite", **with_key(google, gsuite_service_account=str(file))))
     assert groups_of(login(vault)) == {"devs"}
     assert is_done(configure(vault, "gsuite", "team/auth/jwt", **with_key(google)))
+    assert "nor a readable file" in refusal(configure(vault, "gsuite", gsuite_service_account=f"{file}.missing"))
     for account in (str(file), ""):
         settings = with_key(google, gsuite_service_account=account)
         assert "in a namespace" in refusal(configure(vault, "gsuite", "team/auth/jwt", **settings))

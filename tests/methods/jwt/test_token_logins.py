@@ -1,6 +1,7 @@
 """methods/jwt: logins with signed tokens."""
 
 import asyncio
+import json
 import ssl
 import threading
 from collections.abc import Iterator
@@ -448,14 +449,16 @@ def test_each_of_several_key_sets_may_sign_while_another_fails(world: World) -> 
     [
         ({"jwks_pairs": ["x"]}, "jwks_pairs"),
         ({"jwks_pairs": [{"jwks_ca_pem": ""}]}, "each has 'jwks_url'"),
-        ({"jwks_pairs": [{"jwks_url": "http://127.0.0.1:1", "ca": "x"}]}, "nothing else"),
-        ({"jwks_pairs": [{"jwks_url": "http://127.0.0.1:1", "jwks_ca_pem": "x"}]}, "jwks_ca_pem"),
-        ({"jwks_pairs": [{"jwks_url": "http://127.0.0.1:1"}] * 33}, "at most 32"),
-        ({"jwks_pairs": [{"jwks_url": "http://127.0.0.1:1"}], "bound_issuer": "x"}, "bound_issuer"),
-        ({"jwks_url": "http://127.0.0.1:1", "unsupported_critical_cert_extensions": "x"}, "extension OID"),
+        ({"jwks_pairs": [{"jwks_url": "KEYS", "ca": "x"}]}, "nothing else"),
+        ({"jwks_pairs": [{"jwks_url": "KEYS", "jwks_ca_pem": "x"}]}, "jwks_ca_pem"),
+        ({"jwks_pairs": [{"jwks_url": "KEYS"}] * 33}, "at most 32"),
+        ({"jwks_pairs": [{"jwks_url": "KEYS"}], "bound_issuer": "x"}, "bound_issuer"),
+        ({"jwks_url": "KEYS", "unsupported_critical_cert_extensions": "x"}, "extension OID"),
     ],
 )
 def test_invalid_key_sets_are_refused(world: World, fields: dict[str, Any], reason: str) -> None:
+    fields = json.loads(json.dumps(fields).replace("KEYS", f"{world.idp.address}/keys"))
+
     assert reason in refusal(world.configure(**fields))
 
 

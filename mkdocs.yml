@@ -30,6 +30,7 @@ nav:
       - Let pods log in: pods.md
       - Log in with a certificate: certificate-logins.md
       - Who can read this secret?: access.md
+      - Mounts, plugins and usage: mounts.md
       - Namespaces: namespaces.md
       - Quotas: quotas.md
       - Identity: identity.md

@@ -93,7 +93,8 @@ def refusal(error: errors.RequestError) -> Answer:
     """Return the answer that says why a request is refused."""
     if isinstance(error, errors.Redirected):
         return Answer(307, content_type=b"", headers=((b"location", error.location.encode("utf-8", "replace")),))
-    body = escape_html(_plain_encoder.encode({"errors": error.messages})) + b"\n"
+    fields = {"errors": error.messages, "data": dict(error.data)} if error.data else {"errors": error.messages}
+    body = escape_html(_plain_encoder.encode(fields)) + b"\n"
     headers = _encoded(error.headers)
     if isinstance(error, errors.Unavailable):
         headers = (*headers, (b"retry-after", b"%d" % error.retry_after_seconds))

@@ -165,3 +165,10 @@ def test_a_narrower_error_of_an_engine_has_the_status_of_its_kind() -> None:
 
 def test_a_warning_does_not_quote_the_password_of_an_address() -> None:
     assert b"hunter2" not in body(Response(warnings=["cannot reach postgresql://app:hunter2@db/shop"]))
+
+
+def test_a_refusal_can_have_data() -> None:
+    error = errors.InvalidRequest("no")
+    error.data = {"common_name": "a"}
+
+    assert refusal(error).body == b'{"errors":["no"],"data":{"common_name":"a"}}\n'

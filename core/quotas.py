@@ -39,6 +39,7 @@ class RateLimit(Struct, array_like=True, frozen=True):
     role: str = ""
     inheritable: bool | None = None
     revision: int = 0  # differs after each write, so that its count starts again
+    group_by: str = ""  # as written: "ip", or empty
 
 
 class RateLimitTable:

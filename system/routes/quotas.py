@@ -123,7 +123,13 @@ class QuotaOperations(Engine):
         limit = _table(ctx).at(name)
         if limit is None:
             raise NotFound
-        return Response(_describe(limit))
+        described = _describe(limit)
+        is_of_namespace = limit.path and not ctx.services.namespaces.descend(ctx.services.namespace, limit.path)[1]
+        if (
+            is_of_namespace and not limit.group_by
+        ):  # only OpenBao has such limits, and Terraform's state of them lacks it
+            del described["group_by"]
+        return Response(described)
 
     @operation("quotas/rate-limit/{name}", update=RateLimitWrite)
     def write_rate_limit(self, ctx: VaultContext, name: str, body: RateLimitWrite) -> Response:
@@ -145,6 +151,7 @@ class QuotaOperations(Engine):
             _interval("block_interval", body.block_interval),
             _checked_role(ctx, path, body.role),
             body.inheritable,
+            group_by=body.group_by,
         )
         _table(ctx).put(limit)
         return Response()

@@ -217,3 +217,12 @@ def test_an_absolute_exempt_path_belongs_to_one_namespace() -> None:
         assert vault.data("team/sys/mounts")
         assert isinstance(vault.read("sys/mounts"), TooManyRequests)
         assert vault.data("sys/quotas/config")["absolute_rate_limit_exempt_paths"] == ["team/sys/mounts"]
+
+
+@pytest.mark.parametrize("fields", [{}, {"group_by": "ip"}])
+def test_the_limit_of_a_namespace_shows_its_grouping_as_written(fields: dict[str, str]) -> None:
+    with client() as vault:
+        vault.write("sys/namespaces/team")
+        vault.write("sys/quotas/rate-limit/l", {"path": "team/", "rate": 1, **fields})
+
+        assert vault.data("sys/quotas/rate-limit/l").get("group_by") == fields.get("group_by")

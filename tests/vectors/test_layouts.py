@@ -68,7 +68,7 @@ def test_a_rate_limit_has_this_layout_and_that_of_before() -> None:
 
     before = "a16e" + "a7" + b"secret/".hex() + "cb4004000000000000" + "01" + "3c"
 
-    assert msgspec.msgpack.encode(limit).hex() == "98" + before + "a0" + "c0" + "00"
+    assert msgspec.msgpack.encode(limit).hex() == "99" + before + "a0" + "c0" + "00" + "a0"
     assert msgspec.msgpack.decode(bytes.fromhex("95" + before), type=RateLimit) == limit
 
 

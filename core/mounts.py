@@ -345,6 +345,11 @@ def normalize(path: str, *, is_auth: bool) -> str:
     return (AUTH_PREFIX if is_auth else "") + (f"{path}/" if path else "")
 
 
+def mount_path_in(path: str) -> str:
+    """Return the path of an auth method for the one that manages it ("sys/auth/ldap/"); other paths stay unchanged."""
+    return path.removeprefix(SYSTEM_PATH) if path.startswith(SYSTEM_PATH + AUTH_PREFIX) else path
+
+
 def record_name(path: str) -> str:
     """Return the name of a mount's record: flat, so that one read finds it, and one listing returns all."""
     return quote(path, safe="")

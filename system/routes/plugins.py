@@ -13,7 +13,7 @@ from msgspec import Meta, Struct
 from conclave.core.contract import Engine, MountContext, Response, Step, operation
 from conclave.core.crypto import new_uuid
 from conclave.core.errors import InvalidRequest, NotFound, unsupported_path
-from conclave.core.mounts import BUILT_IN_TYPES, GENERIC, OLDER_TYPES, RUNNING_VERSION, SYSTEM_PATH, Mount
+from conclave.core.mounts import BUILT_IN_TYPES, GENERIC, OLDER_TYPES, RUNNING_VERSION, Mount, mount_path_in
 from conclave.core.namespace_routing import open_namespaces
 from conclave.core.privileged import VaultContext
 from conclave.core.services import Services
@@ -218,7 +218,7 @@ def _check_scope(body: Scope) -> None:
 
 def _mount_at(services: Services, given: str) -> Mount:
     path = given.strip("/") + "/"
-    mount = services.router.locate(path.removeprefix(SYSTEM_PATH) if path.startswith("sys/auth/") else path).mount
+    mount = services.router.locate(mount_path_in(path)).mount
     if mount is None:
         raise InvalidRequest(f'cannot fetch mount entry on "{path}"')
     return mount

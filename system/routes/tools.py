@@ -244,6 +244,8 @@ def _random(ctx: Context, body: RandomBytes, source: str, size: str) -> Response
         raise InvalidRequest(
             f'unsupported entropy source "{source or body.source}"; must be "platform", "seal" or "all"'
         )
+    if (source or body.source) == "seal":
+        ctx.warn("no seal/entropy augmentation available, using platform entropy source")
     if body.drbg not in ("", "auto", "hmacdrbg"):
         raise InvalidRequest('invalid setting for drbg; must be absent, "auto" or "hmacdrbg"')
     data = hmac_drbg(ctx.random(SEED_BYTES), count) if body.drbg else ctx.random(count)

@@ -5,6 +5,7 @@ import hashlib
 
 import pytest
 
+from conclave.core.contract import Response
 from conclave.core.drbg import GENERATE_BYTES_MAX, hmac_drbg
 from tests.clients import client, is_done, refusal
 from tests.fakes import data_of
@@ -42,3 +43,11 @@ def test_a_password_policy_names_the_platform_as_its_source_or_none() -> None:
             assert "unsupported entropy source" in refusal(
                 vault.write(path, {"policy": POLICY, "entropy_source": source})
             )
+
+
+def test_random_bytes_from_the_seal_come_with_a_warning() -> None:
+    with client() as vault:
+        outcome = vault.write("sys/tools/random/seal")
+
+        assert isinstance(outcome, Response)
+        assert "using platform entropy source" in outcome.warnings[0]

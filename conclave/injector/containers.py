@@ -14,6 +14,8 @@ from conclave.injector.annotations import PREFIX, Annotations, InvalidPod, Json,
 INIT: Final = "vault-agent-init"
 SIDECAR: Final = "vault-agent"
 CONFIG_FOLDER: Final = "/vault/configs"
+INIT_HOME: Final = "/vault/init-home"
+"""Where the sidecar finds the init container's token, to revoke it. Earlier, the leases in the first files would end."""
 CONFIG_BYTES_MAX: Final = 90 * 1024
 """Linux limits a variable to 128 KiB, and base64 adds a third."""
 PATCH_OPERATIONS_MAX: Final = 64
@@ -60,6 +62,8 @@ def sidecar(agent: Agent) -> Json:
     notes, container = agent.notes, _container(agent, is_init=False)
     if notes.flag("agent-native-sidecar"):
         container["restartPolicy"] = "Always"
+    if _revokes_init_token(notes):
+        container["volumeMounts"].append({"name": "home-init", "mountPath": INIT_HOME, "readOnly": True})
     if notes.flag("agent-revoke-on-shutdown") and not _revokes_after_agent(notes):
         script = f"/bin/sleep {notes.number('agent-revoke-grace')} && {_revocation(notes)}"
         container["lifecycle"] = {"preStop": {"exec": {"command": ["/bin/sh", "-c", script]}}}
@@ -71,16 +75,23 @@ def _revokes_after_agent(notes: Annotations) -> bool:
     return notes.flag("agent-revoke-on-shutdown") and notes.flag("agent-native-sidecar")
 
 
+def _revokes_init_token(notes: Annotations) -> bool:
+    return notes.flag("agent-revoke-on-shutdown") and notes.flag("agent-pre-populate")
+
+
 def _revocation(notes: Annotations) -> str:
+    """Return a command that revokes the pod's tokens. It succeeds also if one is missing, expired or already revoked."""
     settings = server_settings(notes) | filled({"namespace": notes.text("namespace")})
     flags = shlex.join(f"-{key.replace('_', '-')}={value}" for key, value in settings.items())
-    return f"/bin/vault token revoke {flags} -self"
+    homes = f"{HOME} {INIT_HOME}" if _revokes_init_token(notes) else HOME
+    revoke = f"HOME=$home /bin/vault token revoke {flags} -self"
+    return f"for home in {homes}; do [ ! -s $home/.vault-token ] || {revoke} || true; done"
 
 
 def _agent_script(notes: Annotations, file: str, *, is_init: bool) -> str:
     if is_init or not _revokes_after_agent(notes):
         return f"exec vault agent -config={file}"
-    stop = f"kill $!; wait; exec {_revocation(notes)}"
+    stop = f"kill $! || true; wait; {_revocation(notes)}; exit 0"
     return f"vault agent -config={file} & trap {shlex.quote(stop)} TERM; wait $!"
 
 

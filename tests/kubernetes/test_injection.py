@@ -2,6 +2,8 @@
 
 import base64
 import json
+import subprocess
+from pathlib import Path
 
 import kubernetes_validate
 import pytest
@@ -139,7 +141,35 @@ def test_the_agent_can_run_as_the_user_of_the_pod() -> None:
 def test_an_ordinary_sidecar_revokes_its_token_after_a_pause() -> None:
     hook = sidecar({"agent-revoke-on-shutdown": "true", "ca-cert": "/a b"})["lifecycle"]["preStop"]["exec"]["command"]
 
-    assert hook[2] == "/bin/sleep 5 && /bin/vault token revoke -address=https://vault:8200 '-ca-cert=/a b' -self"
+    assert hook[2].startswith("/bin/sleep 5 && ")
+    assert "/bin/vault token revoke -address=https://vault:8200 '-ca-cert=/a b' -self" in hook[2]
+
+
+@pytest.mark.parametrize("homes", [(), ("init",), ("sidecar", "init")])
+def test_a_native_sidecar_revokes_the_tokens_that_exist_and_succeeds(tmp_path: Path, homes: tuple[str, ...]) -> None:
+    pod = injected({"agent-revoke-on-shutdown": "true", "agent-native-sidecar": "true"})
+    container = pod["spec"]["initContainers"][-1]
+    script = container["args"][0].replace("/bin/vault", "vault")
+    for mount in container["volumeMounts"]:
+        if mount["name"].startswith("home-"):
+            (tmp_path / mount["name"]).mkdir()
+            script = script.replace(mount["mountPath"], mount["name"])
+    for home in homes:
+        (tmp_path / f"home-{home}" / ".vault-token").write_text(f"{home}\n")
+    # The agent runs until it is stopped, and each revocation is refused, as that of an expired token is.
+    (tmp_path / "vault").write_text('#!/bin/sh\n[ $1 = token ] || exec sleep 60\ncat "$HOME/.vault-token"; exit 2\n')
+    (tmp_path / "vault").chmod(0o700)
+    stopped = script.replace("; wait $!", "; kill $$; wait $!")
+
+    done = subprocess.run(
+        [*container["command"], stopped],
+        cwd=tmp_path,
+        env={"PATH": ".:/usr/bin:/bin"},
+        capture_output=True,
+        check=False,
+    )
+
+    assert (done.returncode, tuple(done.stdout.decode().split())) == (0, homes)
 
 
 def test_a_json_patch_changes_one_container_only() -> None:

@@ -114,6 +114,20 @@ def test_sidecars_are_native_where_the_cluster_has_them(version: str, value: str
     assert {"name": "AGENT_INJECT_NATIVE_SIDECAR", "value": value} in pod["containers"][0]["env"]
 
 
+def test_a_pod_without_the_audit_volume_can_write_the_audit_log_of_its_leader() -> None:
+    (container,) = server(HA)["template"]["spec"]["containers"]
+
+    assert "/vault/audit" in {each["mountPath"] for each in container["volumeMounts"]}
+
+
+def test_hooks_are_deleted_after_their_success() -> None:
+    marks = [each["metadata"].get("annotations", {}) for each in render("server.init.enabled=true").values()]
+
+    policies = [each.get("helm.sh/hook-delete-policy") for each in marks if "helm.sh/hook" in each]
+
+    assert policies == ["before-hook-creation,hook-succeeded"] * 2
+
+
 def test_alerts_use_metrics_that_exist() -> None:
     (group,) = render("serverTelemetry.prometheusRules.defaultRules=true")["PrometheusRule", "vault"]["spec"]["groups"]
 
@@ -131,6 +145,11 @@ def test_alerts_use_metrics_that_exist() -> None:
         ("server.annotations=word", "must be a map"),
         ("server.ha.raft.redundancyZones.enabled=true", "no redundancy zones"),
         (f"server.dev.enabled=true,{TLS}", "plain HTTP"),
+        (f"fullnameOverride={'a' * 45}", "agent-injector-svc: the name has more than 63"),
+        (f"fullnameOverride={'a' * 53},injector.enabled=false", "more than 52"),
+        (f"fullnameOverride={'a' * 44},snapshotAgent.enabled=true", "snapshot: the name has more than 52"),
+        (f"fullnameOverride=vault,nameOverride={'a' * 60}", "label app.kubernetes.io/name"),
+        ("fullnameOverride=1.vault", "begin with a letter"),
     ],
 )
 def test_bad_values_are_refused_with_the_reason(values: str, reason: str) -> None:

@@ -1,13 +1,23 @@
 {{/* The server's configuration: the text from the values, adapted to this release. */}}
 
-{{/* The text for the mode, rendered, without comment lines. */}}
-{{- define "conclave.givenConfig" -}}
+{{/* JSON with the mode's configuration from the values in the key `text`. */}}
+{{- define "conclave.configValue" -}}
 {{- $server := .Values.server }}
 {{- $text := $server.standalone.config }}
 {{- if include "conclave.isHa" . }}
   {{- $text = ternary $server.ha.raft.config ($server.ha.config | default $server.ha.raft.config) $server.ha.raft.enabled }}
 {{- end }}
-{{- $text = $text | default (.Files.Get "files/server.hcl") }}
+{{- toJson (dict "text" $text) }}
+{{- end }}
+
+{{- define "conclave.hasDefaultConfig" -}}
+{{- $isGiven := or .Values.server.existingConfigSecret (include "conclave.configValue" . | fromJson).text }}
+{{- if not $isGiven }}{{ include "conclave.hasStorage" . }}{{ end }}
+{{- end }}
+
+{{/* The text for the mode, rendered, without comment lines. */}}
+{{- define "conclave.givenConfig" -}}
+{{- $text := (include "conclave.configValue" . | fromJson).text | default (.Files.Get "files/server.hcl") }}
 {{- if not (kindIs "string" $text) }}
   {{- fail "structured server config is not supported, value must be a string" }}
 {{- end }}

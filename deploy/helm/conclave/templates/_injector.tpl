@@ -42,3 +42,55 @@
 {{- end }}
 {{ include "conclave.authorityVariable" (list . "AGENT_INJECT_VAULT_CACERT_BYTES") }}
 {{- end }}
+
+{{/* The name of the webhook for a caBundle. The injector and cert-manager write that field, too, and server-side apply
+     refuses to change what others have written. A webhook with another name is a new entry, which has no such conflict. */}}
+{{- define "conclave.webhookName" -}}
+{{ with . }}ca-{{ sha256sum . | trunc 8 }}.{{ end }}vault.hashicorp.com
+{{- end }}
+
+{{/* JSON with the webhook's name and caBundle. An upgrade that changes the source of the certificate keeps the present
+     bundle, because the old pods answer until the new ones are ready. */}}
+{{- define "conclave.webhookTrust" -}}
+{{- $certs := .Values.injector.certs }}
+{{- $secret := $certs.secretName | default "" }}
+{{- $bundle := $certs.caBundle | default "" }}
+{{- $name := include "conclave.webhookName" $bundle }}
+{{- with include "conclave.liveWebhook" . | fromJson }}
+  {{- $webhook := $.Values.injector.webhook | default dict }}
+  {{- if and $secret (not .secret) (not (or $bundle $webhook.annotations $.Values.injector.webhookAnnotations)) }}
+    {{- fail "nothing was changed: the API server would not trust injector.certs.secretName; set injector.certs.caBundle too" }}
+  {{- end }}
+  {{- if and $bundle (not (contains "-----BEGIN CERTIFICATE-----" (b64dec $bundle))) }}
+    {{- fail "nothing was changed: injector.certs.caBundle must be PEM certificates in base64" }}
+  {{- end }}
+  {{- $staysInUse := or (ne $secret .secret) (and (not $secret) (ne $name .name)) }}
+  {{- $wouldConflict := and $bundle (eq $name .name) }}
+  {{- if and .caBundle (or $staysInUse $wouldConflict) }}
+    {{- $given := b64dec $bundle }}
+    {{- $present := b64dec .caBundle }}
+    {{- if contains $given $present }}
+      {{- $bundle = .caBundle }}
+    {{- else }}
+      {{- $bundle = print (trim $given) "\n" $present | b64enc }}
+    {{- end }}
+    {{- if $certs.caBundle }}{{ $name = include "conclave.webhookName" $bundle }}{{ end }}
+  {{- end }}
+{{- end }}
+{{- toJson (dict "name" $name "caBundle" $bundle) }}
+{{- end }}
+
+{{/* JSON with the name and caBundle of the webhook in the cluster, and the Secret with its certificate; empty without one. */}}
+{{- define "conclave.liveWebhook" -}}
+{{- $name := print (include "conclave.fullname" .) "-agent-injector" }}
+{{- $found := dict }}
+{{- if and .Release.IsUpgrade (include "conclave.checksUpgrades" .) }}
+  {{- range (lookup "admissionregistration.k8s.io/v1" "MutatingWebhookConfiguration" "" (print $name "-cfg")).webhooks }}
+    {{- $found = dict "name" .name "caBundle" .clientConfig.caBundle "secret" "" }}
+    {{- range dig "spec" "template" "spec" "volumes" list (lookup "apps/v1" "Deployment" (include "conclave.namespace" $) $name) }}
+      {{- if eq .name "webhook-certs" }}{{ $_ := set $found "secret" .secret.secretName }}{{ end }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+{{- toJson $found }}
+{{- end }}

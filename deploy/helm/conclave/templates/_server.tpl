@@ -68,6 +68,9 @@ exec vault server -dev {{ .Values.server.extraArgs }}
 {{- end }}
 {{- if include "conclave.switch" (list $server.auditStorage.enabled false) }}
 - {name: audit, path: {{ $server.auditStorage.mountPath }}, claim: {{ toJson $server.auditStorage }}}
+{{- else if include "conclave.hasDefaultConfig" . }}
+{{- /* While the audit volume is added or removed, a pod without it must still be able to write the leader's audit log. */}}
+- {name: conclave-audit, path: {{ $server.auditStorage.mountPath }}, source: {emptyDir: {}}}
 {{- end }}
 {{- with $server.seal.staticKeySecret }}
 - {name: conclave-seal, path: /vault/seal, source: {secret: {secretName: {{ . }}}}}

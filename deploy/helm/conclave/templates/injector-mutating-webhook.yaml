@@ -1,11 +1,12 @@
 {{- if include "conclave.hasInjector" . }}
 {{- $injector := .Values.injector }}
 {{- $webhook := $injector.webhook | default dict }}
+{{- $trust := include "conclave.webhookTrust" . | fromJson }}
 apiVersion: admissionregistration.k8s.io/v1
 kind: MutatingWebhookConfiguration
 {{ include "conclave.metadata" (dict "root" . "part" "-agent-injector" "suffix" "-cfg" "clusterWide" true "annotations" (list ($webhook.annotations | default $injector.webhookAnnotations))) }}
 webhooks:
-  - name: vault.hashicorp.com
+  - name: {{ $trust.name }}
     admissionReviewVersions: [v1, v1beta1]
     sideEffects: None
     rules:
@@ -16,7 +17,7 @@ webhooks:
         namespace: {{ include "conclave.namespace" . | quote }}
         path: /mutate
       {{- /* An empty field would make GitOps tools erase the certificate that the injector puts here. */}}
-      {{- with $injector.certs.caBundle }}
+      {{- with $trust.caBundle }}
       caBundle: {{ quote . }}
       {{- end }}
     failurePolicy: {{ coalesce $webhook.failurePolicy $injector.failurePolicy "Ignore" }}

@@ -5,7 +5,7 @@
 {{- $namespace := $init.secretNamespace | default (include "conclave.namespace" .) }}
 {{- $command := list "conclave" "operator" "bootstrap" (print "-secret=" $namespace "/" $secret) (print "-key-shares=" $init.keyShares) (print "-key-threshold=" $init.keyThreshold) }}
 {{- $command = concat $command (include "conclave.members" . | fromJsonArray) }}
-{{- $hook := dict "helm.sh/hook" "post-install,post-upgrade" "helm.sh/hook-delete-policy" "before-hook-creation" }}
+{{- $hook := dict "helm.sh/hook" "post-install,post-upgrade" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
 apiVersion: v1
 kind: ServiceAccount
 {{ include "conclave.metadata" (dict "root" . "part" "-init") }}

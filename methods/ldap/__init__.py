@@ -21,6 +21,7 @@ from msgspec import Meta, Struct, structs
 
 from conclave.core.contract import (
     Context,
+    Feature,
     IssuedToken,
     Login,
     MountContext,
@@ -30,6 +31,7 @@ from conclave.core.contract import (
     Storage,
     operation,
 )
+from conclave.core.directory import has_paths
 from conclave.core.errors import InvalidCredentials, InvalidRequest, Unavailable
 from conclave.core.provider_health import health_of
 from conclave.methods.common import (
@@ -109,6 +111,8 @@ class Ldap(MappingOperations, RotationOperations):
     @operation("config", update=WriteConfig)
     async def write_config(self, ctx: MountContext, body: WriteConfig) -> Step:
         """Configure the directory. It is not contacted before the first login."""
+        if has_paths(body.url or ""):
+            ctx.require(Feature.VAULT_FIELDS, "an address with a path")
         before = ctx.storage.get("config", Config)
         config = await ctx.in_thread(lambda: changed(before or Config(), body))
 

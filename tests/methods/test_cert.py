@@ -368,7 +368,7 @@ def test_a_refusal_names_the_certificate_if_the_configuration_asks_for_it(vault:
     stranger = issue("CN=stranger", None)
 
     def data_of(outcome: Outcome) -> Any:
-        forwarded = decode(encode(outcome))
+        forwarded = decode(encode(outcome))  # as a standby gets it
         assert isinstance(forwarded, InvalidRequest)
         return forwarded.data
 

@@ -29,6 +29,7 @@ def vault(monkeypatch: pytest.MonkeyPatch) -> Iterator[Client]:
         ("jwt/config", KEYS | {"unsupported_critical_cert_extensions": "1.2.3"}),
         ("jwt/config", {"jwks_pairs": [{"jwks_url": "unused"}]}),
         ("ldap/config", {"use_pre111_group_cn_behavior": True}),
+        ("ldap/config", {"url": "ldap://directory.example/dc=example,dc=org"}),
         ("ldap/config/rotate-root", {}),
     ],
 )

@@ -351,3 +351,12 @@ def test_a_token_and_its_groups_outlive_a_renewal_without_the_directory(vault: C
     assert vault.data("auth/token/lookup-self", token=token)["identity_policies"] == ["outer"]
     configure(vault, url=slapd.url, groupdn="", token_policies="ops")
     assert auth_of(vault.write("auth/token/renew-self", token=token)).policies == ["default", "ops"]
+
+
+def test_the_path_of_an_address_is_kept_but_not_used(vault: Client, slapd: Slapd) -> None:
+    url = f"{slapd.url}/dc=other,dc=org"
+
+    configure(vault, url=url)
+
+    assert vault.data("auth/ldap/config")["url"] == url
+    assert auth_of(login(vault))

@@ -577,4 +577,5 @@ def _describe(ctx: VaultContext, record: TokenRecord, text: str) -> Response:
     identity_policies = rights_of(home, record.entity_id).policies
     if identity_policies:
         data["identity_policies"] = list(identity_policies)
+        data["external_namespace_policies"] = {}  # Groups have no members from other namespaces.
     return Response(data)

@@ -93,6 +93,12 @@ def test_a_login_without_a_group_ends_the_membership_at_its_own_mount_only(
     assert not company.login(groups).identity_policies
 
 
+def test_a_lookup_shows_the_policies_of_groups_with_vaults_fields(company: Company) -> None:
+    shown = company.vault.data("auth/token/lookup-self", token=company.login(["adm"]).client_token)
+
+    assert (shown["identity_policies"], shown["external_namespace_policies"]) == (["first"], {})
+
+
 def test_a_login_at_any_mount_leaves_a_group_without_an_alias(company: Company) -> None:
     company.login(["adm"])
     company.delete_alias()

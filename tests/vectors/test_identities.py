@@ -6,6 +6,7 @@ from msgspec import Struct
 
 from conclave.core.groups import Group, GroupHead
 from conclave.core.identity import Entity
+from conclave.core.member_index import _Progress
 from conclave.core.mfa import Authenticator, Enforcement, Method
 from conclave.core.one_time_codes import CodeKey
 from conclave.core.policies import StoredPolicy
@@ -24,8 +25,9 @@ POLICY = StoredPolicy("p", "t", 1, 2, True, 5)
 @pytest.mark.parametrize(
     ("record", "written"),
     [
-        (ENTITY, "99" + "a165a16e" + "0102" + "91a170" + "c0" + "c3" + "91a161" + "91a16f"),
-        (ALIAS, "99" + "a161a16ea16da165" + "0102" + "81a16ba176" + "c0" + "91a16f"),
+        (ENTITY, "9a" + "a165a16e" + "0102" + "91a170" + "c0" + "c3" + "91a161" + "91a16f" + "a0"),
+        (ALIAS, "9b" + "a161a16ea16da165" + "0102" + "81a16ba176" + "c0" + "91a16f" + "a0a0"),
+        (_Progress(False, b"c"), "92c2c40163"),
         (GROUP, "9a" + "a167a16e" + "0102" + "a8" + b"internal".hex() + "91a170" + "c0" + "91a165" + "91a168" + "03"),
         (POLICY, "96" + "a170a174" + "0102" + "c3" + "05"),
         (Method("i", "n", "c"), "9aa169a16ea1631e14ccc8a453484131060105"),
@@ -52,7 +54,9 @@ def test_a_record_has_this_layout(record: Struct, written: str) -> None:
 def test_what_an_earlier_version_wrote_is_read() -> None:
     alias = "98" + "a161a16ea16da165" + "0102" + "81a16ba176" + "c0"
     policy = "95" + "a170a174" + "0102" + "c3"
+    entity = "99" + "a165a16e" + "0102" + "91a170" + "c0" + "c3" + "91a161" + "91a16f"
 
+    assert msgspec.msgpack.decode(bytes.fromhex(entity), type=Entity) == ENTITY
     assert msgspec.msgpack.decode(bytes.fromhex(alias), type=Alias) == msgspec.structs.replace(
         ALIAS, merged_from_ids=[]
     )

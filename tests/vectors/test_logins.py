@@ -11,7 +11,7 @@ from conclave.methods.userpass import User
 
 PARAMETERS = TokenParameters(["p"], 1, 2, 3, 4, 5, ["10.0.0.0/8"], no_default_policy=True, type="batch")
 FIRST_NINE = "91a170" + "0102030405" + "91aa31302e302e302e302f38" + "c3" + "a56261746368"
-OLDER, NEWER = "99" + FIRST_NINE, "9b" + FIRST_NINE + "c290"
+OLDER, NEWER = "99" + FIRST_NINE, "9c" + FIRST_NINE + "c290" + "80"
 
 
 def holds(written: str, value: Struct) -> bool:
@@ -33,6 +33,10 @@ def test_users_and_roles_of_the_first_release_are_read() -> None:
     role = msgspec.msgpack.decode(bytes.fromhex("98a169a16b" + OLDER + "c291a1630607c3"), type=Role)
 
     assert user.parameters == role.parameters == PARAMETERS
+
+
+def test_parameters_without_alias_metadata_are_read() -> None:
+    assert msgspec.msgpack.decode(bytes.fromhex("9b" + FIRST_NINE + "c290"), type=TokenParameters) == PARAMETERS
 
 
 def test_a_secret_id_has_this_layout() -> None:
@@ -67,7 +71,9 @@ def test_a_token_has_this_layout() -> None:
         "81a8757365726e616d65a3626f62a165a1720791a163c208"
     )
     of_format_2 = structs.replace(record, has_lease=True, evidence="x")
-    assert holds("dc0018" + fields + "c3" + "a178" + "a16e", structs.replace(of_format_2, namespace_id="n"))
+    of_protocol_3, more = structs.replace(of_format_2, namespace_id="n"), "c3" + "a178" + "a16e"
+    assert holds("dc0019" + fields + more + "91a167", structs.replace(of_protocol_3, groups=["g"]))
+    assert msgspec.msgpack.decode(bytes.fromhex("dc0018" + fields + more), type=TokenRecord) == of_protocol_3
     assert msgspec.msgpack.decode(bytes.fromhex("dc0017" + fields + "c3" + "a178"), type=TokenRecord) == of_format_2
     assert msgspec.msgpack.decode(bytes.fromhex("dc0015" + fields), type=TokenRecord) == record  # of the first release
 

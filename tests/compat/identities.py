@@ -54,6 +54,8 @@ _REFUSALS: Final = {
 """Refusals of which there may be several reasons, or a form of our own: which words mean what."""
 _NOT_COMPARED: Final = {
     "custom_metadata": "there, a change of an alias by its name that is refused has changed it all the same",
+    "external_id": "only Vault has it",
+    "issuer": "only Vault has it",
     "modify_index": "counts how often a group was written, not how often it changed",
     "num_parent_groups": "groups that are gone are counted there",
     "parent_group_ids": "groups that are gone are named there",

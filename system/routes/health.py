@@ -20,6 +20,8 @@ from conclave.system.health_codes import status_of
 from conclave.system.lifecycle import Lifecycle
 from conclave.system.redaction import redacted
 
+_NEVER: Final = "0001-01-01T00:00:00Z"
+"""Go's zero time, which Vault's standbys show."""
 _KIBIBYTE: Final = 1024
 _MEMORY_NAMES: Final = {"total": "MemTotal", "free": "MemFree", "available": "MemAvailable", "cached": "Cached"}
 
@@ -100,10 +102,10 @@ class HealthOperations(Engine):
         """Show the active node."""
         vault = self.lifecycle.vault
         leader = vault.replica.leader
-        data: dict[str, Any] = {"ha_enabled": True, "is_self": vault.is_active}
-        if vault.active_since_ns is not None:
-            data["active_time"] = rfc3339(vault.active_since_ns)
-        data |= {
+        data = {
+            "ha_enabled": True,
+            "is_self": vault.is_active,
+            "active_time": _NEVER if vault.active_since_ns is None else rfc3339(vault.active_since_ns),
             "leader_address": leader.api_address if leader else "",
             "leader_cluster_address": f"https://{leader.cluster_address}" if leader else "",
             "performance_standby": False,

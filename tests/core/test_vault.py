@@ -510,7 +510,7 @@ async def test_becoming_active_is_announced_by_its_time() -> None:
         data = data_of(await fake.read("sys/leader"))
 
         assert data["is_self"] is False
-        assert "active_time" not in data
+        assert data["active_time"].startswith("0001-")
 
 
 @on_loop

@@ -10,6 +10,7 @@ from conclave.core.quota_scopes import QUOTAS_MAX
 from conclave.core.traits import ENTRIES_MAX, METADATA_BYTES_MAX, NAME_CHARACTERS_MAX
 from conclave.engines import kv, kv_records
 from conclave.engines.identity.entities import DELETED_AT_ONCE_MAX, MERGED_AT_ONCE_MAX
+from conclave.engines.identity.groups import BODY_BYTES_MAX
 from conclave.engines.transit import batches, keyset
 from conclave.methods import approle, tokens
 from conclave.storage.tree import DEPTH_MAX
@@ -47,7 +48,7 @@ PAGE = (Path(__file__).parent.parent.parent / "docs" / "operations.md").read_tex
         f"| list of a token role | {token_roles.NAMES_MAX:,} entries |",
         f"| entity or group | {ENTRIES_MAX:,} policies; {METADATA_BYTES_MAX:,} bytes of metadata in {ENTRIES_MAX:,} entries;",
         f"entries; a name of {NAME_CHARACTERS_MAX} characters |",
-        f"| group | {ENTRIES_MAX:,} entities and {ENTRIES_MAX:,} groups in it; it is in {ENTRIES_MAX:,} others |",
+        f"| group | {ENTRIES_MAX:,} groups in it; it is in {ENTRIES_MAX:,} others; a write of {BODY_BYTES_MAX >> 20} MiB,",
         f"| entity | is in {ENTRIES_MAX:,} groups |",
         f"| transit key | {keyset.VERSIONS_MAX:,} versions, {keyset.VERSIONS_BYTES_MAX:,} bytes altogether:",
         f"| password | {crypto.PASSWORD_BYTES_MAX} bytes |",

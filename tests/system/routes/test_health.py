@@ -71,3 +71,11 @@ async def test_a_listener_hides_fields_from_clients_without_a_valid_token(key: s
             {name for name, value in full.items() if value and not less.get(name)}
             for full, less in zip(whole, hidden, strict=True)
         ] == changed
+
+
+@on_loop
+async def test_a_standby_has_never_been_active() -> None:
+    async with started_vault() as fake:
+        fake.replica.follow()
+
+        assert data_of(await fake.read("sys/leader", token=""))["active_time"] == "0001-01-01T00:00:00Z"

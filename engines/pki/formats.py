@@ -22,6 +22,8 @@ from conclave.x509_reader import LIBRARY_ERRORS, Certificate, Request
 
 OBJECT_CHARACTERS_MAX: Final = 64 * 1024
 """The longest certificate, request or key in PEM form; one with 256 usual names has a fifth of that."""
+SUBJECT_ATTRIBUTES_MAX: Final = 512
+"""Room for 256 user ids. Copying thousands into a certificate would hold the event loop."""
 _CSR_BEGIN: Final = "-----BEGIN CERTIFICATE REQUEST-----\n"
 _CSR_END: Final = "\n-----END CERTIFICATE REQUEST-----"
 _SERIAL: Final = re.compile(r"[0-9a-fA-F]{1,64}")
@@ -87,6 +89,8 @@ def check_csr(der: bytes) -> SigningRequest:
         key = supported(request.public_key())
     except LIBRARY_ERRORS as error:
         raise InvalidRequest(f"certificate request could not be parsed: {error}") from None
+    if len(request.subject) > SUBJECT_ATTRIBUTES_MAX:
+        raise InvalidRequest(f"the subject of a CSR has at most {SUBJECT_ATTRIBUTES_MAX} attributes")
     if not request.is_signed_by(key):
         raise InvalidRequest("request signature invalid: the request is damaged, or was not signed by its own key")
     return SigningRequest(request.subject, request.extensions, key, kind_of(key), request)

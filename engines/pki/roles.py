@@ -161,7 +161,7 @@ class RoleOperations(Engine):
         role = find_role(ctx.storage, name)
         if role is None:
             raise NotFound
-        return Response(_shown(role))
+        return Response(_shown(ctx, role))
 
     @operation("roles/{name}", update=Role)
     def write_role(self, ctx: Context, name: str, body: Role) -> Response:
@@ -208,11 +208,14 @@ def _store(ctx: Context, name: str, role: Role) -> Response:
     if catalog_of(ctx.storage).find_issuer(role.issuer_ref) is None:
         ctx.warn(f"the issuer {role.issuer_ref} does not exist yet; this role cannot issue certificates without it")
     ctx.storage.put(f"roles/{name}", role)
-    return Response(_shown(role), warnings=extensions.usage_warnings(role.key_usage, role.ext_key_usage))
+    return Response(_shown(ctx, role), warnings=extensions.usage_warnings(role.key_usage, role.ext_key_usage))
 
 
-def _shown(role: Role) -> dict[str, Any]:
-    return structs.asdict(role) | {"signature_bits": role.signature_bits or 256}
+def _shown(ctx: Context, role: Role) -> dict[str, Any]:
+    """Return the fields. As in Vault, the default hash appears unless the key of the role's issuer determines it."""
+    issuer = catalog_of(ctx.storage).find_issuer(role.issuer_ref)
+    default_bits = 256 if issuer is None or issuer.kind.type == "rsa" else 0
+    return structs.asdict(role) | {"signature_bits": role.signature_bits or default_bits}
 
 
 def _complete(ctx: Context, role: Role) -> None:

@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 
+from conclave.core.execution import Execution
 from tests.clients import Client, client, is_done, refusal
 from tests.fakes import data_of
 
@@ -113,6 +114,12 @@ def test_a_damaged_or_unsupported_backup_is_refused(
     vault: Client, name: str, policy: dict[str, Any], version: dict[str, Any], message: str
 ) -> None:
     assert message in refusal(restore(vault, changed(f"vault {name}", policy, version)))
+
+
+def test_a_backup_of_vault_waits_for_the_end_of_an_upgrade(vault: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Execution, "cluster_version", 3)
+
+    assert "upgrade" in refusal(restore(vault, RECORDED["vault counter-kdf"]["backup"]))
 
 
 def test_a_nonce_of_the_client_is_refused(vault: Client) -> None:

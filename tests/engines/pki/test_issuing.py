@@ -297,3 +297,7 @@ def test_many_usual_names_and_globs_are_within_the_limit(pki: Mount) -> None:
     pki.write("roles/globs", allowed_domains=globs, allow_glob_domains=True, key_type="ec", require_cn=False)
 
     assert pki.write("issue/globs", alt_names=[f"host{number}.team127.example.com" for number in range(256)])
+
+
+def test_the_subject_of_a_request_is_limited(pki: Mount) -> None:
+    assert "at most 512 attributes" in pki.refusal("sign-verbatim", csr=csr(",".join(["O=a"] * 513)))

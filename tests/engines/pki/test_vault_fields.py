@@ -27,8 +27,11 @@ def test_the_body_cannot_choose_another_issuer_than_the_role(pki: Mount, path: s
     assert (same.warnings, other.warnings) == ([], ["issuer_ref has no effect: the path or the role names the issuer"])
 
 
-def test_a_role_shows_the_size_of_its_hash(pki: Mount) -> None:
-    assert pki.read("roles/any")["signature_bits"] == 256
+def test_a_role_shows_the_size_of_its_hash_unless_a_curve_determines_it(pki: Mount) -> None:
+    pki.root("rsa", key_type="rsa")
+
+    assert pki.read("roles/any")["signature_bits"] == 0
+    assert pki.patch("roles/any", issuer_ref="rsa")["signature_bits"] == 256
     assert pki.patch("roles/any", signature_bits=384)["signature_bits"] == 384
 
 

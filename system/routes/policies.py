@@ -229,9 +229,10 @@ class PolicyOperations(Engine):
         """Show all permissions of the client's token, for user interfaces; rules with `+` cannot be shown in this form."""
         assert ctx.acl is not None, "this operation is authenticated"
         if ctx.acl.is_root:
-            return Response({"root": True})
+            return Response({"chroot_namespace": "", "root": True})
         exact, prefixes = ctx.acl.described()
-        return Response({"exact_paths": _capability_map(exact), "glob_paths": _capability_map(prefixes), "root": False})
+        paths = {"exact_paths": _capability_map(exact), "glob_paths": _capability_map(prefixes)}
+        return Response({"chroot_namespace": "", **paths, "root": False})
 
 
 def _below(services: Services, start: str, *, is_open: bool) -> tuple[Router, str] | None:

@@ -188,7 +188,7 @@ def test_user_interfaces_learn_everything_a_token_may_do() -> None:
 
         assert told["glob_paths"]["a/"] == {"capabilities": ["read"]}
         assert told["exact_paths"]["auth/token/lookup-self"] == {"capabilities": ["read"]}
-        assert vault.data("sys/internal/ui/resultant-acl") == {"root": True}
+        assert vault.data("sys/internal/ui/resultant-acl") == {"chroot_namespace": "", "root": True}
 
 
 def test_every_operation_has_a_summary() -> None:

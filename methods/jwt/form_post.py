@@ -15,6 +15,7 @@ from msgspec import Struct
 from conclave.core.bodies import escape_html
 from conclave.core.contract import MountContext, Response
 from conclave.core.errors import Unavailable
+from conclave.core.mounts import table_path_of
 from conclave.core.signed_tokens import BadToken
 from conclave.methods.jwt.browser import BegunLogin, Returned
 from conclave.methods.jwt.logins import proven_id_token
@@ -60,7 +61,7 @@ async def storable(ctx: MountContext, config: Config, begun: BegunLogin, returne
 
 def accepted_page(mount_path: str, state: str) -> Response:
     """Return the page that tells the window that began the login, if it has the same origin, to finish it."""
-    path = mount_path.removeprefix("auth/").removesuffix("/")
+    path = table_path_of(mount_path).removesuffix("/")
     message = {"source": "oidc-callback", "path": path, "code": POSTED_CODE, "state": state}
     script = b"window.opener?.postMessage(%b, window.origin);" % escape_html(msgspec.json.encode(message))
     content = b"<h1>Completing the login</h1><p>You can close this window.</p><script>%b</script>" % script

@@ -119,7 +119,7 @@ class MemoryState:
         tables, applied = self._seen
         keys = tables[applied.is_swapped if table is None else table].keys
         first = bisect.bisect_left(keys, max(prefix, start))
-        return takewhile(lambda key: key.startswith(prefix), islice(keys, first, None))
+        return takewhile(lambda key: key.startswith(prefix), map(keys.__getitem__, range(first, len(keys))))
 
     def flush(self, puts: Mapping[bytes, bytes | None], applied: Applied, staging: Staging | None = None) -> None:
         """See `StateStore`. Copies everything, so that readers keep their view; states in memory are small."""

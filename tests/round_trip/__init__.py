@@ -1,0 +1,1 @@
+"""What a write accepts, a read returns unchanged."""

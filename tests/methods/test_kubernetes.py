@@ -238,6 +238,16 @@ def test_annotations_become_metadata_where_that_is_configured(world: World) -> N
     assert "role" not in metadata  # another role of the same account changes nothing there
 
 
+def test_the_alias_gets_the_metadata_of_the_role(world: World) -> None:
+    world.role(alias_metadata={"team": "blue"})
+
+    (alias,) = world.vault.data(f"identity/entity/id/{auth_of(world.login()).entity_id}")["aliases"]
+
+    assert (
+        alias["custom_metadata"] == world.vault.data("auth/kubernetes/role/app")["alias_metadata"] == {"team": "blue"}
+    )
+
+
 def test_known_keys_are_checked_before_the_cluster_is_asked(world: World) -> None:
     world.configure(pem_keys=pem(OTHER_RSA))
     before = len(world.server.asked)

@@ -146,6 +146,7 @@ class Key(Struct, array_like=True, frozen=True, dict=True):
         return {
             "certificate_chain": version.certificate_chain,
             "creation_time": rfc3339(version.created_ns),
+            "hybrid_public_key": "",  # Vault shows it for every type.
             "name": self.kind.label,
             "public_key": self._shown_public(number, context),
         }

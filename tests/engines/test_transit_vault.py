@@ -53,12 +53,9 @@ def test_a_restored_key_has_its_settings_and_opens_what_each_version_made(vault:
     assert is_done(restore(vault, recorded["backup"]))
 
     read, expected = vault.data("transit/keys/k"), recorded["read"] | {"name": "k"}
-    versions = {
-        number: {field: text for field, text in each.items() if field != "hybrid_public_key"}
-        for number, each in expected.get("keys", {}).items()
-        if isinstance(each, dict)
-    }
-    expected |= {"keys": versions} if versions else {}
+    for version in expected.get("keys", {}).values():
+        if isinstance(version, dict):
+            version.setdefault("hybrid_public_key", "")  # OpenBao lacks it.
     assert {field: read.get(field) for field in expected} == expected
     vault.write("transit/keys/k/config", {"min_decryption_version": read["min_available_version"]})
     assert all(works(vault, use) for use in recorded["uses"])

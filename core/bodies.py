@@ -300,7 +300,7 @@ def _converter(kind: msgspec.inspect.Type) -> Callable[[Any], Any]:
     bare = _bare(kind)
     if isinstance(bare, msgspec.inspect.ListType):
         element = _converter(bare.item_type)
-        return lambda value: [element(each) for each in _to_list(value)]
+        return _to_strings if element is _to_string else lambda value: [element(each) for each in _to_list(value)]
     if isinstance(bare, msgspec.inspect.DictType):
         value_type = _bare(bare.value_type)
         return _to_string_map if isinstance(value_type, msgspec.inspect.StrType) else _to_map
@@ -393,10 +393,15 @@ def _to_list(value: Any) -> list[Any]:
     if isinstance(value, str):
         if value.count(",") >= VALUES_MAX:
             raise InvalidRequest(f"a list has at most {VALUES_MAX} entries")
-        return [each.strip() for each in value.split(",") if each.strip()]
+        return list(filter(None, map(str.strip, value.split(","))))
     if isinstance(value, dict):
         raise _mismatch("[]string", value)
     return [value]
+
+
+def _to_strings(value: Any) -> list[str]:
+    items = _to_list(value)
+    return list(items) if set(map(type, items)) <= {str} else [_to_string(each) for each in items]
 
 
 def _to_map(value: Any) -> dict[str, Any]:

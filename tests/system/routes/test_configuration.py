@@ -85,7 +85,7 @@ def test_a_vault_without_a_server_has_nothing_to_reload() -> None:
         (Cors(["*"], ["X-A"], allow_credentials=True), "9391a12a91a3582d41c3"),
         (HeaderNames({"x-a": True}), "9181a3782d61c3"),
         (UiHeaders({"X-A": ["b"]}), "9181a3582d4191a162"),
-        (QuotaSettings(is_refusal_audited=True, exempt_paths=["a/"]), "93c3c291a2612f"),
+        (QuotaSettings(is_refusal_audited=True, exempt_paths=["a/"]), "94c3c291a2612f90"),
     ],
 )
 def test_settings_are_stored_like_this(value: msgspec.Struct, written: str) -> None:

@@ -11,13 +11,25 @@
 Source: Vault's page "Database secrets engine (API)".
 """
 
-from typing import Any
+from typing import Any, Final
 
 from msgspec import structs
 
 from conclave.core.account_names import account_text
-from conclave.core.contract import Context, Engine, Feature, HeldLease, Lease, MountContext, Response, Step, operation
+from conclave.core.contract import (
+    Context,
+    Engine,
+    Feature,
+    HeldLease,
+    Lease,
+    MountContext,
+    Response,
+    Step,
+    Storage,
+    operation,
+)
 from conclave.core.cron import is_new_form
+from conclave.core.durations import NANOSECONDS
 from conclave.core.errors import InternalError, InvalidRequest, NotFound, RequestError
 from conclave.engines.database import rotation
 from conclave.engines.database.fields import (
@@ -34,13 +46,15 @@ from conclave.engines.database.fields import (
     is_allowed,
 )
 from conclave.engines.database.mysql_address import hosts_in
-from conclave.engines.database.plugins import PLUGINS, Plugin, open_plugin, plugin_class, scanned
+from conclave.engines.database.plugins import PLUGINS, NameTaken, Plugin, open_plugin, plugin_class, scanned
 from conclave.engines.database.pool import OPEN_MAX
-from conclave.engines.database.records import Account, Connection, Role, StaticRole
+from conclave.engines.database.records import Account, Connection, Role, Spared, StaticRole
 from conclave.engines.database.rotation import connection_path, database, settings_of, static_path
 from conclave.engines.database.statements import has_statements, plain_name, takes_any_name
 
 UNIQUE = "Role and Static Role names must be unique"
+SPARED_SECONDS: Final = 30 * 86_400
+"""How long a `Spared` record stays. It is needed for seconds, unless the cluster stops just then."""
 
 
 class Database(Engine):
@@ -48,6 +62,7 @@ class Database(Engine):
 
     type = "database"
     calls_outside = True
+    swept = "spared/"
     plugins = tuple(PLUGINS)
 
     # -- connections --
@@ -179,11 +194,17 @@ class Database(Engine):
         lease = await ctx.begin_lease(
             account, ttl_seconds=role.default_ttl, max_ttl_seconds=role.max_ttl, target=role.db_name
         )
-        await database(ctx, role.db_name, connection).create(account.name, password, lease.expires_ns, statements)
+        try:
+            await database(ctx, role.db_name, connection).create(account.name, password, lease.expires_ns, statements)
+        except NameTaken:
+            await ctx.atomically(lambda step: _spare(step, lease.lease_id))
+            raise
         return Response({"password": password, "username": account.name}, lease=lease)
 
     async def end_lease(self, ctx: MountContext, lease: HeldLease) -> None:
         """Delete the account, with the present statements of its role."""
+        if ctx.storage.exists(_spared_path(lease.id)):
+            return
         account = lease.read(Account)
         role = ctx.storage.get(f"role/{account.role}", Role)
         if role is None or role.db_name != account.db_name:  # statements for another database do not count
@@ -202,6 +223,12 @@ class Database(Engine):
         statements = role.renew_statements if role.db_name == account.db_name else []
         await self._open(ctx, account.db_name).renew(account.name, renewed.expires_ns, statements)
         return renewed
+
+    def sweep(self, storage: Storage, path: str, now_ns: int) -> None:
+        """Remove a `Spared` record that has expired."""
+        spared = storage.get(path, Spared)
+        if spared is not None and spared.expires_ns <= now_ns:
+            storage.delete(path)
 
     def _open(self, ctx: MountContext, name: str) -> Plugin:
         connection = ctx.storage.get(connection_path(name), Connection)
@@ -277,6 +304,15 @@ def _listed(ctx: Context, folder: str) -> Response:
     if not names:
         raise NotFound
     return Response({"keys": names})
+
+
+def _spared_path(lease_id: str) -> str:
+    return f"spared/{lease_id.rpartition('/')[2]}"
+
+
+def _spare(ctx: Context, lease_id: str) -> Response:
+    ctx.storage.put(_spared_path(lease_id), Spared(ctx.now_ns + SPARED_SECONDS * NANOSECONDS))
+    return Response()
 
 
 def _check_creation(ctx: Context, role: Role, sent: WriteRole) -> None:

@@ -20,6 +20,7 @@ from conclave.core.http_calls import cause_of
 from conclave.engines.database.mysql_address import Address, address_of
 from conclave.engines.database.places import MYSQL, Syntax
 from conclave.engines.database.plugins import (
+    NameTaken,
     NotReached,
     Refused,
     Settings,
@@ -40,6 +41,7 @@ _CAN_TLS: Final = 0x800
 """CLIENT_SSL among the capabilities of a handshake."""
 _DENIED: Final = frozenset({1045, 1698})
 _BROKEN: Final = frozenset({1053, 1927, 2006, 2013, 2055})
+_CANNOT_USER: Final = 1396
 _NO_GRANT: Final = frozenset({"1141", "1147", "1403"})
 _NO_ACCOUNT: Final = frozenset({"1133", "1269", "1396", "1470"})
 """The last means that the name is too long for an account."""
@@ -120,14 +122,15 @@ class MySql:
         refusals: list[Refused] = []
         try:
             async with self._pool.connection() as connection, connection.cursor() as cursor:
-                for single in await prepared(statements, values, connection.syntax):
+                for number, single in enumerate(await prepared(statements, values, connection.syntax)):
                     try:
                         await cursor.execute(single)
                     except pymysql.MySQLError as error:
                         if isinstance(error, pymysql.InterfaceError) or not error.args or error.args[0] in _BROKEN:
                             raise
                         text = hidden(_said(error), self._secrets, [values.get("password", "")])
-                        refusals.append(Refused(text, str(error.args[0])))
+                        is_taken = number == 0 and error.args[0] == _CANNOT_USER and "CREATE USER" in text
+                        refusals.append((NameTaken if is_taken else Refused)(text, str(error.args[0])))
                         if refusals[-1].code not in skipped:
                             raise refusals[-1] from None
                 rows = [] if refusals else list(await cursor.fetchall())

@@ -65,6 +65,10 @@ class Refused(InvalidRequest):
         self.code = code
 
 
+class NameTaken(Refused):
+    """An account of this name existed before, and nothing has changed."""
+
+
 class Plugin(Protocol):
     """An open database. Each method can raise `NotReached`, `Refused`, or `Unavailable` if the outcome is unknown."""
 
@@ -91,7 +95,11 @@ class Plugin(Protocol):
         """Log in, and return the password that is valid."""
 
     async def create(self, name: str, password: str, expires_ns: int, statements: Sequence[str]) -> None:
-        """Make an account."""
+        """Make an account.
+
+        Raises:
+            NameTaken: it exists already.
+        """
 
     async def renew(self, name: str, expires_ns: int, statements: Sequence[str]) -> None:
         """Let an account live longer."""

@@ -24,6 +24,7 @@ from typing import Any, ClassVar, Final
 from conclave.core.errors import InvalidRequest, Unavailable
 from conclave.engines.database.places import POSTGRESQL, Syntax
 from conclave.engines.database.plugins import (
+    NameTaken,
     NotReached,
     Refused,
     Settings,
@@ -52,6 +53,7 @@ _AWAY: Final = ("08", "25006", "53", "57P", "58")
 _DENIED: Final = ("28", "08P01")
 """How the codes of a refused login begin; the second is PgBouncer's."""
 _WRONG_PASSWORD: Final = "28P01"  # noqa: S105  # a code
+_DUPLICATE_OBJECT: Final = "42710"
 _NO_SUCH_OBJECT: Final = "42704"
 _LOCK_TIMEOUT: Final = "SET LOCAL lock_timeout = '2s'"
 """An open transaction of the account must not delay its revocation until the time for the lock-out is gone."""
@@ -239,7 +241,12 @@ class PostgreSql:
         """See `Plugin`."""
         sent = scram_verifier(password) if self._is_scram else password
         values = {"name": name, "username": name, "password": sent, "expiration": _until(expires_ns)}
-        await self._run(statements, values, [password, sent])
+        try:
+            await self._run(statements, values, [password, sent])
+        except Refused as refusal:
+            if refusal.code == _DUPLICATE_OBJECT and name in str(refusal):
+                raise NameTaken(str(refusal), refusal.code) from None
+            raise
 
     async def renew(self, name: str, expires_ns: int, statements: Sequence[str]) -> None:
         """See `Plugin`."""

@@ -66,6 +66,12 @@ class Account(Struct, frozen=True, array_like=True):
     hosts: list[str] = []
 
 
+class Spared(Struct, frozen=True, array_like=True):
+    """Marks a failed request whose account existed before, so that the end of its lease must not delete it."""
+
+    expires_ns: int
+
+
 class StaticRole(Struct, frozen=True, array_like=True):
     """An existing account whose password the engine changes.
 

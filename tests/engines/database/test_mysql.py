@@ -172,3 +172,12 @@ def test_certificates_are_checked_as_the_fields_say(world: World) -> None:
     finally:
         world.server.stop()
         world.server.resume()
+
+
+def test_a_request_for_a_name_that_is_taken_leaves_that_account(world: World) -> None:
+    world.configure(username_template="taken")
+    login, _ = world.credentials()
+
+    assert "taken" in refusal(world.vault.read("database/creds/app"))
+
+    assert world.is_served(login)

@@ -474,3 +474,12 @@ def test_a_schedule_that_never_matches_leaves_the_password(world: World) -> None
     assert "never matches" in refusal(world.vault.write("database/static-roles/k", fields))
 
     assert world.is_served(("keeper", "keeper-0"))
+
+
+def test_a_request_for_a_name_that_is_taken_leaves_that_account(world: World) -> None:
+    world.configure(username_template="taken")
+    login, _ = world.credentials()
+
+    assert "taken" in refusal(world.vault.read("database/creds/app"))
+
+    assert world.is_served(login)

@@ -52,7 +52,7 @@ SECRET_BYTES = "9f01020302" + "8202950500c2000003950607c30102" + SECRET_SETTINGS
 @pytest.mark.parametrize(
     ("record", "written"),
     [
-        (KEY, "dc0012" + KEY_FIELDS.replace(VERSIONS, VERSIONS_WITH_CHAINS) + "c2c3c2"),
+        (KEY, "dc0013" + KEY_FIELDS.replace(VERSIONS, VERSIONS_WITH_CHAINS) + "c2c3c2c2"),
         (Issuers({"i": Issuer("i", "n", b"k", "p")}, "i"), "92" + "81a169" + "95a169a16ec4016ba170a0" + "a169"),
         (
             Role("ca", "u", "*", ttl=1, max_ttl=2, allow_user_certificates=True, allow_subdomains=True),

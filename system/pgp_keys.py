@@ -18,6 +18,8 @@ from conclave.pgp.keys import PgpError
 
 MESSAGES_BYTES_MAX: Final = 160 << 10
 """The encrypted shares of one request together, so that their answer fits into a log entry. One takes 200 to 620 bytes."""
+UNSEAL_KEYS_BACKUP: Final = "unseal-keys-backup"
+RECOVERY_KEYS_BACKUP: Final = "recovery-keys-backup"
 
 
 class Backup(Struct, array_like=True, frozen=True):
@@ -45,7 +47,7 @@ class Backups:
 
     def __init__(self, services: Services, *, is_recovery: bool) -> None:
         self._area = services.area(AREA_CLUSTER)
-        self._name = "recovery-keys-backup" if is_recovery else "unseal-keys-backup"
+        self._name = RECOVERY_KEYS_BACKUP if is_recovery else UNSEAL_KEYS_BACKUP
 
     def get(self) -> Backup | None:
         """Return it; None if there is none."""

@@ -12,9 +12,9 @@ Rules it enforces:
 * Restored records reach every node as log entries, staged beside the live state. One last entry replaces the state by them,
   so each node has either the old state or the new one, at the same index. During that time nothing else can be proposed, so
   no acknowledged write is lost.
-* The cluster keeps its own records: its key shares, its root keys, and the secrets for joining. A snapshot from before a
-  change of the shares would otherwise need shares that nobody may have any more. Its keyring is opened with the root key of
-  its time, which the state still has.
+* The cluster keeps its own records: its key shares with their backups, its root keys, and the secrets for joining. A
+  snapshot from before a change of the shares would otherwise need shares that nobody may have any more. Its keyring is opened
+  with the root key of its time, which the state still has.
 * Each restore adds a key term, because the records sealed after the snapshot with the old terms are no longer counted.
 * A snapshot names the cluster version that wrote it. A cluster with an older version refuses it.
 * An interrupted restore (lost leadership, full disk) changes nothing; the staged records are dropped.
@@ -64,6 +64,7 @@ from conclave.storage.state import StateReader
 from conclave.storage.transaction import Transaction
 from conclave.storage.writeset import KEY_BYTES_MIN, Stage
 from conclave.system.lifecycle import AUTHORITY_KEY
+from conclave.system.pgp_keys import RECOVERY_KEYS_BACKUP, UNSEAL_KEYS_BACKUP
 from conclave.system.succession import ROOT_KEYS, earlier_root_keys
 
 if TYPE_CHECKING:
@@ -103,6 +104,8 @@ NOT_WHOLE: Final = "the staged records differ from the snapshot; nothing has cha
 
 OWN_RECORDS: Final = (JOIN_KEY, UNSEAL_LOCK, AUTHORITY_KEY, ROOT_KEYS, LAST_ANSWER)
 """The cluster's own records, which a restore does not replace."""
+SHARE_BACKUPS: Final = (UNSEAL_KEYS_BACKUP, RECOVERY_KEYS_BACKUP)
+"""They stay with the shares. One that the cluster lacks was deleted on purpose, so the snapshot's is left out."""
 SEAL_LOCATION: Final = blake2b(b"snapshot sums", digest_size=32, person=b"conclave.sums").digest()
 """The associated data of the sealed checksums, like the storage key of a record."""
 
@@ -271,7 +274,7 @@ class Snapshots:
                 raise Unavailable(RESTORING)
             if keyring is None:
                 self._require_alone()
-                own: dict[bytes, bytes] = {}
+                own: dict[bytes, bytes | None] = {}
                 staging.before_swap = self._require_alone
             else:
                 own = own_records(vault.store.writing(), keys, keyring, vault.store.now_ns())
@@ -479,8 +482,8 @@ def _file_version(cluster_version: int) -> int:
     return cluster_version if cluster_version >= Feature.VERSIONED_SNAPSHOTS.version else META_VERSION
 
 
-def own_records(view: Transaction, keys: Keys, keyring: Keyring, now_ns: int) -> dict[bytes, bytes]:
-    """Return the records that a restore keeps, by storage key.
+def own_records(view: Transaction, keys: Keys, keyring: Keyring, now_ns: int) -> dict[bytes, bytes | None]:
+    """Return the records that a restore keeps, by storage key; None for those that stay absent.
 
     Args:
         view: the present state.
@@ -490,19 +493,23 @@ def own_records(view: Transaction, keys: Keys, keyring: Keyring, now_ns: int) ->
     """
     present, keyring = keys.barrier, keyring.rotate(now_ns, after=keys.barrier.keyring.active)
     restored = Barrier(keyring)
-    own = {key: value for key in (SEAL_CONFIG_KEY, ROOT_KEY_KEY) if (value := view.get(key)) is not None}
+    own: dict[bytes, bytes | None] = {
+        key: value for key in (SEAL_CONFIG_KEY, ROOT_KEY_KEY) if (value := view.get(key)) is not None
+    }
     own[KEYRING_KEY] = wrap_keyring(keys.root_key, keyring)
-    for name in OWN_RECORDS:
+    for name in (*OWN_RECORDS, *SHARE_BACKUPS):
         key = present.child_key(area_id(present, AREA_CLUSTER), name.encode())
         stored = view.get(key)
         if stored is not None:
             own[key] = restored.seal_record(key, present.open_record(key, stored))
+        elif name in SHARE_BACKUPS:
+            own[key] = None
     return own
 
 
-async def _entries(records: AsyncIterator[Pairs], own: Mapping[bytes, bytes]) -> AsyncIterator[Pairs]:
+async def _entries(records: AsyncIterator[Pairs], own: Mapping[bytes, bytes | None]) -> AsyncIterator[Pairs]:
     """Yield records in portions for one entry each; those of `own` come first, and replace the snapshot's."""
-    portion: Pairs = list(own.items())
+    portion: Pairs = [(key, value) for key, value in own.items() if value is not None]
     size_bytes = sum(len(key) + len(value) + RECORD_OVERHEAD_BYTES for key, value in portion)
     async for pairs in records:
         for key, value in pairs:

@@ -5,12 +5,14 @@ from typing import Any
 
 import pytest
 
+from conclave.core.contract import Response
 from conclave.core.errors import InvalidRequest
 from conclave.core.outcomes import Outcome
 from tests.fakes import FakeVault, data_of, on_loop, started_vault
 from tests.pgp_holders import Holder
 from tests.seals.test_vaults import Key, founded, shares_of
 from tests.system.ceremony import give
+from tests.system.snapshot_files import restore, saved
 
 ANN, BOB = Holder(), Holder()
 TWO = {"secret_shares": 2, "secret_threshold": 2, "pgp_keys": [ANN.key, BOB.key]}
@@ -93,6 +95,32 @@ async def test_a_cancelled_rekeying_leaves_the_backup_of_the_valid_shares() -> N
         assert data_of(await fake.read("sys/rekey/backup"))["nonce"] == second
         await fake.delete("sys/rekey/init")
         assert data_of(await fake.read("sys/rekey/backup"))["nonce"] == first
+
+
+@on_loop
+async def test_a_restore_keeps_the_backup_together_with_the_shares() -> None:
+    async with started_vault() as fake:
+        shares, snapshots = shares_of(fake), []
+        for _ in range(2):
+            snapshots.append(await saved(fake))
+            nonce = data_of(await fake.write("sys/rekey/init", TWO | {"backup": True}))["nonce"]
+            shares = decrypted(data_of(await give(fake, nonce, shares, "sys/rekey/update"))["keys_base64"])
+        backup = data_of(await fake.read("sys/rekey/backup"))
+
+        for snapshot in snapshots:
+            assert await restore(fake, snapshot) == Response()
+            assert data_of(await fake.read("sys/rekey/backup")) == backup
+
+
+@on_loop
+async def test_a_restore_does_not_bring_back_a_deleted_backup() -> None:
+    async with founded(Key("a"), shares=0) as fake:
+        await fake.write("sys/rotate/recovery/init", TWO | {"backup": True})
+        snapshot = await saved(fake)
+        await fake.delete("sys/rotate/recovery/backup")
+
+        assert await restore(fake, snapshot) == Response()
+        assert refusal(await fake.read("sys/rotate/recovery/backup")) == "no backed-up keys found"
 
 
 @pytest.mark.parametrize(

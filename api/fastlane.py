@@ -8,6 +8,7 @@ Refusals are raised as request errors; `api/envelope.py` knows their status code
   `sys/health` and the nonces of ACME. A GET with `?help` reads the help of its path.
 * Headers: `X-Vault-Token` or `Authorization: Bearer`, `X-Vault-Wrap-TTL`, `X-Vault-Namespace`,
   `X-Vault-Index` (only checked, because every read is up to date), forwarding.
+* A request about a loaded snapshot (Vault Enterprise) is refused; otherwise it would read or overwrite the live record.
 * The body: one JSON object, whatever its content type; a form is converted into one.
 
 Source: Vault's API documentation; features measured on a real server; RFC 3986.
@@ -74,6 +75,13 @@ _OPERATIONS: Final = {
 }
 _DELETES_WITH_BODY: Final = frozenset({"sys/rekey/init", "sys/rekey-recovery-key/init"})
 """Vault's client sends the nonce of the rekeying that it cancels."""
+_SNAPSHOT_FIELDS: Final = {
+    Operation.READ: "read_snapshot_id",
+    Operation.LIST: "read_snapshot_id",
+    Operation.SCAN: "read_snapshot_id",
+    Operation.UPDATE: "recover_snapshot_id",
+}
+_NO_LOADED_SNAPSHOTS: Final = "unable to lock snapshot: loaded snapshots not supported"
 _TRUE: Final = frozenset({"1", "t", "T", "true", "TRUE", "True"})
 _FALSE: Final = frozenset({"0", "f", "F", "false", "FALSE", "False"})
 _PLAIN_SEGMENT: Final = rb"[A-Za-z0-9_~!$&'()*+,;=:@-][A-Za-z0-9_.~!$&'()*+,;=:@-]*"
@@ -117,6 +125,8 @@ def request_of(
     path = path_of(raw_path, raw_query)
     query = query_of(raw_query) if raw_query else {}
     operation = _operation(method, path, query)
+    if query and operation in _SNAPSHOT_FIELDS and query.get(_SNAPSHOT_FIELDS[operation]):
+        raise InvalidRequest(_NO_LOADED_SNAPSHOTS)
     if "help" in query and operation is Operation.READ:
         del query["help"]
         path = HELP_PREFIX + path
@@ -300,6 +310,8 @@ def terms_of(headers: Mapping[bytes, bytes]) -> Terms:
             _check_index(headers[b"x-vault-index"])
     except InvalidRequest as error:
         refusal = error
+    if headers.get(b"x-vault-recover-snapshot-id"):
+        refusal = InvalidRequest(_NO_LOADED_SNAPSHOTS)
     return Terms(
         token=_token(headers),
         namespace=headers.get(b"x-vault-namespace", b""),

@@ -135,6 +135,27 @@ def test_too_many_query_fields_are_refused() -> None:
         query_of(b"&".join(b"a%d=1" % i for i in range(101)))
 
 
+@pytest.mark.parametrize(
+    ("method", "query", "headers"),
+    [
+        (b"GET", b"read_snapshot_id=a", {}),
+        (b"GET", b"list=true&read_snapshot_id=a", {}),
+        (b"SCAN", b"read_snapshot_id=a", {}),
+        (b"PUT", b"recover_snapshot_id=a", {}),
+        (b"POST", b"", {"x_vault_recover_snapshot_id": b"a"}),
+    ],
+)
+def test_a_request_about_a_loaded_snapshot_does_not_reach_the_live_record(
+    method: bytes, query: bytes, headers: dict[str, bytes]
+) -> None:
+    with pytest.raises(InvalidRequest, match="loaded snapshots not supported"):
+        parse(method, b"/v1/kv/a", query, **headers)
+
+
+def test_an_empty_snapshot_id_names_no_snapshot() -> None:
+    assert parse(b"GET", b"/v1/kv/a", b"read_snapshot_id=").operation is Operation.READ
+
+
 def test_the_vault_token_goes_before_the_bearer_token() -> None:
     assert parse(b"GET", b"/v1/a", x_vault_token=b" v ", authorization=b"Bearer b").token == "v"
     assert parse(b"GET", b"/v1/a", x_vault_token=b"", authorization=b"Bearer b").token == "b"

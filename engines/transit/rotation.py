@@ -12,10 +12,18 @@ import msgspec
 from conclave.core.contract import Context, Engine, Feature, MountContext, Response, Step, operation
 from conclave.core.durations import NANOSECONDS
 from conclave.core.errors import InvalidRequest
+from conclave.core.managed_keys import ManagedKey, refuse_managed_key
 from conclave.engines.transit import keyset
 from conclave.engines.transit.keyset import Key
 
 PERIOD_SECONDS_MIN: Final = 3600
+
+
+class Rotate(msgspec.Struct):
+    """Where the new version comes from."""
+
+    managed_key_name: ManagedKey = ""
+    managed_key_id: ManagedKey = ""
 
 
 class RotationOperations(Engine):
@@ -23,9 +31,10 @@ class RotationOperations(Engine):
 
     type = "transit-rotation"
 
-    @operation("keys/{name}/rotate", update=True)
-    async def rotate(self, ctx: Context, name: str) -> Step:
+    @operation("keys/{name}/rotate", update=Rotate)
+    async def rotate(self, ctx: Context, name: str, body: Rotate) -> Step:
         """Add a new version to a key, which is used from now on."""
+        refuse_managed_key(body.managed_key_name, body.managed_key_id)
         return await _rotation(ctx, name)
 
     async def run_task(self, ctx: MountContext, task: str) -> Step | None:

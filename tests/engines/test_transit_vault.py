@@ -144,3 +144,10 @@ def test_ed25519_has_only_its_pure_scheme(vault: Client, path: str, fields: dict
 
 def test_a_key_outside_the_vault_is_refused(vault: Client) -> None:
     assert "managed keys" in refusal(vault.write("transit/keys/hsm", {"managed_key_name": "hsm"}))
+
+
+def test_a_rotation_to_a_key_outside_the_vault_is_refused(vault: Client) -> None:
+    vault.write("transit/keys/own")
+
+    assert "managed keys" in refusal(vault.write("transit/keys/own/rotate", {"managed_key_id": "hsm"}))
+    assert vault.data("transit/keys/own")["latest_version"] == 1

@@ -50,6 +50,7 @@ class Role(Struct, frozen=True, array_like=True, dict=True):
     max_age_seconds: int = 0
     parameters: TokenParameters = TokenParameters()
     logs_claims: bool = False
+    shows_num_uses: bool = False  # `token_num_uses` was last written with its older name
 
     @property
     def has_globs(self) -> bool:
@@ -118,6 +119,7 @@ def changed(role: Role | None, sent: WriteRole) -> Role:
         InvalidRequest: a field is invalid.
     """
     before = role or Role()
+    shows_num_uses = sent.num_uses is not None or (before.shows_num_uses and sent.token_num_uses is None)
     if sent.token_num_uses is None:
         sent = msgspec.structs.replace(sent, token_num_uses=sent.num_uses)
     for name in _LISTS:
@@ -144,6 +146,7 @@ def changed(role: Role | None, sent: WriteRole) -> Role:
         max_age_seconds=_either(sent.max_age, before.max_age_seconds),
         parameters=token_fields.merged(before.parameters, sent),
         logs_claims=_either(sent.verbose_oidc_logging, before.logs_claims),
+        shows_num_uses=shows_num_uses,
     )
     _check(after)
     return after
@@ -205,4 +208,6 @@ def described(role: Role) -> dict[str, Any]:
         "user_claim_json_pointer": role.is_user_claim_pointer,
         "verbose_oidc_logging": role.logs_claims,
     }
+    if role.shows_num_uses and role.parameters.num_uses:
+        shown["num_uses"] = role.parameters.num_uses
     return dict(sorted((shown | token_fields.describe(role.parameters)).items()))

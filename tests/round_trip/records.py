@@ -25,7 +25,7 @@ SECRETS |= {"service_account_jwt", "token_reviewer_jwt", "tls_certificate_key"}
 
 SAMPLES: dict[str, Any] = {
     "token_type": "batch",
-    "tls_min_version": "tls13",
+    "tls_min_version": "tls11",
     "tls_max_version": "tls13",
     "dereference_aliases": "always",
     "username_template": "{{random 8}}",
@@ -56,7 +56,7 @@ POSTGRES = {
     "allowed_roles": ["*"],
 }
 MYSQL = {"plugin_name": "mysql-database-plugin", "connection_url": "{{username}}:{{password}}@tcp($endpoint)/"}
-REDIS = {"plugin_name": "redis-database-plugin", "connection_url": None, "host": "127.0.0.1", "port": 6379}
+REDIS = {"plugin_name": "redis-database-plugin", "connection_url": None, "host": "127.0.0.1", "port": "$port"}
 REDIS |= {"username": "a", "password": "a", "tls": True, "ca_cert": AUTHORITY.pem}
 STATEMENTS = {
     f"{kind}_statements": ["SELECT 2"] for kind in ("creation", "revocation", "renew", "rollback", "rotation")
@@ -64,10 +64,7 @@ STATEMENTS = {
 CREDENTIALS = {"credential_type": "password", "credential_config": {"password_policy": "$password_policy"}}
 LDAP = {"url": "ldap://$endpoint", "binddn": "cn=admin", "bindpass": "secret", "certificate": AUTHORITY.pem}
 LDAP_SAMPLES = {"url": "ldaps://$endpoint", "userfilter": "(uid={{.Username}})", "groupfilter": "(cn={{.Username}})"}
-LDAP_COMPANIONS = {
-    "client_tls_cert": {"client_tls_key": OTHER.key_pem},
-    "tls_min_version": {"tls_max_version": "tls13"},
-}
+LDAP_COMPANIONS = {"client_tls_cert": {"client_tls_key": OTHER.key_pem}}
 LDIF = "dn: cn={{.Username}}\nchangetype: delete\n"
 ROOT = {"root/generate/internal": {"common_name": "Root", "key_type": "ec", "issuer_name": "root", "key_name": "key"}}
 SSH_PUBLIC_KEY = OTHER.key.public_key().public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH).decode()
@@ -88,6 +85,7 @@ ENGINE_RECORDS = {
             "connection_url": "postgresql://{{username}}:{{password}}@$endpoint/other?sslmode=require",
             "password_authentication": "scram-sha-256",
             "tls": True,
+            "port": "$port",
         },
         companions={"tls_certificate": {"private_key": OTHER.key_pem}}
         | dict.fromkeys(("plugin_name", "tls_server_name", "tls_skip_verify"), MYSQL)
@@ -136,7 +134,7 @@ ENGINE_RECORDS = {
     "ldap: library/{name...}": Record(
         "library/a",
         {"service_account_names": ["alice"], "ttl": 3600},
-        {"config": CONFIG},
+        {"config": CONFIG | {"url": "ldap://$endpoint"}},
         samples={"service_account_names": ["bob"]},
     ),
     "ldap: role/{name...}": Record(
@@ -377,7 +375,7 @@ METHOD_RECORDS = {
         | {f"secret_id_{name}" for name in ("bound_cidrs", "num_uses", "ttl")}
         | {f"token_{name}" for name in ("bound_cidrs", "max_ttl", "num_uses", "ttl")},
     ),
-    "auth/cert: config": setting("config", unread={"role_cache_size"}),
+    "auth/cert: config": setting("config"),
     "auth/cert: crls/{name}": Record(
         "crls/a",
         {"crl": AUTHORITY.revocation_list().decode()},
@@ -396,7 +394,6 @@ METHOD_RECORDS = {
         {"role_type": "jwt", "user_claim": "sub", "bound_subject": "a"},
         samples={"role_type": "oidc", "bound_claims_type": "glob"},
         companions={"role_type": {"allowed_redirect_uris": ["$outside"]}},
-        shown=NUM_USES,
     ),
     "auth/jwt: config": setting(
         "config",

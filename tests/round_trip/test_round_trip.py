@@ -1,6 +1,8 @@
 """What a write accepts, a read returns unchanged: every field of every declaration that has both."""
 
+import socket
 from collections.abc import Iterator
+from contextlib import ExitStack
 from typing import Any
 
 import pytest
@@ -15,7 +17,7 @@ from tests.engines.ldap.world import memory_directory
 from tests.identity_provider import IdentityProvider
 from tests.outside import outside_server
 from tests.round_trip.records import ACTIONS, RECORDS, SAMPLES, SECRETS
-from tests.round_trip.trials import Record, Trial, guesses
+from tests.round_trip.trials import FIXED_MOUNTS, Record, Trial, guesses
 
 MOUNTS: dict[str, type[Engine]] = {**ENGINES, **{f"auth/{name}": each for name, each in METHODS.items()}, "sys": System}
 DECLARED = [(f"{mount}: {each.pattern}", each) for mount, engine in MOUNTS.items() for each in engine.declarations()]
@@ -33,8 +35,27 @@ def outside() -> Iterator[str]:
         yield server.address
 
 
+@pytest.fixture
+def confined(outside: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    """Keep the directory in memory, and fail if a guessed value makes a write call another server than the test's own."""
+    memory_directory(monkeypatch)
+    own, others = ("127.0.0.1", int(outside.rpartition(":")[2])), []
+    connect, resolve = socket.socket.connect, socket.getaddrinfo
+
+    def checked(address: Any) -> Any:
+        if address != own:
+            others.append(address)
+            raise ConnectionRefusedError
+        return address
+
+    monkeypatch.setattr(socket.socket, "connect", lambda self, address: connect(self, checked(address)))
+    monkeypatch.setattr(socket, "getaddrinfo", lambda *given, **more: resolve(*checked(given[:2]), *given[2:], **more))
+    yield
+    assert others == []
+
+
 def batches(record: Record, declared: type[Struct]) -> list[dict[str, list[Any]]]:
-    """Return the values to try by field, one batch for each vault: a record that stays would keep earlier values."""
+    """Return the values to try by field, one batch for each trial: a record that stays would keep earlier values."""
     samples = SAMPLES | record.samples
     values = {
         field: [samples[field]] if field in samples else list(guesses(inspect.type_info(kind)))
@@ -44,14 +65,19 @@ def batches(record: Record, declared: type[Struct]) -> list[dict[str, list[Any]]
     return [values] if record.is_deletable else [{field: each} for field, each in values.items()]
 
 
+@pytest.mark.usefixtures("confined")
+@pytest.mark.filterwarnings("ignore:ssl.TLSVersion.TLSv1_1 is deprecated")  # not shown in a server
 @pytest.mark.parametrize("name", sorted(RECORDS))
-def test_a_read_returns_what_a_write_has_accepted(name: str, outside: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    record, faults = RECORDS[name], []
-    memory_directory(monkeypatch)
+def test_a_read_returns_what_a_write_has_accepted(name: str, outside: str) -> None:
+    mount, record, faults = name.partition(":")[0], RECORDS[name], []
 
-    for values in batches(record, WRITES[name]):
-        with client() as vault:
-            trial = Trial(vault, name.partition(":")[0], record, outside)
+    with ExitStack() as stack:
+        vault = None
+        for values in batches(record, WRITES[name]):
+            if vault is None or mount in FIXED_MOUNTS:
+                stack.close()
+                vault = stack.enter_context(client())
+            trial = Trial(vault, mount, record, outside)
             faults += [f"{field}: {fault}" for field in values if (fault := trial.fault(field, values[field]))]
 
     assert not faults, "\n".join(faults)

@@ -18,6 +18,7 @@ from conclave.core.outcomes import Outcome
 from tests.clients import Client
 from tests.fakes import data_of
 
+FIXED_MOUNTS = ("sys", "identity", "auth/token")
 PLACEHOLDER = re.compile(r"(?<![0-9a-z])\$([a-z_]+)")
 PASSWORD_POLICY = 'length = 20\nrule "charset" { charset = "abc" }'
 GUESSES: dict[type, list[Any]] = {
@@ -104,11 +105,12 @@ def is_refusal(outcome: Outcome) -> bool:
 
 
 class Trial:
-    """One record in a vault. Each attribute can be named in a text, as `$name`.
+    """One record, in a new mount unless the mount is fixed. Each attribute can be named in a text, as `$name`.
 
     Attributes:
         outside: the address of the test's own HTTP server, the only one that a write may call.
         endpoint: its host and port.
+        port: its port.
         written: the id that the last write returned.
         field: the name of the field that is tried, as paths have it.
     """
@@ -116,9 +118,12 @@ class Trial:
     def __init__(self, vault: Client, mount: str, record: Record, outside: str) -> None:
         self._vault, self._mount, self._record = vault, mount, record
         self.outside, self.endpoint = outside, outside.partition("//")[2]
+        self.port = outside.rpartition(":")[2]
         self.written = self.field = ""
-        if mount not in ("sys", "identity", "auth/token"):
-            self._made(f"sys/{mount}" if "/" in mount else f"sys/mounts/{mount}", {"type": mount.rpartition("/")[2]})
+        if mount not in FIXED_MOUNTS:
+            path = f"sys/{mount}" if "/" in mount else f"sys/mounts/{mount}"
+            vault.delete(path)
+            self._made(path, {"type": mount.rpartition("/")[2]})
         for path, fields in record.before.items():
             self._made(f"{mount}/{path}", fields)
 

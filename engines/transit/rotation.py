@@ -24,6 +24,7 @@ class Rotate(msgspec.Struct):
 
     managed_key_name: ManagedKey = ""
     managed_key_id: ManagedKey = ""
+    external_key_ref: ManagedKey = ""
 
 
 class RotationOperations(Engine):
@@ -34,7 +35,7 @@ class RotationOperations(Engine):
     @operation("keys/{name}/rotate", update=Rotate)
     async def rotate(self, ctx: Context, name: str, body: Rotate) -> Step:
         """Add a new version to a key, which is used from now on."""
-        refuse_managed_key(body.managed_key_name, body.managed_key_id)
+        refuse_managed_key(body.managed_key_name, body.managed_key_id, body.external_key_ref)
         return await _rotation(ctx, name)
 
     async def run_task(self, ctx: MountContext, task: str) -> Step | None:

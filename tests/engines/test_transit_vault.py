@@ -146,8 +146,9 @@ def test_a_key_outside_the_vault_is_refused(vault: Client) -> None:
     assert "managed keys" in refusal(vault.write("transit/keys/hsm", {"managed_key_name": "hsm"}))
 
 
-def test_a_rotation_to_a_key_outside_the_vault_is_refused(vault: Client) -> None:
+@pytest.mark.parametrize("field", ["managed_key_name", "managed_key_id", "external_key_ref"])
+def test_a_rotation_to_a_key_outside_the_vault_is_refused(vault: Client, field: str) -> None:
     vault.write("transit/keys/own")
 
-    assert "managed keys" in refusal(vault.write("transit/keys/own/rotate", {"managed_key_id": "hsm"}))
+    assert "managed keys" in refusal(vault.write("transit/keys/own/rotate", {field: "hsm"}))
     assert vault.data("transit/keys/own")["latest_version"] == 1

@@ -58,6 +58,7 @@ _ONLY_SHOWN: Final[dict[str, Any]] = {
     "username_as_alias": False,
 }
 """Fields that Vault's engine stores without using them, most of them for the auth method, with their defaults."""
+_OF_ROLES: Final = Meta(description="Must be empty: roles and library sets limit the lifetimes of passwords.")
 _OF_LOGINS: Final = Meta(description="A setting of the ldap auth method; the engine only stores it.")
 
 
@@ -156,6 +157,8 @@ class WriteConfig(RootRotation):
         Annotated[int, Meta(ge=0, le=PASSWORD_CHARACTERS_MAX)] | None,
         Meta(description="The length of new passwords without a policy; 64 by default."),
     ] = None
+    ttl: Annotated[Seconds | None, _OF_ROLES] = None
+    max_ttl: Annotated[Seconds | None, _OF_ROLES] = None
     skip_static_role_import_rotation: Annotated[
         bool | None, Meta(description="Whether the users of new static roles keep their passwords at first.")
     ] = None
@@ -198,6 +201,11 @@ class ConfigOperations(Engine):
     def write_config(self, ctx: MountContext, body: WriteConfig) -> Response:
         """Set how the directory is reached; nothing is tried."""
         refuse_schedule(body)
+        if body.ttl or body.max_ttl:
+            raise InvalidRequest(
+                "ttl and max_ttl of the configuration limit no password; set them in a role or library set, "
+                "or set a static role's rotation_period"
+            )
         if has_paths(body.url or ""):
             ctx.require(Feature.VAULT_FIELDS)
         before = ctx.storage.get("config", Config) or Config()

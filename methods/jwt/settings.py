@@ -119,6 +119,9 @@ class WriteConfig(Struct):
         Meta(description="OIDs of unknown critical extensions that the provider's TLS certificates may have."),
         needs(Feature.VAULT_FIELDS),
     ] = []
+    override_allowed_server_names: Annotated[
+        list[str], Meta(description="Must be empty: the provider's certificate must name the host of its address.")
+    ] = []
 
 
 def checked(sent: WriteConfig, before: Config, *, is_confined: bool) -> Config:
@@ -137,6 +140,10 @@ def checked(sent: WriteConfig, before: Config, *, is_confined: bool) -> Config:
     _check_browser_fields(sent)
     _check_key_sets(sent)
     _check_provider_config(sent.provider_config, is_confined=is_confined)
+    if any(sent.override_allowed_server_names):
+        raise InvalidRequest(
+            "override_allowed_server_names is not supported: the provider's certificate must name the host of its address"
+        )
     oids = sent.unsupported_critical_cert_extensions
     if len(oids) > EXTENSIONS_MAX or not all(map(_OID.fullmatch, oids)):
         raise InvalidRequest(f"error parsing extension OID: at most {EXTENSIONS_MAX} of the form 1.2.3 are expected")

@@ -56,7 +56,12 @@ POSTGRES = {
     "allowed_roles": ["*"],
 }
 MYSQL = {"plugin_name": "mysql-database-plugin", "connection_url": "{{username}}:{{password}}@tcp($endpoint)/"}
-REDIS = {"plugin_name": "redis-database-plugin", "connection_url": None, "host": "127.0.0.1", "port": "$port"}
+REDIS: dict[str, Any] = {
+    "plugin_name": "redis-database-plugin",
+    "connection_url": None,
+    "host": "127.0.0.1",
+    "port": "$port",
+}
 REDIS |= {"username": "a", "password": "a", "tls": True, "ca_cert": AUTHORITY.pem}
 STATEMENTS = {
     f"{kind}_statements": ["SELECT 2"] for kind in ("creation", "revocation", "renew", "rollback", "rotation")
@@ -129,7 +134,7 @@ ENGINE_RECORDS = {
         LDAP,
         samples=LDAP_SAMPLES | {"schema": "ad", "length": 20},
         companions=LDAP_COMPANIONS,
-        refused=ROOT_ROTATION,
+        refused=ROOT_ROTATION | {"ttl", "max_ttl"},
     ),
     "ldap: library/{name...}": Record(
         "library/a",
@@ -411,6 +416,7 @@ METHOD_RECORDS = {
         companions=dict.fromkeys(("jwks_url", "jwks_pairs", "oidc_discovery_url"), NO_KEYS)
         | {"oidc_client_id": DISCOVERY | {"oidc_client_secret": "a"}, "oidc_discovery_ca_pem": DISCOVERY}
         | {"jwks_ca_pem": NO_KEYS | {"jwks_url": "$outside/keys"}},
+        refused={"override_allowed_server_names"},
         unread={"skip_jwks_validation"},
     ),
     "auth/kubernetes: role/{name}": Record(
@@ -459,6 +465,7 @@ TYPE_NAMES = {"plugin_name", "config.plugin_name"}
 EXPIRING = {"expiration": "2100-01-01T00:00:00Z"}
 ACL = '# Sample\npath "a" { capabilities = ["read"] }\n'
 QUOTA_PATH = {"role": {"path": "auth/a/"}, "inheritable": {"path": ""}}
+LEVEL: dict[str, Any] = {"samples": {"level": "error"}, "shown": {"level": {"sample": "error"}}}
 APPROLE = {"auth/a": {"type": "approle"}, "namespaces/team": {}}
 
 SYSTEM_RECORDS = {
@@ -508,6 +515,9 @@ SYSTEM_RECORDS = {
     "sys: internal/counters/config": setting(
         "internal/counters/config", samples={"enabled": "enable", "retention_months": 50}
     ),
+    "sys: loggers": Record("loggers", {"level": "warn"}, **LEVEL),
+    "sys: loggers/{name}": Record("loggers/sample", {"level": "warn"}, **LEVEL),
+    "sys: raw/{path...}": Record("raw/logical/$secrets/a", {"value": "a"}, unread={"encoding"}),
     "sys: namespaces/{path...}": setting("namespaces/a", unread={"seal", "pgp_keys"}),
     "sys: policies/acl/{name...}": Record(
         "policies/acl/a", {"policy": "# empty"}, samples=EXPIRING | {"policy": ACL}, unread={"cas", "ttl"}
@@ -577,11 +587,6 @@ ACTIONS = {
         "identity: persona/id/{alias_id}",
         "sys: rotate/keyring/config",
     },
-    "needs more than a vault in memory: an ACME client, the process's loggers, or a server's configuration": {
-        "pki: acme/mgmt/account/keyid/{keyid}",
-        "sys: loggers",
-        "sys: loggers/{name}",
-        "sys: raw/{path...}",
-    },
+    "needs an ACME client; tests/acme/ has one": {"pki: acme/mgmt/account/keyid/{keyid}"},
 }
 """The writes that are not tried, by reason."""

@@ -1,7 +1,8 @@
 """What a write accepts, a read returns unchanged: every field of every declaration that has both."""
 
+import logging
 import socket
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from typing import Any
 
@@ -11,7 +12,8 @@ from msgspec import Struct, inspect
 from conclave.core.contract import Engine, Operation
 from conclave.engines import REGISTRY as ENGINES
 from conclave.methods import REGISTRY as METHODS
-from conclave.system.routes import System
+from conclave.system.routes import System, tools
+from conclave.system.routes.inspection import Diagnostics
 from tests.clients import client
 from tests.engines.ldap.world import memory_directory
 from tests.identity_provider import IdentityProvider
@@ -24,6 +26,9 @@ DECLARED = [(f"{mount}: {each.pattern}", each) for mount, engine in MOUNTS.items
 READS = {name for name, each in DECLARED if each.operation is Operation.READ}
 WRITES: dict[str, type[Struct]] = {
     name: each.fields for name, each in DECLARED if each.operation is Operation.UPDATE and each.fields is not None
+}
+PATCHES = {
+    name: each.fields for name, each in DECLARED if each.operation is Operation.PATCH and each.fields is not None
 }
 
 
@@ -54,6 +59,13 @@ def confined(outside: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     assert others == []
 
 
+@pytest.fixture
+def own_logger(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let `sys/loggers` change only the logger `sample`; the others belong to all tests of the process."""
+    logging.getLogger(f"{tools.LOGGER_PREFIX}sample")
+    monkeypatch.setattr(tools, "_logger_names", lambda: ["sample"])
+
+
 def batches(record: Record, declared: type[Struct]) -> list[dict[str, list[Any]]]:
     """Return the values to try by field, one batch for each trial: a record that stays would keep earlier values."""
     samples = SAMPLES | record.samples
@@ -65,22 +77,37 @@ def batches(record: Record, declared: type[Struct]) -> list[dict[str, list[Any]]
     return [values] if record.is_deletable else [{field: each} for field, each in values.items()]
 
 
-@pytest.mark.usefixtures("confined")
-@pytest.mark.filterwarnings("ignore:ssl.TLSVersion.TLSv1_1 is deprecated")  # not shown in a server
-@pytest.mark.parametrize("name", sorted(RECORDS))
-def test_a_read_returns_what_a_write_has_accepted(name: str, outside: str) -> None:
-    mount, record, faults = name.partition(":")[0], RECORDS[name], []
-
+def faults(name: str, declared: type[Struct], outside: str, fault_of: Callable[[Trial, str, list[Any]], str]) -> str:
+    """Try each field of a record; return one line for each fault."""
+    mount, record, found = name.partition(":")[0], RECORDS[name], []
     with ExitStack() as stack:
         vault = None
-        for values in batches(record, WRITES[name]):
+        for values in batches(record, declared):
             if vault is None or mount in FIXED_MOUNTS:
                 stack.close()
                 vault = stack.enter_context(client())
+                system: Any = vault.fake.pipeline.engines["system"]
+                system.diagnostics = Diagnostics(introspection=False, raw_storage=True)
             trial = Trial(vault, mount, record, outside)
-            faults += [f"{field}: {fault}" for field in values if (fault := trial.fault(field, values[field]))]
+            found += [f"{field}: {fault}" for field in values if (fault := fault_of(trial, field, values[field]))]
+    return "\n".join(found)
 
-    assert not faults, "\n".join(faults)
+
+@pytest.mark.usefixtures("confined", "own_logger")
+@pytest.mark.filterwarnings("ignore:ssl.TLSVersion.TLSv1_1 is deprecated")  # not shown in a server
+@pytest.mark.parametrize("name", sorted(RECORDS))
+def test_a_read_returns_what_a_write_has_accepted(name: str, outside: str) -> None:
+    report = faults(name, WRITES[name], outside, Trial.fault)
+
+    assert not report, report
+
+
+@pytest.mark.usefixtures("confined")
+@pytest.mark.parametrize("name", sorted(PATCHES.keys() & RECORDS.keys()))
+def test_a_read_returns_what_a_patch_has_accepted(name: str, outside: str) -> None:
+    report = faults(name, PATCHES[name], outside, Trial.fault_of_patch)
+
+    assert not report, report
 
 
 def test_every_write_that_can_be_read_is_tried_or_has_a_reason() -> None:

@@ -149,16 +149,37 @@ class Trial:
         is_refused = outcome is not None and name in record.refused
         return "" if is_accepted or is_refused else f"no value is accepted: {outcome!r}"
 
+    def fault_of_patch(self, name: str, values: list[Any]) -> str:
+        """Patch one field of an existing record; return what went wrong, if anything."""
+        outcome = None
+        for value in [each for each in values if each or name not in self._record.refused]:
+            self._delete()
+            created = self._write({})
+            assert isinstance(created, Response), created
+            fields = self._record.companions.get(name, {}) | {name: value}
+            outcome = self._vault.patch(self._read_path(), self._filled(fields))
+            if not is_refusal(outcome):
+                return (
+                    f"{value!r} is not refused"
+                    if name in self._record.refused
+                    else self._difference(name, value, outcome)
+                )
+        return "" if name in self._record.refused else f"no value is accepted: {outcome!r}"
+
+    def _delete(self) -> None:
+        if self._record.is_deletable:
+            self._vault.delete(self._read_path())
+
     def _fault_of_change(self, name: str, fields: dict[str, Any]) -> str:
         """Create the record without the field, and then set it; that may be refused, but not ignored."""
         if not self._record.is_deletable:
             return ""
-        self._vault.delete(self._read_path())
+        self._delete()
         created = self._write({})
         assert isinstance(created, Response), created
         outcome = self._write(fields)
         found = "" if is_refusal(outcome) else self._difference(name, fields[name], outcome)
-        self._vault.delete(self._read_path())
+        self._delete()
         return found and f"in an existing record, {found}"
 
     def _difference(self, name: str, value: Any, outcome: Outcome) -> str:
@@ -206,6 +227,10 @@ class Trial:
     def signing_key(self) -> str:
         self._made("identity/oidc/key/sample", {"algorithm": "ES256", "allowed_client_ids": "*"})
         return "sample"
+
+    @cached_property
+    def secrets(self) -> str:
+        return str(self._vault.data("sys/mounts/secret")["uuid"])
 
     @cached_property
     def accessor(self) -> str:

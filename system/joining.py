@@ -43,6 +43,7 @@ WRONG_NAME: Final = (
 _WRONG_NAME_CODES: Final = frozenset({62, 64})
 """OpenSSL's codes for a host name and an address that are not in the certificate."""
 CHALLENGE_PATH: Final = "/v1/sys/storage/raft/bootstrap/challenge"
+INIT_PATH: Final = "/v1/sys/init"
 ANSWER_PATH: Final = "/v1/sys/storage/raft/bootstrap/answer"
 ADDRESS_PATH: Final = "/v1/sys/storage/raft/bootstrap/address"
 
@@ -75,6 +76,16 @@ class JoinFailed(Exception):
     def __init__(self, text: str, *, is_refusal: bool = False) -> None:
         super().__init__(text)
         self.is_refusal = is_refusal
+
+
+async def has_cluster(target: JoinTarget) -> bool:
+    """Tell whether a node says that it belongs to a cluster. It does so even if it is sealed, or has no leader."""
+    try:
+        _, answer = await asyncio.to_thread(_send, target, "GET", INIT_PATH, None, ASK_SECONDS_MAX)
+        decoded = msgspec.json.decode(answer)
+    except (OSError, http.client.HTTPException, ValueError):
+        return False
+    return isinstance(decoded, dict) and decoded.get("initialized") is True
 
 
 async def ask_challenge(target: JoinTarget, node_id: str) -> Challenge:
@@ -151,7 +162,7 @@ async def _ask(
     """Return the `data` of the answer to a request."""
     body = msgspec.json.encode(fields)
     try:
-        status, answer = await asyncio.get_running_loop().run_in_executor(None, _post, target, path, body, seconds_max)
+        status, answer = await asyncio.to_thread(_send, target, "POST", path, body, seconds_max)
     except ssl.SSLCertVerificationError as error:
         reason = error.verify_message or error.reason
         text = WRONG_NAME if error.verify_code in _WRONG_NAME_CODES else NOT_TRUSTED
@@ -170,11 +181,11 @@ async def _ask(
     return data
 
 
-def _post(target: JoinTarget, path: str, body: bytes, seconds_max: float) -> tuple[int, bytes]:
+def _send(target: JoinTarget, method: str, path: str, body: bytes | None, seconds_max: float) -> tuple[int, bytes]:
     """Send one request, and return status and body. For a thread."""
     connection = _connect(target, seconds_max)
     try:
-        connection.request("POST", path, body, {"Content-Type": "application/json", "X-Vault-Request": "true"})
+        connection.request(method, path, body, {"Content-Type": "application/json", "X-Vault-Request": "true"})
         response = connection.getresponse()
         return response.status, response.read(ANSWER_BYTES_MAX)
     finally:

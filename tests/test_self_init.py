@@ -4,7 +4,6 @@ import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -15,11 +14,11 @@ from conclave.core.contract import Response
 from conclave.core.errors import PermissionDenied
 from conclave.presentation import sanitized
 from conclave.process import StartFailed
-from conclave.self_init import procedure
 from conclave.self_init.procedure import initialize, require_complete
 from conclave.system.joining import JoinTarget
 from conclave.system.seals import load_seals
 from tests.fakes import FakeVault, data_of, on_loop
+from tests.outside import Answer, Asked, outside_server
 
 SEAL = f'seal "static" {{ current_key = "{"ab" * 32}", current_key_id = "a" }}\n'
 SETUP = """
@@ -97,6 +96,8 @@ async def test_the_requests_run_once_in_order_and_the_root_token_is_revoked(tmp_
         ('initialize "a" { request "b" { operation = "post", path = "x" } }', "operation must be one of"),
         ('initialize "a" { request "b" { operation = "read" } }', "path is missing"),
         ('initialize "a" { request "b" { operation = "read", path = "x", date = {} } }', "date is none of"),
+        ('initialize "a" { request "b" { operation = "update", path = "x", data = "y" } }', "the type map"),
+        ('initialize "a" { request "b" { operation = "read", path = "x", headers = ["y"] } }', "the type map"),
         ('initialize "a" {}\ninitialize "a" {}', "must be unique"),
         ('initialize "a" { when = { eval_source = "cel", eval_type = "bool" } }', "'cel' is not supported"),
     ],
@@ -132,17 +133,20 @@ async def test_a_node_with_key_shares_waits_for_its_operator(tmp_path: Path) -> 
         assert not fake.lifecycle.is_initialized
 
 
+@pytest.mark.parametrize("has_cluster", [True, False])
 @on_loop
-async def test_a_node_that_finds_a_cluster_founds_none(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def answer(*_: Any) -> None:
-        pass
+async def test_a_node_founds_no_cluster_beside_one_that_is_sealed_or_has_no_leader(
+    tmp_path: Path, has_cluster: bool
+) -> None:
+    def answer(asked: Asked) -> Answer:
+        return (200, {"initialized": has_cluster}) if asked.path == "/v1/sys/init" else (503, {"errors": ["sealed"]})
 
-    monkeypatch.setattr(procedure, "ask_challenge", answer)
     config = configured(tmp_path, SEAL + SETUP)
-    async with node(config) as fake:
-        await initialize(config, fake.lifecycle, [JoinTarget("https://other.example")], {"ADMIN": "admin-token"})
+    with outside_server(answer) as peer:
+        async with node(config) as fake:
+            await initialize(config, fake.lifecycle, [JoinTarget(peer.address)], {"ADMIN": "admin-token"})
 
-        assert not fake.lifecycle.is_initialized
+            assert fake.lifecycle.is_initialized is not has_cluster
 
 
 def test_json_says_the_same_and_no_value_is_shown(tmp_path: Path) -> None:

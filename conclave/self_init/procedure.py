@@ -28,7 +28,7 @@ from conclave.core.errors import RequestError
 from conclave.process import StartFailed
 from conclave.self_init.values import BadValue, Sources, converted
 from conclave.storage.environment import sync_folder
-from conclave.system.joining import JoinFailed, JoinTarget, ask_challenge
+from conclave.system.joining import JoinTarget, has_cluster
 from conclave.system.lifecycle import Lifecycle
 
 log = logging.getLogger(__name__)
@@ -81,7 +81,7 @@ async def initialize(
     if lifecycle.seals.current is None:
         log.warning("initialize blocks need an automatic seal; initialise this node with `conclave operator init`")
         return
-    if await _has_cluster(targets, lifecycle.node.node_id) or lifecycle.is_initialized:
+    if any(await asyncio.gather(*map(has_cluster, targets))) or lifecycle.is_initialized:
         log.info("skipping the initialize blocks, because there is a cluster to join")
         return
     sources, marker = Sources(environment), incomplete_marker(config)
@@ -131,15 +131,9 @@ def _checked_request(fields: Mapping[str, Any], sources: Sources) -> dict[str, A
         raise BadValue("path is missing")
     if not isinstance(ready.get("operation"), dict):
         _method(ready)
+    for name in ("data", "headers"):
+        converted(ready.get(name) or {}, "map")
     return ready
-
-
-async def _has_cluster(targets: Sequence[JoinTarget], node_id: str) -> bool:
-    for target in targets:
-        with contextlib.suppress(JoinFailed):
-            await ask_challenge(target, node_id)
-            return True
-    return False
 
 
 async def _found(lifecycle: Lifecycle, marker: Path | None) -> str:

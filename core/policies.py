@@ -52,6 +52,9 @@ SECONDS_DIGITS_MAX: Final = 11
 _STRING: Final = re.compile(r'"[^"\n]*"')
 _UNQUOTED: Final = re.compile(r"[\w.~-]*", re.ASCII)
 _UNUSUAL_SPACE: Final = re.compile(r"\r(?!\n)|[^\S \t\r\n]|[\u200b\ufeff]")
+_JSON_STRING: Final = re.compile(r'"[^"\\]*(?:\\.[^"\\]*)*"', re.DOTALL)
+_NEW_JSON_SPACE: Final = re.compile(r"[\x1c-\x1f\u1680\u2028\u2029\u205f]")
+_NEW_HEREDOC: Final = re.compile(r"<<-?[ \t]*\d")
 
 CAPABILITIES: Final = frozenset({"create", "read", "update", "patch", "delete", "list", "scan", "sudo", "deny"})
 UNUSED_CAPABILITIES: Final = frozenset({"recover", "subscribe"})
@@ -421,6 +424,18 @@ def is_read_by_earlier_versions(policy: Policy, text: str) -> bool:
     except ValueError:
         return False
     return True
+
+
+def needs_vault_policies(policy: Policy, text: str) -> bool:
+    """Whether programs before `Feature.VAULT_POLICIES` cannot parse a valid document.
+
+    They lack Vault's unused words, heredoc marks that start with a digit, and some of Unicode's separators in JSON.
+    """
+    if any(rule.has_unused_words for rule in policy.rules):
+        return True
+    if text.lstrip("\ufeff").lstrip().startswith("{"):
+        return bool(_NEW_JSON_SPACE.search(text) and _NEW_JSON_SPACE.search(_JSON_STRING.sub("", text)))
+    return bool(_NEW_HEREDOC.search(text) and _NEW_HEREDOC.search(_STRING.sub("", text)))
 
 
 # -- the store --

@@ -14,7 +14,14 @@ from conclave.core.acl import Acl
 from conclave.core.contract import Engine, Feature, Later, Response, operation
 from conclave.core.durations import NANOSECONDS, Seconds
 from conclave.core.errors import InvalidRequest, NotFound
-from conclave.core.policies import ROOT, PolicyStore, StoredPolicy, is_read_by_earlier_versions, parse_time_ns
+from conclave.core.policies import (
+    ROOT,
+    PolicyStore,
+    StoredPolicy,
+    is_read_by_earlier_versions,
+    needs_vault_policies,
+    parse_time_ns,
+)
 from conclave.core.policy_warnings import warnings_for
 from conclave.core.privileged import VaultContext, acl_of, find_token, is_known_to_caller, rights_of
 from conclave.core.revocation import tokens_of
@@ -165,7 +172,7 @@ class PolicyOperations(Engine):
             Feature.POLICY_EXTENSIONS
         ):
             raise InvalidRequest(NOT_UPGRADED.format("one without an expiration" if ends_ns else PLAINER))
-        if any(rule.has_unused_words for rule in written.parsed.rules):
+        if needs_vault_policies(written.parsed, written.text):
             ctx.require(Feature.VAULT_POLICIES)
 
     # the older paths

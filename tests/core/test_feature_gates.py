@@ -78,5 +78,22 @@ def test_features_of_the_previous_release_work_during_an_upgrade_from_it(path, f
         assert isinstance(vault.write(path, fields), Response)
 
 
+@pytest.mark.parametrize(
+    ("text", "is_new"),
+    [
+        ('path "a" { capabilities = ["read"], comment = <<1A\nx\n1A\n}', True),
+        ('{"path": {"a": {\u2028"capabilities": ["read"]}}}', True),
+        ('path "<<1" { capabilities = ["read"], comment = <<A1\nx\nA1\n}', False),
+        ('{"path": {"\\"\u2028": {"capabilities": ["read"]}}}', False),
+    ],
+)
+def test_a_policy_that_the_previous_release_cannot_parse_waits(vault, text, is_new):
+    set_version(vault, 3)
+    assert isinstance(vault.write("sys/policies/acl/p", {"policy": text}), Unavailable) is is_new
+
+    set_version(vault, PROTOCOL)
+    assert isinstance(vault.write("sys/policies/acl/p", {"policy": text}), Response)
+
+
 def test_the_protocol_is_that_of_the_newest_feature():
     assert max(feature.version for feature in Feature) == PROTOCOL

@@ -132,6 +132,15 @@ def _follow_groups(ctx: VaultContext, mount: MountInfo, said: TokenParameters, r
     entity = identities.bearer(record.entity_id)
     if entity is None:
         return record.groups
+    if entity.id != record.entity_id and not any(
+        alias.mount_accessor == mount.accessor and record.entity_id in alias.merged_from_ids
+        for alias in identities.aliases_of(entity)
+    ):
+        # A merge has dropped the alias of this login, so it does not speak for the remaining entity.
+        identities.follow_groups(
+            mount.accessor, entity.id, identities.group_names(mount.accessor, entity.id, ctx.now_ns)
+        )
+        return record.groups
     names = said.groups if isinstance(said, ParametersWithGroups) else record.groups
     if names is not None:
         return kept_names(identities.follow_groups(mount.accessor, entity.id, names))

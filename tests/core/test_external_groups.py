@@ -9,13 +9,14 @@ from msgspec import Meta, Struct, structs
 from conclave.core.contract import Auth, Context, Engine, IssuedToken, Login, Response, TokenParameters, operation
 from conclave.core.revocation import tokens_of
 from conclave.core.services import AREA_TOKENS
-from tests.clients import Client, auth_of, client
+from tests.clients import Client, auth_of, client, is_done
 from tests.engines.identity.company import code_at, request_id
 from tests.fakes import data_of
 
 
 class Claims(Struct):
     groups: Annotated[list[str] | None, Meta(description="As reported.")] = None
+    name: Annotated[str, Meta(description="The user.")] = "ann"
 
 
 class Reporting(Engine):
@@ -26,7 +27,7 @@ class Reporting(Engine):
     @operation("login", update=Claims, authenticated=False)
     def login(self, ctx: Context, body: Claims) -> Response:
         del ctx
-        return Response(login=Login("ann", "ann", TokenParameters(), groups=body.groups))
+        return Response(login=Login(body.name, body.name, TokenParameters(), groups=body.groups))
 
     def renewal(self, ctx: Context, token: IssuedToken) -> TokenParameters:
         del ctx, token
@@ -60,8 +61,14 @@ class Company:
     def delete_alias(self) -> None:
         self.vault.delete(f"identity/group-alias/id/{self.vault.keys('identity/group-alias/id')[0]}")
 
-    def login(self, groups: list[str] | None, mount: str = "one") -> Auth:
-        return auth_of(self.vault.write(f"auth/{mount}/login", {"groups": groups}, token=""))
+    def login(self, groups: list[str] | None, mount: str = "one", name: str = "ann") -> Auth:
+        return auth_of(self.vault.write(f"auth/{mount}/login", {"groups": groups, "name": name}, token=""))
+
+    def merge(self, source: Auth, target: Auth, *, keeping: Auth) -> None:
+        """Merge the entities of two logins, and keep the aliases of one."""
+        kept = [alias["id"] for alias in self.vault.data(f"identity/entity/id/{keeping.entity_id}")["aliases"]]
+        fields = {"from_entity_ids": source.entity_id, "to_entity_id": target.entity_id}
+        assert is_done(self.vault.write("identity/entity/merge", fields | {"conflicting_alias_ids_to_keep": kept}))
 
     def renew(self, auth: Auth) -> list[str]:
         """Return the policies that a token has from groups after its renewal."""
@@ -163,6 +170,25 @@ def test_a_token_that_lacks_the_names_keeps_a_group_until_its_alias_changes(
     assert company.renew(auth) == ["first"]
     company.name("first", "other")
     assert company.renew(auth) == []
+
+
+def test_a_token_whose_alias_a_merge_has_dropped_neither_gives_nor_takes_groups(company: Company) -> None:
+    company.name("second", "dev")
+    former, present = company.login(["adm"], name="bob"), company.login(None)
+    company.merge(former, present, keeping=present)
+    company.login(["dev"])
+
+    assert company.renew(former) == ["second"]
+
+
+def test_a_token_whose_alias_a_merge_has_kept_still_sets_the_groups(company: Company) -> None:
+    former = company.login(["adm"], name="bob")
+    company.merge(former, company.login(None), keeping=former)
+    assert company.renew(former) == ["first"]
+
+    company.name("first", "other")
+
+    assert company.renew(former) == []
 
 
 def test_a_second_factor_finishes_a_login_without_undoing_a_later_one(company: Company) -> None:

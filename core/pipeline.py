@@ -546,7 +546,7 @@ def _is_trimmed(request: Request, location: Location) -> bool:
     """Whether the mount takes a request's path without its trailing slash."""
     if location.mount is None or not location.mount.trim_request_trailing_slashes:
         return False
-    return request.operation is Operation.UPDATE and location.relative_path.endswith("/")
+    return request.operation in (Operation.UPDATE, Operation.PATCH) and location.relative_path.endswith("/")
 
 
 def _as_planned(request: Request, plan: Plan) -> Request:

@@ -497,6 +497,16 @@ def test_a_mount_can_trim_the_trailing_slash_of_writes(namespace: str) -> None:
         assert refusal(vault.read(f"{namespace}m/a/")) == "NotFound"
 
 
+def test_a_patch_is_trimmed_too() -> None:
+    with client() as vault:
+        vault.write("sys/mounts/m", {"type": "kv-v2", "config": {"trim_request_trailing_slashes": True}})
+        vault.write("m/data/a", {"data": {"x": 1}})
+
+        vault.patch("m/data/a/", {"data": {"y": 2}})
+
+        assert vault.data("m/data/a")["data"] == {"x": 1, "y": 2}
+
+
 def test_policies_and_rate_limits_see_the_trimmed_path() -> None:
     with client() as vault:
         vault.write("sys/mounts/m", {"type": "kv", "config": {"trim_request_trailing_slashes": True}})

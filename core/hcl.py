@@ -29,6 +29,8 @@ from msgspec import Struct
 
 from conclave.text import plain_lines
 
+NUMBER_CHARACTERS_MAX: Final = 3500
+"""Python reads and prints at most 4,300 decimal digits; a hexadecimal number of this length has fewer."""
 DEPTH_MAX: Final = 64
 """Limit of nested objects and lists; far more than any policy needs, and far below Python's limit."""
 
@@ -427,6 +429,8 @@ class _Parser:
 
     def _number(self) -> int | float:
         digits = self._value.lower()
+        if len(digits) > NUMBER_CHARACTERS_MAX:
+            raise self._error("number too large")
         try:
             if "x" in digits:
                 return int(digits, 16)
@@ -435,8 +439,6 @@ class _Parser:
             return _finite(digits) if set(digits) & set(".e") else int(digits)
         except OverflowError:
             raise self._error(f"number too large: {self._value}") from None
-        except ValueError:  # Python refuses to convert more than 4300 digits
-            raise self._error("number too large") from None
 
     def _object(self) -> Object:
         line = self._line_at(self._start)

@@ -122,6 +122,7 @@ def test_a_value_is_read_as_written(text: str, value: object) -> None:
         ("a = ?", "line 1: illegal char '?'"),
         ("a = 1e999", "line 1: number too large: 1e999"),
         ("a = " + "9" * 5000, "line 1: number too large"),
+        pytest.param("a = 0x" + "9" * 4000, "line 1: number too large", id="hexadecimal"),
         (r'a = "\q"', "line 1: illegal char escape"),
         (r'a = "\ud800"', "line 1: illegal char escape: half a surrogate pair"),
         ('a = "${b"', "line 1: expected terminating braces"),

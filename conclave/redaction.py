@@ -3,6 +3,8 @@
     https://reader:secret@host/keys?sig=secret      https://host/keys?sig=***
     app:secret@tcp(host:3306)/db                    ***@tcp(host:3306)/db
     host=db password='a secret'                     host=db password=***
+    {"password": "secret"}                          {"password": "***"}
+    CREATE ROLE app PASSWORD 'secret'               CREATE ROLE app PASSWORD '***'
     Bearer 0123456789abcdef                         Bearer ***
 
 Messages often quote other systems and libraries, so credentials are recognised by their form. In doubt, too much is removed.
@@ -28,14 +30,21 @@ _REST_OF_LOGIN: Final = re.compile(r"[^\n@]{0,256}\S*@")
 _DSN_HOST: Final = re.compile(r"@(?=(?:tcp[46]?|unix)?\(|/|[\w.-]{1,255}:\d)")
 _DSN_USER: Final = re.compile(r"(?<![^\s\"'=])[^\s\"'=:]*:\S")
 _PARAMETER: Final = re.compile(r"([?&]([\w.%\[\]-]{1,64})=)([^\s&]+)")
+_FIELD_NAME: Final = r"(?:pass(?:word|wd|phrase)?|pwd|secret(?:_id)?|token|(?:api|access|account|secret)[_-]?key)"
 _KEYWORD: Final = re.compile(
-    r"""((?:pass(?:word|wd|phrase)?|pwd|secret(?:_id)?|token|(?:api|access|account|secret)[_-]?key)(?:=|[ ]=[ ]?))
+    rf"""({_FIELD_NAME}(?:=|[ ]=[ ]?))
     ('(?:[^'\\]|\\.)*'?|"(?:[^"\\]|\\.)*"?|(?:\\.|\S)+)""",
     re.VERBOSE | re.IGNORECASE,
 )
+_MEMBER: Final = re.compile(rf"""({_FIELD_NAME}(['"]): ?\2)(?:(?!\2)[^\\]|\\.)+""", re.IGNORECASE)
+"""Of an object, as JSON and Python write it."""
+_SQL_PASSWORD: Final = re.compile(r"((?:PASSWORD|IDENTIFIED BY) ')(?!\{\{)(?:[^'\\]|''|\\.)+")
 _HEADER_VALUE: Final = re.compile(r"(header value:? )b?['\"].*")
 """As the HTTP libraries refuse a header."""
-_TOKEN: Final = re.compile(r"(Bearer |Basic )(?![a-z]+\b(?![-.+/=~]))[\w.+/=~-]{8,}|hv[sbr]\.[\w-]{20,}|eyJ[\w.-]{40,}")
+_TOKEN: Final = re.compile(
+    r"(Bearer |(?<=: )bearer |Basic )(?![A-Z]?[a-z]+\b(?![-.+/=~]))[\w.+/=~-]{8,}"
+    r"|hv[sbr]\.[\w-]{20,}|(?<![\w./-])s\.[A-Za-z0-9]{24}\b|eyJ[\w.-]{40,}"
+)
 _PUNCTUATION: Final = ":,;.'\")"
 
 
@@ -50,6 +59,8 @@ def redacted(text: str) -> str:
         text = _without_dsn_logins(text)
     if "=" in text:
         text = _KEYWORD.sub(_without_keyword_value, _PARAMETER.sub(_without_parameter_value, text))
+    if "'" in text or '"' in text:
+        text = _SQL_PASSWORD.sub(rf"\1{HIDDEN}", _MEMBER.sub(_without_member_value, text))
     if "header value" in text:
         text = _HEADER_VALUE.sub(rf"\1{HIDDEN}", text)
     return _TOKEN.sub(lambda found: (found[1] or "") + HIDDEN, text)
@@ -117,3 +128,7 @@ def _without_parameter_value(found: re.Match[str]) -> str:
 def _without_keyword_value(found: re.Match[str]) -> str:
     is_harmless = found[2].startswith(HIDDEN) or found[2].rstrip(_PUNCTUATION + "`") in _HARMLESS_VALUES
     return found[0] if is_harmless else found[1] + HIDDEN
+
+
+def _without_member_value(found: re.Match[str]) -> str:
+    return found[0] if found[0].removeprefix(found[1]) in _HARMLESS_VALUES else found[1] + HIDDEN

@@ -5,12 +5,12 @@ request waits for its hashes before it is served, and a large answer before it i
 recorded. This module defines which requests are large, and stores the hashes of large requests in progress.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from typing import Any, Final
 
 from msgspec import Raw
 
-from conclave.core.audit_records import Style, encode, hidden, request_data
+from conclave.core.audit_records import Hashed, Style, hidden, request_data
 from conclave.core.contract import Request, Response
 
 LARGE_BODY_BYTES: Final = 64 << 10
@@ -23,7 +23,7 @@ class HashedRequests:
     """The hashed fields of large requests in progress, for each device."""
 
     def __init__(self) -> None:
-        self._fields: dict[str, dict[Style, Mapping[str, Raw]]] = {}  # by the request's id
+        self._fields: dict[str, dict[Style, Hashed]] = {}  # by the request's id
 
     def is_wanted(self, request: Request) -> bool:
         """Whether a request is large and was not hashed yet."""
@@ -32,11 +32,9 @@ class HashedRequests:
     def add(self, request: Request, styles: Iterable[Style]) -> None:
         """Hash a request. This is slow, and must run in a thread."""
         data = request_data(request)
-        self._fields[request.id] = {
-            style: {name: Raw(encode(value)) for name, value in hidden(data, style).items()} for style in styles
-        }
+        self._fields[request.id] = {style: style.encoded(hidden(data, style)) for style in styles}
 
-    def get(self, request: Request, style: Style) -> Mapping[str, Raw] | None:
+    def get(self, request: Request, style: Style) -> Hashed | None:
         """Return the fields as hashed for a device; None if they were not."""
         return self._fields.get(request.id, {}).get(style)
 

@@ -19,7 +19,7 @@ from typing import Any, Final
 import msgspec
 from msgspec import Raw, Struct
 
-from conclave.core.audit_jsonx import as_jsonx
+from conclave.core.audit_jsonx import Converted, as_jsonx
 from conclave.core.bodies import decode_as_sent
 from conclave.core.contract import AuditedHeader, Auth, Operation, Request, Response
 from conclave.core.doorkeeper import RepeatCache
@@ -42,8 +42,8 @@ from conclave.redaction import redacted
 
 Hide = Callable[[str], str]
 """A device's function for hashing texts."""
-Hashed = Mapping[str, Raw]
-"""The fields of a request, with every text hashed."""
+Hashed = Mapping[str, Raw] | Converted
+"""The fields of a request, with every text hashed, and encoded for one device."""
 
 PREFIX: Final = "hmac-sha256:"
 BEARERS_CACHED_MAX: Final = 1024
@@ -92,14 +92,20 @@ class Style(Struct, frozen=True, eq=False):
 
     def line(self, record: dict[str, Any]) -> bytes:
         """Encode a record, without the line break."""
-        return as_jsonx(encode(record)) if self.is_jsonx else encode(record)
+        return as_jsonx(record) if self.is_jsonx else encode(record)
+
+    def encoded(self, fields: dict[str, Any]) -> Hashed:
+        """Encode the hashed fields of a request in advance."""
+        if self.is_jsonx:
+            return Converted(as_jsonx(fields))
+        return {name: Raw(encode(value)) for name, value in fields.items()}
 
 
 class Shown(Struct, frozen=True):
     """The common part of a request's records, for one device."""
 
     auth: Raw
-    request: Raw
+    request: Raw | dict[str, Any]  # the latter for jsonx
 
 
 class Subject(Struct, frozen=True):
@@ -230,7 +236,9 @@ def _shown(subject: Subject, style: Style, hashed: Hashed | None = None, *, is_a
     if shown is None:
         bearer = _bearer(subject, style) if is_allowed else _new_bearer(subject, style, is_allowed=False)
         request = _request(subject, style, bearer, hashed)
-        shown = subject.shown[style, is_allowed] = Shown(bearer.auth, Raw(encode(request)))
+        shown = subject.shown[style, is_allowed] = Shown(
+            bearer.auth, request if style.is_jsonx else Raw(encode(request))
+        )
     return shown
 
 

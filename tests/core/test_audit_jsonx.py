@@ -3,9 +3,12 @@
 from pathlib import Path
 from xml.etree import ElementTree as ET
 
+from msgspec import Raw
+
 from conclave.core.audit import AuditDevice, probe
-from conclave.core.audit_jsonx import as_jsonx
-from conclave.core.audit_records import Subject
+from conclave.core.audit_ahead import HashedRequests
+from conclave.core.audit_jsonx import Converted, as_jsonx
+from conclave.core.audit_records import Subject, request_record
 from conclave.core.contract import Operation, Request
 
 
@@ -14,7 +17,7 @@ def parsed(line: bytes) -> ET.Element:
 
 
 def test_each_type_has_the_element_that_vault_writes() -> None:
-    assert as_jsonx(b'{"z":null,"l":[1.5,"a",true,null,{}]}') == (
+    assert as_jsonx({"z": None, "l": Raw(b'[1.5,"a",true,null,{}]')}) == (
         b'<json:array name="l"><json:number>1.5</json:number><json:string>a</json:string>'
         b"<json:boolean>true</json:boolean><json:null /><json:object></json:object></json:array>"
         b'<json:null name="z" />'
@@ -22,7 +25,7 @@ def test_each_type_has_the_element_that_vault_writes() -> None:
 
 
 def test_a_text_cannot_forge_an_element_or_a_line() -> None:
-    line = as_jsonx(rb'{"a\"\n":"</json:string>&\n\u0001"}')
+    line = as_jsonx({'a"\n': "</json:string>&\n\x01"})
 
     assert [(each.get("name"), each.text) for each in parsed(line)] == [('a"\n', "</json:string>&\n\ufffd")]
     assert b"\n" not in line
@@ -38,3 +41,20 @@ def test_a_device_appends_to_its_own_log_with_hashed_values(tmp_path: Path) -> N
 
     values = [parsed(line).findtext(".//*[@name='password']", "") for line in file.read_bytes().splitlines()]
     assert [value[:12] for value in values] == ["hmac-sha256:"] * 2
+
+
+def test_a_large_request_is_converted_in_advance_with_the_same_result() -> None:
+    style = AuditDevice("x/", "file", "", {"format": "jsonx"}, b"k" * 32).style()
+    request = Request("id", Operation.UPDATE, "a", body=b'{"z":["<",1.50,1e999,{"a":null}],"b":true}')
+    ahead = HashedRequests()
+    ahead.add(request, [style])
+    hashed = ahead.get(request, style)
+
+    lines = {
+        style.line(request_record(Subject(request, Operation.UPDATE), 1, style, None, each)) for each in (hashed, None)
+    }
+
+    assert isinstance(hashed, Converted)
+    assert [[each.text for each in parsed(line).iterfind(".//*[@name='z']/{json}number")] for line in lines] == [
+        ["1.50", "1e999"]
+    ]

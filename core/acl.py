@@ -16,16 +16,17 @@ there is no other match, a pattern without it.
 Source: Vault's page "Policies"; precedence measured on a real server, and compared with it by `tests/compat/policies.py`.
 """
 
-import re
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import lru_cache
+from operator import itemgetter
 from typing import Any, Final
 
 from msgspec import Struct
 
 from conclave.core.contract import Operation
 from conclave.core.doorkeeper import RepeatCache
+from conclave.core.parameter_rules import parameters_fit
 from conclave.core.policies import ROOT, Policy, Rule, Scalar
 
 CACHED_PATHS_MAX: Final = 1024
@@ -47,8 +48,6 @@ _CAPABILITY: Final = {
 }
 _CONSTRAINED: Final = frozenset({Operation.READ, Operation.CREATE, Operation.UPDATE, Operation.PATCH})
 """Operations whose parameters a rule can restrict; for others, they are ignored, as in Vault."""
-_POLICY_FIELDS: Final = frozenset({"policies", "token_policies"})
-"""Parameters with names of policies, which are case-insensitive, and may be one text with commas."""
 
 
 class Permissions(Struct, frozen=True):
@@ -71,7 +70,18 @@ class Permissions(Struct, frozen=True):
 class Acl:
     """The permissions of a token. Immutable except for a cache; shared by all tokens with the same policies."""
 
-    __slots__ = ("_cache", "_exact", "_lengths", "_patterns", "_prefixes", "_reach", "_segmented", "ends_ns", "is_root")
+    __slots__ = (
+        "_cache",
+        "_depth",
+        "_exact",
+        "_lengths",
+        "_patterns",
+        "_prefixes",
+        "_reach",
+        "_segmented",
+        "ends_ns",
+        "is_root",
+    )
 
     def __init__(
         self, exact: dict[str, Permissions], patterns: dict[str, Permissions], *, is_root: bool, ends_ns: int = 0
@@ -80,12 +90,13 @@ class Acl:
         self._exact = exact
         self._patterns = patterns
         self._prefixes: dict[str, tuple[int, Permissions]] = {}  # with their positions in that order
-        self._segmented: list[tuple[int, Callable[[str], object], Permissions]] = []  # those with `+`
+        self._segmented: list[tuple[int, _Segments, Permissions]] = []  # those with `+`
         for place, (path, permissions) in enumerate(patterns.items()):
             if _has_segment_wildcard(path):
-                self._segmented.append((place, _matcher(path), permissions))
+                self._segmented.append((place, _Segments(path), permissions))
             else:
                 self._prefixes[path[:-1]] = place, permissions
+        self._depth = max((pattern.count for _, pattern, _ in self._segmented), default=0)
         self._lengths = sorted({len(prefix) for prefix in self._prefixes}, reverse=True)
         self._cache: RepeatCache[str, Permissions | None] = RepeatCache(CACHED_PATHS_MAX)
         self._reach: _Reach | None = None  # created on demand
@@ -138,6 +149,9 @@ class Acl:
             exists: tells whether a write would update, None if there is no difference; called only if the matching rule
                 distinguishes the two.
             wrap_ttl_seconds: the requested lifetime of the wrapping token; None without wrapping.
+
+        Raises:
+            InvalidRequest: the parameters need too many comparisons.
         """
         if self.is_root:
             return True
@@ -155,7 +169,10 @@ class Acl:
             return True
         if not _wrapping_fits(found, wrap_ttl_seconds):
             return False
-        return operation not in _CONSTRAINED or _parameters_fit(found, parameters() if parameters is not None else {})
+        if operation not in _CONSTRAINED:
+            return True
+        given = parameters() if parameters is not None else {}
+        return found.required <= given.keys() and parameters_fit(found.allowed, found.denied, given)
 
     @property
     def size(self) -> int:
@@ -206,10 +223,11 @@ class Acl:
         """
         prefixes = (self._prefixes.get(path[:length]) for length in self._lengths)
         first, permissions = next(filter(None, prefixes), (len(self._patterns), None))
-        for place, matches, permitted in self._segmented:
+        segments = path.split("/", self._depth)
+        for place, pattern, permitted in self._segmented:
             if place > first:
                 break
-            if matches(path):
+            if pattern.matches(segments):
                 return permitted
         return permissions
 
@@ -259,8 +277,14 @@ def covering(rule_paths: Iterable[str], asked: str) -> list[str]:
     found: list[str] = []
     without_slash = asked.removesuffix("/")
     found += [each for each in dict.fromkeys((asked, without_slash)) if each in known and not is_pattern(each)]
+    segmented = {pattern: _Segments(pattern) for pattern in patterns if _has_segment_wildcard(pattern)}
     for path in dict.fromkeys((asked, without_slash)):
-        found += [pattern for pattern in patterns if _expression(pattern).fullmatch(path)]
+        segments = path.split("/")
+        found += [
+            pattern
+            for pattern in patterns
+            if (segmented[pattern].matches(segments) if pattern in segmented else path.startswith(pattern[:-1]))
+        ]
     return list(dict.fromkeys(found))
 
 
@@ -286,29 +310,31 @@ def _precedence(path: str) -> tuple[int, bool, int, int, str]:
     return first, not path.endswith("*"), -segments, len(path), path
 
 
-def _matcher(path: str) -> Callable[[str], object]:
-    """Return a function that matches a pattern with `+`. Compiling a policy's patterns could take a second."""
-    prefix = path[: f"/{path}/".index("/+/")]  # the part before the first wildcard
-    is_open = path.endswith("*")
-    *folders, last = (path[:-1] if is_open else path).split("/")
+class _Segments:
+    """A pattern with `+`, compared with the segments of a path. Compiling a policy's patterns could take a second."""
 
-    def matches(asked: str) -> bool:
-        if not asked.startswith(prefix):
+    __slots__ = ("_is_open", "_last", "_literals", "_wanted", "count")
+
+    def __init__(self, pattern: str) -> None:
+        self._is_open = pattern.endswith("*")
+        segments = pattern.removesuffix("*").split("/")
+        self.count = len(segments)
+        self._last = segments.pop() if self._is_open else ""  # the start of a segment
+        places = [place for place, segment in enumerate(segments) if segment != "+"]
+        self._literals: Callable[[list[str]], object] = itemgetter(*places) if places else _no_literals
+        self._wanted = self._literals(segments)
+
+    def matches(self, segments: list[str]) -> bool:
+        """Whether a path matches; it must have been split at its first `count` slashes at least."""
+        if len(segments) < self.count or self._literals(segments) != self._wanted:
             return False
-        *asked_folders, rest = asked.split("/", len(folders))
-        if len(asked_folders) != len(folders):
-            return False
-        ends_well = (is_open or "/" not in rest) if last == "+" else rest.startswith(last) if is_open else rest == last
-        return ends_well and all(wanted in ("+", given) for wanted, given in zip(folders, asked_folders, strict=True))
-
-    return matches
+        if not self._is_open:
+            return len(segments) == self.count
+        return self._last == "+" or segments[self.count - 1].startswith(self._last)
 
 
-def _expression(path: str) -> re.Pattern[str]:
-    is_open = path.endswith("*")
-    segments = (path[:-1] if is_open else path).split("/")
-    expression = "/".join("[^/]*" if segment == "+" else re.escape(segment) for segment in segments)
-    return re.compile(expression + (".*" if is_open else ""), re.DOTALL)
+def _no_literals(_segments: list[str]) -> None:
+    return
 
 
 class _Reach:
@@ -400,74 +426,3 @@ def _wrapping_fits(permissions: Permissions, wrap_ttl_seconds: int | None) -> bo
     if wrap_ttl_seconds is None:
         return False
     return wrap_ttl_seconds >= shortest and (not longest or wrap_ttl_seconds <= longest)
-
-
-def _parameters_fit(permissions: Permissions, parameters: Mapping[str, Any]) -> bool:
-    if not permissions.required <= parameters.keys():
-        return False
-    # Names that differ only in case are all checked.
-    given = [(name.lower(), _meant(name.lower(), value)) for name, value in parameters.items()]
-    if given and "*" in permissions.denied:
-        return False
-    if any(_is_refused(permissions.denied.get(name), value) for name, value in given):
-        return False
-    if not permissions.allowed:
-        return True
-    if "*" not in permissions.allowed and not permissions.allowed.keys() >= {name for name, _ in given}:
-        return False
-    return all(_is_listed(permissions.allowed.get(name, []), value) for name, value in given)
-
-
-def _meant(name: str, value: Any) -> Any:
-    """Return a value as the handler will interpret it, so that no other spelling of a policy's name gets through."""
-    if name not in _POLICY_FIELDS:
-        return value
-    texts = value.split(",") if isinstance(value, str) else value
-    return (
-        [each.strip().lower() if isinstance(each, str) else each for each in texts]
-        if isinstance(texts, list)
-        else value
-    )
-
-
-def _is_refused(values: list[Scalar] | None, value: object) -> bool:
-    """Whether a value is in a list of denied ones; compared as text, so that no other spelling gets through."""
-    if values is None:
-        return False
-    if isinstance(value, list):
-        return not values or any(_is_refused(values, each) for each in value)
-    return not values or any(_glob(_text(denied), _text(value)) for denied in values)
-
-
-def _is_listed(values: list[Scalar], value: object) -> bool:
-    """Whether a value is in a list of allowed ones: texts by globs, numbers and booleans by value, lists by their entries.
-
-    A single `*` allows nothing, as in Vault, where an empty list allows everything.
-    """
-    if not values:
-        return True
-    if isinstance(value, list):
-        return all(_is_listed(values, each) for each in value)
-    if isinstance(value, str):
-        return any(isinstance(allowed, str) and allowed != "*" and _glob(allowed, value) for allowed in values)
-    if isinstance(value, bool):
-        return any(allowed is value for allowed in values)
-    if isinstance(value, int | float):
-        return any(not isinstance(allowed, str | bool) and allowed == value for allowed in values)
-    return False
-
-
-def _text(value: object) -> str:
-    return ("true" if value else "false") if isinstance(value, bool) else str(value)
-
-
-def _glob(pattern: str, text: str) -> bool:
-    """Match a value against a glob with `*` at its start, its end, or both."""
-    starts, ends = pattern.startswith("*"), pattern.endswith("*")
-    if pattern == "*":
-        return True
-    if starts and ends:
-        return pattern[1:-1] in text
-    if starts:
-        return text.endswith(pattern[1:])
-    return text.startswith(pattern[:-1]) if ends else text == pattern

@@ -18,7 +18,7 @@ from conclave.core.mount_tools import Helper
 from conclave.core.namespaces import Namespace
 from conclave.core.policies import Policy, PolicyStore, Rule
 from conclave.core.services import AREA_IDENTITY, AREA_POLICIES, AREA_TOKENS, Services
-from conclave.core.templates import ForbiddenValue, fill, person_of
+from conclave.core.templates import ForbiddenValue, fill_all, person_of
 from conclave.core.tokens import BarrierSealer, TokenRecord, Tokens
 from conclave.text import clean_value
 
@@ -126,7 +126,7 @@ def grounds_of(services: Services, policies: tuple[str, ...], entity_id: str) ->
         return Grounds(found)
     person = person_of(services, entity_id)
     try:
-        return Grounds(found, tuple(fill(path, person) for path in templates))
+        return Grounds(found, fill_all(templates, person))
     except ForbiddenValue as error:
         raise PermissionDenied(f"1 error occurred:\n\t* error parsing templated policy: {error}\n\n") from None
 

@@ -14,7 +14,7 @@ value, where it is an ordinary character.
 """
 
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import cache, cached_property
 from typing import Final
 
@@ -28,6 +28,8 @@ _TEMPLATE: Final = re.compile(r"\{\{([^{}]*(?:(?:\{(?!\{)|\}(?!\}))[^{}]*)*)\}\}
 """Reads each character at most twice, for any input, such as unbalanced braces or a thousand spaces. It has no possessive
 quantifier, because these can fail to match up to Python 3.11.4 (gh-106052)."""
 _WIDENING: Final = ("/", "*")
+VALUES_CHARACTERS_MAX: Final = 1 << 20
+"""Limit of all values in the policies of a token, because a short policy can name a long value many times."""
 
 
 class Person:
@@ -58,7 +60,7 @@ class Person:
 
 
 class ForbiddenValue(ValueError):
-    """A value that would widen a rule's path."""
+    """A value that would widen a rule's path, or exceeds the limit of all values."""
 
 
 def check_template(path: str) -> None:
@@ -72,15 +74,25 @@ def check_template(path: str) -> None:
         raise ValueError("unbalanced templating characters")
 
 
-def fill(path: str, person: Person | None) -> str | None:
+def fill_all(paths: Iterable[str], person: Person | None) -> tuple[str | None, ...]:
+    """Return the result of `fill` for each of a token's paths; they share one limit."""
+    found, left = [], VALUES_CHARACTERS_MAX
+    for path in paths:
+        found.append(filled := fill(path, person, left))
+        left -= max(0, len(filled or "") - len(path))
+    return tuple(found)
+
+
+def fill(path: str, person: Person | None, characters_max: int = VALUES_CHARACTERS_MAX) -> str | None:
     """Return a rule's path for an entity; None if the rule does not apply.
 
     Args:
         path: with templates.
         person: None for a token without an entity.
+        characters_max: the limit of its values.
 
     Raises:
-        ForbiddenValue: a value would widen the path.
+        ForbiddenValue: a value would widen the path, or the values are too long.
     """
     if person is None:
         return None
@@ -90,6 +102,9 @@ def fill(path: str, person: Person | None) -> str | None:
         value = _value(template.group(1).strip(), person)
         if not value:
             return None
+        characters_max -= len(value)
+        if characters_max < 0:
+            raise ForbiddenValue(f"the values of all templates have more than {VALUES_CHARACTERS_MAX} characters")
         forbidden = next((mark for mark in _WIDENING if mark in value), "+" if value == "+" else "")
         if forbidden:
             raise ForbiddenValue(f'path "{path}": template substitution contains forbidden value: "{forbidden}"')

@@ -3,12 +3,13 @@
 `core/explanations.py` has the reasoning; this module finds the policies of a token, an entity, or a list of names.
 """
 
+from functools import partial
 from typing import Annotated, Any, Final
 
 import msgspec
 from msgspec import Meta, Struct
 
-from conclave.core.contract import Engine, Operation, Request, Response, operation
+from conclave.core.contract import Engine, Later, Operation, Request, Response, operation
 from conclave.core.errors import InvalidRequest
 from conclave.core.explanations import Explanation, Question, explain
 from conclave.core.namespaces import Namespace
@@ -30,6 +31,8 @@ from conclave.system.lifecycle import Lifecycle
 OPERATIONS: Final = {"get": "read", "put": "update", "post": "update", "write": "update"}
 """Other names that clients have for operations."""
 POLICIES_MAX: Final = 256
+RULES_AT_ONCE_MAX: Final = 200
+"""More rules are explained in a thread, because an explanation compiles them up to three times."""
 
 
 class Explain(Struct):
@@ -54,7 +57,7 @@ class ExplainOperations(Engine):
     lifecycle: Lifecycle
 
     @operation("policies/explain", update=Explain, writes=False)
-    def explain_access(self, ctx: VaultContext, body: Explain) -> Response:
+    def explain_access(self, ctx: VaultContext, body: Explain) -> Response | Later:
         """Tell whether a request is allowed, which rule decides, and which rule would grant access."""
         path = body.path.strip().removeprefix("/").removeprefix("v1/")
         if not path:
@@ -72,29 +75,37 @@ class ExplainOperations(Engine):
             self._needs_sudo(ctx, path, asked),
             body.parameters or {},
         )
-        if whole_path.startswith(home.path):
-            found = explain(question)
-        else:
+        if not whole_path.startswith(home.path):
             reason = f"the token belongs to the namespace {home.path!r}, and works only there and below"
-            found = Explanation(is_allowed=False, reason=reason, deciding=[], outranked=[])
-        return Response(
-            {
-                "allowed": found.is_allowed,
-                "deciding_rules": msgspec.to_builtins(found.deciding),
-                "grant": found.grant,
-                "operation": asked.value,
-                "outranked_rules": msgspec.to_builtins(found.outranked),
-                "path": path,
-                "policies": [policy.name for policy in grounds.policies],
-                "reason": found.reason,
-            }
-        )
+            return _answer(question, path, Explanation(is_allowed=False, reason=reason, deciding=[], outranked=[]))
+        if sum(len(policy.rules) for policy in grounds.policies) > RULES_AT_ONCE_MAX:
+            return _answer_later(ctx, question, path)
+        return _answer(question, path, explain(question))
 
     def _needs_sudo(self, ctx: VaultContext, path: str, asked: Operation) -> bool:
         usual = Operation.UPDATE if asked is Operation.CREATE else asked
         request = Request("", usual, path, namespace=ctx.services.namespace.path)
         plan, _, _ = self.lifecycle.vault.pipeline.route(request, ctx.services.root)
         return plan.declaration is not None and plan.declaration.sudo
+
+
+async def _answer_later(ctx: VaultContext, question: Question, path: str) -> Response:
+    return _answer(question, path, await ctx.in_thread(partial(explain, question)))
+
+
+def _answer(question: Question, path: str, found: Explanation) -> Response:
+    return Response(
+        {
+            "allowed": found.is_allowed,
+            "deciding_rules": msgspec.to_builtins(found.deciding),
+            "grant": found.grant,
+            "operation": question.operation.value,
+            "outranked_rules": msgspec.to_builtins(found.outranked),
+            "path": path,
+            "policies": [policy.name for policy in question.policies],
+            "reason": found.reason,
+        }
+    )
 
 
 def _operation(name: str) -> Operation:
@@ -112,7 +123,7 @@ def _grounds(ctx: VaultContext, body: Explain) -> tuple[Grounds, Namespace]:
     if len(given) > 1:
         raise InvalidRequest(f"only one of {' and '.join(given)} can be asked about at once")
     if given == ["policies"]:
-        names = tuple(name.lower() for name in body.policies or ())
+        names = tuple(dict.fromkeys(name.lower() for name in body.policies or ()))
         if len(names) > POLICIES_MAX:
             raise InvalidRequest(f"at most {POLICIES_MAX} policies can be asked about at once")
         grounds = grounds_of(ctx.services, names, "")

@@ -1,13 +1,15 @@
 """core/acl.py: which rule decides, and what it asks of a request."""
 
+import re
 from typing import Any
 
 import pytest
 from hypothesis import given
 from hypothesis.strategies import booleans, composite, lists, sampled_from, tuples
 
-from conclave.core.acl import Acl, _expression, _overlaps, _precedence, is_pattern
+from conclave.core.acl import Acl, _overlaps, _precedence, covering, is_pattern
 from conclave.core.contract import Operation
+from conclave.core.errors import InvalidRequest
 from conclave.core.policies import ROOT_POLICY, parse_policy
 
 
@@ -255,13 +257,47 @@ def test_the_order_of_policies_does_not_matter(paths: list[str], asked: str) -> 
     assert acl(*documents).capabilities(asked) == acl(*reversed(documents)).capabilities(asked)
 
 
+def expression(path: str) -> str:
+    segments = path.removesuffix("*").split("/")
+    return "/".join("[^/]*" if each == "+" else re.escape(each) for each in segments) + ".*" * path.endswith("*")
+
+
 @given(
     lists(rule_paths(), min_size=1, max_size=6, unique=True),
-    lists(sampled_from(["a", "b", "ab", "aab"]), min_size=1, max_size=4).map("/".join),
+    lists(sampled_from(["a", "b", "ab", "aab"]), min_size=1, max_size=6).map("/".join),
 )
 def test_the_rule_that_counts_is_found_as_if_each_was_looked_at(paths: list[str], asked: str) -> None:
     paths = [path for path in paths if is_pattern(path) and "+*" not in path]
-    first = max((path for path in paths if _expression(path).fullmatch(asked)), key=_precedence, default=None)
+    matching = sorted((path for path in paths if re.fullmatch(expression(path), asked)), key=_precedence, reverse=True)
+    first = matching[0] if matching else None
     rules = [rule(path, "read" if path == first else "delete") for path in paths]
 
     assert acl(*rules).capabilities(asked) == (["deny"] if first is None else ["read"])
+    assert covering(paths, asked) == matching
+
+
+def test_a_path_is_split_once_for_all_rules() -> None:
+    splits = []
+
+    class Path(str):
+        __slots__ = ()
+
+        def split(self, *arguments: Any) -> list[str]:
+            splits.append(self)
+            return super().split(*arguments)
+
+    assert acl(*(rule(f"a/+/{number}", "read") for number in range(9))).capabilities(Path("a/b/c")) == ["deny"]
+    assert len(splits) == 1
+
+
+@pytest.mark.parametrize("kind", ["allowed", "denied"])
+@pytest.mark.parametrize("many", [[f"{number}" for number in range(1000)], "1" * 1_000_000], ids=["list", "text"])
+def test_any_number_of_values_is_compared_with_plain_ones_but_not_with_globs(kind: str, many: Any) -> None:
+    def is_allowed(glob: str) -> bool:
+        listed = ",".join(f'"{glob}{number}{glob}"' for number in range(1000))
+        restricted = acl(rule("a", "update", more=f'{kind}_parameters = {{ "k" = [{listed}] }}'))
+        return restricted.check("a", Operation.UPDATE, parameters=lambda: {"k": many})
+
+    assert is_allowed("") is (isinstance(many, list) == (kind == "allowed"))
+    with pytest.raises(InvalidRequest, match="too many or too long for the globs"):
+        is_allowed("*")

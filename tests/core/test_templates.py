@@ -135,3 +135,15 @@ def test_a_forbidden_value_denies_everything() -> None:
         vault.write(f"identity/entity/id/{entity_id}", {"metadata": {"team": "a*"}})
 
         assert "template substitution contains forbidden value" in refusal(vault.read("secret/data/x", token=token))
+
+
+@pytest.mark.parametrize(("rules", "each"), [(1, 40), (40, 1)])
+def test_a_short_policy_cannot_repeat_a_long_value_without_limit(rules: int, each: int) -> None:
+    with client() as vault:
+        path = "{{identity.entity.metadata.team}}" * each
+        token, entity_id = log_in(vault, f'path "{path}" {{ capabilities = ["deny"] }}\n' * rules)
+        vault.write(f"identity/entity/id/{entity_id}", {"metadata": {"team": "a" * 60_000}})
+
+        assert "the values of all templates have more than" in refusal(
+            vault.read("auth/token/lookup-self", token=token)
+        )

@@ -69,3 +69,12 @@ def test_paths_that_need_sudo_say_so(vault: Client) -> None:
 )
 def test_a_question_without_an_answer_is_refused(vault: Client, asked: dict[str, Any], cause: str) -> None:
     assert cause in refusal(vault.write("sys/policies/explain", asked))
+
+
+def test_a_large_policy_is_explained_once_however_often_it_is_named(vault: Client) -> None:
+    text = "".join(f'path "a/+/{number}/*" {{ capabilities = ["read"] }}\n' for number in range(300))
+    vault.write("sys/policies/acl/large", {"policy": text})
+
+    found = explained(vault, path="a/b/7/c", policies=["large", "LARGE"] * 100)
+
+    assert (found["allowed"], found["policies"], len(found["deciding_rules"])) == (True, ["large"], 1)

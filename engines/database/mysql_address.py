@@ -49,6 +49,8 @@ _VARIABLE: Final = re.compile(r"(?:@@?)?[\w.]+", re.ASCII)
 _HOST_OF_NAME: Final = re.compile(
     r"""\{\{\s*+(?:user)?name\s*+\}\}[\\'"`]{0,8}\s*+@\s*+[\\'"`]{0,8}([\w.%:/-]{1,255})"""
 )
+_RELEASED_SERVER: Final = re.compile(r"(?:unix\([^)]*\)|(?:tcp)?\((?:[^:)]*|[^)]*:[0-9]+)\))?")
+"""The forms of the server that programs before `Feature.VAULT_FIELDS` read."""
 _TRUE: Final = frozenset({"1", "true"})
 
 
@@ -64,6 +66,7 @@ class Address(Struct, frozen=True):
         allows_clear_password: whether the password itself may be sent without TLS.
         allows_native_password: whether the plugin mysql_native_password may be used.
         variables: of the session, with their values as SQL.
+        needs_upgrade: see `Plugin`.
     """
 
     server: dict[str, Any]
@@ -75,6 +78,7 @@ class Address(Struct, frozen=True):
     allows_clear_password: bool
     allows_native_password: bool
     variables: dict[str, str]
+    needs_upgrade: bool
 
     def __repr__(self) -> str:
         return f"Address({self.server!r})"
@@ -86,7 +90,8 @@ def address_of(settings: Settings) -> Address:
     Raises:
         InvalidRequest: the address is malformed, or asks for something that is not possible.
     """
-    text = clean_value(str(settings.details.get("connection_url") or ""))
+    written = str(settings.details.get("connection_url") or "")
+    text = clean_value(written)
     if not text:
         raise InvalidRequest("connection_url cannot be empty")
     # A password may contain any character, and a parameter a slash, as in loc=Europe/Berlin.
@@ -104,6 +109,7 @@ def address_of(settings: Settings) -> Address:
     given = {name: unquote_plus(value) for name, value in pairs}
     user, _, password = account.partition(":")
     tls, may_fall_back = _tls(given, settings.details)
+    is_padded = not (written.startswith(text) if query else written == text)
     return Address(
         _server(found["net"] or "tcp", found["host"] or ""),
         user,
@@ -114,6 +120,7 @@ def address_of(settings: Settings) -> Address:
         given.get("allowCleartextPasswords", "").lower() in _TRUE,
         given.get("allowNativePasswords", "true").lower() in _TRUE,
         _variables(given, is_new=settings.is_new),
+        is_padded or "%" in database or not _RELEASED_SERVER.fullmatch(server),
     )
 
 

@@ -28,6 +28,10 @@ _LABEL_KEY: Final = re.compile(rf"(?:[a-z0-9.-]{{1,253}}/)?{_LABEL_NAME}", re.AS
 _LABEL_VALUE: Final = re.compile(rf"(?:{_LABEL_NAME})?", re.ASCII)
 
 
+class _NoObject(ValueError):
+    """A text is a scalar or a list."""
+
+
 class Requirement(Struct, frozen=True, rename="camel"):
     """One expression of a label selector."""
 
@@ -116,6 +120,11 @@ def read_rules(text: str) -> Parsed[Rules]:
     return parsed
 
 
+def invalid_text(message: str, error: ValueError) -> InvalidRequest:
+    """Return the refusal of a text: Vault's message, and the cause unless that message already says it."""
+    return InvalidRequest(message if isinstance(error, _NoObject) else f"{message}: {error}")
+
+
 async def stored_selector(ctx: Context, text: str) -> Selector:
     """Return the selector of a role that an older version has stored as text only.
 
@@ -138,7 +147,9 @@ def _selector_or_fault(text: str) -> Selector | str:
 
 def _parsed(text: str, as_type: type[T], *, ignores_other_keys: bool = False) -> Parsed[T]:
     given = read_yaml(text)
-    if ignores_other_keys and isinstance(given, dict):
+    if not isinstance(given, dict):
+        raise _NoObject("it is not an object")
+    if ignores_other_keys:
         given = {key: value for key, value in given.items() if str(key).lower() in as_type.__struct_fields__}
     exact = _respelled(given, type_info(as_type))
     return Parsed(msgspec.convert(exact, as_type), is_exact=exact == given)

@@ -7,7 +7,7 @@ from msgspec import Meta, Struct
 
 from conclave.core.durations import Seconds, format_duration
 from conclave.core.errors import InvalidRequest
-from conclave.core.kubernetes_objects import Parsed, Rules, Selector, read_rules, read_selector
+from conclave.core.kubernetes_objects import Parsed, Rules, Selector, invalid_text, read_rules, read_selector
 
 
 class Role(Struct, frozen=True, array_like=True):
@@ -91,9 +91,8 @@ def parsed_selector(text: str) -> Parsed[Selector]:
     try:
         return read_selector(text)
     except ValueError as error:
-        raise InvalidRequest(
-            f"failed to parse 'allowed_kubernetes_namespace_selector' as k8s.io/api/meta/v1/LabelSelector object: {error}"
-        ) from None
+        message = "failed to parse 'allowed_kubernetes_namespace_selector' as k8s.io/api/meta/v1/LabelSelector object"
+        raise invalid_text(message, error) from None
 
 
 def parsed_rules(text: str) -> Parsed[Rules]:
@@ -101,9 +100,8 @@ def parsed_rules(text: str) -> Parsed[Rules]:
     try:
         return read_rules(text)
     except ValueError as error:
-        raise InvalidRequest(
-            f"failed to parse 'generated_role_rules' as k8s.io/api/rbac/v1/Policy object: {error}"
-        ) from None
+        message = "failed to parse 'generated_role_rules' as k8s.io/api/rbac/v1/Policy object"
+        raise invalid_text(message, error) from None
 
 
 def changed(role: Role, sent: WriteRole, selector: Selector | None, rules: Rules | None) -> Role:

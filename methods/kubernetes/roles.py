@@ -10,7 +10,7 @@ from conclave.core import token_fields
 from conclave.core.contract import TokenParameters
 from conclave.core.errors import InvalidRequest
 from conclave.core.globs import matches_glob
-from conclave.core.kubernetes_objects import Parsed, Selector, read_selector
+from conclave.core.kubernetes_objects import Parsed, Selector, invalid_text, read_selector
 from conclave.core.token_fields import TokenFields
 
 NAMES_MAX: Final = 256
@@ -74,7 +74,7 @@ def parsed_selector(text: str) -> Parsed[Selector]:
     try:
         return read_selector(text)
     except ValueError as error:
-        raise InvalidRequest(f'invalid "bound_service_account_namespace_selector" configured: {error}') from None
+        raise invalid_text('invalid "bound_service_account_namespace_selector" configured', error) from None
 
 
 def changed(role: Role | None, sent: WriteRole, selector: Selector | None) -> Role:

@@ -49,7 +49,7 @@ def test_all_parts_of_a_selector_must_hold(text: str, labels: dict[str, str], is
         (expression("Exists", "[b]"), "takes no values"),
         (expression("NotIn", "['b, c']"), "invalid label name or value"),
         (expression("notin", "[b]"), "operator"),
-        ("team=blue", "Expected `object`"),
+        ("team=blue", "not an object"),
         ("matchLabels: {version: 1.10}", "Expected `str`"),
     ],
 )

@@ -339,6 +339,11 @@ def test_a_role_that_contradicts_itself_is_refused(world: World, fields: dict[st
     assert cause in refusal(world.role(**fields))
 
 
+def test_the_refusal_of_rules_has_vaults_words_and_the_cause(world: World) -> None:
+    assert refusal(world.role(generated_role_rules="x")).endswith("rbac/v1/Policy object")
+    assert "Policy object: unknown key 'verb'" in refusal(world.role(generated_role_rules="rules: [{verb: get}]"))
+
+
 @pytest.mark.parametrize("key", ["matchLabels", "matchlabels"])
 def test_a_namespace_is_allowed_by_its_labels(world: World, key: str, monkeypatch: pytest.MonkeyPatch) -> None:
     selector = json.dumps({key: {"stage": "prod"}})

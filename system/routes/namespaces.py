@@ -44,6 +44,8 @@ class NamespacePatch(Struct):
     """Changes of a namespace's metadata."""
 
     custom_metadata: Annotated[dict[str, Any] | None, Meta(description="Entries to set; null removes one.")] = None
+    seal: Annotated[str, Meta(description="Must be empty: only a new namespace can get a seal.")] = ""
+    pgp_keys: Annotated[list[str] | None, Meta(description="Must be empty, like `seal`.")] = None
 
 
 class Lock(Struct):
@@ -125,6 +127,8 @@ class NamespaceOperations(Engine):
         namespace = child_named(ctx, path)
         if namespace is None:
             raise InvalidRequest(NOT_FOUND)
+        if body.seal or body.pgp_keys:
+            raise InvalidRequest("seal and pgp_keys can only be given when a namespace is created")
         merged = namespace.metadata | (body.custom_metadata or {})
         return _with_metadata(
             ctx, namespace, _checked({name: text for name, text in merged.items() if text is not None})

@@ -392,3 +392,8 @@ async def test_the_first_namespace_waits_for_the_upgrade_of_all_nodes() -> None:
         pair.standby.replica.protocol = 0
 
         assert "upgraded" in refusal(await pair.leader.write("sys/namespaces/team"))
+
+
+@pytest.mark.parametrize("fields", [{"seal": 'seal "shamir" { shares = 1 threshold = 1 }'}, {"pgp_keys": ["a"]}])
+def test_a_patch_cannot_give_a_namespace_a_seal(teams: Teams, fields: dict[str, Any]) -> None:
+    assert "when a namespace is created" in refusal(teams.vault.patch("sys/namespaces/team", fields))

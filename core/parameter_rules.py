@@ -50,6 +50,8 @@ def _meant(name: str, value: Any) -> Any:
     """Return a value as the handler will interpret it, so that no other spelling of a policy's name gets through."""
     if name not in _POLICY_FIELDS:
         return value
+    if isinstance(value, str) and value.count(",") >= COMPARISONS_MAX:
+        raise InvalidRequest(f"'{name}' has more than {COMPARISONS_MAX} entries")
     texts = value.split(",") if isinstance(value, str) else value
     return (
         [each.strip().lower() if isinstance(each, str) else each for each in texts]

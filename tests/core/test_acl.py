@@ -301,3 +301,10 @@ def test_any_number_of_values_is_compared_with_plain_ones_but_not_with_globs(kin
     assert is_allowed("") is (isinstance(many, list) == (kind == "allowed"))
     with pytest.raises(InvalidRequest, match="too many or too long for the globs"):
         is_allowed("*")
+
+
+def test_a_text_of_too_many_policies_is_refused_before_it_is_split() -> None:
+    restricted = acl(rule("a", "update", more='denied_parameters = { "policies" = ["admin"] }'))
+
+    with pytest.raises(InvalidRequest, match="'policies' has more than"):
+        restricted.check("a", Operation.UPDATE, parameters=lambda: {"policies": "," * 900_000})

@@ -31,6 +31,7 @@ class Role(Struct, frozen=True, array_like=True):
     alias_name_source: str = BY_UID
     parameters: TokenParameters = TokenParameters()
     selector: Selector | None = None
+    shows_num_uses: bool = False  # `token_num_uses` was last written with its older name
 
     def allows_name(self, name: str) -> bool:
         """Whether the role accepts the name of an account."""
@@ -89,6 +90,7 @@ def changed(role: Role | None, sent: WriteRole, selector: Selector | None) -> Ro
         InvalidRequest: a field is invalid.
     """
     before = role or Role()
+    shows_num_uses = sent.num_uses is not None or (before.shows_num_uses and sent.token_num_uses is None)
     if sent.token_num_uses is None:
         sent = msgspec.structs.replace(sent, token_num_uses=sent.num_uses)
     fields = {
@@ -102,7 +104,9 @@ def changed(role: Role | None, sent: WriteRole, selector: Selector | None) -> Ro
     given = {name: value for name, value in fields.items() if value is not None}
     if sent.bound_service_account_namespace_selector is None:
         selector = before.selector
-    after = msgspec.structs.replace(before, parameters=parameters, selector=selector, **given)
+    after = msgspec.structs.replace(
+        before, parameters=parameters, selector=selector, shows_num_uses=shows_num_uses, **given
+    )
     _check(after)
     return after
 
@@ -123,10 +127,12 @@ def _check(role: Role) -> None:
 
 def described(role: Role) -> dict[str, Any]:
     """Return the fields of a role for a response."""
-    shown = {
+    shown: dict[str, Any] = {
         "alias_name_source": role.alias_name_source,
         "bound_service_account_names": role.names,
         "bound_service_account_namespace_selector": role.namespace_selector,
         "bound_service_account_namespaces": role.namespaces,
     }
+    if role.shows_num_uses and role.parameters.num_uses:
+        shown["num_uses"] = role.parameters.num_uses
     return shown | ({"audience": role.audience} if role.audience else {}) | token_fields.describe(role.parameters)

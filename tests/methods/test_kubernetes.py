@@ -433,4 +433,5 @@ def test_a_role_reads_back_as_it_was_written(world: World) -> None:
 
     assert (read["bound_service_account_names"], read["bound_service_account_namespaces"]) == (["cart"], ["shop"])
     assert (read["audience"], read["token_num_uses"], read["token_ttl"]) == ("vault", 3, 60)
+    assert read["num_uses"] == 3
     assert world.vault.keys("auth/kubernetes/role") == ["app", "other"]

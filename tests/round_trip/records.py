@@ -363,7 +363,6 @@ IDENTITY_RECORDS = {
 NO_KEYS: dict[str, Any] = {"jwt_validation_pubkeys": []}
 DISCOVERY = NO_KEYS | {"oidc_discovery_url": "$outside"}
 USER = {"password_hash": bcrypt.hashpw(b"a", bcrypt.gensalt(5)).decode()}
-NUM_USES = {"num_uses": {"token_num_uses": 7200}}
 
 METHOD_RECORDS = {
     "auth/approle: role/{role_name}": Record(
@@ -423,7 +422,6 @@ METHOD_RECORDS = {
         "role/a",
         {"bound_service_account_names": "a", "bound_service_account_namespaces": "a"},
         samples={"bound_service_account_namespace_selector": SELECTOR, "alias_name_source": "serviceaccount_name"},
-        shown=NUM_USES,
     ),
     "auth/kubernetes: config": setting(
         "config",

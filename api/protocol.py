@@ -20,6 +20,7 @@ This module handles the connection itself:
 
 import asyncio
 import time
+from contextlib import suppress
 from enum import Enum
 from typing import Final, cast
 
@@ -530,7 +531,8 @@ class Connection(asyncio.Protocol):
         self._shared.outgoing.flush()
         self.read(wants_more=True)
         if self.transport.can_write_eof():
-            self.transport.write_eof()
+            with suppress(OSError):  # the client may have reset the connection
+                self.transport.write_eof()
 
     # -- the slow lane, and its interface --
 

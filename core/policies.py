@@ -11,8 +11,8 @@ it.
 
 Vault's words for features that this server lacks are stored if they only grant something, and refused if they restrict.
 
-`root`, `default` and `default-ceiling` always exist: `root` has no document and cannot be changed; the others can be changed,
-but not deleted. Names are lower case. Source: Vault's page "Policies"; features measured on a real server.
+`root` has no document and cannot be changed. A new namespace gets `default` and `default-ceiling`, which can be changed, but
+not deleted. Names are lower case. Source: Vault's page "Policies"; features measured on a real server.
 """
 
 import base64
@@ -177,8 +177,6 @@ class StoredPolicy(Struct, frozen=True, array_like=True, dict=True):
 
 
 ROOT_POLICY: Final = Policy(ROOT, ())
-_BUILT_IN_CEILING: Final = StoredPolicy(CEILING, CEILING_POLICY, 0, 0)
-"""It has no record until it is changed."""
 
 
 # -- the language --
@@ -456,8 +454,9 @@ class PolicyStore:
         self._now_ns = now_ns
 
     def create_defaults(self, now_ns: int) -> None:
-        """Write the default policy of a new vault."""
+        """Write the built-in policies of a new vault or namespace."""
         self._storage.put(DEFAULT, StoredPolicy(DEFAULT, DEFAULT_POLICY, 1, now_ns))
+        self._storage.put(CEILING, StoredPolicy(CEILING, CEILING_POLICY, 1, now_ns))
 
     def read(self, name: str) -> StoredPolicy | None:
         """Return a policy's document; None if it does not exist."""
@@ -467,9 +466,7 @@ class PolicyStore:
         if name == ROOT:
             return None if namespace_id_of(self._storage) else StoredPolicy(ROOT, "", 0, 0)
         stored = self._storage.recall(_record_name(name), StoredPolicy) if name else None
-        if stored is None:
-            return _BUILT_IN_CEILING if name == CEILING else None
-        return None if 0 < stored.ends_ns <= self._now_ns else stored
+        return None if stored is None or 0 < stored.ends_ns <= self._now_ns else stored
 
     def exists(self, name: str) -> bool:
         """Whether a policy with this name exists for tokens."""
@@ -549,7 +546,7 @@ class PolicyStore:
 
     def names(self) -> list[str]:
         """Return all names, sorted, followed by `root`; includes expired policies."""
-        return [*sorted({CEILING, *map(unquote, self._storage.list())}), ROOT]
+        return [*sorted(map(unquote, self._storage.list())), ROOT]
 
 
 def _decoded(text: str) -> str:

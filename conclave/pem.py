@@ -40,6 +40,15 @@ def certificates(content: bytes, source: str) -> str:
     return "".join(found)
 
 
+def authorities(text: str) -> str:
+    """Return the CA certificates of a request's field in the form that `ssl` takes; an empty field stays empty.
+
+    Raises:
+        TextError: there is none.
+    """
+    return certificates(text.encode(errors="replace"), "the CA certificates") if text else ""
+
+
 def public_key(content: bytes, source: str) -> str:
     """Return the first public key of a PEM text; arguments and errors as for `certificates`."""
     return _first(content, source, "PUBLIC KEY", "pkey -pubin -inform der -in FILE")

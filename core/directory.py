@@ -32,7 +32,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from conclave.core.errors import InvalidRequest, Unavailable
-from conclave.pem import as_file
+from conclave.pem import as_file, authorities
 from conclave.text import clean_value
 
 CALL_SECONDS_MAX: Final = 8.0
@@ -314,7 +314,7 @@ def tls_context(settings: DirectorySettings) -> ssl.SSLContext:
         context.verify_mode = ssl.CERT_NONE
     if settings.authorities_pem:
         try:
-            context.load_verify_locations(cadata=settings.authorities_pem)
+            context.load_verify_locations(cadata=authorities(settings.authorities_pem))
         except (ssl.SSLError, ValueError):
             raise InvalidRequest("failed to parse server tls cert: PEM is expected") from None
     elif not settings.is_insecure:

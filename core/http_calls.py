@@ -27,7 +27,7 @@ from msgspec import Struct, structs
 
 from conclave.core.critical_extensions import tolerate
 from conclave.core.errors import InvalidRequest, RequestError, Unavailable
-from conclave.pem import as_file
+from conclave.pem import as_file, authorities
 from conclave.redaction import redacted, shown_address
 
 if TYPE_CHECKING:
@@ -310,7 +310,7 @@ def refused(reply: Reply, what: str) -> RequestError:
 
 def _tls_context(settings: HttpSettings) -> ssl.SSLContext:
     try:
-        context = ssl.create_default_context(cadata=settings.authorities_pem or None)
+        context = ssl.create_default_context(cadata=authorities(settings.authorities_pem) or None)
     except (ssl.SSLError, ValueError):
         raise InvalidRequest("the authorities' certificates cannot be read: PEM is expected") from None
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # as other clients do; many private authorities lack an extension

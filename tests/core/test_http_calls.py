@@ -9,7 +9,8 @@ import pytest
 
 from conclave.core import http_calls
 from conclave.core.errors import InvalidRequest, Unavailable
-from conclave.core.http_calls import HttpClient, HttpClients, HttpSettings, Reply, check_address, refused
+from conclave.core.http_calls import HttpClient, HttpClients, HttpSettings, Reply, _tls_context, check_address, refused
+from tests.certificates import CA, issue
 from tests.fakes import on_loop
 from tests.outside import Answer, Asked, outside_server
 
@@ -94,6 +95,12 @@ def test_a_refusal_has_the_other_systems_words() -> None:
         str(refused(Reply(403, "Forbidden", b'{"message": "no"}'), "asking failed"))
         == "asking failed: 403 Forbidden: no"
     )
+
+
+def test_authorities_may_be_pasted_with_a_byte_order_mark_and_windows_line_ends() -> None:
+    pasted = "\ufeff" + issue("CN=Authority", None, CA).pem.replace("\n", "\r\n")
+
+    assert _tls_context(HttpSettings("https://x", authorities_pem=pasted)).cert_store_stats()["x509_ca"] == 1
 
 
 def test_authorities_that_cannot_be_read_are_refused() -> None:

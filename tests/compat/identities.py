@@ -173,6 +173,8 @@ def _shown(ask: Ask, body: Any) -> Any:
         policies = ("policies", "token_policies", "identity_policies")
         return {"entity_id": block["entity_id"]} | {key: sorted(set(block.get(key) or ())) for key in policies}
     refusal = str(body.get("errors"))
+    if "invalid token" in refusal:  # Vault's words for a dead token
+        body = {"errors": ["permission denied"]}
     return next(
         (meaning for words, meaning in _REFUSALS.items() if re.search(words, refusal)),
         {key: body.get(key) for key in ("data", "errors", "warnings")},

@@ -41,7 +41,8 @@ def test_the_lists_of_rooms_agree(project: dict[str, Any]) -> None:
     assert set(tools["hatch"]["build"]["targets"]["sdist"]["exclude"]) == {f"/conclave/{room}" for room in ROOMS}
     layers = next(c for c in tools["importlinter"]["contracts"] if c["type"] == "layers")["layers"]
     named = {part.strip().removeprefix("conclave.") for layer in layers for part in layer.split("|")}
-    assert named == ROOMS | {"server", "recover", "injector", "workers", "gotemplate", "key_wrapping", "pem", "text"}
+    formats = {"gotemplate", "key_wrapping", "pem", "pgp", "redaction", "text", "x509_reader", "x509_repair"}
+    assert named == ROOMS | {"server", "recover", "injector", "workers"} | formats
 
 
 def test_every_module_can_be_imported_and_no_room_by_its_bare_name() -> None:

@@ -180,7 +180,9 @@ def test_a_secret_is_replaced_only_after_it_is_destroyed(company: Company, phone
     def generate() -> Outcome:
         return company.vault.write(f"{TOTP}/generate", {"method_id": phone.id}, token=company.token)
 
-    assert generate() == Response(warnings=['Entity already has a secret for MFA method "phone"'])
+    assert generate() == Response(
+        warnings=['Entity already has a secret for MFA method "phone"'], mount_type="identity"
+    )
     company.put(f"{TOTP}/admin-destroy", method_id=phone.id, entity_id=company.alice)
     assert refusal(company.login(phone.code())) == DENIED
     phone.url = data_of(generate())["url"]

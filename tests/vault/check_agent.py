@@ -3,6 +3,8 @@
 import http.client
 from typing import Any
 
+import pytest
+
 from tests.agent.stand import Agents
 from tests.processes.nodes import ask, free_ports, wait_until
 from tests.vault.pairs import Pair
@@ -59,3 +61,14 @@ def test_the_proxy_logs_in_again_when_its_token_is_revoked(pair: Pair, agents: A
 
     wait_until(lambda: proxied(port, "secret/data/proxy") == "first", "the proxy serves again", 120)
     assert agents.text("token") != token
+
+
+@pytest.mark.parametrize("pair", ["vault-at-conclave"], indirect=True)
+def test_vaults_proxy_caches_no_static_secret_because_no_event_would_update_it(pair: Pair, agents: Agents) -> None:
+    pair.run("kv", "put", "secret/cached", "value=first")
+    port, _ = start_proxy(pair, agents, cache={"cache_static_secrets": True})
+    wait_until(lambda: proxied(port, "secret/data/cached") == "first", "the proxy serves")
+
+    pair.run("kv", "put", "secret/cached", "value=second")
+
+    assert proxied(port, "secret/data/cached") == "second"

@@ -49,7 +49,7 @@ def test_a_record_is_listed_read_changed_and_deleted(vault: Client) -> None:
 
     assert "logical/" in vault.keys("sys/raw")
     assert f"{uuid}/" in vault.keys("sys/raw/logical")
-    assert vault.keys("sys/raw/policies") == ["default"]
+    assert vault.keys("sys/raw/policies") == ["default", "default-ceiling"]
     encoded = vault.data("sys/raw/policies/default", query={"encoding": "base64"})["value"]
     assert b"lookup-self" in base64.b64decode(encoded)
 

@@ -2,6 +2,7 @@
 
 import ast
 from collections.abc import Iterator
+from functools import cache
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -23,6 +24,7 @@ WITHOUT_ITS_CASE = {
 }
 
 
+@cache
 def used_names() -> set[str]:
     """Return all attributes that are read, and all texts, of the rooms that answer requests."""
     found: set[str] = set()

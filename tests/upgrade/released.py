@@ -65,8 +65,8 @@ def unpacked(pack: Path, folder: Path) -> Pack:
 
 
 def program_of(folder: Path) -> Mapping[str, str]:
-    """Return the variables by which a node runs the release's program instead of this one."""
-    return {"PYTHONPATH": str(folder / PROGRAM), "PYTHONSAFEPATH": "1"}
+    """Return the variables by which a node runs the release's program instead of this one, and compiles it only once."""
+    return {"PYTHONPATH": str(folder / PROGRAM), "PYTHONSAFEPATH": "1", "PYTHONDONTWRITEBYTECODE": ""}
 
 
 def cluster_in(folder: Path) -> Cluster:

@@ -78,4 +78,4 @@ def test_terraform_sees_no_difference_from_vault(
         if found.get(name) != expected.get(name)
     ]
     assert not differences, "\n".join(differences)
-    assert [name for name in found if name.endswith(": planned")] == []
+    assert {name: value for name, value in found.items() if name.endswith(": planned")} == {}

@@ -61,7 +61,7 @@ resource "vault_kubernetes_auth_backend_role" "shop" {
 resource "vault_jwt_auth_backend" "ci" {
   path                   = "ci"
   local                  = true
-  jwt_validation_pubkeys = [var.certificate]
+  jwt_validation_pubkeys = [trimspace(var.certificate)] # the provider trims it in its state
   jwt_supported_algs     = ["ES256", "RS256"]
   bound_issuer           = var.changed ? "https://ci.example" : "https://old.example"
   namespace_in_state     = var.changed

@@ -74,7 +74,7 @@ resource "vault_pki_secret_backend_role" "web" {
 }
 
 resource "vault_pki_secret_backend_role" "rsa" {
-  backend        = vault_mount.pki["issuing"].path
+  backend        = vault_pki_secret_backend_intermediate_set_signed.issuing.backend
   name           = "rsa"
   allow_any_name = true
   signature_bits = var.changed ? 384 : null

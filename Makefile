@@ -12,7 +12,7 @@ STEADY_MINUTES ?= 30
 BURNERS ?= 6
 GROWTH ?= secrets=1000,10000,100000,1000000 connections=1,4,16,64,256,1024 nodes=1,3,5 values=100,1000,10000,65536 leases=100,10000,100000,1000000
 
-.PHONY: install tools demo demo-stop test check docs simulate replay pki-roles chaos kills failover orphans seals steady test-acme test-vault test-terraform test-kubernetes test-chart test-compose test-systemd test-setup bench bench-peer bench-growth bench-floors bench-agent bench-check stress clean
+.PHONY: install tools demo demo-stop test test-long check docs simulate replay pki-roles chaos kills failover orphans seals steady test-acme test-vault test-terraform test-kubernetes test-chart test-compose test-systemd test-setup bench bench-peer bench-growth bench-floors bench-agent bench-check stress clean
 
 # An environment of another interpreter is out of date, whatever its age.
 ifneq ($(shell scripts/install "$(PYTHON)" "$(VENV)" --fits && echo fits),fits)
@@ -39,6 +39,10 @@ demo-stop:
 
 test: tools
 	scripts/test
+
+test-long: tools
+	scripts/servers
+	$(BIN)/pytest -q -n 2 -m long
 
 check: tools
 	scripts/check

@@ -1,9 +1,12 @@
 """Odd HTTP, byte for byte: a real server and this one read it alike, but for the differences that have a reason."""
 
+import pytest
+
 from tests.compat.exchanges import CORPUS, DIFFERENT, differences, started
 from tests.processes.nodes import free_ports
 
 
+@pytest.mark.long
 def test_both_servers_read_each_request_in_the_same_way() -> None:
     ports = free_ports(4)
     with started("bao", *ports[:2]) as real, started("conclave", *ports[2:]) as own:

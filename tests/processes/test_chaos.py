@@ -11,6 +11,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from tests.processes.chaos import NAMES, Run, running
 from tests.processes.chaos_plans import failover, kills
 from tests.processes.nodes import WAIT_SECONDS_MAX, wait_until
@@ -21,6 +23,7 @@ ROOT = Path(__file__).parents[2]
 HARM_SECONDS = 0.6
 
 
+@pytest.mark.long
 def test_any_node_may_be_killed_at_any_moment(tmp_path: Path) -> None:
     with running(tmp_path, seed=1, has_wires=False) as run:
         run.harm_seconds = HARM_SECONDS
@@ -41,6 +44,7 @@ def test_a_leader_may_be_lost_in_any_way_while_clients_ask_a_standby(tmp_path: P
     assert [event.failed for event in verdict.events] == [[]] * 6
 
 
+@pytest.mark.long
 def test_members_wires_and_logs_may_fail_at_the_same_time_as_clients_write(tmp_path: Path) -> None:
     with running(tmp_path, seed=3) as run:
         run.harm_seconds = HARM_SECONDS

@@ -15,6 +15,7 @@ SEED = 1
 
 
 @pytest.mark.timeout(300)
+@pytest.mark.long
 def test_accounts_and_leases_agree_whatever_dies(tmp_path: Path) -> None:
     told: list[str] = []
     with lending(tmp_path, SEED) as run:

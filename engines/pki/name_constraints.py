@@ -99,8 +99,8 @@ def constrained_names(subject: x509.Name, extensions: Iterable[Extension]) -> li
     if not any(isinstance(name, x509.DNSName) for name in names):
         hosts = (host_name(str(each.value)) for each in subject.get_attributes_for_oid(NameOID.COMMON_NAME))
         names += [x509.DNSName(host) for host in hosts if "." in host and not _is_address(host)]
-    # The public constructor refuses malformed addresses; here they must count as names that match nothing.
     emails = subject.get_attributes_for_oid(NameOID.EMAIL_ADDRESS)
+    # The public constructor refuses malformed addresses; here they must count as names that match nothing.
     names += [x509.RFC822Name._init_without_validation(str(each.value)) for each in emails]  # noqa: SLF001
     return [*names, x509.DirectoryName(subject)] if subject.rdns else names
 

@@ -65,43 +65,43 @@ chaos: tools
 	scripts/chaos --minutes $(MINUTES) $(if $(WORKERS),--workers $(WORKERS)) $(if $(SEED),--seed $(SEED))
 
 kills: tools
-	$(BIN)/python -m tests.processes --kills $(KILLS)
+	$(BIN)/python -m tests.e2e.processes --kills $(KILLS)
 
 failover: tools
-	$(BIN)/python -m tests.processes --failover $(ROUNDS)
+	$(BIN)/python -m tests.e2e.processes --failover $(ROUNDS)
 
 orphans: tools
-	$(BIN)/python -m tests.processes --orphans $(ROUNDS)
+	$(BIN)/python -m tests.e2e.processes --orphans $(ROUNDS)
 
 seals: tools
-	$(BIN)/python -m tests.seals --rounds $(ROUNDS) $(SEALS)
+	$(BIN)/python -m tests.e2e.seals --rounds $(ROUNDS) $(SEALS)
 
 steady: tools
-	$(BIN)/python -m tests.processes --steady $(STEADY_MINUTES) --burners $(BURNERS)
+	$(BIN)/python -m tests.e2e.processes --steady $(STEADY_MINUTES) --burners $(BURNERS)
 
 test-acme: tools
-	tests/acme/run
+	tests/e2e/acme/run
 
 test-vault: tools
-	tests/vault/run
+	tests/e2e/vault/run
 
 test-terraform: tools
-	tests/terraform/run
+	tests/e2e/terraform/run
 
 test-kubernetes: tools
-	tests/kubernetes/run
+	tests/e2e/kubernetes/run
 
 test-chart: tools
-	CHART_VALUES="$(VALUES)" tests/chart/run
+	CHART_VALUES="$(VALUES)" tests/e2e/chart/run
 
 test-compose: tools
-	tests/compose/run
+	tests/e2e/compose/run
 
 test-systemd: tools
-	tests/deploy/systemd
+	tests/e2e/deploy/systemd
 
 test-setup: tools
-	tests/deploy/setup
+	tests/e2e/deploy/setup
 
 bench: tools
 	scripts/bench

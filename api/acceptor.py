@@ -19,10 +19,10 @@ from typing import Final
 
 from msgspec import Struct
 
-from conclave.api.protocol import Connection
-from conclave.api.proxy_headers import Networks
-from conclave.api.proxy_protocol import HEADER_BYTES_MAX, BadProxyHeader, read_header
-from conclave.api.shared import Address, Shared
+from conclave.api.connection import Connection
+from conclave.api.listener_context import Address, Shared
+from conclave.api.protocol.proxy_headers import Networks
+from conclave.api.protocol.proxy_protocol import HEADER_BYTES_MAX, BadProxyHeader, read_header
 
 log = logging.getLogger(__name__)
 

@@ -1,7 +1,7 @@
 """The ASGI application for requests that the fast lane cannot answer: streams, pages, and preflight requests of browsers.
 
-The fast lane (`protocol.py`) answers all other requests. Both use the same functions to interpret requests and build answers
-(`fastlane.py`, `envelope.py`, `cors.py`); this module only adapts them to ASGI.
+The fast lane (`connection.py`) answers all other requests. Both use the same functions to interpret requests and build
+answers (`protocol/translate.py`, `protocol/envelope.py`, `protocol/cors.py`); this module only adapts them to ASGI.
 
 Streamed bodies (snapshot files) are passed on piece by piece in both directions, and never held as a whole. They have no time
 limit, but a client that reads nothing for `SEND_SECONDS_MAX` is disconnected.
@@ -20,13 +20,14 @@ from starlette.requests import Request as HttpRequest
 from starlette.routing import Route
 from starlette.types import Receive, Scope, Send
 
-from conclave.api import cors, envelope, exposition
-from conclave.api.envelope import Answer
-from conclave.api.fastlane import METRICS_PATH, PREFIX, request_of, terms_of
 from conclave.api.handler import ask, new_request_id
-from conclave.api.shared import Shared
-from conclave.core.contract import Download, Operation, Request, Response
-from conclave.core.errors import InvalidRequest, RequestError
+from conclave.api.listener_context import Shared
+from conclave.api.protocol import cors, envelope
+from conclave.api.protocol.envelope import Answer
+from conclave.api.protocol.translate import METRICS_PATH, PREFIX, request_of, terms_of
+from conclave.sdk.engine import Download, Operation, Request, Response
+from conclave.sdk.errors import InvalidRequest, RequestError
+from conclave.telemetry import prometheus
 
 log = logging.getLogger(__name__)
 
@@ -113,7 +114,7 @@ class VaultEndpoint:
             return Answer(200, await shared.metrics_page(is_prometheus=False))
         if not shared.has_prometheus:
             return Answer(400, b"prometheus is not enabled", b"text/plain")
-        return Answer(200, await shared.metrics_page(is_prometheus=True), exposition.PROMETHEUS_TYPE.encode())
+        return Answer(200, await shared.metrics_page(is_prometheus=True), prometheus.PROMETHEUS_TYPE.encode())
 
     async def _send_pieces(self, download: Download, content_type: str, http_request: HttpRequest, send: Send) -> None:
         """Send a file. A client recognizes an interrupted one by its missing last, empty chunk."""

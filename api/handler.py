@@ -5,8 +5,8 @@ import os
 from collections.abc import Callable
 from typing import Protocol
 
-from conclave.core.contract import Request, Response
-from conclave.core.outcomes import Outcome
+from conclave.core.request.outcomes import Outcome
+from conclave.sdk.engine import Request, Response
 
 
 class Handler(Protocol):

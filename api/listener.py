@@ -21,13 +21,8 @@ from typing import Final, NamedTuple
 from msgspec import Struct, field, structs
 
 from conclave.api.acceptor import Acceptor, OfferedConnection, ProxyRules
-from conclave.api.custom_headers import HeaderTable, headers_by_status
-from conclave.api.fastlane import REQUEST_BYTES_MAX
-from conclave.api.gate import Rules, gated
 from conclave.api.handler import Handler
-from conclave.api.listening import BACKLOG, UnixSocket, remove_socket, tcp_sockets, unix_socket
-from conclave.api.proxy_headers import ForwardedFor
-from conclave.api.shared import (
+from conclave.api.listener_context import (
     HEAD_SECONDS_MAX,
     IDLE_SECONDS_MAX,
     REQUEST_SECONDS_MAX,
@@ -37,9 +32,14 @@ from conclave.api.shared import (
     Unfinished,
     Workers,
 )
-from conclave.api.tls import TlsFiles, TlsSettings, new_context, read_files
-from conclave.core.http_rules import HttpRules
-from conclave.core.metrics import Metrics
+from conclave.api.protocol.custom_headers import HeaderTable, headers_by_status
+from conclave.api.protocol.proxy_headers import ForwardedFor
+from conclave.api.protocol.translate import REQUEST_BYTES_MAX
+from conclave.api.restrictions import Rules, gated
+from conclave.api.sockets.listening import BACKLOG, UnixSocket, remove_socket, tcp_sockets, unix_socket
+from conclave.api.sockets.tls import TlsFiles, TlsSettings, new_context, read_files
+from conclave.core.state.http_settings import HttpRules
+from conclave.telemetry.metrics import Metrics
 
 log = logging.getLogger(__name__)
 

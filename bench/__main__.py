@@ -22,15 +22,17 @@ from typing import Any
 
 from msgspec import Struct
 
-from bench import noise, report
-from bench.events import Happening, fail_over, restart_elsewhere, unseal
-from bench.figures import Figure
-from bench.flame import BESIDE_SECONDS, record
-from bench.floors import floors
-from bench.growth import DIMENSIONS, Plan, Point, grow
-from bench.layers import LAYERS
-from bench.nodes import ALL_CORES, BESIDE_PORTS_LATER, CONCLAVE, OPENBAO, Cluster, Program, end_children
-from bench.operations import (
+from bench.harness import noise
+from bench.harness.figures import Figure
+from bench.harness.nodes import ALL_CORES, BESIDE_PORTS_LATER, CONCLAVE, OPENBAO, Cluster, Program, end_children
+from bench.harness.preparing import Setting, prepare
+from bench.reporting import report
+from bench.reporting.flame import BESIDE_SECONDS, record
+from bench.suite.events import Happening, fail_over, restart_elsewhere, unseal
+from bench.suite.floors import floors
+from bench.suite.growth import DIMENSIONS, Plan, Point, grow
+from bench.suite.layers import LAYERS
+from bench.suite.operations import (
     OPERATIONS,
     Idle,
     Measured,
@@ -40,8 +42,7 @@ from bench.operations import (
     measure_pauses,
     until_steady,
 )
-from bench.preparing import Setting, prepare
-from bench.stress import ITEMS, stress
+from bench.suite.stress import ITEMS, stress
 
 BASE_PORT = 23000
 EARLIER = "earlier"

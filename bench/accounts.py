@@ -24,13 +24,13 @@ from typing import Any, Final
 import asyncpg
 from msgspec import Struct
 
-from bench import load
-from bench.bulk_node import LEASES_AT_ONCE
-from bench.load import Target, Way
-from bench.nodes import CONCLAVE, Cluster, NodeProcess, Program
-from bench.preparing import enable
-from tests.processes.load import Connection, Place
-from tests.servers import PostgresServer, postgres_server
+from bench.harness import load
+from bench.harness.bulk_node import LEASES_AT_ONCE
+from bench.harness.load import Target, Way
+from bench.harness.nodes import CONCLAVE, Cluster, NodeProcess, Program
+from bench.harness.preparing import enable
+from tests.e2e.processes.load import Connection, Place
+from tests.support.servers import PostgresServer, postgres_server
 
 BASE_PORT: Final = 23_900
 CONNECTIONS: Final = 16
@@ -43,7 +43,7 @@ OWN: Final = {
     "revocations": """DROP ROLE "own-{}";""",
 }
 """What the database is asked for when it is alone."""
-BULK_NODE: Final = Program("conclave", (sys.executable, "-m", "bench.bulk_node", "server"))
+BULK_NODE: Final = Program("conclave", (sys.executable, "-m", "bench.harness.bulk_node", "server"))
 INTERRUPTIONS: Final = 5
 READ_SECONDS: Final = 5
 LEAD_SECONDS: Final = 7.0

@@ -16,7 +16,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import Final
 
-from bench.nodes import CONCLAVE, OPENBAO, Cluster, NodeProcess, NotReady, Program, wait_until
+from bench.harness.nodes import CONCLAVE, OPENBAO, Cluster, NodeProcess, NotReady, Program, wait_until
 
 RESIDENT_MB_MAX: Final = 40
 TEMPLATES: Final = 10

@@ -14,10 +14,10 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, Final
 
-from bench import load
-from bench.load import Target, Way
-from bench.nodes import CONCLAVE, Cluster
-from bench.preparing import enable
+from bench.harness import load
+from bench.harness.load import Target, Way
+from bench.harness.nodes import CONCLAVE, Cluster
+from bench.harness.preparing import enable
 
 BASE_PORT: Final = 24_700
 CHANGES: Final = 500

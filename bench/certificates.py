@@ -21,11 +21,11 @@ from typing import Final, NamedTuple
 from cryptography.hazmat.primitives.asymmetric import rsa
 from msgspec import structs
 
-from bench import load
-from bench.load import Target, Way
-from bench.nodes import ALL_CORES, BESIDE_PORTS_LATER, OPENBAO, Cluster
-from bench.operations import SETTLE_SECONDS
-from bench.preparing import enable
+from bench.harness import load
+from bench.harness.load import Target, Way
+from bench.harness.nodes import ALL_CORES, BESIDE_PORTS_LATER, OPENBAO, Cluster
+from bench.harness.preparing import enable
+from bench.suite.operations import SETTLE_SECONDS
 from tests.engines.pki.world import csr
 
 BASE_PORT: Final = 24_600

@@ -17,8 +17,8 @@ import time
 from pathlib import Path
 from typing import Final
 
-from bench.layers import LAYERS
-from bench.report import RESULTS
+from bench.reporting.report import RESULTS
+from bench.suite.layers import LAYERS
 
 TOLERANCE: Final = 1.35
 """The tolerated slowdown: above the noise of a shared machine, below any relevant change."""

@@ -12,11 +12,11 @@ from typing import Any, Final
 import msgspec
 from msgspec import Struct
 
-from bench.floors import SIZES, Floor
-from bench.growth import FEWEST_BESIDE
-from bench.plots import by_dimension
-from bench.report import Table, read_results, said
-from bench.stress_report import Check, held_to
+from bench.harness.stress_report import Check, held_to
+from bench.reporting.plots import by_dimension
+from bench.reporting.report import Table, read_results, said
+from bench.suite.floors import SIZES, Floor
+from bench.suite.growth import FEWEST_BESIDE
 
 RATE: Final = "rate"
 FIGURES: Final = {

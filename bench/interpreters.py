@@ -16,9 +16,9 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
-from bench import load, preparing
-from bench.load import Target, Way
-from bench.nodes import PORTS_OF_A_NODE, Cluster, Program
+from bench.harness import load, preparing
+from bench.harness.load import Target, Way
+from bench.harness.nodes import PORTS_OF_A_NODE, Cluster, Program
 
 BASE_PORT: Final = 23_800
 CONNECTIONS: Final = 64

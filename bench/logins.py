@@ -28,17 +28,17 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 from urllib.parse import urlencode
 
-from bench import load
-from bench.load import Target, Way
-from bench.nodes import ALL_CORES, BESIDE_PORTS_LATER, OPENBAO, Cluster, Program
-from tests.certificates import CA, issue
-from tests.identity_provider import IdentityProvider
-from tests.kubernetes_cluster import AUTHORITY
-from tests.kubernetes_cluster import Cluster as Kubernetes
-from tests.outside import outside_server
-from tests.processes.load import Connection, Place
-from tests.radius_server import radius_server
-from tests.slapd import Slapd, relay, slapd_server
+from bench.harness import load
+from bench.harness.load import Target, Way
+from bench.harness.nodes import ALL_CORES, BESIDE_PORTS_LATER, OPENBAO, Cluster, Program
+from tests.e2e.processes.load import Connection, Place
+from tests.support.certificates import CA, issue
+from tests.support.identity_provider import IdentityProvider
+from tests.support.kubernetes_cluster import AUTHORITY
+from tests.support.kubernetes_cluster import Cluster as Kubernetes
+from tests.support.outside import outside_server
+from tests.support.radius_server import radius_server
+from tests.support.slapd import Slapd, relay, slapd_server
 
 BASE_PORT: Final = 24_100
 CLIENTS: Final = 64

@@ -9,9 +9,10 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from bench import events, load
-from bench.load import Target, Way
-from bench.nodes import BESIDE_PORTS_LATER, CONCLAVE, Cluster, NodeProcess
+from bench.harness import load
+from bench.harness.load import Target, Way
+from bench.harness.nodes import BESIDE_PORTS_LATER, CONCLAVE, Cluster, NodeProcess
+from bench.suite import events
 
 BASE_PORT: Final = 23_700
 CONNECTIONS: Final = 32

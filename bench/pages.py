@@ -10,12 +10,12 @@ from typing import Any, Final
 
 import msgspec
 
-from bench import workers_page
-from bench.floors import KINDS, SIZES, Floor
-from bench.growth import FEWEST_BESIDE
-from bench.plots import RATIOS, by_dimension, draw, plot_name
-from bench.report import PAGE_BYTES, Table, read_results
-from bench.stress_report import Check
+from bench.harness.stress_report import Check
+from bench.reporting import workers_page
+from bench.reporting.plots import RATIOS, by_dimension, draw, plot_name
+from bench.reporting.report import PAGE_BYTES, Table, read_results
+from bench.suite.floors import KINDS, SIZES, Floor
+from bench.suite.growth import FEWEST_BESIDE
 
 PAGE: Final = Path(__file__).parent.parent / "docs" / "performance.md"
 SOURCES: Final = ("growth", "stress", "floors", "failover", "workers")
@@ -51,7 +51,7 @@ _LOST: Final = {
     "step down": "told to step down",
     "terminate": "stopped (SIGTERM)",
 }
-"""What became of the leader, by the names of `tests.processes.chaos_plans.BOUNDS`."""
+"""What became of the leader, by the names of `tests.e2e.processes.chaos_plans.BOUNDS`."""
 _MUCH_DATA: Final = {
     ("open", "open 2 GB from a cold disk, 67 MB of it log"): "open 2 GB from a cold disk, 67 MB of it log",
     ("open", "open 2 GB from a cold disk, 1074 MB of it log"): "open 2 GB from a cold disk, 1,074 MB of it log",

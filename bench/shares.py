@@ -12,22 +12,22 @@ from pathlib import Path
 from typing import Final
 
 from bench.goals import GOALS
-from bench.nodes import CONCLAVE, Cluster
-from bench.operations import OPERATIONS, Beside, Operation, measure
-from bench.preparing import Prepared, Setting, prepare
-from bench.report import Table
+from bench.harness.nodes import CONCLAVE, Cluster
+from bench.harness.preparing import Prepared, Setting, prepare
+from bench.reporting.report import Table
+from bench.suite.operations import OPERATIONS, Beside, Operation, measure
 
 BASE_PORT: Final = 22_800
 SECONDS: Final = 4
 PARTS: Final = {
-    "sockets": ("running.py", "api/outgoing.py", "cluster/transport.py"),
+    "sockets": ("server/main.py", "api/outgoing.py", "cluster/transport/tls.py"),
     "HTTP": ("api/",),
-    "vault": ("core/", "system/", "text.py"),
+    "vault": ("core/", "sdk/", "system/", "formats/", "crypto/", "telemetry/"),
     "engine": ("engines/", "methods/"),
     "storage": ("storage/",),
     "Raft": ("cluster/",),
 }
-"""The first matching prefix counts. The event loop itself, with its reads from sockets, runs below `running.py`."""
+"""The first matching prefix counts. The event loop itself, with its reads from sockets, runs below `server/main.py`."""
 
 
 def _part_of(stack: str) -> str:

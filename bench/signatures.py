@@ -16,10 +16,10 @@ from typing import Final, NamedTuple
 
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from bench import load
-from bench.load import Target, Way
-from bench.nodes import ALL_CORES, BESIDE_PORTS_LATER, OPENBAO, Cluster
-from bench.preparing import until_done
+from bench.harness import load
+from bench.harness.load import Target, Way
+from bench.harness.nodes import ALL_CORES, BESIDE_PORTS_LATER, OPENBAO, Cluster
+from bench.harness.preparing import until_done
 from conclave.engines.ssh.keys import public_line
 
 BASE_PORT: Final = 22_520

@@ -20,18 +20,19 @@ from typing import Any, Final, NamedTuple
 
 from msgspec import structs
 
-from bench import load, noise, report
-from bench.load import Way
-from bench.nodes import Cluster, children_of, own_bytes, usage_of, with_workers
-from bench.operations import OPERATIONS
-from bench.preparing import MANY, Prepared, Setting, prepare
-from bench.workers_page import READ, WRITE, section
-from conclave.storage.memory import MemoryState
-from conclave.storage.overlay import Overlay
-from conclave.storage.writeset import WriteSet
-from conclave.workers.feed import Feed
-from conclave.workers.mirror import Mirror
-from conclave.workers.ring import MEMORY_BYTES
+from bench.harness import load, noise
+from bench.harness.load import Way
+from bench.harness.nodes import Cluster, children_of, own_bytes, usage_of, with_workers
+from bench.harness.preparing import MANY, Prepared, Setting, prepare
+from bench.reporting import report
+from bench.reporting.workers_page import READ, WRITE, section
+from bench.suite.operations import OPERATIONS
+from conclave.storage.state.memory import MemoryState
+from conclave.storage.state.overlay import Overlay
+from conclave.storage.state.writeset import WriteSet
+from conclave.workers.ipc.ring import MEMORY_BYTES
+from conclave.workers.pool.feed import Feed
+from conclave.workers.worker.mirror import Mirror
 
 BASE_PORT: Final = 22_700
 COUNTS: Final = (1, 2, 4, 8, 16)

@@ -199,7 +199,7 @@ class JoinTicket(Struct, frozen=True):
 
 
 class Finding(Protocol):
-    """How nodes that have all moved find each other: see `finding.py`. The texts are opaque to the caller, who carries them.
+    """Discovery of peers whose addresses changed (`node/discovery.py`). The caller carries the opaque messages.
 
     Refusals raise StatementRefused with the reason.
     """

@@ -1,17 +1,26 @@
 """Conclave: a secrets server with Vault's API, run as a consensus-first cluster.
 
-The packages, from the client inwards (`docs/architecture.md` has the picture):
+The packages, highest first; each imports only those below it (`docs/architecture.md` has the diagram):
 
-* `cli`      the command line, an ordinary HTTP client
-* `api`      HTTP: the fast lane, the Starlette application, envelopes
-* `core`     the vault: request pipeline, mounts, tokens, policies, leases
-* `engines`  secrets engines, one file or folder each; `methods`: auth methods
-* `cluster`  consensus: the pure Raft core, the node, transport, membership
-* `storage`  durable storage: log and state on disk, overlay, barrier, sealed tree
+* `cli`: commands, flags and output
+* `server`, `agent`, `kubernetes`: the programs
+* `workers`: the server's worker processes
+* `api`: HTTP
+* `system`, `engines`, `methods`: `sys/`, secrets engines and auth methods
+* `core`: the request path and the server's own state: mounts, tokens, policies, leases, audit
+* `sdk`, `config`, `client`: all that an engine imports; the configuration; an HTTP client for Vault's API
+* `cluster`, `telemetry`: consensus; logs and metrics
+* `storage`: the log, the state, the barrier and snapshots
+* `crypto`, `formats`: functions without state
 
-Each package is a top-level folder of the repository; the links in this folder combine them
-(`docs/adr/0002-rooms-and-the-package.md`).
+`api`, `cluster` and `storage` are links to directories at the top of the repository.
 """
+
+import sys
+
+from conclave import _moved
+
+sys.meta_path.insert(0, _moved.Finder())
 
 __version__ = "0.2.0.dev0"
 

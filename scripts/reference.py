@@ -4,8 +4,8 @@
     python scripts/reference.py --check    says which of them are not what it would write; exit code 1 if any is
 
 A page's introduction is written by hand and ends with a marker; what follows the marker is made here: configuration keys
-from `conclave/config.py`, paths from the engines' declarations, commands from the registry of the command line, metrics from
-the table in `core/metrics.py`. So nothing is described twice, and nothing is left out.
+from `conclave/config/schema.py`, paths from the engines' declarations, commands from the registry of the command line,
+metrics from the table in `conclave/telemetry/metrics.py`. So nothing is described twice, and nothing is left out.
 """
 
 import sys
@@ -15,38 +15,39 @@ from typing import Final, Literal, get_args, get_origin
 
 from msgspec import NODEFAULT, Meta, Struct, structs
 
-from conclave import cli, config
-from conclave.api.exposition import kind_of
+from conclave import cli
 from conclave.cli.command import FORMAT, HTTP_FLAGS
 from conclave.cli.flags import Flag, Kind
 from conclave.cli.main import load
-from conclave.config_elsewhere import ELSEWHERE
-from conclave.config_seals import SEALS, Seal
-from conclave.config_values import plain_type
-from conclave.core.contract import Declaration, Engine, Operation
-from conclave.core.durations import format_duration
-from conclave.core.metrics import Metrics, Summary, prometheus_name
+from conclave.config import schema
+from conclave.config.seals import SEALS, Seal
+from conclave.config.unsupported import ELSEWHERE
+from conclave.config.values import plain_type
 from conclave.engines import REGISTRY as ENGINES
+from conclave.formats.durations import format_duration
 from conclave.methods import REGISTRY as METHODS
+from conclave.sdk.engine import Declaration, Engine, Operation
 from conclave.system.routes import System
+from conclave.telemetry.metrics import Metrics, Summary, prometheus_name
+from conclave.telemetry.prometheus import kind_of
 
 DOCS: Final = Path(__file__).resolve().parent.parent / "docs"
 MARKER: Final = "<!-- What follows is written by scripts/docs. Change the source it describes, and run that. -->\n"
 CONFIGURATION_BLOCKS: Final[tuple[tuple[str, type[Struct]], ...]] = (
-    ("Top level", config.ServerConfig),
-    ('storage "raft"', config.RaftStorage),
-    ("retry_join, in storage", config.RetryJoin),
-    ('listener "tcp" and "unix"', config.AnyListener),
-    ('listener "tcp"', config.Listener),
-    ('listener "unix"', config.UnixListener),
-    ("telemetry, in listener", config.ListenerTelemetry),
+    ("Top level", schema.ServerConfig),
+    ('storage "raft"', schema.RaftStorage),
+    ("retry_join, in storage", schema.RetryJoin),
+    ('listener "tcp" and "unix"', schema.AnyListener),
+    ('listener "tcp"', schema.Listener),
+    ('listener "unix"', schema.UnixListener),
+    ("telemetry, in listener", schema.ListenerTelemetry),
     ("seal", Seal),
     *((f'seal "{name}"', kind) for name, kind in SEALS.items() if name != "shamir"),
-    ("telemetry", config.Telemetry),
-    ("snapshots", config.Snapshots),
-    ('audit "TYPE" "PATH"', config.AuditDevice),
-    ('user_lockout "NAME"', config.UserLockout),
-    ('service_registration "kubernetes"', config.KubernetesRegistration),
+    ("telemetry", schema.Telemetry),
+    ("snapshots", schema.Snapshots),
+    ('audit "TYPE" "PATH"', schema.AuditDevice),
+    ('user_lockout "NAME"', schema.UserLockout),
+    ('service_registration "kubernetes"', schema.KubernetesRegistration),
 )
 """Each block of the configuration: its title and its keys."""
 EXAMPLE: Final = DOCS.parent / "deploy" / "conclave.hcl"
@@ -110,7 +111,7 @@ def configuration() -> Iterator[str]:
     for title, kind in CONFIGURATION_BLOCKS:
         yield from _keys(title, kind)
     yield from ["## Environment", "", "| variable (`BAO_…` overrides `VAULT_…`) | key |", "|---|---|"]
-    yield from (f"| `BAO_{name}`, `VAULT_{name}` | `{key}` |" for name, key in config.ENVIRONMENT.items())
+    yield from (f"| `BAO_{name}`, `VAULT_{name}` | `{key}` |" for name, key in schema.ENVIRONMENT.items())
     yield from [
         "",
         "## Keys without effect",

@@ -10,11 +10,11 @@ from collections.abc import Coroutine, Iterator, Mapping
 from contextlib import AsyncExitStack, contextmanager
 from typing import Any, TypeVar
 
-from conclave.core.contract import Auth, Engine, Operation, Request, Response
-from conclave.core.errors import RequestError
-from conclave.core.outcomes import Outcome
-from conclave.core.services import Services
-from tests.fakes import FakeReplica, FakeVault, data_of, started_vault
+from conclave.core.request.outcomes import Outcome
+from conclave.core.state.view import Services
+from conclave.sdk.engine import Auth, Engine, Operation, Request, Response
+from conclave.sdk.errors import RequestError
+from tests.support.fakes import FakeReplica, FakeVault, data_of, started_vault
 
 T = TypeVar("T")
 

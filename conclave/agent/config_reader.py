@@ -12,13 +12,13 @@ from typing import Any, Final, get_args, get_origin
 
 from msgspec import Struct, structs
 
-from conclave.address_templates import TemplateError, resolve
 from conclave.agent import config as blocks
 from conclave.agent.config import METHODS, Config
 from conclave.agent.errors import AgentError
-from conclave.config_values import WrongValue, convert, is_empty
-from conclave.core.hcl import HclError, Item, Object, parse
-from conclave.text import TextError, clean_value, decode_text, read_file
+from conclave.config.address_templates import TemplateError, resolve
+from conclave.config.values import WrongValue, convert, is_empty
+from conclave.formats.hcl import HclError, Item, Object, parse
+from conclave.formats.text import TextError, clean_value, decode_text, read_file
 
 _LABELS: Final[Mapping[type, str]] = {
     **dict.fromkeys((blocks.Method, blocks.Sink, blocks.Listener, blocks.Persist), "type"),

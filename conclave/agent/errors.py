@@ -1,6 +1,6 @@
 """The agent's errors. Each message is one line without secrets."""
 
-from conclave.redaction import redacted
+from conclave.formats.redaction import redacted
 
 
 class AgentError(Exception):

@@ -8,7 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from conclave.agent.errors import AgentError
-from conclave.text import TextError, clean_value, decode_text, read_file
+from conclave.formats.text import TextError, clean_value, decode_text, read_file
 
 
 def read_text(path: str) -> str:

@@ -14,15 +14,15 @@ import msgspec
 from msgspec import Struct
 
 from conclave.agent import files
-from conclave.agent.auto_auth import AutoAuth
-from conclave.agent.cache import Cache, Entry
+from conclave.agent.auth.auto_auth import AutoAuth
+from conclave.agent.auth.encryption import decrypt, derive, encrypt
 from conclave.agent.config import Persist
-from conclave.agent.encryption import decrypt, derive, encrypt
 from conclave.agent.errors import AgentError
 from conclave.agent.leases import Lease
-from conclave.agent.queries import Query, Result
-from conclave.agent.sources import Sources
-from conclave.agent.workers import Worker
+from conclave.agent.proxy.cache import Cache, Entry
+from conclave.agent.templates.queries import Query, Result
+from conclave.agent.templates.sources import Sources
+from conclave.agent.threads import Worker
 
 log = logging.getLogger(__name__)
 

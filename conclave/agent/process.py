@@ -13,24 +13,25 @@ from pathlib import Path
 from queue import SimpleQueue
 from typing import Final, Literal
 
-from conclave import __version__, logs
+from conclave import __version__
 from conclave.agent import files
-from conclave.agent.api_proxy import ApiProxy
-from conclave.agent.auto_auth import AutoAuth
-from conclave.agent.cache import Cache
+from conclave.agent.auth.auto_auth import AutoAuth
+from conclave.agent.auth.sinks import Sink
 from conclave.agent.config import Config, Persist
 from conclave.agent.config_reader import load
 from conclave.agent.errors import AgentError
 from conclave.agent.metrics import Metrics
-from conclave.agent.programs import Child, Commands
+from conclave.agent.proxy.api_proxy import ApiProxy
+from conclave.agent.proxy.cache import Cache
 from conclave.agent.server_settings import Upstreams
-from conclave.agent.sinks import Sink
-from conclave.agent.sources import Sources
-from conclave.agent.templates import Templates
-from conclave.agent.workers import Worker
+from conclave.agent.templates.programs import Child, Commands
+from conclave.agent.templates.runner import Templates
+from conclave.agent.templates.sources import Sources
+from conclave.agent.threads import Worker
 from conclave.cli.command import Call
-from conclave.cli.errors import CommandError, UsageError
-from conclave.log_files import Rotation
+from conclave.client.errors import CommandError, UsageError
+from conclave.telemetry import logs
+from conclave.telemetry.log_files import Rotation
 
 log = logging.getLogger(__name__)
 
@@ -162,7 +163,7 @@ class _Process:
         self._cleanup.callback(persistence.step)
 
     def _add_listeners(self, proxy: ApiProxy) -> None:
-        from conclave.agent.listeners import Listener  # noqa: PLC0415  (memory)
+        from conclave.agent.proxy.listeners import Listener  # noqa: PLC0415  (memory)
 
         for settings in self._config.listener:
             listener = Listener(settings, proxy.answer)
@@ -172,7 +173,7 @@ class _Process:
 
     def _notify_systemd(self) -> None:
         if "NOTIFY_SOCKET" in self._call.environment:
-            from conclave.systemd import Notifier  # noqa: PLC0415  (memory)
+            from conclave.telemetry.systemd import Notifier  # noqa: PLC0415  (memory)
 
             notifier = Notifier(self._call.environment, lambda: "running")
             notifier.ready()

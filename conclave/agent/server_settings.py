@@ -8,10 +8,10 @@ from urllib.parse import urlsplit
 from conclave.agent.config import Cert, Config
 from conclave.agent.errors import AgentError
 from conclave.agent.upstream import Trust, Upstream
-from conclave.cli.client import Settings
 from conclave.cli.flags import Values, setting
 from conclave.cli.settings import client_settings
-from conclave.text import variable
+from conclave.client.connection import Settings
+from conclave.formats.text import variable
 
 
 class Upstreams:

@@ -16,10 +16,10 @@ from urllib.parse import quote, urljoin, urlsplit
 
 from conclave import __version__
 from conclave.agent.errors import AgentError, Rejected
-from conclave.cli.client import ANSWER_BYTES_MAX, COPY_BYTES, Settings, connection_to, reason
-from conclave.cli.document import parse_json
-from conclave.cli.errors import ServerError
-from conclave.cli.tls import tls_context
+from conclave.client.connection import ANSWER_BYTES_MAX, COPY_BYTES, Settings, connection_to, reason
+from conclave.client.errors import ServerError
+from conclave.client.tls import tls_context
+from conclave.formats.documents import parse_json
 
 IDLE_CONNECTIONS_MAX: Final = 8
 IDLE_SECONDS_MAX: Final = 30.0

@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from tests.agent.stand import BAO, Agents, Server, dev_server
-from tests.outside import OutsideServer, outside_server
-from tests.processes.nodes import conclave
+from tests.e2e.processes.nodes import conclave
+from tests.support.outside import OutsideServer, outside_server
 
 
 @pytest.fixture(scope="session")

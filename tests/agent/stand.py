@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Any
 
 from conclave.agent.upstream import Document, Trust, Upstream
-from conclave.cli.client import Settings
-from tests.processes.nodes import conclave, environment, free_ports, wait_until
+from conclave.client.connection import Settings
+from tests.e2e.processes.nodes import conclave, environment, free_ports, wait_until
 
 BAO = str(Path(sys.executable).with_name("bao"))
 LISTENER = {"type": "tcp", "address": "127.0.0.1:0", "tls_disable": True}

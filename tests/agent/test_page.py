@@ -11,10 +11,10 @@ from msgspec import Struct, structs
 
 from conclave.agent import config
 from conclave.agent.config_reader import load
-from conclave.agent.functions import FUNCTIONS
 from conclave.agent.metrics import COUNTERS
+from conclave.agent.templates.functions import FUNCTIONS
 from tests.agent.stand import Server
-from tests.processes.nodes import environment
+from tests.e2e.processes.nodes import environment
 
 PAGE = (Path(__file__).resolve().parents[2] / "docs" / "agent.md").read_text(encoding="utf-8")
 

@@ -12,8 +12,8 @@ import pytest
 
 from conclave.agent.upstream import Request, document
 from tests.agent.stand import LISTENER, Agents, Server, upstream
-from tests.outside import Answer, Asked, OutsideServer
-from tests.processes.nodes import conclave
+from tests.e2e.processes.nodes import conclave
+from tests.support.outside import Answer, Asked, OutsideServer
 
 ASKING = {"x-vault-request": "true"}
 

@@ -5,9 +5,9 @@ import pytest
 from conclave.agent.errors import AgentError
 from conclave.agent.server_settings import proxy_for
 from conclave.agent.upstream import Trust, Upstream
-from conclave.cli.client import Settings
+from conclave.client.connection import Settings
 from tests.agent.stand import Server, upstream
-from tests.outside import OutsideServer
+from tests.support.outside import OutsideServer
 
 
 def test_a_redirect_to_the_leader_is_followed(stub: OutsideServer, server: Server) -> None:

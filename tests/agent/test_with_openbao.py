@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey, X25519PublicKey
 
-from conclave.agent.encryption import decrypt, derive
+from conclave.agent.auth.encryption import decrypt, derive
 from tests.agent.stand import BAO, Agents, Server, upstream
 
 MIXED = {

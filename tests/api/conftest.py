@@ -10,9 +10,9 @@ from typing import Any, TypeVar
 import pytest
 
 from conclave.api.listener import Listeners, ListenerSettings
-from conclave.core.contract import Request, Response
-from conclave.core.errors import NotFound
-from conclave.core.outcomes import Outcome
+from conclave.core.request.outcomes import Outcome
+from conclave.sdk.engine import Request, Response
+from conclave.sdk.errors import NotFound
 
 T = TypeVar("T")
 READ_SECONDS_MAX = 10.0

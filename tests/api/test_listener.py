@@ -1,4 +1,4 @@
-"""api/listener.py: what listeners do before and after they serve."""
+"""What listeners do before and after they serve."""
 
 import asyncio
 import ssl
@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 from cryptography import x509
 
-from conclave.api.gate import Rules
 from conclave.api.listener import Listeners, ListenerSettings
-from conclave.api.tls import TlsSettings
+from conclave.api.restrictions import Rules
+from conclave.api.sockets.tls import TlsSettings
 from tests.api.conftest import READ_SECONDS_MAX, Served, serve
-from tests.processes.test_tls import Authority
+from tests.e2e.processes.test_tls import Authority
 
 
 def tls_of(authority: Authority) -> TlsSettings:

@@ -5,12 +5,12 @@ from typing import Any
 import msgspec
 import pytest
 
-from conclave.api import envelope
-from conclave.core.contract import Operation, Response
-from conclave.core.outcomes import Outcome
+from conclave.api.protocol import envelope
+from conclave.core.request.outcomes import Outcome
+from conclave.sdk.engine import Operation, Response
 from tests.clients import client
-from tests.core.test_secret_leases_failover import nodes
-from tests.fakes import on_loop, request_for
+from tests.core.leases.test_secret_leases_failover import nodes
+from tests.support.fakes import on_loop, request_for
 
 
 def type_in(outcome: Outcome, **more: Any) -> Any:

@@ -2,8 +2,8 @@
 
 import pytest
 
-from conclave.api.fastlane import Terms, path_of, request_of
-from conclave.core.errors import InvalidRequest, Redirected
+from conclave.api.protocol.translate import Terms, path_of, request_of
+from conclave.sdk.errors import InvalidRequest, Redirected
 
 
 def selected(header: bytes, path: bytes = b"/v1/kv/a") -> str:

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from typing import Any
 
 from conclave.api.outgoing import BYTES_MAX, Outgoing
-from conclave.core.contract import Response
+from conclave.sdk.engine import Response
 
 READ = b"GET /v1/secret/data/%b HTTP/1.1\r\nHost: a\r\n\r\n"
 SLOW = b"GET /v1/secret/data/%b HTTP/1.1\r\nHost: a\r\nConnection: keep-alive, x\r\n\r\n"

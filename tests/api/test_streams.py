@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from conclave.api import app
-from conclave.core.contract import Response
-from conclave.core.errors import InternalError, InvalidRequest, PermissionDenied, RequestError
+from conclave.sdk.engine import Response
+from conclave.sdk.errors import InternalError, InvalidRequest, PermissionDenied, RequestError
 from tests.api.conftest import Served
 
 GET = b"GET /v1/sys/storage/raft/snapshot HTTP/1.1\r\nHost: a\r\n\r\n"

@@ -3,7 +3,7 @@
 from typing import Any
 
 from bench.goals import compared
-from bench.growth import FEWEST_BESIDE
+from bench.suite.growth import FEWEST_BESIDE
 from tests.bench.results import OPERATIONS, operation
 
 

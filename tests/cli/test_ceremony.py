@@ -3,7 +3,7 @@
 import pytest
 
 from tests.cli.conftest import FakeServer, Shell
-from tests.pgp_holders import Holder
+from tests.support.pgp_holders import Holder
 
 STATE, UPDATE, VERIFY = "/v1/sys/rotate/root/init", "/v1/sys/rotate/root/update", "/v1/sys/rotate/root/verify"
 OVER = {"data": {"started": False, "nonce": ""}}

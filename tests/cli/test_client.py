@@ -3,8 +3,8 @@ from pathlib import Path
 
 import pytest
 
-from conclave.cli.client import Client, Settings
-from conclave.cli.errors import OutputOnly, Refused, ServerError, Unreachable
+from conclave.client.connection import Client, Settings
+from conclave.client.errors import OutputOnly, Refused, ServerError, Unreachable
 from tests.cli.conftest import FakeServer
 
 NO_ERRORS: dict[str, list[str]] = {"errors": []}

@@ -12,7 +12,7 @@ import pytest
 
 from conclave.cli.commands import snapshot as snapshot_command
 from conclave.cli.commands.generate_root import decode_token
-from conclave.cli.errors import CommandError
+from conclave.client.errors import CommandError
 from tests.cli.conftest import Shell
 
 MOUNT_V2 = {"data": {"path": "secret/", "type": "kv", "options": {"version": "2"}}}

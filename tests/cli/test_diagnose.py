@@ -11,12 +11,12 @@ from typing import Any
 import msgspec
 import pytest
 
-from conclave.cluster.membership import Member, MembershipRecord
+from conclave.cluster.membership.records import Member, MembershipRecord
 from conclave.cluster.raft import ConfState
-from conclave.storage.seal import SEAL_CONFIG_KEY, SealConfig, StoredKey
-from conclave.storage.state import Applied, LmdbState
-from tests.certificates import ALWAYS, LOOPBACK, issue
+from conclave.storage.barrier.seal import SEAL_CONFIG_KEY, SealConfig, StoredKey
+from conclave.storage.state.store import Applied, LmdbState
 from tests.cli.conftest import Run, Shell
+from tests.support.certificates import ALWAYS, LOOPBACK, issue
 
 NOW, DAY = datetime.now(UTC), timedelta(days=1)
 STATIC = f'seal "static" {{\ncurrent_key = "{"ab" * 32}"\ncurrent_key_id = "a"\n}}'

@@ -4,8 +4,8 @@ import pytest
 from hypothesis import given
 from hypothesis.strategies import booleans, dictionaries, integers, lists, sampled_from, text
 
-from conclave.cli.errors import UsageError
 from conclave.cli.flags import SYSTEM_NS, Flag, Kind, Parsed, parse_flags
+from conclave.client.errors import UsageError
 
 FLAGS = (
     Flag("format", "", default="table", variable="FORMAT"),

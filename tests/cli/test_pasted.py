@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from conclave.cli import reading
-from conclave.cli.client import Client
-from conclave.text import TextError
+from conclave.client.connection import Client
+from conclave.formats.text import TextError
 from tests.cli.conftest import Shell
 
 LOOKUP = "GET /v1/auth/token/lookup-self"

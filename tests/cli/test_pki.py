@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 from cryptography import x509
 
-from conclave.cli.client import Client, Settings
 from conclave.cli.pki import findings, health
+from conclave.client.connection import Client, Settings
 from tests.cli.conftest import Shell
-from tests.processes.nodes import Cluster, Node, environment
+from tests.e2e.processes.nodes import Cluster, Node, environment
 
 ROOT = "root/issuer/main"
 

@@ -2,11 +2,11 @@ from pathlib import Path
 
 import pytest
 
-from conclave.cli.client import TIMEOUT_SECONDS, Settings
 from conclave.cli.command import HTTP_FLAGS
-from conclave.cli.errors import UsageError
 from conclave.cli.flags import parse_flags
 from conclave.cli.settings import client_settings, read_token, store_token
+from conclave.client.connection import TIMEOUT_SECONDS, Settings
+from conclave.client.errors import UsageError
 
 
 def settings(**environment: str) -> Settings:

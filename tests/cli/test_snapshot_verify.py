@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from conclave.storage.archive import write_file
-from conclave.storage.memory import MemoryState
-from conclave.storage.state import Applied
+from conclave.storage.snapshot.archive import write_file
+from conclave.storage.state.memory import MemoryState
+from conclave.storage.state.store import Applied
 from tests.cli.conftest import Shell
 
 

@@ -5,9 +5,9 @@ from pathlib import Path
 import pytest
 from cryptography.x509 import load_der_x509_certificate
 
-from conclave.cli.client import Settings
-from conclave.cli.errors import ServerError
-from conclave.cli.tls import tls_context
+from conclave.client.connection import Settings
+from conclave.client.errors import ServerError
+from conclave.client.tls import tls_context
 from tests.cli.authority import certificate, key_pem
 
 

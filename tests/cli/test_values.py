@@ -3,8 +3,8 @@ from pathlib import Path
 
 import pytest
 
-from conclave.cli.errors import UsageError
 from conclave.cli.values import parse_data, parse_params
+from conclave.client.errors import UsageError
 
 MALFORMED = "Failed to parse K=V data: invalid key/value pair"
 

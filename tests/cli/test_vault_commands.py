@@ -5,10 +5,10 @@ from typing import Any
 import pytest
 
 from conclave.cli import ABSENT
-from conclave.config import InmemStorage, ServerConfig
-from conclave.log_files import Rotation
-from conclave.process import Options
-from conclave.running import log_rotation
+from conclave.config.schema import InmemStorage, ServerConfig
+from conclave.server.main import log_rotation
+from conclave.server.startup import Options
+from conclave.telemetry.log_files import Rotation
 from tests.cli.conftest import Shell
 
 PLUGINS = [{"name": "ldap", "type": "auth", "version": "v1"}, {"name": "redis", "type": "database", "version": "v2"}]
@@ -80,7 +80,7 @@ def test_stored_shares_are_taken_with_a_warning(shell: Shell) -> None:
 
 def test_the_flags_for_log_rotation_override_the_configuration(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
     started: list[Options] = []
-    monkeypatch.setattr("conclave.process.main", started.append)
+    monkeypatch.setattr("conclave.server.startup.main", started.append)
     config = ServerConfig(InmemStorage(), (), log_rotate_bytes=5, log_rotate_max_files=9)
 
     shell("server", "-log-rotate-duration=1m", "-log-rotate-max-files=0")

@@ -4,14 +4,14 @@ import asyncio
 from collections.abc import Callable
 
 from conclave.cluster.errors import NotLeader
-from conclave.cluster.loopback import LoopbackNetwork, LoopbackTransport
-from conclave.cluster.membership import Identity
-from conclave.cluster.node import Node, NodeSettings, TransportFactory
+from conclave.cluster.membership.records import Identity
+from conclave.cluster.node.node import Node, NodeSettings, TransportFactory
 from conclave.cluster.replica import AutopilotRules, JoinRequest, JoinTicket, Standing, Ticket
-from conclave.cluster.transport import Local, Transport
-from conclave.storage.log import LogStore
-from conclave.storage.memory import MemoryLog, MemoryState
-from conclave.storage.state import Applied, StateStore
+from conclave.cluster.transport.loopback import LoopbackNetwork, LoopbackTransport
+from conclave.cluster.transport.tls import Local, Transport
+from conclave.storage.state.memory import MemoryLog, MemoryState
+from conclave.storage.state.store import Applied, StateStore
+from conclave.storage.wal.store import LogStore
 
 WAIT_SECONDS_MAX = 20.0
 SETTINGS = NodeSettings(

@@ -9,18 +9,18 @@ from typing import Any
 
 from msgspec import structs
 
-from conclave.cluster.autopilot import Observation, choose_promotion, choose_removal
-from conclave.cluster.membership import Member, MembershipRecord, apply_change, change_for
-from conclave.cluster.participation import Participation
+from conclave.cluster.membership.autopilot import Observation, choose_promotion, choose_removal
+from conclave.cluster.membership.records import Member, MembershipRecord, apply_change, change_for
+from conclave.cluster.node.components import Participation
 from conclave.cluster.raft import ConfChangeKind, ConfState
 from conclave.cluster.replica import AutopilotRules, Standing
 from conclave.cluster.timing import ELECTION_TICKS, HEARTBEAT_TICKS
 from conclave.storage.errors import Corrupt
-from conclave.storage.state import StateReader
+from conclave.storage.state.store import StateReader
 from tests.cluster import cluster_of_nodes as nodes
 from tests.cluster.cluster_of_nodes import Cluster, commit, commit_somewhere, until
+from tests.cluster.node.test_node_snapshots import write_and_cut
 from tests.cluster.raft import harness
-from tests.cluster.test_node_snapshots import write_and_cut
 
 TURNS = 20
 

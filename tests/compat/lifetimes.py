@@ -17,8 +17,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from random import Random
 from typing import Any, Final, NamedTuple, Protocol
 
-from conclave.core.contract import Operation, Response
-from conclave.core.errors import RequestError
+from conclave.sdk.engine import Operation, Response
+from conclave.sdk.errors import RequestError
 from tests.clients import Client, client
 from tests.compat.policies import DIFFERENCES_MAX, ROOT_TOKEN, Server, started_server
 

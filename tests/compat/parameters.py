@@ -20,9 +20,9 @@ from random import Random
 from typing import Any, Final
 from urllib.parse import urlencode
 
-from conclave.core.acl import Acl
-from conclave.core.contract import Operation
-from conclave.core.policies import parse_policy
+from conclave.core.policy.acl import Acl
+from conclave.core.policy.policies import parse_policy
+from conclave.sdk.engine import Operation
 from tests.compat.policies import DIFFERENCES_MAX, Server, started_server
 
 BODIES_EACH: Final = 12

@@ -22,9 +22,9 @@ from pathlib import Path
 from random import Random
 from typing import Any, Final
 
-from conclave.core.acl import Acl
-from conclave.core.errors import InvalidRequest
-from conclave.core.policies import parse_policy
+from conclave.core.policy.acl import Acl
+from conclave.core.policy.policies import parse_policy
+from conclave.sdk.errors import InvalidRequest
 
 BAO: Final = Path(sysconfig.get_path("scripts")) / "bao"
 ROOT_TOKEN: Final = "compat-root"

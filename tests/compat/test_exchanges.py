@@ -3,7 +3,7 @@
 import pytest
 
 from tests.compat.exchanges import CORPUS, DIFFERENT, differences, started
-from tests.processes.nodes import free_ports
+from tests.e2e.processes.nodes import free_ports
 
 
 @pytest.mark.long

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.processes.nodes import conclave, environment, free_ports, wait_until
+from tests.e2e.processes.nodes import conclave, environment, free_ports, wait_until
 
 PAGE = Path(__file__).resolve().parents[2] / "docs" / "compatibility.md"
 BAO = Path(sysconfig.get_path("scripts")) / "bao"

@@ -14,13 +14,13 @@ from collections.abc import Iterator, Mapping, Sequence
 from random import Random
 from typing import Any, Final, NamedTuple
 
-from conclave.api.envelope import STATUS
-from conclave.core.contract import Operation, Response
-from conclave.core.errors import RequestError
+from conclave.api.protocol.envelope import STATUS
+from conclave.sdk.engine import Operation, Response
+from conclave.sdk.errors import RequestError
 from tests.clients import Client, client
 from tests.compat.lifetimes import HASH_OF_PW, TOLERANCE_SECONDS
 from tests.compat.policies import DIFFERENCES_MAX, ROOT_TOKEN, Server, started_server
-from tests.fakes import data_of
+from tests.support.fakes import data_of
 
 CALLS_EACH: Final = 25
 _OPERATIONS: Final = {"GET": Operation.READ, "POST": Operation.UPDATE, "DELETE": Operation.DELETE}

@@ -12,13 +12,13 @@ from typing import Any, Final
 
 import pytest
 
-from conclave.core.contract import Declaration, Engine, Operation, Response
-from conclave.core.errors import PermissionDenied
 from conclave.engines import REGISTRY as ENGINES
 from conclave.methods import REGISTRY as METHODS
+from conclave.sdk.engine import Declaration, Engine, Operation, Response
+from conclave.sdk.errors import PermissionDenied
 from conclave.system.routes import System
 from tests.clients import Client, client
-from tests.fakes import request_for
+from tests.support.fakes import request_for
 
 BUILT_IN: Final[dict[str, type[Engine]]] = {
     "sys/": System,

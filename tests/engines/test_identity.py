@@ -6,9 +6,9 @@ from typing import Any
 import pytest
 from msgspec import UNSET
 
-from conclave.core.contract import Auth, Response
+from conclave.sdk.engine import Auth, Response
 from tests.clients import Client, auth_of, client, is_done, refusal
-from tests.fakes import data_of
+from tests.support.fakes import data_of
 
 BOTH = pytest.mark.parametrize("kind", ["entity", "group"])
 """What is the same for entities and for groups."""

@@ -10,16 +10,16 @@ from typing import Any
 
 import pytest
 
-from conclave.core import kubernetes_objects
-from conclave.core.contract import Response, Storage
-from conclave.core.outcomes import Outcome
+from conclave.core.request.outcomes import Outcome
 from conclave.engines.kubernetes import Kubernetes
 from conclave.engines.kubernetes.cluster import object_name
 from conclave.engines.kubernetes.roles import Role
+from conclave.sdk.connectors import kubernetes_objects
+from conclave.sdk.engine import Response, Storage
 from tests.clients import Client, client, is_done, refusal
-from tests.fakes import data_of
 from tests.kubernetes.rights import allows, allows_request, documented_rules
-from tests.outside import Answer, Asked, OutsideServer, outside_server
+from tests.support.fakes import data_of
+from tests.support.outside import Answer, Asked, OutsideServer, outside_server
 
 RULES = 'rules:\n- apiGroups: [""]\n  resources: ["pods"]\n  verbs: ["list", "get"]\n'
 PATH = re.compile(r"/(?:api|apis/[\w.]+)/v1(?:/namespaces/([^/]+)(?=/))?/([a-z]+)(?:/([^/]+))?(/token)?$")

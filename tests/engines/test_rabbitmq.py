@@ -1,4 +1,4 @@
-"""engines/rabbitmq.py, against a management API that keeps its accounts in memory."""
+"""conclave/engines/rabbitmq.py, against a management API that keeps its accounts in memory."""
 
 import asyncio
 import re
@@ -6,11 +6,11 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from conclave.core.contract import Response
-from conclave.core.outcomes import Outcome
+from conclave.core.request.outcomes import Outcome
+from conclave.sdk.engine import Response
 from tests.clients import Client, client, is_done, refusal
-from tests.fakes import data_of
-from tests.outside import Answer, Asked, OutsideServer, outside_server
+from tests.support.fakes import data_of
+from tests.support.outside import Answer, Asked, OutsideServer, outside_server
 
 VHOSTS = '{"/": {"configure": "", "write": "^app-", "read": ".*"}}'
 

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from tests.clients import Client, client, is_done, refusal
-from tests.fakes import data_of
+from tests.support.fakes import data_of
 
 SECRET = "GEZDGNBVGY3TQOJQGE"
 GENERATE = {"generate": True, "issuer": "Shop: A & B", "account_name": "ada@example.com"}

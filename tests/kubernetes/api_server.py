@@ -12,11 +12,11 @@ from typing import Any
 
 import jsonpatch
 
-from conclave import dev_certificates
-from tests.identity_provider import RSA, sign
+from conclave.server import dev_certificates
 from tests.kubernetes.proxy import proxy
 from tests.kubernetes.rights import REVIEW_TOKENS, allows_request
-from tests.outside import Answer, Asked, outside_server
+from tests.support.identity_provider import RSA, sign
+from tests.support.outside import Answer, Asked, outside_server
 
 Json = dict[str, Any]
 NAMESPACE = "shop"

@@ -3,16 +3,16 @@ from pathlib import Path
 
 import pytest
 
-from conclave.core import kubernetes_api
+from conclave.sdk.connectors import kubernetes_client
 from tests.kubernetes.api_server import ADMIN, ApiServer, api_server
 
 
 @pytest.fixture(autouse=True)
 def _outside_any_cluster(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """Keep tests away from the cluster in which they may be running."""
-    for name in kubernetes_api.HOST_VARIABLES:
+    for name in kubernetes_client.HOST_VARIABLES:
         monkeypatch.delenv(name, raising=False)
-    monkeypatch.setattr(kubernetes_api, "POD_FOLDER", tmp_path)
+    monkeypatch.setattr(kubernetes_client, "POD_FOLDER", tmp_path)
 
 
 @pytest.fixture

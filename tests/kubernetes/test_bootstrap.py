@@ -1,4 +1,4 @@
-"""`operator bootstrap` never creates keys that it cannot store. tests/chart runs it against real members."""
+"""`operator bootstrap` never creates keys that it cannot store. tests/e2e/chart runs it against real members."""
 
 import io
 import json
@@ -9,10 +9,10 @@ import pytest
 
 from conclave.cli.command import Call
 from conclave.cli.commands.bootstrap import bootstrap
-from conclave.cli.errors import CommandError
 from conclave.cli.flags import parse_flags
+from conclave.client.errors import CommandError
 from tests.kubernetes.api_server import ApiServer
-from tests.outside import Answer, Asked, OutsideServer, outside_server
+from tests.support.outside import Answer, Asked, OutsideServer, outside_server
 
 
 def new_member(asked: Asked) -> Answer:

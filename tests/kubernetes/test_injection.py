@@ -1,4 +1,4 @@
-"""conclave/injector: the pod that comes out of a review. tests/chart runs such a pod."""
+"""The pod that comes out of a review. tests/e2e/chart runs such a pod."""
 
 import base64
 import json
@@ -8,8 +8,8 @@ from pathlib import Path
 import kubernetes_validate
 import pytest
 
-from conclave.injector.settings import Settings
-from conclave.injector.webhook import Webhook
+from conclave.kubernetes.injector.settings import Settings
+from conclave.kubernetes.injector.webhook import Webhook
 from tests.kubernetes.api_server import NAMESPACE, Json
 from tests.kubernetes.reviews import TOKEN_MOUNT, annotated_pod, patched, review_of
 

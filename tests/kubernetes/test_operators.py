@@ -13,9 +13,9 @@ import httpx
 import pytest
 from cryptography import x509
 
+from tests.e2e.processes.nodes import Cluster
 from tests.kubernetes.api_server import ADMIN, NAMESPACE, ApiServer, api_server
-from tests.processes.nodes import Cluster
-from tests.servers import PostgresServer, postgres_server
+from tests.support.servers import PostgresServer, postgres_server
 
 POLICY = "\n".join(
     f'path "{path}/*" {{ capabilities = ["create", "read", "update", "delete", "list"] }}'

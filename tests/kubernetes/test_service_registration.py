@@ -1,4 +1,4 @@
-"""conclave/service_registration.py."""
+"""conclave/server/service_registration.py."""
 
 import asyncio
 from collections.abc import Callable, Iterator
@@ -6,12 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from conclave import service_registration
-from conclave.config import KubernetesRegistration
-from conclave.config_reader import load
-from conclave.service_registration import ACTIVE, PodLabels
+from conclave.config.reader import load
+from conclave.config.schema import KubernetesRegistration
+from conclave.server import service_registration
+from conclave.server.service_registration import ACTIVE, PodLabels
+from tests.e2e.processes.nodes import wait_until
 from tests.kubernetes.api_server import ADMIN, NAMESPACE, ApiServer
-from tests.processes.nodes import wait_until
 
 
 class Member:

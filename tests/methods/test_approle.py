@@ -5,13 +5,13 @@ from typing import Any
 
 import pytest
 
-from conclave.core.bodies import FIELDS_BYTES_MAX
-from conclave.core.contract import Response
-from conclave.core.errors import InvalidRequest, NotFound, PermissionDenied
-from conclave.core.identity import Identities
-from conclave.core.sweeper import PAUSE_SECONDS as SWEEP_PAUSE_SECONDS
+from conclave.core.background.sweeper import PAUSE_SECONDS as SWEEP_PAUSE_SECONDS
+from conclave.core.identity.entities import Identities
 from conclave.methods.approle import AppRole, Role, _hash
-from tests.fakes import FakeVault, data_of, on_loop, started_vault
+from conclave.sdk.engine import Response
+from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied
+from conclave.sdk.fields.bodies import FIELDS_BYTES_MAX
+from tests.support.fakes import FakeVault, data_of, on_loop, started_vault
 
 
 async def _with_role(vault: FakeVault, **fields: Any) -> str:

@@ -12,12 +12,12 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509.oid import AuthorityInformationAccessOID, ExtendedKeyUsageOID
 
-from conclave.core.errors import InvalidRequest
-from conclave.core.outcomes import Outcome, decode, encode
-from tests.certificates import CA, HOUR, NOW, Holder, issue
+from conclave.core.request.outcomes import Outcome, decode, encode
+from conclave.sdk.errors import InvalidRequest
 from tests.clients import Client, auth_of, client, is_done, refusal
-from tests.outside import outside_server
-from tests.provider_reports import unhealthy
+from tests.support.certificates import CA, HOUR, NOW, Holder, issue
+from tests.support.outside import outside_server
+from tests.support.provider_reports import unhealthy
 
 OID = "1.3.6.1.4.1.99999.1"
 ROOT = issue("CN=Root", None, CA)

@@ -7,17 +7,17 @@ from typing import Any
 
 import pytest
 
-from conclave.core.contract import Response
-from conclave.core.outcomes import Outcome
-from tests.certificates import CA, issue
+from conclave.core.request.outcomes import Outcome
+from conclave.sdk.engine import Response
 from tests.clients import Client, auth_of, client, refusal
 from tests.engines.identity.company import code_at, request_id
-from tests.fakes import data_of
-from tests.identity_provider import NOW, RSA, pem, sign
-from tests.kubernetes_cluster import Cluster
-from tests.outside import outside_server
-from tests.radius_server import radius_server
-from tests.slapd import slapd_server
+from tests.support.certificates import CA, issue
+from tests.support.fakes import data_of
+from tests.support.identity_provider import NOW, RSA, pem, sign
+from tests.support.kubernetes_cluster import Cluster
+from tests.support.outside import outside_server
+from tests.support.radius_server import radius_server
+from tests.support.slapd import slapd_server
 
 ROOT = issue("CN=Root", None, CA)
 WEB = issue("CN=web", ROOT)

@@ -5,9 +5,9 @@ from typing import Any
 
 import pytest
 
-from tests.certificates import CA, issue
 from tests.clients import Client, client, is_done, refusal
-from tests.identity_provider import RSA, pem
+from tests.support.certificates import CA, issue
+from tests.support.identity_provider import RSA, pem
 
 KEYS = {"jwt_validation_pubkeys": pem(RSA)}
 

@@ -8,18 +8,18 @@ from typing import Any
 
 import pytest
 
-from conclave.core import provider_health
-from conclave.core.contract import Response
-from conclave.core.errors import InvalidRequest, PermissionDenied, Unavailable
-from conclave.system.measuring import Measuring
-from tests.certificates import CA, issue
+from conclave.sdk.auth import provider_health
+from conclave.sdk.engine import Response
+from conclave.sdk.errors import InvalidRequest, PermissionDenied, Unavailable
+from conclave.server.gauges import Measuring
 from tests.clients import auth_of, client
-from tests.fakes import FakeVault, data_of, on_loop, started_vault
-from tests.identity_provider import IdentityProvider
-from tests.kubernetes_cluster import Cluster
-from tests.provider_reports import unhealthy
-from tests.radius_server import radius_server
-from tests.slapd import listening
+from tests.support.certificates import CA, issue
+from tests.support.fakes import FakeVault, data_of, on_loop, started_vault
+from tests.support.identity_provider import IdentityProvider
+from tests.support.kubernetes_cluster import Cluster
+from tests.support.provider_reports import unhealthy
+from tests.support.radius_server import radius_server
+from tests.support.slapd import listening
 
 ROOT = issue("CN=Root", None, CA)
 PASSWORD = "the-users-password"

@@ -6,14 +6,14 @@ from typing import Any
 
 import pytest
 
-from conclave.core import kubernetes_api, kubernetes_objects
-from conclave.core.outcomes import Outcome
+from conclave.core.request.outcomes import Outcome
 from conclave.methods.kubernetes.roles import Role
+from conclave.sdk.connectors import kubernetes_client, kubernetes_objects
 from tests.clients import Client, auth_of, client, is_done, refusal
-from tests.identity_provider import NOW, OTHER_RSA, RSA, pem, sign
 from tests.kubernetes.rights import REVIEW_TOKENS
-from tests.kubernetes_cluster import AUTHORITY, ISSUER, Cluster
-from tests.outside import OutsideServer, outside_server
+from tests.support.identity_provider import NOW, OTHER_RSA, RSA, pem, sign
+from tests.support.kubernetes_cluster import AUTHORITY, ISSUER, Cluster
+from tests.support.outside import OutsideServer, outside_server
 
 DENIED = "PermissionDenied: permission denied"
 FRONT = {
@@ -278,7 +278,7 @@ def test_without_a_reviewer_an_account_asks_about_itself(world: World) -> None:
 def test_a_node_in_a_pod_uses_what_the_pod_is_given(
     world: World, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    monkeypatch.setattr(kubernetes_api, "POD_FOLDER", tmp_path)
+    monkeypatch.setattr(kubernetes_client, "POD_FOLDER", tmp_path)
     assert "no credentials of a pod" in refusal(world.configure(kubernetes_ca_cert=""))
     (tmp_path / "ca.crt").write_text(AUTHORITY)
     (tmp_path / "token").write_text("of the pod\n")

@@ -9,17 +9,17 @@ from typing import Any
 
 import pytest
 
-from conclave.core.directory import Directory, EntryChange, connected
-from conclave.core.errors import InvalidRequest, Unavailable
-from conclave.core.outcomes import Outcome
+from conclave.core.request.outcomes import Outcome
 from conclave.methods.ldap.accounts import common_name
 from conclave.methods.ldap.connection import Connection
 from conclave.methods.ldap.settings import Config
-from tests.certificates import CA, LOOPBACK, issue
+from conclave.sdk.connectors.ldap_client import Directory, EntryChange, connected
+from conclave.sdk.errors import InvalidRequest, Unavailable
 from tests.clients import Client, auth_of, client, is_done, refusal
-from tests.fakes import data_of
-from tests.provider_reports import unhealthy
-from tests.slapd import CONFIG, GROUPS, PEOPLE, Slapd, listening, relay, slapd_server
+from tests.support.certificates import CA, LOOPBACK, issue
+from tests.support.fakes import data_of
+from tests.support.provider_reports import unhealthy
+from tests.support.slapd import CONFIG, GROUPS, PEOPLE, Slapd, listening, relay, slapd_server
 
 AUTHORITY = issue("CN=Directory", None, CA)
 REFUSED = "InvalidCredentials: ldap operation failed: failed to bind as user"
@@ -34,7 +34,7 @@ BOUND = bytes.fromhex("300c02010161070a010004000400")
 def slapd() -> Iterator[Slapd]:
     own = issue("CN=slapd", AUTHORITY, LOOPBACK)
     with pytest.MonkeyPatch.context() as patched, ExitStack() as stack:
-        patched.setattr("tests.slapd.CONFIG", CONFIG + "access to * by self write by * read\n")
+        patched.setattr("tests.support.slapd.CONFIG", CONFIG + "access to * by self write by * read\n")
         server = stack.enter_context(slapd_server((own.pem, own.key_pem)))
         alice = server.add_person(
             "alice",

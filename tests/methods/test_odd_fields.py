@@ -4,10 +4,10 @@ from typing import Any
 
 import pytest
 
-from conclave.core.errors import InternalError
 from conclave.methods import REGISTRY
-from tests.certificates import CA, issue
+from conclave.sdk.errors import InternalError
 from tests.clients import client
+from tests.support.certificates import CA, issue
 
 VALUES: list[Any] = [
     None,

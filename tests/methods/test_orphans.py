@@ -2,7 +2,7 @@
 
 import pytest
 
-from conclave.core.errors import RequestError
+from conclave.sdk.errors import RequestError
 from tests.clients import auth_of, client
 
 CREATE, CREATE_ORPHAN = "auth/token/create", "auth/token/create-orphan"

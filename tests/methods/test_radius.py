@@ -5,11 +5,20 @@ from typing import Any
 
 import pytest
 
-from conclave.core.outcomes import Outcome
+from conclave.core.request.outcomes import Outcome
 from conclave.methods.radius import exchange
 from tests.clients import Client, auth_of, client, is_done, refusal
-from tests.provider_reports import unhealthy
-from tests.radius_server import ACCEPT, CHALLENGE, NAS_IDENTIFIER, NAS_PORT, REJECT, RadiusServer, radius_server, reply
+from tests.support.provider_reports import unhealthy
+from tests.support.radius_server import (
+    ACCEPT,
+    CHALLENGE,
+    NAS_IDENTIFIER,
+    NAS_PORT,
+    REJECT,
+    RadiusServer,
+    radius_server,
+    reply,
+)
 
 DENIED = "access denied by the authentication server"
 

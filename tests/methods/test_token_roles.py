@@ -4,10 +4,10 @@ from typing import Any
 
 import pytest
 
-from conclave.core.contract import Auth
+from conclave.sdk.engine import Auth
 from tests.clients import auth_of, client, is_done, refusal
-from tests.fakes import data_of
 from tests.methods.test_tokens import creator, role_token, warnings_of
+from tests.support.fakes import data_of
 
 
 def test_a_role_is_written_field_by_field_and_read() -> None:

@@ -4,13 +4,13 @@ from typing import Any
 
 import pytest
 
-from conclave.core.contract import Response
-from conclave.core.errors import PermissionDenied
-from conclave.core.execution import Execution
-from conclave.core.listing import PIECE_NAMES
-from conclave.core.revocation import clear_step
+from conclave.core.leases.revocation import clear_step
+from conclave.core.node.execution import Execution
+from conclave.sdk.engine import Response
+from conclave.sdk.errors import PermissionDenied
+from conclave.sdk.listing import PIECE_NAMES
 from tests.clients import DEAD_TOKEN, Client, auth_of, client, is_done, refusal
-from tests.fakes import data_of
+from tests.support.fakes import data_of
 
 MAY_CREATE = 'path "auth/token/create*" { capabilities = ["create", "update"] }'
 MAY_CREATE_ALL = 'path "auth/token/create*" { capabilities = ["create", "update", "sudo"] }'

@@ -4,13 +4,13 @@ import asyncio
 
 import pytest
 
-from conclave.core.contract import Operation, Response
-from conclave.core.crypto import hash_password
-from conclave.core.errors import InvalidRequest, NotFound, PermissionDenied, RequestError
-from conclave.core.lockout import DEFAULTS
-from conclave.core.outcomes import Outcome
+from conclave.core.login.lockout import DEFAULTS
+from conclave.core.request.outcomes import Outcome
+from conclave.crypto.primitives import hash_password
+from conclave.sdk.engine import Operation, Response
+from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, RequestError
 from tests.clients import auth_of, client, refusal
-from tests.fakes import FakeVault, data_of, on_loop, request_for, started_vault
+from tests.support.fakes import FakeVault, data_of, on_loop, request_for, started_vault
 
 
 async def _with_bob(vault: FakeVault, **fields: object) -> None:

@@ -10,11 +10,12 @@ import pytest
 from msgspec import Struct, structs
 
 from conclave.cli import REGISTRY as COMMANDS
-from conclave.config import AuditDevice, Listener, RaftStorage, RetryJoin, ServerConfig, Telemetry, UserLockout
-from conclave.config_values import meta_of
-from conclave.core.metrics import Metrics, prometheus_name
+from conclave.config.schema import AuditDevice, Listener, RaftStorage, RetryJoin, ServerConfig, Telemetry, UserLockout
+from conclave.config.values import meta_of
 from conclave.engines import REGISTRY as ENGINES
 from conclave.methods import REGISTRY as METHODS
+from conclave.telemetry.metrics import Metrics, prometheus_name
+from tests.support.source import source_files
 
 ROOT = Path(__file__).resolve().parents[2]
 DOCS = ROOT / "docs"
@@ -84,7 +85,7 @@ def test_every_metric_has_a_heading() -> None:
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(DOCS)))
 def test_every_file_that_a_page_names_exists(page: Path) -> None:
     named = re.findall(
-        r"`((?:api|cli|cluster|conclave|core|engines|methods|scripts|storage|system|tests)/[\w./-]*)`(?!:\n\n```python)",
+        r"`((?:api|bench|cluster|conclave|docs|scripts|storage|tests)/[\w./-]*)`(?!:\n\n```python)",
         page.read_text(),
     )
 
@@ -124,8 +125,7 @@ def test_the_readme_names_the_two_commands() -> None:
 def test_every_message_that_troubleshooting_explains_is_one_of_ours() -> None:
     texts = {
         node.value.decode("latin-1") if isinstance(node.value, bytes) else node.value
-        for room in ("api", "cli", "cluster", "conclave", "core", "storage", "system")
-        for file in (ROOT / room).rglob("*.py")
+        for file in source_files()
         for node in ast.walk(ast.parse(file.read_text(encoding="utf-8")))
         if isinstance(node, ast.Constant) and isinstance(node.value, str | bytes)
     }

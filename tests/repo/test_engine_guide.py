@@ -10,22 +10,18 @@ from types import ModuleType
 
 import pytest
 
-from conclave.core.contract import Engine, Response
 from conclave.engines import REGISTRY as ENGINES
 from conclave.methods import REGISTRY as METHODS
+from conclave.sdk.engine import Engine, Response
 from tests.clients import auth_of, client, refusal
-from tests.fakes import data_of
+from tests.support.fakes import data_of
+from tests.support.source import PACKAGE, source_files
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGE = (ROOT / "docs" / "writing-an-engine.md").read_text(encoding="utf-8")
 FILES = dict(re.findall(r"^`([\w/]+\.py)`:\n\n```python\n(.*?)^```", PAGE, re.DOTALL | re.MULTILINE))
 BUILT_IN = {"identity", "cubbyhole.py", "tokens.py", "__init__.py"}
-ENGINE_FILES = [
-    file
-    for room in ("engines", "methods")
-    for file in sorted((ROOT / room).rglob("*.py"))
-    if not BUILT_IN & {*file.parts}
-]
+ENGINE_FILES = [file for file in source_files("engines", "methods") if not BUILT_IN & {*file.parts}]
 
 
 @pytest.fixture
@@ -135,10 +131,14 @@ def imports(file: Path) -> set[str]:
 
 @pytest.mark.parametrize("file", ENGINE_FILES, ids=lambda file: str(file.relative_to(ROOT)))
 def test_an_engine_imports_only_what_the_page_allows(file: Path) -> None:
-    rows = re.findall(r"^\| (`(?:core\.|text|pem).*?) \|", PAGE, re.MULTILINE)
-    allowed = {f"conclave.{name}" for row in rows for name in re.findall(r"`([\w.]+)`", row)}
-    own = f"conclave.{'.'.join(file.relative_to(ROOT).parent.parts[:2])}."  # other files of the same engine
+    own = f"conclave.{'.'.join(file.relative_to(PACKAGE).parent.parts[:2])}"  # other files of the same engine
+    allowed = (
+        own,
+        "conclave.sdk",
+        "conclave.formats",
+        "conclave.crypto",
+        "conclave.core.policy",
+        "conclave.core.routing",
+    )
 
-    assert {module for module in imports(file) if not module.startswith(own)} - allowed - {
-        own.removesuffix(".")
-    } == set()
+    assert [module for module in imports(file) if not module.startswith(allowed)] == []

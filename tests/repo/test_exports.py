@@ -8,9 +8,9 @@ from types import ModuleType
 import pytest
 
 import conclave
-from conclave.core.contract import Engine
 from conclave.engines import REGISTRY as ENGINES
 from conclave.methods import REGISTRY as METHODS
+from conclave.sdk.engine import Engine
 from conclave.system.routes import System
 
 EVERY_ENGINE: dict[str, type[Engine]] = {

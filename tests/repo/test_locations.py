@@ -3,9 +3,9 @@ begin."""
 
 import ast
 from collections.abc import Iterator
-from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[2]
+from tests.support.source import ROOT, source_files
+
 BEGINNINGS = {"AUTH_PREFIX", "SYSTEM_PATH", "CUBBYHOLE_PATH", "IDENTITY_PATH", "TOKEN_PATH"}
 TEXTS = ("auth/", "sys/", "cubbyhole/", "identity/")
 
@@ -21,12 +21,11 @@ def looks_at_a_beginning(node: ast.AST) -> bool:
 
 
 def places() -> Iterator[str]:
-    for room in ("core", "system", "engines", "methods"):
-        for file in (ROOT / room).rglob("*.py"):
-            for node in ast.walk(ast.parse(file.read_text(encoding="utf-8"))):
-                if looks_at_a_beginning(node):
-                    yield f"{file.relative_to(ROOT)}"
+    for file in source_files("core", "sdk", "system", "engines", "methods"):
+        for node in ast.walk(ast.parse(file.read_text(encoding="utf-8"))):
+            if looks_at_a_beginning(node):
+                yield f"{file.relative_to(ROOT)}"
 
 
 def test_only_one_file_looks_at_how_a_path_begins() -> None:
-    assert set(places()) == {"core/mounts.py"}
+    assert set(places()) == {"conclave/core/routing/mounts.py"}

@@ -3,12 +3,11 @@
 import ast
 import re
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).resolve().parents[2]
-ROOMS = ("api", "bench", "cli", "cluster", "conclave", "core", "engines", "methods", "storage", "system")
+from tests.support.source import ROOT, source_files
+
 _POSSESSIVE_GROUP = re.compile(r"(?<![\\(])\)(?:[*+?]|\{[\d,]+\})\+")
 
 
@@ -39,12 +38,11 @@ def test_possessive_groups_are_recognised(text: str, expected: bool) -> None:
     assert has_possessive_group(text) is expected
 
 
-@pytest.mark.parametrize("room", ROOMS)
-def test_no_group_has_a_possessive_quantifier(room: str) -> None:
+def test_no_group_has_a_possessive_quantifier() -> None:
     """Up to Python 3.11.4 such a group does not match what it must (gh-106052)."""
     found = [
         (str(path.relative_to(ROOT)), text)
-        for path in sorted((ROOT / room).rglob("*.py"))
+        for path in [*source_files(), *(ROOT / "bench").rglob("*.py")]
         for text in strings(path.read_text())
         if has_possessive_group(text)
     ]

@@ -10,12 +10,12 @@ import bcrypt
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from msgspec.structs import replace
 
-from conclave.core.settings import CORS_HEADERS
+from conclave.core.state.cluster_settings import CORS_HEADERS
 from conclave.system.routes.mounts import NewSettings
-from tests.certificates import CA, issue
 from tests.engines.ldap.world import CONFIG
-from tests.identity_provider import pem
 from tests.round_trip.trials import PASSWORD_POLICY, Record
+from tests.support.certificates import CA, issue
+from tests.support.identity_provider import pem
 
 AUTHORITY, OTHER = issue("CN=Authority", None, CA), issue("CN=Other", None, CA)
 
@@ -585,6 +585,6 @@ ACTIONS = {
         "identity: persona/id/{alias_id}",
         "sys: rotate/keyring/config",
     },
-    "needs an ACME client; tests/acme/ has one": {"pki: acme/mgmt/account/keyid/{keyid}"},
+    "needs an ACME client; tests/e2e/acme/ has one": {"pki: acme/mgmt/account/keyid/{keyid}"},
 }
 """The writes that are not tried, by reason."""

@@ -9,17 +9,17 @@ from typing import Any
 import pytest
 from msgspec import Struct, inspect
 
-from conclave.core.contract import Engine, Operation
 from conclave.engines import REGISTRY as ENGINES
 from conclave.methods import REGISTRY as METHODS
+from conclave.sdk.engine import Engine, Operation
 from conclave.system.routes import System, tools
 from conclave.system.routes.inspection import Diagnostics
 from tests.clients import client
 from tests.engines.ldap.world import memory_directory
-from tests.identity_provider import IdentityProvider
-from tests.outside import outside_server
 from tests.round_trip.records import ACTIONS, RECORDS, SAMPLES, SECRETS
 from tests.round_trip.trials import FIXED_MOUNTS, Record, Trial, guesses
+from tests.support.identity_provider import IdentityProvider
+from tests.support.outside import outside_server
 
 MOUNTS: dict[str, type[Engine]] = {**ENGINES, **{f"auth/{name}": each for name, each in METHODS.items()}, "sys": System}
 DECLARED = [(f"{mount}: {each.pattern}", each) for mount, engine in MOUNTS.items() for each in engine.declarations()]

@@ -11,12 +11,12 @@ from typing import Any
 import msgspec
 from msgspec import Struct, inspect, structs
 
-from conclave.core.contract import Response
-from conclave.core.durations import parse_seconds
-from conclave.core.errors import InternalError, InvalidRequest
-from conclave.core.outcomes import Outcome
+from conclave.core.request.outcomes import Outcome
+from conclave.formats.durations import parse_seconds
+from conclave.sdk.engine import Response
+from conclave.sdk.errors import InternalError, InvalidRequest
 from tests.clients import Client
-from tests.fakes import data_of
+from tests.support.fakes import data_of
 
 FIXED_MOUNTS = ("sys", "identity", "auth/token")
 PLACEHOLDER = re.compile(r"(?<![0-9a-z])\$([a-z_]+)")

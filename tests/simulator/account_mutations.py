@@ -9,12 +9,13 @@ from typing import Any, Final
 
 from msgspec import structs
 
-from conclave.core import execution, secret_leases
-from conclave.core.contract import Lease
-from conclave.core.errand_runner import ErrandRunner
-from conclave.core.errands import Errand, Errands
-from conclave.core.leases import LeaseRecord
-from conclave.core.services import Services
+from conclave.core.background.job_runner import ErrandRunner
+from conclave.core.leases import secret_leases
+from conclave.core.leases.jobs import Errand, Errands
+from conclave.core.leases.store import LeaseRecord
+from conclave.core.node import execution
+from conclave.core.state.view import Services
+from conclave.sdk.engine import Lease
 from tests.simulator.accounts import play
 from tests.simulator.mutations import Mutation, replaced
 from tests.simulator.nodes import mutations as nodes

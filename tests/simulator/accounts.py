@@ -14,16 +14,16 @@ from typing import Final
 
 from msgspec import Struct
 
-from conclave.core.contract import Engine, HeldLease, Lease, MountContext, Operation, Response, operation
-from conclave.core.crypto import new_base62
-from conclave.core.leases import leases_of
-from tests.fakes import data_of
+from conclave.core.leases.store import leases_of
+from conclave.crypto.primitives import new_base62
+from conclave.sdk.engine import Engine, HeldLease, Lease, MountContext, Operation, Response, operation
 from tests.simulator.nodes.faults import Faults
 from tests.simulator.nodes.loop import Stuck, current_process
 from tests.simulator.nodes.server import Server
 from tests.simulator.nodes.world import Broken
 from tests.simulator.play import Outcome as Played
 from tests.simulator.vaults import VaultServer, VaultWorld
+from tests.support.fakes import data_of
 
 PLAY_SECONDS: Final = 12.0
 CLIENTS: Final = 4

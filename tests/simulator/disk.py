@@ -14,10 +14,10 @@ from typing import Final
 
 from msgspec import structs
 
-from conclave.cluster import persistence
-from conclave.cluster.installing import recovery
-from conclave.cluster.membership import RECORD_VERSION, Identity, decode_identity, encode_identity
-from conclave.cluster.persistence import (
+from conclave.cluster.membership.records import RECORD_VERSION, Identity, decode_identity, encode_identity
+from conclave.cluster.raft import AppendJob, Snapshot, SnapshotMeta
+from conclave.cluster.replication import persistence
+from conclave.cluster.replication.persistence import (
     Append,
     Compact,
     DurableLog,
@@ -27,10 +27,10 @@ from conclave.cluster.persistence import (
     append_record,
     merge,
 )
-from conclave.cluster.raft import AppendJob, Snapshot, SnapshotMeta
+from conclave.cluster.replication.snapshot_install import recovery
 from conclave.storage.errors import Compacted, Corrupt
-from conclave.storage.file_log import FileLog
-from conclave.storage.log import EntryTuple
+from conclave.storage.wal.file_log import FileLog
+from conclave.storage.wal.store import EntryTuple
 from tests.simulator.checkers import Violation
 from tests.simulator.files import Died, SimulatedFiles
 

@@ -4,8 +4,8 @@ from collections.abc import Callable
 from random import Random
 from typing import Final
 
-from conclave.cluster.persistence import Compact
 from conclave.cluster.raft import AppendJob, ConfState, Entry, HardState, Snapshot, SnapshotMeta
+from conclave.cluster.replication.persistence import Compact
 from conclave.storage.errors import Fenced
 from tests.simulator.disk import Disk
 

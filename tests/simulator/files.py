@@ -14,7 +14,7 @@ from pathlib import Path
 from random import Random
 
 from conclave.storage.errors import InUse
-from conclave.storage.log_batches import SECTOR_BYTES
+from conclave.storage.wal.batches import SECTOR_BYTES
 
 
 class Died(BaseException):

@@ -10,9 +10,6 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any, Final
 
-from conclave.cluster import persistence
-from conclave.cluster.lease import ReadLease
-from conclave.cluster.persistence import Job
 from conclave.cluster.raft import (
     NO_NODE,
     ConfState,
@@ -33,12 +30,15 @@ from conclave.cluster.raft.log import RaftLog, Unstable
 from conclave.cluster.raft.progress import Progress
 from conclave.cluster.raft.reads import Reads
 from conclave.cluster.raft.tracker import Tracker
-from conclave.storage import file_log
+from conclave.cluster.replication import persistence
+from conclave.cluster.replication.persistence import Job
+from conclave.cluster.replication.read_lease import ReadLease
 from conclave.storage.errors import Full
-from conclave.storage.file_log import FileLog
-from conclave.storage.files import Files
-from conclave.storage.log import EntryTuple, HardStateRecord, LogStore
-from conclave.storage.log_batches import BATCH_HEAD_BYTES, open_batch_head
+from conclave.storage.wal import file_log
+from conclave.storage.wal.batches import BATCH_HEAD_BYTES, open_batch_head
+from conclave.storage.wal.file_log import FileLog
+from conclave.storage.wal.files import Files
+from conclave.storage.wal.store import EntryTuple, HardStateRecord, LogStore
 from tests.simulator.disk import Disk
 from tests.simulator.files import SimulatedFiles
 from tests.simulator.node import Node

@@ -9,8 +9,6 @@ one at a time.
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, ClassVar
 
-from conclave.cluster.lease import ReadLease
-from conclave.cluster.persistence import FULL_RETRY_SECONDS, Compact
 from conclave.cluster.raft import (
     AppendJob,
     BecameLeader,
@@ -30,6 +28,8 @@ from conclave.cluster.raft import (
     StepError,
     decode_conf_change,
 )
+from conclave.cluster.replication.persistence import FULL_RETRY_SECONDS, Compact
+from conclave.cluster.replication.read_lease import ReadLease
 from conclave.cluster.timing import ELECTION_TICKS, HEARTBEAT_TICKS, LEASE_TICKS, Timing
 from conclave.storage.errors import Fenced, Full
 from tests.simulator.checkers import Violation

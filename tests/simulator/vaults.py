@@ -16,21 +16,20 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from conclave.cluster.replica import Standing, StateMachine
-from conclave.core.contract import Engine, Operation, Response
-from conclave.core.errors import InvalidRequest, Sealed, Unavailable
-from conclave.core.outcomes import Outcome
-from conclave.core.pipeline import Pipeline
-from conclave.core.store import Store
-from conclave.core.vault import Vault
+from conclave.core.node.vault import Vault
+from conclave.core.request.outcomes import Outcome
+from conclave.core.request.pipeline import Pipeline
+from conclave.core.state.state_machine import Store
 from conclave.engines import REGISTRY as ENGINES
 from conclave.methods import REGISTRY as METHODS
+from conclave.sdk.engine import Engine, Operation, Response
+from conclave.sdk.errors import InvalidRequest, Sealed, Unavailable
+from conclave.storage.barrier.seal import ROOT_KEY_KEY, unwrap_root_key
 from conclave.storage.errors import WrongKey
-from conclave.storage.memory import MemoryState
-from conclave.storage.overlay import Overlay
-from conclave.storage.seal import ROOT_KEY_KEY, unwrap_root_key
+from conclave.storage.state.memory import MemoryState
+from conclave.storage.state.overlay import Overlay
 from conclave.system.lifecycle import Lifecycle, NodeInfo
 from conclave.system.routes import System
-from tests.fakes import data_of, request_for
 from tests.simulator.nodes import disturbances
 from tests.simulator.nodes.faults import Faults
 from tests.simulator.nodes.loop import Stuck
@@ -38,6 +37,7 @@ from tests.simulator.nodes.machine import Register
 from tests.simulator.nodes.server import Server
 from tests.simulator.nodes.world import Broken, World
 from tests.simulator.play import Outcome as Played
+from tests.support.fakes import data_of, request_for
 
 PLAY_SECONDS: Final = 12.0
 PATIENCE_SECONDS: Final = 15.0

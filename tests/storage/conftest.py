@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from conclave.storage.file_log import FileLog
-from conclave.storage.log import LmdbLog, LogStore
-from conclave.storage.memory import MemoryLog, MemoryState
-from conclave.storage.state import LmdbState, StateStore
+from conclave.storage.state.memory import MemoryLog, MemoryState
+from conclave.storage.state.store import LmdbState, StateStore
+from conclave.storage.wal.file_log import FileLog
+from conclave.storage.wal.store import LmdbLog, LogStore
 
 MAP_BYTES = 1 << 28
 

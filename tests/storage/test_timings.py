@@ -1,12 +1,12 @@
-"""storage/timings.py: every operation on the tree is counted, the first and then one in 64 is timed."""
+"""Every operation on the tree is counted, the first and then one in 64 is timed."""
 
-from conclave.storage.barrier import Barrier
-from conclave.storage.keyring import Keyring
-from conclave.storage.memory import MemoryState
-from conclave.storage.overlay import Overlay
+from conclave.storage.barrier.cipher import Barrier
+from conclave.storage.barrier.keyring import Keyring
+from conclave.storage.barrier.tree import Directory
+from conclave.storage.state.memory import MemoryState
+from conclave.storage.state.overlay import Overlay
+from conclave.storage.state.transaction import Transaction
 from conclave.storage.timings import TIMED_MASK
-from conclave.storage.transaction import Transaction
-from conclave.storage.tree import Directory
 
 
 def test_operations_are_counted_and_some_of_them_timed() -> None:

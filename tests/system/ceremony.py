@@ -3,13 +3,13 @@
 from collections.abc import Mapping, Sequence
 from typing import Any, Protocol
 
-from conclave.core.outcomes import Outcome
-from conclave.storage import shamir
-from conclave.storage.barrier import Barrier
+from conclave.core.request.outcomes import Outcome
+from conclave.storage.barrier import shamir
+from conclave.storage.barrier.cipher import Barrier
+from conclave.storage.barrier.keyring import unwrap_keyring
+from conclave.storage.barrier.seal import CLEAR_KEYS, KEYRING_KEY, ROOT_KEY_KEY, unwrap_root_key
 from conclave.storage.errors import Corrupt, WrongKey
-from conclave.storage.keyring import unwrap_keyring
-from conclave.storage.seal import CLEAR_KEYS, KEYRING_KEY, ROOT_KEY_KEY, unwrap_root_key
-from tests.fakes import FakeVault, data_of
+from tests.support.fakes import FakeVault, data_of
 
 INIT, UPDATE, VERIFY = "sys/rotate/root/init", "sys/rotate/root/update", "sys/rotate/root/verify"
 NEW = {"secret_shares": 3, "secret_threshold": 2}

@@ -3,10 +3,10 @@
 import asyncio
 from collections.abc import AsyncIterator, Callable
 
-from conclave.core.contract import Operation, Request, Response
-from conclave.core.outcomes import Outcome
-from conclave.storage.writeset import Stage, WriteSet
-from tests.fakes import FakeVault, data_of, request_for
+from conclave.core.request.outcomes import Outcome
+from conclave.sdk.engine import Operation, Request, Response
+from conclave.storage.state.writeset import Stage, WriteSet
+from tests.support.fakes import FakeVault, data_of, request_for
 
 PATH = "sys/storage/raft/snapshot"
 FORCE = PATH + "-force"

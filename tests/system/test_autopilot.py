@@ -5,11 +5,11 @@ from typing import Any
 import pytest
 
 from conclave.cluster.replica import AutopilotRules
-from conclave.core.contract import Response
-from conclave.core.errors import InternalError, InvalidRequest
+from conclave.sdk.engine import Response
+from conclave.sdk.errors import InternalError, InvalidRequest
 from tests.clients import client, is_done
-from tests.core.test_three_vaults import come_true, trio
-from tests.fakes import data_of, on_loop, started_vault
+from tests.core.node.test_three_vaults import come_true, trio
+from tests.support.fakes import data_of, on_loop, started_vault
 
 CONFIGURATION = "sys/storage/raft/autopilot/configuration"
 STATE = "sys/storage/raft/autopilot/state"

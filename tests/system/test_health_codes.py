@@ -1,8 +1,8 @@
-"""system/health_codes.py: the status of `sys/health`, which load balancers go by."""
+"""The status of `sys/health`, which load balancers go by."""
 
 import pytest
 
-from conclave.core.errors import InvalidRequest
+from conclave.sdk.errors import InvalidRequest
 from conclave.system.health_codes import status_of
 
 

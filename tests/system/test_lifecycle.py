@@ -9,16 +9,16 @@ from contextlib import asynccontextmanager
 import pytest
 
 from conclave.cluster.replica import JoinRequest, JoinTicket, Standing
-from conclave.core import unsealing
-from conclave.core.contract import Response
-from conclave.core.errors import InternalError, InvalidRequest
-from conclave.core.outcomes import Outcome
-from conclave.storage.seal import SealConfig
-from conclave.system import joining
-from conclave.system.joiner import NO_CHALLENGE, WRONG_KEY
-from conclave.system.joining import Challenge, JoinFailed, JoinTarget
+from conclave.core.request.outcomes import Outcome
+from conclave.core.seal import unsealing
+from conclave.sdk.engine import Response
+from conclave.sdk.errors import InternalError, InvalidRequest
+from conclave.storage.barrier.seal import SealConfig
+from conclave.system.join import requests
+from conclave.system.join.joiner import NO_CHALLENGE, WRONG_KEY
+from conclave.system.join.requests import Challenge, JoinFailed, JoinTarget
 from conclave.system.lifecycle import ALREADY_INITIALIZED
-from tests.fakes import FakeVault, data_of, on_loop, started_vault, until
+from tests.support.fakes import FakeVault, data_of, on_loop, started_vault, until
 
 TARGET = JoinTarget("http://127.0.0.1:8200")
 
@@ -363,8 +363,8 @@ class FakeLeader:
 @pytest.fixture
 def leader(monkeypatch: pytest.MonkeyPatch) -> Iterator[FakeLeader]:
     fake = FakeLeader(b"k" * 32)
-    monkeypatch.setattr(joining, "ask_challenge", fake.ask_challenge)
-    monkeypatch.setattr(joining, "hand_in", fake.hand_in)
+    monkeypatch.setattr(requests, "ask_challenge", fake.ask_challenge)
+    monkeypatch.setattr(requests, "hand_in", fake.hand_in)
     return fake  # type: ignore[return-value]  # pytest hands it on
 
 
@@ -399,7 +399,7 @@ async def test_a_cluster_that_does_not_answer_cannot_be_joined(leader: FakeLeade
 
 @on_loop
 async def test_retry_goes_on_in_the_background(leader: FakeLeader, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("conclave.system.joiner.RETRY_SECONDS", 0.0)
+    monkeypatch.setattr("conclave.system.join.joiner.RETRY_SECONDS", 0.0)
     fake = FakeVault("n2")
     leader.is_reachable = False
     await fake.lifecycle.begin_join(TARGET, keep_trying=True)
@@ -416,7 +416,7 @@ async def waiting_for_its_state(
     leader: FakeLeader, monkeypatch: pytest.MonkeyPatch
 ) -> AsyncIterator[tuple[FakeVault, FakeVault]]:
     """Yield a vault, and a new member of it that has got the unseal key and lacks the state."""
-    monkeypatch.setattr("conclave.system.opening.JOINED_SECONDS_MAX", 0.0)
+    monkeypatch.setattr("conclave.system.unseal.opening.JOINED_SECONDS_MAX", 0.0)
     async with started_vault() as first:
         assert first.made is not None
         leader.unseal_key = first.made.shares[0]

@@ -4,15 +4,15 @@ import msgspec
 import pytest
 from msgspec import Struct
 
-from conclave.core.one_time_codes import CodeKey
 from conclave.engines import totp
-from conclave.engines.kv_authors import Author
-from conclave.engines.kv_records import Secret, Version
+from conclave.engines.kv.authors import Author
+from conclave.engines.kv.records import Secret, Version
 from conclave.engines.ssh.issuers import Issuer, Issuers
 from conclave.engines.ssh.passwords import Password
 from conclave.engines.ssh.roles import Role
 from conclave.engines.transit.imports import WrappingKey
 from conclave.engines.transit.keyset import Key, KeyVersion
+from conclave.sdk.totp import CodeKey
 
 VERSIONS = "82" + "01" + "9405c4046b6b6b6bc40468686868a0" + "02" + "9406c4046c6c6c6cc40469696969a3707562"
 VERSIONS_WITH_CHAINS = (

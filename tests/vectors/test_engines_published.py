@@ -17,13 +17,13 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, mldsa, paddin
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from cryptography_vectors import open_vector_file
 
-from conclave.core.base64_text import encode
-from conclave.core.outcomes import Outcome
+from conclave.core.request.outcomes import Outcome
+from conclave.crypto.key_wrapping import wrap_key
 from conclave.engines.transit import imports, primitives
-from conclave.key_wrapping import wrap_key
-from tests import fakes
+from conclave.formats.base64_text import encode
 from tests.clients import Client, client, is_done, refusal
-from tests.fakes import data_of
+from tests.support import fakes
+from tests.support.fakes import data_of
 
 HASHES = {"SHA1": "sha1", **{f"SHA{bits}": f"sha2-{bits}" for bits in (224, 256, 384, 512)}}
 ED25519_OF_A_HASH = (

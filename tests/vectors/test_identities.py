@@ -4,17 +4,17 @@ import msgspec
 import pytest
 from msgspec import Struct
 
-from conclave.core.groups import Group, GroupHead
-from conclave.core.identity import Entity
-from conclave.core.member_index import _Progress
-from conclave.core.mfa import Authenticator, Enforcement, Method
-from conclave.core.one_time_codes import CodeKey
-from conclave.core.policies import StoredPolicy
-from conclave.core.tickets import _Ticket
-from conclave.core.traits import Alias
+from conclave.core.identity.attributes import Alias
+from conclave.core.identity.entities import Entity
+from conclave.core.identity.groups import Group, GroupHead
+from conclave.core.identity.member_index import _Progress
+from conclave.core.identity.mfa import Authenticator, Enforcement, Method
+from conclave.core.login.tickets import _Ticket
+from conclave.core.policy.policies import StoredPolicy
 from conclave.engines.identity.oidc.oauth import Grant
 from conclave.engines.identity.oidc.records import Assignment, Client, Key, Provider, Role, Scope
 from conclave.engines.identity.oidc.signing import KeyPair, RetiredKey
+from conclave.sdk.totp import CodeKey
 
 ENTITY = Entity("e", "n", 1, 2, ["p"], None, True, ["a"], ["o"])
 ALIAS = Alias("a", "n", "m", "e", 1, 2, {"k": "v"}, None, ["o"])

@@ -6,13 +6,13 @@ Elsewhere: frames, membership, snapshots, the applied record and the seal config
 import msgspec
 
 from conclave.cluster.raft import ConfChange, ConfChangeKind, ConfChangeV2, EntryKind, encode_conf_change
-from conclave.core.audit import AuditDevice
-from conclave.core.lease_quotas import LeaseQuota
-from conclave.core.quotas import RateLimit
-from conclave.core.tokens import EndedPrefix, EndedPrefixes
-from conclave.storage import log
-from conclave.storage.keyring import DataKey, Keyring
-from conclave.storage.writeset import Stage, WriteSet
+from conclave.core.audit.broker import AuditDevice
+from conclave.core.quotas.lease_counts import LeaseQuota
+from conclave.core.quotas.rate_limits import RateLimit
+from conclave.core.tokens.store import EndedPrefix, EndedPrefixes
+from conclave.storage.barrier.keyring import DataKey, Keyring
+from conclave.storage.state.writeset import Stage, WriteSet
+from conclave.storage.wal import store
 
 
 def test_a_write_set_has_this_layout() -> None:
@@ -41,8 +41,8 @@ def test_a_write_set_without_the_newest_fields_can_be_read() -> None:
 def test_a_log_entry_has_this_layout() -> None:
     written = "8db02ed2" + "0000000000000003" + "01" + "64617461"
 
-    assert log._encode((3, 7, 1, b"data")).hex() == written
-    assert log._decode(7, bytes.fromhex(written)) == (3, 7, 1, b"data")
+    assert store._encode((3, 7, 1, b"data")).hex() == written
+    assert store._decode(7, bytes.fromhex(written)) == (3, 7, 1, b"data")
 
 
 def test_membership_changes_have_this_layout() -> None:

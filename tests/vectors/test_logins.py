@@ -3,11 +3,11 @@
 import msgspec
 from msgspec import Struct, structs
 
-from conclave.core.contract import TokenParameters
-from conclave.core.lockout import LockoutSettings
-from conclave.core.tokens import TokenRecord
+from conclave.core.login.lockout import LockoutSettings
+from conclave.core.tokens.store import TokenRecord
 from conclave.methods.approle import Role, SecretId
 from conclave.methods.userpass import User
+from conclave.sdk.engine import TokenParameters
 
 PARAMETERS = TokenParameters(["p"], 1, 2, 3, 4, 5, ["10.0.0.0/8"], no_default_policy=True, type="batch")
 FIRST_NINE = "91a170" + "0102030405" + "91aa31302e302e302e302f38" + "c3" + "a56261746368"

@@ -1,14 +1,14 @@
 """Published vectors for the algorithms that everything at rest depends on, each with its source.
 
-AES-256-GCM has its vector beside the barrier's own tests (`tests/storage/test_barrier.py`).
+AES-256-GCM has its vector beside the barrier's own tests (`tests/storage/barrier/test_cipher.py`).
 """
 
 import hashlib
 
 import pytest
 
+from conclave.storage.barrier.shamir import combine, multiply
 from conclave.storage.checksums import checksum
-from conclave.storage.shamir import combine, multiply
 
 # RFC 3720, appendix B.4: the CRCs stand there in the order of their bytes on the wire, least significant first.
 CRC_32C = [

@@ -3,10 +3,10 @@
 import msgspec
 import pytest
 
-from conclave.core.last_answers import LastAnswer
-from conclave.core.unseal_lock import UnsealLock
-from conclave.storage.seal import lock_of, unwrap_root_key
-from conclave.system.succession import Kind, Note, Reply, RootKeys, Verdict
+from conclave.core.seal.rekey_results import LastAnswer
+from conclave.core.seal.unseal_public_key import UnsealLock
+from conclave.storage.barrier.seal import lock_of, unwrap_root_key
+from conclave.system.unseal.root_key_rotation import Kind, Note, Reply, RootKeys, Verdict
 
 UNSEAL_KEY, ROOT_KEY = b"u" * 32, b"r" * 32
 

@@ -3,7 +3,7 @@
 import asyncio
 import functools
 
-from conclave.workers.channel import Channel
+from conclave.workers.ipc.channel import Channel
 from tests.simulator.nodes.loop import VirtualLoop
 
 

@@ -8,21 +8,21 @@ from functools import partial
 import msgspec
 
 from conclave.api.handler import ask
-from conclave.api.shared import render_metrics
-from conclave.core.contract import Operation
-from conclave.core.pipeline import Pipeline
+from conclave.api.listener_context import render_metrics
+from conclave.core.request.pipeline import Pipeline
+from conclave.sdk.engine import Operation
 from conclave.system.routes.policies import PolicyOperations
-from conclave.workers.briefing import rules_of
-from conclave.workers.channel import LENGTH_BYTES, Channel
-from conclave.workers.feed import Feed
-from conclave.workers.host import Host
-from conclave.workers.mirror import Mirror
-from conclave.workers.ring import MEMORY_BYTES
-from conclave.workers.serving import Serving
-from conclave.workers.validation import Validation
-from conclave.workers.view import View
+from conclave.workers.ipc.channel import LENGTH_BYTES, Channel
+from conclave.workers.ipc.config_sync import rules_of
+from conclave.workers.ipc.ring import MEMORY_BYTES
+from conclave.workers.pool.feed import Feed
+from conclave.workers.pool.host import Host
+from conclave.workers.pool.validation import Validation
+from conclave.workers.worker.mirror import Mirror
+from conclave.workers.worker.serving import Serving
+from conclave.workers.worker.view import View
 from tests.clients import Client, client
-from tests.fakes import request_for, until
+from tests.support.fakes import request_for, until
 
 PREPARED = ["Commit"]
 REDONE = ["Commit", "Relay"]

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.clients import auth_of, refusal
-from tests.fakes import data_of
+from tests.support.fakes import data_of
 from tests.workers.harness import PREPARED, REDONE, started_worker
 
 LOGIN = "auth/approle/login"

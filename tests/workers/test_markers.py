@@ -5,14 +5,14 @@ from random import Random
 
 import pytest
 
-from conclave.storage.barrier import Barrier
-from conclave.storage.keyring import Keyring
-from conclave.storage.memory import MemoryState
-from conclave.storage.overlay import Overlay
-from conclave.storage.transaction import Transaction
-from conclave.storage.tree import Directory
-from conclave.workers.premises import PremiseCheck, Premises, WatchedOverlay
-from tests.storage.test_tree import ROOT, DictView
+from conclave.storage.barrier.cipher import Barrier
+from conclave.storage.barrier.keyring import Keyring
+from conclave.storage.barrier.tree import Directory
+from conclave.storage.state.memory import MemoryState
+from conclave.storage.state.overlay import Overlay
+from conclave.storage.state.transaction import Transaction
+from conclave.workers.ipc.read_set import PremiseCheck, Premises, WatchedOverlay
+from tests.storage.barrier.test_tree import ROOT, DictView
 
 BARRIER = Barrier(Keyring.generate(0))
 PATHS = ["x", "a/x", "a/y", "a/b/x", "a/b/y", "a/b/c/x", "a/d/x", "e/f/x"]

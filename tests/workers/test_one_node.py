@@ -16,11 +16,11 @@ from pathlib import Path
 
 import pytest
 
-from conclave.storage.keyring import unwrap_keyring
-from conclave.storage.seal import KEYRING_KEY, ROOT_KEY_KEY, unwrap_root_key
-from conclave.storage.state import LmdbState
-from tests.processes.nodes import Node, wait_until
-from tests.processes.test_tls import Authority, TlsNode
+from conclave.storage.barrier.keyring import unwrap_keyring
+from conclave.storage.barrier.seal import KEYRING_KEY, ROOT_KEY_KEY, unwrap_root_key
+from conclave.storage.state.store import LmdbState
+from tests.e2e.processes.nodes import Node, wait_until
+from tests.e2e.processes.test_tls import Authority, TlsNode
 from tests.workers.processes import children, cluster_with, is_running, lines_to, open_files
 
 
@@ -282,7 +282,7 @@ def test_a_stop_ends_open_log_streams_without_a_traceback(node, lines):
 
 
 def test_a_template_of_another_version_refuses_to_start():
-    command = [sys.executable, "-m", "conclave.workers.template", "0.0.1"]
+    command = [sys.executable, "-m", "conclave.workers.pool.fork_server", "0.0.1"]
 
     ended = subprocess.run(command, capture_output=True, text=True, check=False)
 

@@ -5,7 +5,7 @@ import signal
 
 import pytest
 
-from tests.processes.nodes import wait_until
+from tests.e2e.processes.nodes import wait_until
 from tests.workers.processes import ROUNDS, cluster_with, lines_to, revoke_in_rounds
 
 

@@ -5,10 +5,10 @@ from functools import partial
 
 import pytest
 
-from conclave.core.contract import Operation
-from conclave.core.errors import PermissionDenied, Sealed
-from conclave.core.pacing import SLICE_WRITES
-from tests.fakes import data_of, request_for, started_standby, until
+from conclave.core.request.pacing import SLICE_WRITES
+from conclave.sdk.engine import Operation
+from conclave.sdk.errors import PermissionDenied, Sealed
+from tests.support.fakes import data_of, request_for, started_standby, until
 from tests.workers.harness import started_worker
 
 PATH, VALUE = "secret/data/a", {"data": {"v": 1}}

@@ -3,9 +3,9 @@
 import pytest
 
 from conclave.cluster.features import PROTOCOL
-from conclave.core.contract import Response
-from conclave.core.errors import Unavailable
-from conclave.core.execution import Execution
+from conclave.core.node.execution import Execution
+from conclave.sdk.engine import Response
+from conclave.sdk.errors import Unavailable
 from tests.clients import client
 
 NEW = [

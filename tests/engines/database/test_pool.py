@@ -6,9 +6,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from conclave.core.errors import Unavailable
 from conclave.engines.database.pool import WAIT_SECONDS_MAX, Limits, Pool
-from tests.fakes import on_loop
+from conclave.sdk.errors import Unavailable
+from tests.support.fakes import on_loop
 
 
 class Driver:

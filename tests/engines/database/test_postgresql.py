@@ -7,12 +7,12 @@ from collections.abc import Iterator
 
 import pytest
 
-from conclave.core.contract import Operation, Response
-from conclave.core.outcomes import Outcome
+from conclave.core.request.outcomes import Outcome
+from conclave.sdk.engine import Operation, Response
 from tests.clients import is_done, refusal
-from tests.database_servers import PgBouncer, running
 from tests.engines.database.world import AUTHORITY, CERTIFICATE, HOLDER, OTHER_AUTHORITY, WILD, World, database_world
-from tests.servers import PostgresServer, free_port
+from tests.support.database_servers import PgBouncer, running
+from tests.support.servers import PostgresServer, free_port
 
 CREATE = """CREATE ROLE "{{name}}" LOGIN PASSWORD '{{password}}' VALID UNTIL '{{expiration}}';"""
 

@@ -5,8 +5,8 @@ from collections.abc import Iterator
 import pytest
 
 from tests.clients import is_done, refusal
-from tests.database_servers import RedisServer, running
 from tests.engines.database.world import AUTHORITY, CERTIFICATE, OTHER_AUTHORITY, WILD, World, database_world
+from tests.support.database_servers import RedisServer, running
 
 
 @pytest.fixture(scope="module")

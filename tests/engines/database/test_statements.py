@@ -1,4 +1,4 @@
-"""engines/database/statements.py: names and passwords are put into statements so that they never become SQL."""
+"""Names and passwords are put into statements so that they never become SQL."""
 
 import base64
 
@@ -6,10 +6,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from conclave.core.errors import InvalidRequest
 from conclave.engines.database.places import MYSQL, POSTGRESQL, Syntax
 from conclave.engines.database.plugins import hidden
 from conclave.engines.database.statements import MARKS_MAX, expanded, filled, plain_name, statement_list
+from conclave.sdk.errors import InvalidRequest
 
 ODD = 'O\'Hara "x" `y` \\ $$ ; --'
 

@@ -5,7 +5,7 @@ import ssl
 from conclave.engines.database.plugins import Settings
 from conclave.engines.database.redis import Redis
 from conclave.engines.database.tls import Tls, tls_context
-from tests.certificates import CA, issue
+from tests.support.certificates import CA, issue
 
 AUTHORITY = issue("CN=private", None, CA).pem
 

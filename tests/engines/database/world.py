@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
-from conclave.core.contract import Response
-from conclave.core.outcomes import Outcome
-from tests.certificates import CA, LOOPBACK, issue
+from conclave.core.request.outcomes import Outcome
+from conclave.sdk.engine import Response
 from tests.clients import Client, client, is_done
-from tests.fakes import data_of
+from tests.support.certificates import CA, LOOPBACK, issue
+from tests.support.fakes import data_of
 
 WILD = 'length = 30\nrule "charset" {\n  charset = "ab%@:/?#&;$\'{}\\\\"\n}\n'
 AUTHORITY, OTHER_AUTHORITY = issue("CN=private", None, CA), issue("CN=other", None, CA)

@@ -7,11 +7,11 @@ from urllib.parse import parse_qsl, urlsplit
 import bcrypt
 import jwt
 
-from conclave.core.contract import Response
-from conclave.core.one_time_codes import CodeKey
-from conclave.core.outcomes import Outcome
+from conclave.core.request.outcomes import Outcome
+from conclave.sdk.engine import Response
+from conclave.sdk.totp import CodeKey
 from tests.clients import Client, auth_of
-from tests.fakes import data_of
+from tests.support.fakes import data_of
 
 ALICE = {"password_hash": bcrypt.hashpw(b"pw", bcrypt.gensalt(5)).decode(), "token_policies": "own"}
 

@@ -5,10 +5,10 @@ from typing import Any
 import pytest
 
 from tests.clients import auth_of
-from tests.core.teams import Within
 from tests.engines.identity.company import Company, request_id
 from tests.engines.identity.test_mfa import RULE, App, validate
 from tests.engines.identity.test_provider import OIDC, PROVIDER, Application, userinfo
+from tests.support.teams import Within
 
 
 @pytest.fixture

@@ -8,16 +8,16 @@ from typing import Any
 import pytest
 
 from conclave.cluster.features import PROTOCOL
-from conclave.core.contract import Login, TokenParameters
-from conclave.core.errors import Unavailable
-from conclave.core.identity import Identities
-from conclave.core.logins import entity_of
-from conclave.core.privileged import rights_of
-from conclave.core.services import AREA_IDENTITY, Services
+from conclave.core.context.system_context import rights_of
+from conclave.core.identity.entities import Identities
+from conclave.core.login.issue import entity_of
+from conclave.core.state.view import AREA_IDENTITY, Services
 from conclave.engines.identity.members import SUPERSEDED
+from conclave.sdk.engine import Login, TokenParameters
+from conclave.sdk.errors import Unavailable
 from tests.clients import Client, auth_of, client, is_done, refusal
-from tests.core.teams import SEAL, started_teams
-from tests.fakes import data_of
+from tests.support.fakes import data_of
+from tests.support.teams import SEAL, started_teams
 
 GROUP = "identity/group/name/g"
 OLD_PROTOCOL = 3
@@ -26,12 +26,12 @@ OLD_PROTOCOL = 3
 @pytest.fixture(autouse=True)
 def small_steps(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let a record list three members, and a step handle two."""
-    monkeypatch.setattr("conclave.core.groups.ENTRIES_MAX", 3)
+    monkeypatch.setattr("conclave.core.identity.groups.ENTRIES_MAX", 3)
     monkeypatch.setattr("conclave.engines.identity.groups.ENTRIES_MAX", 3)
     monkeypatch.setattr("conclave.engines.identity.groups.COUNTED_AT_ONCE_MAX", 7)
     monkeypatch.setattr("conclave.engines.identity.members.MEMBERS_AT_ONCE", 2)
-    monkeypatch.setattr("conclave.core.member_index.PIECE", 2)
-    monkeypatch.setattr("conclave.core.background.INDEXED_MAX", 2)
+    monkeypatch.setattr("conclave.core.identity.member_index.PIECE", 2)
+    monkeypatch.setattr("conclave.core.background.scheduler.INDEXED_MAX", 2)
 
 
 @pytest.fixture
@@ -234,8 +234,8 @@ def test_members_from_before_an_upgrade_are_right_at_each_step_of_their_indexing
 
 
 def test_a_sealed_namespace_is_indexed_after_it_is_unsealed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("conclave.core.member_indexing.PAUSE_SECONDS", 0)
-    monkeypatch.setattr("conclave.core.member_indexing.VISITED_MAX", 1)
+    monkeypatch.setattr("conclave.core.background.member_indexing.PAUSE_SECONDS", 0)
+    monkeypatch.setattr("conclave.core.background.member_indexing.VISITED_MAX", 1)
     with started_teams() as teams:
         vault = teams.vault
         set_version(vault, OLD_PROTOCOL)
@@ -250,7 +250,7 @@ def test_a_sealed_namespace_is_indexed_after_it_is_unsealed(monkeypatch: pytest.
         teams.unseal("safe")
         settle(vault)
 
-        monkeypatch.delattr("conclave.core.member_index.MemberIndex.search")
+        monkeypatch.delattr("conclave.core.identity.member_index.MemberIndex.search")
         assert vault.data(f"safe/{GROUP}")["member_entity_ids"] == ids
 
 

@@ -6,13 +6,13 @@ from typing import Any
 
 import pytest
 
-from conclave.core import tickets
-from conclave.core.contract import Response
-from conclave.core.outcomes import Outcome
-from conclave.core.sweeper import Sweeper
+from conclave.core.background.sweeper import Sweeper
+from conclave.core.login import tickets
+from conclave.core.request.outcomes import Outcome
+from conclave.sdk.engine import Response
 from tests.clients import auth_of, refusal
 from tests.engines.identity.company import Company, code_at, request_id
-from tests.fakes import data_of
+from tests.support.fakes import data_of
 
 TOTP = "identity/mfa/method/totp"
 RULE = "identity/mfa/login-enforcement/rule"

@@ -3,9 +3,9 @@
 import re
 from typing import Any
 
-from conclave.core.contract import Operation
-from conclave.core.errors import InternalError
 from conclave.engines.identity import Identity
+from conclave.sdk.engine import Operation
+from conclave.sdk.errors import InternalError
 from tests.engines.identity.company import Company
 
 VALUES: list[Any] = [

@@ -5,13 +5,13 @@ from typing import Any
 
 import pytest
 
-from conclave.core.contract import Operation, Response
-from conclave.core.errors import PermissionDenied
-from conclave.core.outcomes import Outcome
+from conclave.core.request.outcomes import Outcome
+from conclave.sdk.engine import Operation, Response
+from conclave.sdk.errors import PermissionDenied
 from tests.clients import auth_of, refusal
-from tests.core.test_three_vaults import Member, trio
+from tests.core.node.test_three_vaults import Member, trio
 from tests.engines.identity.company import ALICE, code_at, request_id
-from tests.fakes import data_of, on_loop, started_standby, started_vault
+from tests.support.fakes import data_of, on_loop, started_standby, started_vault
 
 
 async def login(member: Member, *codes: str) -> Outcome:

@@ -7,7 +7,7 @@ import pytest
 
 from tests.clients import refusal
 from tests.engines.identity.company import Company
-from tests.fakes import data_of
+from tests.support.fakes import data_of
 
 OIDC = "identity/oidc"
 PROVIDER = f"{OIDC}/provider/corp"

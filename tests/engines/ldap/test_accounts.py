@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
-from conclave.core.contract import Operation, Response
-from conclave.core.outcomes import Outcome
+from conclave.core.request.outcomes import Outcome
 from conclave.engines.ldap.calls import ask, in_turn
+from conclave.sdk.engine import Operation, Response
 from tests.clients import is_done, refusal
-from tests.core.test_forwarding import Pair
+from tests.core.node.test_forwarding import Pair
 from tests.engines.ldap.world import (
     CONFIG,
     KEEPER,
@@ -22,7 +22,7 @@ from tests.engines.ldap.world import (
     ldap_world,
     memory_directory,
 )
-from tests.fakes import data_of, request_for, started_standby, started_vault
+from tests.support.fakes import data_of, request_for, started_standby, started_vault
 
 
 @pytest.fixture

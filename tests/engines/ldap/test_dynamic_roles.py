@@ -6,10 +6,10 @@ from collections.abc import Iterator
 
 import pytest
 
-from conclave.core.contract import Response
+from conclave.sdk.engine import Response
 from tests.clients import is_done, refusal
-from tests.directories import MemoryDirectory
 from tests.engines.ldap.world import BASE, CREATE, DELETE, ENTRY, KEEPER, PEOPLE, USERS, World, ldap_world
+from tests.support.directories import MemoryDirectory
 
 
 @pytest.fixture

@@ -1,9 +1,9 @@
-"""engines/ldap/ldif.py: texts as RFC 2849 describes them."""
+"""Texts as RFC 2849 describes them."""
 
 import pytest
 
-from conclave.core.directory import EntryChange, ValueChange
 from conclave.engines.ldap.ldif import CHARACTERS_MAX, RECORDS_MAX, LdifError, parse_ldif
+from conclave.sdk.connectors.ldap_client import EntryChange, ValueChange
 
 
 def test_a_record_without_a_changetype_adds_its_entry() -> None:

@@ -5,13 +5,13 @@ from collections.abc import Iterator
 import pytest
 from msgspec.structs import replace
 
-from conclave.core.contract import Response
-from conclave.core.directory import DirectoryRefusal, connected
-from conclave.core.errors import Unavailable
+from conclave.sdk.connectors.ldap_client import DirectoryRefusal, connected
+from conclave.sdk.engine import Response
+from conclave.sdk.errors import Unavailable
 from tests.clients import client, is_done, refusal
 from tests.engines.ldap.world import CREATE, DELETE
-from tests.fakes import data_of
-from tests.slapd import ADMIN, PEOPLE, Slapd, slapd_server
+from tests.support.fakes import data_of
+from tests.support.slapd import ADMIN, PEOPLE, Slapd, slapd_server
 
 
 @pytest.fixture

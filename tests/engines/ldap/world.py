@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
-from conclave.core.contract import Response
-from conclave.core.outcomes import Outcome
+from conclave.core.request.outcomes import Outcome
+from conclave.sdk.engine import Response
 from tests.clients import Client, client, is_done
-from tests.directories import MemoryDirectory
-from tests.fakes import data_of
+from tests.support.directories import MemoryDirectory
+from tests.support.fakes import data_of
 
 BASE = "dc=corp,dc=example"
 PEOPLE = f"ou=people,{BASE}"

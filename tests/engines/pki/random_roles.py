@@ -12,13 +12,13 @@ from typing import Final, TypeAlias
 
 from msgspec import Struct, field
 
-from conclave.core.errors import InvalidRequest
+from conclave.sdk.errors import InvalidRequest
 from tests.compat.policies import Server, started_server
+from tests.e2e.processes.nodes import free_ports
 from tests.engines.pki.cases import Case, case
 from tests.engines.pki.judge import Fact, facts, forbidden
 from tests.engines.pki.world import Mount, authority
-from tests.fakes import data_of
-from tests.processes.nodes import free_ports
+from tests.support.fakes import data_of
 
 Result: TypeAlias = set[Fact] | str
 """The content of a certificate, or the message of a refusal."""

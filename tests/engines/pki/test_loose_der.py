@@ -10,13 +10,13 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from conclave import pem
-from conclave.core.execution import Execution
-from tests import loose_der
+from conclave.core.node.execution import Execution
+from conclave.formats import pem
 from tests.clients import refusal
 from tests.engines.pki.world import Mount, parsed
-from tests.fakes import data_of
-from tests.loose_der import AUTHORITIES, HOST, KEY, KEY_PEM, LATIN, REQUESTS, as_pem, ext, request_pem, seq
+from tests.support import loose_der
+from tests.support.fakes import data_of
+from tests.support.loose_der import AUTHORITIES, HOST, KEY, KEY_PEM, LATIN, REQUESTS, as_pem, ext, request_pem, seq
 
 
 def loaded(text: str) -> Any:

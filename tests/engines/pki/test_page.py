@@ -2,7 +2,10 @@
 
 from pathlib import Path
 
-from conclave.engines.pki import catalog, downloads, fields, formats, imports, listings, roles, settings
+from conclave.engines.pki.encoding import fields, formats, settings
+from conclave.engines.pki.issuance import roles
+from conclave.engines.pki.operations import downloads, imports, listings
+from conclave.engines.pki.store import catalog
 
 
 def test_the_table_of_limits() -> None:

@@ -2,7 +2,8 @@
 
 import pytest
 
-from conclave.engines.pki import ledger, listings
+from conclave.engines.pki.operations import listings
+from conclave.engines.pki.store import ledger
 from tests.clients import refusal
 from tests.engines.pki.world import HOUR, Mount, opened_records
 

@@ -14,10 +14,10 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509 import ocsp
 
-from conclave.core.contract import Response
-from conclave.storage.barrier import Barrier
+from conclave.sdk.engine import Response
+from conclave.storage.barrier.cipher import Barrier
 from tests.clients import Client, client, refusal
-from tests.fakes import data_of
+from tests.support.fakes import data_of
 
 HOUR: Final = 3600
 KEY: Final = ec.derive_private_key(2027, ec.SECP256R1())

@@ -6,10 +6,10 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519
 from cryptography.hazmat.primitives.serialization import Encoding, PrivateFormat
 
-from conclave.core.contract import Response
 from conclave.engines.ssh import issuers, keys
+from conclave.sdk.engine import Response
 from tests.clients import Client, refusal
-from tests.fakes import data_of
+from tests.support.fakes import data_of
 
 KEY = ed25519.Ed25519PrivateKey.generate()
 PAIR = {"private_key": keys.private_text(KEY), "public_key": keys.public_line(KEY)}

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from tests.clients import Client, refusal
-from tests.fakes import data_of
+from tests.support.fakes import data_of
 
 ROLE = {
     "key_type": "otp",

@@ -10,11 +10,11 @@ from cryptography.hazmat.primitives.serialization import SSHCertificate, SSHCert
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from conclave.core.errors import InvalidRequest
-from conclave.core.outcomes import Outcome
+from conclave.core.request.outcomes import Outcome
 from conclave.engines.ssh import keys
+from conclave.sdk.errors import InvalidRequest
 from tests.clients import Client, auth_of, is_done, refusal
-from tests.fakes import data_of
+from tests.support.fakes import data_of
 
 KEY = keys.public_line(ed25519.Ed25519PrivateKey.generate())
 P384 = keys.public_line(ec.generate_private_key(ec.SECP384R1()))

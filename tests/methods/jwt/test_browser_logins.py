@@ -10,15 +10,15 @@ from urllib.parse import parse_qsl, urlsplit
 
 import pytest
 
-from conclave.core.contract import Operation, Response
-from conclave.core.outcomes import Outcome
-from conclave.core.redirect_uris import is_allowed
+from conclave.core.request.outcomes import Outcome
 from conclave.methods.jwt import provider
+from conclave.sdk.auth.redirect_uris import is_allowed
+from conclave.sdk.engine import Operation, Response
 from tests.clients import Client, auth_of, client, is_done, refusal
-from tests.fakes import request_for
-from tests.identity_provider import CURVE, NOW, OTHER_RSA, IdentityProvider, packed
-from tests.outside import Answer, outside_server
-from tests.provider_reports import unhealthy
+from tests.support.fakes import request_for
+from tests.support.identity_provider import CURVE, NOW, OTHER_RSA, IdentityProvider, packed
+from tests.support.outside import Answer, outside_server
+from tests.support.provider_reports import unhealthy
 
 BACK = "https://app.example/cb"
 FAILED = "InvalidRequest: Conclave login failed. "

@@ -1,11 +1,11 @@
-"""methods/jwt/claims.py: claims held against what a role binds."""
+"""Claims held against what a role binds."""
 
 from typing import Any
 
 import pytest
 
-from conclave.core.errors import InvalidRequest
 from conclave.methods.jwt.claims import check_bindable, check_bound, claim, group_names, mapped, user_name
+from conclave.sdk.errors import InvalidRequest
 
 CLAIMS = {
     "team": "blue",

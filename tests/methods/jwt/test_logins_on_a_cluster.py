@@ -4,13 +4,13 @@ import time
 
 import pytest
 
-from conclave.core.contract import Operation, Response
-from conclave.core.outcomes import Outcome
+from conclave.core.request.outcomes import Outcome
+from conclave.sdk.engine import Operation, Response
 from tests.clients import auth_of, refusal
-from tests.core.test_three_vaults import Member, trio
-from tests.fakes import data_of, on_loop
-from tests.identity_provider import IdentityProvider
-from tests.outside import outside_server
+from tests.core.node.test_three_vaults import Member, trio
+from tests.support.fakes import data_of, on_loop
+from tests.support.identity_provider import IdentityProvider
+from tests.support.outside import outside_server
 
 
 async def back(member: Member, query: dict[str, str]) -> Outcome:

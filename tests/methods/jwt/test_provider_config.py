@@ -12,13 +12,13 @@ import jwt
 import pytest
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
-from conclave.core.outcomes import Outcome
+from conclave.core.request.outcomes import Outcome
 from conclave.methods.jwt import entra, google_credentials, gsuite
-from tests.certificates import CA, LOOPBACK, issue
 from tests.clients import Client, auth_of, client, is_done, refusal
-from tests.identity_provider import OTHER_RSA, RSA, IdentityProvider, pem, sign
-from tests.outside import Answer, Asked, OutsideServer, outside_server
-from tests.provider_reports import unhealthy
+from tests.support.certificates import CA, LOOPBACK, issue
+from tests.support.identity_provider import OTHER_RSA, RSA, IdentityProvider, pem, sign
+from tests.support.outside import Answer, Asked, OutsideServer, outside_server
+from tests.support.provider_reports import unhealthy
 
 IDP = IdentityProvider()
 ACCOUNT = "reader@project.example"

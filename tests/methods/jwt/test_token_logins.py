@@ -11,14 +11,14 @@ from typing import Any
 import pytest
 from cryptography import x509
 
-from conclave.core.contract import Operation
-from conclave.core.outcomes import Outcome
+from conclave.core.request.outcomes import Outcome
 from conclave.methods.jwt import provider as provider_module
-from tests.certificates import CA, LOOPBACK, issue
+from conclave.sdk.engine import Operation
 from tests.clients import Client, auth_of, client, is_done, refusal
-from tests.fakes import data_of
-from tests.identity_provider import CURVE, NOW, OTHER_RSA, RSA, IdentityProvider, packed, pem, sign, signature
-from tests.outside import Answer, Asked, OutsideServer, outside_server
+from tests.support.certificates import CA, LOOPBACK, issue
+from tests.support.fakes import data_of
+from tests.support.identity_provider import CURVE, NOW, OTHER_RSA, RSA, IdentityProvider, packed, pem, sign, signature
+from tests.support.outside import Answer, Asked, OutsideServer, outside_server
 
 ROLE = {"role_type": "jwt", "user_claim": "sub", "bound_audiences": "app"}
 

@@ -7,7 +7,7 @@ import logging
 import zlib
 from collections.abc import Callable
 
-from conclave.cluster.membership import MembershipRecord, decode_record
+from conclave.cluster.membership.records import MembershipRecord, decode_record
 from conclave.cluster.replica import Standing
 from tests.simulator.linearizability import Operation
 from tests.simulator.nodes.disk import Disk

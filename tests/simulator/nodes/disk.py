@@ -8,8 +8,17 @@ from collections import deque
 from collections.abc import Callable
 from random import Random
 
-from conclave.cluster.persistence import BATCH_JOBS_MAX, Append, Compact, Done, Job, Reset, SaveIdentity, merge
-from conclave.storage.memory import MemoryLog, MemoryState
+from conclave.cluster.replication.persistence import (
+    BATCH_JOBS_MAX,
+    Append,
+    Compact,
+    Done,
+    Job,
+    Reset,
+    SaveIdentity,
+    merge,
+)
+from conclave.storage.state.memory import MemoryLog, MemoryState
 from tests.simulator.nodes.faults import Faults
 from tests.simulator.nodes.loop import Process, VirtualLoop
 

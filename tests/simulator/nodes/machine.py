@@ -12,15 +12,15 @@ from typing import TYPE_CHECKING
 import msgspec
 from msgspec import Struct
 
-from conclave.cluster.membership import decode_record
+from conclave.cluster.membership.records import decode_record
 from conclave.cluster.replica import Standing, Ticket
-from conclave.storage.memory import MemoryState
-from conclave.storage.state import Applied
+from conclave.storage.state.memory import MemoryState
+from conclave.storage.state.store import Applied
 from tests.simulator.linearizability import Kind
 from tests.simulator.nodes.checkers import Checkers
 
 if TYPE_CHECKING:
-    from conclave.storage.state import StateStore
+    from conclave.storage.state.store import StateStore
 
 
 class Request(Struct, frozen=True, array_like=True):

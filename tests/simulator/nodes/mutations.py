@@ -12,15 +12,16 @@ from typing import Any, Final
 
 from msgspec import structs
 
-from conclave.cluster import installing, node
-from conclave.cluster.append_jobs import AppendJobs
-from conclave.cluster.asking import Asks
-from conclave.cluster.driver import Driver
 from conclave.cluster.errors import NotLeader, Unreachable
-from conclave.cluster.membership import Identity, decode_identity, encode_identity
-from conclave.cluster.persistence import SaveIdentity, append_record
+from conclave.cluster.membership.records import Identity, decode_identity, encode_identity
+from conclave.cluster.node import node
 from conclave.cluster.raft import NO_NODE, AppendJob, Role
 from conclave.cluster.replica import Standing
+from conclave.cluster.replication import snapshot_install
+from conclave.cluster.replication.append_jobs import AppendJobs
+from conclave.cluster.replication.driver import Driver
+from conclave.cluster.replication.persistence import SaveIdentity, append_record
+from conclave.cluster.transport.rpc import Asks
 from tests.simulator.mutations import Mutation, replaced
 from tests.simulator.nodes.disk import SimulatedWriter
 from tests.simulator.nodes.machine import Register
@@ -86,7 +87,7 @@ def snapshot_without_resetting_the_log() -> AbstractContextManager[None]:
         del place, hard_state
         return SaveIdentity(encode_identity(structs.replace(identity, installing=(0, 0))))
 
-    return replaced(installing, "_reset", not_reset)
+    return replaced(snapshot_install, "_reset", not_reset)
 
 
 def removed_node_goes_on() -> AbstractContextManager[None]:

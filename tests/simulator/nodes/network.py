@@ -4,7 +4,7 @@ Each node dials each peer once a lane; replies come back on the connection of th
 cut waits; if it waits too long the connection breaks, as by TCP_USER_TIMEOUT, and the dialer tries again. The end of a
 process breaks its connections at once; the end of a machine does not say a word.
 
-Frames are encoded and decoded as on the wire. The rules of connecting are those of `cluster/transport.py`.
+Frames are encoded and decoded as on the wire. The rules of connecting are those of `cluster/transport/tls.py`.
 """
 
 import asyncio
@@ -15,8 +15,17 @@ from collections.abc import Callable, Mapping
 from random import Random
 from typing import Final
 
-from conclave.cluster.frames import BULK_BYTES_MAX, Decoder, Forward, ForwardReply, Frame, Lane, Refusal, encode
-from conclave.cluster.transport import HANDSHAKE_SECONDS_MAX, Local, PeerAddress, Receiver
+from conclave.cluster.transport.frames import (
+    BULK_BYTES_MAX,
+    Decoder,
+    Forward,
+    ForwardReply,
+    Frame,
+    Lane,
+    Refusal,
+    encode,
+)
+from conclave.cluster.transport.tls import HANDSHAKE_SECONDS_MAX, Local, PeerAddress, Receiver
 from tests.simulator.nodes.faults import Faults
 from tests.simulator.nodes.loop import Process, VirtualLoop
 

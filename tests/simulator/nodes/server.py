@@ -7,11 +7,11 @@ from random import Random
 from typing import Final
 
 from conclave.cluster.errors import ClusterError, NotLeader
-from conclave.cluster.membership import Identity, decode_identity
-from conclave.cluster.node import Node, NodeSettings
+from conclave.cluster.membership.records import Identity, decode_identity
+from conclave.cluster.node.node import Node, NodeSettings
 from conclave.cluster.replica import AutopilotRules, Standing, StateMachine
-from conclave.cluster.surroundings import Surroundings
-from conclave.cluster.transport import Local, Transport
+from conclave.cluster.runtime import Surroundings
+from conclave.cluster.transport.tls import Local, Transport
 from tests.simulator.linearizability import Kind
 from tests.simulator.nodes.checkers import Checkers
 from tests.simulator.nodes.disk import Disk, SimulatedWriter

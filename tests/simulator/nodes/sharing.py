@@ -7,11 +7,11 @@ from functools import partial
 from random import Random
 from typing import Any, Final
 
-from conclave.storage.memory import MemoryState
-from conclave.storage.overlay import Overlay
-from conclave.storage.writeset import KEY_BYTES_MIN, WriteSet
-from conclave.workers.feed import Feed
-from conclave.workers.page import PAGE_BYTES
+from conclave.storage.state.memory import MemoryState
+from conclave.storage.state.overlay import Overlay
+from conclave.storage.state.writeset import KEY_BYTES_MIN, WriteSet
+from conclave.workers.ipc.lease_page import PAGE_BYTES
+from conclave.workers.pool.feed import Feed
 from tests.simulator.nodes.checkers import Checkers
 from tests.simulator.nodes.machine import Register
 

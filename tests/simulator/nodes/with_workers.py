@@ -10,11 +10,11 @@ from typing import Final
 
 from msgspec import structs
 
-from conclave.cluster.frames import Frame, Messages
-from conclave.cluster.membership import Identity
+from conclave.cluster.membership.records import Identity
 from conclave.cluster.raft import MessageKind
 from conclave.cluster.replica import StateMachine
-from conclave.cluster.transport import Transport
+from conclave.cluster.transport.frames import Frame, Messages
+from conclave.cluster.transport.tls import Transport
 from tests.simulator.linearizability import Kind
 from tests.simulator.nodes import play as nodes
 from tests.simulator.nodes.faults import Faults

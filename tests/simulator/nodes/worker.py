@@ -7,8 +7,8 @@ from random import Random
 from typing import Final, NamedTuple
 
 from conclave.cluster.errors import ClusterError
-from conclave.workers.mirror import Mirror
-from conclave.workers.page import Status
+from conclave.workers.ipc.lease_page import Status
+from conclave.workers.worker.mirror import Mirror
 from tests.simulator.nodes.checkers import Checkers
 from tests.simulator.nodes.clients import KEYS
 from tests.simulator.nodes.machine import REFUSED, Outcome, Reply, Request

@@ -4,11 +4,11 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager
 from typing import Any, Final
 
-from conclave.cluster.driver import Driver
-from conclave.workers.feed import Feed
-from conclave.workers.mirror import Mirror
-from conclave.workers.page import Page, Status
-from conclave.workers.ring import Ring
+from conclave.cluster.replication.driver import Driver
+from conclave.workers.ipc.lease_page import Page, Status
+from conclave.workers.ipc.ring import Ring
+from conclave.workers.pool.feed import Feed
+from conclave.workers.worker.mirror import Mirror
 from tests.simulator.mutations import Mutation, replaced
 from tests.simulator.nodes import mutations
 from tests.simulator.nodes.with_workers import play

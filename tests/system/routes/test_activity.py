@@ -1,13 +1,13 @@
-"""core/activity.py, system/routes/activity.py and billing.py: the counts of clients, secrets and roles."""
+"""The counts of clients, secrets and roles."""
 
 from collections.abc import Iterator
 from typing import Any
 
 import pytest
 
-from conclave.core.activity import AREA_ACTIVITY, MONTHS
+from conclave.core.request.activity import AREA_ACTIVITY, MONTHS
 from tests.clients import Client, auth_of, client, is_done, refusal
-from tests.fakes import data_of
+from tests.support.fakes import data_of
 
 CONFIG = "sys/internal/counters/config"
 REPORT = "sys/internal/counters/activity"

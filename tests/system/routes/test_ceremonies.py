@@ -2,12 +2,12 @@
 
 import pytest
 
-from conclave.api.gate import Rules, gated
 from conclave.api.handler import ask
-from conclave.core.contract import Operation, Response
-from conclave.core.errors import InvalidRequest, PermissionDenied
+from conclave.api.restrictions import Rules, gated
+from conclave.sdk.engine import Operation, Response
+from conclave.sdk.errors import InvalidRequest, PermissionDenied
 from conclave.system.lifecycle import REKEY_PATHS, ROOT_GENERATION_PATHS, Allowances
-from tests.fakes import FakeVault, data_of, on_loop, request_for, started_vault
+from tests.support.fakes import FakeVault, data_of, on_loop, request_for, started_vault
 
 NEW = {"secret_shares": 1, "secret_threshold": 1}
 OPEN = Allowances(unauthed_rekey=True, unauthed_root_generation=True)

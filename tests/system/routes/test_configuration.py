@@ -5,8 +5,8 @@ from typing import Any
 import msgspec
 import pytest
 
-from conclave.core.contract import Operation
-from conclave.core.settings import CORS_HEADERS, ENTRIES_MAX, Cors, HeaderNames, QuotaSettings, UiHeaders
+from conclave.core.state.cluster_settings import CORS_HEADERS, ENTRIES_MAX, Cors, HeaderNames, QuotaSettings, UiHeaders
+from conclave.sdk.engine import Operation
 from tests.clients import client, is_done, refusal
 
 

@@ -1,7 +1,7 @@
 """sys/health on a node with a damaged state."""
 
-from conclave.core.contract import Response
-from conclave.core.services import AREA_CLUSTER, area_id
+from conclave.core.state.view import AREA_CLUSTER, area_id
+from conclave.sdk.engine import Response
 from conclave.system.lifecycle import _INFO
 from tests.clients import client
 

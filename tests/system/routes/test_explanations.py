@@ -5,9 +5,9 @@ from typing import Any
 
 import pytest
 
-from conclave.core.contract import Response
+from conclave.sdk.engine import Response
 from tests.clients import Client, client, refusal
-from tests.fakes import data_of
+from tests.support.fakes import data_of
 
 APP = 'path "secret/data/app/*" {\n  capabilities = ["read"]\n}'
 

@@ -5,12 +5,12 @@ from typing import Any
 import pytest
 from msgspec import structs
 
-from conclave.api.gate import gated
 from conclave.api.handler import ask
-from conclave.config import InmemStorage, Listener, ServerConfig
-from conclave.core.contract import Operation, Response
-from conclave.sockets import listener_settings
-from tests.fakes import data_of, on_loop, request_for, started_vault
+from conclave.api.restrictions import gated
+from conclave.config.schema import InmemStorage, Listener, ServerConfig
+from conclave.sdk.engine import Operation, Response
+from conclave.server.sockets import listener_settings
+from tests.support.fakes import data_of, on_loop, request_for, started_vault
 
 PATHS = ("health", "seal-status", "leader")
 

@@ -6,11 +6,11 @@ from typing import Any
 
 import pytest
 
-from conclave.core.contract import Operation
-from conclave.core.http_rules import InFlight
+from conclave.core.state.http_settings import InFlight
+from conclave.sdk.engine import Operation
 from conclave.system.routes.monitor import LINES_MAX, WATCHERS_MAX, LogStream
 from tests.clients import client, refusal
-from tests.fakes import on_loop, request_for
+from tests.support.fakes import on_loop, request_for
 
 
 class Log:

@@ -1,4 +1,4 @@
-"""system/routes/plugins.py and absent.py: the catalog, reloading, and the status of features that do not exist."""
+"""The catalog, reloading, and the status of features that do not exist."""
 
 from collections.abc import Iterator
 from typing import Any
@@ -6,11 +6,11 @@ from typing import Any
 import pytest
 from msgspec import Struct
 
-from conclave.core.contract import Operation, Response
-from conclave.core.open_things import Lasting, OpenThings
+from conclave.sdk.connectors.resources import Lasting, OpenThings
+from conclave.sdk.engine import Operation, Response
 from tests.clients import client, refusal
-from tests.core.teams import Teams, started_teams
-from tests.fakes import data_of
+from tests.support.fakes import data_of
+from tests.support.teams import Teams, started_teams
 
 POSTGRESQL = "postgresql-database-plugin"
 

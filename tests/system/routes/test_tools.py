@@ -1,4 +1,4 @@
-"""system/routes/tools.py: random bytes, hashes, wrapping and loggers."""
+"""Random bytes, hashes, wrapping and loggers."""
 
 import base64
 import hashlib
@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
-from conclave.core.contract import Operation, Response
+from conclave.sdk.engine import Operation, Response
 from conclave.system.routes.tools import HASHED_AT_ONCE_MAX, RANDOM_BYTES_MAX
 from tests.clients import client, is_done, refusal
-from tests.fakes import data_of, on_loop, request_for, started_vault
+from tests.support.fakes import data_of, on_loop, request_for, started_vault
 
 
 @pytest.mark.parametrize(

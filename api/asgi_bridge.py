@@ -1,0 +1,149 @@
+"""The slow lane: passes streams, pages and preflight requests to a Starlette application (`app.py`) through uvicorn.
+
+`protocol/head.py` has already read the head. uvicorn's parser gets it in a canonical form, so both always agree about
+the request. Each such request has its own uvicorn protocol; its transport is a restricted view of the connection, which
+can only pause, write and close.
+"""
+
+import asyncio
+import re
+from collections.abc import Callable
+from typing import Any, Final, Protocol
+
+from uvicorn.config import Config
+from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
+from uvicorn.server import ServerState
+
+from conclave.api.listener_context import Address, Shared
+from conclave.api.protocol.body import Body
+from conclave.api.protocol.head import CHUNKED, Head
+
+_DROPPED: Final = frozenset(
+    {
+        b"connection",
+        b"content-length",
+        b"expect",
+        b"host",
+        b"keep-alive",
+        b"te",
+        b"trailer",
+        b"transfer-encoding",
+        b"upgrade",
+    }
+)
+"""Headers for the connection and the framing, which are replaced."""
+_ODD_IN_TARGET: Final = re.compile(rb"[^!$%&'()*+,./0-9:;=?@A-Z_a-z~-]")
+
+
+class Wire(Protocol):
+    """The part of a connection that uvicorn may use."""
+
+    def write(self, data: bytes) -> None:
+        """Send bytes at once."""
+
+    def end(self) -> None:
+        """Close the connection after the written data."""
+
+    def read(self, *, wants_more: bool) -> None:
+        """Resume or pause reading from the client."""
+
+    def is_closing(self) -> bool:
+        """Whether the connection no longer accepts data."""
+
+
+class _View(asyncio.Transport):
+    """A connection as seen by uvicorn's protocol."""
+
+    def __init__(self, wire: Wire, client: Address) -> None:
+        super().__init__({"peername": client})
+        self._wire = wire
+
+    def write(self, data: bytes | bytearray | memoryview) -> None:
+        self._wire.write(bytes(data))
+
+    def close(self) -> None:
+        self._wire.end()
+
+    def is_closing(self) -> bool:
+        return self._wire.is_closing()
+
+    def pause_reading(self) -> None:
+        self._wire.read(wants_more=False)
+
+    def resume_reading(self) -> None:
+        self._wire.read(wants_more=True)
+
+
+class SlowLane(HttpToolsProtocol):
+    """One request in the application.
+
+    Args:
+        shared: of the listener.
+        application: uvicorn's settings with the application.
+        done: called once its answer has been sent.
+    """
+
+    def __init__(self, shared: Shared, application: Config, done: Callable[[], None]) -> None:
+        state = ServerState()
+        state.tasks = shared.tasks
+        state.default_headers = [(b"date", shared.date)]
+        super().__init__(application, state, {})
+        self._done = done
+
+    def begin(self, head: Head, wire: Wire, client: Address, *, is_last: bool) -> None:
+        """Start with the head of a request; its body follows through `feed`."""
+        self.connection_made(_View(wire, client))
+        self.data_received(canonical(head, is_last=is_last))
+
+    @property
+    def has_answered(self) -> bool:
+        """Whether a part of the answer was sent."""
+        return bool(self.cycle.response_started)
+
+    def feed(self, piece: bytes, body: Body) -> None:
+        """Pass on a piece of the body."""
+        if body.is_chunked:
+            end = b"0\r\n\r\n" if body.is_complete else b""
+            piece = (b"%x\r\n%b\r\n" % (len(piece), piece) if piece else b"") + end
+        if piece:
+            self.data_received(piece)
+
+    def on_response_complete(self) -> None:
+        """Notify the connection, which handles the next request itself; uvicorn needs no timer for one."""
+        self._done()
+
+
+def new_config(app: Any) -> Config:
+    """Return uvicorn's settings for an application. Access logs are off, because request lines contain paths of secrets."""
+    config = Config(
+        app,
+        http=SlowLane,
+        ws="none",
+        lifespan="off",
+        log_config=None,
+        access_log=False,
+        proxy_headers=False,
+        server_header=False,
+        date_header=False,
+    )
+    config.load()
+    return config
+
+
+def canonical(head: Head, *, is_last: bool) -> bytes:
+    """Return a request's head in canonical form: one target, one host, one framing, no protocol upgrade."""
+    target = head.path + (b"?" + head.query if head.query else b"")
+    target = _ODD_IN_TARGET.sub(lambda odd: b"%%%02X" % odd[0][0], target)
+    headers = head.headers
+    lines = [b"%b %b HTTP/1.%b" % (head.method, target, b"0" if headers.is_old else b"1")]
+    lines.append(b"host: " + headers.values.get(b"host", b""))
+    lines += [b"%b: %b" % (name, value) for name, value in headers.fields() if name not in _DROPPED]
+    if is_last:
+        lines.append(b"connection: close")
+    if headers.expects_continue:
+        lines.append(b"expect: 100-continue")
+    if headers.body_bytes == CHUNKED:
+        lines.append(b"transfer-encoding: chunked")
+    elif headers.body_bytes:
+        lines.append(b"content-length: %d" % headers.body_bytes)
+    return b"\r\n".join([*lines, b"", b""])

@@ -1,0 +1,598 @@
+"""One HTTP connection: reads requests and writes answers, one after another.
+
+    IDLE ── head and body received ───────────▶ ANSWERING ── answered ──▶ IDLE
+    IDLE ── head received ──▶ RECEIVING ── body received ──▶ ANSWERING
+
+Pure functions interpret requests and build answers (`protocol/head.py`, `protocol/body.py`, `protocol/translate.py`,
+`protocol/envelope.py`). Requests for the vault are answered here; streams, pages and preflight requests go to the slow
+lane (`asgi_bridge.py`) after their head was read. This module handles the connection itself:
+
+* Bytes after the current request wait until it is answered; their amount is limited by pausing the reading.
+* `sweep`, called once a second, ends incomplete messages, late answers and idle connections, so requests need no timers. A
+  client must send faster than `BODY_BYTES_PER_SECOND_MIN`.
+* The size of incomplete bodies is limited, for each and for all connections together.
+* A client that has closed its sending half still gets its answers.
+* An answer after its time limit, or after the client has disconnected, is dropped.
+* Answers leave at the end of the turn (`outgoing.py`), but before any other action on their connection.
+* Once an auth method reads client certificates, older TLS connections end after their next answer, or when they are idle.
+* If a client is refused while it sends, the server reads on for a while; a reset would discard the refusal.
+"""
+
+import asyncio
+import time
+from contextlib import suppress
+from enum import Enum
+from typing import Final, cast
+
+from msgspec import structs
+
+from conclave.api.app import new_app
+from conclave.api.asgi_bridge import SlowLane, new_config
+from conclave.api.handler import new_request_id
+from conclave.api.listener_context import Address, Shared
+from conclave.api.protocol import cors, envelope
+from conclave.api.protocol import head as wire
+from conclave.api.protocol.body import Body, Malformed
+from conclave.api.protocol.envelope import Answer, HeaderList
+from conclave.api.protocol.translate import (
+    FORM_BYTES_MAX,
+    PREFIX,
+    Terms,
+    check_length,
+    form_too_large,
+    is_form,
+    is_special,
+    request_of,
+    take_body,
+    terms_of,
+)
+from conclave.core.request.outcomes import Outcome
+from conclave.core.state.http_settings import InFlight
+from conclave.sdk.engine import AuditedHeader, Request
+from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
+from conclave.sdk.fields.body_check import ValueCount
+
+BODY_BYTES_PER_SECOND_MIN: Final = 1024
+"""The minimum average speed of a body, once the time limit for any message has passed."""
+SMALL_BODY_BYTES: Final = 64 * 1024
+"""If a request is refused by its head, a body up to this size is still read, so that the connection stays usable."""
+LARGE_BODY_BYTES: Final = 1 << 20
+"""Each processing step of a larger body takes milliseconds, so other requests get a turn between the steps."""
+PIPELINED_BYTES_MAX: Final = 256 * 1024
+"""Limit of bytes that may wait for the current answer; then reading pauses."""
+CONNECTIONS_MAX: Final = 8192
+"""Open connections per listener; further ones are refused."""
+LINGER_SECONDS_MAX: Final = 30
+"""How long a refused client may continue to send."""
+LINGER_QUIET_SECONDS_MAX: Final = 2
+"""How long it may be silent before it is disconnected."""
+STOPPED: Final = "this node is stopping, and has no response yet; read before you repeat a write"
+
+_CLOSE: Final = b"connection: close\r\n"
+_KEEP: Final = b"connection: keep-alive\r\n"
+_CONTINUE: Final = b"HTTP/1.1 100 Continue\r\n\r\n"
+_PAGE_METHODS: Final = frozenset({b"GET", b"HEAD"})
+
+
+def too_late(seconds: int) -> Unavailable:
+    """Return the refusal of a request that took too long; its effects, if any, remain."""
+    return Unavailable(f"no answer within {seconds} seconds; read before you repeat a write")
+
+
+class State(Enum):
+    """The state of a connection."""
+
+    IDLE = "idle"  # or in the middle of a head
+    RECEIVING = "receiving"  # collecting a body
+    ANSWERING = "answering"  # in the slow lane, the body may still be arriving
+    LEAVING = "leaving"  # refused: further input is dropped
+
+
+class Connection(asyncio.Protocol):
+    """One connection.
+
+    Args:
+        shared: the listener's shared state.
+    """
+
+    transport: asyncio.Transport
+
+    def __init__(self, shared: Shared) -> None:
+        self._shared = shared
+        self._loop = asyncio.get_event_loop()
+        self._state = State.IDLE
+        self._seconds = 0  # since the last change of state, or the first byte of a message
+        self._quiet_seconds = 0
+        self._remote = ("", 0)
+        self._certificates: tuple[bytes, ...] = ()  # the client's, from the TLS handshake
+        self._is_unasked = False  # the listener can ask for certificates, but this handshake has not
+
+        self._received = b""  # unread bytes, or an incomplete head
+        self._known: wire.Headers | None = None
+        self._terms = Terms()  # of `_known`
+        self._passed: dict[str, list[str]] = {}  # of `_known`, for the names in `_passed_names`
+        self._passed_names: object = None
+        self._client = ("", 0)  # of `_known`: the remote address, or the one reported by a proxy
+        self._body: Body | None = None  # the incomplete one
+        self._asked: Request | Answer | None = None  # the request of this body
+        self._collected = bytearray()  # the received part of the body, unless it goes to the slow lane
+        self._count: ValueCount | None = None  # counts the body's values; a form has none
+        self._held_bytes = 0  # size of the unfinished message
+
+        self._request: Request | None = None  # the current request
+        self._slow: SlowLane | None = None  # the slow lane, if it answers
+        self._began_seconds = 0.0
+        self._method = b""
+        self._is_last = False
+        self._added: HeaderList = ()  # headers added to the answer
+
+        self._is_advancing = False
+        self._is_half_closed = False
+        self._is_reading = True
+        self._can_write = True
+
+    # -- called by asyncio --
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Start; refuse the connection if there are too many."""
+        self.transport = cast("asyncio.Transport", transport)
+        peer = transport.get_extra_info("peername")
+        if isinstance(peer, (tuple, list)):
+            self.set_client((str(peer[0]), int(peer[1])))
+        certificates = getattr(transport.get_extra_info("ssl_object"), "client_certificates", None)
+        self._certificates = certificates or ()
+        self._is_unasked = certificates is None and self._shared.can_ask_for_certificates
+        self._shared.connections.add(self)
+        if len(self._shared.connections) > CONNECTIONS_MAX:
+            self._is_last = True
+            self._send(envelope.refusal(Unavailable("too many open connections")))
+
+    def set_client(self, address: Address) -> None:
+        """Set the client's address before its first byte, for connections from a proxy."""
+        self._remote = self._client = address
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        """Drop the current message and request: the client has disconnected."""
+        self._shared.connections.discard(self)
+        self._drop_body()
+        self._drop_request(exc)
+
+    def data_received(self, data: bytes) -> None:
+        """Handle received bytes."""
+        self._quiet_seconds = 0
+        if self._body is not None:
+            self._take_piece(self._body, data)
+        elif self._state is State.LEAVING:
+            return
+        elif self._received:
+            self._received += data
+        else:
+            self._received = data
+            if self._state is State.IDLE:
+                self._seconds = 0
+        if self._state is State.IDLE:
+            self._advance()
+        elif len(self._received) > PIPELINED_BYTES_MAX:
+            self.read(wants_more=False)
+
+    def eof_received(self) -> bool:
+        """Keep the connection open for a pending answer, if the transport supports half-closed connections."""
+        self._shared.outgoing.flush()  # the return value may close the transport
+        is_answer_due = self._state is State.ANSWERING and self._body is None
+        self._is_half_closed = is_answer_due and self.transport.get_extra_info("sslcontext") is None
+        return self._is_half_closed
+
+    def pause_writing(self) -> None:
+        """Pause requests until the client has read its answers."""
+        self._can_write = False
+        if self._slow is not None:
+            self._slow.pause_writing()
+
+    def resume_writing(self) -> None:
+        """Continue after the client has read its answers."""
+        self._can_write = True
+        if self._slow is not None:
+            self._slow.resume_writing()
+        self._advance()
+
+    def shutdown(self) -> None:
+        """Close at once if idle, else after the pending answer."""
+        if self._state in (State.RECEIVING, State.ANSWERING):
+            self._is_last = True
+            if self._slow is not None:
+                self._slow.shutdown()
+        else:
+            self._close()
+
+    def end_now(self) -> None:
+        """End the connection, because the node cannot wait any longer; a request without a response gets 503."""
+        if self._state in (State.RECEIVING, State.ANSWERING) and not self.transport.is_closing():
+            self._leave_with(envelope.refusal(Unavailable(STOPPED)))
+        self.transport.abort()
+
+    def in_flight(self) -> InFlight | None:
+        """Return the request that waits for its answer, if any."""
+        if self._request is None:
+            return None
+        return InFlight(self._request, self._method.decode(), time.perf_counter() - self._began_seconds)
+
+    # -- time limits --
+
+    def sweep(self) -> None:
+        """End what takes too long; called once a second."""
+        self._seconds += 1
+        self._quiet_seconds += 1
+        shared = self._shared
+        if self._body is not None:
+            self._sweep_body(self._body)
+        elif self._state is State.ANSWERING:
+            if self._seconds > shared.request_seconds_max and self._request is not None:
+                self._answered(self._request, too_late(shared.request_seconds_max))
+        elif self._state is State.LEAVING:
+            if self._quiet_seconds > LINGER_QUIET_SECONDS_MAX or self._seconds > LINGER_SECONDS_MAX:
+                self._close()
+        elif not self._can_write:
+            if self._seconds > shared.write_seconds_max:
+                self.transport.abort()
+        elif self._received:
+            if self._seconds > shared.head_seconds_max:
+                self._fail(408, f"the request's headers did not arrive within {shared.head_seconds_max} seconds")
+        elif self._seconds > (1 if self._is_unasked and shared.rules.wants_certificates else shared.idle_seconds_max):
+            self._close()
+
+    def _sweep_body(self, body: Body) -> None:
+        """End a body that arrives too slowly; time does not count while reading is paused."""
+        if not self._is_reading:
+            self._seconds -= 1
+            return
+        seconds_max = self._shared.read_seconds_max
+        if not seconds_max or self._slow is not None:
+            seconds_max = self._shared.head_seconds_max + body.taken_bytes // BODY_BYTES_PER_SECOND_MIN
+        if self._seconds > seconds_max:
+            self._fail(408, f"the body arrives too slowly: {body.taken_bytes} bytes in {seconds_max} seconds")
+
+    # -- reading --
+
+    def _advance(self) -> None:
+        """Handle the received requests one after another, until one has to wait."""
+        if self._is_advancing:
+            return
+        self._is_advancing = True
+        while (
+            self._state is State.IDLE
+            and self._received
+            and self._can_write
+            and not self.transport.is_closing()
+            and self._take_message()
+        ):
+            pass
+        self._is_advancing = False
+        if self._state is State.IDLE:
+            if not self._is_reading:
+                self.read(wants_more=True)
+            if self._is_half_closed and not (self._received and not self._can_write):
+                self._close()
+
+    def _take_message(self) -> bool:
+        """Handle the first received message; return False if its head is incomplete."""
+        received = self._received
+        head = wire.read_head(received, self._known)
+        if not isinstance(head, wire.Head):
+            self._take_no_head(head)
+            return False
+        if self._held_bytes:
+            self._hold(0)
+        if head.headers is not self._known:
+            self._read_terms(head.headers)
+        self._method = head.method
+        self._is_last = head.headers.is_last
+        if self._shared.update_rules is not None:
+            self._shared.update_rules()
+        asked = self._judge(head)
+        if asked is None:
+            self._received = b""
+            self._begin_slow(head, received[head.length :])
+            return True
+        end = head.length + head.headers.body_bytes
+        if head.length <= end <= len(received):  # CHUNKED is below 0
+            self._received = received[end:]
+            self._serve(asked, received[head.length : end])
+        else:
+            self._received = b""
+            self._begin_body(head.headers, asked, received[head.length :])
+        return True
+
+    def _take_no_head(self, fault: wire.Fault | None) -> None:
+        if fault is not None:
+            self._method = b""
+            self._added = ()
+            self._fail(fault.status, fault.text)
+        elif self._received.endswith(b"\r\n") and not self._received.strip(b"\r\n"):
+            self._received = b""  # some clients send an empty line after a body
+        else:
+            self._hold(len(self._received))
+
+    def _read_terms(self, headers: wire.Headers) -> None:
+        self._known = headers
+        self._passed_names = None
+        self._terms = terms_of(headers.values)
+        if self._shared.client_of is not None:
+            try:
+                self._client = self._shared.client_of(self._remote, headers.all(b"x-forwarded-for"))
+            except InvalidRequest as error:
+                self._terms = structs.replace(self._terms, refusal=error)
+
+    def _judge(self, head: wire.Head) -> Request | Answer | None:
+        """Return the request without its body, or the answer if the head is sufficient; None for the slow lane."""
+        if head.method == b"OPTIONS" or (head.method in _PAGE_METHODS and not head.path.startswith(PREFIX)):
+            return None
+        rules = self._shared.rules
+        self._added = ()
+        if rules.cors is not None:
+            judged = cors.judge(rules.cors, head.method, head.headers.values)
+            if isinstance(judged, Answer):
+                return judged
+            self._added = judged
+        try:
+            request = request_of(
+                head.method, head.path, head.query, self._terms, request_id=new_request_id(), remote=self._client
+            )
+            if is_special(request):
+                return None
+            if head.headers.body_bytes:
+                check_length(request, head.headers.body_bytes, self._shared.request_bytes_max)
+        except RequestError as error:
+            return envelope.refusal(error)
+        request.client_certificates = self._certificates
+        if rules.audited_headers:
+            request.headers = {
+                name: AuditedHeader(values, rules.audited_headers[name])
+                for name, values in head.headers.texts(rules.audited_headers).items()
+            }
+        if rules.passed_headers is not self._passed_names:
+            self._passed, self._passed_names = head.headers.texts(rules.passed_headers), rules.passed_headers
+        request.passed_headers = self._passed
+        return request
+
+    # -- bodies in several pieces --
+
+    def _begin_body(self, headers: wire.Headers, asked: Request | Answer, data: bytes) -> None:
+        """Wait for the rest of a body; not for a large one if the answer is already known."""
+        if isinstance(asked, Answer) and (headers.expects_continue or headers.body_bytes > SMALL_BODY_BYTES):
+            self._leave_with(asked)
+            return
+        body = self._body = Body(headers.body_bytes)
+        self._asked = asked
+        self._state = State.RECEIVING
+        if headers.expects_continue:
+            self._shared.outgoing.flush()
+            self.transport.write(_CONTINUE)
+        if data:
+            self._take_piece(body, data)
+
+    def _take_piece(self, body: Body, data: bytes) -> None:
+        """Handle a received piece of a body; the bytes after the body wait."""
+        try:
+            piece = body.take(data)
+        except Malformed as error:
+            self._fail(400, str(error))
+            return
+        if self._slow is not None:
+            self._hand_on(piece, body)
+        elif self._collect(piece) and body.is_complete:
+            self._received = body.rest
+            if len(self._collected) > LARGE_BODY_BYTES:
+                self._body = None
+                self._state = State.ANSWERING
+                self._loop.call_soon(self._serve_collected)
+            else:
+                self._serve_collected()
+
+    def _serve_collected(self) -> None:
+        """Answer a request with a complete body. A large body is copied, checked and served in separate turns of the loop."""
+        if self.is_closing():
+            return
+        assert self._asked is not None, "a body belongs to a request"
+        collected, is_counted = bytes(self._collected), self._count is not None
+        self._drop_body()
+        if len(collected) > LARGE_BODY_BYTES:
+            self._loop.call_soon(self._serve_large, self._asked, collected, is_counted)
+        else:
+            self._state = State.IDLE
+            self._serve(self._asked, collected, is_counted=is_counted)
+
+    def _serve_large(self, asked: Request | Answer, body: bytes, is_counted: bool) -> None:
+        if not self.is_closing():
+            self._state = State.IDLE
+            self._serve(asked, body, is_counted=is_counted)
+            self._advance()
+
+    def _collect(self, piece: bytes) -> bool:
+        """Keep a piece of a body; return False if a limit was exceeded and the request refused."""
+        if not self._collected:
+            is_json = isinstance(self._asked, Request) and not is_form(self._asked, piece)
+            self._count = ValueCount() if is_json else None
+        self._collected += piece
+        length = len(self._collected)
+        try:
+            if isinstance(self._asked, Request):
+                check_length(self._asked, length, self._shared.request_bytes_max)
+            if self._count is not None:
+                self._count.take(piece)
+            elif length > FORM_BYTES_MAX and isinstance(self._asked, Request):
+                raise form_too_large()
+        except RequestError as error:
+            self._leave_with(envelope.refusal(error))
+            return False
+        if length > SMALL_BODY_BYTES and isinstance(self._asked, Answer):
+            self._leave_with(self._asked)
+            return False
+        return self._hold(length)
+
+    def _hold(self, length: int) -> bool:
+        """Count the bytes of an unfinished message; if all connections together hold too many, refuse it and return False."""
+        unfinished = self._shared.unfinished
+        unfinished.bytes += length - self._held_bytes
+        self._held_bytes = length
+        if length and unfinished.bytes > unfinished.bytes_max:
+            self._leave_with(envelope.refusal(unfinished.refusal()))
+            return False
+        return True
+
+    def _drop_body(self) -> None:
+        """Drop a body, complete or not."""
+        self._hold(0)
+        self._collected = bytearray()
+        self._body = None
+
+    # -- answers --
+
+    def _serve(self, asked: Request | Answer, body: bytes, *, is_counted: bool = False) -> None:
+        """Answer a complete request."""
+        if isinstance(asked, Answer):
+            self._send(asked)
+            return
+        try:
+            take_body(asked, body, is_counted=is_counted)
+        except RequestError as error:
+            self._send(envelope.refusal(error))
+            return
+        self._state = State.ANSWERING
+        self._seconds = 0
+        self._request = asked
+        self._began_seconds = time.perf_counter()
+        self._shared.handler.handle(asked, lambda outcome: self._answered(asked, outcome))
+
+    def _answered(self, request: Request, outcome: Outcome) -> None:
+        if self._request is not request:
+            return
+        self._shared.metrics.handle_request.observe((time.perf_counter() - self._began_seconds) * 1e3)
+        self._request = None
+        self._state = State.IDLE
+        self._seconds = 0
+        if not self.transport.is_closing():
+            self._send(envelope.answer(request, outcome))
+            self._advance()
+
+    def _drop_request(self, exc: Exception | None = None) -> None:
+        """Drop the current request, if any."""
+        self._request = None
+        if self._slow is not None:
+            slow, self._slow = self._slow, None
+            slow.connection_lost(exc)
+
+    def _send(self, answer: Answer) -> None:
+        """Send an answer, and close the connection if it is the last."""
+        if self._is_unasked and self._shared.rules.wants_certificates:
+            self._is_last = True
+        body = b"" if self._method == b"HEAD" else answer.body
+        if len(body) > LARGE_BODY_BYTES:  # saves a copy
+            self._shared.outgoing.write(self.transport, self._head_of(answer) + b"\r\n", self._loop)
+            self._shared.outgoing.write(self.transport, body, self._loop)
+        else:
+            self._shared.outgoing.write(self.transport, b"%b\r\n%b" % (self._head_of(answer), body), self._loop)
+        if self._is_last:
+            self._close()
+
+    def _head_of(self, answer: Answer) -> bytes:
+        shared = self._shared
+        if self._added:
+            answer = structs.replace(answer, headers=(*answer.headers, *self._added))
+        head = envelope.head_bytes(answer, shared.date_line, shared.headers_for(answer.status))
+        if self._is_last:
+            return head + _CLOSE
+        return head + _KEEP if self._known is not None and self._known.is_old else head
+
+    def _close(self) -> None:
+        """Close after the written answers."""
+        self._shared.outgoing.flush()
+        self.transport.close()
+
+    def _fail(self, status: int, text: str) -> None:
+        """Refuse a message that is unreadable or too slow."""
+        self._leave_with(Answer(status, envelope.errors_text(text)))
+
+    def _leave_with(self, answer: Answer) -> None:
+        """Answer a client that may still be sending, and accept no more requests."""
+        if self._slow is not None and self._slow.has_answered:
+            self.transport.abort()  # another answer is half sent
+            return
+        self._is_last = True
+        body = b"" if self._method == b"HEAD" else answer.body
+        self._shared.outgoing.write(self.transport, b"%b\r\n%b" % (self._head_of(answer), body), self._loop)
+        self._leave()
+
+    def _leave(self) -> None:
+        """Discard input until the client closes or falls silent, then close."""
+        self._state = State.LEAVING
+        self._seconds = self._quiet_seconds = 0
+        self._received = b""
+        self._drop_body()
+        self._drop_request()
+        self._shared.outgoing.flush()
+        self.read(wants_more=True)
+        if self.transport.can_write_eof():
+            with suppress(OSError):  # the client may have reset the connection
+                self.transport.write_eof()
+
+    # -- the slow lane, and its interface --
+
+    def _begin_slow(self, head: wire.Head, data: bytes) -> None:
+        """Let the application answer; if the body is incomplete, the connection ends after the answer."""
+        self._state = State.ANSWERING
+        self._seconds = 0
+        shared = self._shared
+        if shared.application is None:
+            shared.application = new_config(new_app(shared))
+        body = Body(head.headers.body_bytes)
+        try:
+            piece = body.take(data)
+        except Malformed as error:
+            self._fail(400, str(error))
+            return
+        self._is_last = self._is_last or not body.is_complete
+        self._slow = SlowLane(shared, shared.application, self._slow_answered)
+        shared.outgoing.flush()
+        self._slow.begin(head, self, self._client, is_last=self._is_last)
+        self._hand_on(piece, body)
+
+    def _hand_on(self, piece: bytes, body: Body) -> None:
+        """Pass a piece of the body to the application; the bytes after the body wait."""
+        assert self._slow is not None, "only called while the slow lane answers"
+        self._body = None if body.is_complete else body
+        self._received = body.rest
+        self._slow.feed(piece, body)
+
+    def _slow_answered(self) -> None:
+        if self._slow is None:
+            return
+        self._slow = None
+        self._state = State.IDLE
+        self._seconds = 0
+        self._advance()
+
+    def write(self, data: bytes) -> None:
+        """See `slowlane.Wire`."""
+        self.transport.write(data)
+
+    def end(self) -> None:
+        """See `slowlane.Wire`."""
+        if self.is_closing():
+            return
+        if self._body is None:
+            self._close()
+        else:
+            self._leave()
+
+    def is_closing(self) -> bool:
+        """See `slowlane.Wire`."""
+        return self._state is State.LEAVING or self.transport.is_closing()
+
+    def read(self, *, wants_more: bool) -> None:
+        """See `slowlane.Wire`."""
+        if wants_more is not self._is_reading and not self.transport.is_closing():
+            self._is_reading = wants_more
+            if wants_more:
+                self.transport.resume_reading()
+            else:
+                self.transport.pause_reading()

@@ -1,0 +1,176 @@
+"""The shared state of a listener's connections: the handler, the limits, and the waiting answers."""
+
+import asyncio
+import datetime as dt
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, Protocol
+
+from uvicorn.config import Config
+
+from conclave.api.handler import Handler
+from conclave.api.outgoing import Outgoing
+from conclave.api.protocol.envelope import HeaderList
+from conclave.api.protocol.translate import REQUEST_BYTES_MAX
+from conclave.core.state.http_settings import HttpRules, InFlight
+from conclave.sdk.errors import Unavailable
+from conclave.telemetry import prometheus
+from conclave.telemetry.metrics import Metrics
+
+if TYPE_CHECKING:
+    from conclave.api.connection import Connection
+
+REQUEST_SECONDS_MAX: Final = 90
+"""The default time limit for an answer, as in Vault."""
+HEAD_SECONDS_MAX: Final = 30
+"""Time limit for the request line and headers."""
+WRITE_SECONDS_MAX: Final = 300
+"""A client that reads nothing of its answers for this long is disconnected."""
+IDLE_SECONDS_MAX: Final = 300
+"""A connection without a request for this long is closed."""
+UNFINISHED_BYTES_MAX: Final = 128 << 20
+"""Limit of all incomplete bodies together: four of the largest, or thousands of usual ones."""
+
+Address = tuple[str, int]
+
+
+class MetricsPage(Protocol):
+    """Renders the metrics of a node."""
+
+    async def __call__(self, *, is_prometheus: bool) -> bytes:
+        """Return them in Prometheus' format, or as JSON."""
+
+
+async def render_metrics(metrics: Metrics, *, is_prometheus: bool) -> bytes:
+    """Return the `MetricsPage` of one table."""
+    if is_prometheus:
+        return prometheus.prometheus(metrics)
+    return prometheus.as_json(metrics, f"{dt.datetime.now(dt.UTC):%Y-%m-%d %H:%M:%S} +0000 UTC")
+
+
+class Workers(Protocol):
+    """The other processes that serve a node's connections."""
+
+    def hand_over(self, listener: int, descriptor: int, *, is_idle: bool) -> bool:
+        """Offer a new connection; after True, the caller closes its descriptor. `is_idle`: it has no other connections."""
+
+    def brief(self) -> None:
+        """Pass on changed `Listeners.states`."""
+
+    async def metrics_page(self, *, is_prometheus: bool) -> bytes:
+        """Return the metrics of all processes."""
+
+
+class Unfinished:
+    """Counts the bytes of all incomplete bodies of a node.
+
+    Args:
+        bytes_max: the limit.
+    """
+
+    __slots__ = ("bytes", "bytes_max")
+
+    def __init__(self, bytes_max: int = UNFINISHED_BYTES_MAX) -> None:
+        self.bytes = 0
+        self.bytes_max = bytes_max
+
+    def refusal(self) -> Unavailable:
+        """Return the refusal for a client whose bytes exceed the limit."""
+        return Unavailable(f"unfinished requests take more than {self.bytes_max >> 20} MiB together; try again later")
+
+
+class Shared:
+    """The shared state of one listener's connections.
+
+    Args:
+        handler: answers requests.
+        metrics: counts requests.
+        rules: the vault's configuration of HTTP.
+        unfinished: shared by all listeners of a node.
+        request_bytes_max: the limit of a body.
+        request_seconds_max: the time limit for an answer.
+        head_seconds_max: the time limit for a request's headers.
+        read_seconds_max: the time limit for the whole request; 0: only the minimum speed applies.
+        write_seconds_max: how long a client may read nothing of an answer.
+        idle_seconds_max: how long a connection may stay without a request.
+        client_of: returns the client's address for the connection's and the values of all `X-Forwarded-For` lines, or raises
+            InvalidRequest; called once per distinct header block of a connection.
+        response_headers: returns the additional headers for a status, names in lower case; they replace the server's own of
+            the same name. Called once per status.
+        has_open_metrics: sys/metrics is answered without a token.
+        has_prometheus: sys/metrics is also answered in Prometheus' format.
+    """
+
+    def __init__(
+        self,
+        handler: Handler,
+        metrics: Metrics,
+        *,
+        rules: HttpRules | None = None,
+        unfinished: Unfinished | None = None,
+        request_bytes_max: int = REQUEST_BYTES_MAX,
+        request_seconds_max: int = REQUEST_SECONDS_MAX,
+        head_seconds_max: int = HEAD_SECONDS_MAX,
+        read_seconds_max: int = 0,
+        write_seconds_max: int = WRITE_SECONDS_MAX,
+        idle_seconds_max: int = IDLE_SECONDS_MAX,
+        client_of: Callable[[Address, Sequence[bytes]], Address] | None = None,
+        response_headers: Callable[[int], HeaderList] | None = None,
+        has_open_metrics: bool = False,
+        has_prometheus: bool = True,
+    ) -> None:
+        self.handler = handler
+        self.metrics = metrics
+        self.rules = rules or HttpRules()
+        self.unfinished = unfinished or Unfinished()
+        self.request_bytes_max = request_bytes_max
+        self.request_seconds_max = request_seconds_max
+        self.head_seconds_max = head_seconds_max
+        self.read_seconds_max = read_seconds_max
+        self.write_seconds_max = write_seconds_max
+        self.idle_seconds_max = idle_seconds_max
+        self.client_of = client_of
+        self._response_headers = response_headers
+        self._headers_by_status: dict[int, HeaderList] = {}
+        self.has_open_metrics = has_open_metrics
+        self.has_prometheus = has_prometheus
+        self.can_ask_for_certificates = False  # set with the TLS context
+        self.metrics_page: MetricsPage = partial(render_metrics, metrics)
+        self.hand_over: Callable[[int], bool] | None = None  # offers the descriptor of a new connection to the workers
+        self.update_rules: Callable[[], object] | None = None  # a worker calls it before each request
+        self.connections: set[Connection] = set()
+        self.tasks: set[asyncio.Task[Any]] = set()
+        self.date = b""
+        self.date_line = b""
+        self.outgoing = Outgoing()
+        self.rules.senders.append(self.outgoing.flush)
+        self.rules.listeners.append(self.in_flight)
+        self.metrics.in_flight.follow(lambda: sum(1 for _ in self.rules.in_flight()))
+        self.application: Config | None = None  # created for the first request in the slow lane
+
+    def in_flight(self) -> list[InFlight]:
+        """Return the requests that wait for their answers."""
+        return [found for connection in self.connections if (found := connection.in_flight()) is not None]
+
+    def set_date(self, date: bytes) -> None:
+        """Set the value of the Date header."""
+        self.date = date
+        self.date_line = b"date: %b\r\n" % date
+
+    @property
+    def response_headers(self) -> Callable[[int], HeaderList] | None:
+        """See the arguments; it can be replaced at run time."""
+        return self._response_headers
+
+    @response_headers.setter
+    def response_headers(self, headers: Callable[[int], HeaderList] | None) -> None:
+        self._response_headers = headers
+        self._headers_by_status = {}
+
+    def headers_for(self, status: int) -> HeaderList:
+        """Return the result of `response_headers` for a status."""
+        if self._response_headers is None:
+            return ()
+        if status not in self._headers_by_status:
+            self._headers_by_status[status] = tuple(self._response_headers(status))
+        return self._headers_by_status[status]

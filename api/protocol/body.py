@@ -1,0 +1,135 @@
+"""Finds the end of a request's body in bytes that arrive in pieces, by its length or its chunks. Pure.
+
+Only the standard's form is accepted: sizes in hexadecimal digits, and CRLF at the end of each line. Chunk extensions and
+trailers are checked for their form and dropped, because a field after the body must not replace one before it.
+Source: RFC 9112, sections 6 and 7.1.
+"""
+
+import re
+from typing import Final
+
+from conclave.api.protocol.head import CHUNKED, FIELD
+
+LINE_BYTES_MAX: Final = 4096
+"""The size line of a chunk; Go has the same limit."""
+TRAILER_BYTES_MAX: Final = 8192
+OVERHEAD_BYTES_MAX: Final = 64 * 1024
+"""Limit of framing bytes in excess of body bytes; a large body in chunks of one byte is an attack."""
+
+_SIZE: Final = re.compile(rb"([0-9A-Fa-f]{1,15})[ \t]*(?:;[^\x00-\x08\x0a-\x1f\x7f]*)?\r\n")
+_SIZE_BEGUN: Final = re.compile(rb"(?:[0-9A-Fa-f]{1,15}[ \t]*(?:;[^\x00-\x08\x0a-\x1f\x7f]*)?\r?)?")
+_TRAILER: Final = re.compile(rb"(?:" + FIELD + rb")*\r\n")
+_CRLF: Final = b"\r\n"
+
+
+class Malformed(Exception):
+    """The body violates the framing rules; the rest of the connection cannot be read."""
+
+
+class Body:
+    """The body of one request while it arrives.
+
+    Args:
+        length: in bytes, or `CHUNKED`.
+
+    Attributes:
+        is_chunked: whether the length is unknown in advance.
+        taken_bytes: the number of body bytes received.
+        is_complete: whether the last byte has arrived.
+        rest: the bytes after the body, once it is complete.
+    """
+
+    __slots__ = (
+        "_is_behind_chunk",
+        "_left",
+        "_overhead",
+        "_unread",
+        "is_chunked",
+        "is_complete",
+        "rest",
+        "taken_bytes",
+    )
+
+    def __init__(self, length: int) -> None:
+        self.is_chunked = length == CHUNKED
+        self._left = 0 if self.is_chunked else length  # in the body or the current chunk
+        self._is_behind_chunk = False
+        self._overhead = 0  # framing bytes minus body bytes
+        self._unread = b""  # an incomplete line
+        self.is_complete = length == 0
+        self.rest = b""
+        self.taken_bytes = 0
+
+    def take(self, data: bytes) -> bytes:
+        """Return the part of newly received bytes that belongs to the body's content.
+
+        Raises:
+            Malformed: the framing is wrong.
+        """
+        if self.is_chunked:
+            piece = self._take_chunks(self._unread + data if self._unread else data)
+        else:
+            piece, self.rest = data[: self._left], data[self._left :]
+            self._left -= len(piece)
+            self.is_complete = not self._left
+        self.taken_bytes += len(piece)
+        return piece
+
+    def _take_chunks(self, data: bytes) -> bytes:
+        pieces: list[bytes] = []
+        position = 0
+        while position < len(data):
+            if self._left:
+                piece = data[position : position + self._left]
+                pieces.append(piece)
+                position += len(piece)
+                self._left -= len(piece)
+                self._is_behind_chunk = not self._left
+                continue
+            after = self._take_line(data, position)
+            if after == position:
+                break
+            position = after
+            if self.is_complete:
+                self.rest = data[position:]
+                break
+        self._unread = b"" if self.is_complete else data[position:]
+        taken = pieces[0] if len(pieces) == 1 else b"".join(pieces)
+        self._overhead += position - 2 * len(taken)
+        if self._overhead > OVERHEAD_BYTES_MAX:
+            raise Malformed("the chunks are too small")
+        return taken
+
+    def _take_line(self, data: bytes, position: int) -> int:
+        """Read the framing between two chunks, and return its end; `position` if it is incomplete."""
+        if self._is_behind_chunk:
+            if not data.startswith(_CRLF, position):
+                return _wait(data, position, _CRLF)
+            position += len(_CRLF)
+            self._is_behind_chunk = False
+        size = _SIZE.match(data, position)
+        if size is None:
+            if len(data) - position > LINE_BYTES_MAX or not _SIZE_BEGUN.fullmatch(data, position):
+                raise Malformed("malformed chunk size")
+            return position
+        self._left = int(size[1], 16)
+        if self._left:
+            return size.end()
+        return self._take_trailer(data, position, size.end())
+
+    def _take_trailer(self, data: bytes, last_chunk: int, start: int) -> int:
+        trailer = _TRAILER.match(data, start)
+        if trailer is not None:
+            self.is_complete = True
+            return trailer.end()
+        has_ended = data.find(b"\r\n\r\n", start) >= 0 or data.count(b"\n", start) != data.count(_CRLF, start)
+        if has_ended or len(data) - start > TRAILER_BYTES_MAX:
+            raise Malformed("malformed trailer")
+        return last_chunk
+
+
+def _wait(data: bytes, position: int, expected: bytes) -> int:
+    """Return `position` while the bytes after it may still become the expected ones."""
+    if expected.startswith(data[position:]):
+        return position
+    raise Malformed("a chunk is longer than its size")

@@ -1,0 +1,232 @@
+"""Outcomes as HTTP answers: the envelope around data, and the one table from error types to status codes.
+
+The bytes are Vault's: the order of the envelope's keys is fixed, keys inside `data` are sorted, `<`, `>` and `&` are
+escaped as Go does, other characters go out as they are, a newline ends each JSON body. `msgspec.Raw` in `data` goes in
+undecoded. Pure: no clock, no socket. Source: features measured on a real server; Vault's API documentation.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from http import HTTPStatus
+from typing import Any, Final
+
+import msgspec
+from msgspec import Struct
+
+from conclave.core.request.outcomes import Outcome, json_text
+from conclave.formats.redaction import redacted
+from conclave.sdk import errors
+from conclave.sdk.engine import Request, Response, WrapInfo
+from conclave.sdk.fields.bodies import escape_html
+
+STATUS: Final[dict[type[errors.RequestError], int]] = {
+    errors.InvalidRequest: 400,
+    errors.InvalidCredentials: 400,
+    errors.PermissionDenied: 403,
+    errors.NotFound: 404,
+    errors.UnsupportedOperation: 405,
+    errors.TooLarge: 413,
+    errors.UnsupportedContent: 415,
+    errors.TooManyRequests: 429,
+    errors.InternalError: 500,
+    errors.Sealed: 503,
+    errors.Unavailable: 503,
+    errors.Redirected: 307,
+}
+"""What each kind of refusal is in HTTP; the only place that knows."""
+
+HeaderList = Sequence[tuple[bytes, bytes]]
+
+JSON: Final = b"application/json"
+CONSTANT_HEADERS: Final = (
+    (b"cache-control", b"no-store"),
+    (b"strict-transport-security", b"max-age=31536000; includeSubDomains"),
+)
+"""On every answer."""
+
+BODILESS: Final = frozenset({204, 304})
+"""Statuses whose answers have no body, and no Content-Length either."""
+
+_WITHOUT_TEXT: Final = frozenset(
+    {"sys/health", "sys/init", "sys/leader", "sys/seal", "sys/seal-status", "sys/step-down", "sys/unseal"}
+)
+"""Paths that Vault serves in front of its router: an operation that they do not have is refused without a text."""
+
+_auth_encoder = msgspec.json.Encoder(order="deterministic")  # metadata sorted, the block's own fields as declared
+_plain_encoder = msgspec.json.Encoder()
+
+
+class Answer(Struct, frozen=True):
+    """An HTTP answer without what belongs to the connection.
+
+    Args:
+        status: 200 to 599.
+        body: what a GET gets; a HEAD gets its length only.
+        content_type: empty if there is nothing to say.
+        headers: besides the constant ones; names in lower case.
+        is_streamed: the body follows piece by piece, so its length is not known.
+    """
+
+    status: int
+    body: bytes = b""
+    content_type: bytes = JSON
+    headers: tuple[tuple[bytes, bytes], ...] = ()
+    is_streamed: bool = False
+
+
+def answer(request: Request, outcome: Outcome) -> Answer:
+    """Return the answer to a request."""
+    if isinstance(outcome, errors.RequestError):
+        if request.path in _WITHOUT_TEXT and isinstance(outcome, errors.UnsupportedOperation):
+            return refusal(errors.UnsupportedOperation())
+        return refusal(outcome)
+    headers = _encoded(outcome.headers) if outcome.headers else ()
+    if outcome.raw is not None:
+        return Answer(outcome.status or 200, outcome.raw, outcome.content_type.encode("latin-1"), headers)
+    if outcome.is_bare:
+        return Answer(outcome.status or 200, _bare(outcome.data), headers=headers)
+    if _says_nothing(outcome):
+        return Answer(outcome.status or 204, headers=headers)
+    return Answer(outcome.status or 200, _envelope(request, outcome), headers=headers)
+
+
+def refusal(error: errors.RequestError) -> Answer:
+    """Return the answer that says why a request is refused."""
+    if isinstance(error, errors.Redirected):
+        return Answer(307, content_type=b"", headers=((b"location", error.location.encode("utf-8", "replace")),))
+    fields = {"errors": error.messages, "data": dict(error.data)} if error.data else {"errors": error.messages}
+    body = escape_html(_plain_encoder.encode(fields)) + b"\n"
+    headers = _encoded(error.headers)
+    if isinstance(error, errors.Unavailable):
+        headers = (*headers, (b"retry-after", b"%d" % error.retry_after_seconds))
+    return Answer(STATUS[errors.kind_of(error)], body, headers=headers)
+
+
+def _encoded(headers: Mapping[str, str]) -> tuple[tuple[bytes, bytes], ...]:
+    return tuple(
+        (name.lower().encode("latin-1"), value.encode("latin-1", "replace")) for name, value in headers.items()
+    )
+
+
+def download(content_type: str = "") -> Answer:
+    """Return the head of an answer that is a stream: a snapshot file, unless it has a type of its own."""
+    if content_type:
+        return Answer(200, content_type=content_type.encode("latin-1"), is_streamed=True)
+    headers = ((b"content-disposition", b"attachment"),)
+    return Answer(200, content_type=b"application/gzip", headers=headers, is_streamed=True)
+
+
+def errors_text(text: str) -> bytes:
+    """Return the body of a refusal."""
+    return escape_html(_plain_encoder.encode({"errors": [text]})) + b"\n"
+
+
+def headers_of(answer: Answer, configured: HeaderList = ()) -> Iterator[tuple[bytes, bytes]]:
+    """Yield an answer's headers in the order in which they are sent.
+
+    Args:
+        answer: the answer.
+        configured: the operator's own, which replace ours of the same name.
+    """
+    for header in _own_headers(answer):
+        if not any(header[0] == name for name, _ in configured):
+            yield header
+    yield from configured
+
+
+def _own_headers(answer: Answer) -> Iterator[tuple[bytes, bytes]]:
+    yield CONSTANT_HEADERS[0]
+    if answer.content_type:
+        yield (b"content-type", answer.content_type)
+    yield CONSTANT_HEADERS[1]
+    yield from answer.headers
+    if answer.status not in BODILESS and not answer.is_streamed:
+        yield (b"content-length", b"%d" % len(answer.body))
+
+
+def status_line(status: int) -> bytes:
+    """Return the first line of an answer, with the reason phrase of the standard, if it has one."""
+    try:
+        phrase = HTTPStatus(status).phrase.encode()
+    except ValueError:
+        phrase = b""
+    return b"HTTP/1.1 %d %b\r\n" % (status, phrase)
+
+
+_JSON_HEAD: Final = b"".join(b"%b: %b\r\n" % header for header in headers_of(Answer(204)))
+_STATUS_LINES: Final = {status: status_line(status) for status in range(200, 600)}
+
+
+def head_bytes(answer: Answer, connection_headers: bytes, configured: HeaderList = ()) -> bytes:
+    """Return status line and headers, without the empty line at their end.
+
+    Args:
+        answer: the answer.
+        connection_headers: what comes first (Date), as lines that end in CRLF.
+        configured: as for `headers_of`.
+    """
+    if answer.content_type is JSON and not answer.headers and not configured and answer.status != 204:
+        return b"%b%b%bcontent-length: %d\r\n" % (
+            _STATUS_LINES[answer.status],
+            connection_headers,
+            _JSON_HEAD,
+            len(answer.body),
+        )
+    lines = b"".join(b"%b: %b\r\n" % header for header in headers_of(answer, configured))
+    return _STATUS_LINES[answer.status] + connection_headers + lines
+
+
+def _says_nothing(outcome: Response) -> bool:
+    return (
+        outcome.data is None
+        and outcome.auth is None
+        and outcome.lease is None
+        and outcome.wrap_info is None
+        and not outcome.warnings
+    )
+
+
+def _bare(data: Any) -> bytes:
+    text = bytes(data) if isinstance(data, msgspec.Raw) else _plain_encoder.encode(data)
+    return escape_html(text) + b"\n"
+
+
+def _envelope(request: Request, outcome: Response) -> bytes:
+    data = b"null" if outcome.data is None else json_text(outcome.data)
+    lease = outcome.lease
+    if lease is None:
+        lease_text = b'"lease_id":"","renewable":false,"lease_duration":0'
+    else:
+        lease_text = b'"lease_id":%b,"renewable":%b,"lease_duration":%d' % (
+            _plain_encoder.encode(lease.lease_id),
+            b"true" if lease.renewable else b"false",
+            lease.duration_seconds,
+        )
+    text = b'{%b"request_id":"%b",%b,"data":%b,"wrap_info":%b,"warnings":%b,"auth":%b,"mount_type":"%b"}\n' % (
+        _doubled(data) if outcome.is_doubled else b"",
+        b"" if outcome.wrap_info is not None else request.id.encode(),
+        lease_text,
+        data,
+        b"null" if outcome.wrap_info is None else _wrap_info(outcome.wrap_info),
+        _plain_encoder.encode(list(map(redacted, outcome.warnings))) if outcome.warnings else b"null",
+        b"null" if outcome.auth is None else _auth_encoder.encode(outcome.auth),
+        _mount_type(request, outcome).encode(),
+    )
+    return escape_html(text)  # no copy, where nothing is to be escaped
+
+
+def _mount_type(request: Request, outcome: Response) -> str:
+    """Return the type to show. Vault Proxy would cache an answer of type `kv` until an event arrives, and there are none."""
+    return "" if request.is_from_proxy and outcome.mount_type == "kv" else outcome.mount_type
+
+
+def _doubled(data: bytes) -> bytes:
+    """Return an object's members as they stand before the envelope's own."""
+    members = data[1:-1]
+    return members + b"," if members else b""
+
+
+def _wrap_info(info: WrapInfo) -> bytes:
+    fields = msgspec.structs.asdict(info)
+    if not info.wrapped_accessor:
+        del fields["wrapped_accessor"]
+    return _plain_encoder.encode(fields)

@@ -1,0 +1,229 @@
+"""Reads the head of an HTTP/1 request, and determines the framing of its body. Pure.
+
+No other code in this server parses heads, so there cannot be two opinions about method, target, host or length. Input that a
+proxy might interpret differently is refused: two lengths, a length beside chunks, a transfer coding other than `chunked`, a
+lone LF, a missing, second or malformed `Host`, a space before a colon, a folded line.
+
+* Every method is read in the same way; `translate.py` decides which ones are valid.
+* A server may ignore `Upgrade`: the request is answered as it is.
+* Of a repeated header, the first value counts, as in Go; repeated lists (`Connection`) are joined.
+
+Clients repeat the same header block on a connection, so each block is first compared with the previous one as bytes. Sources:
+RFC 9112; RFC 9110, sections 5, 7 and 10.
+"""
+
+import re
+from collections.abc import Collection
+from typing import Final
+
+from msgspec import Struct, structs
+
+from conclave.sdk.messages import ALL_HEADERS
+
+HEAD_BYTES_MAX: Final = 64 * 1024
+"""Request line and headers together. Vault accepts 1 MiB, but no client comes close."""
+CHUNKED: Final = -1
+"""The length of a chunked body."""
+
+_END_OF_LINE: Final = b"\r\n"
+_END_OF_HEAD: Final = b"\r\n\r\n"
+_VERSION_BYTES: Final = len(b" HTTP/1.1")
+_TOKEN: Final = rb"[!#$%&'*+.^_`|~0-9A-Za-z-]+"
+FIELD: Final = _TOKEN + rb":[^\x00-\x08\x0a-\x1f\x7f]*\r\n"
+
+_ORIGIN_FORM: Final = re.compile(rb"(" + _TOKEN + rb") (/[^\x00-\x20?\x7f]*)(?:\?([^\x00-\x20\x7f]*))?")
+_AUTHORITY: Final = rb"[A-Za-z][A-Za-z0-9+.-]*://[^\x00-\x20/?#\x7f]+"
+_OTHER_FORMS: Final = re.compile(
+    rb"(" + _TOKEN + rb") (?:" + _AUTHORITY + rb"(/[^\x00-\x20?\x7f]*)?(?:\?([^\x00-\x20\x7f]*))?|(\*))"
+)
+"""An absolute target, of which only path and query count; and the asterisk, which means the server itself."""
+_EMPTY_LINES: Final = re.compile(rb"(?:\r\n)+")
+_BEGUN: Final = re.compile(_TOKEN + rb"(?: [^\x00-\x1f\x7f]*\r?)?|\r")
+"""An incomplete request line that may still become valid."""
+_OTHER_VERSION: Final = re.compile(rb"[^ ]+ [^ ]+ HTTP/(?!1\.)[0-9](?:\.[0-9])?")
+_BLOCK: Final = re.compile(rb" HTTP/1\.[0-9]\r\n(?:" + FIELD + rb")*\r\n")
+_HOST: Final = re.compile(rb"[!$%&'()*+,.:;=\[\]_~0-9A-Za-z-]*")
+_LENGTH_DIGITS_MAX: Final = 18
+_LENGTH: Final = re.compile(rb"\r\n[Cc]ontent-[Ll]ength: ([1-9][0-9]{0,8})\r\n")
+
+_SINGULAR: Final = frozenset({b"content-length", b"host"})
+"""Headers that must not be repeated, even with an equal value."""
+_LISTS: Final = frozenset({b"connection", b"expect", b"transfer-encoding"})
+
+
+class Headers(Struct, frozen=True):
+    """A parsed header block."""
+
+    block: bytes  # from the version in the request line to the empty line, both included
+    values: dict[bytes, bytes]  # names in lower case
+    body_bytes: int  # or CHUNKED
+    is_last: bool  # the connection ends after the answer
+    is_old: bool  # HTTP/1.0: has no chunks, and keeps a connection open only on request
+    expects_continue: bool  # the client sends the body only after a 100 response
+
+    def fields(self) -> list[tuple[bytes, bytes]]:
+        """Return all headers in order, their names in lower case."""
+        fields = (field.partition(b":") for field in self.block.split(_END_OF_LINE)[1:-2])
+        return [(name.lower(), value.strip(b" \t")) for name, _, value in fields]
+
+    def all(self, name: bytes) -> list[bytes]:
+        """Return every value of a header, in order; its name in lower case."""
+        return [value for each, value in self.fields() if each == name] if name in self.values else []
+
+    def texts(self, names: Collection[str]) -> dict[str, list[str]]:
+        """Return the values of those headers that are present, by their names in lower case."""
+        if ALL_HEADERS in names:
+            names = [name.decode("latin-1") for name in self.values if name != b"x-vault-token"]
+        return {
+            name: [value.decode("utf-8", "replace") for value in self.all(name.encode())]
+            for name in names
+            if name.encode() in self.values
+        }
+
+
+class Head(Struct, frozen=True):
+    """The head of one request."""
+
+    method: bytes
+    path: bytes  # raw, as sent: "/v1/secret/data/a%20b"
+    query: bytes
+    headers: Headers
+    length: int  # the number of received bytes that it used
+
+
+class Fault(Struct, frozen=True):
+    """The reason why received bytes are not a valid request; the rest of the connection is unreadable, too."""
+
+    status: int
+    text: str
+
+
+def read_head(received: bytes, known: Headers | None = None) -> Head | Fault | None:
+    """Return the head at the start of `received`, or None while it is incomplete.
+
+    Args:
+        received: at least one byte, the first of a message.
+        known: the headers of the previous message on this connection.
+    """
+    line_end = received.find(_END_OF_LINE)
+    version_start = line_end - _VERSION_BYTES
+    line = _ORIGIN_FORM.fullmatch(received, 0, version_start) if version_start > 0 else None
+    if line is None:
+        line = _OTHER_FORMS.fullmatch(received, 0, version_start) if version_start > 0 else None
+        if line is None:
+            return _without_line(received, line_end, known)
+    if known is not None and received.startswith(known.block, version_start):
+        headers = known
+    else:
+        read = _with_other_length(received, version_start, known) or _read_headers(received, version_start)
+        if not isinstance(read, Headers):
+            return read
+        headers = read
+    method, path, query = line.group(1, 2, 3)
+    if path is None:
+        path = line[4] or b"/"
+    return Head(method, path, query or b"", headers, version_start + len(headers.block))
+
+
+def _without_line(received: bytes, line_end: int, known: Headers | None) -> Head | Fault | None:
+    """Diagnose a missing request line. Empty lines before it are skipped, because some clients send one after a body."""
+    empty = _EMPTY_LINES.match(received)
+    if empty is not None:
+        head = read_head(received[empty.end() :], known) if empty.end() < len(received) else None
+        return structs.replace(head, length=head.length + empty.end()) if isinstance(head, Head) else head
+    if line_end < 0 and _BEGUN.fullmatch(received):
+        return _incomplete(received)
+    return _fault_of(received[: max(line_end, 0)])
+
+
+def _fault_of(line: bytes) -> Fault:
+    if _OTHER_VERSION.fullmatch(line):
+        return Fault(505, "this server speaks HTTP/1.1")
+    return Fault(400, "malformed request line")
+
+
+def _incomplete(received: bytes) -> Fault | None:
+    if len(received) > HEAD_BYTES_MAX:
+        return Fault(431, f"request line and headers exceed {HEAD_BYTES_MAX // 1024} KiB")
+    if received.count(b"\n") != received.count(_END_OF_LINE):
+        return Fault(400, "a line of the request ends in LF without CR")
+    return None
+
+
+def _with_other_length(received: bytes, start: int, known: Headers | None) -> Headers | None:
+    """Return the headers if they differ from the previous ones only in the digits of a positive `Content-Length`."""
+    if known is None or known.body_bytes <= 0:
+        return None
+    old = _LENGTH.search(known.block)
+    new = None if old is None else _LENGTH.match(received, start + old.start())
+    if old is None or new is None:
+        return None
+    block = known.block.replace(old[0], new[0])
+    if start + len(block) > HEAD_BYTES_MAX or not received.startswith(block, start):
+        return None
+    return structs.replace(
+        known, block=block, values=known.values | {b"content-length": new[1]}, body_bytes=int(new[1])
+    )
+
+
+def _read_headers(received: bytes, start: int) -> Headers | Fault | None:
+    end = received.find(_END_OF_HEAD, start)
+    if end < 0 or end > HEAD_BYTES_MAX:
+        return _incomplete(received)
+    block = received[start : end + len(_END_OF_HEAD)]
+    if not _BLOCK.fullmatch(block):
+        if not block.startswith(b" HTTP/1."):
+            return _fault_of(received[: start + _VERSION_BYTES])
+        return Fault(400, "malformed header")
+    values: dict[bytes, bytes] = {}
+    for field in block.split(_END_OF_LINE)[1:-2]:
+        name, _, value = field.partition(b":")
+        name, value = name.lower(), value.strip(b" \t")
+        if name not in values:
+            values[name] = value
+        elif name in _SINGULAR:
+            return Fault(400, f"more than one {name.decode()} header")
+        elif name in _LISTS:
+            values[name] += b"," + value
+    return _frame(block, values)
+
+
+def _frame(block: bytes, values: dict[bytes, bytes]) -> Headers | Fault:
+    """Determine the end of the message, and whether the connection ends with it."""
+    is_old = block.startswith(b" HTTP/1.0")
+    host = values.get(b"host")
+    if host is None and not is_old:
+        return Fault(400, "missing required Host header")
+    if host and not _HOST.fullmatch(host):
+        return Fault(400, "malformed Host header")
+    expected = values.get(b"expect", b"").lower()
+    if expected not in (b"", b"100-continue"):
+        return Fault(417, "100-continue is the only supported expectation")
+    length = _body_bytes(values, is_old=is_old)
+    if isinstance(length, Fault):
+        return length
+    options = {option.strip(b" \t") for option in values.get(b"connection", b"").lower().split(b",")}
+    return Headers(
+        block,
+        values,
+        length,
+        is_last=b"close" in options or (is_old and b"keep-alive" not in options),
+        is_old=is_old,
+        expects_continue=bool(expected) and not is_old and length != 0,
+    )
+
+
+def _body_bytes(values: dict[bytes, bytes], *, is_old: bool) -> int | Fault:
+    length = values.get(b"content-length")
+    coding = values.get(b"transfer-encoding")
+    if coding is not None:
+        if length is not None:
+            return Fault(400, "a request must not have both Content-Length and Transfer-Encoding")
+        if is_old or coding.lower() != b"chunked":
+            return Fault(400, "the only transfer encoding is chunked, of HTTP/1.1")
+        return CHUNKED
+    if length is None:
+        return 0
+    if not length.isdigit() or len(length) > _LENGTH_DIGITS_MAX:
+        return Fault(400, "malformed Content-Length")
+    return int(length)

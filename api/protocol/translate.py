@@ -1,0 +1,409 @@
+"""Translates an HTTP request into a `Request` for the vault, by method, path, headers and body. Pure.
+
+Refusals are raised as request errors; `api/protocol/envelope.py` knows their status codes.
+
+* The path: after `/v1/`, percent-decoded, UTF-8. An unclean raw path (`//`, `/./`, `/../`) is redirected to the clean one. An
+  encoded dot segment (`%2e`), control characters and empty segments from `%2F` are refused.
+* The method: PUT equals POST. LIST and SCAN are methods, or a GET with `?list=true` or `?scan=true`. HEAD is only for
+  `sys/health` and the nonces of ACME. A GET with `?help` reads the help of its path.
+* Headers: `X-Vault-Token` or `Authorization: Bearer`, `X-Vault-Wrap-TTL`, `X-Vault-Namespace`,
+  `X-Vault-Index` (only checked, because every read is up to date), forwarding.
+* A request about a loaded snapshot (Vault Enterprise) is refused; otherwise it would read or overwrite the live record.
+* The body: one JSON object, whatever its content type; a form is converted into one.
+
+Source: Vault's API documentation; features measured on a real server; RFC 3986.
+"""
+
+import base64
+import binascii
+import re
+from collections.abc import Iterable, Mapping
+from typing import Final
+from urllib.parse import parse_qsl, unquote_to_bytes
+
+import msgspec
+from msgspec import Struct
+
+from conclave.core.request import namespace_routing
+from conclave.formats.durations import NANOSECONDS, parse_duration_ns
+from conclave.sdk.engine import Operation, Request
+from conclave.sdk.errors import (
+    InvalidRequest,
+    NotFound,
+    Redirected,
+    RequestError,
+    TooLarge,
+    UnsupportedContent,
+    UnsupportedOperation,
+    unsupported_operation,
+)
+from conclave.sdk.fields.bodies import FIELDS_BYTES_MAX
+from conclave.sdk.fields.body_check import check_body
+from conclave.system.health_codes import HEALTH_PATH
+
+PREFIX: Final = b"/v1/"
+REQUEST_BYTES_MAX: Final = 32 << 20
+"""The default limit of a body, as in Vault: 32 MiB."""
+QUERY_FIELDS_MAX: Final = 100
+FORM_FIELDS_MAX: Final = 1000
+FORM_BYTES_MAX: Final = 512 << 10
+"""Decoding of escaped forms is slow; policies and certificates are far smaller than this."""
+
+BODY_TOO_LARGE: Final = "http: request body too large"
+OCSP_REQUEST: Final = "application/ocsp-request"
+_OCSP_IN_PATH: Final = re.compile(rb"/ocsp/M[A-Za-z0-9+/=%]{80,4096}\Z")
+"""An OCSP request in Base64 (RFC 6960, appendix A.1). It may contain "//", which is not an empty segment."""
+MERGE_PATCH: Final = "application/merge-patch+json"
+FORM: Final = "application/x-www-form-urlencoded"
+
+METRICS_PATH: Final = "sys/metrics"
+STREAMED_PATHS: Final = frozenset({"sys/monitor", "sys/storage/raft/snapshot", "sys/storage/raft/snapshot-force"})
+"""Paths whose bodies are sent and received piece by piece, without a limit on the whole."""
+SPECIAL_PATHS: Final = STREAMED_PATHS | {METRICS_PATH}
+"""Paths with special answers: streamed, or without an envelope."""
+HELP_PREFIX: Final = "sys/internal/help/"
+"""The vault's path for `GET <path>?help=1`."""
+
+_OPERATIONS: Final = {
+    b"GET": Operation.READ,
+    b"POST": Operation.UPDATE,
+    b"PUT": Operation.UPDATE,
+    b"PATCH": Operation.PATCH,
+    b"DELETE": Operation.DELETE,
+    b"LIST": Operation.LIST,
+    b"SCAN": Operation.SCAN,
+}
+_DELETES_WITH_BODY: Final = frozenset({"sys/rekey/init", "sys/rekey-recovery-key/init"})
+"""Vault's client sends the nonce of the rekeying that it cancels."""
+_SNAPSHOT_FIELDS: Final = {
+    Operation.READ: "read_snapshot_id",
+    Operation.LIST: "read_snapshot_id",
+    Operation.SCAN: "read_snapshot_id",
+    Operation.UPDATE: "recover_snapshot_id",
+}
+_NO_LOADED_SNAPSHOTS: Final = "unable to lock snapshot: loaded snapshots not supported"
+_TRUE: Final = frozenset({"1", "t", "T", "true", "TRUE", "True"})
+_FALSE: Final = frozenset({"0", "f", "F", "false", "FALSE", "False"})
+_PLAIN_SEGMENT: Final = rb"[A-Za-z0-9_~!$&'()*+,;=:@-][A-Za-z0-9_.~!$&'()*+,;=:@-]*"
+_PLAIN_PATH: Final = re.compile(rb"/v1/(" + _PLAIN_SEGMENT + rb"(?:/" + _PLAIN_SEGMENT + rb")*/?)")
+"""A path that needs no decoding or cleaning: no empty segments, and none that starts with a dot."""
+_SIGN_IN: Final = re.compile(rb"/ui/vault/((?:[^/]+/)*?identity/oidc/provider/[^/]+)/authorize")
+"""Vault's address of the page to which OpenID Connect clients send browsers."""
+_UNCLEAN: Final = re.compile(rb"//|/\.\.?(?:/|\Z)")
+_BAD_ESCAPE: Final = re.compile(rb"%(?![0-9A-Fa-f]{2}).{0,2}", re.DOTALL)
+
+
+class Terms(Struct, frozen=True):
+    """The relevant headers of a request."""
+
+    token: str = ""
+    namespace: bytes = b""
+    wrap_ttl_seconds: int = 0
+    content_type: str = ""
+    is_forwarding_refused: bool = False
+    is_for_leader: bool = False
+    is_from_proxy: bool = False
+    refusal: RequestError | None = None  # for an invalid header; raised once the path is known
+
+
+def request_of(
+    method: bytes, raw_path: bytes, raw_query: bytes, terms: Terms, *, request_id: str, remote: tuple[str, int]
+) -> Request:
+    """Return the request for the vault, without its body (`take_body`).
+
+    Args:
+        method: as sent; methods are case-sensitive.
+        raw_path: as sent, without the query.
+        raw_query: the part after the question mark.
+        terms: the relevant headers.
+        request_id: a UUID, for the envelope and the logs.
+        remote: the client's address and port.
+
+    Raises:
+        RequestError: the request is invalid.
+    """
+    path = path_of(raw_path, raw_query)
+    query = query_of(raw_query) if raw_query else {}
+    operation = _operation(method, path, query)
+    if query and operation in _SNAPSHOT_FIELDS and query.get(_SNAPSHOT_FIELDS[operation]):
+        raise InvalidRequest(_NO_LOADED_SNAPSHOTS)
+    if "help" in query and operation is Operation.READ:
+        del query["help"]
+        path = HELP_PREFIX + path
+    if terms.refusal is not None:
+        raise terms.refusal
+    return Request(
+        id=request_id,
+        operation=operation,
+        path=path,
+        token=terms.token,
+        query=query,
+        remote_address=remote[0],
+        content_type=terms.content_type,
+        wrap_ttl_seconds=terms.wrap_ttl_seconds,
+        remote_port=remote[1],
+        is_forwarding_refused=terms.is_forwarding_refused,
+        is_for_leader=terms.is_for_leader,
+        is_from_proxy=terms.is_from_proxy,
+        namespace=namespace_routing.selected(_text(terms.namespace), path) if terms.namespace else "",
+    )
+
+
+def take_body(request: Request, body: bytes, *, is_counted: bool = False) -> None:
+    """Add the body to a request if its operation has one: a verified JSON object, or a form converted into one.
+
+    Args:
+        request: the request without its body.
+        body: the received bytes.
+        is_counted: whether its values were already counted while it arrived.
+
+    Raises:
+        UnsupportedContent: a PATCH does not have the type of a JSON merge patch.
+        InvalidRequest: it is not a single object, or exceeds a limit.
+    """
+    if request.operation is Operation.UPDATE:
+        if request.content_type and is_form(request, body):
+            body = _form(body)
+        elif request.path.endswith("/ocsp") and media_type(request) == OCSP_REQUEST:
+            body = b'{"request":"%b"}' % base64.b64encode(body[:FORM_BYTES_MAX])  # the engine refuses far shorter ones
+        request.body = check_body(body, is_counted=is_counted)
+    elif request.operation is Operation.PATCH:
+        if media_type(request) != MERGE_PATCH:
+            raise UnsupportedContent(f"PATCH requires Content-Type of {MERGE_PATCH}, provided {media_type(request)}")
+        request.body = check_body(body, is_counted=is_counted)
+    elif request.operation is Operation.DELETE and request.path in _DELETES_WITH_BODY:
+        request.body = check_body(body, is_counted=is_counted)
+
+
+def is_form(request: Request, body: bytes) -> bool:
+    """Tell whether a body is a form, by its first bytes: curl labels everything as a form, even JSON."""
+    return media_type(request) == FORM and body.lstrip(b"\xef\xbb\xbf \t\r\n")[:1] not in (b"{", b"[")
+
+
+def media_type(request: Request) -> str:
+    """Return the content type without its parameters."""
+    return request.content_type.partition(";")[0].strip().lower()
+
+
+def is_special(request: Request) -> bool:
+    """Tell whether the application must answer a request: it is streamed, or its answer has no envelope."""
+    return request.path in SPECIAL_PATHS and not request.operation.is_listing
+
+
+# -- the path --
+
+
+def path_of(raw: bytes, query: bytes = b"") -> str:
+    """Return the vault's path for a raw URL path.
+
+    Raises:
+        NotFound: the path is not below /v1/.
+        Redirected: the path is not clean, or is that of a sign-in page.
+        InvalidRequest: the path cannot be decoded, or contains something forbidden.
+    """
+    plain = _PLAIN_PATH.fullmatch(raw)
+    if plain is not None:
+        return plain[1].decode()
+    if ocsp := _OCSP_IN_PATH.search(raw, max(0, len(raw) - 4200)):
+        raw = raw[: ocsp.start()] + re.sub(rb"(?:/|%2[Ff]){2}", b"__", ocsp[0])  # Base64's alphabet for URLs
+    if _UNCLEAN.search(raw):
+        clean = clean_path(raw) + (b"?" + query if query else b"")
+        raise Redirected(clean.decode("utf-8", "replace"))
+    if page := _SIGN_IN.fullmatch(raw):
+        raise Redirected((PREFIX + page[1] + b"/sign-in?" + query).decode("utf-8", "replace"))
+    if not raw.startswith(PREFIX) or raw == PREFIX:
+        raise NotFound
+    return _decode_path(raw[len(PREFIX) :])
+
+
+def clean_path(raw: bytes) -> bytes:
+    """Remove empty and dot segments from a raw path (RFC 3986, 5.2.4); a trailing slash stays."""
+    kept: list[bytes] = []
+    segments = raw.split(b"/")
+    for segment in segments:
+        if segment == b"..":
+            kept = kept[:-1]
+        elif segment not in (b"", b"."):
+            kept.append(segment)
+    ends_in_slash = segments[-1] in (b"", b".", b"..") and kept
+    return b"/" + b"/".join(kept) + (b"/" if ends_in_slash else b"")
+
+
+def _decode_path(raw: bytes) -> str:
+    bad = _BAD_ESCAPE.search(raw)
+    if bad is not None:
+        raise InvalidRequest(f'invalid URL escape "{bad[0].decode("ascii", "replace")}"')
+    try:
+        path = unquote_to_bytes(raw).decode()
+    except UnicodeDecodeError:
+        raise InvalidRequest("the path is not valid UTF-8") from None
+    if not path.isprintable():
+        raise InvalidRequest("the path contains a character that cannot be printed")
+    segments = path.split("/")
+    if ".." in segments or "." in segments:
+        raise InvalidRequest("relative paths not supported")
+    if "" in segments[:-1]:
+        raise InvalidRequest("the path contains an empty segment")
+    return path
+
+
+# -- method and query --
+
+
+def query_of(raw: bytes) -> dict[str, str]:
+    """Return the fields of a query; repeated values are joined by commas.
+
+    Raises:
+        InvalidRequest: there are too many.
+    """
+    try:
+        pairs = parse_qsl(raw.decode("utf-8", "replace"), keep_blank_values=True, max_num_fields=QUERY_FIELDS_MAX)
+    except ValueError:
+        raise InvalidRequest(f"more than {QUERY_FIELDS_MAX} query parameters") from None
+    return _joined(pairs)
+
+
+def _operation(method: bytes, path: str, query: dict[str, str]) -> Operation:
+    """Return the operation. If a GET lists or scans, `list` or `scan` is removed from the query."""
+    operation = _OPERATIONS.get(method)
+    if operation is None:
+        if method == b"HEAD":
+            if path == HEALTH_PATH:
+                return Operation.READ
+            if path.endswith("/acme/new-nonce"):
+                query["method"] = "HEAD"  # RFC 8555, section 7.2: its status differs from that of a GET
+                return Operation.READ
+            raise unsupported_operation()
+        if method == b"OPTIONS":
+            raise InvalidRequest("cannot handle internal-only request operation")
+        raise UnsupportedOperation
+    if operation is Operation.READ and query:
+        lists, scans = _take_truth("list", query), _take_truth("scan", query)
+        if lists and scans:
+            raise InvalidRequest("only one of list and scan can be true")
+        return Operation.LIST if lists else Operation.SCAN if scans else operation
+    return operation
+
+
+def _take_truth(name: str, query: dict[str, str]) -> bool:
+    """Return whether a field of the query is true; if so, remove it."""
+    text = query.get(name, "false")
+    if text in _TRUE:
+        del query[name]
+        return True
+    if text not in _FALSE:
+        raise InvalidRequest(f'strconv.ParseBool: parsing "{text}": invalid syntax')
+    return False
+
+
+# -- headers --
+
+
+def terms_of(headers: Mapping[bytes, bytes]) -> Terms:
+    """Extract the relevant headers: names in lower case, the first value of a repeated one."""
+    refusal: RequestError | None = None
+    wrap_ttl_seconds = 0
+    try:
+        if b"x-vault-wrap-ttl" in headers:
+            wrap_ttl_seconds = _wrap_ttl_seconds(_text(headers[b"x-vault-wrap-ttl"]))
+        if b"x-vault-index" in headers:
+            _check_index(headers[b"x-vault-index"])
+    except InvalidRequest as error:
+        refusal = error
+    if headers.get(b"x-vault-recover-snapshot-id"):
+        refusal = InvalidRequest(_NO_LOADED_SNAPSHOTS)
+    return Terms(
+        token=_token(headers),
+        namespace=headers.get(b"x-vault-namespace", b""),
+        wrap_ttl_seconds=wrap_ttl_seconds,
+        content_type=_text(headers.get(b"content-type", b"")),
+        is_forwarding_refused=bool(headers.get(b"x-vault-no-request-forwarding")),
+        is_for_leader=headers.get(b"x-vault-forward") == b"active-node",
+        is_from_proxy=b"Vault Proxy" in headers.get(b"user-agent", b""),
+        refusal=refusal,
+    )
+
+
+def _token(headers: Mapping[bytes, bytes]) -> str:
+    token = headers.get(b"x-vault-token")
+    if not token:
+        scheme, _, token = headers.get(b"authorization", b"").partition(b" ")
+        if scheme != b"Bearer":
+            return ""
+    return _text(token).strip()
+
+
+def _text(value: bytes) -> str:
+    return value.decode("utf-8", "replace")
+
+
+def _wrap_ttl_seconds(text: str) -> int:
+    """Return the lifetime of the wrapping token; fractions of a second are rounded up."""
+    try:
+        nanoseconds = parse_duration_ns(text)
+    except ValueError as error:
+        raise InvalidRequest(f"error parsing X-Vault-Wrap-TTL header: {error}") from None
+    if nanoseconds < 0:
+        raise InvalidRequest("error parsing X-Vault-Wrap-TTL header: requested wrap ttl cannot be negative")
+    return -(-nanoseconds // NANOSECONDS)
+
+
+class _Index(Struct):
+    cluster: str
+    value: str
+
+
+def _check_index(header: bytes) -> None:
+    """Refuse an index that no server has issued. A valid one needs no action, because every read is up to date."""
+    try:
+        msgspec.json.decode(base64.b64decode(header, validate=True), type=_Index)
+    except (binascii.Error, msgspec.DecodeError, UnicodeDecodeError):
+        raise InvalidRequest('failed to decode "X-Vault-Index"') from None
+
+
+# -- the body --
+
+
+def check_length(request: Request, length: int, bytes_max: int) -> None:
+    """Check the size of a body before all of it has arrived.
+
+    Args:
+        request: the request without its body.
+        length: in bytes; for a chunked body, the bytes received so far.
+        bytes_max: the listener's limit.
+
+    Raises:
+        TooLarge: the body is above the limit (with the message that clients match), or too large for a request without a
+            token.
+    """
+    if length > bytes_max:
+        raise TooLarge(BODY_TOO_LARGE)
+    if length > FIELDS_BYTES_MAX and not request.token:
+        raise TooLarge(f"a request without a token has at most {FIELDS_BYTES_MAX >> 20} MiB")
+
+
+def form_too_large() -> TooLarge:
+    """Return the refusal of a form above its limit."""
+    return TooLarge(f"a form may have {FORM_BYTES_MAX >> 10} KiB; send larger requests as JSON")
+
+
+def _form(body: bytes) -> bytes:
+    """Convert a form into a JSON object: one text per field, with commas between repeated values."""
+    if len(body) > FORM_BYTES_MAX:
+        raise form_too_large()
+    if _BAD_ESCAPE.search(body) or b";" in body:
+        raise InvalidRequest("error parsing form data")
+    try:
+        pairs = parse_qsl(body.decode(), keep_blank_values=True, errors="strict", max_num_fields=FORM_FIELDS_MAX)
+    except UnicodeDecodeError:
+        raise InvalidRequest("error parsing form data: it is not UTF-8") from None
+    except ValueError:
+        raise InvalidRequest(f"more than {FORM_FIELDS_MAX} form fields") from None
+    return msgspec.json.encode(_joined(pairs))
+
+
+def _joined(pairs: Iterable[tuple[str, str]]) -> dict[str, str]:
+    fields: dict[str, str] = {}
+    for name, value in pairs:
+        fields[name] = f"{fields[name]},{value}" if name in fields else value
+    return fields

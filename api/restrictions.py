@@ -1,0 +1,67 @@
+"""Restrictions of a single listener, as a handler in front of the vault.
+
+* `metrics_only`: serves only sys/metrics; `disallow_metrics`: serves everything else
+* `disable_unauthed_…_endpoints`: requires a token for ceremonies, on nodes where another listener does not
+* `redact_…`: names the fields that `system/redaction.py` hides
+
+A listener without restrictions has no gate; its requests go directly to the vault.
+"""
+
+from collections.abc import Callable
+from typing import Final
+
+from msgspec import Struct
+
+from conclave.api.handler import Handler
+from conclave.core.request.outcomes import Outcome
+from conclave.core.routing.mounts import SYSTEM_PATH
+from conclave.sdk.engine import Request
+from conclave.sdk.errors import NotFound, PermissionDenied, RequestError
+
+METRICS_PATH: Final = "sys/metrics"
+REKEY_PREFIX: Final = "sys/rekey"  # also sys/rekey-recovery-key/
+ROOT_GENERATION_PREFIX: Final = "sys/generate-root"
+
+
+class Rules(Struct, frozen=True):
+    """The restrictions of a listener."""
+
+    metrics_only: bool = False
+    disallows_metrics: bool = False
+    closed_prefixes: tuple[str, ...] = ()  # paths below these need a token here
+    redacted: tuple[str, ...] = ()  # see `Request.redacted`
+
+
+class Gate:
+    """A handler that refuses restricted requests, and passes the others on."""
+
+    def __init__(self, handler: Handler, rules: Rules) -> None:
+        self._handler = handler
+        self._rules = rules
+
+    def handle(self, request: Request, done: Callable[[Outcome], None], /) -> None:
+        """Answer a request, or pass it on."""
+        refusal = self._refusal(request.path)
+        if refusal is not None:
+            done(refusal)
+            return
+        if request.path.startswith(SYSTEM_PATH):
+            request.needs_token = request.path.startswith(self._rules.closed_prefixes)
+            request.redacted = self._rules.redacted
+        if request.needs_token and not request.token:
+            done(PermissionDenied("permission denied"))
+        else:
+            self._handler.handle(request, done)
+
+    def _refusal(self, path: str) -> RequestError | None:
+        is_metrics = path == METRICS_PATH
+        if is_metrics and self._rules.disallows_metrics:
+            return PermissionDenied("metrics endpoint is disabled for this listener")
+        if not is_metrics and self._rules.metrics_only:
+            return NotFound("this listener only serves the metrics endpoint")
+        return None
+
+
+def gated(handler: Handler, rules: Rules) -> Handler:
+    """Return the handler of a listener's requests; without restrictions, the handler itself."""
+    return handler if rules == Rules() else Gate(handler, rules)

@@ -1,0 +1,1 @@
+"""Listening sockets and their TLS. The agent's listeners use them, too."""

@@ -1,0 +1,208 @@
+"""TLS that asks each client for a certificate, and leaves the decision about it to the auth methods.
+
+Python's `ssl` ends the handshake if it does not trust a client's certificate. A listener cannot know the trusted ones: they
+are in the sealed storage, and clients with other certificates must still be served. So pyOpenSSL runs these connections,
+behind the part of `ssl`'s interface that event loops use. The handshake always proves that the client has the private key.
+This costs some microseconds for each request, so `ssl` runs the connections while no auth method reads certificates.
+
+Source: RFC 8446, sections 4.4.2 (certificates) and 5.1 (records).
+"""
+
+import ssl
+from collections import OrderedDict
+from collections.abc import Callable
+from typing import Any, Final, cast
+
+from OpenSSL import SSL, crypto
+
+from conclave.formats.pem import as_file
+
+CHAIN_BYTES_MAX: Final = 32 * 1024
+"""A larger chain counts as none. Standbys send the chain to the leader with each request."""
+CHAINS_MAX: Final = 1024
+"""Limit of the chains that are kept for resumed sessions."""
+_HEADER_BYTES: Final = 5
+_PLAINTEXT_BYTES_MAX: Final = 16 * 1024
+_OUTPUT_BYTES: Final = 32 * 1024
+
+
+class AskingContext(ssl.SSLContext):
+    """A server's context. Configure it as usual, then call `prepare`."""
+
+    _context: SSL.Context
+    _chains: OrderedDict[bytes, tuple[bytes, ...]]
+    _is_wanted: Callable[[], bool]
+
+    def prepare(self, certificates: str, key: str, authorities: str, is_wanted: Callable[[], bool]) -> None:
+        """Apply the present settings to future connections.
+
+        Args:
+            certificates: the server's chain, as PEM.
+            key: its private key, as PEM.
+            authorities: CAs that must have issued a client's certificate, as PEM. Without any, those of the system count if
+                a certificate is required; otherwise the handshake accepts every certificate.
+            is_wanted: tells whether the next connection must provide the client's certificates.
+
+        Raises:
+            ValueError: OpenSSL refuses one of them.
+        """
+        context = SSL.Context(SSL.TLS_SERVER_METHOD)
+        context.set_min_proto_version(self.minimum_version)
+        context.set_max_proto_version(self.maximum_version)
+        context.set_options(self.options | ssl.OP_NO_RENEGOTIATION)
+        context.set_mode(SSL.MODE_RELEASE_BUFFERS)
+        context.set_session_id(b"conclave")
+        context.set_session_cache_mode(SSL.SESS_CACHE_OFF)  # Sessions resume by tickets, which need no memory.
+        try:
+            context.set_cipher_list(":".join(cipher["name"] for cipher in self.get_ciphers()).encode())
+            with as_file(certificates) as chain_file, as_file(key) as key_file:
+                context.use_certificate_chain_file(chain_file)
+                context.use_privatekey_file(key_file)
+            _ask(context, authorities, is_required=self.verify_mode is ssl.CERT_REQUIRED)
+        except SSL.Error as error:
+            raise ValueError(f"OpenSSL refuses the TLS settings: {error}") from error
+        self._context, self._chains, self._is_wanted = context, OrderedDict(), is_wanted
+
+    def wrap_bio(self, incoming: ssl.MemoryBIO, outgoing: ssl.MemoryBIO, *more: Any, **named: Any) -> ssl.SSLObject:
+        """Return the server's side of a new connection; the event loop calls this."""
+        if not self._is_wanted():
+            return super().wrap_bio(incoming, outgoing, *more, **named)
+        return cast("ssl.SSLObject", Session(SSL.Connection(self._context), incoming, outgoing, self._chains))
+
+
+def _ask(context: SSL.Context, authorities: str, *, is_required: bool) -> None:
+    mode = SSL.VERIFY_PEER | (SSL.VERIFY_FAIL_IF_NO_PEER_CERT if is_required else 0)
+    if authorities:
+        with as_file(authorities) as file:
+            context.load_verify_locations(file)
+    elif is_required:
+        system = ssl.get_default_verify_paths()  # pyOpenSSL's own build of OpenSSL has other defaults.
+        context.load_verify_locations(system.cafile, system.capath or system.openssl_capath)
+    context.set_verify(mode, None if authorities or is_required else lambda *_: True)
+
+
+class Session:
+    """One connection, with the methods of `ssl.SSLObject` that event loops call.
+
+    OpenSSL gets one record at a time. All unread input stays in `incoming`, where the event loop sees and limits it.
+
+    Attributes:
+        client_certificates: the client's certificate and the rest of its chain, as DER; set by the handshake.
+    """
+
+    def __init__(
+        self,
+        connection: SSL.Connection,
+        incoming: ssl.MemoryBIO,
+        outgoing: ssl.MemoryBIO,
+        chains: OrderedDict[bytes, tuple[bytes, ...]],
+    ) -> None:
+        connection.set_accept_state()
+        self._connection, self._incoming, self._outgoing, self._chains = connection, incoming, outgoing, chains
+        self._missing_bytes = 0  # of the current record
+        self._has_ended = False
+        self.client_certificates: tuple[bytes, ...] = ()
+
+    def do_handshake(self) -> None:
+        """Continue the handshake; raises `ssl.SSLWantReadError` until it is complete."""
+        while True:
+            self._take_input()
+            try:
+                self._connection.do_handshake()
+            except SSL.WantReadError:
+                continue
+            except SSL.Error as error:
+                raise _failure(error) from None
+            finally:
+                self._give_output()
+            self.client_certificates = self._chain()
+            return
+
+    def read(self, bytes_max: int) -> bytes:
+        """Return the content of the next record; empty after the client's `close_notify`."""
+        assert bytes_max >= _PLAINTEXT_BYTES_MAX, "a record is read at once"
+        while not self._has_ended:
+            self._take_input()
+            try:
+                return self._connection.recv(_PLAINTEXT_BYTES_MAX)
+            except SSL.WantReadError:
+                self._give_output()
+            except SSL.ZeroReturnError:
+                self._has_ended = True
+            except SSL.Error as error:
+                raise _failure(error) from None
+        return b""
+
+    def write(self, data: bytes) -> int:
+        """Encrypt the beginning of `data`, and return its length."""
+        try:
+            count = self._connection.send(data)
+        except SSL.Error as error:
+            raise _failure(error) from None
+        self._give_output()
+        return count
+
+    def unwrap(self) -> None:
+        """Send `close_notify`; raises `ssl.SSLWantReadError` until the client's has arrived."""
+        if not self._connection.get_shutdown() & SSL.SENT_SHUTDOWN:
+            try:
+                self._connection.shutdown()
+            except SSL.Error as error:
+                raise _failure(error) from None
+            self._give_output()
+        while self.read(_PLAINTEXT_BYTES_MAX):
+            pass
+
+    def pending(self) -> int:
+        """Return the number of decrypted, unread bytes: none, because `read` returns whole records."""
+        return 0
+
+    def cipher(self) -> tuple[str | None, str | None, int | None]:
+        """Return the name, the protocol version and the strength of the cipher suite."""
+        connection = self._connection
+        return connection.get_cipher_name(), connection.get_cipher_version(), connection.get_cipher_bits()
+
+    def compression(self) -> None:
+        """Return None: compression is off."""
+
+    def getpeercert(self) -> None:
+        """Return None: `ssl` describes only certificates that it has verified itself."""
+
+    def _take_input(self) -> None:
+        """Pass the received part of one record to OpenSSL."""
+        header = b""
+        if not self._missing_bytes and self._incoming.pending >= _HEADER_BYTES:
+            header = self._incoming.read(_HEADER_BYTES)
+            self._missing_bytes = int.from_bytes(header[3:])
+        body = self._incoming.read(self._missing_bytes)
+        if not (header or body):
+            raise ssl.SSLWantReadError
+        self._missing_bytes -= len(body)
+        self._connection.bio_write(header + body)
+
+    def _give_output(self) -> None:
+        try:
+            while self._outgoing.write(self._connection.bio_read(_OUTPUT_BYTES)) == _OUTPUT_BYTES:
+                pass
+        except SSL.WantReadError:
+            pass  # There is no more output.
+
+    def _chain(self) -> tuple[bytes, ...]:
+        own = self._connection.get_peer_certificate()
+        if own is None:
+            return ()
+        others = self._connection.get_peer_cert_chain()
+        chain = tuple(crypto.dump_certificate(crypto.FILETYPE_ASN1, each) for each in (own, *(others or ())))
+        if sum(map(len, chain)) > CHAIN_BYTES_MAX:
+            return ()
+        if others is None:  # The ticket of a resumed session has only the first certificate.
+            return self._chains.get(chain[0], chain)
+        if others:
+            self._chains[chain[0]] = chain
+            if len(self._chains) > CHAINS_MAX:
+                self._chains.popitem(last=False)
+        return chain
+
+
+def _failure(error: SSL.Error) -> ssl.SSLError:
+    return ssl.SSLError(ssl.SSL_ERROR_SSL, str(error))

@@ -1,0 +1,83 @@
+"""Decides whether a node may join. Pure; the node acts on the decision.
+
+The new node has already proved to the leader's vault that it holds the unseal key (`core`), so this module only checks
+identities. Each refusal says what to do, and changes nothing.
+"""
+
+from enum import Enum
+
+from conclave.cluster.errors import JoinRefused
+from conclave.cluster.membership.records import INCARNATION_BYTES, RECORD_VERSION, Member, MembershipRecord
+
+NODE_ID_LENGTH_MAX = 255
+
+
+class Admission(Enum):
+    """The leader's action for a node that is not refused."""
+
+    ADD = "add"
+    REISSUE = "reissue"  # the node is a member already, but its ticket was lost on the way
+
+
+def decide_admission(
+    record: MembershipRecord,
+    *,
+    node_id: str,
+    cluster_address: str,
+    incarnation: bytes,
+    protocol: int,
+    has_taken_part: bool,
+) -> tuple[Admission, Member | None]:
+    """Decide whether to add a node, or to issue another ticket to a member that never received one.
+
+    Args:
+        record: the current membership.
+        node_id: the name chosen by the new node.
+        cluster_address: where peers reach the new node, "host:port".
+        incarnation: of its data directory.
+        protocol: of its program; 0 for release 0.1.0.
+        has_taken_part: whether the member of that name has ever acknowledged an entry. Then it had received its ticket, and a
+            directory without it is an older copy, which must not use the old identity.
+
+    Returns:
+        the action, and for REISSUE the member.
+
+    Raises:
+        JoinRefused: the node may not join.
+    """
+    if max(protocol, RECORD_VERSION) < record.version:
+        raise JoinRefused("this node has an older version than the cluster; upgrade it, then join again")
+    if not 0 < len(node_id) <= NODE_ID_LENGTH_MAX:
+        raise JoinRefused(f"a node id has 1 to {NODE_ID_LENGTH_MAX} characters")
+    if len(incarnation) != INCARNATION_BYTES:
+        raise JoinRefused(f"the data directory's incarnation must have {INCARNATION_BYTES} bytes")
+    check_address(cluster_address)
+    member = record.named(node_id)
+    if member is None:
+        taken = next((other for other in record.members if other.cluster_address == cluster_address), None)
+        if taken is not None:
+            raise JoinRefused(
+                f"the cluster address {cluster_address} belongs to member {taken.node_id!r}; "
+                "give this node its own address, or remove that member first"
+            )
+        return Admission.ADD, None
+    if member.incarnation != incarnation:
+        raise JoinRefused(
+            f"node id {node_id!r} is taken by a member with another data directory; "
+            "choose another id, or remove that member first"
+        )
+    if has_taken_part or record.is_voter(member.raft_id):
+        raise JoinRefused(f"node {node_id!r} is already a member of this cluster")
+    return Admission.REISSUE, member
+
+
+def check_address(address: str) -> tuple[str, int]:
+    """Return host and port of a "host:port" address; "[::1]:8201" for IPv6.
+
+    Raises:
+        JoinRefused: the address has another form.
+    """
+    host, separator, port = address.rpartition(":")
+    if not separator or not host or not port.isdecimal() or not 0 < int(port) < 65536:
+        raise JoinRefused(f"{address!r} is not an address in the form host:port")
+    return host.removeprefix("[").removesuffix("]"), int(port)

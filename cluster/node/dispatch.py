@@ -1,0 +1,288 @@
+"""Connects a node's parts with its peers: dispatches received frames, and chooses the connection for those it sends.
+
+The member records say where to dial each peer, which data directory to expect, and which nodes were removed. These records
+can be outdated, which leads to four rules:
+
+* A peer without a record, but with a certificate that proves its admission, may connect. Only its Raft messages are accepted,
+  and chunks of a snapshot that this node has requested: "servers process incoming RPC requests without consulting their
+  current configurations" (Ongaro's dissertation, section 4.1). Otherwise, a node that was away could not vote for a newer
+  member.
+* A peer that reports a new address is dialed there before the log records the address, because recording it may need the
+  peer's vote. This is safe: the node at that address must have the peer's certificate.
+* A peer may also have reported its address through the API, signed (`discovery.py`); it is then dialed there at once.
+* If a peer cannot be dialed (unknown, or moved), frames for it use the connection that it has opened. The same holds for
+  requests for its snapshot, from which a node that was away learns of that peer.
+"""
+
+import logging
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+from conclave.cluster.errors import JoinRefused, StatementRefused
+from conclave.cluster.membership.join import check_address
+from conclave.cluster.membership.records import MembershipRecord
+from conclave.cluster.membership.roster import Roster
+from conclave.cluster.raft import MessageKind
+from conclave.cluster.replica import Standing
+from conclave.cluster.replication.driver import Driver
+from conclave.cluster.replication.snapshot_transfer import SnapshotReceiver, SnapshotSender
+from conclave.cluster.transport.frames import (
+    Announce,
+    ChunkReply,
+    ChunkRequest,
+    Forward,
+    ForwardReply,
+    Frame,
+    Lane,
+    Messages,
+    Refusal,
+    Service,
+)
+from conclave.cluster.transport.rpc import Asks
+from conclave.cluster.transport.tls import Admittance, PeerAddress, Reply, Transport
+
+log = logging.getLogger(__name__)
+
+REMOVED_TEXT: Final = "this node has been removed from the cluster"
+OLDER_COPY_TEXT: Final = (
+    "this node runs on an older copy of its data folder, and has lost what it acknowledged after that copy; "
+    "remove it from the cluster, wipe the folder, and let it join again"
+)
+
+Handler = Callable[[bytes, str], Awaitable[bytes]]
+
+
+class Links:
+    """The receiving side of one node's transport (`transport.Receiver`).
+
+    Args:
+        raft_id: this node.
+        transport: the connections to the peers; its owner starts and closes it.
+        roster: the members.
+        driver: receives Raft messages.
+        asks: receives answers, and serves requests.
+        sender, receiver: of snapshots.
+        handlers: the handler of each service.
+        announcement: returns this node's announcement.
+        clock: seconds, monotone.
+    """
+
+    def __init__(
+        self,
+        raft_id: int,
+        *,
+        transport: Transport,
+        roster: Roster,
+        driver: Driver,
+        asks: Asks,
+        sender: SnapshotSender,
+        receiver: SnapshotReceiver,
+        handlers: dict[Service, Handler],
+        announcement: Callable[[], Announce],
+        clock: Callable[[], float],
+    ) -> None:
+        self._raft_id = raft_id
+        self._transport = transport
+        self._roster = roster
+        self._driver = driver
+        self._asks = asks
+        self._sender = sender
+        self._receiver = receiver
+        self._handlers = handlers
+        self._announcement = announcement
+        self._clock = clock
+        self._refused: set[int] = set()
+        self._back: dict[int, Reply] = {}
+        self._back_to_offer: dict[int, Reply] = {}  # the bulk connections, because only they have room for chunks
+
+    # -- members --
+
+    def set_members(self, record: MembershipRecord) -> None:
+        """Connect to these members, and tell removed ones that they were removed."""
+        self._roster.set_record(record)
+        self._dial_members()
+        for removed in set(record.removed) - self._refused:
+            self._refused.add(removed)
+            self._transport.refuse(removed, Refusal.REMOVED, REMOVED_TEXT)
+
+    def _dial_members(self) -> None:
+        peers: dict[int, PeerAddress] = {}
+        for member in self._roster.record.members:
+            if member.raft_id == self._raft_id:
+                continue
+            try:
+                host, port = check_address(self._roster.address_of(member))
+            except JoinRefused as error:
+                log.warning("a member has no usable address", extra={"node_id": member.node_id, "reason": str(error)})
+            else:
+                peers[member.raft_id] = PeerAddress(host, port, member.incarnation)
+        self._transport.set_peers(peers)
+
+    def send(self, peer: int, lane: Lane, frame: Frame) -> bool:
+        """Send a frame; return False if it was dropped."""
+        if self._transport.send(peer, lane, frame):
+            return True
+        back = self._back.get(peer) if lane is Lane.CONTROL else None
+        if back is not None and back(frame):
+            return True
+        self._back.pop(peer, None)
+        return False
+
+    def ask_for_chunk(self, peer: int, question: ChunkRequest) -> bool:
+        """Request a chunk from the peer that offered a snapshot; return False if the request was dropped."""
+        if self._transport.send(peer, Lane.BULK, question):
+            return True
+        back = self._back_to_offer.get(peer)
+        if back is not None and back(question):
+            return True
+        self._back_to_offer.pop(peer, None)
+        return False
+
+    def can_ask_for_chunks(self, peer: int) -> bool:
+        """Tell whether this node has a connection for such requests."""
+        return self._transport.is_connected(peer, Lane.BULK) or peer in self._back_to_offer
+
+    def announce(self) -> None:
+        """Send this node's announcement to every peer."""
+        frame = self._announcement()
+        self._roster.announced(self._raft_id, frame)
+        for member in self._roster.record.members:
+            if member.raft_id != self._raft_id:
+                self._transport.send(member.raft_id, Lane.CONTROL, frame)
+
+    # -- peers found through the API (`discovery.py`) --
+
+    def lacks_voters(self) -> bool:
+        """Tell whether there is a voter that this node cannot dial, or has dialed without success."""
+        record = self._roster.record
+        voters = {*record.conf_state.voters, *record.conf_state.voters_outgoing} - {self._raft_id}
+        return not all(self._transport.is_connected(voter, Lane.CONTROL) for voter in voters)
+
+    def check_may_be_dialed(self, peer: int, incarnation: bytes) -> None:
+        """Check that a found node is a peer of this node.
+
+        Raises:
+            StatementRefused: it is not.
+        """
+        admittance = self.admit(peer, incarnation)
+        if admittance.refusal is not None:
+            raise StatementRefused(admittance.text)
+        if peer == self._raft_id:
+            raise StatementRefused("this is the node itself")
+        if self._roster.record.member(peer) is None:
+            raise StatementRefused("this node does not know that member")
+
+    def is_at(self, peer: int, address: str) -> None:
+        """Dial a peer at the address that it has reported."""
+        self._roster.is_at(peer, address)
+        self._dial_members()
+
+    def may_be_at(self, peer: int, address: str) -> None:
+        """Dial a peer at an address reported by another one, unless the peer has reported its own."""
+        self._roster.may_be_at(peer, address)
+        self._dial_members()
+
+    def heard_addresses(self, asker: int) -> tuple[tuple[int, str], ...]:
+        """Return the addresses that members have reported to this node, except this node's and the requester's."""
+        heard = self._roster.heard_addresses()
+        return tuple((raft_id, heard[raft_id]) for raft_id in sorted(heard.keys() - {self._raft_id, asker}))
+
+    # -- transport.Receiver --
+
+    def admit(self, raft_id: int, incarnation: bytes) -> Admittance:
+        """See `transport.Receiver`."""
+        record = self._roster.record
+        if raft_id in record.removed:
+            return Admittance(Refusal.REMOVED, REMOVED_TEXT)
+        if self._roster.is_older_copy(raft_id):
+            return Admittance(Refusal.OLDER_COPY, OLDER_COPY_TEXT)
+        member = record.member(raft_id)
+        if member is not None and member.incarnation != incarnation:
+            return Admittance(Refusal.WRONG_INCARNATION, "the data directory is not the one that joined")
+        return Admittance()
+
+    def frame_received(self, peer: int, frame: Frame, reply: Reply) -> None:
+        """See `transport.Receiver`."""
+        if self._roster.is_older_copy(peer):
+            return  # it may not vote here: it has forgotten the promises that it made
+        is_member = self._roster.heard(peer, self._clock())
+        if isinstance(frame, Messages):
+            self._driver.receive(peer, frame.messages)
+            if not self._transport.is_connected(peer, Lane.CONTROL):
+                self._back[peer] = reply
+            if any(message.kind is MessageKind.SNAPSHOT for message in frame.messages):
+                self._back_to_offer = {peer: reply}
+        elif isinstance(frame, ChunkReply):
+            self._receiver.reply_received(peer, frame)  # the receiver knows which peer it has asked, member or not
+        elif is_member:
+            self._sort(peer, frame, reply)
+
+    def _sort(self, peer: int, frame: Frame, reply: Reply) -> None:
+        match frame:
+            case Forward():
+                self._asks.serve(frame, reply, self._answerer(peer, frame))
+            case ForwardReply():
+                self._asks.answered(peer, frame)
+            case Announce():
+                self._announced(peer, frame)
+            case ChunkRequest():
+                self._chunk_requested(peer, frame, reply)
+            case _:
+                log.debug("an unexpected frame", extra={"peer": peer})
+
+    def _announced(self, peer: int, announce: Announce) -> None:
+        member = self._roster.record.member(peer)
+        assert member is not None, "only members get this far"
+        before = self._roster.address_of(member)
+        self._roster.announced(peer, announce)
+        if self._roster.is_older_copy(peer):
+            log.critical("a member runs on an older copy of its data folder", extra={"node_id": member.node_id})
+            self._back.pop(peer, None)
+            self._transport.refuse(peer, Refusal.OLDER_COPY, OLDER_COPY_TEXT)
+        elif self._roster.address_of(member) != before:
+            self._dial_members()
+
+    def peer_connected(self, peer: int, lane: Lane) -> None:
+        """See `transport.Receiver`."""
+        if lane is Lane.CONTROL:
+            self._transport.send(peer, lane, self._announcement())
+
+    def peer_disconnected(self, peer: int, lane: Lane) -> None:
+        """See `transport.Receiver`."""
+        if lane is Lane.BULK:
+            self._asks.broken(peer)
+        self._driver.peer_lost(peer)
+
+    def peer_refused(self, peer: int, refusal: Refusal, text: str) -> None:
+        """See `transport.Receiver`."""
+        if refusal is Refusal.REMOVED:
+            log.warning("a peer says that this node has been removed", extra={"peer": peer})
+            self._driver.become_removed()
+        elif refusal is Refusal.OLDER_COPY:
+            log.critical("this node no longer takes part", extra={"peer": peer, "reason": text})
+            self._driver.halt(text)
+            self._driver.fault = text  # even if it has halted: a log that ends too early is only a consequence
+        else:
+            log.warning("a peer refuses this node", extra={"peer": peer, "refusal": refusal.name, "reason": text})
+
+    # -- requests --
+
+    def _answerer(self, peer: int, frame: Forward) -> Callable[[bytes], Awaitable[bytes]] | None:
+        """Return the handler of a request; None if it is for the leader of a term that this node does not lead."""
+        driver = self._driver
+        handler = self._handlers.get(frame.service)
+        member = self._roster.record.member(peer)
+        if handler is None or member is None:
+            return None
+        leads = driver.standing is Standing.LEADER and frame.term == driver.term
+        if frame.service is not Service.MEMBER and not leads:
+            return None
+        return lambda body: handler(body, member.node_id)
+
+    def _chunk_requested(self, peer: int, frame: ChunkRequest, reply: Reply) -> None:
+        def answered(chunk: ChunkReply) -> None:
+            if not chunk.chunk:
+                self._driver.snapshot_failed(peer)  # another snapshot will be offered to it
+            reply(chunk)
+
+        self._sender.requested(peer, frame, answered)

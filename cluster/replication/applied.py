@@ -1,0 +1,111 @@
+"""Applied entries: hands committed entries to the state machine in order, and tracks the index and the membership.
+
+Rules enforced here:
+
+* The state and the log must overlap; otherwise they are not of the same node and time.
+* An entry counts as applied only after the state machine has accepted it.
+* An impossible membership change has no effect, on every node alike; but its entry still uses its index.
+* A leader that is removed resigns first, while its peers still accept its messages.
+
+The callback `changed` tells other parts of a membership change, so that they can adjust the lease, the peers and this node's
+role.
+"""
+
+import logging
+from collections.abc import Callable, Iterable
+
+from conclave.cluster.membership.records import MembershipRecord, apply_change, decode_record, encode_record
+from conclave.cluster.raft import (
+    ConfChangeError,
+    ConfChangeKind,
+    ConfChangeV2,
+    CorruptLog,
+    Entry,
+    EntryKind,
+    Raft,
+    Role,
+    decode_conf_change,
+)
+from conclave.cluster.replica import StateMachine, Ticket
+from conclave.storage.wal.store import LogStore
+
+log = logging.getLogger(__name__)
+
+
+class AppliedLog:
+    """The applied part of one node's log.
+
+    Args:
+        raft_id: this node.
+        machine: receives committed entries.
+        changed: called after each applied membership change; `record` is the new one, `index` still the old.
+
+    Attributes:
+        index, term: of the last entry that the state machine has accepted; 0 before `begin`.
+        record: the members of the cluster.
+        last_change: the last membership change since the start of the process.
+        last_addition: the index of the last added member since the start of the process; 0: none.
+    """
+
+    def __init__(self, raft_id: int, machine: StateMachine, changed: Callable[[ConfChangeV2], None]) -> None:
+        self.index = 0
+        self.term = 0
+        self.record = MembershipRecord()
+        self.last_change = Ticket(0, 0)
+        self.last_addition = 0
+        self._raft_id = raft_id
+        self._machine = machine
+        self._changed = changed
+
+    def begin(self, store: LogStore) -> None:
+        """Start at the index of the state machine.
+
+        Raises:
+            CorruptLog: the log ends before that index, or begins after it.
+        """
+        index, _ = self._machine.applied
+        if not store.first_index - 1 <= index <= store.last_index:
+            raise CorruptLog(
+                f"the state holds entry {index}, but the log reaches from {store.first_index} "
+                f"to {store.last_index}: they are not of the same node and time"
+            )
+        self.reload()
+
+    def reload(self) -> None:
+        """Start again at the index of the state machine, after its state was replaced."""
+        self.index, self.term = self._machine.applied
+        self.record = decode_record(self._machine.membership)
+
+    def apply(self, raft: Raft, entries: Iterable[Entry]) -> None:
+        """Hand committed, stored entries to the state machine, and membership changes to the core as well."""
+        machine = self._machine
+        for entry in entries:
+            if entry.kind is EntryKind.NORMAL:
+                machine.apply(entry.index, entry.term, entry.data)
+            else:
+                self._apply_change(raft, entry)
+            self.index, self.term = entry.index, entry.term
+
+    def _apply_change(self, raft: Raft, entry: Entry) -> None:
+        change = decode_conf_change(entry)
+        if raft.role is Role.LEADER and removes(change, self._raft_id):
+            raft.resign()  # while peers still listen to it, so that nobody waits for a timeout
+        try:
+            conf_state = raft.apply_conf_change(change)
+        except ConfChangeError as error:
+            # Every node does the same: the entry has its index, and changes nothing.
+            log.warning("a membership change is impossible", extra={"index": entry.index, "reason": str(error)})
+            record = self.record
+        else:
+            record = apply_change(self.record, change, conf_state)
+            if any(self.record.member(member.raft_id) is None for member in record.members):
+                self.last_addition = entry.index
+        self._machine.apply_membership(entry.index, entry.term, encode_record(record))
+        self.last_change = Ticket(entry.term, entry.index)
+        self.record = record
+        self._changed(change)
+
+
+def removes(change: ConfChangeV2, raft_id: int) -> bool:
+    """Tell whether a change removes a member."""
+    return any(single.kind is ConfChangeKind.REMOVE and single.node == raft_id for single in change.changes)

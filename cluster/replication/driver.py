@@ -1,0 +1,642 @@
+"""The turn loop around one Raft core: in each turn, collect the input, step the core, and perform its output.
+
+    proposals, messages, durable writes, ticks ─▶ turn: propose ▸ step ▸ ready ─▶ send ▸ write ▸ apply ▸ answer reads
+
+Rules enforced here, beside the driver's duties in the docstring of `cluster.raft`:
+
+* Proposals are appended and sent in batches (group commit), and their indexes are known at once. A batch stays open while
+  each turn of the event loop adds to it; acknowledgements, heartbeats and commits continue meanwhile. It is appended before
+  any step that could change the term or append another entry.
+* Proposals are accepted only in the standing LEADER: this node leads, has applied all entries of earlier terms, and is not
+  handing over. Within a term, the standing returns only after everything proposed before has been applied.
+* A read of this node's own state needs the lease, and all revealed entries applied. A commit is revealed by the next frame,
+  because a follower may show its entries from then on, or by applying it. Until then, its writes count as still in progress.
+* With the lease, this node answers a follower's request for a read index at once, because a later leader had to wait for the
+  end of the lease. Without it, a round of heartbeats answers it.
+* A disk that is full, or does not answer for too long, ends leadership. A failed disk, or a log that contradicts this node's
+  promises, ends this node's part in the cluster (`halt`); `fault` has the reason.
+* If an offered snapshot cannot be fetched, the core starts again from the disk, as after a crash.
+
+This module decides when things happen. `proposals`, `outbox` (send), `append_jobs` (write), `applied` (apply), `reads` and
+`lease` do the work. It knows no addresses, TLS or files: it uses `send`, a `Writer` and an `Observer`.
+"""
+
+import asyncio
+import logging
+from collections.abc import Callable, Iterable, Sequence
+from typing import Final, Protocol
+
+from conclave.cluster.errors import NoQuorum, NotLeader
+from conclave.cluster.membership.records import MembershipRecord
+from conclave.cluster.raft import (
+    NO_NODE,
+    AppendJob,
+    ApplyJob,
+    BecameFollower,
+    BecameLeader,
+    ConfChangeV2,
+    CorruptLog,
+    Event,
+    Message,
+    MessageKind,
+    ProposalDropped,
+    Raft,
+    RandomSource,
+    Ready,
+    Role,
+    Snapshot,
+    SnapshotTemporarilyUnavailable,
+    SoftState,
+    StepError,
+)
+from conclave.cluster.replica import Standing, StateMachine, Ticket
+from conclave.cluster.replication.append_jobs import AppendJobs
+from conclave.cluster.replication.applied import AppliedLog, removes
+from conclave.cluster.replication.compaction import TRAILING_BYTES, TRAILING_ENTRIES
+from conclave.cluster.replication.core_settings import core_settings
+from conclave.cluster.replication.outbox import Outbox, Send
+from conclave.cluster.replication.persistence import DurableLog, Writer, newest_sizes
+from conclave.cluster.replication.proposals import Proposals
+from conclave.cluster.replication.read_lease import ReadLease
+from conclave.cluster.replication.reads import ReadRounds
+from conclave.cluster.timing import ELECTION_TICKS, Timing
+from conclave.cluster.transport.frames import Frame, Lane
+from conclave.cluster.waiting import Watch
+from conclave.storage.wal.store import LogStore
+
+log = logging.getLogger(__name__)
+
+READ_SECONDS_MAX: Final = 2.0
+"""How long a read waits for a leader's confirmation before it fails."""
+
+_FROM_NETWORK: Final = frozenset(MessageKind) - {
+    MessageKind.STORAGE_APPEND_RESPONSE,
+    MessageKind.STORAGE_APPLY_RESPONSE,
+    MessageKind.PROPOSE,  # requests are forwarded above the log
+    MessageKind.TRANSFER_LEADER,  # only a node itself may transfer its leadership
+}
+
+
+class Observer(Protocol):
+    """Receives the changes of this node's part in the cluster. Every call comes in the middle of a turn."""
+
+    def standing_changed(self, standing: Standing) -> None:
+        """Handle this node's new standing; the state machine already knows it."""
+
+    def leader_changed(self, leader: int) -> None:
+        """Handle a new leader; 0: unknown."""
+
+    def membership_changed(self, record: MembershipRecord) -> None:
+        """Handle a change of the members."""
+
+    def snapshot_received(self, job: AppendJob, source: int) -> None:
+        """Install a snapshot offered by `source`, then call `snapshot_installed` or `abandon_snapshot`."""
+
+
+class Driver:
+    """One node's part in the log. Every method runs on the event loop; faults of peers and the disk raise no exceptions.
+
+    Args:
+        raft_id: this node.
+        timing: durations.
+        log: read here; only `writer` writes it.
+        machine: receives committed entries.
+        writer: makes the log durable.
+        send: sends a frame to a peer; False if it was dropped.
+        take_snapshot: returns a snapshot that can be sent; called with the lowest useful index.
+        observer: receives changes.
+        clock: seconds, monotone; includes the time that the machine is suspended.
+        random: for timeouts and the numbers of reads.
+
+    Raises:
+        CorruptLog: the log contradicts the state or this node's promises.
+
+    Attributes:
+        standing: this node's role for the vault.
+        fault: why it does not lead or take part; empty if nothing is wrong.
+        on_lease: for other processes that read this node's state. It gets the end of the lease (0.0: none) and the revealed
+            commit index before each frame is sent, before entries are applied, and at the end of each turn.
+    """
+
+    def __init__(
+        self,
+        *,
+        raft_id: int,
+        timing: Timing,
+        log: LogStore,
+        machine: StateMachine,
+        writer: Writer,
+        send: Send,
+        take_snapshot: Callable[[int], Snapshot],
+        observer: Observer,
+        clock: Callable[[], float],
+        random: RandomSource,
+    ) -> None:
+        self.standing = Standing.FOLLOWER
+        self.fault = ""
+        self.is_halted = False
+        self.watch = Watch()
+        self.on_lease: Callable[[float, int], None] | None = None
+        self._send = send
+        self._raft_id = raft_id
+        self._timing = timing
+        self._log = log
+        self._machine = machine
+        self._writer = writer
+        self._take_snapshot = take_snapshot
+        self._observer = observer
+        self._clock = clock
+        self._random = random
+        self._lease = ReadLease(timing.lease_seconds)
+        self._rounds = ReadRounds(self._ask_read_index, clock, random.randrange(2**62))
+        self._loop = asyncio.get_running_loop()
+        self._is_scheduled = False
+        self._is_batch_open = False
+        self._has_disk_stalled = False
+        self._leading_term = 0
+        self._standing_term = 0
+        self._revealed_index = 0
+        self._outbox = Outbox(lambda: self._raft, self._send_frame, lambda: self.may_change)
+        self._jobs = AppendJobs(writer, snapshot_offered=self._snapshot_offered, durable=self._durable)
+        for index, size in newest_sizes(log, entries_max=TRAILING_ENTRIES, bytes_max=TRAILING_BYTES):
+            self._jobs.trail.appended(index, (size,))
+        self._applied = AppliedLog(raft_id, machine, self._change_applied)
+        self._begin()
+
+    def _begin(self) -> None:
+        """Build the core from the durable state."""
+        self._applied.begin(self._log)
+        self._jobs.begin()
+        self._outbox.forget_notices()
+        self._inbox: list[Message] = []
+        self._snapshot_source = NO_NODE
+        storage = DurableLog(self._log, self.record.conf_state, self._applied.index, self._snapshot)
+        self._raft = Raft(core_settings(self._raft_id, self._applied.index), storage, self._random)
+        self._proposals = Proposals(self._raft, self._clock)
+
+    def _snapshot(self) -> Snapshot:
+        # A state without the newest member is of no use: while it was on offer, no newer one would be opened.
+        snapshot = self._take_snapshot(max(self._log.first_index - 1, self._applied.last_addition))
+        state = snapshot.meta.conf_state
+        known = {*state.voters, *state.learners, *state.voters_outgoing}
+        if not known.issuperset(self._raft.tracker.members):
+            # The receiver would refuse a state in which it does not exist.
+            raise SnapshotTemporarilyUnavailable("the newest durable state does not contain every member yet")
+        return snapshot
+
+    # -- queries --
+
+    @property
+    def term(self) -> int:
+        """The current Raft term."""
+        return self._raft.term
+
+    @property
+    def leader(self) -> int:
+        """The Raft id of the leader; 0: unknown."""
+        return self._raft.leader
+
+    @property
+    def is_leader(self) -> bool:
+        """Whether this node leads, ready to serve or not."""
+        return self._raft.role is Role.LEADER
+
+    @property
+    def is_handing_over(self) -> bool:
+        """Whether a transfer of leadership is under way."""
+        return self._raft.transferee != NO_NODE
+
+    @property
+    def commit_index(self) -> int:
+        """The highest index that this node knows to be committed."""
+        return self._raft.commit_index
+
+    @property
+    def applied_index(self) -> int:
+        """The last entry that the state machine has accepted."""
+        return self._applied.index
+
+    @property
+    def record(self) -> MembershipRecord:
+        """The members of the cluster, as of the last applied entry."""
+        return self._applied.record
+
+    @property
+    def last_entry(self) -> Ticket:
+        """The position of the last entry in this node's log."""
+        return Ticket(self._raft.log.last_term(), self._raft.last_index)
+
+    @property
+    def trail_first(self) -> int:
+        """The start of the newest entries, which are kept for peers that were away briefly; see `compaction.ByteTrail`."""
+        return self._jobs.trail.first
+
+    @property
+    def cap_first(self) -> int:
+        """The start of the entries within the hard cap; see `compaction.ByteTrail`."""
+        return self._jobs.trail.cap
+
+    @property
+    def is_only_voter(self) -> bool:
+        """Whether this node is the only voter."""
+        return self.record.conf_state.voters == (self._raft_id,)
+
+    def matches(self) -> dict[int, int]:
+        """Return the known last index of each member's log; empty if this node does not lead."""
+        if self._raft.role is not Role.LEADER:
+            return {}
+        return {peer: progress.match for peer, progress in self._raft.tracker.progress.items()}
+
+    def active_matches(self) -> list[int]:
+        """Return the known last index of each other member that was active recently."""
+        if self._raft.role is not Role.LEADER:
+            return []
+        members = self._raft.tracker.progress.items()
+        return [progress.match for peer, progress in members if peer != self._raft_id and progress.recently_active]
+
+    def peers_in_snapshot(self) -> list[int]:
+        """Return the members to which a snapshot is being sent."""
+        if self._raft.role is not Role.LEADER:
+            return []
+        return [peer for peer, progress in self._raft.tracker.progress.items() if progress.pending_snapshot]
+
+    def has_lease(self) -> bool:
+        """Tell whether this node's applied state is the newest that anyone has seen; see `Replica.has_lease`."""
+        return self._applied.index >= self._revealed_index and self._is_sole_leader()
+
+    def _is_sole_leader(self) -> bool:
+        """Tell whether no other node can lead at this moment, so that this node knows every committed entry."""
+        raft = self._raft
+        return (
+            self.standing is Standing.LEADER
+            and not raft.has_sent_timeout_now
+            and (self._clock() < self._lease.until or raft.tracker.is_singleton)
+        )
+
+    def _report_lease(self) -> None:
+        if self.on_lease is None:
+            return
+        until = 0.0
+        if self.is_leader and not self.is_halted and self._is_sole_leader():
+            is_alone = self._raft.tracker.is_singleton
+            until = self._clock() + self._timing.lease_seconds if is_alone else self._lease.until
+        self.on_lease(until, self._revealed_index)
+
+    def _reveal_commit(self) -> None:
+        self._revealed_index = self._raft.log.committed
+        self._report_lease()
+
+    def _send_frame(self, peer: int, lane: Lane, frame: Frame) -> bool:
+        self._reveal_commit()  # the frame may carry it, or release the peer from its promise
+        return self._send(peer, lane, frame)
+
+    # -- proposing --
+
+    def propose(self, data: bytes) -> Ticket:
+        """Queue an entry for the open batch; see `Replica.propose`."""
+        if self.standing is not Standing.LEADER:
+            raise NotLeader("this node does not lead")
+        ticket = self._proposals.add(data, self._applied.index)
+        if not self._is_batch_open:
+            self._is_batch_open = True
+            self._loop.call_soon(self._watch_batch)
+        return ticket
+
+    def _watch_batch(self) -> None:
+        """Run once per turn of the event loop, until the batch stops growing; the core has nothing to do before that."""
+        if self._proposals.is_growing():
+            self._loop.call_soon(self._watch_batch)
+        else:
+            self._is_batch_open = False
+            self._turn()
+
+    def propose_change(self, change: ConfChangeV2) -> Ticket:
+        """Append a membership change.
+
+        Raises:
+            NotLeader: this node does not lead; nothing was proposed.
+        """
+        if self.standing is not Standing.LEADER:
+            raise NotLeader("this node does not lead")
+        self._proposals.flush()
+        try:
+            index = self._raft.propose_conf_change(change)
+        except ProposalDropped as dropped:
+            raise NotLeader(str(dropped)) from dropped
+        self.schedule()
+        return Ticket(self._raft.term, index)
+
+    @property
+    def may_change(self) -> bool:
+        """Whether a membership change may be proposed: none is in progress."""
+        return self._raft.pending_conf_index <= self._applied.index
+
+    def has_changed(self, ticket: Ticket) -> bool:
+        """Tell whether the membership change proposed under a ticket has been applied."""
+        return ticket == self._applied.last_change
+
+    # -- reading --
+
+    async def read_barrier(self) -> int:
+        """Wait until the state includes every acknowledged write; see `Replica.read_barrier`."""
+        if self.has_lease():
+            return self._applied.index
+        if self.is_halted:
+            raise NoQuorum("this node takes no part in the cluster")
+        try:
+            async with asyncio.timeout(READ_SECONDS_MAX):
+                index = self._raft.log.committed
+                if not self._is_sole_leader():
+                    answer = self._rounds.join()
+                    self.schedule()
+                    index = await answer
+                if not await self.watch.until(lambda: self._applied.index >= index, timeout_seconds=READ_SECONDS_MAX):
+                    raise NoQuorum("this node has not applied the committed entries in time")
+        except TimeoutError:
+            raise NoQuorum("no leader has confirmed in time") from None
+        return self._applied.index
+
+    def _ask_read_index(self, context: int) -> None:
+        self._raft.read_index(context)
+
+    # -- leadership --
+
+    def transfer(self, to: int) -> None:
+        """Start to transfer leadership to a voter. Proposals are refused until it leads or the transfer has failed."""
+        self._proposals.flush()
+        self._raft.transfer_leader(to)
+        self._settle_standing()
+        self.schedule()
+
+    def resign(self) -> None:
+        """Step down and tell the others: the lease ends."""
+        self._proposals.flush()
+        self._raft.resign()
+        self._settle_standing()
+        self.schedule()
+
+    def peer_lost(self, peer: int) -> None:
+        """Handle a broken or refused connection to a peer: its process may have ended."""
+        if peer == self._raft.leader:
+            self._raft.leader_connection_lost()
+        self._raft.report_unreachable(peer)
+        self.snapshot_failed(peer)
+
+    def snapshot_failed(self, peer: int) -> None:
+        """Handle the failed transfer of a snapshot to a peer."""
+        self._raft.report_snapshot(peer, ok=False)
+        self.schedule()
+
+    # -- time and messages --
+
+    def tick(self, late_seconds: float) -> None:
+        """Advance the core's clock by one tick, which came this much later than planned."""
+        if self.is_halted:
+            return
+        raft = self._raft
+        is_stalled = late_seconds > self._timing.election_seconds / 2
+        if is_stalled:
+            # A stall of this node says nothing about the leader, whose messages are still unread.
+            raft.handicap_ticks = ELECTION_TICKS
+            log.warning("the event loop was busy for too long", extra={"late_seconds": round(late_seconds, 3)})
+        elif raft.election_elapsed == 0:
+            raft.handicap_ticks = 0  # there was a message of the leader, or there is a new one
+        raft.tick()
+        if self.is_only_voter and raft.leader == NO_NODE and raft.role is Role.FOLLOWER:
+            raft.campaign()  # the only voter waits for no other node; only for its disk, to store its own vote
+        self._rounds.ask_again(at_once=False)
+        if not is_stalled:
+            self._watch_disk()
+        if self.fault and self.is_leader:
+            self.resign()  # its vote may have been the last successful write of its disk
+        self.schedule()
+
+    def receive(self, peer: int, messages: Iterable[Message]) -> None:
+        """Handle a peer's messages; drop those that it may not send, or that have another sender."""
+        if not self.is_halted:
+            self._inbox += [m for m in messages if m.source == peer and m.kind in _FROM_NETWORK]
+            self.schedule()
+
+    def schedule(self) -> None:
+        """Run a turn after everything that is already scheduled on the event loop."""
+        if not self._is_scheduled and not self.is_halted:
+            self._is_scheduled = True
+            self._loop.call_soon(self._turn)
+
+    # -- one turn --
+
+    def _turn(self) -> None:
+        self._is_scheduled = False
+        if self.is_halted:
+            return
+        try:
+            if not (self._is_batch_open and self._is_calm()):
+                self._proposals.flush()
+            self._step_received()
+            self._rounds.advance()
+            self._perform(self._raft.ready())
+            self._settle_standing()
+        except CorruptLog as error:
+            log.critical("the log contradicts what this node has promised", extra={"reason": str(error)})
+            self.halt(f"the log is damaged: {error}")
+        except Exception as error:  # the edge of the loop: a node that cannot continue must report it, not hang
+            log.exception("this node cannot continue")
+            self.halt(f"cannot continue: {error}")
+        else:
+            if self._inbox or self._raft.has_ready():
+                self.schedule()
+        self._report_lease()
+        self.watch.look()
+
+    def _is_calm(self) -> bool:
+        """Tell whether the next steps of the core will neither change the term nor append an entry."""
+        raft = self._raft
+        return (
+            raft.role is Role.LEADER
+            and not raft.tracker.configuration.auto_leave
+            and all(message.term <= raft.term for message in self._inbox)
+        )
+
+    def _step_received(self) -> None:
+        received, self._inbox = self._inbox, []
+        raft = self._raft
+        has_heard_back = False
+        for message in received:
+            if message.kind is MessageKind.HEARTBEAT_RESPONSE:
+                has_heard_back = True
+            elif message.kind is MessageKind.SNAPSHOT:
+                self._snapshot_source = message.source
+            elif message.kind is MessageKind.READ_INDEX and self._is_sole_leader():
+                raft.answer_read(message, raft.log.committed)
+                continue
+            try:
+                raft.step(message)
+            except StepError as error:
+                log.debug("dropped a message", extra={"peer": message.source, "reason": str(error)})
+        if has_heard_back and raft.role is Role.LEADER and raft.term == self._leading_term:
+            self._lease.confirmed(raft.confirmed_sequence)
+
+    def _perform(self, ready: Ready) -> None:
+        for event in ready.events:
+            self._log_event(event)
+        if ready.soft is not None:
+            self._soft_changed(ready.soft)
+        raft = self._raft
+        if raft.role is Role.LEADER:
+            if raft.term != self._leading_term:
+                self._leading_term = raft.term
+                self._lease.reset()
+            # Before they are sent, so that the lease starts too early rather than too late.
+            self._lease.sent(raft.heartbeat_sequence, self._clock())
+        self._outbox.send_all(ready.messages)
+        if ready.append is not None:
+            self._jobs.add(ready.append)
+        if ready.apply is not None:
+            self._apply(ready.apply)
+        for read in ready.reads:
+            self._rounds.answered(read.context, read.index)
+
+    def _soft_changed(self, soft: SoftState) -> None:
+        if soft.role is not Role.LEADER:
+            self._outbox.forget_notices()
+            self._lease.reset()
+            self._settle_standing()  # before any entry of another leader is applied
+        self._observer.leader_changed(soft.leader)
+        if soft.leader != NO_NODE:
+            self._rounds.ask_again(at_once=True)
+
+    @staticmethod
+    def _log_event(event: Event) -> None:
+        if isinstance(event, BecameLeader):
+            log.info("leads", extra={"raft_term": event.term})
+        elif isinstance(event, BecameFollower) and event.leader != NO_NODE:
+            log.debug("follows", extra={"raft_term": event.term, "leader": event.leader})
+
+    # -- durable writes --
+
+    def _durable(self, responses: Sequence[Message]) -> None:
+        """Release the responses of a job, which is durable together with all earlier ones."""
+        if self.is_halted:
+            return
+        own = [message for message in responses if message.to == self._raft_id]
+        if len(own) < len(responses):
+            self._outbox.send_all([message for message in responses if message.to != self._raft_id])
+        self._inbox += own
+        self.schedule()
+
+    def _snapshot_offered(self, job: AppendJob) -> None:
+        self._observer.snapshot_received(job, self._snapshot_source)
+
+    def snapshot_installed(self) -> None:
+        """Continue after a snapshot has replaced log and state."""
+        assert self._jobs.is_installing, "no snapshot was being installed"
+        self._applied.reload()
+        self._observer.membership_changed(self.record)
+        self._jobs.resume()
+
+    def abandon_snapshot(self) -> None:
+        """Start again from the disk, because a snapshot cannot be fetched. Nothing was promised since it was offered."""
+        self._jobs.call_behind_all(self._begin_anew)
+
+    def _begin_anew(self) -> None:
+        if not self.is_halted:
+            self._begin()
+            self._settle_standing()
+            self.schedule()
+
+    # -- committed entries --
+
+    def _apply(self, job: ApplyJob) -> None:
+        self._reveal_commit()  # applying an entry sends its answer
+        self._applied.apply(self._raft, job.entries)
+        if not self._is_calm():  # the indexes of proposals are fixed, so they come before the core's own entries
+            self._proposals.flush()
+        for response in job.responses:
+            self._raft.step(response)
+
+    def _change_applied(self, change: ConfChangeV2) -> None:
+        self._lease.void(self._raft.heartbeat_sequence)
+        self._observer.membership_changed(self.record)
+        if removes(change, self._raft_id):
+            self.become_removed()
+
+    # -- standing --
+
+    def _settle_standing(self) -> None:
+        """Tell the state machine if this node's standing has changed."""
+        raft = self._raft
+        may_lead = raft.role is Role.LEADER and raft.transferee == NO_NODE and not self.fault and not self.is_halted
+        if self.standing is Standing.REMOVED or (self.standing is Standing.FOLLOWER and not may_lead):
+            return
+        if self.standing is Standing.LEADER and not (may_lead and raft.term == self._standing_term):
+            self._change_standing(Standing.FOLLOWER)
+        if (
+            self.standing is Standing.FOLLOWER
+            and may_lead
+            and self._applied.term == raft.term
+            and self._applied.index == raft.last_index
+        ):
+            self._change_standing(Standing.LEADER)
+
+    def _change_standing(self, standing: Standing) -> None:
+        self.standing, self._standing_term = standing, self._raft.term
+        self._machine.standing_changed(standing, self._raft.term)
+        self._observer.standing_changed(standing)
+
+    # -- the disk, and the end --
+
+    def _watch_disk(self) -> None:
+        pending = self._writer.oldest_pending_seconds(self._clock())
+        if pending > self._timing.fence_seconds:
+            if not self.fault:
+                log.error("the disk does not answer", extra={"seconds": round(pending, 1)})
+                self._has_disk_stalled = True
+                self.fault = "the disk has not answered for too long"
+                self.resign()
+        elif self._has_disk_stalled:
+            log.info("the disk answers again")
+            self._has_disk_stalled = False
+            self.fault = ""
+
+    def disk_failed(self, text: str, is_final: bool) -> None:
+        """Handle a report of the writer: disk full, space available again (no text), or failed for good."""
+        if is_final:
+            log.critical("the disk failed", extra={"reason": text})
+            self.halt(text)
+        elif text:
+            log.error("the disk is full", extra={"reason": text})
+            self.fault = text
+            self.resign()
+        else:
+            log.info("the disk has room again")
+            self.fault = ""
+            self.schedule()
+
+    def become_removed(self) -> None:
+        """Stop taking part: this node has been removed."""
+        if self.standing is not Standing.REMOVED:
+            self.halt("this node has been removed from the cluster")
+            self._change_standing(Standing.REMOVED)
+
+    def halt(self, fault: str) -> None:
+        """End this node's part in the cluster: report the new standing, and do nothing more."""
+        if self.is_halted:
+            return
+        self.fault = fault
+        self._raft.resign()
+        self._outbox.send_all([m for m in self._raft.ready().messages if m.kind is MessageKind.RESIGNED])
+        self.is_halted = True
+        self._outbox.close()
+        self._settle_standing()
+        self._end_waiting(fault)
+
+    def close(self) -> None:
+        """Stop, and end all waits with an error."""
+        self.is_halted = True
+        self._outbox.close()
+        self._end_waiting("this node is stopping")
+
+    def _end_waiting(self, text: str) -> None:
+        self._report_lease()
+        self._rounds.close(NoQuorum(text))
+        self.watch.close(NotLeader(text))

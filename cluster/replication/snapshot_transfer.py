@@ -1,0 +1,373 @@
+"""Snapshot transfer: a follower that is behind the start of the log fetches the state, chunk by chunk.
+
+The core only handles a descriptor (`raft.Snapshot`, with the snapshot's id as its data); the state is sent separately, as
+frames on the bulk connection. The follower requests the chunk after those that it has stored durably. This provides flow
+control, back pressure and resumption, and a lost frame costs one repeated request.
+
+Rules enforced here:
+
+* A sender holds at most one snapshot: one read transaction, shared by all requesters. It is closed when every requester has
+  received its end, or when none makes progress (one with a full disk requests the same chunk repeatedly). Until then, the log
+  must be kept (`pinned_index`), and no freed page of the state is reused, so its file grows with each write.
+* Reading uses at most half of one core, in a thread, one chunk at a time; so does writing on the other side.
+* A receiver gives up (`TransferFailed`) when the sender is silent or has closed the snapshot. It keeps what it has received,
+  and the next `fetch` of the same snapshot continues there.
+
+It does not interpret the chunks (`storage/snapshot/stream.py`), and installs nothing: the node does that.
+"""
+
+import asyncio
+import contextlib
+import logging
+import os
+from collections.abc import Awaitable, Callable
+from typing import Final, Protocol, TypeVar
+
+import msgspec
+from msgspec import Struct
+
+from conclave.cluster.errors import ClusterError
+from conclave.cluster.membership.records import decode_record
+from conclave.cluster.raft import Snapshot, SnapshotMeta, SnapshotTemporarilyUnavailable
+from conclave.cluster.transport.frames import ChunkReply, ChunkRequest
+from conclave.cluster.waiting import to_the_end
+from conclave.storage.errors import Corrupt, SnapshotMismatch, StorageError
+from conclave.storage.snapshot.stream import SNAPSHOT_ID_BYTES, ChunkKind, Installation, Stream, sequence_of
+from conclave.storage.state.store import StateReader, StateStore
+
+log = logging.getLogger(__name__)
+
+IDLE_SECONDS_MAX: Final = 30.0
+"""How long a snapshot is kept while no receiver makes progress: one may restart and continue, or install all of it. After its
+end, `REPEAT_SECONDS_MAX` are enough if this node does not lead, or if no member is receiving it."""
+SILENCE_SECONDS_MAX: Final = 5.0
+"""A receiver that is silent for this long, and is not installing the snapshot, has died or given up."""
+REQUESTS_MAX: Final = 16
+"""Requests that wait for the reader; further ones are dropped, and will be repeated."""
+REPLY_SECONDS_MAX: Final = 5.0
+"""How long to wait for an answer before the request is repeated."""
+REPEAT_SECONDS_MAX: Final = REPLY_SECONDS_MAX + 1.0
+"""A request that was not repeated by then was most likely answered."""
+ATTEMPTS_MAX: Final = 6
+"""How often a chunk is requested, or received damaged, before the transfer is given up."""
+RESTARTS_MAX: Final = 2
+"""How often one fetch starts again because the received data does not match the sender's snapshot."""
+
+T = TypeVar("T")
+
+
+class TransferFailed(ClusterError):
+    """A snapshot could not be received; the message says why. The received part is kept."""
+
+
+class RunInThread(Protocol):
+    """Runs a function that blocks on the disk off the event loop; each in one executor thread, or inline in tests."""
+
+    def __call__(self, function: Callable[[], T], /) -> Awaitable[T]:
+        """Return the result of `function`."""
+
+
+class Descriptor(Struct, frozen=True, array_like=True):
+    """The descriptor of the state in a `raft.Snapshot`."""
+
+    snapshot_id: bytes
+
+
+_encode = msgspec.msgpack.Encoder().encode
+_decode_descriptor = msgspec.msgpack.Decoder(Descriptor).decode
+
+
+class _Offer:
+    """The open snapshot of a sender."""
+
+    def __init__(self, reader: StateReader, snapshot_id: bytes, now: float) -> None:
+        self.reader = reader
+        self.stream = Stream(reader, snapshot_id)
+        self.snapshot_id = snapshot_id
+        self.asked_at = now
+        self.advanced_at = now
+        self.sequences: dict[int, int] = {}  # the last chunk sent to each peer
+        self.at_end: set[int] = set()  # the peers whose last answer was the end
+        self.turn = asyncio.Lock()  # the reader is used by one thread at a time
+        self.waiting_count = 0
+
+    def given(self, peer: int, sequence: int, chunk: bytes, now: float) -> None:
+        """Record a chunk sent to a peer."""
+        if sequence > self.sequences.get(peer, -1):
+            self.sequences[peer] = sequence
+            self.advanced_at = now
+        if chunk[0] == ChunkKind.END:
+            self.at_end.add(peer)
+        else:
+            self.at_end.discard(peer)
+
+    @property
+    def is_finished(self) -> bool:
+        """Whether every requester has received the end."""
+        return bool(self.at_end) and len(self.at_end) == len(self.sequences)
+
+    def descriptor(self) -> Snapshot:
+        applied = self.stream.manifest.applied
+        conf_state = decode_record(applied.membership).conf_state
+        return Snapshot(SnapshotMeta(applied.index, applied.term, conf_state), _encode(Descriptor(self.snapshot_id)))
+
+
+class SnapshotSender:
+    """The sending side of one node. Every method is called on the event loop.
+
+    Args:
+        state: where snapshots are read.
+        run_in_thread: runs one read.
+        clock: seconds, monotone.
+        random_bytes: for the ids of snapshots.
+    """
+
+    def __init__(
+        self,
+        state: StateStore,
+        run_in_thread: RunInThread,
+        clock: Callable[[], float],
+        random_bytes: Callable[[int], bytes] = os.urandom,
+    ) -> None:
+        self._state = state
+        self._run_in_thread = run_in_thread
+        self._clock = clock
+        self._random_bytes = random_bytes
+        self._offer: _Offer | None = None
+        self._asked_at: dict[int, float] = {}  # by peer, for any snapshot
+        self._tasks: set[asyncio.Task[None]] = set()
+
+    @property
+    def pinned_index(self) -> int | None:
+        """The index after which the log must be kept, because a follower may be receiving the snapshot; None if none is."""
+        return None if self._offer is None else self._offer.stream.manifest.applied.index
+
+    def take(self, *, index_min: int = 0) -> Snapshot:
+        """Return the descriptor of a snapshot that can be requested: the current one, or a new one.
+
+        Args:
+            index_min: the lowest index from which the log can continue, `first_index - 1`; an older snapshot is replaced.
+
+        Raises:
+            SnapshotTemporarilyUnavailable: the durable state is older than that.
+        """
+        offer = self._offer
+        if offer is None or offer.stream.manifest.applied.index < index_min:
+            offer = self._renewed(index_min)
+        return offer.descriptor()
+
+    def is_at_end(self, peer: int) -> bool:
+        """Tell whether a peer has received all of the current snapshot: it is installing it, or no longer needs it."""
+        return self._offer is not None and peer in self._offer.at_end
+
+    def is_silent(self, peer: int, since: float) -> bool:
+        """Tell whether a peer has requested nothing since it was offered a snapshot, so that the core should probe it."""
+        seconds_max = IDLE_SECONDS_MAX if self.is_at_end(peer) else SILENCE_SECONDS_MAX
+        return self._clock() - max(since, self._asked_at.get(peer, since)) > seconds_max
+
+    def requested(self, peer: int, frame: ChunkRequest, reply: Callable[[ChunkReply], object]) -> None:
+        """Answer a follower's request later; an empty chunk means that the snapshot does not exist, or no longer."""
+        self._asked_at[peer] = now = self._clock()
+        offer = self._offer
+        if offer is None or offer.snapshot_id != frame.snapshot_id:
+            reply(ChunkReply(frame.snapshot_id, frame.progress, b""))
+            return
+        offer.asked_at = now
+        if offer.waiting_count >= REQUESTS_MAX:
+            return
+        offer.waiting_count += 1
+        task = asyncio.get_running_loop().create_task(self._answer(offer, peer, frame, reply), name="snapshot chunk")
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
+    def expire(self, *, has_taker: bool) -> None:
+        """Close a snapshot that is no longer needed, or whose receivers make no progress. Called regularly.
+
+        Args:
+            has_taker: whether this node leads, and a member is receiving the snapshot.
+        """
+        offer = self._offer
+        if offer is None or offer.waiting_count:
+            return
+        now = self._clock()
+        is_taken = offer.is_finished and not has_taker and now - offer.asked_at > REPEAT_SECONDS_MAX
+        if is_taken or now - offer.advanced_at > IDLE_SECONDS_MAX:
+            self._drop()
+
+    async def close(self) -> None:
+        """Close the snapshot, and wait until no thread reads the state. A later `take` opens a new one."""
+        self._drop()
+        while self._tasks:
+            await asyncio.gather(*self._tasks, return_exceptions=True)
+
+    def _renewed(self, index_min: int) -> _Offer:
+        """Replace the current snapshot by a new one."""
+        reader = self._state.open_reader()
+        if reader.applied.index < max(1, index_min):
+            reader.close()
+            raise SnapshotTemporarilyUnavailable("the state on disk is older than the log")
+        if reader.is_staging:  # the staged records would be missing; a peer that lacks them gets them from the log
+            reader.close()
+            raise SnapshotTemporarilyUnavailable("a snapshot is being restored")
+        self._drop()
+        self._offer = offer = _Offer(reader, self._random_bytes(SNAPSHOT_ID_BYTES), self._clock())
+        log.info("opened a snapshot for a follower", extra={"index": reader.applied.index, "records": reader.count})
+        return offer
+
+    def _drop(self) -> None:
+        """Stop offering the snapshot; its reader is closed once no thread uses it."""
+        offer, self._offer = self._offer, None
+        if offer is not None and offer.waiting_count == 0:
+            offer.reader.close()
+
+    async def _answer(
+        self, offer: _Offer, peer: int, frame: ChunkRequest, reply: Callable[[ChunkReply], object]
+    ) -> None:
+        try:
+            async with offer.turn:
+                if offer is not self._offer:
+                    chunk, seconds = b"", 0.0
+                else:
+                    chunk, seconds = await self._read(offer, peer, frame.progress)
+        finally:
+            offer.waiting_count -= 1
+            if offer is not self._offer and offer.waiting_count == 0:
+                offer.reader.close()
+        await asyncio.sleep(seconds)  # as long as the read took: at most half of one core
+        reply(ChunkReply(frame.snapshot_id, frame.progress, chunk))
+
+    async def _read(self, offer: _Offer, peer: int, progress: bytes) -> tuple[bytes, float]:
+        """Return a chunk (empty if the snapshot is not available) and how long reading it took."""
+        began = self._clock()
+        try:
+            chunk = await to_the_end(self._run_in_thread(lambda: offer.stream.chunk(progress)))
+        except StorageError as error:
+            log.warning("cannot send a chunk of a snapshot", extra={"reason": str(error)})
+            return b"", 0.0
+        now = self._clock()
+        offer.given(peer, sequence_of(progress), chunk, now)
+        return chunk, now - began
+
+
+class SnapshotReceiver:
+    """The receiving side of one node: one snapshot at a time. Every method is called on the event loop.
+
+    Args:
+        state: receives the snapshot; it is unchanged until its `install` is called.
+        send: sends a request to a peer; False if it was dropped.
+        run_in_thread: runs one write.
+        reply_seconds_max: how long to wait for an answer.
+    """
+
+    def __init__(
+        self,
+        state: StateStore,
+        send: Callable[[int, ChunkRequest], bool],
+        run_in_thread: RunInThread,
+        *,
+        reply_seconds_max: float = REPLY_SECONDS_MAX,
+    ) -> None:
+        self._state = state
+        self._send = send
+        self._run_in_thread = run_in_thread
+        self._reply_seconds_max = reply_seconds_max
+        self._question: tuple[int, ChunkRequest] | None = None
+        self._reply: asyncio.Future[bytes] | None = None
+        self._is_fetching = False
+        self._is_closed = False
+
+    async def fetch(self, peer: int, snapshot: Snapshot) -> None:
+        """Receive a snapshot completely; then `state.install()` may be called.
+
+        Raises:
+            TransferFailed: this peer cannot send it, or there is no room for it.
+        """
+        assert not self._is_fetching, "one snapshot at a time"
+        self._is_fetching = True
+        try:
+            snapshot_id = _decode_descriptor(snapshot.data).snapshot_id
+            opened = contextlib.ExitStack()
+            try:
+                installation = await to_the_end(self._run_in_thread(lambda: self._open(opened, snapshot_id)))
+                await self._pull(peer, snapshot, snapshot_id, installation)
+            finally:
+                await to_the_end(self._run_in_thread(opened.close))
+        except (StorageError, msgspec.DecodeError) as error:
+            raise TransferFailed(f"cannot take a snapshot: {error}") from error
+        finally:
+            self._is_fetching = False
+
+    def reply_received(self, peer: int, reply: ChunkReply) -> None:
+        """Handle an answer; one that matches no open request is dropped."""
+        if self._question is None or self._reply is None or self._reply.done():
+            return
+        to, question = self._question
+        if to == peer and (question.snapshot_id, question.progress) == (reply.snapshot_id, reply.progress):
+            self._reply.set_result(reply.chunk)
+
+    def give_up(self, text: str) -> None:
+        """End a fetch that waits for an answer."""
+        if self._reply is not None and not self._reply.done():
+            self._reply.set_exception(TransferFailed(text))
+
+    def close(self) -> None:
+        """End a fetch that waits for an answer, and refuse later ones."""
+        self._is_closed = True
+        self.give_up("this node is stopping")
+
+    def _open(self, opened: contextlib.ExitStack, snapshot_id: bytes) -> Installation:
+        """Open the installer, to be closed by `opened`; in a thread."""
+        installer = opened.enter_context(contextlib.closing(self._state.open_installer()))
+        return Installation(installer, snapshot_id)
+
+    async def _pull(self, peer: int, snapshot: Snapshot, snapshot_id: bytes, installation: Installation) -> None:
+        """Request chunk after chunk until the end."""
+        damaged_count = restart_count = 0
+        while not installation.is_complete:
+            chunk = await self._ask(peer, ChunkRequest(snapshot_id, installation.progress))
+            try:
+                await to_the_end(self._run_in_thread(_taking(installation, chunk)))
+            except Corrupt as error:
+                damaged_count += 1
+                if damaged_count >= ATTEMPTS_MAX:
+                    raise TransferFailed(f"a chunk keeps being damaged: {error}") from error
+            except SnapshotMismatch as error:
+                restart_count += 1
+                if restart_count > RESTARTS_MAX:
+                    raise TransferFailed(f"the received chunks do not match: {error}") from error
+                await to_the_end(self._run_in_thread(installation.restart))
+            else:
+                damaged_count = 0
+        _check_place(snapshot, installation)
+
+    async def _ask(self, peer: int, question: ChunkRequest) -> bytes:
+        """Return the requested chunk."""
+        for _ in range(ATTEMPTS_MAX):
+            if self._is_closed:
+                raise TransferFailed("this node is stopping")
+            self._question = (peer, question)
+            self._reply = asyncio.get_running_loop().create_future()
+            self._send(peer, question)  # a dropped request counts as lost: it is repeated
+            try:
+                async with asyncio.timeout(self._reply_seconds_max):
+                    chunk = await self._reply
+            except TimeoutError:
+                continue
+            finally:
+                self._question = self._reply = None
+            if not chunk:
+                raise TransferFailed("the sender no longer has this snapshot")
+            return chunk
+        raise TransferFailed("the sender does not answer")
+
+
+def _taking(installation: Installation, chunk: bytes) -> Callable[[], None]:
+    return lambda: installation.take(chunk)
+
+
+def _check_place(snapshot: Snapshot, installation: Installation) -> None:
+    """Raise unless the received snapshot is the one that the core was promised."""
+    manifest = installation.manifest
+    assert manifest is not None, "a complete installation has a manifest"
+    if (manifest.applied.index, manifest.applied.term) != (snapshot.meta.index, snapshot.meta.term):
+        raise TransferFailed("the received snapshot is of another log position")

@@ -1,0 +1,309 @@
+"""The cluster's own certificates: each cluster has one authority, each member one certificate, and nothing else is trusted.
+
+A member's certificate contains its name as a URI (`conclave://<cluster id>/<raft id>`). Raft ids are never reused, so a
+certificate cannot outlive its member: the certificate of a removed member is refused by id (`tls.py`). Connections use
+TLS 1.3 only, and both sides verify.
+
+The authority's private key belongs to the vault, which stores it sealed; this module has it only while it signs a
+certificate. A node's own key and certificate are stored unencrypted in its data directory (mode 0600), because a sealed node
+takes part, too.
+
+A member's certificate is valid for 30 days and renewed after half of that; the authority's is valid for 10 years.
+`cluster/membership/renewal.py` has the rules. A member's certificate never outlives its authority's.
+
+Algorithms: ECDSA on P-256 with SHA-256 (FIPS 186-5); X.509 as in RFC 5280.
+"""
+
+import datetime as dt
+import ssl
+from typing import Any, Final
+
+from cryptography import x509
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+
+from conclave.cluster.errors import JoinRefused
+from conclave.formats.pem import as_file
+
+AUTHORITY_VALIDITY: Final = dt.timedelta(days=3650)
+MEMBER_VALIDITY: Final = dt.timedelta(days=30)
+CLOCK_SKEW: Final = dt.timedelta(days=1)
+"""Certificates are valid from this long before their creation, for peers whose clocks are behind."""
+COMMON_NAME_BYTES_MAX: Final = 64
+"""RFC 5280, appendix A.1 (`ub-common-name`); counted in bytes of UTF-8, as the library does."""
+SCHEME: Final = "conclave://"
+
+
+def new_private_key() -> bytes:
+    """Return a new private key, PEM."""
+    return _private_pem(ec.generate_private_key(ec.SECP256R1()))
+
+
+def new_request(private_key_pem: bytes, node_id: str) -> bytes:
+    """Return a certificate signing request, PEM. The name is informative; the signer determines the certificate's content."""
+    request = x509.CertificateSigningRequestBuilder().subject_name(_name(node_id))
+    return request.sign(_load_key(private_key_pem), hashes.SHA256()).public_bytes(serialization.Encoding.PEM)
+
+
+def new_authority(cluster_id: str, now: dt.datetime) -> tuple[bytes, bytes]:
+    """Return a new cluster authority: its certificate and its private key, PEM each."""
+    key = ec.generate_private_key(ec.SECP256R1())
+    return _authority_certificate(key, _name(f"Conclave cluster {cluster_id}"), now), _private_pem(key)
+
+
+def renewed_authority(authority_pem: bytes, authority_key_pem: bytes, now: dt.datetime) -> bytes:
+    """Return the authority's certificate; in the second half of its life, a new one for the same key and name."""
+    authority = x509.load_pem_x509_certificate(authority_pem)
+    if not is_due(authority_pem, AUTHORITY_VALIDITY, now):
+        return authority_pem
+    return _authority_certificate(_load_key(authority_key_pem), authority.subject, now)
+
+
+def is_authority_key(authority_pem: bytes, authority_key_pem: bytes) -> bool:
+    """Tell whether a private key is the authority's; False if it is not a key at all."""
+    try:
+        key = serialization.load_pem_private_key(authority_key_pem, password=None)
+    except (ValueError, TypeError, UnsupportedAlgorithm):
+        return False
+    return key.public_key() == _load_public(x509.load_pem_x509_certificate(authority_pem))
+
+
+def is_due(certificate_pem: bytes, validity: dt.timedelta, now: dt.datetime) -> bool:
+    """Tell whether a certificate has less than half of `validity` left, or is valid for longer than new ones are."""
+    left = x509.load_pem_x509_certificate(certificate_pem).not_valid_after_utc - now
+    return left < validity / 2 or left > validity + CLOCK_SKEW
+
+
+def check_issued(
+    certificate_pem: bytes, private_key_pem: bytes, authority_pem: bytes, *, known_authority_pem: bytes
+) -> None:
+    """Check that a certificate is for this key and issued by the known authority.
+
+    Raises:
+        ValueError: one of them is wrong.
+    """
+    certificate, authority = (x509.load_pem_x509_certificate(pem) for pem in (certificate_pem, authority_pem))
+    known = x509.load_pem_x509_certificate(known_authority_pem)
+    if certificate.public_key() != _load_key(private_key_pem).public_key():
+        raise ValueError("the certificate is for another key")
+    if authority.public_key() != known.public_key() or authority.subject != known.subject:
+        raise ValueError("the certificate is issued by another authority")
+    try:
+        certificate.verify_directly_issued_by(authority)
+    except (TypeError, InvalidSignature) as error:
+        raise ValueError("the certificate is not signed by its authority") from error
+
+
+def issued_to(certificate_pem: bytes, authority_pem: bytes, now: dt.datetime) -> tuple[str, int]:
+    """Return the cluster id and Raft id in a member's certificate, after checking it as TLS does.
+
+    Raises:
+        ValueError: it is malformed, from another authority, expired or not valid yet, or contains no member.
+    """
+    authority = x509.load_pem_x509_certificate(authority_pem)
+    try:
+        certificate = x509.load_pem_x509_certificate(certificate_pem)
+        certificate.verify_directly_issued_by(authority)
+    except (TypeError, InvalidSignature, UnsupportedAlgorithm, x509.InvalidVersion) as error:
+        raise ValueError("its certificate is not signed by the cluster's authority") from error
+    if not all(each.not_valid_before_utc <= now <= each.not_valid_after_utc for each in (certificate, authority)):
+        raise ValueError("its certificate has expired or is not valid yet")
+    try:
+        names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    except x509.ExtensionNotFound as error:
+        raise ValueError("the certificate contains no member") from error
+    return _named(names.get_values_for_type(x509.UniformResourceIdentifier))
+
+
+def sign(private_key_pem: bytes, data: bytes) -> bytes:
+    """Sign with a node's own key."""
+    return _load_key(private_key_pem).sign(data, ec.ECDSA(hashes.SHA256()))
+
+
+def check_signature(certificate_pem: bytes, signature: bytes, data: bytes) -> None:
+    """Check that the owner of a certificate's key has signed this data.
+
+    Raises:
+        ValueError: the signature or the key is wrong.
+    """
+    key = x509.load_pem_x509_certificate(certificate_pem).public_key()
+    if not isinstance(key, ec.EllipticCurvePublicKey):
+        raise ValueError("its key has the wrong type")  # noqa: TRY004  # the argument's type is right
+    try:
+        key.verify(signature, data, ec.ECDSA(hashes.SHA256()))
+    except InvalidSignature as error:
+        raise ValueError("its signature is wrong") from error
+
+
+def _authority_certificate(key: ec.EllipticCurvePrivateKey, name: x509.Name, now: dt.datetime) -> bytes:
+    certificate = (
+        _builder(now, now + AUTHORITY_VALIDITY)
+        .subject_name(name)
+        .issuer_name(name)
+        .public_key(key.public_key())
+        .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
+        .add_extension(_key_usage(is_authority=True), critical=True)
+        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
+        .sign(key, hashes.SHA256())
+    )
+    return certificate.public_bytes(serialization.Encoding.PEM)
+
+
+def sign_request(
+    request_pem: bytes,
+    *,
+    cluster_id: str,
+    raft_id: int,
+    node_id: str,
+    authority_pem: bytes,
+    authority_key_pem: bytes,
+    now: dt.datetime,
+    validity: dt.timedelta = MEMBER_VALIDITY,
+) -> bytes:
+    """Sign a member's request. Only its public key is used.
+
+    Returns:
+        the certificate, PEM.
+
+    Raises:
+        JoinRefused: the request is malformed, or its key has the wrong type.
+    """
+    try:
+        request = x509.load_pem_x509_csr(request_pem)
+        key = request.public_key()
+        has_proof = request.is_signature_valid
+    except (ValueError, UnsupportedAlgorithm, InvalidSignature) as error:
+        raise JoinRefused("the certificate request is malformed") from error
+    if not has_proof or not isinstance(key, ec.EllipticCurvePublicKey) or not isinstance(key.curve, ec.SECP256R1):
+        raise JoinRefused("the certificate request must be signed by its own P-256 key")
+    authority = x509.load_pem_x509_certificate(authority_pem)
+    certificate = (
+        _builder(now, min(now + validity, authority.not_valid_after_utc))
+        .subject_name(_name(node_id))
+        .issuer_name(authority.subject)
+        .public_key(key)
+        .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
+        .add_extension(_key_usage(is_authority=False), critical=True)
+        .add_extension(
+            x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]), critical=False
+        )
+        .add_extension(
+            x509.SubjectAlternativeName([x509.UniformResourceIdentifier(member_uri(cluster_id, raft_id))]),
+            critical=False,
+        )
+        .add_extension(
+            x509.AuthorityKeyIdentifier.from_issuer_public_key(_load_public(authority)),
+            critical=False,
+        )
+        .sign(_load_key(authority_key_pem), hashes.SHA256())
+    )
+    return certificate.public_bytes(serialization.Encoding.PEM)
+
+
+def member_uri(cluster_id: str, raft_id: int) -> str:
+    """Return the URI that identifies a member in its certificate."""
+    return f"{SCHEME}{cluster_id}/{raft_id}"
+
+
+def peer_identity(tls: ssl.SSLObject) -> tuple[str, int]:
+    """Return the cluster id and Raft id in the peer's verified certificate.
+
+    Raises:
+        ValueError: it contains none.
+    """
+    certificate = tls.getpeercert() or {}
+    names: Any = certificate.get("subjectAltName", ())
+    return _named([str(value) for kind, value in names if kind == "URI"])
+
+
+def _named(uris: list[str]) -> tuple[str, int]:
+    if len(uris) != 1 or not uris[0].startswith(SCHEME):
+        raise ValueError("the certificate contains no member")
+    cluster_id, separator, raft_id = uris[0].removeprefix(SCHEME).rpartition("/")
+    if not separator or not raft_id.isdecimal():
+        raise ValueError("the certificate contains no member")
+    return cluster_id, int(raft_id)
+
+
+def days_left(certificate_pem: bytes, now: dt.datetime) -> int:
+    """Return the number of whole days until a certificate expires; negative after that."""
+    return (x509.load_pem_x509_certificate(certificate_pem).not_valid_after_utc - now).days
+
+
+def server_context(*, certificate_pem: bytes, private_key_pem: bytes, authority_pem: bytes) -> ssl.SSLContext:
+    """Return the TLS context of the accepting side."""
+    return _context(ssl.PROTOCOL_TLS_SERVER, certificate_pem, private_key_pem, authority_pem)
+
+
+def client_context(*, certificate_pem: bytes, private_key_pem: bytes, authority_pem: bytes) -> ssl.SSLContext:
+    """Return the TLS context of the dialing side. Peers are identified by their URI, not by a host name."""
+    return _context(ssl.PROTOCOL_TLS_CLIENT, certificate_pem, private_key_pem, authority_pem)
+
+
+def _context(side: int, certificate_pem: bytes, private_key_pem: bytes, authority_pem: bytes) -> ssl.SSLContext:
+    context = ssl.SSLContext(side)
+    context.minimum_version = ssl.TLSVersion.TLSv1_3
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_REQUIRED
+    load_into(context, certificate_pem=certificate_pem, private_key_pem=private_key_pem, authority_pem=authority_pem)
+    return context
+
+
+def load_into(context: ssl.SSLContext, *, certificate_pem: bytes, private_key_pem: bytes, authority_pem: bytes) -> None:
+    """Let a context use this certificate for new connections.
+
+    Raises:
+        ssl.SSLError: the certificate is for another key.
+    """
+    context.load_verify_locations(cadata=authority_pem.decode())
+    with as_file((private_key_pem + certificate_pem).decode()) as name:
+        context.load_cert_chain(name)
+
+
+def _builder(now: dt.datetime, until: dt.datetime) -> x509.CertificateBuilder:
+    return (
+        x509.CertificateBuilder()
+        .serial_number(x509.random_serial_number())
+        .not_valid_before(now - CLOCK_SKEW)
+        .not_valid_after(until)
+    )
+
+
+def _key_usage(*, is_authority: bool) -> x509.KeyUsage:
+    return x509.KeyUsage(
+        digital_signature=not is_authority,
+        content_commitment=False,
+        key_encipherment=False,
+        data_encipherment=False,
+        key_agreement=False,
+        key_cert_sign=is_authority,
+        crl_sign=is_authority,
+        encipher_only=False,
+        decipher_only=False,
+    )
+
+
+def _name(text: str) -> x509.Name:
+    """Return `text` as a common name, cut to the limit of 64 bytes in UTF-8."""
+    cut = text.encode()[:COMMON_NAME_BYTES_MAX].decode(errors="ignore")
+    return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, cut)])
+
+
+def _private_pem(key: ec.EllipticCurvePrivateKey) -> bytes:
+    return key.private_bytes(
+        serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
+    )
+
+
+def _load_key(pem: bytes) -> ec.EllipticCurvePrivateKey:
+    key = serialization.load_pem_private_key(pem, password=None)
+    assert isinstance(key, ec.EllipticCurvePrivateKey), "this module creates no other keys"
+    return key
+
+
+def _load_public(certificate: x509.Certificate) -> ec.EllipticCurvePublicKey:
+    key = certificate.public_key()
+    assert isinstance(key, ec.EllipticCurvePublicKey), "this module creates no other keys"
+    return key

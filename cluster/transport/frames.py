@@ -1,0 +1,230 @@
+"""Frames: the messages between two nodes, as bytes. Pure: bytes in, frames out.
+
+    u32 length (big endian, of what follows) | u8 version | u8 type | msgpack array
+
+An unknown version or type, a length above the type's limit, and a malformed body each raise a `FrameError`, after which the
+connection is unusable. The length is checked as soon as the header has arrived, so no peer can fill the buffer beyond the
+limit. Before the HELLO of a peer is accepted, a much lower limit applies (`Decoder.limit_bytes`).
+
+`tls.py` decides which frames a peer may send. New fields go last and have defaults; type numbers are never reused.
+"""
+
+import struct
+from enum import IntEnum
+from typing import Final
+
+import msgspec
+from msgspec import Struct
+
+from conclave.cluster.raft import Message
+
+VERSION: Final = 1
+HEADER_BYTES: Final = 6
+
+GREETING_BYTES_MAX: Final = 4 * 1024
+"""Limit of a frame before the peer's HELLO is accepted."""
+CONTROL_BYTES_MAX: Final = 256 * 1024
+"""Limit of a frame on a control connection, so that heartbeats are not delayed."""
+BULK_BYTES_MAX: Final = 36 * 1024 * 1024
+"""Limit of a frame on a bulk connection: a forwarded request of 32 MiB (Vault's max_request_size) and its overhead."""
+
+_HEADER: Final = struct.Struct(">IBB")
+
+
+class FrameError(Exception):
+    """A peer sent an invalid or forbidden frame; its connection must be closed."""
+
+
+class Lane(IntEnum):
+    """The two connections to a peer."""
+
+    CONTROL = 0  # heartbeats, votes, acknowledgements, read index, announcements
+    BULK = 1  # entries, forwarded requests, snapshot chunks
+
+
+class Refusal(IntEnum):
+    """Why a node refuses a connection."""
+
+    MALFORMED = 1
+    WRONG_CLUSTER = 2
+    WRONG_NODE = 3
+    WRONG_INCARNATION = 4
+    REMOVED = 6  # for good: ids are never reused
+    OLDER_COPY = 7  # of the data directory: it lacks acknowledged entries
+
+
+class Outcome(IntEnum):
+    """The outcome of a forwarded request."""
+
+    ANSWERED = 0
+    NOT_LEADER = 1  # the body was not processed
+    FAILED = 2  # the handler raised: the outcome is unknown
+
+
+class Service(IntEnum):
+    """The handler of a FORWARD frame."""
+
+    APPLICATION = 0
+    MEMBERSHIP = 1  # removes the sender
+    DEMOTION = 2  # takes the sender's vote away
+    CERTIFICATE = 3  # signs the sender's next certificate
+    MEMBER = 4  # the vault of any member, leader or not; requires `Announce.protocol` 1 or more
+
+
+class Hello(Struct, array_like=True, frozen=True):
+    """The first frame of the dialing side. It repeats the data of the certificate, and adds the expected peer."""
+
+    cluster_id: str
+    source: int
+    to: int
+    lane: Lane
+    incarnation: bytes
+
+
+class Welcome(Struct, array_like=True, frozen=True):
+    """The answer to an accepted HELLO."""
+
+    source: int
+    incarnation: bytes
+
+
+class Refused(Struct, array_like=True, frozen=True):
+    """The last frame before a connection is closed."""
+
+    code: Refusal
+    text: str
+
+
+class Messages(Struct, array_like=True, frozen=True):
+    """Raft messages, in the core's order."""
+
+    messages: list[Message]
+
+
+class Forward(Struct, array_like=True, frozen=True):
+    """A request for the leader of one term only."""
+
+    request_id: int
+    term: int
+    service: Service
+    body: bytes
+
+
+class ForwardReply(Struct, array_like=True, frozen=True):
+    """The answer to a FORWARD, on the same connection."""
+
+    request_id: int
+    outcome: Outcome
+    body: bytes = b""
+
+
+class Announce(Struct, array_like=True, frozen=True):
+    """A node's data for its peers, sent once a second, and first on every new control connection.
+
+    Attributes:
+        session: random, drawn when the process started to take part; 0: unknown.
+        began_with_index: the last index of its log at that time.
+        is_damaged: whether its state is known to be damaged.
+        protocol: the sender's `features.PROTOCOL`; 0 for older versions.
+        unsealing: random, drawn at each unsealing of the node; 0: sealed since its start, or unknown.
+    """
+
+    node_id: str
+    cluster_address: str
+    api_address: str
+    version: str
+    hostname: str
+    is_sealed: bool | None
+    applied_index: int
+    last_index: int
+    last_term: int
+    session: int = 0
+    began_with_index: int = 0
+    is_damaged: bool = False
+    protocol: int = 0
+    unsealing: int = 0
+
+
+class ChunkRequest(Struct, array_like=True, frozen=True):
+    """A follower's request for the next chunk of a snapshot."""
+
+    snapshot_id: bytes
+    progress: bytes
+
+
+class ChunkReply(Struct, array_like=True, frozen=True):
+    """One chunk of a snapshot; an empty `chunk` means that the snapshot does not exist, or no longer."""
+
+    snapshot_id: bytes
+    progress: bytes
+    chunk: bytes
+
+
+Frame = Hello | Welcome | Refused | Messages | Forward | ForwardReply | Announce | ChunkRequest | ChunkReply
+
+_TYPES: Final[dict[int, type[Frame]]] = {
+    1: Hello,
+    2: Welcome,
+    3: Messages,
+    4: Forward,
+    5: ForwardReply,
+    6: Announce,
+    7: ChunkRequest,
+    8: ChunkReply,
+    9: Refused,
+}
+_NUMBERS: Final = {kind: number for number, kind in _TYPES.items()}
+_DECODERS: Final = {number: msgspec.msgpack.Decoder(kind) for number, kind in _TYPES.items()}
+_encode = msgspec.msgpack.Encoder().encode
+
+
+def encode(frame: Frame) -> bytes:
+    """Encode a frame."""
+    body = _encode(frame)
+    return _HEADER.pack(len(body) + 2, VERSION, _NUMBERS[type(frame)]) + body
+
+
+class Decoder:
+    """Decodes a stream of bytes, in pieces of any size, into frames.
+
+    Attributes:
+        limit_bytes: the current limit of a frame, without its header.
+    """
+
+    __slots__ = ("_buffer", "limit_bytes")
+
+    def __init__(self, limit_bytes: int) -> None:
+        self.limit_bytes = limit_bytes
+        self._buffer = bytearray()
+
+    def feed(self, data: bytes) -> None:
+        """Add the next bytes of the stream."""
+        self._buffer += data
+
+    def next(self) -> Frame | None:
+        """Return the next frame; None if more bytes are needed.
+
+        Raises:
+            FrameError: the rest of the stream is unusable.
+        """
+        buffer = self._buffer
+        if len(buffer) < HEADER_BYTES:
+            return None
+        length, version, number = _HEADER.unpack_from(buffer)
+        if version != VERSION:
+            raise FrameError(f"frame version {version} is not {VERSION}")
+        decoder = _DECODERS.get(number)
+        if decoder is None:
+            raise FrameError(f"unknown frame type {number}")
+        if not 2 <= length <= self.limit_bytes:
+            raise FrameError(f"a frame of {length} bytes; at most {self.limit_bytes} are accepted here")
+        end = 4 + length
+        if len(buffer) < end:
+            return None
+        with memoryview(buffer) as view:
+            body = bytes(view[HEADER_BYTES:end])
+        del buffer[:end]
+        try:
+            return decoder.decode(body)
+        except ValueError as error:  # msgspec's own errors, or text that is not UTF-8
+            raise FrameError(f"a frame of type {number} does not decode: {error}") from error

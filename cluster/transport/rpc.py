@@ -1,0 +1,120 @@
+"""Requests from node to node: sent to the leader of one term, and answered at most once.
+
+Exactly-once forwarding depends on these rules. A request names the term that its sender knows; a node that does not lead
+*that* term answers NOT_LEADER without processing the body. After a request was sent, only an answer tells its outcome: if the
+connection breaks, the time runs out, or a new leader is elected, the outcome is unknown (`Unreachable`). This module never
+repeats a request.
+"""
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+from conclave.cluster.errors import ClusterError, NotLeader, Unreachable
+from conclave.cluster.transport.frames import Forward, ForwardReply, Frame, Outcome, Service
+from conclave.cluster.transport.tls import Reply
+
+log = logging.getLogger(__name__)
+
+SERVED_MAX: Final = 4096
+"""Requests served at the same time; further ones are told to ask again."""
+
+
+class Asks:
+    """The requests that one node has sent, and those that it is serving.
+
+    Args:
+        send: sends a frame to a peer on its bulk connection; False if it was dropped.
+        first_id: the number of the first request; random, so that a late answer to an earlier process matches no request.
+    """
+
+    def __init__(self, send: Callable[[int, Frame], bool], first_id: int) -> None:
+        self._send = send
+        self._next_id = first_id
+        self._waiting: dict[int, tuple[int, asyncio.Future[bytes]]] = {}
+        self._serving: set[asyncio.Task[None]] = set()
+
+    # -- asking --
+
+    async def ask(self, to: int, term: int, service: Service, body: bytes, *, timeout_seconds: float) -> bytes:
+        """Send a request to the leader of `term`.
+
+        Raises:
+            NotLeader: the request was not sent, or not processed.
+            Unreachable: the outcome is unknown.
+        """
+        self._next_id += 1
+        request_id = self._next_id
+        future: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
+        self._waiting[request_id] = (to, future)
+        try:
+            if not self._send(to, Forward(request_id, term, service, body)):
+                raise NotLeader("the leader is not connected")
+            async with asyncio.timeout(timeout_seconds):
+                return await future
+        except TimeoutError:
+            raise Unreachable("the leader did not answer in time") from None
+        finally:
+            del self._waiting[request_id]
+
+    def answered(self, peer: int, answer: ForwardReply) -> None:
+        """Handle an answer; late ones are dropped."""
+        to, future = self._waiting.get(answer.request_id, (0, None))
+        if future is None or future.done() or to != peer:
+            return
+        if answer.outcome is Outcome.ANSWERED:
+            future.set_result(answer.body)
+        elif answer.outcome is Outcome.NOT_LEADER:
+            future.set_exception(NotLeader("the node that was asked does not lead this term"))
+        else:
+            future.set_exception(Unreachable("the leader could not answer"))
+
+    def broken(self, peer: int) -> None:
+        """Give up the requests to a peer whose connection broke."""
+        self._give_up(lambda to: to == peer, "the connection to the leader broke")
+
+    def superseded(self, leader: int) -> None:
+        """Give up the requests to all nodes but the new leader: earlier leaders can no longer commit anything."""
+        self._give_up(lambda to: to != leader, "another node has become the leader")
+
+    def give_up(self, text: str) -> None:
+        """Give up all requests; their outcome stays unknown."""
+        self._give_up(lambda _: True, text)
+
+    def _give_up(self, concerns: Callable[[int], bool], text: str) -> None:
+        for to, future in list(self._waiting.values()):
+            if concerns(to) and not future.done():
+                future.set_exception(Unreachable(text))
+
+    # -- serving --
+
+    def serve(self, question: Forward, reply: Reply, answer: Callable[[bytes], Awaitable[bytes]] | None) -> None:
+        """Answer a request with `answer`; None refuses it unread, because this node does not lead that term."""
+        if answer is None or len(self._serving) >= SERVED_MAX:
+            reply(ForwardReply(question.request_id, Outcome.NOT_LEADER))
+            return
+        task = asyncio.get_running_loop().create_task(_serve(question, reply, answer), name="answer")
+        self._serving.add(task)
+        task.add_done_callback(self._serving.discard)
+
+    async def close(self) -> None:
+        """End everything: sent requests have an unknown outcome, and served ones are cancelled."""
+        self.give_up("this node is stopping")
+        serving = list(self._serving)
+        for task in serving:
+            task.cancel()
+        await asyncio.gather(*serving, return_exceptions=True)
+
+
+async def _serve(question: Forward, reply: Reply, answer: Callable[[bytes], Awaitable[bytes]]) -> None:
+    try:
+        body = await answer(question.body)
+    except ClusterError as error:
+        log.info("could not serve a request of another node", extra={"reason": str(error)})
+        reply(ForwardReply(question.request_id, Outcome.FAILED))
+    except Exception:  # the edge of a request: its sender needs an answer, whatever went wrong
+        log.exception("a request of another node failed")
+        reply(ForwardReply(question.request_id, Outcome.FAILED))
+    else:
+        reply(ForwardReply(question.request_id, Outcome.ANSWERED, body))

@@ -1,0 +1,76 @@
+"""Keeps the imports working that the manuals of releases document for engines. Nothing in this tree uses them."""
+
+import sys
+from importlib import import_module
+from importlib.machinery import ModuleSpec
+from types import ModuleType
+
+MODULES = {
+    "conclave.core.account_names": "conclave.sdk.connectors.usernames",
+    "conclave.core.base64_text": "conclave.formats.base64_text",
+    "conclave.core.bodies": "conclave.sdk.fields.bodies",
+    "conclave.core.cidrs": "conclave.sdk.fields.cidrs",
+    "conclave.core.clients": "conclave.sdk.auth.clients",
+    "conclave.core.contract": "conclave.sdk.engine",
+    "conclave.core.critical_extensions": "conclave.crypto.critical_extensions",
+    "conclave.core.cron": "conclave.sdk.fields.cron",
+    "conclave.core.crypto": "conclave.crypto.primitives",
+    "conclave.core.directory": "conclave.sdk.connectors.ldap_client",
+    "conclave.core.durations": "conclave.formats.durations",
+    "conclave.core.errors": "conclave.sdk.errors",
+    "conclave.core.field_marks": "conclave.sdk.fields.marks",
+    "conclave.core.globs": "conclave.formats.globs",
+    "conclave.core.http_calls": "conclave.sdk.connectors.http_client",
+    "conclave.core.idle_fields": "conclave.sdk.fields.ignored",
+    "conclave.core.kubernetes_api": "conclave.sdk.connectors.kubernetes_client",
+    "conclave.core.kubernetes_objects": "conclave.sdk.connectors.kubernetes_objects",
+    "conclave.core.listing": "conclave.sdk.listing",
+    "conclave.core.managed_keys": "conclave.sdk.fields.managed_keys",
+    "conclave.core.mounts": "conclave.core.routing.mounts",
+    "conclave.core.one_time_codes": "conclave.sdk.totp",
+    "conclave.core.open_things": "conclave.sdk.connectors.resources",
+    "conclave.core.policies": "conclave.core.policy.policies",
+    "conclave.core.private_keys": "conclave.crypto.private_keys",
+    "conclave.core.provider_health": "conclave.sdk.auth.provider_health",
+    "conclave.core.records": "conclave.sdk.records",
+    "conclave.core.redirect_uris": "conclave.sdk.auth.redirect_uris",
+    "conclave.core.role_templates": "conclave.sdk.fields.role_templates",
+    "conclave.core.root_rotation": "conclave.sdk.fields.root_rotation",
+    "conclave.core.signed_tokens": "conclave.crypto.jwt",
+    "conclave.core.timestamps": "conclave.formats.timestamps",
+    "conclave.core.token_fields": "conclave.sdk.auth.token_fields",
+    "conclave.core.turns": "conclave.sdk.cooperative",
+    "conclave.core.values": "conclave.sdk.fields.values",
+    "conclave.core.yaml_text": "conclave.sdk.fields.yaml_text",
+    "conclave.gotemplate": "conclave.formats.gotemplate",
+    "conclave.key_wrapping": "conclave.crypto.key_wrapping",
+    "conclave.methods.common": "conclave.sdk.auth.checks",
+    "conclave.methods.named_roles": "conclave.sdk.auth.named_roles",
+    "conclave.methods.patterns": "conclave.sdk.auth.patterns",
+    "conclave.pem": "conclave.formats.pem",
+    "conclave.redaction": "conclave.formats.redaction",
+    "conclave.text": "conclave.formats.text",
+    "conclave.x509_reader": "conclave.formats.x509.reader",
+    "conclave.x509_repair": "conclave.formats.x509.repair",
+}
+"""The present module for each documented one."""
+
+
+class Finder:
+    """An import finder and loader that returns the present module itself, so that classes keep their identity."""
+
+    def find_spec(self, name: str, _path: object = None, _target: object = None) -> ModuleSpec | None:
+        """Claim a documented name, or a name below a documented package."""
+        return ModuleSpec(name, self) if _present_name(name) else None  # type: ignore[arg-type]  # importlib.abc is slow to import
+
+    def create_module(self, _spec: ModuleSpec) -> None:
+        """Let Python create a placeholder."""
+
+    def exec_module(self, module: ModuleType) -> None:
+        """Replace the placeholder; `import` returns the entry of `sys.modules`."""
+        sys.modules[module.__name__] = import_module(_present_name(module.__name__))
+
+
+def _present_name(name: str) -> str:
+    package, _, child = name.rpartition(".")
+    return f"{MODULES[package]}.{child}" if package in MODULES else MODULES.get(name, "")

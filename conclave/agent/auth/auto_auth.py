@@ -1,0 +1,129 @@
+"""Keeps a valid token: logs in, renews, and logs in again before the token expires or after it was revoked."""
+
+import json
+import logging
+import time
+from collections.abc import Callable
+
+from conclave.agent import config
+from conclave.agent.auth.logins import Login
+from conclave.agent.errors import AgentError, Rejected
+from conclave.agent.leases import Lease, lease_of, renewed
+from conclave.agent.metrics import Metrics
+from conclave.agent.threads import NEVER, Worker, backoff_seconds
+from conclave.agent.upstream import Document, Upstream
+
+log = logging.getLogger(__name__)
+
+
+class AutoAuth(Worker):
+    """The owner of the agent's token.
+
+    Attributes:
+        token: "" before the first login; the wrapping information as JSON if the method has `wrap_ttl`.
+        followers: called after each change of the token.
+    """
+
+    def __init__(self, settings: config.AutoAuth, upstream: Upstream, metrics: Metrics) -> None:
+        super().__init__()
+        self.token = ""
+        self.accessor = ""
+        self.lease: Lease | None = None
+        self.followers: list[Callable[[], object]] = []
+        self._settings = settings
+        self._upstream = upstream
+        self._metrics = metrics
+        self._login = Login(settings.method, upstream)
+        self._needs_login = True
+        self._is_doubted = False
+        self._failures = 0
+        self._paused_until = 0.0
+        self._look_at = NEVER if self._login.period_seconds == NEVER else 0.0
+
+    def doubt(self, token: str) -> None:
+        """Report that a request with this token was denied; from any thread."""
+        if token == self.token and not self._is_doubted:
+            self._is_doubted = True
+            self.wake()
+
+    def resume(self, token: str, accessor: str, lease: Lease | None) -> None:
+        """Continue with the token of an earlier agent if it is still valid; before the start."""
+        if (lease is None or lease.ends_at > time.time()) and not self._is_revoked(token):
+            self._adopt(token, accessor, lease)
+
+    def step(self) -> float:
+        """See `Worker`."""
+        now = time.time()
+        if now >= self._look_at:
+            self._look_at = now + self._login.period_seconds
+            if self._login.credential.has_changed():
+                self._paused_until = 0.0
+                self._needs_login |= self._settings.enable_reauth_on_new_credentials
+        if self.lease and now >= self.lease.due_at:
+            self.lease = renewed(self.lease, self._upstream)
+            self._needs_login |= self.lease is None
+        if now >= self._paused_until and (self._is_doubted or self._needs_login):
+            self._is_doubted = False
+            self._paused_until = now + self._settings.method.min_backoff_seconds
+            if self._needs_login or self._is_revoked(self.token):
+                self._log_in()
+        retry_at = self._paused_until if self._is_doubted or self._needs_login else NEVER
+        return min(retry_at, self._look_at, self.lease.due_at if self.lease else NEVER)
+
+    def _is_revoked(self, token: str) -> bool:
+        """Tell a revoked token from one that lacks a permission. Older servers refuse both in the same words.
+
+        The second path needs no policy at all.
+        """
+        for path in ("auth/token/lookup-self", "sys/internal/ui/mounts"):
+            try:
+                self._upstream.ask("GET", path, token)
+            except AgentError as error:
+                if isinstance(error, Rejected) and error.status == 403:
+                    if "invalid token" in str(error):
+                        break
+                    continue
+            return False
+        log.warning("the token is no longer valid")
+        return True
+
+    def _log_in(self) -> None:
+        method, now = self._settings.method, time.time()
+        try:
+            answer = self._login.perform()
+            auth = answer.get("auth") or {}
+            token = wrapping_text(answer) if method.wrap_seconds else auth.get("client_token")
+            if not token:
+                raise AgentError("the answer has no token; the login may need a second factor")  # noqa: TRY301  (one more failure)
+        except AgentError as error:
+            self._metrics.count("auth.failure")
+            self._metrics.is_authenticated = False
+            if method.exit_on_err:
+                raise AgentError(f"login failed: {error}") from error
+            self._failures += 1
+            pause = backoff_seconds(self._failures, method.min_backoff_seconds, method.max_backoff_seconds)
+            self._needs_login, self._paused_until = True, time.time() + pause
+            log.warning("login failed", extra={"reason": str(error), "retry_in": f"{pause:.1f}s"})
+            return
+        log.info("authentication successful", extra={"method": method.type})
+        self._metrics.count("auth.success")
+        self._adopt(token, auth.get("accessor") or "", lease_of(answer, token, now))
+
+    def _adopt(self, token: str, accessor: str, lease: Lease | None) -> None:
+        self.token, self.accessor, self.lease = token, accessor, lease
+        self._needs_login, self._failures = False, 0
+        self._metrics.is_authenticated = True
+        for follower in self.followers:
+            follower()
+
+
+def wrapping_text(answer: Document) -> str:
+    """Return the wrapping information of an answer as a sink holds it.
+
+    Raises:
+        AgentError: the answer is not wrapped.
+    """
+    if not answer.get("wrap_info"):
+        raise AgentError("the server did not wrap its answer")
+    names = ("token", "accessor", "ttl", "creation_time", "creation_path", "wrapped_accessor")
+    return json.dumps({name: answer["wrap_info"].get(name, "") for name in names}, separators=(",", ":")) + "\n"

@@ -1,0 +1,148 @@
+"""Logs in with each auth method. Credentials come from files, and are kept in memory once their file is gone."""
+
+import logging
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from urllib.parse import quote
+
+from conclave.agent import config, files
+from conclave.agent.errors import AgentError
+from conclave.agent.threads import NEVER
+from conclave.agent.upstream import Document, Upstream
+
+log = logging.getLogger(__name__)
+
+
+class Credential:
+    """A value that is delivered in a file.
+
+    Args:
+        path: the file.
+        is_removed: delete the file after reading it.
+        follows_links: delete the target of a link, not the link.
+        opened: converts new content; called once for each.
+    """
+
+    def __init__(
+        self, path: str, *, is_removed: bool = False, follows_links: bool = False, opened: Callable[[str], str] = str
+    ) -> None:
+        self._path = path
+        self._is_removed = is_removed
+        self._follows_links = follows_links
+        self._opened = opened
+        self._content = ""
+        self._value = ""
+
+    def read(self) -> str:
+        """Return the newest value.
+
+        Raises:
+            AgentError: none was delivered yet, or the new one cannot be opened.
+        """
+        try:
+            content = files.read_value(self._path)
+        except AgentError:
+            if not self._value:
+                raise
+            return self._value
+        if content != self._content:
+            self._value, self._content = self._opened(content), content
+        if self._is_removed:
+            self._remove()
+        return self._value
+
+    def has_changed(self) -> bool:
+        """Read the file, and tell whether it has a new value."""
+        before = self._value
+        with suppress(AgentError):  # the next login reports it
+            self.read()
+        return self._value != before
+
+    def _remove(self) -> None:
+        try:
+            (Path(self._path).resolve() if self._follows_links else Path(self._path)).unlink(missing_ok=True)
+        except OSError as error:
+            self._is_removed = False  # a read-only volume: one warning is enough
+            log.warning("cannot remove the file after reading", extra={"path": self._path, "reason": error.strerror})
+
+
+class Login:
+    """The configured way to get a token.
+
+    Attributes:
+        credential: the secret part.
+        period_seconds: how often to look for a new credential.
+    """
+
+    def __init__(self, method: config.Method, upstream: Upstream) -> None:
+        self._method = method
+        self._upstream = upstream
+        self.period_seconds = NEVER
+        match given := method.config:
+            case config.AppRole():
+                self._role_id = Credential(given.role_id_file_path)
+                self.credential = Credential(
+                    given.secret_id_file_path,
+                    is_removed=given.remove_secret_id_file_after_reading,
+                    opened=lambda content: self._secret_id(content, given.secret_id_response_wrapping_path),
+                )
+            case (
+                config.Jwt(path=path, remove_jwt_after_reading=removes, remove_jwt_follows_symlinks=follows)
+                | config.Password(
+                    password_file_path=path,
+                    remove_password_after_reading=removes,
+                    remove_password_follows_symlinks=follows,
+                )
+            ):
+                self.credential = Credential(path, is_removed=removes, follows_links=follows)
+                self.period_seconds = given.period_seconds or (0.5 if removes else 60.0)
+            case config.Kubernetes(token_path=path) | config.TokenFile(token_file_path=path):
+                self.credential = Credential(path)
+            case config.Cert():
+                self.credential = Credential(upstream.settings.client_cert)
+                self.period_seconds = given.period_seconds if given.reload else NEVER
+
+    def perform(self) -> Document:
+        """Log in, and return the server's answer.
+
+        Raises:
+            AgentError: a credential is missing, or the login failed.
+        """
+        method = self._method
+        path = (method.mount_path.strip("/") or f"auth/{method.type}") + "/login"
+        match given := method.config:
+            case config.AppRole():
+                body = {"role_id": self._role_id.read()}
+                if given.secret_id_file_path:
+                    body["secret_id"] = self.credential.read()
+            case config.Jwt() | config.Kubernetes():
+                body = {"role": given.role, "jwt": self.credential.read()}
+            case config.Password():
+                path += "/" + quote(given.username, safe="@")
+                body = {"password": self.credential.read()}
+            case config.Cert():
+                self._upstream.trust.reload()
+                body = {"name": given.name} if given.name else {}
+            case _:
+                return look_up(self._upstream, self.credential.read())
+        return self._upstream.ask("PUT", path, body=body, wrap_seconds=method.wrap_seconds)
+
+    def _secret_id(self, content: str, wrapping_path: str) -> str:
+        if not wrapping_path:
+            return content
+        found = self._upstream.ask("PUT", "sys/wrapping/lookup", content, {"token": content}).get("data") or {}
+        if found.get("creation_path") != wrapping_path:
+            raise AgentError(f"the secret id was wrapped at {found.get('creation_path')}, not at {wrapping_path}")
+        data = self._upstream.ask("PUT", "sys/wrapping/unwrap", content, {}).get("data") or {}
+        if not data.get("secret_id"):
+            raise AgentError("the wrapped answer has no secret_id")
+        return str(data["secret_id"])
+
+
+def look_up(upstream: Upstream, token: str) -> Document:
+    """Describe an existing token in the form of a login's answer."""
+    data = upstream.ask("GET", "auth/token/lookup-self", token).get("data") or {}
+    seconds = data.get("ttl") or (1 if data.get("expire_time") else 0)  # 0 also stands for its last second
+    auth = {"client_token": token, "accessor": data.get("accessor"), "renewable": data.get("renewable")}
+    return {"auth": {**auth, "lease_duration": seconds}}

@@ -1,0 +1,102 @@
+"""Writes each new token to files: plain, wrapped, encrypted, or wrapped and then encrypted.
+
+Encryption is X25519 with AES-GCM, in the envelope of Vault Agent.
+"""
+
+import json
+import logging
+import os
+import time
+from base64 import b64decode, b64encode
+from pathlib import Path
+from typing import Final
+
+from conclave.agent import config, files
+from conclave.agent.auth.auto_auth import AutoAuth, wrapping_text
+from conclave.agent.errors import AgentError
+from conclave.agent.threads import NEVER, Worker, backoff_seconds
+from conclave.agent.upstream import Upstream
+
+log = logging.getLogger(__name__)
+
+RETRY_SECONDS_MAX: Final = 5.0
+"""Short, because an application that has just written its public key is waiting."""
+
+
+class Sink(Worker):
+    """One file for the token.
+
+    Raises:
+        AgentError: its folder, owner or variable does not exist.
+    """
+
+    def __init__(self, settings: config.Sink, auth: AutoAuth, upstream: Upstream) -> None:
+        super().__init__()
+        self._settings = settings
+        self._auth = auth
+        self._upstream = upstream
+        self._path = Path(settings.config.path)
+        self._written = ""
+        self._failures = 0
+        self._their_key = b""
+        self._aad = os.environ.get(settings.aad_env_var, "") if settings.aad_env_var else settings.aad
+        if settings.aad_env_var and not self._aad:
+            raise AgentError(f"sink {self._path}: the variable {settings.aad_env_var} is empty")
+        if not os.access(self._path.parent, os.W_OK):
+            raise AgentError(f"sink {self._path}: its folder does not exist or is not writable")
+        files.owner_ids(settings.config.owner, settings.config.group)
+        auth.followers.append(self.wake)
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether a token was written."""
+        return bool(self._written)
+
+    def step(self) -> float:
+        """See `Worker`."""
+        token, file = self._auth.token, self._settings.config
+        if token == self._written:
+            return NEVER
+        try:
+            files.write(self._path, self._content(token), file.mode, file.owner, file.group)
+        except AgentError as error:
+            log.warning("cannot write the token", extra={"path": file.path, "reason": str(error)})
+            self._failures += 1
+            return time.time() + backoff_seconds(self._failures, longest_seconds=RETRY_SECONDS_MAX)
+        log.info("token written", extra={"path": file.path})
+        self._written, self._failures = token, 0
+        return NEVER
+
+    def step_locally(self) -> None:
+        """Take a step unless it needs the server, which may not answer."""
+        if not self._settings.wrap_seconds:
+            self.step()
+
+    def _content(self, token: str) -> bytes:
+        settings, text = self._settings, token
+        if settings.dh_path and not self._their_key:  # read once: a later file must not redirect the tokens
+            self._their_key = _public_key(settings.dh_path)
+        if settings.wrap_seconds:
+            body = {"token": token}
+            text = wrapping_text(
+                self._upstream.ask("PUT", "sys/wrapping/wrap", token, body, wrap_seconds=settings.wrap_seconds)
+            )
+        return self._encrypted(text.encode()) if self._their_key else text.encode()
+
+    def _encrypted(self, plaintext: bytes) -> bytes:
+        from conclave.agent.auth.encryption import agree, encrypt  # noqa: PLC0415  (memory)
+
+        own_key, key = agree(self._their_key, derives=self._settings.derive_key)
+        nonce, payload = encrypt(key, plaintext, self._aad.encode())
+        envelope = {"curve25519_public_key": own_key, "nonce": nonce, "encrypted_payload": payload}
+        return json.dumps({name: b64encode(value).decode() for name, value in envelope.items()}).encode() + b"\n"
+
+
+def _public_key(path: str) -> bytes:
+    try:
+        key = b64decode(json.loads(files.read_value(path))["curve25519_public_key"])
+    except (ValueError, KeyError, TypeError):
+        key = b""
+    if len(key) != 32:
+        raise AgentError(f"{path}: expected JSON with curve25519_public_key, 32 bytes in base64")
+    return key

@@ -1,0 +1,1 @@
+"""The API proxy for applications, with its cache and listeners. Start with `api_proxy.py`."""

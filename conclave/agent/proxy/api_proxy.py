@@ -1,0 +1,128 @@
+"""Answers the requests of applications: the agent's own endpoints, and everything else through the server."""
+
+import json
+import logging
+import threading
+from collections.abc import Callable
+from typing import Final
+from urllib.parse import parse_qs
+
+from conclave.agent.auth.auto_auth import AutoAuth
+from conclave.agent.config import Config, Listener
+from conclave.agent.errors import AgentError
+from conclave.agent.metrics import Metrics
+from conclave.agent.proxy.cache import Cache
+from conclave.agent.upstream import Reply, Request, Upstream, document
+
+log = logging.getLogger(__name__)
+
+LOGIN_WAIT_SECONDS_MAX: Final = 5.0
+"""How long a request waits for the first login: applications start together with their agent."""
+_JSON: Final = (("Content-Type", "application/json"),)
+
+
+def refusal(status: int, *messages: str) -> Reply:
+    """Return an error in Vault's format."""
+    return Reply(status, _JSON, json.dumps({"errors": messages}, separators=(",", ":")).encode() + b"\n")
+
+
+class ApiProxy:
+    """The handler of all listeners; `name` is "agent" or "proxy", and `quit_` ends the process."""
+
+    def __init__(
+        self,
+        name: str,
+        config: Config,
+        upstream: Upstream,
+        auth: AutoAuth | None,
+        cache: Cache | None,
+        metrics: Metrics,
+        quit_: Callable[[], object],
+    ) -> None:
+        self._prefix = f"/{name}/v1/"
+        self._lending = config.lending
+        prepends = config.api_proxy and config.api_proxy.prepend_configured_namespace
+        self._namespace = upstream.settings.namespace if prepends else ""
+        self._send = (cache or upstream).send
+        self._auth = auth
+        self._cache = cache
+        self._metrics = metrics
+        self._quit = quit_
+        self._has_token = threading.Event()
+        if auth:
+            auth.followers.append(self._has_token.set)
+
+    def answer(self, listener: Listener, request: Request) -> Reply:
+        """Answer a request that arrived at a listener."""
+        path, _, query = request.target.partition("?")
+        endpoint = path.removeprefix(self._prefix)
+        if endpoint == "metrics":
+            return self._report(request, query) if request.method == "GET" else refusal(405)
+        if listener.role == "metrics_only" or (endpoint == "quit" and not listener.agent_api.enable_quit):
+            return refusal(404)
+        if endpoint == "quit":
+            if request.method != "POST":
+                return refusal(405)
+            self._quit()
+            return Reply(200)
+        if endpoint == "cache-clear":
+            return self._clear(request) if request.method in ("PUT", "POST") else refusal(405)
+        if listener.require_request_header and request.headers.get("x-vault-request") != "true":
+            return refusal(412, 'missing "X-Vault-Request" header')
+        return self._forward(request)
+
+    def _report(self, request: Request, query: str) -> Reply:
+        is_scraper = any(word in request.headers.get("accept", "") for word in ("prometheus", "openmetrics"))
+        form = parse_qs(query).get("format", ["prometheus" if is_scraper else "json"])[0]
+        if form == "prometheus":
+            return Reply(200, (("Content-Type", "text/plain; version=0.0.4"),), self._metrics.prometheus().encode())
+        if form == "json":
+            return Reply(200, _JSON, json.dumps(self._metrics.summary()).encode())
+        return refusal(400, "format must be json or prometheus")
+
+    def _clear(self, request: Request) -> Reply:
+        fields = document(request.body)
+        try:
+            if self._cache:
+                self._cache.clear(*(str(fields.get(name) or "") for name in ("type", "value", "namespace")))
+        except AgentError as error:
+            return refusal(400, str(error))
+        return Reply(200)
+
+    def _forward(self, request: Request) -> Reply:
+        headers = dict(request.headers)
+        token = headers.get("x-vault-token", "")
+        if not token and headers.get("authorization", "").startswith("Bearer "):
+            token = headers["authorization"].removeprefix("Bearer ").strip()
+        is_lent = self._lending == "force" or (self._lending == "true" and not token)
+        if self._auth and is_lent:
+            if not self._has_token.wait(LOGIN_WAIT_SECONDS_MAX):
+                return refusal(503, "auto-auth has not logged in yet")
+            token = self._auth.token
+        if token:
+            headers["x-vault-token"] = token
+        if self._namespace and (inner := headers.get("x-vault-namespace", "").strip("/")) + "/" != self._namespace:
+            headers["x-vault-namespace"] = self._namespace + inner
+        try:
+            reply = self._send(request._replace(headers=headers))
+        except AgentError as error:
+            self._metrics.count("proxy.error")
+            log.warning("cannot forward a request", extra={"reason": str(error)})
+            return refusal(500, f"failed to get the response: {error}")
+        self._metrics.count("proxy.success" if reply.status < 400 else "proxy.client_error")
+        if self._auth and token and reply.status == 403:
+            self._auth.doubt(token)
+        return _without_token(reply, token) if is_lent and token.encode() in reply.body else reply
+
+
+def _without_token(reply: Reply, token: str) -> Reply:
+    """Remove the agent's token and its accessor from the answers of lookup-self and renew-self."""
+    answer = document(reply.body)
+    data, auth = answer.get("data") or {}, answer.get("auth") or {}
+    if data.get("id") == token and "accessor" in data:
+        del data["id"], data["accessor"]
+    elif auth.get("client_token") == token:
+        auth.update(client_token="", accessor="")
+    else:
+        return reply
+    return reply._replace(body=json.dumps(answer, separators=(",", ":")).encode() + b"\n")

@@ -1,0 +1,239 @@
+"""Caches answers with a new renewable token or lease, and renews these for as long as possible.
+
+Only an identical request with the same token gets a cached answer. A lease or child token is cached only if the agent manages
+the token that obtained it, because it ends with that token. Revocations that pass through the agent evict their entries.
+Source: Vault's page "Agent caching".
+"""
+
+import hashlib
+import logging
+import re
+import threading
+import time
+from collections.abc import Callable, Iterable
+from typing import Final
+from urllib.parse import unquote
+
+from msgspec import Struct, structs
+
+from conclave.agent.auth.auto_auth import AutoAuth
+from conclave.agent.errors import AgentError
+from conclave.agent.leases import Lease, lease_of, renewed
+from conclave.agent.metrics import Metrics
+from conclave.agent.threads import NEVER, Worker
+from conclave.agent.upstream import Reply, Request, Upstream, document
+
+log = logging.getLogger(__name__)
+
+ENTRIES_MAX: Final = 2048
+BYTES_MAX: Final = 4 << 20
+"""Beyond these limits, answers are forwarded without being cached or renewed."""
+_REVOCATION: Final = re.compile(r"/(auth/token|sys(?:/leases)?)/revoke(-\w+)?(?:/(.*))?$")
+_NEVER_CACHED: Final = re.compile(r"/(auth/token/renew|sys/(leases/)?renew|sys/wrapping/)")
+_NOT_IN_KEY: Final = (
+    "traceparent",
+    "tracestate",
+    "x-request-id",
+    "x-vault-forward",
+    "x-vault-inconsistent",
+    "x-vault-index",
+)
+"""Headers that vary between identical requests. Any other one may hold credentials."""
+
+
+class Entry(Struct, frozen=True):
+    """A cached answer.
+
+    Attributes:
+        key: the hash of its request.
+        path: of its request, from /v1/ on.
+        parent: the token whose end also ends this entry; "" for an orphan token.
+        requester: the token of its request.
+        accessor: of the token in the answer.
+    """
+
+    key: bytes
+    path: str
+    parent: str
+    requester: str
+    accessor: str
+    lease: Lease
+    body: bytes
+    stored_at: float
+
+
+class Cache(Worker):
+    """Stands in front of the server for proxied requests; its thread renews the entries."""
+
+    def __init__(self, upstream: Upstream, auth: AutoAuth | None, metrics: Metrics) -> None:
+        super().__init__()
+        self._upstream = upstream
+        self._auth = auth
+        self._metrics = metrics
+        self._entries: dict[bytes, Entry] = {}
+        self._in_flight: dict[bytes, threading.Event] = {}
+        self._lock = threading.RLock()
+        self._has_warned = False
+
+    def send(self, request: Request) -> Reply:
+        """Answer a request from the cache or the server. Identical requests wait for the first, and share its lease.
+
+        Raises:
+            AgentError: the server does not answer.
+        """
+        head = [
+            request.method,
+            request.target,
+            sorted(each for each in request.headers.items() if each[0] not in _NOT_IN_KEY),
+        ]
+        key = hashlib.sha256(repr(head).encode() + request.body).digest()
+        own = threading.Event()
+        first = self._in_flight.setdefault(key, own)
+        try:
+            if first is not own:
+                first.wait()
+            return self._cached(key) or self._forward(key, request)
+        finally:
+            if first is own:
+                del self._in_flight[key]
+                own.set()
+
+    def clear(self, kind: str, value: str, namespace: str = "") -> None:
+        """Evict entries as the endpoint cache-clear asks.
+
+        Raises:
+            AgentError: the type is unknown, or its value is missing.
+        """
+        if kind == "token_accessor" and value and self._auth and value == self._auth.accessor:
+            kind, value = "token", self._auth.token
+        tests: dict[str, Callable[[Entry], bool]] = {
+            "all": lambda _: True,
+            "lease": lambda entry: entry.lease.lease_id == value,
+            "token": lambda entry: value in (entry.lease.token, entry.parent, entry.requester),
+            "token_accessor": lambda entry: entry.accessor == value,
+            "request_path": lambda entry: (
+                entry.path.startswith("/" + value.lstrip("/"))
+                and _namespace(entry.lease.namespace) == _namespace(namespace)
+            ),
+        }
+        if kind not in tests:
+            raise AgentError(f"invalid type: expected one of {', '.join(tests)}")
+        if kind != "all" and not value:
+            raise AgentError("value is missing")
+        self._evict(tests[kind])
+
+    def entries(self) -> list[Entry]:
+        """Return all entries."""
+        with self._lock:
+            return list(self._entries.values())
+
+    def resume(self, entries: Iterable[Entry]) -> None:
+        """Continue with the entries of an earlier agent; before the start."""
+        self._entries = {entry.key: entry for entry in entries}
+        self._evict(lambda entry: entry.lease.ends_at <= time.time() or not self._manages(entry.parent))
+
+    def step(self) -> float:
+        """See `Worker`."""
+        for entry in self.entries():
+            if time.time() >= entry.lease.due_at and entry.key in self._entries:
+                self._renew(entry)
+        return min((entry.lease.due_at for entry in self.entries()), default=NEVER)
+
+    def _renew(self, entry: Entry) -> None:
+        lease = renewed(entry.lease, self._upstream)
+        with self._lock:
+            if lease is None:
+                self._evict(lambda each: each is entry)
+            elif self._entries.get(entry.key) is entry:
+                self._entries[entry.key] = structs.replace(entry, lease=lease)
+
+    def _cached(self, key: bytes) -> Reply | None:
+        entry, now = self._entries.get(key), time.time()
+        if entry is None or entry.lease.ends_at <= now or not self._manages(entry.parent):
+            return None
+        self._metrics.count("cache.hit")
+        headers = {"Content-Type": "application/json", "Cache-Control": "no-store", "X-Cache": "HIT"}
+        return Reply(200, (*headers.items(), ("Age", str(int(now - entry.stored_at)))), entry.body)
+
+    def _forward(self, key: bytes, request: Request) -> Reply:
+        self._metrics.count("cache.miss")
+        now, path = time.time(), unquote(request.target.partition("?")[0])
+        reply = self._upstream.send(request)
+        if reply.status < 300 and request.method in ("PUT", "POST"):
+            self._follow_revocation(path, request)
+        if reply.status == 200 and not _NEVER_CACHED.search(path):
+            self._store(key, path, request, reply.body, now)
+        return reply._replace(headers=(*reply.headers, ("X-Cache", "MISS")))
+
+    def _store(self, key: bytes, path: str, request: Request, body: bytes, now: float) -> None:
+        answer, token = document(body), request.headers.get("x-vault-token", "")
+        lease = lease_of(answer, token, now, request.headers.get("x-vault-namespace", ""))
+        if lease is None or not lease.is_renewable:
+            return
+        auth = answer.get("auth") or {}
+        parent = "" if auth.get("orphan") else token
+        with self._lock:
+            if lease.token and self._manages(parent) and self._has_room_for(body):
+                self._entries[key] = Entry(key, path, parent, token, auth.get("accessor", ""), lease, body, now)
+                self.wake()
+
+    def _has_room_for(self, body: bytes) -> bool:
+        """Tell whether an answer fits. The warning is repeated only after the cache was half empty."""
+        size = len(body) + sum(len(entry.body) for entry in self._entries.values())
+        if len(self._entries) < ENTRIES_MAX and size <= BYTES_MAX:
+            self._has_warned &= 2 * len(self._entries) >= ENTRIES_MAX or 2 * size >= BYTES_MAX
+            return True
+        self._metrics.count("cache.full")
+        if not self._has_warned:
+            self._has_warned = True
+            limits = {"entries_max": ENTRIES_MAX, "bytes_max": BYTES_MAX}
+            log.warning("the cache is full; further tokens and leases are neither cached nor renewed", extra=limits)
+        return False
+
+    def _manages(self, token: str) -> bool:
+        if not token or (self._auth and token == self._auth.token):
+            return True
+        return any(entry.lease.token == token and not entry.lease.lease_id for entry in self.entries())
+
+    def _follow_revocation(self, path: str, request: Request) -> None:
+        found = _REVOCATION.search(path)
+        if found is None:
+            return
+        area, variant, rest = found.groups("")
+        fields = document(request.body)
+        if variant in ("-prefix", "-force"):
+            folder = rest.rstrip("/") + "/"
+            self._evict(lambda entry: f"{entry.lease.lease_id or entry.path.removeprefix('/v1/')}/".startswith(folder))
+            return
+        if area != "auth/token":
+            kind, value = "lease", rest or fields.get("lease_id")
+        elif variant == "-accessor":
+            kind, value = "token_accessor", fields.get("accessor")
+        else:
+            kind, value = "token", request.headers.get("x-vault-token") if variant == "-self" else fields.get("token")
+        if variant == "-orphan":
+            self._orphan_children(str(value))
+        if value:
+            self.clear(kind, str(value))
+
+    def _orphan_children(self, token: str) -> None:
+        """Keep renewing the child tokens of a token, under keys that no request has."""
+        with self._lock:
+            for entry in self.entries():
+                if entry.parent == token and not entry.lease.lease_id:
+                    key = b"orphan " + self._entries.pop(entry.key).key
+                    self._entries[key] = structs.replace(entry, key=key, parent="", requester="")
+
+    def _evict(self, test: Callable[[Entry], bool]) -> None:
+        """Remove the entries that pass a test, and everything obtained with their tokens."""
+        with self._lock:
+            evicted = [entry for entry in self.entries() if test(entry)]
+            while evicted:
+                for entry in evicted:
+                    del self._entries[entry.key]
+                tokens = {entry.lease.token for entry in evicted if not entry.lease.lease_id}
+                evicted = [entry for entry in self.entries() if entry.requester in tokens]
+
+
+def _namespace(name: str | None) -> str:
+    return (name or "").strip("/") or "root"

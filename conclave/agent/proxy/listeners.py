@@ -1,0 +1,227 @@
+"""Serves HTTP/1.1 to applications, over TCP or a Unix socket, with a thread for each connection. h11 reads the protocol."""
+
+import http.client
+import logging
+import socket
+import ssl
+import sys
+import threading
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final
+
+import h11
+
+from conclave.agent import config
+from conclave.agent.errors import AgentError
+from conclave.agent.proxy.api_proxy import refusal
+from conclave.agent.threads import described
+from conclave.agent.upstream import Reply, Request
+from conclave.api.sockets.listening import BACKLOG, UnixSocket, remove_socket, tcp_sockets, unix_socket
+from conclave.config.addresses import split
+
+log = logging.getLogger(__name__)
+
+CONNECTIONS_MAX: Final = 256
+"""For each listener; further connections wait to be accepted."""
+HEAD_BYTES_MAX: Final = 64 << 10
+SILENCE_SECONDS_MAX: Final = 120.0
+"""Longer than the 90 s for which Go's clients keep an idle connection."""
+DRAIN_SECONDS_MAX: Final = 5.0
+_NOT_FORWARDED: Final = frozenset(
+    {"accept-encoding", "connection", "content-length", "expect", "host", "keep-alive", "proxy-authorization", "te",
+     "trailer", "transfer-encoding", "upgrade"}
+)  # fmt: skip
+"""Headers of a single connection. Compression is off because the cache reads the answers."""
+
+
+class Listener:
+    """One bound address.
+
+    Raises:
+        AgentError: the address or the certificate cannot be used.
+    """
+
+    def __init__(self, settings: config.Listener, answer: Callable[[config.Listener, Request], Reply]) -> None:
+        self._settings = settings
+        self._answer = answer
+        self._address = settings.place or "127.0.0.1:8200"
+        self._tls: ssl.SSLContext | None = None
+        self._slots = threading.Semaphore(CONNECTIONS_MAX)
+        self._busy: set[socket.socket] = set()
+        self.reload()
+        try:
+            self._sockets = self._bind()
+        except (OSError, ValueError, OverflowError) as error:
+            raise AgentError(f"cannot listen on {self._address}: {error}") from error
+
+    def reload(self) -> None:
+        """Read the certificate files; after an `AgentError`, the old ones stay in use."""
+        given = self._settings
+        if given.tls_disable or not given.tls_cert_file:
+            return
+        from conclave.api.sockets.tls import TlsSettings, new_context, read_files  # noqa: PLC0415  (memory)
+
+        settings = TlsSettings(
+            cert_file=given.tls_cert_file,
+            key_file=given.tls_key_file,
+            client_ca_file=given.tls_client_ca_file,
+            require_and_verify_client_cert=given.tls_require_and_verify_client_cert,
+            disable_client_certs=given.tls_disable_client_certs,
+            min_version="tls13" if given.tls_min_version == "tls13" else "tls12",
+            max_version=given.tls_max_version,
+            cipher_suites=given.tls_cipher_suites,
+        )
+        try:
+            self._tls = new_context(settings, read_files(settings))
+        except (OSError, ValueError) as error:
+            raise AgentError(f"listener {self._address}: {error}") from error
+
+    def start(self) -> None:
+        """Accept connections."""
+        for bound in self._sockets:
+            bound.settimeout(None)
+            bound.listen(BACKLOG)
+            threading.Thread(target=self._accept, args=(bound,), name="listener", daemon=True).start()
+        name = self._sockets[0].getsockname()
+        log.info("listening", extra={"address": name if isinstance(name, str) else f"{name[0]}:{name[1]}"})
+
+    def close(self) -> None:
+        """Refuse new connections, and give running requests some time to finish."""
+        for bound in self._sockets:
+            with suppress(OSError):
+                bound.shutdown(socket.SHUT_RDWR)
+            bound.close()
+        if self._settings.type == "unix":
+            remove_socket(self._address)
+        deadline = time.monotonic() + DRAIN_SECONDS_MAX
+        while self._busy and time.monotonic() < deadline:
+            time.sleep(0.01)
+
+    def _bind(self) -> list[socket.socket]:
+        given = self._settings
+        if given.type == "unix":
+            mode = "" if given.socket_mode is None else f"{given.socket_mode:o}"
+            return [unix_socket(UnixSocket(self._address, mode, given.socket_user, given.socket_group))]
+        _, colon, port = self._address.rpartition(":")
+        if not (colon and port.isdecimal() and int(port) < 1 << 16):
+            raise ValueError("expected an address like 127.0.0.1:8100")
+        return tcp_sockets(*split(self._address))
+
+    def _accept(self, bound: socket.socket) -> None:
+        while bound.fileno() >= 0:
+            self._slots.acquire()
+            try:
+                threading.Thread(target=self._serve, args=(bound.accept()[0],), daemon=True).start()
+            except (OSError, RuntimeError):  # closed, or out of descriptors or threads for now
+                self._slots.release()
+                time.sleep(0.1)
+
+    def _serve(self, line: socket.socket) -> None:
+        try:
+            line.settimeout(SILENCE_SECONDS_MAX)
+            if line.family != socket.AF_UNIX:
+                line.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            if self._tls:
+                line = self._tls.wrap_socket(line, server_side=True)
+            self._converse(line)
+        except (OSError, http.client.HTTPException) as error:
+            log.debug("connection ended", extra={"reason": type(error).__name__})
+        except Exception as error:  # noqa: BLE001  (the thread's edge: a traceback could show a secret)
+            log.warning("request failed", extra={"reason": described(error)})
+        finally:
+            self._busy.discard(line)
+            line.close()
+            self._slots.release()
+
+    def _converse(self, line: socket.socket) -> None:
+        connection = _Connection(
+            line, bytes_max if (bytes_max := self._settings.max_request_bytes) > 0 else sys.maxsize
+        )
+        try:
+            while request := connection.receive():
+                self._busy.add(line)
+                reply = self._answer(self._settings, request)
+                if reply.stream:  # it may never end, so `close` does not wait for it
+                    self._busy.discard(line)
+                connection.send(reply, has_body=request.method != "HEAD")
+                self._busy.discard(line)
+        except h11.RemoteProtocolError as error:
+            status = error.error_status_hint
+            reply = refusal(status, "the request is too large" if status in (413, 431) else "malformed HTTP request")
+            connection.send(reply)
+            connection.discard_input()
+
+
+class _Connection:
+    """The requests and answers of one client."""
+
+    def __init__(self, line: socket.socket, body_bytes_max: int) -> None:
+        self._line = line
+        self._body_bytes_max = body_bytes_max
+        self._http = h11.Connection(h11.SERVER, HEAD_BYTES_MAX)
+
+    def receive(self) -> Request | None:
+        """Return the next request; None at the end of the connection."""
+        if self._http.our_state is h11.MUST_CLOSE:
+            return None
+        if self._http.our_state is h11.DONE:
+            self._http.start_next_cycle()
+        head = self._event()
+        if not isinstance(head, h11.Request):
+            return None
+        if not head.target.startswith(b"/"):  # anything else would become part of the server's address
+            raise h11.RemoteProtocolError("the target is not a path")
+        headers: dict[str, str] = {}
+        for raw_name, raw_value in head.headers:
+            name, value = raw_name.decode(), raw_value.decode("latin-1")
+            headers[name] = f"{headers[name]},{value}" if name in headers else value
+        self._check_size(int(headers.get("content-length", 0)))
+        if self._http.they_are_waiting_for_100_continue:
+            self._put(h11.InformationalResponse(status_code=100, headers=[]))
+        body = bytearray()
+        while isinstance(piece := self._event(), h11.Data):
+            body += piece.data
+            self._check_size(len(body))
+        forwarded = {name: value for name, value in headers.items() if name not in _NOT_FORWARDED}
+        return Request(head.method.decode(), head.target.decode(), forwarded, bytes(body))
+
+    def send(self, reply: Reply, *, has_body: bool = True) -> None:
+        """Send an answer; a stream is passed on as it arrives."""
+        headers = [
+            (name.encode(), value.strip().encode("latin-1"))
+            for name, value in reply.headers
+            if name.lower() not in _NOT_FORWARDED
+        ]
+        if reply.stream is None and has_body and reply.status not in (204, 304):
+            headers.append((b"Content-Length", b"%d" % len(reply.body)))
+        if self._http.their_state is not h11.DONE:
+            headers.append((b"Connection", b"close"))
+        head = h11.Response(
+            status_code=reply.status, headers=headers, reason=http.client.responses.get(reply.status, "")
+        )
+        self._put(head, *([h11.Data(reply.body)] if reply.body and has_body else []))
+        for piece in reply.stream or ():
+            self._put(h11.Data(piece))
+        self._put(h11.EndOfMessage())
+
+    def discard_input(self) -> None:
+        """Read on for a moment: closing with unread input would reset the connection before the client sees the answer."""
+        deadline = time.monotonic() + 1
+        self._line.settimeout(1)
+        while time.monotonic() < deadline and self._line.recv(HEAD_BYTES_MAX):
+            pass
+
+    def _check_size(self, size: int) -> None:
+        if size > self._body_bytes_max:
+            raise h11.RemoteProtocolError("the body is too large", 413)
+
+    def _event(self) -> object:
+        while (event := self._http.next_event()) is h11.NEED_DATA:
+            self._http.receive_data(self._line.recv(16 << 10))
+        return event
+
+    def _put(self, *events: h11.Event) -> None:
+        if data := b"".join(self._http.send(event) or b"" for event in events):
+            self._line.sendall(data)

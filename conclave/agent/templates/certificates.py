@@ -1,0 +1,55 @@
+"""Finds the certificate that `pkiCert` rendered earlier, so that a restart does not issue a new one."""
+
+import datetime as dt
+import re
+import ssl
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from conclave.agent.upstream import Document
+from conclave.formats import pem
+from conclave.formats.text import read_file
+
+_CERTIFICATE: Final = re.compile(r"-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----")
+_VALIDITY: Final = re.compile(rb"\x30[\x1e\x20\x22]" + rb"(?:\x17\x0d|\x18\x0f)(\d{12,14})Z" * 2)
+"""A DER sequence of two times, with years of two or four digits (RFC 5280, section 4.1.2.5)."""
+
+
+def rendered_certificate(path: str) -> tuple[Document, float] | None:
+    """Return a file's certificate with the fields of pki/issue, and the start of its validity.
+
+    The result is None unless the file has exactly one certificate that is not an authority.
+    """
+    try:
+        content = read_file(Path(path))
+        texts = _CERTIFICATE.findall(pem.certificates(content, path))
+        chain = [text for text in texts if _is_authority(text)]
+        (leaf,) = set(texts) - set(chain)
+        starts_at, ends_at = _validity(leaf)
+    except (ValueError, ssl.SSLError):
+        return None
+    data = {"certificate": leaf, "issuing_ca": chain[0] if chain else "", "ca_chain": chain, "expiration": ends_at}
+    with suppress(ValueError):
+        data["private_key"] = pem.private_key(content, path)
+    return data, starts_at
+
+
+def _is_authority(text: str) -> bool:
+    store = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    store.load_verify_locations(cadata=text)
+    return store.cert_store_stats()["x509_ca"] > 0
+
+
+def _validity(text: str) -> tuple[float, float]:
+    """Return the two times of a certificate that OpenSSL has accepted; an X.509 library would take 9 MB for this."""
+    found = _VALIDITY.search(ssl.PEM_cert_to_DER_cert(text))
+    if found is None:
+        raise ValueError("the certificate has no validity")
+    return _seconds(found[1].decode()), _seconds(found[2].decode())
+
+
+def _seconds(digits: str) -> float:
+    if len(digits) == 12:
+        digits = ("19" if digits >= "50" else "20") + digits
+    return dt.datetime.fromisoformat(f"{digits[:8]}T{digits[8:]}Z").timestamp()

@@ -1,0 +1,149 @@
+"""Functions on numbers. consul-template's need numbers, and start with the piped one; Sprig's convert any value."""
+
+import math
+import operator
+import re
+from collections.abc import Callable
+from contextlib import suppress
+from decimal import Decimal
+from functools import reduce
+from typing import Any, Final
+
+from conclave.agent.templates.functions.tables import Function, Table, bounded, of_text
+from conclave.formats.gotemplate.values import type_name
+
+_INTEGER: Final = re.compile(r"[-+]?[0-9]{1,20}")
+
+
+def _quotient(first: Any, second: Any) -> Any:
+    """Divide; whole numbers are rounded towards zero."""
+    if not second:
+        raise ValueError("division by zero")
+    if isinstance(first, int) and isinstance(second, int):
+        return abs(first) // abs(second) * (-1 if (first < 0) != (second < 0) else 1)
+    return first / second
+
+
+def _remainder(first: Any, second: Any) -> Any:
+    if float in (type(first), type(second)):
+        raise ValueError("expected whole numbers")
+    return first - second * _quotient(first, second)
+
+
+def _of_numbers(operation: Callable[[Any, Any], Any]) -> Function:
+    def call(argument: Any, piped: Any) -> Any:
+        for value in (argument, piped):
+            if type(value) not in (int, float):
+                raise ValueError(f"expected a number, got {type_name(value)}; convert it with parseInt")
+        return operation(piped, argument)
+
+    return call
+
+
+def _as_integer(value: Any) -> int:
+    with suppress(ValueError, TypeError, OverflowError):
+        if not isinstance(value, str):
+            return int(value)
+        digits = re.sub(r"\.0+$", "", value)
+        return int(digits, 8 if re.fullmatch("0[0-7]+", digits) else 0)
+    return 0
+
+
+def _as_float(value: Any) -> float:
+    with suppress(ValueError, TypeError):
+        return float(value)
+    return 0.0
+
+
+def _of_integers(operation: Callable[[Any, Any], Any]) -> Function:
+    return lambda first, *rest: reduce(operation, map(_as_integer, (first, *rest)))
+
+
+def _of_decimals(operation: Callable[[Any, Any], Any]) -> Function:
+    return lambda first, *rest: float(reduce(operation, (Decimal(repr(_as_float(each))) for each in (first, *rest))))
+
+
+def _parse_integer(text: str) -> int:
+    if text and not _INTEGER.fullmatch(text):
+        raise ValueError("the text is not a whole number")
+    return int(text or 0)
+
+
+def _parse_unsigned(text: str) -> int:
+    if text.startswith(("-", "+")):
+        raise ValueError("the number has a sign")
+    return _parse_integer(text)
+
+
+def _parse_float(text: str) -> float:
+    try:
+        return float(text or 0)
+    except ValueError:
+        raise ValueError("the text is not a number") from None
+
+
+def _parse_bool(text: str) -> bool:
+    if text.lower() not in ("", "0", "f", "false", "1", "t", "true"):
+        raise ValueError("the text is neither true nor false")
+    return text.lower() in ("1", "t", "true")
+
+
+def _steps(start: int, stop: int, step: int) -> list[int]:
+    numbers = range(start, stop, step) if step else range(0)
+    bounded(len(numbers))
+    return list(numbers)
+
+
+def _loop(first: Any, second: Any = None) -> list[int]:
+    start, stop = (0, first) if second is None else (first, second)
+    return _steps(_parse_integer(str(start)), _parse_integer(str(stop)), 1)
+
+
+def _until(stop: int) -> list[int]:
+    return _steps(0, stop, -1 if stop < 0 else 1)
+
+
+def _sequence(first: int, *rest: int) -> str:
+    start, end = (first, rest[-1]) if rest else (1, first)
+    direction = -1 if end < start else 1
+    return " ".join(map(str, _steps(start, end + direction, rest[0] if len(rest) > 1 else direction)))
+
+
+def _round(value: Any, places: int, threshold: float = 0.5) -> float:
+    scaled = _as_float(value) * 10.0**places
+    return (math.ceil(scaled) if math.modf(scaled)[0] >= threshold else math.floor(scaled)) / 10.0**places
+
+
+OWN: Final[Table] = {
+    "add": _of_numbers(operator.add),
+    "divide": _of_numbers(_quotient),
+    "loop": _loop,
+    "maximum": _of_numbers(max),
+    "minimum": _of_numbers(min),
+    "modulo": _of_numbers(_remainder),
+    "multiply": _of_numbers(operator.mul),
+    "parseBool": _parse_bool,
+    "parseFloat": _parse_float,
+    "parseInt": _parse_integer,
+    "parseUint": _parse_unsigned,
+    "subtract": _of_numbers(operator.sub),
+}
+_OPERATIONS: Final[Table] = {
+    "add": operator.add, "div": _quotient, "max": max, "min": min, "mul": operator.mul, "sub": operator.sub,
+}  # fmt: skip
+SPRIG: Final[Table] = {
+    **{name: _of_integers(operation) for name, operation in _OPERATIONS.items()},
+    **{f"{name}f": _of_decimals(operation) for name, operation in _OPERATIONS.items()},
+    "add1": lambda value: _as_integer(value) + 1,
+    "atoi": of_text(lambda text: int(text) if _INTEGER.fullmatch(text) else 0),
+    "ceil": lambda value: float(math.ceil(_as_float(value))),
+    "float64": _as_float,
+    "floor": lambda value: float(math.floor(_as_float(value))),
+    "int": _as_integer,
+    "int64": _as_integer,
+    "mod": _of_integers(_remainder),
+    "round": _round,
+    "seq": _sequence,
+    "until": _until,
+    "untilStep": _steps,
+}

@@ -1,0 +1,122 @@
+"""JSON, YAML and TOML, in the layout of the Go libraries that Vault Agent uses."""
+
+import json
+import re
+from collections.abc import Iterator
+from contextlib import suppress
+from decimal import Decimal
+from typing import Any, Final
+
+from conclave.agent.templates.functions.tables import Function, Table
+from conclave.formats.documents import Fields, Literal, compact_json, pretty_json
+from conclave.formats.gotemplate.values import Number, Receiver, Record, printed
+
+_HTML_ESCAPES: Final = {r"\u003c": "<", r"\u003e": ">", r"\u0026": "&"}
+
+
+def _json_writer(*, is_pretty: bool = False, escapes_html: bool = True) -> Function:
+    def write(value: Any) -> str:
+        text = re.sub("[\udc80-\udcff]", r"\\ufffd", (pretty_json if is_pretty else compact_json)(_for_json(value)))
+        return (
+            text if escapes_html else re.sub(r"\\(?:u00..|.)", lambda code: _HTML_ESCAPES.get(code[0], code[0]), text)
+        )
+
+    return write
+
+
+def _for_json(value: Any) -> Any:
+    if isinstance(value, dict):
+        return (Fields if isinstance(value, Record) else dict)({key: _for_json(each) for key, each in value.items()})
+    if isinstance(value, list):
+        return [_for_json(each) for each in value]
+    if isinstance(value, float):
+        has_exponent = value and not 1e-6 <= abs(value) < 1e21
+        return Literal(repr(value).replace("e-0", "e-") if has_exponent else f"{Decimal(repr(value)).normalize():f}")
+    if isinstance(value, Receiver):
+        return str(value)
+    return Literal(value) if isinstance(value, Number) else value
+
+
+def _parse_json(text: str) -> Any:
+    return json.loads(text or "{}", parse_int=float)
+
+
+def _json_or_nothing(text: str) -> Any:
+    with suppress(ValueError):
+        return json.loads(text, parse_int=float)
+    return None
+
+
+def _to_yaml(value: Any) -> str:
+    from conclave.agent.templates.functions.yaml_text import written  # noqa: PLC0415  (memory)
+
+    return written(value)
+
+
+def _parse_yaml(text: str) -> Any:
+    from conclave.agent.templates.functions.yaml_text import parsed  # noqa: PLC0415  (memory)
+
+    return parsed(text or "{}")
+
+
+def _to_toml(table: dict[str, Any]) -> str:
+    return "\n".join(_toml_lines(table, ())).strip()
+
+
+def _toml_lines(table: dict[str, Any], path: tuple[str, ...]) -> Iterator[str]:
+    """Yield the plain keys of a table, then its tables, indented by depth."""
+    margin = "  " * len(path)
+    for key in sorted(table, key=lambda key: (bool(_toml_tables(table[key])), key)):
+        value, inner = table[key], (*path, _toml_key(key))
+        for each in _toml_tables(value):
+            if isinstance(value, list) or not path:
+                yield ""
+            yield margin + ("[[{}]]" if isinstance(value, list) else "[{}]").format(".".join(inner))
+            yield from _toml_lines(each, inner)
+        if value is not None and not _toml_tables(value):
+            yield f"{margin}{inner[-1]} = {_toml_value(value)}"
+
+
+def _toml_tables(value: Any) -> list[Any]:
+    items = value if isinstance(value, list) else [value]
+    return items if all(isinstance(each, dict) for each in items) else []
+
+
+def _toml_key(key: str) -> str:
+    return key if re.fullmatch("[A-Za-z0-9_-]+", key) else _toml_value(key)
+
+
+def _toml_value(value: Any) -> str:
+    match value:
+        case None:
+            raise ValueError("TOML has no null")
+        case list():
+            return "[" + ", ".join(map(_toml_value, value)) + "]"
+        case dict():
+            return "{" + ", ".join(f"{_toml_key(key)} = {_toml_value(value[key])}" for key in sorted(value)) + "}"
+        case Number() if not value.lstrip("-").isdecimal():
+            return repr(float(value))
+        case float():
+            return repr(value)
+        case Number() | int():
+            return printed(value)
+    return json.dumps(str(value), ensure_ascii=False).replace("\x7f", r"\u007f")
+
+
+OWN: Final[Table] = {
+    "parseJSON": _parse_json,
+    "parseYAML": _parse_yaml,
+    "toJSON": _json_writer(),
+    "toJSONPretty": _json_writer(is_pretty=True),
+    "toTOML": _to_toml,
+    "toUnescapedJSON": _json_writer(escapes_html=False),
+    "toUnescapedJSONPretty": _json_writer(is_pretty=True, escapes_html=False),
+    "toYAML": _to_yaml,
+}
+SPRIG: Final[Table] = {
+    "fromJson": _json_or_nothing,
+    "mustFromJson": _parse_json,
+    "toJson": OWN["toJSON"],
+    "toPrettyJson": OWN["toJSONPretty"],
+    "toRawJson": OWN["toUnescapedJSON"],
+}

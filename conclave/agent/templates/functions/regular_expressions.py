@@ -1,0 +1,93 @@
+"""Functions with regular expressions. The engine is RE2: it has Go's syntax, and a search takes linear time."""
+
+import re
+from collections.abc import Callable, Iterator
+from itertools import islice
+from typing import Any, Final
+
+from conclave.agent.templates.functions.tables import Table, of_text, of_texts
+from conclave.formats.gotemplate.budget import reserve, spend
+
+_REFERENCE: Final = re.compile(r"\$(?:\$|\{(\w+)\}|(\w+))", re.ASCII)
+_NOT_UNICODE: Final = re.compile("[\ud800-\udfff]")
+
+
+def _compiled(pattern: str) -> Any:
+    import re2  # noqa: PLC0415  (memory)
+
+    options = re2.Options()
+    options.log_errors = False  # it would write the pattern, which may be a secret
+    try:
+        return re2.compile(pattern, options)
+    except re2.error as error:
+        cause = error.args[0].partition(b":")[0].decode()  # a part of the pattern follows
+        raise ValueError(f"error parsing regexp: {cause}") from None
+    except UnicodeError:
+        raise ValueError("error parsing regexp: invalid UTF-8") from None
+
+
+def _matches(pattern: str, text: str) -> Iterator[Any]:
+    """Yield the matches. Go skips an empty one directly after another, and reads a byte outside UTF-8 as U+FFFD."""
+    end = -1
+    for found in _compiled(pattern).finditer(_NOT_UNICODE.sub("\ufffd", text)):
+        spend(1)
+        if found.end() != end:
+            yield found
+        end = found.end()
+
+
+def _substituted(pattern: str, text: str, replacement: Callable[[Any], str]) -> str:
+    parts, end, length = [], 0, 0
+    for found in _matches(pattern, text):
+        parts.append(text[end : found.start()] + replacement(found))
+        end, length = found.end(), length + len(parts[-1])
+        reserve(length)
+    return "".join(parts) + text[end:]
+
+
+def _replace(pattern: str, replacement: str, text: str) -> str:
+    compiled = _compiled(pattern)
+    numbers = {str(number): number for number in range(compiled.groups + 1)} | compiled.groupindex
+
+    def group(found: Any, name: str | None) -> str:
+        if name is None:
+            return "$"
+        return text[slice(*found.span(numbers[name]))] if name in numbers else ""
+
+    return _substituted(
+        pattern, text, lambda found: _REFERENCE.sub(lambda name: group(found, name[1] or name[2]), replacement)
+    )
+
+
+def _sprig_replace(pattern: str, text: str, replacement: str) -> str:
+    return _replace(pattern, replacement, text)
+
+
+def _replace_literal(pattern: str, text: str, replacement: str) -> str:
+    return _substituted(pattern, text, lambda _: replacement)
+
+
+def _find_all(pattern: str, text: str, count: int) -> list[str]:
+    return [text[slice(*found.span())] for found in islice(_matches(pattern, text), None if count < 0 else count)]
+
+
+def _split(pattern: str, text: str, count: int) -> list[str]:
+    cuts = [found for found in _matches(pattern, text) if found.end() and found.start() < len(text)]
+    cuts = cuts[: count - 1] if count > 0 else cuts
+    starts, ends = [0, *(cut.end() for cut in cuts)], [*(cut.start() for cut in cuts), len(text)]
+    return [text[start:end] for start, end in zip(starts, ends, strict=True)] if count else []
+
+
+OWN: Final[Table] = {
+    "regexMatch": of_texts(lambda text, pattern: bool(_find_all(pattern, text, 1))),
+    "regexReplaceAll": _replace,
+}
+SPRIG: Final[Table] = {
+    "regexFind": of_texts(lambda text, pattern: "".join(_find_all(pattern, text, 1))),
+    "regexFindAll": _find_all,
+    "regexMatch": OWN["regexMatch"],
+    "regexQuoteMeta": of_text(lambda text: re.sub(r"[\\.+*?()|\[\]{}^$]", r"\\\g<0>", text)),
+    "regexReplaceAll": _sprig_replace,
+    "regexReplaceAllLiteral": _replace_literal,
+    "regexSplit": _split,
+}

@@ -1,0 +1,149 @@
+"""Functions on texts and paths."""
+
+import posixpath
+import re
+import textwrap
+from collections.abc import Callable
+from typing import Any, Final
+
+from conclave.agent.templates.functions.tables import Table, bounded, of_text, of_texts
+from conclave.formats.gotemplate.budget import reserve
+from conclave.formats.gotemplate.formatting import sprintf
+from conclave.formats.gotemplate.functions import replace
+from conclave.formats.gotemplate.values import bytes_of, joined, printed, text_of
+
+
+def _parts(text: str, separator: str) -> list[str]:
+    return text.split(separator) if separator else list(text)
+
+
+def _split(separator: str, text: str) -> list[str]:
+    return _parts(text.strip(), separator) if text.strip() else []
+
+
+def _split_to_map(separator: str, mark: str, text: str) -> dict[str, str]:
+    return dict(part.split(mark, 1) for part in _split(separator, text) if mark in part)
+
+
+def _split_numbered(separator: str, count: int, text: str) -> dict[str, str]:
+    parts = _parts(text, separator) if count else []
+    if 0 < count < len(parts):
+        parts[count - 1 :] = [separator.join(parts[count - 1 :])]
+    return {f"_{index}": part for index, part in enumerate(parts)}
+
+
+def _strings(value: Any) -> list[str]:
+    return [printed(each) for each in (value if isinstance(value, list | tuple) else [value]) if each is not None]
+
+
+def _join(separator: str, items: Any) -> str:
+    return joined(separator, _strings(items))
+
+
+def _indent_filled_lines(spaces: int, text: str) -> str:
+    reserve(len(text) + spaces * text.count("\n"))
+    return re.sub(r"(?m)^(?=.)", " " * bounded(spaces), text)
+
+
+def _indent(spaces: int, text: str) -> str:
+    reserve(len(text) + spaces * text.count("\n"))
+    return re.sub(r"(?m)^", " " * bounded(spaces), text)
+
+
+def _indent_on_new_line(spaces: int, text: str) -> str:
+    return "\n" + _indent(spaces, text)
+
+
+def _repeat(count: int, text: str) -> str:
+    bounded(count * len(text))
+    return text * count
+
+
+def _substring(start: int, end: int, text: str) -> str:
+    return text_of(bytes_of(text)[max(start, 0) : None if end < 0 else end])
+
+
+def _truncate(length: int, text: str) -> str:
+    return text_of(bytes_of(text)[length:] if length < 0 else bytes_of(text)[:length])
+
+
+def _abbreviate(width: int, text: str) -> str:
+    return text if width < 4 or len(bytes_of(text)) <= width else _truncate(width - 3, text) + "..."
+
+
+def _wrap(width: int, text: str) -> str:
+    return textwrap.fill(text, max(width, 1), break_long_words=False, break_on_hyphens=False, replace_whitespace=False)
+
+
+def _recased(text: str, change: Callable[[str], str]) -> str:
+    """Change the case letter by letter, as Go does: "ß" does not become "SS"."""
+    return "".join(changed if len(changed := change(letter)) == 1 else letter for letter in text)
+
+
+def _words(text: str, separator: str) -> str:
+    return re.sub(r"[-_\s]|(?<=[a-z0-9])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])", separator, text).lower()
+
+
+def _clean_path(path: str) -> str:
+    return posixpath.normpath(re.sub("^/+", "/", path))
+
+
+OWN: Final[Table] = {
+    "indent": _indent_filled_lines,
+    "join": _join,
+    "replaceAll": replace,
+    "split": _split,
+    "splitToMap": _split_to_map,
+    "toLower": of_text(lambda text: _recased(text, str.lower)),
+    "toTitle": of_text(
+        lambda text: re.sub(r"([^\W\d_])(\w*(?:['.:]\w+)*)", lambda word: word[1].title() + word[2], text)
+    ),
+    "toUpper": of_text(lambda text: _recased(text, str.upper)),
+    "trim": of_texts(str.strip),
+    "trimPrefix": of_texts(str.removeprefix),
+    "trimSpace": of_text(str.strip),
+    "trimSuffix": of_texts(str.removesuffix),
+}
+SPRIG: Final[Table] = {
+    "abbrev": _abbreviate,
+    "base": of_text(lambda path: posixpath.basename(path.rstrip("/")) or path[:1] or "."),
+    "camelcase": of_text(lambda text: re.sub(r"(?:^|[-_\s])([^\W_])", lambda first: first[1].upper(), text)),
+    "cat": lambda *values: _join(" ", values),
+    "clean": of_text(_clean_path),
+    "contains": of_texts(lambda text, part: part in text),
+    "dir": of_text(lambda path: _clean_path(posixpath.dirname(path))),
+    "ext": of_text(lambda path: "".join(re.findall(r"\.[^./]*\Z", path))),
+    "hasPrefix": of_texts(str.startswith),
+    "hasSuffix": of_texts(str.endswith),
+    "indent": _indent,
+    "initials": of_text(lambda text: "".join(word[0] for word in text.split())),
+    "isAbs": of_text(posixpath.isabs),
+    "join": _join,
+    "kebabcase": of_text(lambda text: _words(text, "-")),
+    "lower": OWN["toLower"],
+    "nindent": _indent_on_new_line,
+    "nospace": of_text(lambda text: "".join(text.split())),
+    "plural": lambda one, many, count: one if count == 1 else many,
+    "quote": lambda *values: " ".join(sprintf("%q", [text]) for text in _strings(values)),
+    "repeat": _repeat,
+    "replace": replace,
+    "snakecase": of_text(lambda text: _words(text, "_")),
+    "sortAlpha": lambda items: sorted(_strings(items)),
+    "split": of_texts(lambda text, separator: _split_numbered(separator, -1, text)),
+    "splitList": of_texts(_parts),
+    "splitn": _split_numbered,
+    "squote": lambda *values: " ".join(f"'{text}'" for text in _strings(values)),
+    "substr": _substring,
+    "swapcase": of_text(lambda text: _recased(text, str.swapcase)),
+    "title": of_text(lambda text: re.sub(r"\b\w", lambda first: first[0].title(), text)),
+    "toString": printed,
+    "toStrings": _strings,
+    "trim": OWN["trimSpace"],
+    "trimAll": OWN["trim"],
+    "trimPrefix": OWN["trimPrefix"],
+    "trimSuffix": OWN["trimSuffix"],
+    "trunc": _truncate,
+    "untitle": of_text(lambda text: re.sub(r"(?<!\S)\S", lambda first: first[0].lower(), text)),
+    "upper": OWN["toUpper"],
+    "wrap": _wrap,
+}

@@ -1,0 +1,172 @@
+"""The programs that the agent starts: the commands of templates, and the child of exec mode.
+
+A command that is one text with spaces runs in a shell. Programs inherit the agent's environment and standard streams.
+"""
+
+import logging
+import os
+import signal
+import subprocess
+import threading
+import time
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from typing import Final
+
+from conclave.agent.config import Command, Exec, FileTemplate
+from conclave.agent.errors import AgentError
+from conclave.agent.metrics import Metrics
+from conclave.agent.threads import NEVER, Worker
+
+log = logging.getLogger(__name__)
+
+STOP_SECONDS_MAX: Final = 30.0
+"""The time between the stop signal and SIGKILL."""
+SETTLE_SECONDS: Final = 2.0
+"""Secrets that change within this time cause one restart."""
+
+
+class _Program:
+    """A running program. A shell gets a process group, so that signals reach its children."""
+
+    def __init__(self, command: Command, variables: Mapping[bytes, bytes]) -> None:
+        self._is_shell = len(command) == 1 and len(command[0].split()) > 1
+        try:
+            self.process = subprocess.Popen(  # noqa: S603  (the operator's own command)
+                ("/bin/sh", "-c", *command) if self._is_shell else command,
+                env={**os.environb, **variables},
+                process_group=0 if self._is_shell else None,
+            )
+        except (OSError, ValueError) as error:
+            raise AgentError(f"cannot start the command: {error}") from error
+
+    def stop(self, number: signal.Signals) -> None:
+        """Send a signal and wait for the end; kill the program if that takes too long."""
+        deadline = time.monotonic() + STOP_SECONDS_MAX
+        self._send(number)
+        with suppress(subprocess.TimeoutExpired):
+            self.process.wait(STOP_SECONDS_MAX)
+        while self._is_shell and number != signal.SIGKILL and time.monotonic() < deadline and self._has_members():
+            time.sleep(0.05)  # the shell's children are not ours, so we cannot wait for them
+        self._send(signal.SIGKILL)
+        self.process.wait()
+
+    def _has_members(self) -> bool:
+        """Tell whether children of the shell are still shutting down."""
+        with suppress(ChildProcessError):  # as process 1 of a container, the agent inherits them
+            os.waitpid(-self.process.pid, os.WNOHANG)
+        return self._send(0)
+
+    def _send(self, number: int) -> bool:
+        try:
+            if self._is_shell:
+                os.killpg(self.process.pid, number)
+            else:
+                self.process.send_signal(number)
+        except (ProcessLookupError, PermissionError):
+            return False
+        return True
+
+
+class Commands(Worker):
+    """Runs the commands of changed templates in order, apart from the thread that renews their leases."""
+
+    def __init__(self, metrics: Metrics, *, gives_up: bool) -> None:
+        super().__init__()
+        self.is_idle = True
+        self._metrics = metrics
+        self._gives_up = gives_up
+        self._waiting: dict[Command, FileTemplate] = {}
+        self._lock = threading.Lock()
+
+    def add(self, templates: Sequence[FileTemplate]) -> None:
+        """Queue the commands of templates; equal commands run once."""
+        with self._lock:
+            for template in templates:
+                if command := (template.exec and template.exec.command) or template.command:
+                    self._waiting.setdefault(command, template)
+                    self.is_idle = False
+                    self.wake()
+
+    def step(self) -> float:
+        """See `Worker`."""
+        with self._lock:
+            self.is_idle = not self._waiting
+            if self.is_idle:
+                return NEVER
+            command = next(iter(self._waiting))
+            template = self._waiting.pop(command)
+        try:
+            _run(command, (template.exec.timeout_seconds if template.exec else 0) or template.command_timeout_seconds)
+        except AgentError as error:
+            self._metrics.count("template.failure")
+            if self._gives_up:
+                raise AgentError(f"{template.destination}: {error}") from error
+            log.warning("command failed", extra={"target": template.destination, "reason": str(error)})
+        return 0
+
+
+def _run(command: Command, timeout_seconds: float) -> None:
+    program = _Program(command, {})
+    try:
+        code = program.process.wait(timeout_seconds)
+    except subprocess.TimeoutExpired:
+        program.stop(signal.SIGKILL)
+        raise AgentError(f"the command did not end within {timeout_seconds:g}s") from None
+    if code:
+        raise AgentError(f"the command exited with code {code}")
+
+
+class Child(Worker):
+    """Supervises the program of `exec`; `ended` gets its exit code if it ends by itself."""
+
+    def __init__(self, settings: Exec, ended: Callable[[int], object]) -> None:
+        super().__init__()
+        self._settings = settings
+        self._ended = ended
+        self._offered: Mapping[bytes, bytes] = {}
+        self._applied: Mapping[bytes, bytes] = {}
+        self._restart_at = NEVER
+        self._program: _Program | None = None
+        self._is_closed = False
+        self._lock = threading.Lock()
+
+    def offer(self, variables: Mapping[bytes, bytes]) -> None:
+        """Provide the current values of all variables; from any thread."""
+        self._offered = variables
+        self.wake()
+
+    def step(self) -> float:
+        """See `Worker`."""
+        with self._lock:
+            is_left_alone = self._program and self._settings.restarts == "never"
+            if self._offered == self._applied or is_left_alone:
+                return NEVER
+            if self._program:
+                self._restart_at = min(self._restart_at, time.time() + SETTLE_SECONDS)
+                if time.time() < self._restart_at:
+                    return self._restart_at
+            self._stop()
+            if not self._is_closed:
+                self._applied, self._restart_at = self._offered, NEVER
+                self._program = _Program(self._settings.command, self._applied)
+                log.info("started the program", extra={"pid": self._program.process.pid})
+                threading.Thread(target=self._watch, args=(self._program,), daemon=True).start()
+        return NEVER
+
+    def close(self) -> None:
+        """Stop the program for good."""
+        self._is_closed = True
+        with self._lock:
+            self._stop()
+
+    def _stop(self) -> None:
+        program, self._program = self._program, None
+        if program:
+            program.stop(self._settings.restart_stop_signal)
+
+    def _watch(self, program: _Program) -> None:
+        code = program.process.wait()
+        if program is self._program:
+            log.info("the program ended", extra={"code": code})
+            self._ended(code if code >= 0 else 128 - code)

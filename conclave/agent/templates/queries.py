@@ -1,0 +1,144 @@
+"""Fetches the inputs of templates, and decides how long each stays current.
+
+Source: "Renewals and updating secrets" in the documentation of Vault Agent's templates.
+"""
+
+import logging
+import random
+import time
+from pathlib import Path
+from typing import Final, Literal
+
+from msgspec import Struct
+
+from conclave.agent.config import TemplateConfig
+from conclave.agent.errors import AgentError, Rejected, is_final
+from conclave.agent.leases import Lease, lease_of
+from conclave.agent.templates.certificates import rendered_certificate
+from conclave.agent.templates.mounts import Mount
+from conclave.agent.upstream import Document, Upstream
+from conclave.formats.gotemplate.values import text_of
+from conclave.formats.text import TextError, read_file
+
+log = logging.getLogger(__name__)
+
+FILE_POLL_SECONDS: Final = 2.0
+
+
+class Query(Struct, frozen=True):
+    """An input of a template. Templates with equal queries share the result.
+
+    Attributes:
+        fields: the body of a write.
+        destination: the file that may hold the certificate already.
+        needs_key: that certificate is only of use with its private key.
+    """
+
+    kind: Literal["read", "write", "list", "certificate", "file"]
+    path: str
+    fields: tuple[tuple[str, str], ...] = ()
+    destination: str = ""
+    needs_key: bool = False
+
+
+class Result(Struct, frozen=True):
+    """The answer to a query; at `due_at` its lease is renewed, or else it is fetched again."""
+
+    answer: Document
+    due_at: float
+    lease: Lease | None = None
+
+
+class Fetcher:
+    """Answers queries."""
+
+    def __init__(self, upstream: Upstream, settings: TemplateConfig) -> None:
+        self._upstream = upstream
+        self._settings = settings
+
+    def fetch(self, query: Query, token: str, *, is_first: bool) -> Result:
+        """Return the current result of a query.
+
+        Raises:
+            AgentError: there is none.
+        """
+        now = time.time()
+        if query.kind == "file":
+            return Result({"text": _file_text(query.path)}, now + FILE_POLL_SECONDS)
+        if is_first and query.destination and (rendered := self._rendered(query, now)):
+            return rendered
+        mount = Mount() if query.kind == "certificate" else self._mount(query.path.partition("?")[0], token)
+        answer = self._ask(query, mount, token)
+        for warning in answer.get("warnings") or ():
+            log.warning("the server warns", extra={"path": query.path, "warning": warning})
+        lease = lease_of(answer, token, now)
+        if lease and lease.is_renewable:
+            return Result(answer, lease.due_at, lease)
+        is_static = mount.is_kv and query.kind != "write"
+        return Result(answer, now + current_seconds(answer, self._settings, now, is_static=is_static), lease)
+
+    def _rendered(self, query: Query, now: float) -> Result | None:
+        found = rendered_certificate(query.destination)
+        if found is None:
+            return None
+        data, starts_at = found
+        due_at = starts_at + (data["expiration"] - starts_at) * _share(self._settings)
+        is_usable = now < due_at and ("private_key" in data or not query.needs_key)
+        return Result({"data": data}, due_at) if is_usable else None
+
+    def _mount(self, path: str, token: str) -> Mount:
+        try:
+            return Mount.of(self._upstream.ask("GET", f"sys/internal/ui/mounts/{path}", token))
+        except AgentError as error:
+            if not is_final(error):
+                raise
+            return Mount()  # the request for the secret reports the cause
+
+    def _ask(self, query: Query, mount: Mount, token: str) -> Document:
+        path, mark, parameters = query.path.partition("?")
+        if query.kind in ("write", "certificate"):
+            fields = dict(query.fields)
+            return self._upstream.ask(
+                "PUT", mount.data_path(path), token, {"data": fields} if mount.is_versioned else fields
+            )
+        target = (
+            mount.list_path(path) + "?list=true" if query.kind == "list" else mount.data_path(path) + mark + parameters
+        )
+        try:
+            return self._upstream.ask("GET", target, token)
+        except Rejected as error:
+            if error.status != 404:
+                raise
+            if query.kind == "list":
+                return {}
+            raise AgentError(f"no secret exists at {target}") from error
+
+
+def current_seconds(answer: Document, settings: TemplateConfig, now: float, *, is_static: bool) -> float:
+    """Return the time until a secret that cannot be renewed is fetched again; `is_static` is for key/value secrets."""
+    data = answer.get("data") or {}
+    numbers = {name: float(value) for name, value in data.items() if isinstance(value, int | float)}
+    seconds = float((answer.get("auth") or answer).get("lease_duration") or 0)
+    if is_static:  # version 1 answers with 32 days, which nobody wants to wait for
+        seconds = min(seconds, settings.static_seconds)
+    elif not answer.get("lease_id"):
+        if "ttl" in numbers and ("rotation_period" in data or "rotation_schedule" in data):
+            return max(numbers["ttl"], 0) + 1
+        if "certificate" in data and "expiration" in numbers:
+            seconds = numbers["expiration"] - now
+        elif "secret_id" in data:
+            seconds = numbers.get("secret_id_ttl", 0)
+    return (seconds if seconds > 0 else settings.static_seconds) * _share(settings)
+
+
+def _share(settings: TemplateConfig) -> float:
+    """Vary the threshold, so that agents that started together do not ask together."""
+    share = settings.lease_renewal_threshold + random.uniform(-0.05, 0.05)
+    return share if 0 < share < 1 else settings.lease_renewal_threshold
+
+
+def _file_text(path: str) -> str:
+    try:
+        return text_of(read_file(Path(path)))
+    except TextError as error:
+        raise AgentError(str(error)) from error

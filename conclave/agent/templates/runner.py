@@ -1,0 +1,137 @@
+"""Renders each template when one of its inputs changes, and delivers the output to its file or to the child program.
+
+Templates are independent: one that fails or waits for a secret does not hold back the others.
+"""
+
+import logging
+import os
+import time
+from pathlib import Path
+
+from conclave.agent import files
+from conclave.agent.auth.auto_auth import AutoAuth
+from conclave.agent.config import Config, EnvTemplate, FileTemplate, Wait
+from conclave.agent.errors import AgentError
+from conclave.agent.metrics import Metrics
+from conclave.agent.templates.programs import Child, Commands
+from conclave.agent.templates.queries import Query
+from conclave.agent.templates.rendering import Rendering
+from conclave.agent.templates.sources import Sources, Unavailable
+from conclave.agent.threads import NEVER, Worker, backoff_seconds
+
+log = logging.getLogger(__name__)
+
+
+class _Job:
+    """A template and its progress."""
+
+    def __init__(self, settings: FileTemplate | EnvTemplate) -> None:
+        self.settings = settings
+        self.target = settings.destination if isinstance(settings, FileTemplate) else settings.name
+        self.text = files.read_text(settings.source) if settings.source else settings.contents
+        self.used: set[Query] = set()
+        self.is_delivered = False
+        self.failures = 0
+        self.due_at = 0.0
+        self.deadline = NEVER
+
+    def has_lost_file(self) -> bool:
+        """Tell whether the destination was deleted, and no rendering is scheduled yet."""
+        is_settled = isinstance(self.settings, FileTemplate) and self.is_delivered and self.due_at == NEVER
+        return is_settled and not os.access(self.target, os.F_OK)
+
+    def note_change(self, now: float) -> None:
+        """Schedule a rendering: when the inputs were quiet for `wait.min`, but after `wait.max` at the latest."""
+        wait = self.settings.wait if isinstance(self.settings, FileTemplate) and self.is_delivered else Wait()
+        self.deadline = min(self.deadline, now + (wait.max_seconds or 4 * wait.min_seconds))
+        self.due_at = min(now + wait.min_seconds, self.deadline)
+
+
+class Templates(Worker):
+    """All templates of the configuration.
+
+    Raises:
+        AgentError: a source file cannot be read.
+    """
+
+    def __init__(
+        self,
+        config: Config,
+        auth: AutoAuth,
+        sources: Sources,
+        commands: Commands,
+        child: Child | None,
+        metrics: Metrics,
+    ) -> None:
+        super().__init__()
+        self._jobs = [*map(_Job, config.template), *map(_Job, config.env_template)]
+        self._gives_up = config.template_config.exit_on_retry_failure
+        self._auth = auth
+        self._sources = sources
+        self._commands = commands
+        self._child = child
+        self._metrics = metrics
+        self._variables: dict[bytes, bytes] = {}
+        self._are_delivered = False
+        auth.followers.append(self.wake)
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether every template was rendered, and their commands have ended."""
+        return self._are_delivered and self._commands.is_idle
+
+    def step(self) -> float:
+        """See `Worker`."""
+        if not self._auth.token:
+            return NEVER
+        changed = self._sources.refresh()
+        for job in self._jobs:
+            if job.used & changed or job.has_lost_file():
+                job.note_change(time.time())
+        updated = [job.settings for job in self._jobs if time.time() >= job.due_at and self._render(job)]
+        self._commands.add([each for each in updated if isinstance(each, FileTemplate)])
+        if self._gives_up and (fault := self._sources.lasting_fault):
+            raise AgentError(fault)
+        self._sources.keep_only({query for job in self._jobs for query in job.used})
+        self._are_delivered = all(job.is_delivered for job in self._jobs)
+        if self._child and self._are_delivered and updated:
+            self._child.offer(dict(self._variables))
+        return min(self._sources.due_at, *(job.due_at for job in self._jobs))
+
+    def _render(self, job: _Job) -> bool:
+        """Render and deliver a template; return whether its output changed."""
+        job.due_at = job.deadline = NEVER
+        rendering = Rendering(job.settings, job.text, self._sources.get)
+        try:
+            output = rendering.render()
+            has_changed = rendering.write_side_files() | self._deliver(job.settings, output)
+        except (Unavailable, AgentError) as error:
+            job.used |= rendering.used  # the last good output still needs its leases
+            if isinstance(error, AgentError):
+                self._fail(job, error)
+            return False
+        job.used, job.is_delivered, job.failures = rendering.used, True, 0
+        if has_changed:
+            self._metrics.count("template.rendered")
+            log.info("rendered", extra={"target": job.target})
+        return has_changed
+
+    def _deliver(self, to: FileTemplate | EnvTemplate, output: bytes) -> bool:
+        if isinstance(to, FileTemplate):
+            path = Path(to.destination)
+            return files.write(
+                path, output, to.perms, to.user, to.group, makes_folders=to.create_dest_dirs, keeps_backup=to.backup
+            )
+        if b"\0" in output:
+            raise AgentError("an environment variable cannot hold a zero byte")
+        before = self._variables.get(to.name.encode())
+        self._variables[to.name.encode()] = output
+        return output != before
+
+    def _fail(self, job: _Job, error: AgentError) -> None:
+        self._metrics.count("template.failure")
+        if self._gives_up and (isinstance(job.settings, EnvTemplate) or job.settings.error_fatal):
+            raise AgentError(f"{job.target}: {error}")
+        job.failures += 1
+        job.due_at = time.time() + backoff_seconds(job.failures)
+        log.error("cannot render", extra={"target": job.target, "reason": str(error)})

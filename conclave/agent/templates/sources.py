@@ -1,0 +1,127 @@
+"""Keeps the inputs of templates current: renews them, fetches them again, and retries after failures.
+
+A failure never removes a result, so files keep their last good content. Only the templates' thread changes this state.
+"""
+
+import logging
+import time
+from collections.abc import Collection, Iterable
+
+from msgspec import Struct
+
+from conclave.agent.auth.auto_auth import AutoAuth
+from conclave.agent.config import Config
+from conclave.agent.errors import AgentError, Rejected
+from conclave.agent.leases import renewed
+from conclave.agent.metrics import Metrics
+from conclave.agent.templates.queries import Fetcher, Query, Result
+from conclave.agent.threads import NEVER, backoff_seconds
+from conclave.agent.upstream import Document, Upstream
+
+log = logging.getLogger(__name__)
+
+
+class Unavailable(Exception):
+    """An input has no result yet; the cause is logged."""
+
+
+class _Entry(Struct):
+    result: Result | None = None
+    token: str = ""
+    due_at: float = 0.0
+    failures: int = 0
+    fault: str = ""
+
+
+class Sources:
+    """The results of all queries in use."""
+
+    def __init__(self, config: Config, auth: AutoAuth, upstream: Upstream, metrics: Metrics) -> None:
+        self._auth = auth
+        self._upstream = upstream
+        self._metrics = metrics
+        self._fetcher = Fetcher(upstream, config.template_config)
+        self._retries_max = upstream.settings.retries_max or config.vault.retry.retries_max
+        self._entries: dict[Query, _Entry] = {}
+
+    @property
+    def due_at(self) -> float:
+        """The time of the next `refresh`."""
+        return min((entry.due_at for entry in self._entries.values()), default=NEVER)
+
+    @property
+    def lasting_fault(self) -> str:
+        """The error of a query that has used up its retries; "" if there is none."""
+        return next((entry.fault for entry in self._entries.values() if entry.failures > self._retries_max), "")
+
+    def get(self, query: Query) -> Document:
+        """Return the answer to a query; the first call fetches it.
+
+        Raises:
+            Unavailable: there is none yet.
+        """
+        if query not in self._entries:
+            self._fetch(query, self._entries.setdefault(query, _Entry()))
+        result = self._entries[query].result
+        if result is None:
+            raise Unavailable
+        return result.answer
+
+    def refresh(self) -> set[Query]:
+        """Renew or fetch the results that are due; return the queries with a new answer."""
+        changed = set()
+        for query, entry in self._entries.items():
+            old = entry.result
+            # Leases end with their token. A certificate without a lease outlives it.
+            outlives_token = query.kind == "certificate" and old and not old.lease and not entry.failures
+            has_old_token = entry.token != self._auth.token and not outlives_token
+            if has_old_token or (time.time() >= entry.due_at and not self._renew(entry)):
+                self._fetch(query, entry)
+                if entry.result and (old is None or entry.result.answer != old.answer):
+                    changed.add(query)
+        return changed
+
+    def keep_only(self, queries: Collection[Query]) -> None:
+        """Forget all other queries; their leases expire."""
+        self._entries = {query: entry for query, entry in self._entries.items() if query in queries}
+
+    def leased(self) -> list[tuple[Query, Result]]:
+        """Return the results with a lease of the current token; from any thread."""
+        return [
+            (query, entry.result)
+            for query, entry in self._entries.copy().items()
+            if entry.result and entry.result.lease and entry.token == self._auth.token and not entry.failures
+        ]
+
+    def resume(self, results: Iterable[tuple[Query, Result]]) -> None:
+        """Continue with the leases of an earlier agent that had the same token; before the start."""
+        for query, result in results:
+            if result.lease and result.lease.ends_at > time.time():
+                # A renewal at once reveals a lease that was revoked meanwhile.
+                self._entries[query] = _Entry(
+                    result, self._auth.token, 0 if result.lease.is_renewable else result.due_at
+                )
+
+    def _renew(self, entry: _Entry) -> bool:
+        if entry.failures or not entry.result or not entry.result.lease:
+            return False
+        lease = renewed(entry.result.lease, self._upstream)
+        if lease:
+            entry.result, entry.due_at = Result(entry.result.answer, lease.due_at, lease), lease.due_at
+        return lease is not None
+
+    def _fetch(self, query: Query, entry: _Entry) -> None:
+        token = self._auth.token
+        try:
+            entry.result = self._fetcher.fetch(query, token, is_first=entry.result is None)
+        except AgentError as error:
+            entry.failures += 1
+            pause = backoff_seconds(entry.failures)
+            entry.due_at, entry.fault = time.time() + pause, str(error)
+            self._metrics.count("template.failure")
+            log.warning("cannot fetch", extra={"path": query.path, "reason": entry.fault, "retry_in": f"{pause:.1f}s"})
+            if isinstance(error, Rejected) and error.status == 403:
+                self._auth.doubt(token)
+        else:
+            entry.due_at, entry.failures = entry.result.due_at, 0
+        entry.token = token

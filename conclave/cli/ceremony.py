@@ -1,0 +1,104 @@
+"""Ceremonies in which several people enter one key share each: `rotate-keys`, `rekey` and `generate-root`."""
+
+from http import HTTPStatus
+from typing import Any, Final, NamedTuple
+
+from conclave.cli.command import Call, doing
+from conclave.cli.reading import line
+from conclave.client.connection import Missing
+from conclave.client.errors import Refused, ServerError, Unreachable
+
+UNCERTAIN: Final = (
+    "This share may have arrived and completed the ceremony. Enter it again now, with -nonce={nonce}: "
+    "new key shares are shown again for ten minutes only."
+)
+
+
+_ELSEWHERE: Final = (HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND, HTTPStatus.METHOD_NOT_ALLOWED)
+"""The answers of a server, or of a policy, that knows only the other path. The request has had no effect."""
+
+
+class Paths(NamedTuple):
+    """The path of one step. Vault and OpenBao each have their own, and Conclave has both."""
+
+    first: str
+    other: str
+
+    def below(self, step: str) -> "Paths":
+        """Return the paths with one more segment."""
+        return Paths(f"{self.first}/{step}", f"{self.other}/{step}")
+
+
+class Endpoints(NamedTuple):
+    """The API paths of a ceremony.
+
+    Attributes:
+        state: read it for the progress, write it to start, delete it to cancel.
+        update: accepts one share.
+    """
+
+    state: Paths
+    update: Paths
+
+
+def fetch_data(call: Call, method: str, paths: Paths, body: dict[str, Any] | None = None) -> dict[str, Any]:
+    """Send a request to the path that the server has, and return the data of its answer, with or without an envelope."""
+    try:
+        answer = call.client.fetch(method, paths.first, body)
+    except Refused as first:
+        if first.status not in _ELSEWHERE:
+            raise
+        try:
+            answer = call.client.fetch(method, paths.other, body)
+        except Refused as other:
+            if other.status in (first.status, HTTPStatus.NOT_FOUND, HTTPStatus.METHOD_NOT_ALLOWED):
+                raise first from None
+            raise
+    data = answer.get("data")
+    return data if isinstance(data, dict) else answer
+
+
+def give_share(call: Call, at: Endpoints, *, failure: str, nothing_runs: str) -> dict[str, Any]:
+    """Send the share from the arguments, stdin or the terminal; return the progress of the ceremony.
+
+    A share from an argument or stdin needs -nonce, so that it cannot go to a ceremony that someone else has started.
+
+    Raises:
+        ServerError: no ceremony is in progress, or the server refused the share.
+    """
+    nonce, key = call.flags.text("nonce"), call.argument(0).strip()
+    with doing(failure):
+        state = _state(call, at)
+    # The last share may be sent again to a finished ceremony: the answer with the new key shares may have been lost.
+    if not state.get("started") and not nonce:
+        raise ServerError(nothing_runs)
+    if key and not nonce:
+        raise ServerError("A share on the command line or stdin needs -nonce, so that it goes to the right ceremony")
+    if key == "-":
+        key = line(call.stdin)
+    if not key:
+        nonce = nonce or str(state.get("nonce", ""))
+        call.warn(f"Operation nonce: {nonce}")
+        key = call.ask_hidden("Key share (will be hidden): ")
+    with doing(failure):
+        try:
+            return fetch_data(call, "POST", at.update, {"key": key, "nonce": nonce})
+        except Refused as error:
+            if error.status >= HTTPStatus.INTERNAL_SERVER_ERROR:
+                raise _uncertain(error, nonce) from error
+            if error.status == HTTPStatus.BAD_REQUEST and not state.get("started"):
+                raise ServerError(nothing_runs) from error
+            raise
+        except Unreachable as error:
+            raise _uncertain(error, nonce) from error
+
+
+def _state(call: Call, at: Endpoints) -> dict[str, Any]:
+    try:
+        return fetch_data(call, "GET", at.state)
+    except Missing:
+        return {}
+
+
+def _uncertain(error: ServerError, nonce: str) -> ServerError:
+    return ServerError(f"{error}\n\n{UNCERTAIN.format(nonce=nonce)}")

@@ -1,0 +1,234 @@
+"""The declaration of commands, and their input.
+
+A command is a function with the decorator `command`. The declaration has its usage line, flags and number of arguments; the
+docstring is its help. The function gets a `Call` and returns the exit code, or raises an error of `conclave.client.errors`.
+Optional parts are imported late: the client comes with its first use.
+"""
+
+import os
+import sys
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Final, NamedTuple, TextIO
+
+from conclave.cli.flags import Flag, Kind, Values, parse_flags
+from conclave.client.errors import EXIT_LOCAL, CommandError, ServerError, UsageError
+
+if TYPE_CHECKING:
+    from conclave.client.connection import Client
+
+ANY_NUMBER: Final = 1 << 30
+"""The upper bound of commands that accept any number of arguments."""
+
+HTTP_FLAGS: Final = (
+    Flag("address", "Address of the server; https://127.0.0.1:8200 if not set.", variable="ADDR"),
+    Flag("agent-address", "Address of an agent in front of the server.", variable="AGENT_ADDR"),
+    Flag("ca-cert", "File with CA certificates (PEM) for the server's certificate.", variable="CACERT"),
+    Flag("ca-path", "Folder of such files; -ca-cert has precedence.", variable="CAPATH"),
+    Flag("client-cert", "File with the client's certificate (PEM).", variable="CLIENT_CERT"),
+    Flag("client-key", "File with the private key of that certificate (PEM).", variable="CLIENT_KEY"),
+    Flag(
+        "disable-redirects",
+        "Do not follow redirects; otherwise, one is followed.",
+        Kind.BOOLEAN,
+        variable="DISABLE_REDIRECTS",
+    ),
+    Flag("header", "Additional header for every request, as name=value. Can be repeated.", Kind.PAIRS),
+    Flag("mfa", "A one-time code for a login, as METHOD:CODE. Can be repeated.", Kind.TEXTS, variable="MFA"),
+    Flag("namespace", "The namespace of the request.", variable="NAMESPACE", aliases=("ns",)),
+    Flag("non-interactive", "Never ask at the terminal.", Kind.BOOLEAN),
+    Flag("output-curl-string", "Print the request as a curl command instead of sending it.", Kind.BOOLEAN),
+    Flag("output-policy", "Print a policy that allows the request instead of sending it.", Kind.BOOLEAN),
+    Flag("policy-override", "Sent for compatibility; has no effect.", Kind.BOOLEAN),
+    Flag("tls-server-name", "Server name to expect in the certificate.", variable="TLS_SERVER_NAME"),
+    Flag("tls-skip-verify", "Do not check the server's certificate.", Kind.BOOLEAN, variable="SKIP_VERIFY"),
+    Flag("unlock-key", "Unlock key of a namespace with a locked API."),
+    Flag("wrap-ttl", "Wrap the answer in a token with this lifetime.", Kind.DURATION, variable="WRAP_TTL"),
+)
+FORMAT: Final = Flag("format", "table, json or yaml; for `read` also raw.", default="table", variable="FORMAT")
+FIELD: Final = Flag("field", "Print only this field; without a newline if the output is a pipe.")
+OUTPUT_FLAGS: Final = (FIELD, FORMAT)
+
+
+class Command(NamedTuple):
+    """A registered command.
+
+    Attributes:
+        usage: the part after the program's name: "kv get [options] KEY".
+        help: a summary in the first line; then details, with examples.
+        flags: its own; `is_http` adds those of the client.
+        arguments: minimum and maximum of their number.
+        passes_arguments: whether they are for another program, so that none of them is read as a flag.
+        usage_exit_code: the exit code for wrong usage.
+    """
+
+    usage: str
+    help: str
+    flags: tuple[Flag, ...]
+    arguments: tuple[int, int]
+    is_http: bool
+    run: "Callable[[Call], int]"
+    passes_arguments: bool = False
+    usage_exit_code: int = EXIT_LOCAL
+
+    @property
+    def synopsis(self) -> str:
+        """The summary, in one line without a full stop."""
+        return self.help.partition("\n")[0].rstrip(".")
+
+    @property
+    def all_flags(self) -> tuple[Flag, ...]:
+        """All flags that it accepts."""
+        return (*self.flags, *HTTP_FLAGS) if self.is_http else self.flags
+
+
+def command(
+    usage: str,
+    *flags: Flag,
+    arguments: tuple[int, int] = (0, 0),
+    is_http: bool = True,
+    passes_arguments: bool = False,
+    usage_exit_code: int = EXIT_LOCAL,
+) -> "Callable[[Callable[[Call], int]], Command]":
+    """Turn a function into a command; its docstring becomes the help."""
+
+    def declare(function: "Callable[[Call], int]") -> Command:
+        lines = (function.__doc__ or "").strip().split("\n")
+        indentation = "    " if sys.version_info < (3, 13) else ""  # later versions remove it when they compile
+        text = "\n".join(line.removeprefix(indentation) for line in lines)
+        return Command(usage, text, flags, arguments, is_http, function, passes_arguments, usage_exit_code)
+
+    return declare
+
+
+class Call:
+    """One run of a command: its flags, arguments, environment and streams."""
+
+    def __init__(
+        self,
+        values: Values,
+        arguments: Sequence[str],
+        *,
+        environment: Mapping[str, str],
+        stdin: TextIO,
+        stdout: TextIO,
+        stderr: TextIO,
+    ) -> None:
+        self.flags = values
+        self.arguments = list(arguments)
+        self.environment = environment
+        self.stdin = stdin
+        self.stdout = stdout
+        self.stderr = stderr
+        self._client: Client | None = None
+
+    @property
+    def client(self) -> "Client":
+        """The client, configured by flags, environment and token file."""
+        if self._client is None:
+            from conclave.cli.settings import client_settings
+            from conclave.client.connection import Client
+
+            self._client = Client(client_settings(self.flags, self.environment))
+        return self._client
+
+    @property
+    def format(self) -> str:
+        """The chosen format: table, json, yaml or raw.
+
+        Raises:
+            UsageError: the format is unknown.
+        """
+        return format_named(self.flags.text("format") or "table")
+
+    def out(self, text: str, end: str = "\n") -> None:
+        """Print to stdout."""
+        self.stdout.write(text + end)
+
+    def warn(self, text: str) -> None:
+        """Print to stderr."""
+        self.stderr.write(text + "\n")
+
+    def argument(self, position: int) -> str:
+        """Return an argument; "" if it is missing."""
+        return self.arguments[position] if position < len(self.arguments) else ""
+
+    def path_argument(self, position: int = 0) -> str:
+        """Return a path argument without surrounding slashes and spaces."""
+        return self.argument(position).strip().strip("/")
+
+    def ask_hidden(self, question: str) -> str:
+        """Ask at the terminal, without echoing the input.
+
+        Raises:
+            CommandError: there is no terminal, -non-interactive is set, or the input is not text.
+        """
+        if self.flags.boolean("non-interactive"):
+            raise CommandError("input is required, but -non-interactive forbids prompts")
+        if not self.stdin.isatty():
+            raise CommandError('stdin is not a terminal; pass "-" as the argument to read the value from stdin')
+        import getpass
+
+        try:
+            return getpass.getpass(question, stream=self.stderr).strip()
+        except EOFError:
+            raise CommandError("\nno input") from None
+        except UnicodeDecodeError:
+            raise CommandError("\nthe input is not UTF-8") from None
+
+
+def format_named(name: str) -> str:
+    """Return the canonical name of a format.
+
+    Raises:
+        UsageError: the format is unknown.
+    """
+    known = {"table": "table", "json": "json", "yaml": "yaml", "yml": "yaml", "raw": "raw", "pretty": "pretty"}
+    if name.lower() not in known:
+        raise UsageError(f"Invalid output format: {name}")
+    return known[name.lower()]
+
+
+@contextmanager
+def doing(what: str) -> Iterator[None]:
+    """Prefix the server's errors with the action that failed: `doing("Error sealing")`."""
+    try:
+        yield
+    except ServerError as error:
+        error.args = (f"{what}: {error}",)
+        raise
+
+
+def run(declared: Command, words: Sequence[str], environment: Mapping[str, str] = os.environ) -> int:
+    """Parse a command line and run the command; the caller prints errors."""
+    parsed = parse_flags(declared.all_flags, words, environment, passes_arguments=declared.passes_arguments)
+    call = Call(
+        parsed.values,
+        parsed.arguments,
+        environment=environment,
+        stdin=sys.stdin,
+        stdout=sys.stdout,
+        stderr=sys.stderr,
+    )
+    if any(flag.name == "format" for flag in declared.flags):
+        _ = call.format
+    if parsed.overlooked:
+        late = " ".join(parsed.overlooked)
+        call.warn(f"Flags must precede the arguments. These are treated as arguments: [{late}]")
+    check_count(declared.arguments, len(parsed.arguments))
+    return declared.run(call)
+
+
+def check_count(bounds: tuple[int, int], count: int) -> None:
+    """Check the number of arguments.
+
+    Raises:
+        UsageError: there are too few or too many.
+    """
+    least, most = bounds
+    if count < least:
+        expected = f"{least}" if least == most else f"at least {least}"
+        raise UsageError(f"Not enough arguments (expected {expected}, got {count})")
+    if count > most:
+        expected = f"{most}" if least == most else f"at most {most}"
+        raise UsageError(f"Too many arguments (expected {expected}, got {count})")

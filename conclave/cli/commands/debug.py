@@ -1,0 +1,220 @@
+"""`debug`: collects diagnostic data of a node over some time, in one file for support.
+
+The data contains no secrets: settings are sanitized, metrics contain no paths, and of requests in progress only the mount is
+kept. Data that the token may not read is left out, and listed in `index.json`.
+"""
+
+import io
+import os
+import tarfile
+import threading
+import time
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any, Final
+
+import conclave
+from conclave.cli.command import Call, command
+from conclave.cli.commands.monitor import LOG_FORMAT
+from conclave.cli.flags import Flag, Kind
+from conclave.client.connection import Client, Feed
+from conclave.client.errors import EXIT_OK, CommandError, ServerError, UsageError
+from conclave.formats.documents import pretty_json
+from conclave.formats.go_durations import NANOSECONDS, parse_duration
+
+LOG_BYTES_MAX: Final = 64 << 20
+"""Limit of the collected log."""
+_Paths = Mapping[str, tuple[str, ...]]
+"""The requests for each target."""
+_ONCE: Final[_Paths] = {"config": ("sys/config/state/sanitized",), "members": ("sys/storage/raft/configuration",)}
+_REPEATED: Final[_Paths] = {
+    "host": ("sys/host-info",),
+    "requests": ("sys/in-flight-req",),
+    "server-status": ("sys/health?standbyok=true&sealedcode=200&uninitcode=200", "sys/seal-status", "sys/leader"),
+}
+_METRICS: Final[_Paths] = {"metrics": ("sys/metrics",)}
+TARGETS: Final = (*_ONCE, *_REPEATED, "metrics", "log")
+_FILES: Final = {"server-status": "server_status"}
+
+
+@command(
+    "debug [options]",
+    Flag("compress", "Write a .tar.gz file instead of a folder.", Kind.BOOLEAN, default=True),
+    Flag("duration", "Duration of the collection.", Kind.DURATION, default=parse_duration("2m")),
+    Flag("interval", "Interval for the state of the server.", Kind.DURATION, default=parse_duration("30s")),
+    Flag("metrics-interval", "Interval for metrics.", Kind.DURATION, default=parse_duration("10s")),
+    LOG_FORMAT,
+    Flag("output", "Output path; by default, a name with the time."),
+    Flag("target", f"What to collect: {', '.join(TARGETS)}. Can be repeated; by default, everything.", Kind.TEXTS),
+)
+def debug(call: Call) -> int:
+    """Collect diagnostic data of a node, without secrets, into one file.
+
+    $ conclave debug -duration=30s -output=node-1
+    """
+    targets = call.flags.texts("target") or list(TARGETS)
+    unknown = sorted(set(targets) - set(TARGETS))
+    if unknown:
+        raise UsageError(f"Unknown targets: {', '.join(unknown)}; valid targets are {', '.join(TARGETS)}")
+    name = call.flags.text("output") or time.strftime("conclave-debug-%Y-%m-%dT%H-%M-%SZ", time.gmtime())
+    is_packed = call.flags.boolean("compress")
+    target = Path(f"{name.removesuffix('.tar.gz')}.tar.gz" if is_packed else name)
+    if target.exists():
+        raise CommandError(f"{target} exists; choose another path with -output")
+    call.warn(f"Collecting {', '.join(targets)} for {call.flags.integer('duration') / NANOSECONDS:g} s ...")
+    bundle = _Collector(call, targets).collect()
+    try:
+        (_pack if is_packed else _unfold)(target, bundle)
+    except OSError as error:
+        raise CommandError(f"cannot write {target}: {error.strerror}") from error
+    call.out(f"Success! Bundle written to: {target}")
+    return EXIT_OK
+
+
+class _Collector:
+    """One collection."""
+
+    def __init__(self, call: Call, targets: list[str]) -> None:
+        self._client: Client = call.client
+        self._flags = call.flags
+        self._targets = targets
+        self._samples: dict[str, list[dict[str, Any]]] = {}
+        self._errors: dict[str, str] = {}
+        self._mounts: frozenset[str] = frozenset()
+
+    def collect(self) -> dict[str, bytes]:
+        """Return the files of the bundle by name."""
+        began_at = time.time()
+        log = _Log(self._client, self._flags.text("log-format")) if "log" in self._targets else None
+        try:
+            if "requests" in self._targets:
+                self._mounts = self._find_mounts()
+            self._sample(_ONCE)
+            self._repeat()
+        finally:
+            lines = None if log is None else log.end(self._errors)
+        files = {f"{_FILES.get(name, name)}.json": _json(samples) for name, samples in self._samples.items()}
+        if lines is not None:
+            files["conclave.log"] = lines
+        index = {
+            "client_version": conclave.__version__,
+            "duration_seconds": self._flags.integer("duration") / NANOSECONDS,
+            "errors": [{"target": name, "error": text} for name, text in sorted(self._errors.items())],
+            "files": sorted(files),
+            "targets": self._targets,
+            "timestamp": _moment(began_at),
+            "vault_address": self._client.settings.address,
+            "version": 1,
+        }
+        return files | {"index.json": _json(index)}
+
+    def _repeat(self) -> None:
+        """Repeat the periodic requests until the time is over."""
+        intervals = [(_REPEATED, self._flags.integer("interval")), (_METRICS, self._flags.integer("metrics-interval"))]
+        begin = time.monotonic()
+        end = begin + self._flags.integer("duration") / NANOSECONDS
+        due = [(begin, paths, max(interval_ns / NANOSECONDS, 1.0)) for paths, interval_ns in intervals]
+        while True:
+            at, paths, interval = min(due, key=lambda each: each[0])
+            if at > end:
+                time.sleep(max(0.0, end - time.monotonic()))
+                return
+            time.sleep(max(0.0, at - time.monotonic()))
+            self._sample(paths)
+            due = [(at + interval, paths, interval) if each[1] is paths else each for each in due]
+
+    def _sample(self, paths: _Paths) -> None:
+        for target in self._targets:
+            for path in paths.get(target, ()):
+                self._ask(target, path)
+
+    def _ask(self, target: str, path: str) -> None:
+        place, _, query = path.partition("?")
+        params = dict(part.split("=") for part in query.split("&")) if query else None
+        try:
+            answer = self._client.fetch("GET", place, params=params)
+        except ServerError as error:
+            self._errors.setdefault(f"{target}: {place}", str(error))
+            return
+        if target == "requests":
+            answer = {name: _without_path(each, self._mounts) for name, each in answer.items()}
+        sample = {"timestamp": _moment(time.time()), "path": place, "answer": answer.get("data") or answer}
+        self._samples.setdefault(target, []).append(sample)
+
+    def _find_mounts(self) -> frozenset[str]:
+        """Return the paths of all mounts that the token can see."""
+        try:
+            found = self._client.fetch("GET", "sys/internal/ui/mounts").get("data") or {}
+        except ServerError:
+            return frozenset()
+        return frozenset({*(found.get("secret") or {}), *(f"auth/{name}" for name in found.get("auth") or {})})
+
+
+def _without_path(request: Any, mounts: frozenset[str]) -> Any:
+    """Return a request in progress with only its mount, because the path may contain the name of a secret or a user."""
+    if not isinstance(request, dict) or "request_path" not in request:
+        return request
+    parts = str(request["request_path"]).removeprefix("/v1/").split("/")
+    heads = ["/".join(parts[:end]) + "/" for end in range(len(parts), 0, -1)]
+    shortest = heads[-2] if parts[0] in ("auth", "sys") and len(parts) > 1 else heads[-1]
+    mount = next((head for head in heads if head in mounts and head != "sys/"), shortest)
+    return {**request, "request_path": f"/v1/{mount}"}
+
+
+class _Log:
+    """The node's log, read in a thread of its own."""
+
+    def __init__(self, client: Client, form: str) -> None:
+        self._pieces: list[bytes] = []
+        self._feed: Feed | None = None
+        self._error = ""
+        try:
+            wanted = {"log_level": "debug", "log_format": form.lower()}
+            self._feed = client.replaced(timeout_seconds=None).feed("sys/monitor", wanted)
+        except ServerError as error:
+            self._error = str(error)
+            return
+        self._thread = threading.Thread(target=self._read, args=(self._feed,), daemon=True)
+        self._thread.start()
+
+    def _read(self, feed: Feed) -> None:
+        length = 0
+        for piece in feed:
+            length += len(piece)
+            if length > LOG_BYTES_MAX:
+                self._error = f"the log is cut off after {LOG_BYTES_MAX} bytes"
+                return
+            self._pieces.append(piece)
+
+    def end(self, errors: dict[str, str]) -> bytes:
+        """Return what was read."""
+        if self._feed is not None:
+            self._feed.close()
+            self._thread.join()
+        if self._error:
+            errors["log: sys/monitor"] = self._error
+        return b"".join(self._pieces)
+
+
+def _json(value: Any) -> bytes:
+    return f"{pretty_json(value)}\n".encode()
+
+
+def _moment(seconds: float) -> str:
+    return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(seconds))
+
+
+def _pack(target: Path, files: dict[str, bytes]) -> None:
+    folder = target.name.removesuffix(".tar.gz")
+    descriptor = os.open(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+    with os.fdopen(descriptor, "wb") as file, tarfile.open(fileobj=file, mode="w:gz") as archive:
+        for name, content in sorted(files.items()):
+            member = tarfile.TarInfo(f"{folder}/{name}")
+            member.size, member.mode, member.mtime = len(content), 0o600, int(time.time())
+            archive.addfile(member, io.BytesIO(content))
+
+
+def _unfold(target: Path, files: dict[str, bytes]) -> None:
+    target.mkdir(mode=0o700)
+    for name, content in files.items():
+        (target / name).write_bytes(content)

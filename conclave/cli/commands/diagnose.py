@@ -1,0 +1,49 @@
+"""`operator diagnose`: works on this machine, like `server`. The server's code is imported only when this command runs."""
+
+from typing import Final
+
+from conclave.cli.command import FORMAT, Call, command
+from conclave.cli.flags import Flag, Kind
+from conclave.cli.output import show_document
+from conclave.client.errors import UsageError
+from conclave.formats.text import clean_value
+
+EXIT_USAGE: Final = 3
+
+
+@command(
+    "operator diagnose [options]",
+    FORMAT,
+    Flag("config", "File or folder of the configuration. Can be repeated.", Kind.TEXTS, variable="CONFIG_PATH"),
+    Flag("skip", "listener, storage, autounseal, or the name of a check. Can be repeated.", Kind.TEXTS),
+    Flag("debug", "Also print the effective configuration, without secrets, to standard error.", Kind.BOOLEAN),
+    is_http=False,
+    usage_exit_code=EXIT_USAGE,
+)
+def diagnose(call: Call) -> int:
+    """Check whether a node can start with a configuration.
+
+    Run it as the server's user, with the server's environment. It does not change the node's data. Exit codes: 0 all is well,
+    1 a check failed, 2 there are warnings, 3 wrong usage, 4 the configuration or the storage cannot be opened.
+
+        $ conclave operator diagnose -config=/etc/conclave
+        $ conclave operator diagnose -config=/etc/conclave -skip=listener
+    """
+    from pathlib import Path
+
+    from conclave.server.diagnose import checks
+
+    paths = [Path(path) for path in call.flags.texts("config") if path]
+    names = [clean_value(name) for text in call.flags.texts("skip") for name in text.split(",")]
+    is_debugging = call.flags.boolean("debug")
+    if not paths:
+        raise UsageError("Must specify a configuration file using -config.")
+    for name in names:
+        if name and checks.check_named(name) is None:
+            call.warn(f"-skip: there is no check named {name!r}")
+    report = checks.diagnose(paths, call.environment, list(filter(None, map(checks.check_named, names))))
+    if is_debugging:
+        call.warn(checks.effective_configuration(paths, call.environment))
+    if not show_document(call, report.document()):
+        call.out("\n".join(["Results:", *report.lines()]))
+    return checks.exit_code(report)

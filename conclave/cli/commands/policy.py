@@ -1,0 +1,192 @@
+"""Policies: write, read, list, delete, and `fmt`."""
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import IO, Any
+
+from conclave.cli.command import FORMAT, Call, command, doing
+from conclave.cli.flags import Flag, Kind
+from conclave.cli.output import change, show_document, show_warnings
+from conclave.cli.reading import document, text
+from conclave.client.errors import EXIT_LOCAL, EXIT_OK, CommandError, ServerError
+from conclave.formats.text import TextError
+
+
+@command("policy write [options] NAME PATH", arguments=(2, 2))
+def write(call: Call) -> int:
+    """Upload a policy from a file, or from stdin with "-".
+
+    It warns of rules that cannot match. Scripts often pipe in a policy before they enable its mounts, so missing mounts are
+    reported only for a file or on a terminal.
+
+    $ conclave policy write app app.hcl
+    """
+    given = call.argument(0).strip()
+    name = given.lower()
+    if name != given:
+        call.warn(f'Policy name was converted from "{given}" to "{name}"')
+    rules = _content(call, call.argument(1), text)
+    with doing("Error uploading policy"):
+        change(call, "PUT", f"sys/policies/acl/{name}", {"policy": rules})
+    show_warnings(call, _findings(call, name))
+    call.out(f"Success! Uploaded policy: {name}")
+    return EXIT_OK
+
+
+def _findings(call: Call, name: str) -> list[str]:
+    """Return the server's warnings about a policy; none if it cannot check policies, or the token may not read them."""
+    is_script = call.argument(1) == "-" and not call.stderr.isatty()
+    try:
+        secret = call.client.read(f"sys/policies/acl/{name}", {"check": "paths" if is_script else "all"})
+    except ServerError:
+        return []
+    return list(secret.data.get("findings", [])) if secret is not None and isinstance(secret.data, dict) else []
+
+
+def _content(call: Call, name: str, read: Callable[[str, IO[str]], str]) -> str:
+    try:
+        return read(name, call.stdin)
+    except TextError as error:
+        raise ServerError(f"Error opening policy file: {error}") from error
+
+
+@command("policy read [options] NAME", FORMAT, arguments=(1, 1))
+def read(call: Call) -> int:
+    """Print a policy."""
+    name = call.argument(0).strip().lower()
+    with doing(f"Error reading policy named {name}"):
+        secret = call.client.read(f"sys/policies/acl/{name}")
+    data = secret.data if secret is not None and isinstance(secret.data, dict) else {}
+    rules = str(data.get("policy") or data.get("rules") or "")
+    if not rules:
+        raise ServerError(f"No policy named: {name}")
+    if not show_document(call, {"policy": rules}):
+        call.out(rules.strip())
+    return EXIT_OK
+
+
+@command("policy list [options]", FORMAT)
+def list_policies(call: Call) -> int:
+    """List the names of all policies."""
+    with doing("Error listing policies"):
+        secret = call.client.list_names("sys/policies/acl")
+        if secret is None or not isinstance(secret.data, dict):
+            raise ServerError("data from server response is empty")
+    data = secret.data
+    names = sorted(map(str, data.get("keys") or data.get("policies") or []))
+    if not show_document(call, names):
+        call.out("\n".join(names))
+    return EXIT_OK
+
+
+@command("policy delete [options] NAME", arguments=(1, 1))
+def delete(call: Call) -> int:
+    """Delete a policy; tokens with this policy lose its permissions at once."""
+    name = call.argument(0).strip().lower()
+    with doing(f"Error deleting {name}"):
+        call.client.request("DELETE", f"sys/policies/acl/{name}")
+    call.out(f"Success! Deleted policy: {name}")
+    return EXIT_OK
+
+
+@command("policy fmt PATH", arguments=(1, 1), is_http=False)
+def fmt(call: Call) -> int:
+    """Rewrite a policy file in the usual layout.
+
+    $ conclave policy fmt app.hcl
+    """
+    from conclave.formats.hcl_layout import format_policy
+
+    file = Path(call.argument(0)).expanduser()
+    rules = _content(call, call.argument(0), document)
+    try:
+        file.write_text(format_policy(rules), encoding="utf-8")
+    except ValueError as error:
+        raise CommandError(f"Error formatting policy: {error}") from error
+    except OSError as error:
+        raise CommandError(f"Error writing policy: {error.strerror}") from error
+    call.out(f"Success! Formatted policy: {call.argument(0)}")
+    return EXIT_OK
+
+
+WHO = (
+    Flag("policy", "A policy, possibly several times. By default, the policies of the token in use count.", Kind.TEXTS),
+    Flag("of-token", "Ask about this token."),
+    Flag("accessor", "Ask about the token with this accessor."),
+    Flag("entity-id", "Ask about this entity."),
+)
+
+
+@command("policy explain [options] OPERATION PATH", *WHO, FORMAT, arguments=(2, 2))
+def explain(call: Call) -> int:
+    """Show whether a request is allowed, which rule decides, and which rule would grant access.
+
+    $ conclave policy explain -policy=app read secret/data/app/db
+    """
+    asked: dict[str, Any] = {"operation": call.argument(0), "path": call.argument(1)}
+    for field, flag in {"token": "of-token", "accessor": "accessor", "entity_id": "entity-id"}.items():
+        asked |= {field: call.flags.text(flag)} if call.flags.text(flag) else {}
+    asked |= {"policies": call.flags.texts("policy")} if call.flags.texts("policy") else {}
+    with doing("Error explaining access"):
+        found = _explained(call, asked)
+    if not show_document(call, found):
+        call.out(_told(found))
+    return EXIT_OK
+
+
+@command("policy test FILE", arguments=(1, 1))
+def test(call: Call) -> int:
+    """Check a policy against a table of expected results, before it is written.
+
+    Each line of the file names a policy, a policy's file, or a result:
+
+        file app.hcl
+        allow read   secret/data/app/db
+        deny  delete secret/data/app/db
+
+    $ conclave policy test app.test
+    """
+    rules = _content(call, call.argument(0), text)
+    policies: list[str] = []
+    documents: list[str] = []
+    failures = checks = 0
+    for number, line in enumerate(rules.splitlines(), 1):
+        words = line.partition("#")[0].split()
+        match words:
+            case []:
+                continue
+            case ["policy", name]:
+                policies.append(name)
+            case ["file", name]:
+                documents.append(_content(call, str(Path(call.argument(0)).parent / name), text))
+            case ["allow" | "deny" as expected, operation, path]:
+                checks += 1
+                asked = {"operation": operation, "path": path, "policies": policies, "document": "\n".join(documents)}
+                with doing(f"Error checking line {number}"):
+                    found = _explained(call, asked)
+                if found["allowed"] != (expected == "allow"):
+                    failures += 1
+                    call.out(f"line {number}: expected {expected}: {operation} {path}\n  {found['reason']}")
+            case _:
+                raise CommandError(f'{call.argument(0)}:{number}: expected "allow", "deny", "policy" or "file"')
+    if not checks:
+        raise CommandError(f'{call.argument(0)}: nothing was tested; no line starts with "allow" or "deny"')
+    call.out(f"{checks - failures} of {checks} results are as expected")
+    return EXIT_OK if not failures else EXIT_LOCAL
+
+
+def _explained(call: Call, asked: dict[str, Any]) -> dict[str, Any]:
+    secret = call.client.write("sys/policies/explain", asked)
+    data = secret.data if secret is not None else None
+    if not isinstance(data, dict):
+        raise ServerError("data from server response is empty")
+    return data
+
+
+def _told(found: dict[str, Any]) -> str:
+    lines = [f"{'allowed' if found['allowed'] else 'refused'}: {found['reason']}"]
+    for title, rules in (("Decides", found["deciding_rules"]), ("Has no effect", found["outranked_rules"])):
+        lines += [f"{title}: {each['policy']}:{each['line']}  {each['path']}  {each['capabilities']}" for each in rules]
+    if found["grant"]:
+        lines += ["", "This rule would allow it, and nothing else:", "", found["grant"]]
+    return "\n".join(lines)

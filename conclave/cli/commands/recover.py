@@ -1,0 +1,33 @@
+"""`operator raft recover`: works on a stopped node's data instead of talking to a server."""
+
+from conclave.cli.command import Call, command
+from conclave.cli.flags import Flag, Kind
+from conclave.client.errors import UsageError
+
+
+@command(
+    "operator raft recover [options]",
+    Flag("path", "The data folder: `path` of the storage block in the node's configuration."),
+    Flag("apply", "Make this node the only member, instead of only showing what it holds.", Kind.BOOLEAN),
+    is_http=False,
+)
+def recover(call: Call) -> int:
+    """Recover a cluster that has lost its quorum for good.
+
+    Stop all nodes that are left. Without -apply this changes nothing. It shows what a survivor holds, and what would be
+    kept, committed and lost: run it on every survivor, and choose the one with the highest last term and, among those, the
+    highest last index. With -apply that node becomes the only member. Wipe the data folders of all others before they join
+    again: the cluster refuses them with their old data.
+
+        $ conclave operator raft recover -path=/var/lib/conclave
+
+        $ conclave operator raft recover -path=/var/lib/conclave -apply
+    """
+    from pathlib import Path
+
+    from conclave.server.assembly import recover_folder
+
+    path = call.flags.text("path")
+    if not path:
+        raise UsageError("Name the data folder with -path")
+    return recover_folder(Path(path), is_dry=not call.flags.boolean("apply"))

@@ -1,0 +1,205 @@
+"""New key shares for the seal: `rotate-keys` as in OpenBao, and `rekey` as in Vault."""
+
+import contextlib
+from typing import Any, Final, NamedTuple
+
+from conclave.cli.ceremony import Endpoints, Paths, fetch_data, give_share
+from conclave.cli.command import FORMAT, Call, command, doing
+from conclave.cli.commands.operator import PGP_KEYS, SHARES, THRESHOLD
+from conclave.cli.flags import Flag, Kind
+from conclave.cli.output import record, show_document, show_rows, show_secret
+from conclave.cli.public_keys import public_keys
+from conclave.client.errors import EXIT_OK, Refused, UsageError
+from conclave.client.responses import secret_of
+from conclave.formats.documents import Fields, cell, scalar
+
+_FLAGS: Final = (
+    FORMAT,
+    SHARES,
+    THRESHOLD,
+    PGP_KEYS,
+    Flag("init", "Start it.", Kind.BOOLEAN),
+    Flag("status", "Print the progress.", Kind.BOOLEAN),
+    Flag("cancel", "Cancel it, and discard the entered shares.", Kind.BOOLEAN),
+    Flag("verify", "Verify a new share; with -init: require this verification.", Kind.BOOLEAN),
+    Flag("nonce", "Nonce of the ceremony."),
+    Flag("target", "barrier, or recovery for the recovery keys of an automatic seal.", default="barrier"),
+    Flag("backup", "Store an encrypted copy of the new shares on the server; needs -pgp-keys.", Kind.BOOLEAN),
+    Flag("backup-retrieve", "Print that copy.", Kind.BOOLEAN),
+    Flag("backup-delete", "Delete that copy.", Kind.BOOLEAN),
+)
+_WARNING: Final = """\
+WARNING! The new shares are shown once, unencrypted, after the last old share. Keep them safe: without
+enough of them, nobody can unseal the cluster again."""
+
+
+class _Words(NamedTuple):
+    """The names of a ceremony in messages."""
+
+    noun: str
+    canceled: str
+
+
+_ROTATION: Final = _Words("rotation", "Success! Canceled rotation (if it was started)")
+_REKEY: Final = _Words("rekey", "Success! Canceled rekeying (if it was started)")
+
+
+@command("operator rotate-keys [options] [KEY]", *_FLAGS, arguments=(0, 1))
+def rotate_keys(call: Call) -> int:
+    """Create new key shares with a quorum of the old ones.
+
+    Start the ceremony, then let the holders of the old shares enter them; the last one gets the new shares.
+
+        $ conclave operator rotate-keys -init -key-shares=5 -key-threshold=3
+        $ conclave operator rotate-keys -nonce=...
+    """
+    base, backup = _paths(call)
+    return _run(call, _ROTATION, Paths(base.other, base.first), Paths(backup.other, backup.first))
+
+
+@command("operator rekey [options] [KEY]", *_FLAGS, arguments=(0, 1))
+def rekey(call: Call) -> int:
+    """Create new key shares with a quorum of the old ones; Vault's name of `operator rotate-keys`.
+
+    With PGP keys, each new share is encrypted for its holder.
+
+        $ conclave operator rekey -init -key-shares=2 -key-threshold=2 -pgp-keys=ann.asc,bob.asc -backup
+        $ conclave operator rekey -nonce=...
+    """
+    return _run(call, _REKEY, *_paths(call))
+
+
+def _paths(call: Call) -> tuple[Paths, Paths]:
+    """Return the paths of the target's ceremony and of its backup, Vault's first."""
+    target = call.flags.text("target").lower()
+    if target == "barrier":
+        return Paths("sys/rekey", "sys/rotate/root"), Paths("sys/rekey/backup", "sys/rotate/root/backup")
+    if target in ("recovery", "hsm"):
+        backup = Paths("sys/rekey/recovery-key-backup", "sys/rotate/recovery/backup")
+        return Paths("sys/rekey-recovery-key", "sys/rotate/recovery"), backup
+    raise UsageError(f'Unknown target "{target}": use barrier or recovery')
+
+
+def _run(call: Call, words: _Words, base: Paths, backup: Paths) -> int:
+    flags = call.flags
+    is_verification = flags.boolean("verify") and not flags.boolean("init")
+    state = base.below("verify" if is_verification else "init")
+    if flags.boolean("init"):
+        with doing(f"Error initializing {words.noun}"):
+            data = fetch_data(call, "POST", state, _start_body(call))
+        if data.get("complete"):  # the first recovery keys need no quorum
+            return _show_keys(call, data)
+        if not data.get("pgp_fingerprints"):
+            call.warn(_WARNING)
+        return _show_state(call, data)
+    if flags.boolean("status"):
+        with doing(f"Error reading {words.noun} status"):
+            return _show_state(call, fetch_data(call, "GET", state))
+    if flags.boolean("cancel"):
+        with doing(f"Error canceling {words.noun}"):
+            fetch_data(call, "DELETE", state, None if is_verification else _cancel_body(call, state))
+        call.out(words.canceled)
+        return EXIT_OK
+    if flags.boolean("backup-retrieve"):
+        with doing("Error retrieving the stored shares"):
+            return _show_backup(call, fetch_data(call, "GET", backup))
+    if flags.boolean("backup-delete"):
+        with doing("Error deleting the stored shares"):
+            fetch_data(call, "DELETE", backup)
+        call.out("Success! Deleted the stored shares (if there were any)")
+        return EXIT_OK
+    at = Endpoints(state, base.below("verify" if is_verification else "update"))
+    data = give_share(
+        call,
+        at,
+        failure=f"Error posting {words.noun} key",
+        nothing_runs=f"No {words.noun} is in progress; start one with -init",
+    )
+    return _show_keys(call, data) if data.get("complete") else _show_state(call, data)
+
+
+def _cancel_body(call: Call, state: Paths) -> dict[str, Any] | None:
+    """Return the nonce, without which Vault does not cancel a recent rekeying."""
+    nonce = call.flags.text("nonce")
+    if not nonce and not call.client.settings.show:
+        with contextlib.suppress(Refused):  # a policy may allow only the cancellation
+            nonce = fetch_data(call, "GET", state).get("nonce", "")
+    return {"nonce": nonce} if nonce else None
+
+
+def _start_body(call: Call) -> dict[str, Any]:
+    return {
+        "secret_shares": call.flags.integer("key-shares"),
+        "secret_threshold": call.flags.integer("key-threshold"),
+        "pgp_keys": public_keys(call.flags.text("pgp-keys")) or None,
+        "backup": call.flags.boolean("backup"),
+        "require_verification": call.flags.boolean("verify"),
+    }
+
+
+def _state(data: dict[str, Any]) -> Fields:
+    return record(
+        nonce=data.get("nonce", ""),
+        started=bool(data.get("started")),
+        t=data.get("t", 0),
+        n=data.get("n", 0),
+        progress=data.get("progress", 0),
+        required=data.get("required", 0),
+        pgp_fingerprints=data.get("pgp_fingerprints"),
+        backup=bool(data.get("backup")),
+        verification_required=bool(data.get("verification_required")),
+        verification_nonce=data.get("verification_nonce", ""),
+    )
+
+
+def _show_state(call: Call, data: dict[str, Any]) -> int:
+    shown = _state(data)
+    if show_document(call, shown):
+        return EXIT_OK
+    rows = [["Nonce", shown["nonce"]], ["Started", scalar(shown["started"], none="")]]
+    if shown["started"]:
+        rows += [
+            ["Progress", f"{shown['progress']}/{data.get('required', shown['t'])}"],
+            ["New Shares", cell(shown["n"])],
+            ["New Threshold", cell(shown["t"])],
+            ["Verification Required", scalar(shown["verification_required"], none="")],
+        ]
+        if shown["verification_nonce"]:
+            rows.append(["Verification Nonce", shown["verification_nonce"]])
+    if shown["pgp_fingerprints"]:
+        rows += [["PGP Fingerprints", cell(shown["pgp_fingerprints"])], ["Backup", scalar(shown["backup"], none="")]]
+    return show_rows(call, rows)
+
+
+def _show_backup(call: Call, data: dict[str, Any]) -> int:
+    """Print the stored shares as a secret, with the names of Vault's client."""
+    shown = {"Keys": data.get("keys"), "KeysB64": data.get("keys_base64"), "Nonce": data.get("nonce", "")}
+    return show_secret(call, secret_of({"data": shown}))
+
+
+def _show_keys(call: Call, data: dict[str, Any]) -> int:
+    keys = data.get("keys_base64") or []
+    shown = record(nonce=data.get("nonce", ""), complete=bool(data.get("complete")), keys=data.get("keys"))
+    shown["keys_base64"] = data.get("keys_base64")
+    shown["pgp_fingerprints"] = data.get("pgp_fingerprints")
+    shown["backup"] = bool(data.get("backup"))
+    shown["verification_required"] = bool(data.get("verification_required"))
+    if data.get("verification_nonce"):
+        shown["verification_nonce"] = data["verification_nonce"]
+    if show_document(call, shown):
+        return EXIT_OK
+    fingerprints = shown["pgp_fingerprints"] or []
+    for number, key in enumerate(keys, 1):
+        holder = f" fingerprint: {fingerprints[number - 1]}; value" if len(fingerprints) == len(keys) else ""
+        call.out(f"Key {number}{holder}: {key}")
+    call.out(f"\nOperation nonce: {shown['nonce']}")
+    if shown["backup"]:
+        call.out("\nThe server keeps a copy of the encrypted shares: see -backup-retrieve and -backup-delete.")
+    if shown["verification_required"]:
+        call.out("\nThe new shares take effect after enough of them were verified with -verify and this nonce:")
+        call.out(f"Verification nonce: {shown.get('verification_nonce', '')}")
+    elif keys:
+        call.out(f"\nThe {len(keys)} new shares are in effect; the old ones are no longer valid.")
+    elif call.flags.boolean("verify"):
+        call.out("\nThe new shares are verified and in effect; the old ones are no longer valid.")
+    return EXIT_OK

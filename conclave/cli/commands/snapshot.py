@@ -1,0 +1,218 @@
+"""Snapshots of the cluster: save, restore, inspect, verify.
+
+A snapshot is a gzipped tar file with the encrypted state, a manifest and SHA-256 sums. It is first written under a temporary
+name, so that an interrupted download never looks like a snapshot.
+"""
+
+import gzip
+import hashlib
+import os
+import shutil
+import tarfile
+import tempfile
+import zlib
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any, Final
+
+from conclave.cli.command import FORMAT, Call, command, doing
+from conclave.cli.flags import Flag, Kind
+from conclave.cli.output import record, show_document, show_rows
+from conclave.cli.table import rows_of, table
+from conclave.client.errors import EXIT_OK, EXIT_SERVER, CommandError
+from conclave.formats.documents import parse_json
+
+_MANIFEST: Final = "meta.json"
+_SUMS: Final = "SHA256SUMS"
+MANIFEST_BYTES_MAX: Final = 1 << 20
+COPY_BYTES: Final = 1 << 16
+
+
+class MissingFile(CommandError):
+    """The snapshot file cannot be read. Vault treats this as a failed restore, not as wrong usage."""
+
+    exit_code = EXIT_SERVER
+
+
+@command("operator raft snapshot save [options] FILE", FORMAT, arguments=(1, 1))
+def save(call: Call) -> int:
+    """Save a snapshot of the cluster's encrypted state.
+
+    The file gets its name after a complete download. A pipe or device, such as /dev/stdout, is written after that, too.
+
+        $ conclave operator raft snapshot save backup.snap
+    """
+    target = Path(call.argument(0)).expanduser()
+    if target.is_dir():
+        raise CommandError(f"Error writing the snapshot: {target} is a folder")
+    try:
+        if target.is_symlink() or (target.exists() and not target.is_file()):
+            with _downloaded(call, None) as whole, whole.open("rb") as source, target.open("wb") as opened:
+                shutil.copyfileobj(source, opened, COPY_BYTES)
+        else:
+            with _downloaded(call, target) as whole:
+                whole.replace(target)
+    except OSError as error:
+        raise CommandError(f"Error writing the snapshot: {target}: {error.strerror}") from error
+    return EXIT_OK
+
+
+@contextmanager
+def _downloaded(call: Call, target: Path | None) -> Iterator[Path]:
+    """Yield a completely downloaded snapshot in a private temporary file.
+
+    Args:
+        call: the command's call, with its client.
+        target: the final file, whose folder is used; None: a temporary folder.
+    """
+    folder, name = (None, "snapshot") if target is None else (target.parent, target.name)
+    descriptor, partial = tempfile.mkstemp(".incomplete", f"{name}.", folder)
+    try:
+        with os.fdopen(descriptor, "wb") as file, doing("Error taking the snapshot"):
+            call.client.download("sys/storage/raft/snapshot", file)
+            file.flush()
+            os.fsync(file.fileno())
+        _check(Path(partial))
+        yield Path(partial)
+    finally:
+        Path(partial).unlink(missing_ok=True)
+
+
+@command(
+    "operator raft snapshot restore [options] FILE",
+    FORMAT,
+    Flag(
+        "force",
+        "Allow a snapshot of another cluster, whose key shares are needed afterwards. For clusters of one node.",
+        Kind.BOOLEAN,
+    ),
+    arguments=(1, 1),
+)
+def restore(call: Call) -> int:
+    """Restore the cluster's state from a snapshot.
+
+    $ conclave operator raft snapshot restore backup.snap
+    """
+    source = Path(call.argument(0)).expanduser()
+    path = "sys/storage/raft/snapshot-force" if call.flags.boolean("force") else "sys/storage/raft/snapshot"
+    try:
+        with source.open("rb") as file, doing("Error installing the snapshot"):
+            call.client.upload(path, file, source.stat().st_size)
+    except OSError as error:
+        raise MissingFile(f"Error opening snapshot file: open {source}: {(error.strerror or '').lower()}") from error
+    return EXIT_OK
+
+
+@command(
+    "operator raft snapshot inspect [options] FILE",
+    FORMAT,
+    Flag("details", "Also print the number and size of the records in each directory.", Kind.BOOLEAN),
+    Flag("depth", "1 counts by directory; 0, or 2 and more, by record. Implies -details.", Kind.COUNT, 1),
+    Flag("filter", "Count only the keys that start with this text. Implies -details."),
+    arguments=(1, 1),
+    is_http=False,
+)
+def inspect(call: Call) -> int:
+    """Check a snapshot's checksums and print its manifest, without a server.
+
+    Names are secret, so the keys in -details are hashes: DIRECTORY/RECORD, in hex.
+
+        $ conclave operator raft snapshot inspect backup.snap
+    """
+    flags, file = call.flags, Path(call.argument(0)).expanduser()
+    is_implied = any([flags.is_given("depth"), flags.is_given("filter")])
+    has_details = flags.boolean("details") if flags.is_given("details") else is_implied
+    manifest = _check(file)
+    details = _details(file, flags.integer("depth"), flags.text("filter")) if has_details else {}
+    if show_document(call, manifest | details):
+        return EXIT_OK
+    show_rows(call, rows_of(manifest))
+    if details:
+        rows = [[str(value) for value in each.values()] for each in details["StatsKV"]]
+        total = ["Total", str(details["TotalCountKV"]), str(details["TotalSizeKV"])]
+        call.out("\n" + table(["Key Name", "Count", "Size"], [*rows, total]))
+    return EXIT_OK
+
+
+def _details(file: Path, depth: int, prefix: str) -> dict[str, Any]:
+    from conclave.storage.snapshot.verify import DamagedSnapshot, count_records
+
+    try:
+        counted = count_records(file, is_by_directory=depth == 1, prefix=prefix)
+    except DamagedSnapshot as error:
+        raise CommandError(f"{file} is not a valid snapshot: {error}") from error
+    return {
+        "StatsKV": [record(Name=name, Count=count, Size=size) for name, count, size in counted],
+        "TotalCountKV": sum(count for _, count, _ in counted),
+        "TotalSizeKV": sum(size for _, _, size in counted),
+    }
+
+
+@command("operator raft snapshot verify [options] FILE", FORMAT, arguments=(1, 1), is_http=False)
+def verify(call: Call) -> int:
+    """Check every byte of a snapshot as a restore does, without a server.
+
+    Only a vault can check that a snapshot has its keys; it does so when it restores the snapshot.
+
+        $ conclave operator raft snapshot verify backup.snap
+    """
+    from conclave.storage.snapshot.verify import DamagedSnapshot, verify_snapshot
+
+    file = Path(call.argument(0)).expanduser()
+    try:
+        found = verify_snapshot(file)
+    except DamagedSnapshot as error:
+        raise CommandError(f"{file} is not a valid snapshot: {error}") from error
+    except OSError as error:
+        raise CommandError(f"Error opening snapshot file: open {file}: {(error.strerror or '').lower()}") from error
+    shown = {
+        "ID": found.snapshot_id,
+        "Index": found.index,
+        "Term": found.term,
+        "Records": found.records,
+        "Size": found.state_bytes,
+    }
+    return EXIT_OK if show_document(call, shown) else show_rows(call, rows_of(shown))
+
+
+def _check(file: Path) -> dict[str, object]:
+    """Return the manifest of a snapshot after checking all its checksums.
+
+    Raises:
+        CommandError: the file is not a snapshot, or incomplete.
+    """
+    try:
+        with gzip.open(file) as unpacked:
+            digests, kept = _members(unpacked)
+            while unpacked.read(COPY_BYTES):
+                pass  # the end contains gzip's own checksum, which covers everything
+        manifest = parse_json(kept[_MANIFEST]) if _MANIFEST in kept else {}
+        expected = kept.get(_SUMS, b"").decode()
+    except (tarfile.TarError, OSError, EOFError, ValueError, zlib.error) as error:
+        raise CommandError(f"{file} is not a snapshot, or incomplete: {error}") from error
+    sums = {name: digest for digest, name in (line.split(maxsplit=1) for line in expected.splitlines() if " " in line)}
+    wrong = [name for name, digest in sums.items() if digests.get(name) != digest]
+    if wrong or not sums:
+        raise CommandError(
+            f"{file} is damaged: the checksums of {', '.join(wrong) or 'its parts'} are wrong or missing"
+        )
+    return manifest
+
+
+def _members(unpacked: gzip.GzipFile) -> tuple[dict[str, str], dict[str, bytes]]:
+    """Return the digests of a tar's members, and the first bytes of those that are parsed, by name."""
+    digests: dict[str, str] = {}
+    kept: dict[str, bytes] = {}
+    with tarfile.open(fileobj=unpacked, mode="r|", bufsize=COPY_BYTES) as archive:
+        for member in archive:
+            content = archive.extractfile(member)
+            if content is None:
+                continue
+            digest = hashlib.sha256()
+            while piece := content.read(COPY_BYTES):
+                digest.update(piece)
+                if member.name in (_MANIFEST, _SUMS) and len(kept.get(member.name, b"")) < MANIFEST_BYTES_MAX:
+                    kept[member.name] = kept.get(member.name, b"") + piece
+            digests[member.name] = digest.hexdigest()
+    return digests, kept

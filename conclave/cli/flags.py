@@ -1,0 +1,229 @@
+"""Command-line flags with Go's grammar, as users of Vault's command line know it.
+
+Rules: `-name` and `--name` are equal. A value follows as `-name=value` or `-name value`; a boolean takes a value only after
+"=". The first word that is not a flag ends the flags, and so does "--"; "-" alone is an argument (stdin). Repeatable flags
+collect their values. An environment variable replaces a flag that is not given.
+Pure: the environment is an argument. Source: the documentation of Go's package flag.
+"""
+
+from collections.abc import Mapping, Sequence
+from enum import Enum
+from typing import Final, NamedTuple, TypeAlias
+
+from conclave.client.errors import UsageError
+from conclave.formats.go_durations import parse_duration
+from conclave.formats.text import variable
+
+Value: TypeAlias = str | bool | int | list[str] | dict[str, str] | None
+
+
+class Kind(Enum):
+    """The type of a flag's value; help shows the name of the type."""
+
+    TEXT = "string"
+    BOOLEAN = "bool"
+    INTEGER = "int"
+    COUNT = "uint"
+    DURATION = "duration"
+    TEXTS = "strings"
+    PAIRS = "key=value"
+
+
+class Flag(NamedTuple):
+    """One flag of a command.
+
+    Attributes:
+        name: without dashes.
+        help: full sentences, shown by `-h`.
+        kind: the type of its value; a DURATION is stored in nanoseconds.
+        default: the value if it is not given; None lets the server decide.
+        variable: the environment variable that replaces it, without the prefix BAO_ or VAULT_.
+        aliases: other names of the same flag.
+    """
+
+    name: str
+    help: str
+    kind: Kind = Kind.TEXT
+    default: Value = None
+    variable: str = ""
+    aliases: tuple[str, ...] = ()
+
+
+# These are also accepted after the arguments, because people append them to the previous command line.
+TRAILING: Final = frozenset({"format", "output-curl-string", "output-policy"})
+
+
+class Values:
+    """The parsed flags of a command line; asking for the wrong type is a bug in the command."""
+
+    def __init__(self, values: dict[str, Value], given: frozenset[str]) -> None:
+        self._values = values
+        self._given = given
+
+    def is_given(self, name: str) -> bool:
+        """Tell whether the flag was given on the command line or in the environment."""
+        return name in self._given
+
+    def text(self, name: str) -> str:
+        """Return a string; "" if it was not given."""
+        value = self._values.get(name)
+        return value if isinstance(value, str) else ""
+
+    def boolean(self, name: str) -> bool:
+        """Return a boolean; False if it was not given."""
+        return bool(self._values.get(name))
+
+    def integer(self, name: str) -> int:
+        """Return a number (nanoseconds for a duration); 0 if it was not given."""
+        value = self._values.get(name)
+        return value if isinstance(value, int) else 0
+
+    def texts(self, name: str) -> list[str]:
+        """Return all given strings, in order."""
+        value = self._values.get(name)
+        return list(value) if isinstance(value, list) else []
+
+    def pairs(self, name: str) -> dict[str, str]:
+        """Return all given pairs; the last one of each key counts."""
+        value = self._values.get(name)
+        return dict(value) if isinstance(value, dict) else {}
+
+
+SYSTEM_NS: Final = -1
+"""The value of the duration "system": the server's own setting applies."""
+
+
+class Parsed(NamedTuple):
+    """A parsed command line.
+
+    Attributes:
+        values: the flags.
+        arguments: the remaining words, in order.
+        overlooked: arguments that look like flags, but come after the first argument.
+    """
+
+    values: Values
+    arguments: list[str]
+    overlooked: list[str]
+
+
+def parse_flags(
+    flags: Sequence[Flag], words: Sequence[str], environment: Mapping[str, str], *, passes_arguments: bool = False
+) -> Parsed:
+    """Parse a command line; with `passes_arguments`, all words from the first argument on stay unchanged.
+
+    Raises:
+        UsageError: an unknown flag, a missing value, or a value of the wrong kind.
+    """
+    by_name = {name: flag for flag in flags for name in (flag.name, *flag.aliases)}
+    values: dict[str, Value] = {flag.name: flag.default for flag in flags}
+    given: set[str] = set()
+    for flag in flags:
+        text = setting(environment, flag.variable) if flag.variable else ""
+        if text:
+            _store(flag, flag.name, text, values, given)
+    rest = list(words)
+    while rest:
+        word = rest[0]
+        if word == "--":
+            return Parsed(Values(values, frozenset(given)), rest[1:], [])
+        if not word.startswith("-") or word == "-":
+            break
+        rest = _take(by_name, rest, values, given)
+    if passes_arguments:
+        return Parsed(Values(values, frozenset(given)), rest, [])
+    arguments: list[str] = []
+    while rest:
+        name = rest[0].lstrip("-").partition("=")[0]
+        if rest[0].startswith("-") and name in TRAILING and name in by_name:
+            rest = _take(by_name, rest, values, given)
+        else:
+            arguments.append(rest.pop(0))
+    overlooked = [word for word in arguments if word.startswith("-") and word != "-"]
+    return Parsed(Values(values, frozenset(given)), arguments, overlooked)
+
+
+def setting(environment: Mapping[str, str], name: str) -> str:
+    """Return BAO_<name>, else VAULT_<name>, else "", without surrounding white space; an empty value counts as not set.
+
+    Raises:
+        TextError: the value is not UTF-8.
+    """
+    return variable(environment, "BAO_" + name, "VAULT_" + name)[1]
+
+
+def _take(by_name: Mapping[str, Flag], words: list[str], values: dict[str, Value], given: set[str]) -> list[str]:
+    """Read one flag at the start of `words`; return the remaining words."""
+    word, rest = words[0], words[1:]
+    body = word[2:] if word.startswith("--") else word[1:]
+    name, has_value, text = body.partition("=")
+    if not name or name.startswith("-"):
+        raise UsageError(f"bad flag syntax: {word}")
+    flag = by_name.get(name)
+    if flag is None:
+        raise UsageError(f"flag provided but not defined: -{name}")
+    if not has_value:
+        if flag.kind is Kind.BOOLEAN:
+            text = "true"
+        elif rest:
+            text, rest = rest[0], rest[1:]
+        else:
+            raise UsageError(f"flag needs an argument: -{name}")
+    _store(flag, name, text, values, given)
+    return rest
+
+
+_NUMBERS: Final = frozenset({Kind.DURATION, Kind.INTEGER, Kind.COUNT})
+
+
+def _store(flag: Flag, name: str, text: str, values: dict[str, Value], given: set[str]) -> None:
+    """Convert and store `text`; a repeatable flag adds to the earlier values of this command line.
+
+    An empty number or duration counts as not given, for scripts with `-ttl="$TTL"`.
+    """
+    if not text and flag.kind in _NUMBERS:
+        return
+    before = values[flag.name] if flag.name in given else None
+    if flag.kind is Kind.TEXTS:
+        values[flag.name] = [*(before if isinstance(before, list) else []), text]
+    elif flag.kind is Kind.PAIRS:
+        key, has_value, value = text.partition("=")
+        if not has_value:
+            raise UsageError(f'invalid value "{text}" for flag -{name}: missing = in KV pair: "{text}"')
+        values[flag.name] = {**(before if isinstance(before, dict) else {}), key: value}
+    else:
+        values[flag.name] = _convert(flag.kind, name, text)
+    given.add(flag.name)
+
+
+_TRUE: Final = frozenset({"1", "t", "T", "true", "TRUE", "True"})
+_FALSE: Final = frozenset({"0", "f", "F", "false", "FALSE", "False"})
+
+
+_DIGITS_MAX: Final = 100
+"""More digits than any 64-bit number, including leading zeros."""
+
+
+def _convert(kind: Kind, name: str, text: str) -> Value:
+    if kind is Kind.TEXT:
+        return text
+    if kind is Kind.BOOLEAN:
+        if text not in _TRUE | _FALSE:
+            raise UsageError(
+                f'invalid boolean value "{text}" for -{name}: strconv.ParseBool: parsing "{text}": invalid syntax'
+            )
+        return text in _TRUE
+    if kind is Kind.DURATION:
+        try:
+            return SYSTEM_NS if text == "system" else parse_duration(text)
+        except ValueError as error:
+            raise UsageError(f'invalid value "{text}" for flag -{name}: {error}') from error
+    function, bits = ("ParseUint", 64) if kind is Kind.COUNT else ("ParseInt", 63)
+    digits = text.removeprefix("-") if kind is Kind.INTEGER else text
+    if not (digits.isascii() and digits.isdigit()):
+        problem = "invalid syntax"
+    elif len(digits) > _DIGITS_MAX or int(digits) >= 1 << bits:
+        problem = "value out of range"
+    else:
+        return int(text)
+    raise UsageError(f'invalid value "{text}" for flag -{name}: strconv.{function}: parsing "{text}": {problem}')

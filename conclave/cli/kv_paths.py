@@ -1,0 +1,92 @@
+"""Paths of a key/value engine: users write `secret/app`, a versioned engine stores it at `secret/data/app`.
+
+The server knows the mount of a path, and whether it is versioned; it refuses this question to tokens without permissions
+there.
+"""
+
+import posixpath
+from typing import Final, NamedTuple
+
+from conclave.cli.command import Call
+from conclave.cli.flags import Flag
+from conclave.client.errors import Refused, ServerError, UsageError
+
+MOUNT: Final = Flag("mount", "Mount path of the engine; the argument is then only the key.")
+
+
+class KvPath(NamedTuple):
+    """A key of an engine.
+
+    Attributes:
+        mount: without a trailing slash.
+        key: below the mount, may be "".
+        is_versioned: whether the engine has versions.
+    """
+
+    mount: str
+    key: str
+    is_versioned: bool
+
+    def api_path(self, family: str = "data") -> str:
+        """Return the API path. Versioned engines have several families of paths: "data", "metadata", "delete"..."""
+        parts = (self.mount, family, self.key) if self.is_versioned else (self.mount, self.key)
+        return "/".join(part for part in parts if part)
+
+
+def kv_path(call: Call, position: int = 0) -> KvPath:
+    """Ask the server for the mount of an argument's key.
+
+    Raises:
+        Refused: the token has no permissions there, or there is no such mount.
+    """
+    named, mount = _clean(call.argument(position)), call.flags.text("mount").strip("/ ")
+    asked = mount or named
+    client = call.client.replaced(show="", wrap_ttl="")
+    try:
+        answer = client.fetch("GET", f"sys/internal/ui/mounts/{asked}").get("data") or {}
+    except Refused as error:
+        if error.status != 404:
+            raise
+        # A server without this endpoint has only unversioned engines; then the first segment of the path is the mount.
+        first, _, rest = asked.partition("/")
+        return KvPath(mount or first, named if mount else rest, is_versioned=False)
+    found = str(answer.get("path") or "").strip("/")
+    is_versioned = str((answer.get("options") or {}).get("version") or "") == "2"
+    key = named if mount else named.removeprefix(found).strip("/")
+    return KvPath(found or mount, key, is_versioned)
+
+
+def _clean(path: str) -> str:
+    """Remove empty and dot segments, as the server's redirect would."""
+    inner = path.strip().strip("/")
+    return posixpath.normpath(inner) if inner else ""
+
+
+def versioned(call: Call, position: int = 0) -> KvPath:
+    """Like `kv_path`, for commands that need versions.
+
+    Raises:
+        UsageError: the engine is not versioned.
+    """
+    found = kv_path(call, position)
+    if not found.is_versioned:
+        raise UsageError("This command needs a versioned key/value engine (version 2)")
+    return found
+
+
+def version_numbers(call: Call) -> list[str]:
+    """Return the version numbers of -versions.
+
+    Raises:
+        UsageError: there are none, or one is not a number.
+    """
+    numbers = [part.strip() for text in call.flags.texts("versions") for part in text.split(",") if part.strip()]
+    wrong = next((number for number in numbers if not (number.isascii() and number.isdigit())), None)
+    if wrong is not None:
+        raise UsageError(f'"{wrong}" in -versions is not a version number')
+    return numbers
+
+
+def nothing_at(path: str) -> ServerError:
+    """Return the error for a path without data."""
+    return ServerError(f"No value found at {path}")

@@ -1,0 +1,1 @@
+"""The interactive parts of `conclave login`: the browser and MFA."""

@@ -1,0 +1,64 @@
+"""Logins that need a second factor: asks for the codes at a terminal, or explains how to send them."""
+
+from collections.abc import Mapping
+from typing import Any
+
+from conclave.cli.command import Call, doing
+from conclave.cli.output import show_document, show_field, show_rows
+from conclave.client.errors import EXIT_OK, CommandError
+from conclave.client.responses import Secret
+
+
+def requirement_of(secret: Secret) -> Mapping[str, Any]:
+    """Return the MFA requirement in an answer; empty if it has none."""
+    return (secret.auth or {}).get("mfa_requirement") or {}
+
+
+def with_codes(call: Call, secret: Secret) -> Secret:
+    """Finish a login with codes from the terminal. Without a requirement or a terminal, return the answer unchanged."""
+    requirement = requirement_of(secret)
+    if not requirement or call.flags.boolean("non-interactive") or not call.stdin.isatty():
+        return secret
+    codes: dict[str, list[str]] = {}
+    for methods in _choices(requirement).values():
+        if not any(method["id"] in codes for method in methods):
+            codes |= _ask(call, methods)
+    body = {"mfa_request_id": requirement["mfa_request_id"], "mfa_payload": codes}
+    with doing("Error validating the second factor"):
+        return call.client.replaced(token="", wrap_ttl="").write("sys/mfa/validate", body) or Secret()
+
+
+def show_requirement(call: Call, secret: Secret) -> int:
+    """Print an unfinished login, and the command that finishes it. Asking for its token is an error."""
+    requirement = requirement_of(secret)
+    request_id = requirement["mfa_request_id"]
+    if call.flags.text("field") or call.flags.boolean("token-only"):
+        missing = "This login needs a second factor; send it with -mfa=METHOD:CODE"
+        return show_field(call, requirement.get(call.flags.text("field")), missing=missing)
+    if show_document(call, secret.document()):
+        return EXIT_OK
+    choices = _choices(requirement)
+    payload = ",".join(dict.fromkeys(f"{methods[0]['id']}:CODE" for methods in choices.values()))
+    call.out("A second factor is required. Send it with:\n")
+    call.out(f"    conclave write sys/mfa/validate mfa_request_id={request_id} mfa_payload={payload}\n")
+    rows = [[f"mfa_constraint_{name}", " or ".join(map(_label, methods))] for name, methods in choices.items()]
+    show_rows(call, [["mfa_request_id", request_id], *rows])
+    return EXIT_OK
+
+
+def _choices(requirement: Mapping[str, Any]) -> dict[str, list[dict[str, Any]]]:
+    return {name: each["any"] for name, each in (requirement.get("mfa_constraints") or {}).items()}
+
+
+def _label(method: Mapping[str, Any]) -> str:
+    return str(method.get("name") or method["id"])
+
+
+def _ask(call: Call, methods: list[dict[str, Any]]) -> dict[str, list[str]]:
+    """Return the code for one of an enforcement's methods, by its id."""
+    for method in methods:
+        hint = "" if method is methods[-1] else "; leave empty for another method"
+        code = call.ask_hidden(f'One-time code for "{_label(method)}" (will be hidden{hint}): ')
+        if code:
+            return {method["id"]: [code]}
+    raise CommandError("this login needs a one-time code")

@@ -1,0 +1,151 @@
+"""The entry point: finds and runs the command, prints errors, and returns the exit code.
+
+The exit codes are Vault's: 0 success; 1 wrong usage or a local error; 2 the server refused or cannot be reached; 127 unknown
+command. Modules are imported only when their command runs, because `conclave version` must start within a tenth of a second.
+"""
+
+import importlib
+import io
+import os
+import sys
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from conclave.cli import ABSENT, GROUPS, REGISTRY
+from conclave.client.errors import (
+    EXIT_INTERRUPTED,
+    EXIT_LOCAL,
+    EXIT_OK,
+    EXIT_UNKNOWN_COMMAND,
+    CommandError,
+    OutputOnly,
+    UsageError,
+)
+from conclave.formats.text import TextError
+
+if TYPE_CHECKING:
+    from conclave.cli.command import Command
+
+_HELP = frozenset({"-h", "-help", "--help"})
+_VERSION = frozenset({"-v", "-version", "--version"})
+
+
+def main(arguments: Sequence[str] | None = None) -> int:
+    """Run one command line (without the program's name) and return its exit code."""
+    words = list(sys.argv[1:] if arguments is None else arguments)
+    _open_streams()
+    try:
+        code = _dispatch(words)
+        sys.stdout.flush()
+    except KeyboardInterrupt:
+        return EXIT_INTERRUPTED
+    except OSError as error:
+        # The reader is gone (`conclave ... | head`), or the disk is full. Nothing more can be written there, not even by the
+        # interpreter at its end.
+        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+        if not isinstance(error, BrokenPipeError):
+            sys.stderr.write(f"Error: the output cannot be written: {error.strerror}\n")
+        return EXIT_LOCAL
+    return code
+
+
+def _dispatch(words: list[str]) -> int:
+    if words and words[0] in _VERSION:
+        words = ["version", *words[1:]]
+    name, rest = find(words)
+    unknown = " ".join([*name.split(), *rest[:1]]).replace("--", "-", 1)
+    if unknown in ABSENT:
+        sys.stderr.write(f"`conclave {unknown}` is not supported: {ABSENT[unknown]}\n")
+        return EXIT_LOCAL
+    if name in REGISTRY:
+        declared = load(name)
+        if any(word in _HELP for word in _flags_in_front(rest)):
+            from conclave.cli.usage import command_help
+
+            sys.stdout.write(command_help(declared))
+            return EXIT_OK
+        return _run(declared, rest)
+    from conclave.cli.usage import group_help
+
+    wants_help = bool(rest) and rest[0] in _HELP
+    (sys.stdout if wants_help else sys.stderr).write(group_help(name))
+    if wants_help:
+        return EXIT_OK
+    return EXIT_LOCAL if name else EXIT_UNKNOWN_COMMAND
+
+
+def find(words: Sequence[str]) -> tuple[str, list[str]]:
+    """Split a command line into the longest name of a command or group, and the rest; ("", words) if there is none."""
+    name = ""
+    for end in range(1, len(words) + 1):
+        longer = " ".join(words[:end])
+        if longer not in REGISTRY and longer not in GROUPS:
+            break
+        name = longer
+    return name, list(words[len(name.split()) :])
+
+
+def load(name: str) -> "Command":
+    """Import a command of the registry."""
+    module, _, attribute = REGISTRY[name].partition(":")
+    declared: Command = getattr(importlib.import_module(module), attribute)
+    return declared
+
+
+def _flags_in_front(words: Sequence[str]) -> list[str]:
+    """Only a flag asks for help, never data: `kv put a x=1 -h` writes."""
+    end = next((i for i, word in enumerate(words) if not word.startswith("-") or word in ("-", "--")), len(words))
+    return list(words[:end])
+
+
+def _run(declared: "Command", words: list[str]) -> int:
+    from conclave.cli.command import run
+
+    try:
+        return run(declared, words)
+    except OutputOnly as shown:
+        sys.stdout.write(f"{shown}\n")
+        return shown.exit_code
+    except CommandError as error:
+        sys.stderr.write(f"{error}\n")
+        return declared.usage_exit_code if isinstance(error, UsageError) else error.exit_code
+    except TextError as error:
+        sys.stderr.write(f"Error reading {error}\n")
+        return EXIT_LOCAL
+    except BrokenPipeError:
+        raise
+    except UnicodeEncodeError:
+        sys.stderr.write("Error: an argument or a value is not valid UTF-8\n")
+        return EXIT_LOCAL
+    except Exception as error:  # noqa: BLE001  # the edge of the program: a traceback could show a secret
+        sys.stderr.write(f"{_fault(error)}\n")
+        return EXIT_LOCAL
+
+
+def _fault(error: Exception) -> str:
+    """Describe an unexpected error by its type and place only, because its message may contain secret input."""
+    import traceback
+
+    if isinstance(error, OSError):
+        return f"Error: {error.filename or type(error).__name__}: {error.strerror or 'failed'}"
+    frames = traceback.extract_tb(error.__traceback__)
+    own = [frame for frame in frames if "conclave" in frame.filename] or frames
+    place = f"{os.path.basename(own[-1].filename)}:{own[-1].lineno}"  # noqa: PTH119  (pathlib takes as long as the command)
+    return (
+        f"Error: the server sent an unexpected answer, or conclave has a bug "
+        f"({type(error).__name__} at {place}); please report it, with the command"
+    )
+
+
+def _open_streams() -> None:
+    """Write UTF-8 in any locale, as Vault's client does, so that a pipe gets all characters of a secret.
+
+    A stream that was closed at the start (`>&-`) is replaced by one that discards everything.
+    """
+    for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
+        if getattr(sys, name) is None:
+            nowhere = os.open(os.devnull, os.O_RDWR)  # takes the free descriptor, and keeps it until the program ends
+            setattr(sys, name, open(nowhere, mode, encoding="utf-8", closefd=False))  # noqa: SIM115  (for the whole run)
+    for stream in (sys.stdout, sys.stderr):
+        if isinstance(stream, io.TextIOWrapper):
+            stream.reconfigure(encoding="utf-8", errors="replace")

@@ -1,0 +1,1 @@
+"""What the commands `secrets` and `auth` share. Start with `kinds.py`."""

@@ -1,0 +1,123 @@
+"""The flags of a mount, and their requests, for enabling and tuning with `secrets` and `auth`."""
+
+from typing import Any, Final
+
+from conclave.cli.flags import Flag, Kind, Values
+from conclave.formats.go_durations import go_duration
+
+TUNE_FLAGS: Final = (
+    Flag("allowed-managed-keys", "The name of a managed key; only stored. Can be repeated.", Kind.TEXTS),
+    Flag("allowed-response-headers", "A response header that the engine may set. Can be repeated.", Kind.TEXTS),
+    Flag("audit-non-hmac-request-keys", "A request field to audit without hashing. Can be repeated.", Kind.TEXTS),
+    Flag("audit-non-hmac-response-keys", "A response field to audit without hashing. Can be repeated.", Kind.TEXTS),
+    Flag("default-lease-ttl", "Default lifetime of leases and tokens.", Kind.DURATION),
+    Flag("delegated-auth-accessors", "The accessor of an auth method; only stored. Can be repeated.", Kind.TEXTS),
+    Flag("description", "A description."),
+    Flag("identity-token-key", "The name of a key of identity/oidc; only stored."),
+    Flag("listing-visibility", 'Visibility for clients without a token: "unauth" or "hidden".'),
+    Flag("max-lease-ttl", "Maximum lifetime of leases and tokens.", Kind.DURATION),
+    Flag("options", "An option of the engine, as name=value. Can be repeated.", Kind.PAIRS),
+    Flag("passthrough-request-headers", "A request header to pass to the engine. Can be repeated.", Kind.TEXTS),
+    Flag("plugin-version", "Version of the plugin."),
+    Flag("trim-request-trailing-slashes", 'Let a write to "a/" go to "a".', Kind.BOOLEAN),
+    Flag("version", "Version of the engine, such as 2 for a versioned key/value engine.", Kind.INTEGER),
+)
+ENABLE_FLAGS: Final = (
+    *TUNE_FLAGS,
+    Flag("external-entropy-access", "Let the engine use an external source of randomness.", Kind.BOOLEAN),
+    Flag("local", "Do not replicate it.", Kind.BOOLEAN),
+    Flag("path", "Mount path; by default, the type."),
+    Flag("plugin-name", "Name of the plugin."),
+    Flag("seal-wrap", "Wrap its data with the seal as well.", Kind.BOOLEAN),
+)
+TOKEN_TYPE: Final = Flag("token-type", "The type of tokens issued at login: service or batch.")
+
+_CONFIG_LISTS: Final = (
+    "allowed-managed-keys",
+    "allowed-response-headers",
+    "audit-non-hmac-request-keys",
+    "audit-non-hmac-response-keys",
+    "delegated-auth-accessors",
+    "passthrough-request-headers",
+)
+_CONFIG_TEXTS: Final = ("identity-token-key", "listing-visibility", "token-type")
+_LENGTHS: Final = ("default-lease-ttl", "max-lease-ttl")
+
+
+def configuration(flags: Values) -> dict[str, Any]:
+    """Return the tunable settings of a mount that the flags contain."""
+    config: dict[str, Any] = {}
+    for name in _LENGTHS:
+        if flags.is_given(name):
+            nanoseconds = flags.integer(name)
+            config[_key(name)] = "system" if nanoseconds < 0 else go_duration(nanoseconds)
+    for name in _CONFIG_LISTS:
+        if flags.is_given(name):
+            config[_key(name)] = [part.strip() for text in flags.texts(name) for part in text.split(",")]
+    for name in _CONFIG_TEXTS:
+        if flags.is_given(name):
+            config[_key(name)] = flags.text(name)
+    if flags.is_given("trim-request-trailing-slashes"):
+        config["trim_request_trailing_slashes"] = flags.boolean("trim-request-trailing-slashes")
+    return config
+
+
+def options(flags: Values) -> dict[str, str]:
+    """Return the engine's options, including -version."""
+    given = flags.pairs("options")
+    if flags.is_given("version"):
+        given["version"] = str(flags.integer("version"))
+    return given
+
+
+def enable_body(flags: Values, engine_type: str) -> dict[str, Any]:
+    """Return the request for mounting an engine."""
+    config = configuration(flags)
+    if flags.boolean("force-no-cache"):
+        config["force_no_cache"] = True
+    body = {
+        "type": engine_type,
+        "description": flags.text("description"),
+        "local": flags.boolean("local"),
+        "seal_wrap": flags.boolean("seal-wrap"),
+        "external_entropy_access": flags.boolean("external-entropy-access"),
+        "config": config,
+        "options": options(flags) or None,
+    }
+    for name in ("plugin-name", "plugin-version"):
+        if flags.text(name):
+            body[_key(name)] = flags.text(name)
+    return body
+
+
+def tune_body(flags: Values) -> dict[str, Any]:
+    """Return the request for tuning a mount; settings without a flag stay unchanged."""
+    body = configuration(flags)
+    for name in ("description", "plugin-version"):
+        if flags.is_given(name):
+            body[_key(name)] = flags.text(name)
+    if options(flags):
+        body["options"] = options(flags)
+    lockout = _lockout(flags)
+    if lockout:
+        body["user_lockout_config"] = lockout
+    return body
+
+
+def _lockout(flags: Values) -> dict[str, Any]:
+    config: dict[str, Any] = {}
+    if flags.is_given("user-lockout-threshold"):
+        config["lockout_threshold"] = flags.integer("user-lockout-threshold")
+    if flags.is_given("user-lockout-disable"):
+        config["lockout_disable"] = flags.boolean("user-lockout-disable")
+    for name, key in (
+        ("user-lockout-duration", "lockout_duration"),
+        ("user-lockout-counter-reset-duration", "lockout_counter_reset_duration"),
+    ):
+        if flags.is_given(name):
+            config[key] = go_duration(flags.integer(name))
+    return config
+
+
+def _key(name: str) -> str:
+    return name.replace("-", "_")

@@ -1,0 +1,72 @@
+r"""Data from the command line: K=V pairs, files and stdin.
+
+`a=b` is the string "b"; `a=@file` the content of a file, `a=-` that of stdin; `a=\\@x` the string "@x". `@file` and `-` alone
+are a JSON object, whose entries are added; `@name=b` is the key "@name". A repeated key collects its values in a list.
+"""
+
+from collections.abc import Callable, Sequence
+from typing import IO, Any
+
+from conclave.cli import reading
+from conclave.client.errors import UsageError
+from conclave.formats.documents import parse_json
+from conclave.formats.text import TextError, without_last_commas
+
+
+def parse_data(words: Sequence[str], stdin: IO[str], warn: Callable[[str], None]) -> dict[str, Any]:
+    """Parse K=V arguments; `warn` is called for files that may contain more than expected.
+
+    Raises:
+        UsageError: an argument is not a pair, a file cannot be read, or JSON is invalid.
+    """
+    data: dict[str, Any] = {}
+    for word in words:
+        try:
+            for key, value in _entries(word, stdin, warn):
+                data[key] = _joined(data[key], value) if key in data else value
+        except ValueError as error:
+            raise UsageError(f'Failed to parse K=V data: invalid key/value pair "{word}": {error}') from error
+    return data
+
+
+def parse_params(words: Sequence[str], stdin: IO[str], warn: Callable[[str], None]) -> dict[str, str | list[str]]:
+    """Parse K=V arguments into a query: all values are strings."""
+    data = parse_data(words, stdin, warn)
+    return {key: [str(v) for v in value] if isinstance(value, list) else str(value) for key, value in data.items()}
+
+
+def _entries(word: str, stdin: IO[str], warn: Callable[[str], None]) -> list[tuple[str, Any]]:
+    key, has_value, value = word.partition("=")
+    if word == "-" or (word.startswith("@") and not has_value):
+        return list(_object(word.removeprefix("@"), stdin).items())
+    if not has_value:
+        raise ValueError("format must be key=value")
+    if value == "-" or value.startswith("@"):
+        try:
+            content = reading.secret(value.removeprefix("@"), stdin)
+        except TextError as error:
+            raise ValueError(f"error reading file: {error}") from error
+        if content.startswith("\ufeff"):
+            warn(f"The value of {key!r} begins with a byte-order mark, which is stored as part of it.")
+        return [(key, content)]
+    return [(key, value[1:] if value.startswith("\\@") else value)]
+
+
+def _joined(before: Any, value: Any) -> list[Any]:
+    return [*(before if isinstance(before, list) else [before]), value]
+
+
+def _object(name: str, stdin: IO[str]) -> dict[str, Any]:
+    value = parse_json(without_last_commas(reading.document(name, stdin)))
+    if not isinstance(value, dict):
+        raise ValueError("it must be a JSON object")  # noqa: TRY004 -- a refused input, reported by the caller
+    return value
+
+
+def text_or_file(word: str, stdin: IO[str]) -> str:
+    """Return an argument, or stdin for "-", or a file's content for "@file".
+
+    Raises:
+        TextError: it cannot be read.
+    """
+    return reading.document(word.removeprefix("@"), stdin) if word == "-" or word.startswith("@") else word

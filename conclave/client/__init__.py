@@ -1,0 +1,1 @@
+"""An HTTP client for Vault's API. Start with `connection.py`."""

@@ -1,0 +1,369 @@
+"""Templates in addresses, such as `{{ GetPrivateIP }}:8200`: all nodes can share one configuration.
+
+The functions are those of go-sockaddr, as in Vault, with the part of its language that addresses need: one pipeline between
+double braces, quoted texts, and parentheses. A list of addresses starts with a `Get…Interfaces`, passes through `include`,
+`exclude`, `sort`, `unique`, `offset` and `limit`, and ends with `attr` or `join`:
+
+    {{ GetPrivateInterfaces | include "network" "10.0.0.0/8" | sort "-address" | attr "address" }}
+
+Unlike in go-sockaddr, a template without a result is an error, because an empty host would mean every interface. Pure, except
+for reading this machine's addresses. Source: documentation of go-sockaddr/template.
+"""
+
+import re
+from collections.abc import Callable, Iterator, Mapping
+from ipaddress import IPv4Network, IPv6Network, ip_network
+from typing import Any, Final, TypeAlias
+
+from conclave.config.interfaces import (
+    IFF_BROADCAST,
+    IFF_LOOPBACK,
+    IFF_MULTICAST,
+    IFF_POINTOPOINT,
+    IFF_UP,
+    InterfaceAddress,
+    interface_addresses,
+)
+
+Found: TypeAlias = list[InterfaceAddress]
+Source: TypeAlias = Callable[[], Found]
+
+DEPTH_MAX: Final = 16
+"""The maximum depth of nested parentheses."""
+
+_TEMPLATE: Final = re.compile(r"\{\{-?(.*?)-?\}\}", re.DOTALL)
+_TOKEN: Final = re.compile(r"""\s*(?:"((?:[^"\\]|\\.)*)"|`([^`]*)`|([|()])|([^\s|()"`]+))""", re.DOTALL)
+_ESCAPE: Final = re.compile(r"\\(.)", re.DOTALL)
+
+_PRIVATE: Final = """
+    0.0.0.0/8 10.0.0.0/8 100.64.0.0/10 127.0.0.0/8 169.254.0.0/16 172.16.0.0/12 192.0.0.0/24 192.0.2.0/24 192.88.99.0/24
+    192.168.0.0/16 198.18.0.0/15 198.51.100.0/24 203.0.113.0/24 240.0.0.0/4 255.255.255.255/32
+    ::1/128 ::/128 64:ff9b::/96 ::ffff:0:0/96 100::/64 2001::/16 2002::/16 fc00::/7 fe80::/10
+"""
+_NOT_FORWARDED: Final = """
+    0.0.0.0/8 127.0.0.0/8 169.254.0.0/16 192.0.0.0/24 192.0.2.0/24 198.51.100.0/24 203.0.113.0/24 240.0.0.0/4
+    255.255.255.255/32 ::1/128 ::/128 ::ffff:0:0/96 2001:db8::/32 2001:10::/28 fe80::/10
+"""
+
+
+def _networks(text: str) -> tuple[IPv4Network | IPv6Network, ...]:
+    return tuple(ip_network(each) for each in text.split())
+
+
+_FORWARDING_BLACKLIST: Final = _networks(_NOT_FORWARDED)
+_RFCS: Final = {
+    "1918": _networks("10.0.0.0/8 172.16.0.0/12 192.168.0.0/16"),
+    "3927": _networks("169.254.0.0/16"),
+    "4193": _networks("fc00::/7"),
+    "6598": _networks("100.64.0.0/10"),
+    "6890": _networks(_PRIVATE),
+}
+_FLAGS: Final = {
+    "broadcast": IFF_BROADCAST,
+    "loopback": IFF_LOOPBACK,
+    "multicast": IFF_MULTICAST,
+    "point-to-point": IFF_POINTOPOINT,
+    "up": IFF_UP,
+}
+
+
+class TemplateError(ValueError):
+    """A template cannot be resolved; the message says why."""
+
+
+def resolve(text: str, source: Source = interface_addresses) -> str:
+    """Replace the templates in an address by their results; an address without templates stays unchanged.
+
+    Args:
+        text: "{{ GetPrivateIP }}:8200"
+        source: returns this machine's addresses.
+
+    Raises:
+        TemplateError: it is invalid, or has no result or several.
+    """
+    return _TEMPLATE.sub(lambda fits: _bracketed(_resolved(fits[1], source), fits), text) if "{{" in text else text
+
+
+def _bracketed(found: str, fits: re.Match[str]) -> str:
+    """Return the result, with brackets if it is an IPv6 address within other text without brackets."""
+    before, after = fits.string[: fits.start()], fits.string[fits.end() :]
+    return f"[{found}]" if ":" in found and (before or after) and not before.endswith("[") else found
+
+
+def _resolved(pipeline: str, source: Source) -> str:
+    shown = f"{{{{{pipeline.strip()}}}}}"
+    try:
+        result = _Pipeline(pipeline, source).run()
+    except OSError as error:
+        raise TemplateError(f"{shown}: this machine's addresses cannot be read: {error}") from error
+    except (TemplateError, re.error, ValueError) as error:
+        raise TemplateError(f"{shown}: {error}") from None
+    if isinstance(result, list):
+        raise TemplateError(f'{shown} is a list; end it with | attr "address"')
+    if not result.strip():
+        raise TemplateError(f"{shown} matches no address of this machine")
+    if " " in result.strip():
+        raise TemplateError(f"{shown} matches several addresses ({result}) instead of one")
+    return result.strip()
+
+
+class _Pipeline:
+    """One pipeline, evaluated while it is parsed."""
+
+    def __init__(self, text: str, source: Source) -> None:
+        self._tokens = list(_tokens(text))
+        self._at = 0
+        self._source = source
+        self._depth = 0
+
+    def run(self) -> Found | str:
+        """Return the result of the whole pipeline."""
+        result = self._pipeline()
+        if self._at < len(self._tokens):
+            raise TemplateError("there is an extra parenthesis")
+        return result
+
+    def _pipeline(self) -> Found | str:
+        result = self._command([])
+        while self._take("|"):
+            result = self._command([result])
+        return result
+
+    def _command(self, piped: list[Any]) -> Found | str:
+        """Call one function, with the piped value as its last argument."""
+        arguments: list[Any] = []
+        while self._at < len(self._tokens) and self._tokens[self._at] not in (("mark", "|"), ("mark", ")")):
+            arguments.append(self._argument())
+        if not arguments:
+            raise TemplateError("the name of a function is missing")
+        name, *rest = arguments
+        if not isinstance(name, _Name):
+            if rest or piped:
+                raise TemplateError(f"{name!r} is not a function")
+            return name  # type: ignore[no-any-return]  # a text, or what parentheses came to
+        if name.text in _SOURCES:
+            return self._call(name.text, _SOURCES[name.text], [self._source(), *rest, *piped])
+        if name.text not in _FUNCTIONS:
+            raise TemplateError(f"{name.text!r} is not one of {', '.join(sorted([*_SOURCES, *_FUNCTIONS]))}")
+        return self._call(name.text, _FUNCTIONS[name.text], [*rest, *piped])
+
+    def _call(self, name: str, function: Callable[..., Any], arguments: list[Any]) -> Found | str:
+        values = [each.text if isinstance(each, _Name) else each for each in arguments]
+        wanted = function.__code__.co_varnames[: function.__code__.co_argcount]
+        is_listed = [each in ("found", "every") for each in wanted]
+        if len(values) != len(wanted) or [isinstance(value, list) for value in values] != is_listed:
+            texts = len(wanted) - sum(is_listed)
+            raise TemplateError(f"{name} needs {texts or 'no'} quoted text{'' if texts == 1 else 's'} after its name")
+        return function(*values)  # type: ignore[no-any-return]  # as the table below has them
+
+    def _argument(self) -> Any:
+        kind, text = self._tokens[self._at]
+        self._at += 1
+        if kind != "mark":
+            return _Name(text) if kind == "name" else text
+        self._depth += 1
+        if self._depth > DEPTH_MAX:
+            raise TemplateError("too many parentheses")
+        result = self._pipeline()
+        if not self._take(")"):
+            raise TemplateError("a parenthesis is not closed")
+        self._depth -= 1
+        return result
+
+    def _take(self, mark: str) -> bool:
+        is_there = self._at < len(self._tokens) and self._tokens[self._at] == ("mark", mark)
+        self._at += is_there
+        return is_there
+
+
+class _Name:
+    """An unquoted word: the name of a function, or a number."""
+
+    def __init__(self, text: str) -> None:
+        self.text = text
+
+
+def _tokens(text: str) -> Iterator[tuple[str, str]]:
+    text = text.strip()
+    position = 0
+    while position < len(text):
+        fits = _TOKEN.match(text, position)
+        if fits is None:
+            raise TemplateError("a quotation mark is not closed")
+        quoted, raw, mark, name = fits.groups()
+        if quoted is not None:
+            yield "text", _ESCAPE.sub(r"\1", quoted)
+        elif raw is not None:
+            yield "text", raw
+        else:
+            yield ("mark", mark) if mark else ("name", name)
+        position = fits.end()
+
+
+# -- functions: `every` has this machine's addresses, `found` the piped ones --
+
+
+def _default_interfaces(every: Found) -> Found:
+    return [each for each in every if each.is_default]
+
+
+def _forwarded(every: Found) -> Found:
+    """Return the addresses that other machines may use, that of the default route first."""
+    usable = [each for each in every if each.flags & IFF_UP and not _is_in(each, _FORWARDING_BLACKLIST)]
+    return _sort("default,type,size", usable)
+
+
+def _private_interfaces(every: Found) -> Found:
+    return [each for each in _forwarded(every) if _is_in(each, _RFCS["6890"])]
+
+
+def _public_interfaces(every: Found) -> Found:
+    return [each for each in _forwarded(every) if not _is_in(each, _RFCS["6890"])]
+
+
+def _interface_ips(every: Found, name: str) -> str:
+    return _join("address", " ", _sort("type,size", _filter("name", name, every)))
+
+
+def _interface_ip(every: Found, name: str) -> str:
+    """Return an interface's first address, preferably one that other machines may use."""
+    found = _sort("type,size", _filter("name", name, every))
+    found.sort(key=lambda each: _is_in(each, _FORWARDING_BLACKLIST))
+    return _attribute("address", found)
+
+
+def _filter(selector: str, value: str, found: Found) -> Found:
+    """Return the addresses that match a selector."""
+    selector = selector.lower()
+    if selector not in _SELECTORS:
+        raise TemplateError(f"{selector!r} is not one of {', '.join(_SELECTORS)}")
+    fits = _SELECTORS[selector]
+    return [each for each in found if fits(each, value)]
+
+
+def _exclude(selector: str, value: str, found: Found) -> Found:
+    excluded = _filter(selector, value, found)
+    return [each for each in found if each not in excluded]
+
+
+def _sort(criteria: str, found: Found) -> Found:
+    """Sort by several criteria, the most important first; a minus reverses one."""
+    result = list(found)
+    for criterion in reversed(criteria.split(",")):
+        name = criterion.strip().lstrip("+-")
+        if name not in _ORDERS:
+            raise TemplateError(f"{name!r} is not one of {', '.join(_ORDERS)}")
+        result.sort(key=_ORDERS[name], reverse=criterion.strip().startswith("-"))
+    return result
+
+
+def _unique(name: str, found: Found) -> Found:
+    seen: dict[str, InterfaceAddress] = {}
+    for each in found:
+        seen.setdefault(_attribute(name, [each]), each)
+    return list(seen.values())
+
+
+def _limit(number: str, found: Found) -> Found:
+    return found[: max(int(number), 0)]
+
+
+def _offset(number: str, found: Found) -> Found:
+    return found[int(number) :]
+
+
+def _attribute(name: str, found: Found) -> str:
+    return _join(name, " ", found[:1])
+
+
+def _join(name: str, separator: str, found: Found) -> str:
+    if name not in _ATTRIBUTES:
+        raise TemplateError(f"{name!r} is not one of {', '.join(_ATTRIBUTES)}")
+    return separator.join(_ATTRIBUTES[name](each) for each in found)
+
+
+def _is_in(each: InterfaceAddress, networks: tuple[IPv4Network | IPv6Network, ...]) -> bool:
+    return any(each.address.ip in network for network in networks)
+
+
+def _has_flag(each: InterfaceAddress, names: str) -> bool:
+    """Tell whether an interface has all these flags, or its address all these properties."""
+    wanted = 0
+    for name in names.lower().split("|"):
+        if name == "forwardable":
+            if _is_in(each, _FORWARDING_BLACKLIST):
+                return False
+        elif name == "down":
+            if each.flags & IFF_UP:
+                return False
+        elif name in _FLAGS:
+            wanted |= _FLAGS[name]
+        else:
+            raise TemplateError(f"{name!r} is not one of forwardable, down, {', '.join(_FLAGS)}")
+    return each.flags & wanted == wanted
+
+
+def _is_of_type(each: InterfaceAddress, names: str) -> bool:
+    return bool({"ip", f"ipv{each.address.version}"} & set(names.lower().split("|")))
+
+
+def _is_of_rfc(each: InterfaceAddress, names: str) -> bool:
+    numbers = [name.strip().lower().removeprefix("rfc") for name in names.split("|")]
+    unknown = next((number for number in numbers if number not in _RFCS), None)
+    if unknown is not None:
+        raise TemplateError(f"RFC {unknown!r} is not one of {', '.join(_RFCS)}")
+    return any(_is_in(each, _RFCS[number]) for number in numbers)
+
+
+_SELECTORS: Final[Mapping[str, Callable[[InterfaceAddress, str], bool]]] = {
+    "address": lambda each, value: re.search(value, str(each.address.ip)) is not None,
+    "flag": _has_flag,
+    "flags": _has_flag,
+    "name": lambda each, value: re.search(value, each.name) is not None,
+    "network": lambda each, value: _is_in(each, _networks(value.replace("|", " "))),
+    "rfc": _is_of_rfc,
+    "rfcs": _is_of_rfc,
+    "size": lambda each, value: each.address.network.prefixlen == int(value.removeprefix("/")),
+    "type": _is_of_type,
+}
+_ORDERS: Final[Mapping[str, Callable[[InterfaceAddress], Any]]] = {
+    "address": lambda each: (each.address.version, int(each.address.ip)),
+    "default": lambda each: not each.is_default,
+    "name": lambda each: each.name,
+    "private": lambda each: not _is_in(each, _RFCS["6890"]),
+    "size": lambda each: -each.address.network.num_addresses,
+    "type": lambda each: each.address.version,
+}
+_ATTRIBUTES: Final[Mapping[str, Callable[[InterfaceAddress], str]]] = {
+    "address": lambda each: str(each.address.ip),
+    "host": lambda each: str(each.address.ip),
+    "mask_bits": lambda each: str(each.address.network.prefixlen),
+    "name": lambda each: each.name,
+    "netmask": lambda each: str(each.address.netmask),
+    "network": lambda each: str(each.address.network.network_address),
+    "size": lambda each: str(each.address.network.num_addresses),
+    "string": lambda each: str(each.address),
+    "type": lambda each: f"IPv{each.address.version}",
+}
+_SOURCES: Final[Mapping[str, Callable[..., Any]]] = {
+    "GetAllInterfaces": lambda every: every,
+    "GetDefaultInterfaces": _default_interfaces,
+    "GetInterfaceIP": _interface_ip,
+    "GetInterfaceIPs": _interface_ips,
+    "GetPrivateIP": lambda every: _attribute("address", _private_interfaces(every)),
+    "GetPrivateIPs": lambda every: _join("address", " ", _private_interfaces(every)),
+    "GetPrivateInterfaces": _private_interfaces,
+    "GetPublicIP": lambda every: _attribute("address", _public_interfaces(every)),
+    "GetPublicIPs": lambda every: _join("address", " ", _public_interfaces(every)),
+    "GetPublicInterfaces": _public_interfaces,
+}
+_FUNCTIONS: Final[Mapping[str, Callable[..., Any]]] = {
+    "attr": _attribute,
+    "exclude": _exclude,
+    "include": _filter,
+    "join": _join,
+    "limit": _limit,
+    "offset": _offset,
+    "sort": _sort,
+    "unique": _unique,
+}

@@ -1,0 +1,78 @@
+"""A node's configuration for display: at its start, and in sys/config/state/sanitized. Pure.
+
+It contains no secrets, no key texts and no certificate texts; files are named, not read.
+"""
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+import msgspec
+
+from conclave.config.addresses import Addresses
+from conclave.config.schema import CEREMONIES, InmemStorage, RaftStorage, ServerConfig, UnixListener, is_open
+from conclave.config.seals import ShamirSeal
+
+LABEL_CHARACTERS: Final = 24
+"""The width of the labels in the banner."""
+_PEM_TEXTS: Final = frozenset({"leader_ca_cert", "leader_client_cert", "leader_client_key"})
+
+
+def banner(config: ServerConfig, where: Addresses, environment: Mapping[str, str]) -> str:
+    """Return the lines that are printed before the log starts.
+
+    Args:
+        config: of the node.
+        where: its addresses.
+        environment: additional lines by label: versions, process id.
+    """
+    rows = {"Api Address": where.api, "Cluster Address": f"https://{where.cluster}"}
+    for number, listener in enumerate(config.listener, start=1):
+        if isinstance(listener, UnixListener):
+            rows[f"Listener {number}"] = f'unix (addr: "{listener.socket_path}")'
+        else:
+            tls = "disabled" if listener.tls_disable else "enabled"
+            rows[f"Listener {number}"] = f'tcp (addr: "{listener.address}", tls: "{tls}")'
+    rows |= {"Log Level": config.log_level, "Storage": storage_name(config)}
+    if isinstance(config.storage, RaftStorage):
+        rows["Data Folder"] = config.storage.path
+    rows |= {"Old Seal" if seal.disabled else "Seal": seal.type for seal in config.seal}
+    rows |= environment
+    lines = [f"{label:>{LABEL_CHARACTERS}}: {value}" for label, value in sorted(rows.items())]
+    return "==> Conclave server configuration:\n\n" + "\n".join(lines) + "\n"
+
+
+def storage_name(config: ServerConfig) -> str:
+    """Return the type of storage for sys/seal-status."""
+    return "inmem" if isinstance(config.storage, InmemStorage) else "raft"
+
+
+def sanitized(config: ServerConfig, where: Addresses) -> dict[str, Any]:
+    """Return the configuration for sys/config/state/sanitized, in Vault's form."""
+    plain: dict[str, Any] = msgspec.to_builtins(config)
+    storage = plain.pop("storage")
+    plain["initialize"] = [block.name for block in config.initialize]
+    for target in storage.get("retry_join", ()):
+        for name in _PEM_TEXTS & target.keys():
+            target[name] = bool(target[name])
+    kinds = ["unix" if isinstance(listener, UnixListener) else "tcp" for listener in config.listener]
+    enabled = config.enable_unauthenticated_access
+    for shown, listener in zip(plain["listener"], config.listener, strict=True):
+        shown |= {key: not is_open(ceremony, listener, enabled) for ceremony, key in CEREMONIES.items()}
+    listeners = [
+        {"type": kind, "config": listener} for kind, listener in zip(kinds, plain.pop("listener"), strict=True)
+    ]
+    plain["seal"] = {"type": next((seal.type for seal in config.seal if not seal.disabled), "shamir")}
+    plain["seals"] = [{"type": seal.type, "disabled": seal.disabled} for seal in config.seal or (ShamirSeal(),)]
+    kind = storage_name(config)
+    return {
+        **plain,
+        "api_addr": where.api,
+        "cluster_addr": f"https://{where.cluster}",
+        "listeners": listeners,
+        "storage": {
+            "type": kind,
+            "redirect_addr": where.api,
+            "cluster_addr": f"https://{where.cluster}",
+            kind: storage,
+        },
+    }

@@ -1,0 +1,73 @@
+"""Replaces values that Vault takes and this server cannot use by the nearest usable ones. Pure.
+
+A configuration that works with Vault must not keep a node down, so the reader only warns of each replacement. A value that
+Vault refuses, too, is left as it is, and so is one of a key that Vault does not have: `values.py` refuses these.
+Source: the values with which Vault starts, measured.
+"""
+
+import re
+from collections.abc import Callable, Mapping
+from typing import Any, Final
+
+from msgspec import Meta, structs
+
+from conclave.config.schema import CEREMONIES
+
+_OWN_KEYS: Final = frozenset({"interval", "retain"})
+_NEVER_NEGATIVE: Final = frozenset(
+    {"default_lease_ttl", "max_lease_ttl", "max_request_duration", "x_forwarded_for_hop_skips", "lockout_threshold"}
+)
+_URL: Final = re.compile(r"(?:(\w+)://)?([^/?#]+)(/?).*", re.DOTALL)
+_WITH_PORT: Final = re.compile(r"([\d.]+):\d+|\[([\da-fA-F:]+)\](?::\d+)?")
+_WEAK_CIPHER: Final = re.compile(r"TLS_\w+_WITH_(RC4_128_SHA|3DES_EDE_CBC_SHA)|TLS_RSA_WITH_AES_128_CBC_SHA256")
+
+
+def limited(field: structs.FieldInfo, meta: Meta, value: Any) -> Any:
+    """Return the value to use for a converted one; mostly, it is the same."""
+    key = field.encode_name
+    if key in _REPLACEMENTS:
+        return _REPLACEMENTS[key](value)
+    if isinstance(value, bool) or not isinstance(value, int | float) or key in _OWN_KEYS:
+        return value
+    if value < 0 and key in _NEVER_NEGATIVE:
+        return value
+    if meta.le is not None and value > meta.le:
+        return meta.le
+    if meta.ge is not None and value < meta.ge:
+        return field.default if value <= 0 < meta.ge else meta.ge
+    return field.default if value < 0 and field.name.endswith("_seconds") else value
+
+
+def _tls_version(text: str) -> str:
+    return "tls12" if text in ("tls10", "tls11") else text
+
+
+def _api_url(text: str) -> str:
+    """Drop the path of a URL. A bare host with a port is taken for HTTPS."""
+    found = _URL.fullmatch(text)
+    if found is None or "@" in found[2] or not (found[1] or ":" in found[2]):
+        return text
+    plain = f"{(found[1] or 'https').lower()}://{found[2]}"
+    return text if text == plain + found[3] else plain
+
+
+def _cluster_url(text: str) -> str:
+    """Do the same for any scheme: nodes always use TLS."""
+    return re.sub(r"^(?!https?://)\w+://", "https://", _api_url(text))
+
+
+def _without_ports(texts: tuple[str, ...]) -> tuple[str, ...]:
+    return tuple(found[1] or found[2] if (found := _WITH_PORT.fullmatch(text)) else text for text in texts)
+
+
+_REPLACEMENTS: Final[Mapping[str, Callable[[Any], Any]]] = {
+    "api_addr": _api_url,
+    "cluster_addr": _cluster_url,
+    "enable_unauthenticated_access": lambda names: tuple(name for name in names if name in CEREMONIES),
+    "leader_api_addr": _api_url,
+    "proxy_protocol_authorized_addrs": _without_ports,
+    "tls_cipher_suites": lambda names: tuple(name for name in names if not _WEAK_CIPHER.fullmatch(name)),
+    "tls_max_version": _tls_version,
+    "tls_min_version": _tls_version,
+    "x_forwarded_for_authorized_addrs": _without_ports,
+}

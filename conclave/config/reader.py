@@ -1,0 +1,378 @@
+"""Reads configuration files and environment variables into a `ServerConfig`.
+
+The fields of the Structs in `schema.py` define the keys; this module only knows the grammar, and the labelled blocks. It
+warns of unknown and ineffective keys, and refuses invalid values, each with file and line. Later files override earlier ones;
+listeners, audit devices and seals are combined.
+
+`values.py` converts single values, `formats/text.py` decodes files.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from difflib import get_close_matches
+from functools import partial
+from pathlib import Path
+from typing import Any, Final, TypeAlias, get_args, get_origin
+
+from msgspec import NODEFAULT, Struct, structs
+
+from conclave.config.schema import (
+    ENVIRONMENT,
+    AuditDevice,
+    ConsulRegistration,
+    HeaderTable,
+    Initialize,
+    InmemStorage,
+    KubernetesRegistration,
+    Listener,
+    RaftStorage,
+    ServerConfig,
+    UnixListener,
+    UserLockout,
+    listener_name,
+)
+from conclave.config.seal_rules import complete_seals
+from conclave.config.seals import SEALS
+from conclave.config.unsupported import elsewhere
+from conclave.config.values import WrongValue, convert, headers, is_empty, meta_of, options, plain_type
+from conclave.formats.hcl import HclError, Item, Object, parse
+from conclave.formats.text import (
+    FILE_BYTES_MAX,
+    TextError,
+    decode_text,
+    plain_lines,
+    read_file,
+    variable,
+    without_last_commas,
+)
+
+FILE_SUFFIXES: Final = (".hcl", ".json")
+"""The files that are read from a folder."""
+ENVIRONMENT_PREFIXES: Final = ("BAO_", "VAULT_")
+"""The first one that is set counts."""
+WARNINGS_MAX: Final = 50
+"""Further warnings are only counted, because such a file is hardly a configuration."""
+
+_Kinds: TypeAlias = Mapping[str, type[Struct]]
+_BLOCKS: Final[Mapping[str, _Kinds]] = {
+    "service_registration": {"kubernetes": KubernetesRegistration, "consul": ConsulRegistration},
+    "storage": {"raft": RaftStorage, "inmem": InmemStorage},
+    "listener": {"tcp": Listener, "unix": UnixListener},
+    "seal": SEALS,
+    "user_lockout": dict.fromkeys(("all", "approle", "ldap", "userpass"), UserLockout),
+}
+"""Blocks with a label, and the type for each label."""
+_ALIASES: Final = {"backend": "storage"}
+_COMBINED: Final = ("listener", "audit", "seal", "initialize")
+"""Blocks that are combined from all files."""
+_RESERVED_HEADERS: Final = "x-vault-"
+_SECRETS_OF_INIT: Final = frozenset({"unseal_keys_b64", "keys_base64", "recovery_keys_b64", "root_token"})
+"""Keys in the output of `operator init -format=json`, which people save beside the configuration."""
+_NEEDS: Final = {
+    "x_forwarded_for_hop_skips": "x_forwarded_for_authorized_addrs",
+    "x_forwarded_for_reject_not_authorized": "x_forwarded_for_authorized_addrs",
+    "x_forwarded_for_reject_not_present": "x_forwarded_for_authorized_addrs",
+    "proxy_protocol_authorized_addrs": "proxy_protocol_behavior",
+    "tls_auto_reload_interval": "tls_auto_reload",
+    "retry_join_as_non_voter": "retry_join",
+    "interval": "path",
+    "retain": "path",
+}
+"""Keys that need another key."""
+
+
+class ConfigError(Exception):
+    """The configuration is invalid; the message has the position, the reason, and the earlier warnings."""
+
+
+class Loaded(Struct, frozen=True):
+    """A configuration and its warnings, one sentence with its position each."""
+
+    config: ServerConfig
+    warnings: tuple[str, ...]
+
+
+def load(paths: Sequence[Path], environment: Mapping[str, str], base: ServerConfig | None = None) -> Loaded:
+    """Read configuration files, or folders of them, and apply the environment.
+
+    Args:
+        paths: files, or folders, whose `.hcl` and `.json` files are read in alphabetical order.
+        environment: of the process.
+        base: the defaults.
+
+    Raises:
+        ConfigError: a file cannot be read, a value is invalid, or there is no storage or listener.
+    """
+    reader = _Reader({} if base is None else structs.asdict(base))
+    try:
+        reader.take_environment(environment)
+        for file in _files(paths):
+            reader.read(file)
+        return Loaded(reader.finish(environment), tuple(reader.warnings()))
+    except (ConfigError, HclError, TextError) as error:
+        raise ConfigError("\n  ".join([str(error), *reader.warnings()])) from error
+    except OSError as error:  # an unreadable folder
+        raise ConfigError(f"{error.filename}: {error.strerror}") from error
+
+
+def _files(paths: Sequence[Path]) -> Iterator[Path]:
+    for path in paths:
+        if not path.is_dir():
+            yield path
+            continue
+        # Files with a leading dot or hash belong to editors or the file system.
+        found = sorted(file for file in path.iterdir() if file.suffix in FILE_SUFFIXES and file.name[0] not in ".#")
+        if not found:
+            raise ConfigError(f"{path}: this folder has no files ending in {' or '.join(FILE_SUFFIXES)}")
+        yield from found
+
+
+def _text(file: Path) -> str:
+    text = plain_lines(decode_text(read_file(file, FILE_BYTES_MAX), str(file)))
+    return without_last_commas(text) if text.lstrip().startswith("{") else text
+
+
+class _Reader:
+    """Collects values of `ServerConfig` by field name, and warnings."""
+
+    def __init__(self, values: dict[str, Any]) -> None:
+        self._values = values
+        self._overrides: dict[str, dict[str, Any]] = {}
+        self._warnings: list[str] = []
+        self._warnings_count = 0
+        self._source = ""
+
+    def take_environment(self, environment: Mapping[str, str]) -> None:
+        """Apply the variables, which override files, each to its block."""
+        kinds: _Kinds = {"": ServerConfig, "storage.": RaftStorage}
+        for name, target in ENVIRONMENT.items():
+            found, value = variable(environment, *(prefix + name for prefix in ENVIRONMENT_PREFIXES))
+            if not found:
+                continue
+            key = target.rpartition(".")[2]
+            prefix = target.removesuffix(key)
+            field = next(field for field in structs.fields(kinds[prefix]) if field.encode_name == key)
+            try:
+                self._overrides.setdefault(prefix, {})[field.name] = convert(
+                    field, value, partial(self._warn_at, found)
+                )
+            except WrongValue as error:
+                raise ConfigError(f"{found}: {error}") from error
+
+    def read(self, file: Path) -> None:
+        """Read one file."""
+        self._source = str(file)
+        body = parse(_text(file), self._source).body
+        if any(item.key in _SECRETS_OF_INIT for item in body.items):
+            self._warn(
+                f"{file} contains unseal keys or a root token instead of a configuration; store it on another machine"
+            )
+            return
+        if not body.items:
+            self._warn(f"{file} is empty")
+        values = self._fields(ServerConfig, body, "")
+        for name in _COMBINED:
+            if name in values:
+                values[name] = self._values.get(name, ()) + values[name]
+        self._values |= values
+
+    def finish(self, environment: Mapping[str, str]) -> ServerConfig:
+        """Return the complete configuration.
+
+        Raises:
+            ConfigError: something is missing, or contradictory.
+        """
+        self._source = ""
+        values = self._values | self._overrides.get("", {})
+        if "storage" not in values:
+            raise ConfigError('there is no storage block; add `storage "raft" { path = "…" }`')
+        if not values.get("listener"):
+            raise ConfigError('there is no listener block; add `listener "tcp" { address = "…" }`')
+        try:
+            values["seal"] = complete_seals(values.get("seal", ()), environment)
+        except WrongValue as error:
+            raise ConfigError(str(error)) from error
+        config = ServerConfig(**values)
+        _check(config)
+        return config
+
+    def warnings(self) -> Iterator[str]:
+        """Yield the warnings in order."""
+        yield from self._warnings
+        if self._warnings_count > len(self._warnings):
+            yield f"and {self._warnings_count - len(self._warnings)} more"
+
+    def _fields(self, kind: type[Struct], body: Object, prefix: str) -> dict[str, Any]:
+        """Return the values of one block, by field name."""
+        fields = {field.encode_name: field for field in structs.fields(kind) if meta_of(field).description}
+        by_key: dict[str, list[Item]] = {}
+        for item in body.items:
+            by_key.setdefault(_ALIASES.get(item.key, item.key), []).append(item)
+        values: dict[str, Any] = {}
+        for key, items in by_key.items():
+            if key not in fields:
+                self._warn_of(items[0], prefix, fields)
+            elif not all(is_empty(item.value) for item in items):
+                values[fields[key].name] = self._value(fields[key], items, prefix)
+                if key in _NEEDS and _NEEDS[key] not in by_key:
+                    self._warn(f"{self._place(items[0])} has no effect without {_NEEDS[key]}")
+        return values | self._overrides.get(prefix, {}) if prefix else values
+
+    def _value(self, field: structs.FieldInfo, items: list[Item], prefix: str) -> Any:
+        key, kind = field.encode_name, plain_type(field)
+        inner = f"{prefix}{key}."
+        body = Object(tuple(items), items[0].line)
+        if key in _BLOCKS:
+            blocks = [block for name in {item.key: None for item in items} for block in self._blocks(body, name, 1)]
+            found = [(block.labels[0].lower(), self._block(self._kind(key, block), block, inner)) for block in blocks]
+            if get_origin(kind) is Mapping:
+                return dict(found)
+            return self._one_or_all(kind, key, [each for _, each in found], items)
+        if key == "audit":
+            return tuple(self._audit(block, inner) for block in self._blocks(body, key, 2))
+        if key == "initialize":
+            return tuple(self._initialize(block, inner) for block in self._blocks(body, key, 1))
+        struct = get_args(kind)[0] if get_origin(kind) is tuple else kind
+        if isinstance(struct, type) and issubclass(struct, Struct):
+            blocks = [block for block in self._blocks(body, key, 0) if not self._is_discovery(block, inner)]
+            found_blocks = [self._block(struct, block, inner) for block in blocks]
+            return self._one_or_all(kind, key, found_blocks, items)
+        return self._scalar(field, items[-1])
+
+    def _is_discovery(self, block: Item, prefix: str) -> bool:
+        """Tell whether a `retry_join` block has only `auto_join`, and warn of it."""
+        items = {item.key: item for item in block.value.items if not is_empty(item.value)}
+        if block.key != "retry_join" or "auto_join" not in items or "leader_api_addr" in items:
+            return False
+        self._warn_of(items["auto_join"], prefix, ())
+        return True
+
+    def _blocks(self, body: Object, key: str, labels: int) -> list[Item]:
+        return body.blocks(key, labels=labels, source=self._source)
+
+    def _one_or_all(self, kind: Any, key: str, found: Sequence[Struct], items: Sequence[Item]) -> Any:
+        if get_origin(kind) is tuple:
+            return tuple(found)
+        if len(found) != 1:
+            raise HclError(f"{key}: expected one block, not {len(found)}", items[-1].line, self._source)
+        return found[0]
+
+    def _kind(self, key: str, block: Item) -> type[Struct]:
+        kinds, label = _BLOCKS[key], block.labels[0].lower()
+        if label not in kinds:
+            known = " or ".join(f'"{name}"' for name in kinds)
+            raise HclError(f'{key} "{label}" is not supported: use {known}', block.line, self._source)
+        return kinds[label]
+
+    def _block(self, kind: type[Struct], block: Item, prefix: str, **known: str) -> Struct:
+        values = self._fields(kind, block.value, prefix) | known
+        names = {field.name for field in structs.fields(kind)}
+        for field in structs.fields(kind):
+            if field.name not in values and field.default is NODEFAULT and field.default_factory is NODEFAULT:
+                raise HclError(f"{block.key}: {field.encode_name} is missing", block.line, self._source)
+        return kind(**{name: value for name, value in values.items() if name in names})
+
+    def _audit(self, block: Item, prefix: str) -> AuditDevice:
+        device = self._block(AuditDevice, block, prefix, type=block.labels[0], path=block.labels[1])
+        assert isinstance(device, AuditDevice), "the requested type"
+        return device
+
+    def _initialize(self, block: Item, prefix: str) -> Initialize:
+        for item in block.value.items:
+            if item.key not in ("request", "when"):
+                self._warn_of(item, prefix, ("request", "when"))
+        requests = tuple((each.labels[0], each.value.plain()) for each in self._blocks(block.value, "request", 1))
+        return Initialize(block.labels[0], requests, block.value.plain().get("when", True))
+
+    def _scalar(self, field: structs.FieldInfo, item: Item) -> Any:
+        value = item.value.plain() if isinstance(item.value, Object) else item.value
+        try:
+            if plain_type(field) == HeaderTable:
+                return self._headers(headers(_plain(value)), item)
+            if plain_type(field) == Mapping[str, str]:
+                return options(_plain(value))
+            return convert(field, _plain(value), partial(self._warn_at, self._place(item)))
+        except WrongValue as error:
+            problem = str(error).removeprefix(f"{field.encode_name}: ")
+            raise HclError(f"{field.encode_name}: {problem}", item.line, self._source) from error
+
+    def _headers(self, table: HeaderTable, item: Item) -> HeaderTable:
+        """Remove headers that are reserved for the server, with a warning."""
+        for name in sorted({name for lines in table.values() for name in lines if name.startswith(_RESERVED_HEADERS)}):
+            self._warn(f"{self._place(item)}: {name} is ignored: names that begin with X-Vault- are the server's own")
+        return {
+            status: {name: text for name, text in lines.items() if text and not name.startswith(_RESERVED_HEADERS)}
+            for status, lines in table.items()
+        }
+
+    # -- warnings --
+
+    def _warn_of(self, item: Item, prefix: str, fields: Iterable[str]) -> None:
+        """Warn of a key without effect, unless the server already does what its value says."""
+        known = elsewhere(prefix + item.key)
+        if known is not None:
+            if _plain(item.value) not in known.met:
+                self._warn(f"{self._place(item)} has no effect: {known.reason}")
+            return
+        near = get_close_matches(item.key, fields, 1, 0.8) if self._warnings_count < WARNINGS_MAX else []
+        self._warn(f"{self._place(item)}: unknown key, ignored{f'; did you mean {near[0]}?' if near else ''}")
+
+    def _warn_at(self, place: str, text: str) -> None:
+        self._warn(f"{place}: {text}")
+
+    def _warn(self, text: str) -> None:
+        self._warnings_count += 1
+        if len(self._warnings) < WARNINGS_MAX:
+            self._warnings.append(text)
+
+    def _place(self, item: Item) -> str:
+        return f"{self._source}:{item.line}: {item.key}"
+
+
+def _plain(value: Any) -> Any:
+    """Convert a value of the HCL reader to plain types."""
+    if isinstance(value, Object):
+        return value.plain()
+    return [_plain(each) for each in value] if isinstance(value, list) else value
+
+
+# -- consistency --
+
+
+def _check(config: ServerConfig) -> None:
+    """Check that a configuration does not contradict itself.
+
+    Raises:
+        ConfigError: it does.
+    """
+    if config.default_lease_ttl_seconds > config.max_lease_ttl_seconds:
+        raise ConfigError("default_lease_ttl is longer than max_lease_ttl")
+    paths = [device.path.strip("/") for device in config.audit]
+    twice = next((path for path in paths if paths.count(path) > 1), None)
+    if twice is not None:
+        raise ConfigError(f'there are several audit blocks with the path "{twice}"')
+    for listener in config.listener:
+        problem = _problem(listener)
+        if problem:
+            raise ConfigError(f"{listener_name(listener)}: {problem}")
+    if isinstance(config.storage, RaftStorage):
+        for target in config.storage.retry_join:
+            for name in ("leader_ca_cert", "leader_client_cert", "leader_client_key"):
+                if getattr(target, name) and getattr(target, f"{name}_file"):
+                    raise ConfigError(f"retry_join {target.leader_api_addr}: give {name} or {name}_file, not both")
+
+
+def _problem(listener: Listener | UnixListener) -> str:
+    """Return the missing or contradictory setting of a listener; "" if there is none."""
+    if listener.telemetry.metrics_only and listener.telemetry.disallow_metrics:
+        return "metrics_only and disallow_metrics exclude each other"
+    if isinstance(listener, UnixListener):
+        return ""
+    if not listener.tls_disable and not (listener.tls_cert_file and listener.tls_key_file):
+        return "set tls_cert_file and tls_key_file, or tls_disable = true"
+    if listener.tls_require_and_verify_client_cert and listener.tls_disable_client_certs:
+        return "tls_require_and_verify_client_cert and tls_disable_client_certs exclude each other"
+    if listener.tls_min_version > listener.tls_max_version:
+        return "tls_min_version is newer than tls_max_version"
+    if listener.proxy_protocol_behavior not in ("", "use_always") and not listener.proxy_protocol_authorized_addrs:
+        return f"{listener.proxy_protocol_behavior} needs proxy_protocol_authorized_addrs"
+    return ""

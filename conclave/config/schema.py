@@ -1,0 +1,415 @@
+"""What a server can be told: every configuration key as a field, with its unit and default.
+
+The keys are Vault's, so that its configuration files load unchanged. A field's name is its key; where a key has a unit,
+the field's name ends in it (`default_lease_ttl_seconds` holds the key `default_lease_ttl`). Rules:
+
+* A key that does not exist is a warning with its place: a configuration written for Vault must not keep a node down.
+* A value that cannot be right is an error with its place: a typing error must not become a default.
+* A value that Vault takes and this server cannot use is limited, with a warning: `limits.py`.
+* An empty value is as if the key was not there, and 0 stands for the default, unless the field says `ge=0`.
+* What other servers would do and this one does not is named in a warning: `unsupported.py`.
+* Environment variables override files: `BAO_…`, then `VAULT_…`.
+
+How text becomes these is in `reader.py`. Source: Vault's and OpenBao's documentation, "Configuration".
+"""
+
+from collections.abc import Mapping
+from typing import Annotated, Any, Final, Literal, TypeAlias
+
+from msgspec import Meta, Struct, field
+
+from conclave.config.seals import Seal
+
+SNAPSHOT_INTERVAL_SECONDS: Final = 24 * 3600.0
+SNAPSHOT_INTERVAL_SECONDS_MAX: Final = 366 * 24 * 3600
+SNAPSHOTS_RETAINED_MAX: Final = 10_000
+LEASE_TTL_SECONDS: Final = 768 * 3600
+"""Vault's default and longest lease: 32 days."""
+REQUEST_BYTES_MAX: Final = 32 << 20
+"""Vault's bound on a request's body: 32 MiB."""
+REQUEST_SECONDS_MAX: Final = 90
+PERFORMANCE_MULTIPLIER_MAX: Final = 10
+TLS_RELOAD_SECONDS: Final = 30.0
+TLS_RELOAD_SECONDS_MIN: Final = 5
+HOPS_MAX: Final = 100
+"""More proxies than any request passes."""
+WORKERS_MAX: Final = 32
+"""Beyond this, the main process is the limit; each worker also takes a reader slot of LMDB."""
+LOG_FILES_MAX: Final = 10_000
+PROMETHEUS_SECONDS: Final = 24 * 3600.0
+SECONDS_MAX: Final = 100 * 366 * 24 * 3600
+"""No duration is longer than a hundred years."""
+CEREMONIES: Final = {
+    "rekey": "disable_unauthed_rekey_endpoints",
+    "generate-root": "disable_unauthed_generate_root_endpoints",
+}
+"""The names in `enable_unauthenticated_access`, and the listener's key for each."""
+
+LogLevel: TypeAlias = Literal["trace", "debug", "info", "warn", "error"]
+LogFormat: TypeAlias = Literal["standard", "json"]
+TlsVersion: TypeAlias = Literal["tls12", "tls13"]
+HeaderTable: TypeAlias = Mapping[str, Mapping[str, str]]
+"""Names and values of headers, by "default", "2xx" or "404"."""
+
+
+class RetryJoin(Struct, frozen=True):
+    """One node of a cluster to be joined; all of them are tried in turn until one answers."""
+
+    leader_api_addr: Annotated[str, Meta(description="API address of a node of the cluster.")]
+    leader_ca_cert_file: Annotated[str, Meta(description="PEM file of the CA that signed its certificate.")] = ""
+    leader_ca_cert: Annotated[str, Meta(description="The same, as PEM text.")] = ""
+    leader_client_cert_file: Annotated[str, Meta(description="PEM file of a client certificate for that API.")] = ""
+    leader_client_cert: Annotated[str, Meta(description="The same, as PEM text.")] = ""
+    leader_client_key_file: Annotated[str, Meta(description="PEM file of the client certificate's key.")] = ""
+    leader_client_key: Annotated[str, Meta(description="The same, as PEM text.")] = ""
+    leader_tls_servername: Annotated[str, Meta(description="The name to expect in the node's certificate.")] = ""
+
+
+class RaftStorage(Struct, frozen=True):
+    """`storage "raft"`: this node's part of the replicated log and state, in a folder of its own."""
+
+    path: Annotated[str, Meta(description="The data folder: created with mode 0700, files 0600.")]
+    node_id: Annotated[str, Meta(description="This node's name in the cluster; generated once if not given.")] = ""
+    performance_multiplier: Annotated[
+        int, Meta(ge=0, le=PERFORMANCE_MULTIPLIER_MAX, description="Stretches every Raft timer; 0 means 1.")
+    ] = 0
+    retry_join: Annotated[
+        tuple[RetryJoin, ...],
+        Meta(
+            description="Nodes of the cluster. A new node joins through one; a member that has lost its peers asks them."
+        ),
+    ] = ()
+    retry_join_as_non_voter: Annotated[bool, Meta(description="Join without a vote.")] = False
+
+
+class InmemStorage(Struct, frozen=True):
+    """`storage "inmem"`: one node without a disk; everything is gone when it ends. For trials only."""
+
+
+class ListenerTelemetry(Struct, frozen=True):
+    """`telemetry` of a listener."""
+
+    unauthenticated_metrics_access: Annotated[bool, Meta(description="Answer sys/metrics without a token.")] = False
+    disallow_metrics: Annotated[bool, Meta(description="Do not serve sys/metrics here.")] = False
+    metrics_only: Annotated[bool, Meta(description="Serve nothing but sys/metrics here.")] = False
+
+
+class AnyListener(Struct, frozen=True, kw_only=True):
+    """The keys that every kind of listener has."""
+
+    max_request_size_bytes: Annotated[
+        int, Meta(description="The largest body that is read; 413 above it. 0: the default; below 0: no limit.")
+    ] = field(default=REQUEST_BYTES_MAX, name="max_request_size")
+    max_request_duration_seconds: Annotated[
+        float,
+        Meta(description="The time limit of a request; default_max_request_duration if not given."),
+    ] = field(default=0.0, name="max_request_duration")
+    http_read_header_timeout_seconds: Annotated[
+        float, Meta(le=SECONDS_MAX, description="How long a request's headers may take to arrive.")
+    ] = field(default=10.0, name="http_read_header_timeout")
+    http_read_timeout_seconds: Annotated[
+        float,
+        Meta(le=SECONDS_MAX, description="How long a whole request may take to arrive; 0: as long as it keeps coming."),
+    ] = field(default=0.0, name="http_read_timeout")
+    http_write_timeout_seconds: Annotated[
+        float, Meta(le=SECONDS_MAX, description="How long a client may stop reading its answer; 0: 5m.")
+    ] = field(default=0.0, name="http_write_timeout")
+    http_idle_timeout_seconds: Annotated[
+        float, Meta(le=SECONDS_MAX, description="How long a connection without a request stays open.")
+    ] = field(default=300.0, name="http_idle_timeout")
+    disable_unauthed_rekey_endpoints: Annotated[
+        bool | None, Meta(description="Require a token for sys/rekey/… here; overrides enable_unauthenticated_access.")
+    ] = None
+    disable_unauthed_generate_root_endpoints: Annotated[
+        bool | None, Meta(description="The same for sys/generate-root/….")
+    ] = None
+    redact_addresses: Annotated[
+        bool, Meta(description="Hide the active node's addresses in sys/leader from clients without a valid token.")
+    ] = False
+    redact_cluster_name: Annotated[
+        bool, Meta(description="Likewise, the cluster's name in sys/health and sys/seal-status.")
+    ] = False
+    redact_version: Annotated[bool, Meta(description="Likewise, the version and the date of the build.")] = False
+    telemetry: Annotated[ListenerTelemetry, Meta(description="Who may read metrics here.")] = ListenerTelemetry()
+    custom_response_headers: Annotated[
+        HeaderTable,
+        Meta(
+            description='Headers of each answer ("default") or by status ("2xx", "404"), each a list of texts; '
+            "the most specific counts. Names that begin with X-Vault- are the server's own."
+        ),
+    ] = field(default_factory=dict)
+
+
+class Listener(AnyListener, frozen=True, kw_only=True):
+    """`listener "tcp"`: one address at which the API is served. There may be several."""
+
+    address: Annotated[
+        str, Meta(description="host:port to listen on; `[::]` is every interface, IPv4 and IPv6. May be a template.")
+    ] = "127.0.0.1:8200"
+    cluster_address: Annotated[
+        str, Meta(description="host:port for the other nodes, mutual TLS; the port after `address` if not given.")
+    ] = ""
+    tls_disable: Annotated[bool, Meta(description="Serve plain HTTP.")] = False
+    tls_cert_file: Annotated[
+        str, Meta(description="PEM file: certificate, then intermediates. Read again at SIGHUP.")
+    ] = ""
+    tls_key_file: Annotated[str, Meta(description="PEM file of its private key. Read again at SIGHUP.")] = ""
+    tls_auto_reload: Annotated[bool, Meta(description="Read these files again when they change, without a signal.")] = (
+        False
+    )
+    tls_auto_reload_interval_seconds: Annotated[
+        float,
+        Meta(ge=TLS_RELOAD_SECONDS_MIN, le=SECONDS_MAX, description="How often tls_auto_reload looks at them."),
+    ] = field(default=TLS_RELOAD_SECONDS, name="tls_auto_reload_interval")
+    tls_min_version: Annotated[TlsVersion, Meta(description="The oldest TLS version accepted.")] = "tls12"
+    tls_max_version: Annotated[TlsVersion, Meta(description="The newest TLS version accepted.")] = "tls13"
+    tls_cipher_suites: Annotated[
+        tuple[str, ...],
+        Meta(
+            description="Cipher suites of TLS 1.2 by their names in Go, separated by commas. TLS 1.3 uses all of its own."
+        ),
+    ] = ()
+    tls_prefer_server_cipher_suites: Annotated[
+        bool, Meta(description="Choose by the server's order of cipher suites, not by the client's.")
+    ] = False
+    tls_client_ca_file: Annotated[
+        str, Meta(description="PEM file of CAs; clients with a certificate of another CA are refused.")
+    ] = ""
+    tls_require_and_verify_client_cert: Annotated[
+        bool, Meta(description="Refuse clients without a certificate of those CAs, or else of the system's.")
+    ] = False
+    tls_disable_client_certs: Annotated[bool, Meta(description="Do not even ask clients for a certificate.")] = False
+    proxy_protocol_behavior: Annotated[
+        Literal["", "use_always", "allow_authorized", "deny_unauthorized"],
+        Meta(
+            description="Read the client's address from a PROXY protocol header (version 1 or 2): of every connection, of "
+            "those from authorized addresses (others count as they are), or refuse others."
+        ),
+    ] = ""
+    proxy_protocol_authorized_addrs: Annotated[
+        tuple[str, ...], Meta(description="Addresses and networks of the proxies that may send one.")
+    ] = ()
+    x_forwarded_for_authorized_addrs: Annotated[
+        tuple[str, ...],
+        Meta(description="Addresses and networks of the proxies whose X-Forwarded-For header names the client."),
+    ] = ()
+    x_forwarded_for_hop_skips: Annotated[
+        int, Meta(ge=0, le=HOPS_MAX, description="How many addresses at the end of that header to skip.")
+    ] = 0
+    x_forwarded_for_reject_not_present: Annotated[
+        bool, Meta(description="Refuse requests without that header; else the connection's address counts.")
+    ] = True
+    x_forwarded_for_reject_not_authorized: Annotated[
+        bool, Meta(description="Refuse that header from other addresses; else it is ignored.")
+    ] = True
+
+
+class UnixListener(AnyListener, frozen=True, kw_only=True):
+    """`listener "unix"`: a socket in the file system at which the API is served, without TLS."""
+
+    socket_path: Annotated[str, Meta(description="Path of the socket.")] = field(
+        default="/run/vault.sock", name="address"
+    )
+    socket_mode: Annotated[str, Meta(description='Permissions of the socket, octal: "0660".')] = ""
+    socket_user: Annotated[str, Meta(description="Its owner: a name or a number.")] = ""
+    socket_group: Annotated[str, Meta(description="Its group: a name or a number.")] = ""
+
+
+class Telemetry(Struct, frozen=True):
+    """`telemetry`: what sys/metrics answers."""
+
+    prometheus_retention_time_seconds: Annotated[
+        float, Meta(ge=0, description="0 switches the Prometheus format of sys/metrics off.")
+    ] = field(default=PROMETHEUS_SECONDS, name="prometheus_retention_time")
+
+
+class Snapshots(Struct, frozen=True):
+    """`snapshots`: files of the whole state, sealed, that this node saves by itself while it is unsealed."""
+
+    path: Annotated[
+        str, Meta(description="The folder, created with mode 0700; nothing is saved if it is not given.")
+    ] = ""
+    interval_seconds: Annotated[
+        float, Meta(ge=1, le=SNAPSHOT_INTERVAL_SECONDS_MAX, description="The time between two snapshots.")
+    ] = field(default=SNAPSHOT_INTERVAL_SECONDS, name="interval")
+    retain: Annotated[int, Meta(ge=1, le=SNAPSHOTS_RETAINED_MAX, description="How many of the newest are kept.")] = 7
+
+
+class AuditDevice(Struct, frozen=True):
+    """`audit "TYPE" "PATH"`: an audit device that the active node keeps as it is written here."""
+
+    type: str
+    path: str
+    description: Annotated[str, Meta(description="A comment, shown in sys/audit.")] = ""
+    local: Annotated[
+        bool, Meta(description="Shown in sys/audit; has no meaning without replication between clusters.")
+    ] = False
+    options: Annotated[Mapping[str, str], Meta(description="Those of `conclave audit enable`, such as file_path.")] = (
+        field(default_factory=dict)
+    )
+
+
+class KubernetesRegistration(Struct, frozen=True):
+    """`service_registration "kubernetes"`: the node shows its state in the labels of its pod."""
+
+    namespace: Annotated[str, Meta(description="The pod's namespace; VAULT_K8S_NAMESPACE overrides it.")] = ""
+    pod_name: Annotated[str, Meta(description="The pod's name; VAULT_K8S_POD_NAME overrides it.")] = ""
+
+
+class ConsulRegistration(Struct, frozen=True):
+    """`service_registration "consul"`: loads with a warning, and has no effect."""
+
+
+class UserLockout(Struct, frozen=True):
+    """`user_lockout "NAME"`: when failed logins lock a user; NAME is all, approle, ldap or userpass."""
+
+    lockout_threshold: Annotated[
+        int, Meta(ge=1, le=1 << 32, description="Failed logins that lock a user; 5 if nothing says otherwise.")
+    ] = 0
+    lockout_duration_seconds: Annotated[float, Meta(description="For how long; 15m if nothing says otherwise.")] = (
+        field(default=0.0, name="lockout_duration")
+    )
+    lockout_counter_reset_seconds: Annotated[
+        float,
+        Meta(description="Time without a login after which failures are forgotten; 15m if nothing says otherwise."),
+    ] = field(default=0.0, name="lockout_counter_reset")
+    disable_lockout: Annotated[bool | None, Meta(description="Switch the lockout off.")] = None
+
+
+class Initialize(Struct, frozen=True):
+    """`initialize "NAME"`: requests that a new node sends to itself, by name. `self_init/` checks them when it needs them."""
+
+    name: str
+    requests: tuple[tuple[str, Mapping[str, Any]], ...] = ()
+    when: Any = True
+
+    def __repr__(self) -> str:
+        """Leave out the requests, which may contain passwords."""
+        return f'initialize "{self.name}"'
+
+
+class ServerConfig(Struct, frozen=True):
+    """The whole configuration of one node."""
+
+    storage: Annotated[
+        RaftStorage | InmemStorage,
+        Meta(description='Where data is kept: "raft" or "inmem"; `backend` is another name.'),
+    ]
+    listener: Annotated[
+        tuple[Listener | UnixListener, ...],
+        Meta(description='Where the API is served: "tcp" and "unix", one or several.'),
+    ]
+    seal: Annotated[
+        tuple[Seal, ...],
+        Meta(
+            description="How nodes are unsealed; by default with key shares. `VAULT_SEAL_TYPE` can replace the block."
+        ),
+    ] = ()
+    telemetry: Annotated[Telemetry, Meta(description="Metrics.")] = Telemetry()
+    snapshots: Annotated[Snapshots, Meta(description="Backups that the node saves by itself.")] = Snapshots()
+    audit: Annotated[
+        tuple[AuditDevice, ...], Meta(description="Audit devices; the same on every node. Read again at SIGHUP.")
+    ] = ()
+    user_lockout: Annotated[
+        Mapping[str, UserLockout],
+        Meta(
+            description='When failed logins lock a user: for "all" auth methods, or for "approle", "ldap" or "userpass".'
+        ),
+    ] = field(default_factory=dict)
+    service_registration: Annotated[
+        KubernetesRegistration | ConsulRegistration | None,
+        Meta(description='Where the node shows its state: "kubernetes".'),
+    ] = None
+    disable_user_lockout: Annotated[
+        bool | None, Meta(description="Switch user lockouts off, whatever else is configured.")
+    ] = None
+    api_addr: Annotated[
+        str,
+        Meta(
+            description="URL of this node's API as clients and peers reach it; from the first listener if not given. "
+            "May be a template."
+        ),
+    ] = ""
+    cluster_addr: Annotated[
+        str,
+        Meta(
+            description="URL at which peers reach this node; from api_addr, one port on, if not given. May be a template."
+        ),
+    ] = ""
+    cluster_name: Annotated[str, Meta(description="A display name of the cluster; generated if not given.")] = ""
+    log_level: Annotated[LogLevel, Meta(description="The least important messages to log.")] = "info"
+    log_format: Annotated[LogFormat, Meta(description="One readable line for each message, or one JSON object.")] = (
+        "standard"
+    )
+    log_file: Annotated[str, Meta(description="Log to this file (0600) besides standard error.")] = ""
+    log_rotate_bytes: Annotated[
+        int, Meta(ge=0, le=1 << 50, description="Begin a new log file when this one has grown to this size; 0: never.")
+    ] = 0
+    log_rotate_duration_seconds: Annotated[
+        float, Meta(ge=0, le=SECONDS_MAX, description="Begin a new log file after this time; 0: never.")
+    ] = field(default=0.0, name="log_rotate_duration")
+    log_rotate_max_files: Annotated[
+        int,
+        Meta(ge=-1, le=LOG_FILES_MAX, description="How many older log files are kept; 0: all of them; -1: none."),
+    ] = 0
+    workers: Annotated[
+        str, Meta(description='Processes that serve clients: 1 to 32, or "auto" for one per usable core.')
+    ] = "1"
+    pid_file: Annotated[str, Meta(description="Write this process's id here, and remove it at the end.")] = ""
+    default_lease_ttl_seconds: Annotated[
+        float, Meta(ge=1, le=SECONDS_MAX, description="Lifetime of tokens and leases for which nothing else is set.")
+    ] = field(default=LEASE_TTL_SECONDS, name="default_lease_ttl")
+    max_lease_ttl_seconds: Annotated[
+        float, Meta(ge=1, le=SECONDS_MAX, description="The longest lifetime that a token or lease can be renewed to.")
+    ] = field(default=LEASE_TTL_SECONDS, name="max_lease_ttl")
+    default_max_request_duration_seconds: Annotated[
+        float, Meta(ge=1, le=SECONDS_MAX, description="The time limit of a request.")
+    ] = field(default=REQUEST_SECONDS_MAX, name="default_max_request_duration")
+    raw_storage_endpoint: Annotated[
+        bool, Meta(description="Serve sys/raw, where stored records can be read and written in clear.")
+    ] = False
+    introspection_endpoint: Annotated[bool, Meta(description="Serve sys/internal/inspect.")] = False
+    enable_response_header_hostname: Annotated[
+        bool, Meta(description="Send this machine's name in X-Vault-Hostname with every answer.")
+    ] = False
+    enable_response_header_raft_node_id: Annotated[
+        bool, Meta(description="Send this node's id in X-Vault-Raft-Node-Id with every answer.")
+    ] = False
+    unsafe_allow_api_audit_creation: Annotated[
+        bool, Meta(description="Let sys/audit/… make audit devices, which write to files of the server's host.")
+    ] = False
+    enable_unauthenticated_access: Annotated[
+        tuple[str, ...],
+        Meta(description='Ceremonies that need no token: "rekey", "generate-root". The active node\'s setting counts.'),
+    ] = ()
+    initialize: Annotated[
+        tuple[Initialize, ...],
+        Meta(description="Requests with which a new node [initialises itself](auto-unseal.md#self-initialisation)."),
+    ] = ()
+
+
+def is_open(ceremony: str, listener: AnyListener, enabled: tuple[str, ...]) -> bool:
+    """Tell whether a listener serves one of `CEREMONIES` without a token, if these are `enabled` for the whole node."""
+    is_closed = getattr(listener, CEREMONIES[ceremony])
+    return ceremony in enabled if is_closed is None else not is_closed
+
+
+def listener_name(listener: Listener | UnixListener) -> str:
+    """Return how messages name a listener: by its kind and address."""
+    if isinstance(listener, UnixListener):
+        return f'listener "unix" at {listener.socket_path}'
+    return f'listener "tcp" at {listener.address}'
+
+
+ENVIRONMENT: Final[Mapping[str, str]] = {
+    "API_ADDR": "api_addr",
+    "CLUSTER_ADDR": "cluster_addr",
+    "DISABLE_USER_LOCKOUT": "disable_user_lockout",
+    "LOG_FORMAT": "log_format",
+    "LOG_LEVEL": "log_level",
+    "RAFT_NODE_ID": "storage.node_id",
+    "RAFT_PATH": "storage.path",
+    "RAFT_RETRY_JOIN_AS_NON_VOTER": "storage.retry_join_as_non_voter",
+    "WORKERS": "workers",
+}
+"""Variables behind `BAO_` or `VAULT_`, and the key that each overrides."""

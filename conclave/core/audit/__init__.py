@@ -1,0 +1,4 @@
+"""The audit log: devices, records, and the hashing of secrets in them.
+
+Start with `broker.py`. `records.py` formats and hashes a record.
+"""

@@ -1,0 +1,88 @@
+"""The options of each type of audit device, and their valid values. Pure.
+
+Source: Vault's pages "Audit devices", "File", "Socket" and "Syslog".
+"""
+
+from collections.abc import Mapping
+from typing import Final
+
+from conclave.formats.durations import NANOSECONDS, parse_duration_ns
+from conclave.sdk.errors import InvalidRequest
+
+FILE_MODE: Final = 0o600
+WRITE_SECONDS_MAX: Final = 2.0
+"""How long the reader of a socket may accept nothing, unless `write_timeout` sets another limit."""
+_COMMON: Final = frozenset({"elide_list_responses", "format", "hmac_accessor", "log_raw", "prefix"})
+_BY_TYPE: Final = {
+    "file": frozenset({"file_path", "mode", "path"}),
+    "socket": frozenset({"address", "socket_type", "write_timeout"}),
+    "syslog": frozenset({"facility", "tag"}),
+}
+_SWITCHES: Final = ("elide_list_responses", "hmac_accessor", "log_raw")
+_TRUE: Final = frozenset({"1", "t", "true"})
+_FALSE: Final = frozenset({"0", "f", "false"})
+
+
+def check_options(kind: str, options: Mapping[str, str]) -> list[str]:
+    """Check the options without opening a device; return the names of those without effect.
+
+    Raises:
+        InvalidRequest: the type is unknown, or a value is invalid.
+    """
+    if kind not in _BY_TYPE:
+        raise InvalidRequest(f'unknown backend type: "{kind}"')
+    if options.get("format", "").lower() not in ("", "json", "jsonx"):
+        raise InvalidRequest(f"format {options['format']!r} is not supported: use json or jsonx")
+    for name in _SWITCHES:
+        if options.get(name, "").lower() not in _TRUE | _FALSE | {""}:
+            raise InvalidRequest(f"{name}: {options[name]!r} is neither true nor false")
+    file_mode(options)
+    write_seconds_max(options)
+    return sorted(set(options) - _COMMON - _BY_TYPE[kind])
+
+
+def is_switched_on(options: Mapping[str, str], name: str, *, default: bool = False) -> bool:
+    """Return a boolean option; an invalid one, stored by an earlier version, counts as not given."""
+    text = options.get(name, "").lower()
+    return text in _TRUE or (default and text not in _FALSE)
+
+
+def is_jsonx(options: Mapping[str, str]) -> bool:
+    """Tell whether records are XML."""
+    return options.get("format", "").lower() == "jsonx"
+
+
+def file_mode(options: Mapping[str, str]) -> int:
+    """Return the permissions of a new file.
+
+    Raises:
+        InvalidRequest: they are invalid.
+    """
+    text = options.get("mode", "")
+    if text in ("", "0000"):
+        return FILE_MODE
+    try:
+        mode = int(text, 8)
+    except ValueError:
+        raise InvalidRequest(f"mode {text!r} is not an octal number") from None
+    if not 0 < mode <= 0o777:
+        raise InvalidRequest(f"mode {text!r} is not a file mode")
+    return mode
+
+
+def write_seconds_max(options: Mapping[str, str]) -> float:
+    """Return how long the reader of a socket may accept nothing.
+
+    Raises:
+        InvalidRequest: `write_timeout` is not a duration above 0.
+    """
+    text = options.get("write_timeout", "")
+    if not text:
+        return WRITE_SECONDS_MAX
+    try:
+        seconds = parse_duration_ns(text) / NANOSECONDS
+    except ValueError as error:
+        raise InvalidRequest(f"write_timeout: {error}") from None
+    if seconds <= 0:
+        raise InvalidRequest("write_timeout must be above 0")
+    return seconds

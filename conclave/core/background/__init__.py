@@ -1,0 +1,4 @@
+"""The leader's work outside requests: expiry of leases, jobs of engines, cleanup and scrubbing.
+
+Start with `scheduler.py`; `job_runner.py` revokes accounts in external systems.
+"""

@@ -1,0 +1,335 @@
+"""Background work of the active node: revoking expired leases, and removing the remains of ended tokens and mounts.
+
+* expired leases are revoked on time; children of ended tokens and directories to delete are removed
+* expired records of engines are removed (`core/background/sweeper.py`)
+* namespaces with such work are visited, and deleted ones are emptied (`core/background/namespace_cleanup.py`)
+* the members of external groups are indexed after an upgrade (`core/background/member_indexing.py`)
+* leases are counted after a change of the lease-count quotas
+* the keyring is rotated before a key has sealed too many records
+* records staged by an interrupted restore of a snapshot are dropped; during a restore, all background work pauses
+
+Each piece of work is a limited step with an entry of its own, so requests are served in between. A new leader continues where
+the old one stopped, because the state contains the remaining work. `core/leases/revocation.py` and
+`core/seal/rotation.py` define the steps; this module schedules them.
+
+There is no polling: the task sleeps until the next lease expires, and the feed wakes it for earlier work. It ends together
+with leadership.
+"""
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final, TypeAlias
+
+import conclave
+from conclave.cluster.errors import ClusterError
+from conclave.cluster.features import Feature
+from conclave.core.background.member_indexing import INDEXED_MAX, MemberIndexing
+from conclave.core.background.namespace_cleanup import NamespaceChores
+from conclave.core.background.sweeper import SWEPT_MAX, Sweeper
+from conclave.core.leases.jobs import AREA_ERRANDS
+from conclave.core.leases.revocation import (
+    CLEARED_MAX,
+    CLOSED_MAX,
+    EMPTIED_MAX,
+    EXPIRED_MAX,
+    clear_step,
+    close_step,
+    empty_step,
+    expire_due,
+    next_clearing_ns,
+)
+from conclave.core.leases.store import COUNTED_MAX, leases_of
+from conclave.core.quotas.lease_counts import RULES
+from conclave.core.request.pacing import Throttle
+from conclave.core.seal.keys import Keys
+from conclave.core.seal.rotation import restore_count, rotation_step
+from conclave.core.state.state_machine import Settlement, settlement_of
+from conclave.core.state.versions import note_version
+from conclave.core.state.view import (
+    AREA_BUSY,
+    AREA_DOOMED,
+    AREA_LEASE_QUOTAS,
+    AREA_TOKENS,
+    TABLE_EXPIRY,
+    Services,
+    area_id,
+)
+from conclave.core.tokens.store import ENDED_PREFIXES
+from conclave.formats.durations import NANOSECONDS
+from conclave.storage.errors import Corrupt, LimitExceeded, StorageError, is_damage
+from conclave.storage.state.transaction import Transaction
+
+if TYPE_CHECKING:
+    from conclave.core.node.vault import Vault
+
+log = logging.getLogger(__name__)
+
+SLEEP_SECONDS_MAX: Final = 60.0
+"""The longest sleep, because the clock may have been set, and key usage must be checked."""
+RETRY_SECONDS: Final = 1.0
+"""Pause after a step that could not be committed."""
+SKIPPED_MAX: Final = 256
+"""Failed items that a duty skips before it pauses; each is tried again in the next round."""
+_TIME_BYTES: Final = slice(16, 24)  # of the key in an ordered table
+
+
+Work: TypeAlias = Callable[[Services, Keys, int, int], int]
+"""One step of a duty, with limits for the records to process and the failed items to skip; returns the amount of work
+done."""
+
+
+class _Duty:
+    """One kind of work, and its progress.
+
+    If a step fails, because a record does not open or a change is too large, the rest of the work must continue. After a
+    failure the steps become smaller; a single failing record is skipped until all others are done.
+    """
+
+    def __init__(self, work: Work, size: int) -> None:
+        self.work = work
+        self._size_max = self.size = size
+        self.skip = 0
+        self.has_given_up = False  # until the others are done
+        self.failure: StorageError | None = None  # the error of a skipped item since the last pause
+
+    def succeeded(self) -> None:
+        """Increase the size of the steps."""
+        self.size = min(2 * self.size, self._size_max)
+
+    def failed(self, error: StorageError) -> None:
+        """Reduce the size of the steps, or skip the first item; pause if no record is at fault."""
+        if not isinstance(error, (Corrupt, LimitExceeded)):
+            self.failure, self.has_given_up = error, True
+        elif self.size > 1:
+            self.size //= 2
+        else:
+            self.skip += 1
+            self.failure = error
+            self.has_given_up = self.skip > SKIPPED_MAX
+
+    def begin_again(self) -> StorageError | None:
+        """Start from the beginning next time; return the error of a skipped item, if there was one."""
+        failure, self.failure, self.skip, self.has_given_up = self.failure, None, 0, False
+        return failure
+
+
+class Background:
+    """The background work of one node.
+
+    Args:
+        vault: the vault with the state.
+    """
+
+    def __init__(self, vault: "Vault") -> None:
+        self._vault = vault
+        self.on_expired: Callable[[int], None] = lambda count: None  # noqa: ARG005  (told how many leases were ended)
+        self._task: asyncio.Task[None] | None = None
+        self._wake = asyncio.Event()
+        self._sleeps_until_ns = 0
+        self._throttle = Throttle(vault.pacer)
+        self._is_expiry_last = False
+        self._waking_keys: tuple[bytes, ...] = ()
+        self._unsubscribe: list[Callable[[], None]] = []
+        self._sweeper = Sweeper(0)
+        self._chores = NamespaceChores()
+        self._indexing = MemberIndexing()
+        self._duties = self._new_duties()
+
+    def _new_duties(self) -> tuple[_Duty, ...]:
+        return (
+            _Duty(self._expire, EXPIRED_MAX),
+            _Duty(_clear, CLEARED_MAX),
+            _Duty(_count_leases, COUNTED_MAX),
+            _Duty(_close, CLOSED_MAX),
+            _Duty(_empty, EMPTIED_MAX),
+            _Duty(_rotate, 1),
+            _Duty(_note_version, 1),
+            _Duty(self._sweep, SWEPT_MAX),
+            _Duty(self._do_chores, EMPTIED_MAX),
+            _Duty(self._index_members, INDEXED_MAX),
+        )
+
+    def start(self) -> None:
+        """Start, after this node has become active."""
+        self.stop()
+        self._sweeper = Sweeper(self._vault.store.now_ns())
+        self._chores = NamespaceChores()
+        self._indexing = MemberIndexing()
+        self._duties = self._new_duties()
+        keys = self._vault.keys
+        assert keys is not None, "an active node is unsealed"
+        overlay = self._vault.store.overlay
+        tokens = area_id(keys.barrier, AREA_TOKENS)
+        quotas = area_id(keys.barrier, AREA_LEASE_QUOTAS)
+        self._waking_keys = (
+            keys.barrier.child_key(tokens, ENDED_PREFIXES.encode()),
+            keys.barrier.child_key(quotas, RULES.encode()),
+        )
+        self._unsubscribe = [
+            overlay.subscribe(area_id(keys.barrier, TABLE_EXPIRY), self._lease_changed),
+            overlay.subscribe(area_id(keys.barrier, AREA_DOOMED), self._something_to_clear),
+            overlay.subscribe(area_id(keys.barrier, AREA_BUSY), self._something_to_clear),
+            overlay.subscribe(
+                area_id(keys.barrier, AREA_ERRANDS), self._something_to_clear
+            ),  # of a mount's first or last
+            overlay.subscribe(keys.barrier.descend(tokens, "ending/"), self._something_to_clear),
+            overlay.subscribe(tokens, self._record_changed),
+            overlay.subscribe(quotas, self._record_changed),
+        ]
+        try:
+            restore_count(self._vault.pipeline.services(self._vault.store.reading(), keys.barrier, 0), keys)
+        except StorageError as error:  # called while this node becomes active, which must not be delayed
+            self._vault.failure(error)
+        self._task = self._vault.spawn(self._run())
+
+    def stop(self) -> None:
+        """Stop at once: this node is no longer active."""
+        for unsubscribe in self._unsubscribe:
+            unsubscribe()
+        self._unsubscribe = []
+        if self._task is not None:
+            self._task.cancel()
+            self._task = None
+
+    def wake(self) -> None:
+        """Look for work that the feed does not report."""
+        self._wake.set()
+
+    def _lease_changed(self, _index: int, key: bytes) -> None:
+        if int.from_bytes(key[_TIME_BYTES], "big") < self._sleeps_until_ns:
+            self._wake.set()
+
+    def _something_to_clear(self, _index: int, _key: bytes) -> None:
+        self._wake.set()
+
+    def _record_changed(self, _index: int, key: bytes) -> None:
+        if key in self._waking_keys:
+            self._wake.set()
+
+    async def _run(self) -> None:
+        while True:
+            self._wake.clear()
+            try:
+                while await self.step():  # noqa: ASYNC110  (not polling: a turn for the requests that came meanwhile)
+                    await asyncio.sleep(self._throttle.pause_seconds)
+                self._throttle.caught_up()
+                pause_seconds = self._pause_seconds()
+            except (ClusterError, StorageError) as error:
+                log.warning("background work is delayed", extra={"reason": str(error)})
+                if is_damage(error):
+                    self._vault.store.note_damage(error)
+                pause_seconds = RETRY_SECONDS
+            except Exception:  # the edge of the loop: expiry must continue whatever happens to one record
+                log.exception("background work failed")
+                pause_seconds = RETRY_SECONDS
+            # Not wait_for: before Python 3.12, it loses a cancellation that arrives in the same turn as the event.
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(pause_seconds):
+                    await self._wake.wait()
+
+    async def step(self) -> bool:
+        """Do one step of the due work, and return after its commit; return False if nothing is due.
+
+        Raises:
+            ClusterError: this node no longer leads, or too much is in flight.
+            StorageError: everything is done except failed items.
+        """
+        vault = self._vault
+        keys = vault.keys
+        if keys is None or not vault.is_active or vault.store.is_frozen:
+            return False
+        if vault.store.has_leftovers:
+            return await self._settled(vault.store.abandon)
+        for duty in self._next_duties():
+            if duty.has_given_up:
+                continue
+            try:
+                done = await self._piece(duty, keys)
+            except StorageError as error:
+                duty.failed(error)
+                return True
+            if done is not None:
+                duty.succeeded()
+                return done
+        for failure in [duty.begin_again() for duty in self._duties]:
+            if failure is not None:
+                raise failure
+        return False
+
+    def _next_duties(self) -> tuple[_Duty, ...]:
+        """Return the duties by priority. Slowed expiry comes last in every second step, or it would block the others."""
+        self._is_expiry_last = self._throttle.pause_seconds > 0 and not self._is_expiry_last
+        return (*self._duties[1:], self._duties[0]) if self._is_expiry_last else self._duties
+
+    async def _piece(self, duty: _Duty, keys: Keys) -> bool | None:
+        """Do one step of a duty; return whether there may be more work, None if nothing was due."""
+        vault = self._vault
+        transaction = vault.store.writing()
+        services = vault.pipeline.services(transaction, keys.barrier, vault.store.now_ns())
+        if not duty.work(services, keys, duty.size, duty.skip):
+            return None
+        return await self._commit(transaction) if transaction.has_changes else True
+
+    def _expire(self, services: Services, _keys: Keys, size: int, skip: int) -> int:
+        count = expire_due(services, self._throttle.share(size, services.now_ns), skip)
+        if count:
+            self.on_expired(count)
+        return count
+
+    async def _commit(self, transaction: Transaction) -> bool:
+        return await self._settled(lambda done: self._vault.store.commit(transaction, done))
+
+    @staticmethod
+    async def _settled(propose: Callable[[Callable[[Settlement], None]], None]) -> bool:
+        return await settlement_of(propose) is Settlement.COMMITTED
+
+    def _sweep(self, services: Services, _keys: Keys, size: int, _skip: int) -> int:
+        return self._sweeper.step(services, size)
+
+    def _do_chores(self, services: Services, _keys: Keys, size: int, _skip: int) -> int:
+        return self._chores.step(services, size)
+
+    def _index_members(self, services: Services, _keys: Keys, size: int, skip: int) -> int:
+        if self._vault.execution.cluster_version < Feature.LARGE_GROUPS.version:
+            self._indexing = MemberIndexing()  # until the upgrade ends, any namespace can get such groups
+            return 0
+        return 0 if skip else self._indexing.step(services, size)
+
+    def _pause_seconds(self) -> float:
+        """Return the time until something is due."""
+        vault = self._vault
+        keys = vault.keys
+        if keys is None:
+            return SLEEP_SECONDS_MAX
+        now_ns = vault.store.now_ns()
+        services = vault.pipeline.services(vault.store.reading(), keys.barrier, now_ns)
+        latest_ns = now_ns + int(SLEEP_SECONDS_MAX * NANOSECONDS)
+        due_ns = (leases_of(services).next_expiry_ns(), next_clearing_ns(services), self._chores.due_ns, latest_ns)
+        self._sleeps_until_ns = min(each_ns for each_ns in due_ns if each_ns is not None)
+        return max(0.0, (self._sleeps_until_ns - now_ns) / NANOSECONDS)
+
+
+def _clear(services: Services, _keys: Keys, size: int, skip: int) -> int:
+    return clear_step(services, size, skip)
+
+
+def _count_leases(services: Services, _keys: Keys, size: int, skip: int) -> int:
+    return 0 if skip else leases_of(services).count_step(size)
+
+
+def _close(services: Services, _keys: Keys, size: int, skip: int) -> int:
+    return close_step(services, size, skip)
+
+
+def _empty(services: Services, _keys: Keys, size: int, skip: int) -> int:
+    return empty_step(services, size, skip)
+
+
+def _rotate(services: Services, keys: Keys, _size: int, skip: int) -> int:
+    return 0 if skip else rotation_step(services, keys)
+
+
+def _note_version(services: Services, _keys: Keys, _size: int, skip: int) -> int:
+    return 0 if skip else note_version(services, conclave.SERVED_VERSION)

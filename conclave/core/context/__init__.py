@@ -1,0 +1,1 @@
+"""The `ctx` that a handler receives: the core's implementation of `sdk.Context`. Start with `request_context.py`."""

@@ -1,0 +1,49 @@
+"""The plan of a request: its namespace, mount and handler. `core/request/pipeline.py` creates and follows it."""
+
+from collections.abc import Callable, Mapping
+
+from msgspec import Struct
+
+from conclave.core.routing.locations import Location
+from conclave.sdk.engine import (
+    Declaration,
+    Engine,
+    MountInfo,
+)
+from conclave.sdk.errors import (
+    RequestError,
+)
+from conclave.telemetry.metrics import Times
+
+
+class Plan(Struct, frozen=True):
+    """The plan of a request; the same for all requests with this path and operation while the mounts do not change.
+
+    Attributes:
+        engine, declaration, arguments: the handler and the values of its path's placeholders; None if there is none.
+        location: the mount, and the path in it.
+        info: what the engine may know of the mount.
+        refusal: creates the refusal for permitted clients, if the request cannot be served.
+        writes: whether only the leader can serve it.
+        only_creates: whether it writes only if the named record does not exist; checked after the token, so that invalid
+            tokens learn nothing.
+        times: receives the duration of such requests.
+        is_local: whether it concerns the addressed node itself.
+        is_authenticated: whether it needs a token. Paths that do not exist need one, too, so that nobody can probe for them.
+        may_leave: whether such a request to the root namespace may belong to another one.
+    """
+
+    engine: Engine | None
+    declaration: Declaration | None
+    arguments: Mapping[str, str]
+    location: Location
+    info: MountInfo | None = None
+    refusal: Callable[[], RequestError] | None = None
+    writes: bool = False
+    only_creates: bool = False
+    times: Times | None = None
+    is_local: bool = False
+    is_authenticated: bool = True
+    is_costly: bool = False  # see `Engine.costly`
+    is_preparable: bool = False  # see `Engine.preparable`
+    may_leave: bool = False

@@ -1,0 +1,465 @@
+"""Identity: entities (users) and their aliases (names at auth mounts).
+
+A token from a login has its entity's id. The present policies of that entity, of its groups and of their ancestors
+(`core/identity/groups.py`) apply to every request with the token. So adding an entity to a group, or disabling it,
+affects existing tokens. When entities are merged, the tokens of the removed ones belong to the remaining one.
+
+    entity/<id>                             entity_name/<name>  → id
+    alias/<id>                              alias_key/<accessor>/<hash of the name>  → id
+    merged/<id of a removed entity>          → id of the entity that it was merged into
+    entity_external_id/<hash of the external id>  → id
+
+All records are in the area `identity`. Names are case-insensitive.
+
+Source: Vault's page "Identity" and its API pages; JSON measured on a real server.
+"""
+
+from collections.abc import Iterable, Iterator
+from typing import Final
+from urllib.parse import quote
+
+import msgspec
+from msgspec import Struct
+
+from conclave.core.identity.attributes import ENTRIES_MAX, Alias, check_metadata, check_name, check_traits, name_key
+from conclave.core.identity.group_aliases import GroupAliases
+from conclave.core.identity.groups import EXTERNAL, GENERATION, GroupHead, Groups, free_name, is_id
+from conclave.core.identity.mfa import MfaRecords
+from conclave.core.routing.namespaces import qualified
+from conclave.core.state.namespace_view import namespace_id_of
+from conclave.crypto.primitives import Random, hash_text, new_uuid
+from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.records import Records
+
+CLEARED_BYTES_MAX: Final = 256 * 1024
+"""Limit of entity data written by one step while the aliases of a removed mount are deleted."""
+
+
+class Entity(Struct, array_like=True, frozen=True):
+    """A user or program that uses the vault. New fields go last, with defaults."""
+
+    id: str
+    name: str
+    created_ns: int
+    updated_ns: int
+    policies: list[str] = []
+    metadata: dict[str, str] | None = None
+    is_disabled: bool = False
+    alias_ids: list[str] = []
+    merged_entity_ids: list[str] = []
+    external_id: str = ""  # its id in another system; unique
+
+
+class EntityRights(Struct, frozen=True):
+    """The present state of an entity: whether its tokens are valid, and their policies."""
+
+    is_good: bool
+    policies: tuple[str, ...] = ()
+
+
+NOBODY: Final = EntityRights(is_good=True)
+"""The state for a token without an entity."""
+
+
+class Identities:
+    """The identities of the vault, in one directory.
+
+    Args:
+        storage: the directory.
+        random: returns random bytes.
+        now_ns: the time.
+    """
+
+    __slots__ = ("_now_ns", "_random", "_storage", "groups")
+
+    def __init__(self, storage: Records, random: Random, now_ns: int) -> None:
+        self._storage = storage
+        self._random = random
+        self._now_ns = now_ns
+        self.groups = Groups(storage, random, now_ns)
+
+    @property
+    def mfa(self) -> MfaRecords:
+        """The records of login MFA."""
+        return MfaRecords(self._storage)
+
+    def _changed(self) -> None:
+        self._storage.put(GENERATION, self._random(8))
+
+    # -- data for tokens --
+
+    def rights(self, entity_id: str) -> EntityRights:
+        """Return the present state of an entity, for its tokens."""
+        if not entity_id:
+            return NOBODY
+        entity = self.bearer(entity_id)
+        if entity is None or entity.is_disabled:
+            return EntityRights(is_good=False)
+        policies = set(entity.policies)
+        for group in self.groups_of(entity.id):
+            policies.update(group.policies)
+        return EntityRights(is_good=True, policies=tuple(sorted(policies)))
+
+    def bearer(self, entity_id: str) -> Entity | None:
+        """Return the entity of a token: that with the id, or the one that it was merged into."""
+        entity = self.entity(entity_id)
+        if entity is None and is_id(entity_id):
+            heir_id = self._storage.recall(f"merged/{entity_id}", bytes)
+            entity = None if heir_id is None else self.entity(heir_id.decode())
+        return entity
+
+    def direct_group_ids(self, entity_id: str) -> list[str]:
+        """Return the groups with an entity as a direct member."""
+        path = f"member/{entity_id}/"
+        return self._storage.list(path) if self._storage.exists(path) else []  # A listing costs more than a read.
+
+    def groups_of(self, entity_id: str) -> list[GroupHead]:
+        """Return all groups of an entity: its own, and their ancestors."""
+        return self.groups.reached_from(self.direct_group_ids(entity_id))
+
+    def ids_of(self, entity: Entity) -> set[str]:
+        """Return the ids by which a rule can name an entity: its own, those merged into it, and those of its groups."""
+        return {entity.id, *entity.merged_entity_ids, *(group.id for group in self.groups_of(entity.id))}
+
+    # -- entities --
+
+    def entity(self, entity_id: str) -> Entity | None:
+        """Return an entity by its id."""
+        return self._storage.recall(f"entity/{entity_id}", Entity) if is_id(entity_id) else None
+
+    def entity_named(self, name: str) -> Entity | None:
+        """Return an entity by its name."""
+        entity_id = self._storage.get(f"entity_name/{name_key(name)}")
+        return None if entity_id is None else self.entity(entity_id.decode())
+
+    def entity_by_external_id(self, external_id: str) -> Entity | None:
+        """Return an entity by its id in another system."""
+        entity_id = self._storage.get(_external_key(external_id)) if external_id else None
+        return None if entity_id is None else self.entity(entity_id.decode())
+
+    def entities(self) -> Iterator[Entity]:
+        """Yield all entities, in order of their ids, reading each on demand."""
+        found = (self._storage.get(f"entity/{entity_id}", Entity) for entity_id in self._storage.list("entity"))
+        return (entity for entity in found if entity is not None)
+
+    def new_entity(self, name: str = "") -> Entity:
+        """Return a new entity that is not stored yet; by default with a generated name."""
+        return Entity(
+            qualified(new_uuid(self._random), namespace_id_of(self._storage)),
+            name or free_name(self._storage, "entity", self._random),
+            self._now_ns,
+            self._now_ns,
+        )
+
+    def save_entity(self, entity: Entity) -> Entity:
+        """Store a new or changed entity, and return its stored form.
+
+        Raises:
+            InvalidRequest: its name or external id is taken, or a field exceeds its limit.
+        """
+        before = self.entity(entity.id)
+        check_traits(entity, before)
+        other = self._storage.get(f"entity_name/{name_key(entity.name)}")
+        if other is not None and other.decode() != entity.id:
+            raise InvalidRequest("entity name is already in use")
+        if before is not None and name_key(before.name) != name_key(entity.name):
+            self._storage.delete(f"entity_name/{name_key(before.name)}")
+        self._index_external_id(entity.id, before.external_id if before else "", entity.external_id)
+        entity = msgspec.structs.replace(entity, updated_ns=self._now_ns)
+        self._storage.put(f"entity/{entity.id}", entity)
+        self._storage.put(f"entity_name/{name_key(entity.name)}", entity.id.encode())
+        self._changed()
+        return entity
+
+    def _index_external_id(self, entity_id: str, before: str, after: str) -> None:
+        if after == before:
+            return
+        if self.entity_by_external_id(after) is not None:
+            raise InvalidRequest("entity external_id is already in use")
+        if before:
+            self._storage.delete(_external_key(before))
+        if after:
+            self._storage.put(_external_key(after), entity_id.encode())
+
+    def delete_entity(self, entity: Entity) -> None:
+        """Remove an entity, its aliases and its memberships; its tokens become invalid."""
+        for alias in self.aliases_of(entity):
+            self._forget_alias(alias)
+        for merged_id in entity.merged_entity_ids:
+            self._storage.delete(f"merged/{merged_id}")
+        self.groups.replace_entity(entity.id)
+        self._forget_entity(entity)
+
+    def merge(
+        self, source: Entity, target: Entity, kept_alias_ids: Iterable[str] = (), *, is_forced: bool = False
+    ) -> Entity:
+        """Merge one entity into another, which gets its aliases, groups, authenticators and tokens, but not its policies.
+
+        Args:
+            source: the entity to remove.
+            target: the remaining entity.
+            kept_alias_ids: if both have an alias at the same mount, the ones to keep; the others are removed.
+            is_forced: if both have an authenticator for the same MFA method, keep the target's instead of refusing.
+
+        Raises:
+            InvalidRequest: it is unclear which of two aliases to keep, or the result exceeds a limit.
+        """
+        if len(self.direct_group_ids(source.id)) > ENTRIES_MAX:
+            raise InvalidRequest(
+                f"an entity in more than {ENTRIES_MAX} groups cannot be merged; remove it from some first"
+            )
+        moving, dropped = self._sort_aliases(source, target, set(kept_alias_ids))
+        merged_ids = [*source.merged_entity_ids, source.id]
+        if len(target.merged_entity_ids) + len(merged_ids) > ENTRIES_MAX:
+            raise InvalidRequest(f"at most {ENTRIES_MAX} entities can be merged into one")
+        self.mfa.merge(source.id, target.id, is_forced=is_forced)
+        for alias in dropped:
+            self._forget_alias(alias)
+        for alias in moving:
+            before = [*alias.merged_from_ids, source.id]
+            self._put_alias(msgspec.structs.replace(alias, entity_id=target.id, merged_from_ids=before))
+        for merged_id in merged_ids:
+            self._storage.put(f"merged/{merged_id}", target.id.encode())
+        self.groups.replace_entity(source.id, target.id)
+        self._forget_entity(source)
+        kept = set(target.alias_ids) - {alias.id for alias in dropped}
+        return self.save_entity(
+            msgspec.structs.replace(
+                target,
+                alias_ids=[*(each for each in target.alias_ids if each in kept), *(alias.id for alias in moving)],
+                merged_entity_ids=[*target.merged_entity_ids, *merged_ids],
+            )
+        )
+
+    def _sort_aliases(self, source: Entity, target: Entity, kept_ids: set[str]) -> tuple[list[Alias], list[Alias]]:
+        """Return the aliases that move to the other entity, and those of either that are dropped."""
+        moving, dropped, clashes = [], [], []
+        rivals = {alias.mount_accessor: alias for alias in self.aliases_of(target)}
+        for alias in self.aliases_of(source):
+            rival = rivals.get(alias.mount_accessor)
+            if rival is None:
+                moving.append(alias)
+            elif rival.id in kept_ids:
+                dropped.append(alias)
+            elif alias.id in kept_ids:
+                moving.append(alias)
+                dropped.append(rival)
+            else:
+                clashes.append(
+                    f'at "{alias.mount_accessor}" "{rival.name}" ({rival.id}) or "{alias.name}" ({alias.id})'
+                )
+        if clashes:
+            raise InvalidRequest(
+                "both entities have aliases at the same mount accessor; "
+                "give the ones to keep in 'conflicting_alias_ids_to_keep': " + "; ".join(clashes)
+            )
+        return moving, dropped
+
+    def _forget_entity(self, entity: Entity) -> None:
+        self.mfa.forget_entity(entity.id)
+        self._index_external_id(entity.id, entity.external_id, "")
+        self._storage.delete(f"entity/{entity.id}")
+        self._storage.delete(f"entity_name/{name_key(entity.name)}")
+        self._changed()
+
+    # -- aliases --
+
+    def alias(self, alias_id: str) -> Alias | None:
+        """Return an alias by its id."""
+        return self._storage.recall(f"alias/{alias_id}", Alias) if is_id(alias_id) else None
+
+    def alias_named(self, mount_accessor: str, name: str) -> Alias | None:
+        """Return the alias with a name, case-insensitive, at the auth mount with this accessor."""
+        for key in _alias_keys(mount_accessor, name):
+            alias_id = self._storage.recall(key, bytes)
+            alias = None if alias_id is None else self.alias(alias_id.decode())
+            if alias is not None:
+                return alias
+        return None
+
+    def aliases(self) -> Iterator[Alias]:
+        """Yield all aliases, in order of their ids, reading each on demand."""
+        found = (self._storage.get(f"alias/{alias_id}", Alias) for alias_id in self._storage.list("alias"))
+        return (alias for alias in found if alias is not None)
+
+    def aliases_of(self, entity: Entity) -> list[Alias]:
+        """Return the aliases of an entity."""
+        found = (self.alias(alias_id) for alias_id in entity.alias_ids)
+        return [alias for alias in found if alias is not None]
+
+    def new_alias(self, *, name: str, mount_accessor: str, entity_id: str) -> Alias:
+        """Return a new alias that is not stored yet."""
+        return Alias(
+            qualified(new_uuid(self._random), namespace_id_of(self._storage)),
+            name,
+            mount_accessor,
+            entity_id,
+            self._now_ns,
+            self._now_ns,
+        )
+
+    def save_alias(self, alias: Alias) -> Alias:
+        """Store a new or changed alias, and return its stored form. Its id never changes.
+
+        Raises:
+            InvalidRequest: the name belongs to another entity at that mount, the entity has another alias there or does not
+                exist, or a field exceeds its limit.
+        """
+        before = self.alias(alias.id)
+        if before is None or before.name != alias.name:
+            check_name(alias.name)
+        if before is None or before.custom_metadata != alias.custom_metadata:
+            check_metadata(alias.custom_metadata)
+        holder = self.alias_named(alias.mount_accessor, alias.name)
+        if holder is not None and holder.id != alias.id:
+            raise InvalidRequest("alias with combination of mount accessor and name already exists")
+        entity = self.entity(alias.entity_id)
+        if entity is None:
+            raise InvalidRequest("given 'canonical_id' is not associated with an entity")
+        rivals = (each for each in self.aliases_of(entity) if each.id != alias.id)
+        if any(each.mount_accessor == alias.mount_accessor for each in rivals):
+            raise InvalidRequest(
+                "Alias already exists for requested entity and mount accessor"
+                if before is None
+                else "Alias cannot be updated as the given entity already has an alias for this mount"
+            )
+        if before is not None:
+            self._forget_alias(before)
+            if before.entity_id != alias.entity_id:
+                self._detach(before)
+        alias = msgspec.structs.replace(alias, updated_ns=self._now_ns)
+        self._put_alias(alias)
+        if alias.id not in entity.alias_ids:
+            self.save_entity(msgspec.structs.replace(entity, alias_ids=[*entity.alias_ids, alias.id]))
+        self._changed()
+        return alias
+
+    def delete_alias(self, alias: Alias) -> None:
+        """Remove an alias, but not its entity."""
+        self._detach(alias)
+        self._forget_alias(alias)
+        self._changed()
+
+    def _put_alias(self, alias: Alias) -> None:
+        self._storage.put(f"alias/{alias.id}", alias)
+        for key in self._own_keys(alias):
+            self._storage.put(key, alias.id.encode())
+
+    def _forget_alias(self, alias: Alias) -> None:
+        self._storage.delete(f"alias/{alias.id}")
+        for key in self._own_keys(alias):
+            self._storage.delete(key)
+
+    def _own_keys(self, alias: Alias) -> list[str]:
+        """Return the record names of an alias, except those that belong to another one whose name differs only in case."""
+        found = []
+        for key in _alias_keys(alias.mount_accessor, alias.name):
+            holder_id = (self._storage.get(key) or b"").decode()
+            if (
+                holder_id == alias.id or self.alias(holder_id) is None
+            ):  # an earlier version left names of aliases that went
+                found.append(key)
+        return found
+
+    def _detach(self, alias: Alias) -> None:
+        entity = self.entity(alias.entity_id)
+        if entity is not None:
+            kept = [alias_id for alias_id in entity.alias_ids if alias_id != alias.id]
+            self.save_entity(msgspec.structs.replace(entity, alias_ids=kept))
+
+    # -- logins --
+
+    def logged_in(
+        self, mount_accessor: str, name: str, metadata: dict[str, str], custom_metadata: dict[str, str] | None = None
+    ) -> Entity:
+        """Return the entity of a login; a new one for an unknown name.
+
+        Only a new alias gets `custom_metadata`, as in Vault: a login does not undo an administrator's changes.
+        """
+        alias = self.alias_named(mount_accessor, name)
+        entity = None if alias is None else self.entity(alias.entity_id)
+        if alias is None or entity is None:
+            entity = self.save_entity(self.new_entity())
+            known = alias or msgspec.structs.replace(
+                self.new_alias(name=name, mount_accessor=mount_accessor, entity_id=entity.id),
+                custom_metadata=custom_metadata or None,
+            )
+            alias = self.save_alias(msgspec.structs.replace(known, entity_id=entity.id))
+            entity = self.entity(entity.id) or entity
+        if (alias.metadata or {}) != metadata:
+            self._put_alias(msgspec.structs.replace(alias, metadata=metadata, updated_ns=self._now_ns))
+            self._changed()  # templates in policies may use it
+        return entity
+
+    def follow_groups(self, mount_accessor: str, entity_id: str, names: Iterable[str]) -> list[str]:
+        """Make an entity a member of exactly these external groups of an auth mount, given by their aliases.
+
+        It also leaves all external groups without an alias, because no mount vouches for those.
+
+        Returns:
+            the names that have an alias.
+
+        Raises:
+            InvalidRequest: there are too many.
+        """
+        aliases = GroupAliases(self._storage, self._now_ns)
+        wanted: dict[str, str] = {}  # names by the id of their group
+        for number, name in enumerate(dict.fromkeys(names)):
+            if number == ENTRIES_MAX:
+                raise InvalidRequest(f"a login can have at most {ENTRIES_MAX} groups")
+            alias = aliases.named(mount_accessor, name)
+            if alias is not None:
+                wanted[alias.entity_id] = name
+        before = set(self.direct_group_ids(entity_id))
+        for group_id, alias in self._external(sorted(before - wanted.keys())):
+            if alias is None or alias.mount_accessor == mount_accessor:
+                self.groups.leave(group_id, entity_id)
+        for group_id in sorted(wanted.keys() - before):
+            self.groups.join(group_id, entity_id)
+        return list(wanted.values())
+
+    def group_names(self, mount_accessor: str, entity_id: str, since_ns: int) -> list[str]:
+        """Return the names of an entity's external groups at an auth mount, if their aliases are unchanged since a time."""
+        return [
+            alias.name
+            for _, alias in self._external(self.direct_group_ids(entity_id))
+            if alias is not None and alias.mount_accessor == mount_accessor and alias.updated_ns <= since_ns
+        ]
+
+    def _external(self, group_ids: Iterable[str]) -> Iterator[tuple[str, Alias | None]]:
+        """Yield the external ones of these groups, each with its alias."""
+        aliases = GroupAliases(self._storage, self._now_ns)
+        for group in map(self.groups.head, group_ids):
+            if group is not None and group.type == EXTERNAL:
+                yield group.id, aliases.of(group.id)
+
+    def mount_removed(self, mount_accessor: str, limit: int) -> int:
+        """Remove aliases of entities and groups at a removed auth mount: at most `limit`, and within the limit of an entry.
+
+        Returns:
+            the number of examined records; 0 at the end.
+        """
+        directory = f"alias_key/{quote(mount_accessor, safe='')}"
+        hashes, _ = self._storage.directory.list_piece(directory, limit=limit)
+        left_bytes = CLEARED_BYTES_MAX
+        for number, hashed in enumerate(hashes):
+            alias_id = self._storage.get(f"{directory}/{hashed}")
+            alias = None if alias_id is None else self.alias(alias_id.decode())
+            if alias is None:
+                self._storage.delete(f"{directory}/{hashed}")
+                continue
+            left_bytes -= len(self._storage.get(f"entity/{alias.entity_id}") or b"")
+            if number and left_bytes < 0:
+                return number
+            self.delete_alias(alias)
+        return len(hashes) or GroupAliases(self._storage, self._now_ns).mount_removed(mount_accessor, limit)
+
+
+def _external_key(external_id: str) -> str:
+    return f"entity_external_id/{hash_text(external_id, 'conclave-entity')}"
+
+
+def _alias_keys(mount_accessor: str, name: str) -> list[str]:
+    """Return the record names of an alias: for the name as it is, and in lower case."""
+    directory = f"alias_key/{quote(mount_accessor, safe='')}"
+    return [f"{directory}/{hash_text(each, 'conclave-alias')}" for each in dict.fromkeys((name, name.lower()))]

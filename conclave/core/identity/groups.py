@@ -1,0 +1,404 @@
+"""Groups of entities and of groups, and their memberships.
+
+A group's record lists at most a thousand members of each kind; further entities, and those of external groups, are in an
+index (`core/identity/member_index.py`). Requests need the opposite direction, from an entity upwards, so each
+membership also has its own record:
+
+    group/<id>                     the group; requests read the `GroupHead` of it
+    group_name/<name>              → id
+    member/<entity>/<group>        the memberships of an entity, for the policies of its tokens
+    parent/<group>/<group above>   the groups that a group is a member of
+    moved/<group>/<former member>  → the member that replaces it; empty: none
+
+If a member of many large groups is removed, one step cannot write all of them. The first few are written, the others get a
+`moved` record each: these are applied when a group is read, and its next change writes the result.
+
+All records are in the area of the identities (`core/identity/entities.py`). Source: Vault's page "Identity: entities
+and groups".
+"""
+
+from collections.abc import Iterable, Iterator, Sequence
+from functools import partial
+from typing import Final
+
+import msgspec
+from msgspec import Struct
+
+from conclave.core.identity.attributes import ENTRIES_MAX, check_traits, name_key
+from conclave.core.identity.member_index import MemberIndex
+from conclave.core.routing.namespaces import qualified
+from conclave.core.state.namespace_view import namespace_id_of
+from conclave.crypto.primitives import Random, new_uuid
+from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.records import Records
+
+GROUPS_ABOVE_MAX: Final = 1000
+"""Limit of the groups above one, because all of them determine a token's policies."""
+REWRITTEN_BYTES_MAX: Final = 128 * 1024
+"""Limit of group data rewritten in one step for removed members, because other requests wait, and an entry has a limit."""
+GENERATION: Final = "generation"
+"""A record that changes with every change of an identity, so that caches only need to watch this one."""
+
+INTERNAL: Final = "internal"
+EXTERNAL: Final = "external"
+
+_encode = msgspec.msgpack.Encoder().encode
+
+
+class GroupHead(Struct, array_like=True, frozen=True):
+    """The first fields of a group, which are sufficient for a member's request."""
+
+    id: str
+    name: str
+    created_ns: int
+    updated_ns: int
+    type: str = INTERNAL
+    policies: list[str] = []
+    metadata: dict[str, str] | None = None
+
+
+class Group(GroupHead, array_like=True, frozen=True):
+    """Entities and groups with shared policies. New fields go last, with defaults."""
+
+    member_entity_ids: list[str] = []  # not those in the index; see `Groups.members`
+    member_group_ids: list[str] = []
+    modify_index: int = 1
+
+
+class Groups:
+    """The groups of the vault.
+
+    Args:
+        storage: the identities' directory.
+        random: returns random bytes.
+        now_ns: the time.
+    """
+
+    __slots__ = ("_left_bytes", "_now_ns", "_random", "_storage", "index")
+
+    def __init__(self, storage: Records, random: Random, now_ns: int) -> None:
+        self._storage = storage
+        self._random = random
+        self._now_ns = now_ns
+        self._left_bytes = REWRITTEN_BYTES_MAX
+        self.index = MemberIndex(storage)
+
+    # -- finding --
+
+    def find(self, group_id: str) -> Group | None:
+        """Return a group by its id, with the present members of its record."""
+        group = self._storage.get(f"group/{group_id}", Group) if is_id(group_id) else None
+        if group is None:
+            return None
+        if self._is_indexed(group):
+            return msgspec.structs.replace(group, member_entity_ids=[])
+        moved = {former: self._successor(group_id, former) for former in self._storage.list(f"moved/{group_id}")}
+        return _after_moves(group, moved) if moved else group
+
+    def named(self, name: str) -> Group | None:
+        """Return a group by its name."""
+        group_id = self._storage.get(f"group_name/{name_key(name)}")
+        return None if group_id is None else self.find(group_id.decode())
+
+    def all(self) -> Iterator[Group]:
+        """Yield all groups, in order of their ids, reading each on demand."""
+        return (group for group in map(self.find, self._storage.list("group")) if group is not None)
+
+    def members(self, group: Group) -> Iterator[list[str]]:
+        """Yield all entities of a group, unordered, in pieces that are read on demand and may be empty."""
+        if self.needs_search(group):
+            yield from self.index.search(group.id)
+        else:
+            yield group.member_entity_ids
+            yield from self.index.members(group.id)
+
+    def needs_search(self, group: GroupHead) -> bool:
+        """Whether a group may have entities that neither its record nor the index has."""
+        return group.type == EXTERNAL and not self.index.is_complete
+
+    def lists_all(self, group: GroupHead) -> bool:
+        """Whether a group's record lists all its entities, and no change in several steps is in progress."""
+        return not (self.needs_search(group) or self.index.has_any(group.id) or self.index.change_of(group.id))
+
+    def _is_indexed(self, group: GroupHead) -> bool:
+        """Whether the list of entities in a group's record is no longer maintained."""
+        return group.type == EXTERNAL and self.index.is_begun
+
+    def parent_ids(self, group_id: str) -> list[str]:
+        """Return the direct parents of a group."""
+        return self._storage.list(f"parent/{group_id}")
+
+    def reached_from(self, group_ids: Iterable[str]) -> list[GroupHead]:
+        """Return these groups and all their ancestors, in order of their ids."""
+        return [group for group in map(self.head, sorted(self._up_from(group_ids))) if group is not None]
+
+    def head(self, group_id: str) -> GroupHead | None:
+        """Return a group by its id, without its members."""
+        return self._storage.recall(f"group/{group_id}", GroupHead) if is_id(group_id) else None
+
+    def _up_from(self, group_ids: Iterable[str], count_max: int | None = None) -> set[str]:
+        """Return these groups and those above them; with `count_max`, look no further once there are more."""
+        found: set[str] = set()
+        waiting = list(group_ids)
+        while waiting and (count_max is None or len(found) <= count_max):
+            group_id = waiting.pop()
+            if group_id not in found:
+                found.add(group_id)
+                waiting += self.parent_ids(group_id)
+        return found
+
+    def _successor(self, group_id: str, former: str) -> str:
+        return (self._storage.get(f"moved/{group_id}/{former}") or b"").decode()
+
+    # -- changing --
+
+    def new(self, name: str = "") -> Group:
+        """Return a group that is not kept yet, with a name of its own if none is given."""
+        name = name or free_name(self._storage, "group", self._random)
+        return Group(
+            qualified(new_uuid(self._random), namespace_id_of(self._storage)),
+            name,
+            self._now_ns,
+            self._now_ns,
+            modify_index=0,
+        )
+
+    def check(self, group: Group) -> None:
+        """Check a new or changed group.
+
+        Raises:
+            InvalidRequest: its name is taken, a member does not exist, or it would be above itself.
+        """
+        self._checked(group, self.find(group.id))
+
+    def _checked(self, group: Group, before: Group | None) -> tuple["_Change", "_Change"]:
+        """Check a group, and return the changes of its entities and of its groups."""
+        check_traits(group, before)
+        other = self._storage.get(f"group_name/{name_key(group.name)}")
+        if other is not None and other.decode() != group.id:
+            raise InvalidRequest("group name is already in use")
+        entities = _Change(before.member_entity_ids if before else (), group.member_entity_ids)
+        groups = _Change(before.member_group_ids if before else (), group.member_group_ids)
+        self.check_entities(group.id, entities.come)
+        self._check_groups(group, groups.come)
+        return entities, groups
+
+    def save(self, group: Group) -> Group:
+        """Store a new or changed group, and return its stored form; errors as for `check`.
+
+        Its list of entities may only be changed if `lists_all` is true.
+        """
+        before = self.find(group.id)
+        entities, groups = self._checked(group, before)
+        if before is not None and name_key(before.name) != name_key(group.name):
+            self._storage.delete(f"group_name/{name_key(before.name)}")
+        self._index("member", entities, group.id)
+        self._index("parent", groups, group.id)
+        self._storage.put(f"group_name/{name_key(group.name)}", group.id.encode())
+        group = msgspec.structs.replace(group, updated_ns=self._now_ns, modify_index=group.modify_index + 1)
+        self._put(group.id, _encode(group))
+        self._changed()
+        return group
+
+    def delete(self, group: Group) -> None:
+        """Remove a group; its policies no longer apply. The caller clears its memberships in the index."""
+        self.index.end_change(group.id)
+        self._replace("parent", group.id, "")
+        self._index("member", _Change(group.member_entity_ids, ()), group.id)
+        self._index("parent", _Change(group.member_group_ids, ()), group.id)
+        self._forget_moves(group.id)
+        self._storage.delete(f"group/{group.id}")
+        self._storage.delete(f"group_name/{name_key(group.name)}")
+        self._changed()
+
+    def add_entities(self, group_id: str, entity_ids: Iterable[str]) -> None:
+        """Add checked entities to a group's index; those that are deleted or members by now are left out."""
+        for entity_id in entity_ids:
+            if self._storage.exists(f"entity/{entity_id}") and not self._is_member(group_id, entity_id):
+                self.index.add(group_id, entity_id)
+        self._changed()
+
+    def remove_entities(self, group_id: str, entity_ids: Iterable[str]) -> None:
+        """Remove entities from a group, whether its record or the index has them."""
+        listed = {entity_id: "" for entity_id in entity_ids if not self.index.remove(group_id, entity_id)}
+        group = self.find(group_id) if listed else None
+        if group is not None:
+            self._put(group_id, _encode(_after_moves(group, listed)))
+        self._changed()
+
+    def join(self, group_id: str, entity_id: str) -> None:
+        """Make an entity a member of an external group."""
+        if self.index.is_begun:
+            self.index.add(group_id, entity_id)
+        else:
+            self._join_unindexed(group_id, entity_id)
+        self._changed()
+
+    def _join_unindexed(self, group_id: str, entity_id: str) -> None:
+        """Record a membership for older programs, which show the first thousand, as far as a step may write them."""
+        self._storage.put(f"member/{entity_id}/{group_id}", b"")
+        group = self.find(group_id) if self._left_bytes > 0 else None
+        if (
+            group is not None
+            and entity_id not in group.member_entity_ids
+            and len(group.member_entity_ids) < ENTRIES_MAX
+        ):
+            members = [*group.member_entity_ids, entity_id]
+            encoded = _encode(msgspec.structs.replace(group, member_entity_ids=members))
+            self._left_bytes -= len(encoded)
+            self._put(group_id, encoded)
+
+    def leave(self, group_id: str, entity_id: str) -> None:
+        """Let an entity be no member of an external group any more."""
+        self._move("member", group_id, entity_id, "")
+        self._changed()
+
+    def index_step(self, limit: int) -> bool:
+        """Index about `limit` memberships that older programs have recorded; return False if there was nothing to do.
+
+        Only for a cluster in which every member maintains the index.
+        """
+        if self.index.is_complete or not self._storage.exists("group/"):
+            return False
+        while limit > 0 and not self.index.is_complete:
+            entity_id = self.index.next_to_index()
+            group_ids = self._storage.list(f"member/{entity_id}") if entity_id else []
+            for group_id in group_ids:
+                group = self.head(group_id)
+                if group is None:  # deleting a group has left the memberships that its record did not list
+                    self.index.remove(group_id, entity_id)
+                elif group.type == EXTERNAL:
+                    self.index.add(group_id, entity_id)
+            limit -= 1 + len(group_ids)
+        return True
+
+    def replace_entity(self, entity_id: str, successor_id: str = "", limit: int | None = None) -> None:
+        """Put one entity, or nobody, in the place of another in all its groups, `limit` of them at most."""
+        self._replace("member", entity_id, successor_id, limit)
+
+    def _replace(self, directory: str, former_id: str, successor_id: str, limit: int | None = None) -> None:
+        """Let somebody else, or nobody, be where a member is: at once in effect, whatever the groups' size."""
+        for group_id in self._storage.list(f"{directory}/{former_id}", limit=limit):
+            self._move(directory, group_id, former_id, successor_id)
+
+    def _move(self, directory: str, group_id: str, former_id: str, successor_id: str) -> None:
+        """Do that in one group."""
+        if directory == "member":
+            if successor_id and self._is_member(group_id, successor_id):
+                successor_id = ""
+            head = self.head(group_id)
+            if self.index.remove(group_id, former_id) or head is None or self._is_indexed(head):
+                if successor_id and head is not None:
+                    self.index.add(group_id, successor_id)
+                return
+        else:
+            self._storage.delete(f"{directory}/{former_id}/{group_id}")
+        if successor_id:
+            self._storage.put(f"{directory}/{successor_id}/{group_id}", b"")
+        group = self.find(group_id) if self._left_bytes > 0 else None
+        encoded = b"" if group is None else _encode(_after_moves(group, {former_id: successor_id}))
+        self._left_bytes -= len(encoded)
+        if group is not None and self._left_bytes >= 0:
+            self._put(group.id, encoded)
+        else:
+            self._storage.put(f"moved/{group_id}/{former_id}", successor_id.encode())
+
+    def _put(self, group_id: str, encoded: bytes) -> None:
+        """Write a group with its members as they are now."""
+        self._storage.put(f"group/{group_id}", encoded)
+        self._forget_moves(group_id)
+
+    def _forget_moves(self, group_id: str) -> None:
+        for former in self._storage.list(f"moved/{group_id}"):
+            self._storage.delete(f"moved/{group_id}/{former}")
+
+    def _changed(self) -> None:
+        self._storage.put(GENERATION, self._random(8))
+
+    def _is_member(self, group_id: str, entity_id: str) -> bool:
+        return self._storage.exists(f"member/{entity_id}/{group_id}")
+
+    def check_entities(self, group_id: str, entity_ids: Sequence[str]) -> None:
+        """Check that entities can be members of a group.
+
+        Raises:
+            InvalidRequest: one does not exist, or is in too many other groups.
+        """
+        count = partial(self._storage.directory.count, limit=ENTRIES_MAX)
+        has_many = bool(entity_ids) and count("group") >= ENTRIES_MAX  # else nobody can be in all of these
+        for entity_id in entity_ids:
+            if not is_id(entity_id) or not self._storage.exists(f"entity/{entity_id}"):
+                raise InvalidRequest(f'1 error occurred:\n\t* invalid entity ID "{entity_id}"\n\n')
+            if has_many and count(f"member/{entity_id}") >= ENTRIES_MAX and not self._is_member(group_id, entity_id):
+                raise InvalidRequest(f'entity "{entity_id}" is in {ENTRIES_MAX} groups already, which is the most')
+
+    def _check_groups(self, group: Group, group_ids: Sequence[str]) -> None:
+        """Check the groups in a group, of which these are new."""
+        if len(group.member_group_ids) > ENTRIES_MAX:
+            raise InvalidRequest(f"a group has at most {ENTRIES_MAX} groups in it")
+        if not group_ids:
+            return
+        above = self._up_from([group.id], GROUPS_ABOVE_MAX)
+        if len(above) > GROUPS_ABOVE_MAX:
+            raise InvalidRequest(f"more than {GROUPS_ABOVE_MAX} groups would lie above one another")
+        for group_id in group_ids:
+            if group_id == group.id:
+                raise InvalidRequest(
+                    f'1 error occurred:\n\t* member group ID "{group_id}" is same as the ID of the group\n\n'
+                )
+            if group_id in above:
+                raise InvalidRequest(f'cyclic relationship detected for member group ID "{group_id}"')
+            if not is_id(group_id) or not self._storage.exists(f"group/{group_id}"):
+                raise InvalidRequest(f'1 error occurred:\n\t* invalid member group ID "{group_id}"\n\n')
+            if len(self.parent_ids(group_id)) >= ENTRIES_MAX:
+                raise InvalidRequest(f'group "{group_id}" is in {ENTRIES_MAX} groups already, which is the most')
+
+    def _index(self, directory: str, change: "_Change", group_id: str) -> None:
+        """Let the records of one kind of memberships say what the group's own record says."""
+        for member in change.gone:
+            self._storage.delete(f"{directory}/{member}/{group_id}")
+        for member in change.come:
+            self._storage.put(f"{directory}/{member}/{group_id}", b"")
+
+
+class _Change:
+    """Who is no member any more, and who is new."""
+
+    __slots__ = ("come", "gone")
+
+    def __init__(self, before: Sequence[str], after: Sequence[str]) -> None:
+        kept = set(before).intersection(after)
+        self.gone = [each for each in before if each not in kept]
+        self.come = [each for each in after if each not in kept]
+
+
+def _after_moves(group: Group, moved: dict[str, str]) -> Group:
+    """Return a group with each of these members replaced by its successor, or left out if there is none."""
+    return msgspec.structs.replace(
+        group,
+        member_entity_ids=_successors(group.member_entity_ids, moved),
+        member_group_ids=_successors(group.member_group_ids, moved),
+    )
+
+
+def _successors(members: list[str], moved: dict[str, str]) -> list[str]:
+    found = []
+    for member in members:
+        current = member
+        while current in moved:  # it ends: who has left is in no group any more
+            current = moved[current]
+        found.append(current)
+    return [each for each in dict.fromkeys(found) if each]
+
+
+def free_name(storage: Records, kind: str, random: Random) -> str:
+    """Return an unused name for an "entity" or a "group". With 32 random bits, two of 100,000 would probably be equal."""
+    while True:
+        name = f"{kind}_{random(4).hex()}"
+        if not storage.exists(f"{kind}_name/{name}"):
+            return name
+
+
+def is_id(text: str) -> bool:
+    """Whether a client's text can be the id of anything here."""
+    return bool(text) and "/" not in text

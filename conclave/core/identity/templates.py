@@ -1,0 +1,187 @@
+"""Templates in the paths of policies: `secret/data/{{identity.entity.name}}/*` is different for each entity.
+
+    identity.entity.id | name | metadata.<key>
+    identity.entity.aliases.<mount accessor>.id | name | metadata.<key> | custom_metadata.<key>
+    identity.groups.ids.<id>.id | name | metadata.<key>          of a group with the entity as a member
+    identity.groups.names.<name>.id | name | metadata.<key>
+
+If a template has no value for an entity, the rule does not apply. The people who create entities may not be those who write
+policies. So a value that could widen the path (a slash, a `*`, a lone `+`) is refused, and with it each request of that
+entity: omitting only that rule could omit a `deny`.
+
+Source: Vault's page "ACL policy path templating"; refusals measured on a real server, which also refuses a `+` within a
+value, where it is an ordinary character.
+"""
+
+import re
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import cache, cached_property
+from typing import Final
+
+from conclave.core.identity.attributes import NAME_CHARACTERS_MAX, Alias
+from conclave.core.identity.entities import Entity, Identities
+from conclave.core.identity.groups import GroupHead
+from conclave.core.state.view import AREA_IDENTITY, Services
+from conclave.sdk.errors import InvalidRequest
+
+_TEMPLATE: Final = re.compile(r"\{\{([^{}]*(?:(?:\{(?!\{)|\}(?!\}))[^{}]*)*)\}\}")
+"""Reads each character at most twice, for any input, such as unbalanced braces or a thousand spaces. It has no possessive
+quantifier, because these can fail to match up to Python 3.11.4 (gh-106052)."""
+_WIDENING: Final = ("/", "*")
+VALUES_CHARACTERS_MAX: Final = 1 << 20
+"""Limit of all values in the policies of a token, because a short policy can name a long value many times."""
+
+
+class Person:
+    """The entity of a token; aliases and groups are read at most once, and only if a template needs them.
+
+    Args:
+        entity: the entity.
+        aliases: returns its aliases.
+        groups: returns its groups and their ancestors.
+    """
+
+    def __init__(
+        self, entity: Entity, aliases: Callable[[], Sequence[Alias]], groups: Callable[[], Sequence[GroupHead]]
+    ) -> None:
+        self.entity = entity
+        self.aliases = cache(aliases)
+        self.groups = cache(groups)
+
+    @cached_property
+    def groups_by_id(self) -> Mapping[str, GroupHead]:
+        """Its groups by their ids."""
+        return {group.id: group for group in self.groups()}
+
+    @cached_property
+    def groups_by_name(self) -> Mapping[str, GroupHead]:
+        """Its groups by their names."""
+        return {group.name: group for group in self.groups()}
+
+
+class ForbiddenValue(ValueError):
+    """A value that would widen a rule's path, or exceeds the limit of all values."""
+
+
+def check_template(path: str) -> None:
+    """Check that every `{{` in a rule's path has its `}}`.
+
+    Raises:
+        ValueError: it does not.
+    """
+    left = _TEMPLATE.sub("", path)
+    if "{{" in left or "}}" in left:
+        raise ValueError("unbalanced templating characters")
+
+
+def fill_all(paths: Iterable[str], person: Person | None) -> tuple[str | None, ...]:
+    """Return the result of `fill` for each of a token's paths; they share one limit."""
+    found, left = [], VALUES_CHARACTERS_MAX
+    for path in paths:
+        found.append(filled := fill(path, person, left))
+        left -= max(0, len(filled or "") - len(path))
+    return tuple(found)
+
+
+def fill(path: str, person: Person | None, characters_max: int = VALUES_CHARACTERS_MAX) -> str | None:
+    """Return a rule's path for an entity; None if the rule does not apply.
+
+    Args:
+        path: with templates.
+        person: None for a token without an entity.
+        characters_max: the limit of its values.
+
+    Raises:
+        ForbiddenValue: a value would widen the path, or the values are too long.
+    """
+    if person is None:
+        return None
+    parts: list[str] = []
+    end = 0
+    for template in _TEMPLATE.finditer(path):
+        value = _value(template.group(1).strip(), person)
+        if not value:
+            return None
+        characters_max -= len(value)
+        if characters_max < 0:
+            raise ForbiddenValue(f"the values of all templates have more than {VALUES_CHARACTERS_MAX} characters")
+        forbidden = next((mark for mark in _WIDENING if mark in value), "+" if value == "+" else "")
+        if forbidden:
+            raise ForbiddenValue(f'path "{path}": template substitution contains forbidden value: "{forbidden}"')
+        parts += (path[end : template.start()], value)
+        end = template.end()
+    return "".join([*parts, path[end:]])
+
+
+def fill_text(text: str, person: Person | None, forbidden: str) -> str | None:
+    """Return a text of an engine's role for an entity; None if a template has no value.
+
+    Raises:
+        InvalidRequest: a value contains one of the `forbidden` characters.
+    """
+    parts = _TEMPLATE.split(text)
+    for at in range(1, len(parts), 2):
+        value = _value(parts[at].strip(), person) if person else None
+        if not value:
+            return None
+        if mark := next((mark for mark in forbidden if mark in value), ""):
+            raise InvalidRequest(f"template '{text}' could not be rendered: a value contains the forbidden '{mark}'")
+        parts[at] = value
+    return "".join(parts)
+
+
+def person_of(services: Services, entity_id: str) -> Person | None:
+    """Return the entity with this id, with its aliases and groups; None if there is none."""
+    identities = Identities(services.area(AREA_IDENTITY), services.random, services.now_ns)
+    entity = identities.bearer(entity_id)
+    if entity is None:
+        return None
+    return Person(entity, lambda: identities.aliases_of(entity), lambda: identities.groups_of(entity.id))
+
+
+def _value(name: str, person: Person) -> str | None:
+    match name.split(".", 3):
+        case ["identity", "entity", "aliases", rest]:
+            return _of_alias(person, rest)
+        case ["identity", "entity", *rest]:
+            return _attribute(person.entity.id, person.entity.name, {"metadata": person.entity.metadata}, rest)
+        case ["identity", "groups", "ids", rest]:
+            return _of_group(person.groups_by_id, rest)
+        case ["identity", "groups", "names", rest]:
+            return _of_group(person.groups_by_name, rest)
+    return None
+
+
+def _of_alias(person: Person, rest: str) -> str | None:
+    accessor, _, attribute = rest.partition(".")
+    alias = next((alias for alias in person.aliases() if alias.mount_accessor == accessor), None)
+    if alias is None:
+        return None
+    maps = {"metadata": alias.metadata, "custom_metadata": alias.custom_metadata}
+    return _attribute(alias.id, alias.name, maps, attribute.split(".", 1))
+
+
+def _of_group(groups: Mapping[str, GroupHead], rest: str) -> str | None:
+    """Return an attribute of a group, whose name may contain dots."""
+    end = rest.find(".")
+    while 0 <= end <= NAME_CHARACTERS_MAX:
+        group = groups.get(rest[:end])
+        if group is not None:
+            value = _attribute(group.id, group.name, {"metadata": group.metadata}, rest[end + 1 :].split(".", 1))
+            if value is not None:
+                return value
+        end = rest.find(".", end + 1)
+    return None
+
+
+def _attribute(
+    own_id: str, own_name: str, maps: Mapping[str, Mapping[str, str] | None], attribute: Sequence[str]
+) -> str | None:
+    match attribute:
+        case ["id"]:
+            return own_id
+        case ["name"]:
+            return own_name
+        case [kind, *key] if kind in maps:
+            return (maps[kind] or {}).get(".".join(key))
+    return None

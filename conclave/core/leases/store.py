@@ -1,0 +1,239 @@
+"""Leases: the records of everything that expires, ordered by time.
+
+A lease has a record under its id, for lookups and for listings by prefix, and a row in the table of expiry. So finding
+expired leases takes time proportional to their number. Renewing a lease moves its row. Lease-count quotas count
+these rows (`core/quotas/lease_counts.py`).
+
+A service token with an expiry has the lease `<path of its creation>/h<a hash>`. `core/leases/revocation.py` handles
+expired leases; `core/leases/secret_leases.py` creates and ends the leases of secrets, which engines must revoke.
+Each namespace has its own records, but all share the table. Below the root namespace, a row has the lease's role after its
+id, so that it can be counted and removed while the namespace is sealed.
+
+Area `leases`: `<lease id>`. Source: Vault's page "Lease, renew, and revoke".
+"""
+
+from collections import Counter
+from enum import StrEnum
+from typing import Final
+
+import msgspec
+from msgspec import Struct
+
+from conclave.core.quotas.lease_counts import LeaseQuotas
+from conclave.core.routing.namespaces import namespace_id_in
+from conclave.core.state.view import AREA_LEASE_QUOTAS, AREA_LEASES, AREA_OVERDUE, Services
+from conclave.formats.durations import NANOSECONDS
+from conclave.sdk.records import Records
+from conclave.storage.barrier.tables import OrderedTable
+
+ID_CHARACTERS: Final = 24
+"""Random characters at the end of a secret's lease id: 142 bits. That of a token ends with the 65 characters of its hash."""
+PIECE_NAMES: Final = 64
+"""Names listed in one step."""
+COUNTED_MAX: Final = 128
+"""Leases that one step counts for changed quotas."""
+LOOKED_AT_MAX: Final = 1024
+"""Names examined to find leases of secrets below a prefix."""
+
+
+class LeaseKind(StrEnum):
+    """The object of a lease."""
+
+    TOKEN = "token"  # noqa: S105  (no password: the word)
+    SECRET = "secret"  # noqa: S105
+
+
+class LeaseRecord(Struct, array_like=True, frozen=True):
+    """A stored lease. New fields go last, with defaults."""
+
+    id: str
+    kind: LeaseKind
+    issued_ns: int
+    expires_ns: int
+    token: str = ""  # name of its token, or of the token that it ends with
+    is_renewable: bool = False
+    renewed_ns: int = 0
+    ttl_seconds: int = 0
+    max_ttl_seconds: int = 0
+    mount_uuid: str = ""
+    data: bytes = b""  # the engine's data for the revocation
+    target: str = ""  # the engine's other system
+    is_ending: bool = False  # an errand (`core/leases/jobs.py`) is revoking it
+    settles_ns: int = 0  # before this time, the secret may still be in creation in the other system
+    role: str = ""  # of the login that created its token, for quotas
+
+    @property
+    def path(self) -> str:
+        """The path of the request that created it."""
+        return self.id.rpartition("/")[0]
+
+    def ttl_left_seconds(self, now_ns: int) -> int:
+        """Return the remaining lifetime, rounded down."""
+        return max(0, (self.expires_ns - now_ns) // NANOSECONDS)
+
+    def is_secret(self, until_ns: int) -> bool:
+        """Whether it belongs to a secret and was issued before this time."""
+        return self.kind is LeaseKind.SECRET and self.issued_ns <= until_ns
+
+
+class Leases:
+    """The leases of one namespace.
+
+    Args:
+        storage: the directory of their records.
+        expiry: the table of leases ordered by expiry.
+        quotas: the limits on their number.
+        services: of that namespace, to find the others; None if there are no others.
+    """
+
+    __slots__ = ("_expiry", "_services", "_storage", "quotas")
+
+    def __init__(
+        self, storage: Records, expiry: OrderedTable, quotas: LeaseQuotas, services: Services | None = None
+    ) -> None:
+        self._services = services
+        self._storage = storage
+        self._expiry = expiry
+        self.quotas = quotas
+
+    def keep(self, lease: LeaseRecord) -> None:
+        """Store the record of a lease whose expiry no longer matters."""
+        self._storage.put(lease.id, lease)
+
+    def register(self, lease: LeaseRecord) -> None:
+        """Store a new lease.
+
+        Raises:
+            TooManyRequests: its quota is full.
+        """
+        self.quotas.check_room(lease.path, lease.role)
+        self._schedule(lease)
+
+    def _schedule(self, lease: LeaseRecord) -> None:
+        self.keep(lease)
+        row = f"{lease.id}\0{lease.role}" if namespace_id_in(lease.id) else lease.id
+        self._expiry.put(lease.expires_ns, lease.id.encode(), row.encode())
+        self._count(lease, 1)
+
+    def unschedule(self, lease: LeaseRecord) -> None:
+        """Remove the row of a lease, if it has one."""
+        if not lease.expires_ns or lease.is_ending:
+            return
+        if namespace_id_in(lease.id) and not self._expiry.has(lease.expires_ns, lease.id.encode()):
+            return  # it has expired while its namespace was sealed
+        self._expiry.delete(lease.expires_ns, lease.id.encode())
+        self._count(lease, -1)
+
+    def _count(self, lease: LeaseRecord, change: int) -> None:
+        quota = self.quotas.of(lease.path, lease.role)
+        if quota is None:
+            return
+        cursor = self.quotas.cursor
+        if cursor is None or self._expiry.key_of(lease.expires_ns, lease.id.encode()) < cursor:
+            self.quotas.add(quota, change)
+
+    def count_step(self, limit: int = COUNTED_MAX) -> int:
+        """Count some leases for changed quotas; return the amount of work done, 0 if all were counted before."""
+        cursor = self.quotas.cursor
+        if cursor is None:
+            return 0
+        rows, self.quotas.cursor = self._expiry.piece(cursor, limit)
+        found = filter(None, (self._of_row(time_ns, row) for time_ns, row in rows))
+        for quota, count in Counter(quotas.of(lease.path, lease.role) for lease, quotas in found).items():
+            if quota is not None:
+                self.quotas.add(quota, count)
+        return limit
+
+    def _of_row(self, time_ns: int, row: bytes) -> tuple[LeaseRecord, LeaseQuotas] | None:
+        """Return the lease of a row and the quotas of its namespace; None if it does not exist.
+
+        A lease of a sealed namespace has only the data of its row.
+        """
+        lease_id, _, role = row.decode().partition("\0")
+        leases = self
+        if self._services is not None and namespace_id_in(lease_id):
+            home = self._services.home_of(lease_id)
+            if home is None:
+                return None
+            leases = leases_of(home)
+            if home.is_sealed:
+                return LeaseRecord(lease_id, LeaseKind.SECRET, 0, time_ns, role=role), leases.quotas
+        lease = leases.lookup(lease_id)
+        return None if lease is None or lease.expires_ns != time_ns else (lease, leases.quotas)
+
+    def lookup(self, lease_id: str) -> LeaseRecord | None:
+        """Return a lease; None if it does not exist."""
+        if not lease_id or lease_id.endswith("/"):
+            return None
+        return self._storage.get(lease_id, LeaseRecord)
+
+    def renew(self, lease: LeaseRecord, expires_ns: int, now_ns: int) -> LeaseRecord:
+        """Change the expiry of a lease, and return its new record."""
+        self.unschedule(lease)
+        renewed = msgspec.structs.replace(lease, expires_ns=expires_ns, renewed_ns=now_ns)
+        self._schedule(renewed)
+        return renewed
+
+    def remove(self, lease_id: str) -> None:
+        """Remove a lease, if it exists; the caller handles its token or secret."""
+        lease = self.lookup(lease_id)
+        if lease is not None:
+            self._storage.delete(lease_id)
+            self.unschedule(lease)
+
+    def secrets(self, prefix: str, until_ns: int, limit: int) -> list[LeaseRecord]:
+        """Return leases of secrets below a prefix that were issued before a certain time.
+
+        Args:
+            prefix: with or without a trailing slash; may also be the id of a single lease.
+            until_ns: see above.
+            limit: the maximum; `LOOKED_AT_MAX` limits the examined names.
+        """
+        itself = self.lookup(prefix.strip("/"))
+        found = [itself] if itself is not None and itself.is_secret(until_ns) else []
+        looked_at = 0
+        walk = [(prefix.strip("/") + "/", b"")]
+        while walk and len(found) < limit and looked_at < LOOKED_AT_MAX:
+            path, cursor = walk.pop()
+            names, cursor = self._storage.directory.list_piece(path, cursor, limit=PIECE_NAMES)
+            looked_at += 1 + len(names)
+            if cursor:
+                walk.append((path, cursor))
+            walk.extend((path + name, b"") for name in names if name.endswith("/"))
+            leases = [self.lookup(path + name) for name in names if len(name.partition(".")[0]) == ID_CHARACTERS]
+            found += [lease for lease in leases if lease is not None and lease.is_secret(until_ns)]
+        return found[:limit]
+
+    def due(self, now_ns: int, limit: int, skip: int = 0) -> tuple[list[LeaseRecord], int]:
+        """Return expired leases of all namespaces, oldest first, and the number of examined rows of the table.
+
+        Args:
+            now_ns: the time.
+            limit: of the examined rows.
+            skip: number of the oldest rows to skip.
+        """
+        over: list[LeaseRecord] = []
+        rows = self._expiry.due(now_ns, limit, skip)
+        for time_ns, key, row in rows:
+            found = self._of_row(time_ns, row)
+            if found is None:
+                self._expiry.delete_key(key)  # otherwise, a row without a lease would be found again and again
+            else:
+                over.append(found[0])
+        return over, len(rows)
+
+    def next_expiry_ns(self) -> int | None:
+        """Return when the next lease expires; None if there is none."""
+        return self._expiry.next_time()
+
+
+def leases_of(services: Services) -> Leases:
+    """Return the leases of a namespace, within this transaction."""
+    quotas = LeaseQuotas(services.root.area(AREA_LEASE_QUOTAS), services.namespace.path)
+    return Leases(services.area(AREA_LEASES), services.expiry, quotas, services)
+
+
+def postpone(services: Services, name: str) -> None:
+    """Note the id of a lease, or the name of a token, that must end once its sealed namespace is unsealed."""
+    services.area(AREA_OVERDUE).put(name.rpartition("/")[2], name.encode())
+    services.note_chores()

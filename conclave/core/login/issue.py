@@ -1,0 +1,208 @@
+"""Converts the result of a login (`Login`) to a token: its lifetimes, record, lease and `auth` block.
+
+The role's settings apply within the limits of the mount and the system. The token has no parent. Its lease starts with the
+path of the login, so `sys/leases/revoke-prefix/auth/userpass/` revokes all tokens of that mount.
+
+Source: Vault's page "Tokens", "Token time-to-live, periodic tokens, and explicit max TTLs".
+"""
+
+from collections.abc import Callable, Sequence
+from hashlib import blake2b
+from typing import Final, NamedTuple, TypeAlias
+
+from msgspec import UNSET, msgpack
+
+from conclave.core.context.caches import bounded_put
+from conclave.core.context.system_context import RESPONSE_WRAPPING, policies_of
+from conclave.core.identity.entities import NOBODY, EntityRights, Identities
+from conclave.core.identity.groups import GENERATION
+from conclave.core.leases.revocation import register_token, tokens_of
+from conclave.core.policy.policies import ROOT
+from conclave.core.routing.mounts import table_path_of
+from conclave.core.state.view import AREA_IDENTITY, AREA_TOKENS, Services
+from conclave.core.tokens.store import BATCH, SERVICE, TokenRecord, with_default
+from conclave.core.tokens.ttl import least, lifetime
+from conclave.sdk.engine import Auth, Login, MountInfo, TokenParameters
+from conclave.sdk.errors import InvalidRequest, PermissionDenied
+from conclave.sdk.fields.cidrs import check_cidrs, contains
+from conclave.sdk.records import Records
+
+KNOWN_LOGINS_MAX: Final = 4096
+"""Limit of a namespace's logins whose entity is cached: about 1 MB."""
+GROUP_CHARACTERS_MAX: Final = 8192
+"""Limit of the group names in a token's record, because thousands of records are cached."""
+
+
+class LoginEntity(NamedTuple):
+    """The entity of a login, and the names of the login's external groups as in `TokenRecord.groups`."""
+
+    id: str
+    rights: EntityRights
+    groups: list[str] | None
+
+
+class ResumedLogin(Login, frozen=True):
+    """A login that has waited for a second factor. Its groups were set then, and a later login may have changed them."""
+
+
+_KnownLogins: TypeAlias = dict[bytes, LoginEntity]
+_encode = msgpack.Encoder().encode
+_TYPES = {"": SERVICE, "service": SERVICE, "default-service": SERVICE, "batch": BATCH, "default-batch": BATCH}
+_AS_THE_MOUNT_SAYS = ("", "default")
+
+
+def complete_login(
+    services: Services,
+    mount: MountInfo,
+    mount_token_type: str,
+    login: Login,
+    path: str,
+    remote_address: str,
+    rights_of: Callable[[str], EntityRights],
+    *,
+    is_direct: bool,
+) -> tuple[Auth, list[str]]:
+    """Create the token of a login; return its `auth` block and warnings.
+
+    Args:
+        services: in a transaction that writes.
+        mount: the auth method's.
+        mount_token_type: the mount's token type for roles without one; may be empty.
+        login: the result of the auth method.
+        path: of the request: "auth/userpass/login/bob".
+        remote_address: where it came from.
+        rights_of: returns the present state of an entity in this transaction.
+        is_direct: whether every member can find a direct token.
+
+    Raises:
+        InvalidRequest: such a token is not allowed.
+        PermissionDenied: its entity is disabled.
+    """
+    parameters = login.parameters
+    token_type = _token_type(parameters, mount_token_type)
+    policies = with_default(parameters.policies, no_default=parameters.no_default_policy)
+    if ROOT in policies:
+        raise InvalidRequest("auth methods cannot create root tokens")
+    if RESPONSE_WRAPPING in policies:
+        raise InvalidRequest(f'cannot assign policy "{RESPONSE_WRAPPING}"')
+    is_batch = token_type == BATCH
+    lived = lifetime(parameters, mount, created_ns=services.now_ns, now_ns=services.now_ns)
+    entity_id, rights, groups = entity_of(services, mount.accessor, login, rights_of)
+    text, record = tokens_of(services).create(
+        services.area(AREA_TOKENS),
+        now_ns=services.now_ns,
+        policies=policies,
+        path=path,
+        ttl_seconds=lived.ttl_seconds,
+        explicit_max_ttl_seconds=0 if is_batch else parameters.explicit_max_ttl_seconds,
+        max_ttl_seconds=0 if is_batch else _longest(parameters, mount),
+        period_seconds=0 if is_batch else parameters.period_seconds,
+        num_uses=0 if is_batch else parameters.num_uses,
+        token_type=token_type,
+        is_renewable=login.is_renewable and not is_batch,
+        display_name=_display_name(mount.path, login.display_name),
+        meta=login.metadata or None,
+        evidence=login.evidence,
+        groups=groups,
+        entity_id=entity_id,
+        bound_cidrs=_bound_cidrs(parameters, remote_address),
+        is_direct=is_direct,
+    )
+    register_token(services, record, login.role)
+    return auth_of(record, text, lived.ttl_seconds, rights), list(lived.warnings)
+
+
+def _bound_cidrs(parameters: TokenParameters, remote_address: str) -> list[str]:
+    """Return the networks for the token's use: only the login's address, if the role requires that."""
+    if parameters.strictly_binds_ip and contains(parameters.bound_cidrs, remote_address):
+        return check_cidrs([remote_address])
+    return parameters.bound_cidrs
+
+
+def _display_name(mount_path: str, name: str) -> str:
+    """Return a token's display name: "staff-bob" for bob at `auth/staff/`."""
+    return (table_path_of(mount_path).replace("/", "-") + name).removesuffix("-")
+
+
+def _longest(parameters: TokenParameters, mount: MountInfo) -> int:
+    """Return the maximum age for renewals by nodes of earlier versions; 0 for a token with only a period.
+
+    This version asks the auth method at each renewal; during an upgrade, an earlier version may lead.
+    """
+    if parameters.period_seconds:
+        return parameters.explicit_max_ttl_seconds
+    return least(mount.max_lease_ttl_seconds, parameters.max_ttl_seconds, parameters.explicit_max_ttl_seconds)
+
+
+def entity_of(
+    services: Services, mount_accessor: str, login: Login, rights_of: Callable[[str], EntityRights]
+) -> LoginEntity:
+    """Return the entity of a login, a new one for an unknown name, and set its external groups at the mount.
+
+    The result is cached until any identity changes, so a repeated login reads one record, whatever its groups.
+    """
+    if not login.alias_name:
+        return LoginEntity("", NOBODY, None)
+    storage = services.area(AREA_IDENTITY)
+    told = login.metadata if login.alias_metadata is None else dict(login.alias_metadata)
+    is_resumed = isinstance(login, ResumedLogin)
+    key = blake2b(_encode((mount_accessor, login.alias_name, told, login.groups, is_resumed)), digest_size=32).digest()
+    known = _known_logins(storage)
+    if key in known:
+        return known[key]
+    identities = Identities(storage, services.random, services.now_ns)
+    entity = identities.logged_in(mount_accessor, login.alias_name, told, login.parameters.alias_metadata)
+    names = login.groups if is_resumed else identities.follow_groups(mount_accessor, entity.id, login.groups or ())
+    rights = rights_of(entity.id)
+    if not rights.is_good:
+        raise PermissionDenied("permission denied")
+    found = LoginEntity(entity.id, rights, kept_names(names))
+    if _known_logins(storage) is known:  # This login has changed nothing.
+        bounded_put(known, key, found, KNOWN_LOGINS_MAX)
+    return found
+
+
+def kept_names(names: Sequence[str] | None) -> list[str] | None:
+    """Return the names of external groups for a token's record; None if they are unknown or too long."""
+    return None if names is None or sum(map(len, names)) > GROUP_CHARACTERS_MAX else list(names)
+
+
+def _known_logins(storage: Records) -> _KnownLogins:
+    """Return the cache of the identities' present generation; it is dropped with that record."""
+    known = storage.directory.derived(GENERATION, lambda _: _KnownLogins())
+    return {} if known is None else known
+
+
+def auth_of(record: TokenRecord, text: str, lease_seconds: int, rights: EntityRights = NOBODY) -> Auth:
+    """Return the `auth` block for a new or renewed token.
+
+    Args:
+        record: the token's.
+        text: the token; empty if only its accessor is known.
+        lease_seconds: its remaining lifetime.
+        rights: the state of its entity.
+    """
+    return Auth(
+        client_token=text,
+        accessor=record.accessor,
+        policies=list(policies_of(record, rights)),
+        token_policies=record.policies,
+        identity_policies=list(rights.policies) or UNSET,
+        metadata=record.meta,
+        lease_duration=lease_seconds,
+        renewable=record.is_renewable,
+        entity_id=record.entity_id,
+        token_type=record.type,
+        orphan=not record.parent,
+        num_uses=record.num_uses,
+    )
+
+
+def _token_type(parameters: TokenParameters, mount_token_type: str) -> str:
+    """Return the role's token type, unless the mount enforces another."""
+    if mount_token_type in ("service", "batch"):
+        return mount_token_type
+    wanted = mount_token_type if parameters.type in _AS_THE_MOUNT_SAYS else parameters.type
+    if wanted not in _TYPES:
+        raise InvalidRequest("invalid 'token_type' value")
+    return _TYPES[wanted]

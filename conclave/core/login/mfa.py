@@ -1,0 +1,261 @@
+"""Login MFA: a login that matches an enforcement gets its token only with a one-time code.
+
+The code comes with the login (`X-Vault-MFA`), or in a second request (`sys/mfa/validate`). No token exists in between.
+
+* Every matching enforcement must be satisfied, each by one of its methods.
+* The use of a code shares a log entry with the token, so a code works once in the whole cluster.
+* The second request checks the mount, the user, the entity and the enforcements again.
+* Wrong codes are counted in the leader's memory, like failed logins (`core/login/lockout.py`), because a refusal writes
+  nothing.
+
+Source: Vault's page "Login MFA"; JSON measured on a real server.
+"""
+
+import hashlib
+from collections.abc import Iterable, Mapping, Sequence
+from functools import partial
+from typing import Any, Final, TypeAlias
+
+from msgspec import Struct, structs
+
+from conclave.core.context.system_context import rights_of
+from conclave.core.identity.entities import Identities
+from conclave.core.identity.mfa import RECORDS_MAX, TOTP, Authenticator, Method, MfaRecords
+from conclave.core.login import issue, tickets
+from conclave.core.routing.mounts import Mount
+from conclave.core.state.http_settings import MFA_HEADER
+from conclave.core.state.shared_table import SharedTable
+from conclave.core.state.view import AREA_IDENTITY, Services
+from conclave.crypto.primitives import new_uuid
+from conclave.formats.durations import NANOSECONDS
+from conclave.formats.text import clean_value, one_word
+from conclave.sdk.engine import Auth, Login, Request
+from conclave.sdk.errors import InvalidRequest, PermissionDenied
+from conclave.sdk.records import Records
+
+Codes: TypeAlias = Sequence[tuple[str, str]]
+"""Pairs of a method's id or name, and a code."""
+Demands: TypeAlias = Mapping[str, Sequence[Method]]
+"""The methods of the matching enforcements, by the enforcements' names."""
+
+PAUSE_SECONDS_MAX: Final = 900
+"""The longest pause after wrong codes. The first lasts one period, and each further one twice as long."""
+COUNTERS_MAX: Final = 100_000
+"""Limit of the authenticators whose wrong codes are counted; the namespace with the most loses its oldest counter."""
+_VALID_STEPS_MAX: Final = 3  # with the largest skew
+_TICKET: Final = "mfa-login"
+_UNFINISHED: Final = "This login is subject to MFA validation. Finish it with a request to sys/mfa/validate."
+
+
+class UnfinishedLogin(Struct, frozen=True, array_like=True):
+    """A login that waits for its codes. New fields go last, with defaults."""
+
+    login: Login
+    mount_accessor: str
+    path: str
+    remote_address: str
+    entity_id: str
+    digests: dict[str, bytes]  # of the auth method's records that `Login.confirm` has read, by path
+
+
+class _BadCode(Exception):
+    """A method is not satisfied; the message says why."""
+
+
+def is_enforced(services: Services) -> bool:
+    """Whether the vault has any enforcement."""
+    return bool(_records(services).enforcements())
+
+
+def parse_codes(texts: Iterable[str]) -> Codes:
+    """Parse texts of the form `METHOD:CODE`; one text may have several, with commas between them."""
+    parts = (part.partition(":") for part in ",".join(texts).split(",", RECORDS_MAX))
+    return [(clean_value(method), code) for method, _, code in parts if method]
+
+
+class SecondFactors:
+    """Checks the one-time codes of logins, on the leader."""
+
+    def __init__(self) -> None:
+        # By namespace and hash of a secret: the wrong codes in a row, and the end of the pause.
+        self._failures = SharedTable[bytes, tuple[int, int]](COUNTERS_MAX)
+
+    def challenge(
+        self, services: Services, mount: Mount, login: Login, request: Request
+    ) -> tuple[Auth, list[str]] | None:
+        """Confirm a login and apply the enforcements.
+
+        Returns:
+            None if it may have its token; otherwise an `auth` block that asks for codes, and a warning.
+
+        Raises:
+            PermissionDenied: the codes in the header do not suffice, or the login has no valid entity.
+        """
+        storage = _WatchedRecords(services.mount_storage(mount.uuid))
+        if login.confirm is not None:
+            login.confirm(storage)
+        if not any(each.is_personal or each.covers(mount) for each in _records(services).enforcements().values()):
+            return None
+        entity_id, _, groups = issue.entity_of(services, mount.accessor, login, partial(rights_of, services))
+        demands = _demands(services, mount, entity_id)
+        if not demands:
+            return None
+        if not entity_id:
+            raise PermissionDenied("this login needs a second factor, but has no entity")
+        codes = parse_codes(request.passed_headers.get(MFA_HEADER, ()))
+        if codes:
+            try:
+                self._satisfy(services, entity_id, demands, codes)
+            except PermissionDenied:
+                raise PermissionDenied("permission denied") from None
+            return None
+        kept = structs.replace(login, confirm=None, groups=groups)
+        digests = _digests(services, mount, storage.paths)
+        unfinished = UnfinishedLogin(kept, mount.accessor, request.path, request.remote_address, entity_id, digests)
+        request_id = new_uuid(services.random)
+        tickets.issue(services, _TICKET, request_id, unfinished)
+        return _requirement(request_id, demands), [_UNFINISHED]
+
+    def finish(self, services: Services, request_id: str, codes: Codes) -> tuple[Mount, UnfinishedLogin]:
+        """Check the codes of an unfinished login, and return it with its mount. After a refusal, it stays unfinished.
+
+        Raises:
+            InvalidRequest: there is no such login.
+            PermissionDenied: the codes do not suffice, or the login is no longer valid.
+        """
+        unfinished = tickets.redeem(services, _TICKET, request_id, UnfinishedLogin)
+        if unfinished is None:
+            raise InvalidRequest("invalid request ID")
+        mount = services.router.auth_mounts.get(unfinished.mount_accessor)
+        if mount is None or not _is_current(services, mount, unfinished):
+            raise PermissionDenied("the auth method, role or user of this login has changed; log in again")
+        self._satisfy(services, unfinished.entity_id, _demands(services, mount, unfinished.entity_id), codes)
+        return mount, structs.replace(unfinished, login=issue.ResumedLogin(**structs.asdict(unfinished.login)))
+
+    def _satisfy(self, services: Services, entity_id: str, demands: Demands, codes: Codes) -> None:
+        if len(codes) > RECORDS_MAX:
+            raise InvalidRequest(f"a login has at most {RECORDS_MAX} codes")
+        passed, problems = set(), {}
+        for method in {method for methods in demands.values() for method in methods}:
+            given = [code for name, code in codes if name and name in (method.id, method.name)]
+            try:
+                self._spend(services, entity_id, method, given)
+                passed.add(method)
+            except _BadCode as error:
+                problems[method] = f'method "{method.name or method.id}": {error}'
+        for name, methods in demands.items():
+            if passed.isdisjoint(methods):
+                reasons = "; ".join(problems[method] for method in methods)
+                raise PermissionDenied(f"failed to satisfy enforcement {name}. error: {reasons}")
+
+    def _spend(self, services: Services, entity_id: str, method: Method, given: Sequence[str]) -> None:
+        if len(given) != 1:
+            raise _BadCode("found multiple passcodes" if given else "MFA credentials not supplied")
+        records = _records(services)
+        authenticator = records.authenticators(entity_id).get(method.id)
+        if authenticator is None:
+            raise _BadCode(f'MFA secret not present in entity "{entity_id}"')
+        key, now_ns = authenticator.key, services.now_ns
+        counter = hashlib.sha256(key.secret).digest()
+        _, paused_until_ns = self._failures.get(services.namespace.id, counter) or (0, 0)
+        if now_ns < paused_until_ns:
+            seconds = -((now_ns - paused_until_ns) // NANOSECONDS)
+            raise _BadCode(f"maximum TOTP validation attempts exceeded; try again in {seconds} seconds")
+        step = key.matching_step(one_word(given[0]).removeprefix("passcode="), now_ns, method.skew)
+        if step is None:
+            self._count_failure(services, counter, method)
+            raise _BadCode("failed to validate TOTP passcode")
+        if step in authenticator.used_steps:
+            raise _BadCode("code already used; wait for the next one")
+        self._failures.remove(services.namespace.id, counter)
+        used_steps = sorted([*authenticator.used_steps, step])[-_VALID_STEPS_MAX:]
+        records.set_authenticator(entity_id, method.id, Authenticator(key, used_steps))
+
+    def _count_failure(self, services: Services, counter: bytes, method: Method) -> None:
+        count = (self._failures.get(services.namespace.id, counter) or (0, 0))[0] + 1
+        rounds, rest = divmod(count, method.max_validation_attempts)
+        pause_seconds = 0 if rest else min(method.period_seconds << (rounds - 1), PAUSE_SECONDS_MAX)
+        self._failures.put(services.namespace.id, counter, (count, services.now_ns + pause_seconds * NANOSECONDS))
+
+
+def _records(services: Services) -> MfaRecords:
+    return MfaRecords(services.area(AREA_IDENTITY))
+
+
+def _identities(services: Services) -> Identities:
+    return Identities(services.area(AREA_IDENTITY), services.random, services.now_ns)
+
+
+def _demands(services: Services, mount: Mount, entity_id: str) -> Demands:
+    identities, records = _identities(services), _records(services)
+    entity = identities.entity(entity_id)
+    ids = set() if entity is None else identities.ids_of(entity)
+    methods = records.methods()
+    return {
+        name: [methods[method_id] for method_id in each.mfa_method_ids]
+        for name, each in records.enforcements().items()
+        if each.covers(mount) or not ids.isdisjoint(each.identity_entity_ids + each.identity_group_ids)
+    }
+
+
+def _requirement(request_id: str, demands: Demands) -> Auth:
+    """Return an `auth` block without a token that lists the acceptable methods."""
+
+    def shown(method: Method) -> dict[str, Any]:
+        return {"type": TOTP, "id": method.id, "uses_passcode": True} | ({"name": method.name} if method.name else {})
+
+    constraints = {name: {"any": [shown(method) for method in methods]} for name, methods in demands.items()}
+    return Auth(
+        client_token="",
+        accessor="",
+        policies=None,
+        metadata=None,
+        lease_duration=0,
+        renewable=False,
+        entity_id="",
+        token_type="default",  # noqa: S106  (a type, not a token)
+        orphan=False,
+        mfa_requirement={"mfa_request_id": request_id, "mfa_constraints": constraints},
+    )
+
+
+def _is_current(services: Services, mount: Mount, unfinished: UnfinishedLogin) -> bool:
+    """Whether the mount's path, the alias and the auth method's records are the same as in the first request."""
+    alias = _identities(services).alias_named(mount.accessor, unfinished.login.alias_name)
+    return (
+        unfinished.path.startswith(mount.path)
+        and alias is not None
+        and alias.entity_id == unfinished.entity_id
+        and _digests(services, mount, unfinished.digests) == unfinished.digests
+    )
+
+
+def _digests(services: Services, mount: Mount, paths: Iterable[str]) -> dict[str, bytes]:
+    storage = services.mount_storage(mount.uuid)
+
+    def content(path: str) -> bytes:
+        return "\0".join(storage.list(path)).encode() if path.endswith("/") else storage.get(path) or b""
+
+    return {path: hashlib.sha256(content(path)).digest() for path in paths}
+
+
+class _WatchedRecords(Records):
+    """Notes the paths that `Login.confirm` reads, because the function itself cannot be stored for the second request."""
+
+    __slots__ = ("paths",)
+
+    def __init__(self, records: Records) -> None:
+        super().__init__(records.directory)
+        self.paths: list[str] = []
+
+    def get(self, path: str, as_type: Any = None) -> Any:
+        self.paths.append(path)
+        return super().get(path, as_type)
+
+    def recall(self, path: str, as_type: Any) -> Any:
+        self.paths.append(path)
+        return super().recall(path, as_type)
+
+    def list(self, path: str = "", *, after: str = "", limit: int | None = None) -> list[str]:
+        self.paths.append(path.rstrip("/") + "/")
+        return super().list(path, after=after, limit=limit)

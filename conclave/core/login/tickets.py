@@ -1,0 +1,56 @@
+"""Tickets: short-lived records that a client redeems once, such as unfinished logins and authorization codes.
+
+They are replicated, so they survive a change of leaders. Only the hash of a ticket's text is stored. They are in the storage
+of the mount `identity/`, whose engine sweeps the expired ones.
+"""
+
+from typing import Final, TypeVar
+
+import msgspec
+from msgspec import Struct
+
+from conclave.core.routing.mounts import IDENTITY_PATH
+from conclave.core.state.view import Services
+from conclave.crypto.primitives import hash_text
+from conclave.formats.durations import NANOSECONDS
+from conclave.sdk.engine import Storage
+
+S = TypeVar("S", bound=Struct)
+
+DIRECTORY: Final = "tickets/"
+LIFETIME_SECONDS: Final = 300
+"""As in Vault, for both kinds."""
+
+
+class _Ticket(Struct, frozen=True, array_like=True):
+    expires_ns: int
+    content: bytes
+
+
+def issue(services: Services, kind: str, text: str, content: Struct) -> None:
+    """Store a record for the holder of a random text; `kind` has at most 16 characters."""
+    ticket = _Ticket(services.now_ns + LIFETIME_SECONDS * NANOSECONDS, msgspec.msgpack.encode(content))
+    _storage(services).put(DIRECTORY + hash_text(text, kind), ticket)
+
+
+def redeem(services: Services, kind: str, text: str, as_type: type[S]) -> S | None:
+    """Remove a ticket and return its record; None if it is unknown, used or expired."""
+    storage, path = _storage(services), DIRECTORY + hash_text(text, kind)
+    ticket = storage.get(path, _Ticket)
+    if ticket is None or ticket.expires_ns <= services.now_ns:
+        return None
+    storage.delete(path)
+    return msgspec.msgpack.decode(ticket.content, type=as_type)
+
+
+def sweep(storage: Storage, path: str, now_ns: int) -> None:
+    """Remove a ticket if it has expired."""
+    ticket = storage.get(path, _Ticket)
+    if ticket is not None and ticket.expires_ns <= now_ns:
+        storage.delete(path)
+
+
+def _storage(services: Services) -> Storage:
+    mount = services.router.locate(IDENTITY_PATH).mount
+    assert mount is not None, "identity/ is always mounted"
+    return services.mount_storage(mount.uuid)

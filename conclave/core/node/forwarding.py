@@ -1,0 +1,277 @@
+"""Forwarding: requests that another node must answer are sent to the leader once, and never blindly repeated.
+
+A standby sends each request with an id. If there is no answer (the leader failed, the connection broke), the outcome is
+unknown, and the log decides. The next leader has applied every committed entry. Either it finds the id among the recent
+outcomes and returns the recorded answer, or it reports that the request did not happen, and refuses this id from then on, so
+that a delayed copy cannot be executed. Only then is the request sent again. A leader may also answer that it does not know:
+if it does not remember outcomes that far back (after a restart or a snapshot), which it sees from the index in the question;
+if it is sealed and cannot read the outcome; or if it gave up waiting for the request's entry, which may still be committed.
+
+A frame contains the term of the intended leader (`Peers.ask_leader`), so a deposed leader never processes it. See
+docs/adr/0004-execution-on-the-leader.md.
+"""
+
+import asyncio
+import logging
+import uuid
+from collections import OrderedDict
+from collections.abc import Awaitable, Callable
+from enum import IntEnum
+from typing import Final, Protocol
+
+import msgspec
+from msgspec import Struct
+
+from conclave.cluster.errors import NotLeader, Unreachable
+from conclave.cluster.replica import Peers
+from conclave.core.request import outcomes
+from conclave.core.request.outcomes import Outcome
+from conclave.core.request.wrapping import is_wrappable
+from conclave.sdk.engine import Request, Response
+from conclave.sdk.errors import TooLarge, Unavailable
+
+log = logging.getLogger(__name__)
+
+HOLD_SECONDS_MAX: Final = 12.0
+"""How long a request waits for a leader and for its outcome."""
+ANSWER_SECONDS_MAX: Final = 11.0
+"""Time limit for the leader's answer; longer than the store's deadline, so that the leader reports that first."""
+RETRY_SECONDS: Final = 0.01
+"""Pause before looking for a leader again."""
+FORWARDED_BYTES_MAX: Final = 34 << 20
+"""Limit of the body sent to the leader, and of its answer: above the default limit of a request, and below that of a frame,
+which would break the connection for entries."""
+REMEMBERED_MAX: Final = 65_536
+"""Limit of ids that a leader has reported as not happened, and of unknown ones."""
+
+NO_LEADER: Final = "local node not active but active cluster node not found"
+ANSWER_TOO_LARGE: Final = "the answer is too large to come through a standby; ask the active node"
+LOST_IN_THE_MIDST: Final = "leadership was lost during this request; check its effects before you repeat it"
+UNKNOWN_OUTCOME: Final = (
+    "the outcome of this request is unknown: the cluster did not settle it in time; read before you repeat it"
+)
+
+
+class Ask(IntEnum):
+    """The kind of a question to the leader."""
+
+    EXECUTE = 0
+    OUTCOME = 1
+    UPLOAD = 2  # see uploads.py
+    WRAP = 3  # requires a leader with `Peer.protocol` 1 or more
+
+
+class Reply(IntEnum):
+    """The leader's reply."""
+
+    ANSWER = 0
+    NOT_HAPPENED = 1
+    UNKNOWN = 2
+
+
+class Question(Struct, array_like=True, frozen=True):
+    """One frame to the leader.
+
+    Attributes:
+        after_index: the asking node's applied index before the first attempt; the request's entry can only be after it.
+        piece: of an upload, where an empty one is the end; or the encoded answer to wrap.
+    """
+
+    version: int
+    ask: Ask
+    request_id: bytes
+    request: Request | None = None
+    after_index: int = 0
+    piece: bytes = b""
+
+
+class LeaderReply(Struct, array_like=True, frozen=True):
+    """The answer frame."""
+
+    version: int
+    reply: Reply
+    outcome: bytes = b""
+
+
+VERSION: Final = 1
+_question = msgspec.msgpack.Decoder(Question)
+_answer = msgspec.msgpack.Decoder(LeaderReply)
+
+
+class Executor(Protocol):
+    """The leader's interface for this module."""
+
+    def execute(self, request: Request, request_id: bytes, done: Callable[[Outcome | Reply], None]) -> None:
+        """Run a forwarded request; `done` gets its outcome, or the reason for its absence."""
+
+    def wrap(
+        self, request: Request, response: Response, request_id: bytes, done: Callable[[Outcome | Reply], None]
+    ) -> None:
+        """Wrap another node's answer about itself."""
+
+    def outcome(self, request_id: bytes, after_index: int) -> bytes | Reply:
+        """Return the encoded outcome of a committed forwarded request, or the reason for its absence.
+
+        `NOT_HAPPENED` is certain: the leader's log has nothing of this request after `after_index`.
+        """
+
+    @property
+    def applied_index(self) -> int:
+        """The index up to which this node has applied the log."""
+
+
+class Takes(Protocol):
+    """The interface for receiving uploads."""
+
+    async def serve(self, question: Question, asker: str) -> LeaderReply:
+        """Receive one piece."""
+
+
+class Forwarder:
+    """Both sides of forwarding on one node."""
+
+    uploads: Takes
+
+    def __init__(self, peers: Peers, executor: Executor, monotonic_seconds: Callable[[], float]) -> None:
+        self._peers = peers
+        self._executor = executor
+        self._now = monotonic_seconds
+        self._in_flight: dict[bytes, asyncio.Future[Outcome | Reply]] = {}
+        self._refused: OrderedDict[bytes, None] = OrderedDict()
+        self._given_up: OrderedDict[bytes, None] = OrderedDict()
+
+    # -- the forwarding node --
+
+    async def forward(
+        self, request: Request, *, retry_here: Callable[[], bool], answer: Response | None = None
+    ) -> Outcome | None:
+        """Let the leader answer `request`.
+
+        Args:
+            request: the client's request.
+            answer: this node's own answer, if the leader only has to wrap it.
+            retry_here: called before each attempt; True if this node has become the leader.
+
+        Returns:
+            the outcome, or None if this node is the leader and nothing has happened yet: execute it here.
+
+        Raises:
+            TooLarge: it does not fit into a frame; the leader would accept it directly.
+            Unavailable: there was no leader, or no certain outcome, within `HOLD_SECONDS_MAX`.
+        """
+        if len(request.body) > FORWARDED_BYTES_MAX:
+            raise TooLarge("http: request body too large")
+        asked = Ask.EXECUTE if answer is None else Ask.WRAP
+        piece = b"" if answer is None else outcomes.encode(answer)
+        request_id, after_index = uuid.uuid4().bytes, self._executor.applied_index
+        deadline = self._now() + HOLD_SECONDS_MAX
+        is_uncertain = False
+        while self._now() < deadline:
+            leads = retry_here()
+            if leads and not is_uncertain:
+                return None
+            if is_uncertain:
+                question = Question(VERSION, Ask.OUTCOME, request_id, None, after_index)
+            else:
+                question = Question(VERSION, asked, request_id, request, after_index, piece)
+            try:
+                if leads:
+                    reply = await self._find(question)
+                else:
+                    reply = await self._ask(question, timeout_seconds=min(ANSWER_SECONDS_MAX, deadline - self._now()))
+            except NotLeader:
+                await asyncio.sleep(RETRY_SECONDS)
+                continue
+            except Unreachable:
+                is_uncertain = True
+                await asyncio.sleep(RETRY_SECONDS)
+                continue
+            if reply.reply is Reply.ANSWER:
+                return _for_client(outcomes.decode(reply.outcome), request)
+            if reply.reply is Reply.NOT_HAPPENED and is_uncertain:
+                # The leader refuses the old id from now on.
+                request_id, after_index = uuid.uuid4().bytes, self._executor.applied_index
+            is_uncertain = reply.reply is Reply.UNKNOWN
+            await asyncio.sleep(RETRY_SECONDS)
+        raise Unavailable(UNKNOWN_OUTCOME if is_uncertain else NO_LEADER)
+
+    async def _ask(self, question: Question, *, timeout_seconds: float) -> LeaderReply:
+        body = msgspec.msgpack.encode(question)
+        return _answer.decode(await self._peers.ask_leader(body, timeout_seconds=timeout_seconds))
+
+    # -- the leader (the node has checked that it leads the requested term) --
+
+    async def serve(self, body: bytes, asker: str) -> bytes:
+        """Answer one frame of another node."""
+        question = _question.decode(body)
+        if question.ask is Ask.UPLOAD:
+            return msgspec.msgpack.encode(await self.uploads.serve(question, asker))
+        if question.ask in (Ask.EXECUTE, Ask.WRAP) and question.request is not None:
+            question.request.forwarded_by = asker
+            answer = await self._execute(question, question.request)
+        else:
+            answer = await self._find(question)
+        return msgspec.msgpack.encode(answer)
+
+    async def _execute(self, question: Question, request: Request) -> LeaderReply:
+        request_id = question.request_id
+        if request_id in self._refused:
+            return LeaderReply(VERSION, Reply.NOT_HAPPENED)
+        if request_id in self._in_flight:
+            return await self._wait(self._in_flight[request_id])
+        future: asyncio.Future[Outcome | Reply] = asyncio.get_running_loop().create_future()
+        self._in_flight[request_id] = future
+        future.add_done_callback(lambda _: self._in_flight.pop(request_id, None))
+
+        def done(outcome: Outcome | Reply) -> None:
+            if outcome is Reply.UNKNOWN:  # its entry may still be committed
+                _remember(self._given_up, request_id)
+            if not future.done():
+                future.set_result(outcome)
+
+        if question.ask is Ask.WRAP:
+            response = outcomes.decode(question.piece)
+            assert isinstance(response, Response), "a refusal is not wrapped"
+            self._executor.wrap(request, response, request_id, done)
+        else:
+            self._executor.execute(request, request_id, done)
+        return await self._wait(future)
+
+    async def _find(self, question: Question) -> LeaderReply:
+        """Report the outcome of a request. If it would be known but is not, it has not happened, and will not."""
+        request_id = question.request_id
+        if request_id in self._in_flight:
+            return await self._wait(self._in_flight[request_id])
+        found = self._executor.outcome(request_id, question.after_index)
+        if isinstance(found, bytes):
+            return LeaderReply(VERSION, Reply.ANSWER, found)
+        if found is Reply.UNKNOWN or request_id in self._given_up:
+            return LeaderReply(VERSION, Reply.UNKNOWN)
+        _remember(self._refused, request_id)
+        return LeaderReply(VERSION, Reply.NOT_HAPPENED)
+
+    @staticmethod
+    async def _wait(future: Awaitable[Outcome | Reply]) -> LeaderReply:
+        outcome = await asyncio.shield(asyncio.ensure_future(future))
+        if isinstance(outcome, Reply):
+            return LeaderReply(VERSION, outcome)
+        encoded = outcomes.encode(outcome)
+        if len(encoded) > FORWARDED_BYTES_MAX:  # it would break the connection, and the request would be sent again
+            encoded = outcomes.encode(TooLarge(ANSWER_TOO_LARGE))
+        return LeaderReply(VERSION, Reply.ANSWER, encoded)
+
+
+def _for_client(outcome: Outcome, request: Request) -> Outcome:
+    """Return an outcome for the client: never unwrapped if wrapping was requested.
+
+    A leader of release 0.1.0 records an answer before wrapping it; if it fails in between, its successor finds that answer.
+    """
+    if request.wrap_ttl_seconds and isinstance(outcome, Response) and is_wrappable(outcome):
+        return Unavailable(LOST_IN_THE_MIDST)
+    return outcome
+
+
+def _remember(ids: OrderedDict[bytes, None], request_id: bytes) -> None:
+    ids[request_id] = None
+    if len(ids) > REMEMBERED_MAX:
+        ids.popitem(last=False)

@@ -1,0 +1,162 @@
+"""The keys of unsealed namespaces: only in memory, on every unsealed node.
+
+The area `unsealed-namespaces` has a record for each unsealed namespace, with a hash of its key. A node holds a key only while
+that record exists. The key itself never enters the log:
+
+* The leader sends it to the other members before it answers the last share, so it survives a change of leader.
+* A node that lacks keys, such as after a restart, asks the other members. Meanwhile it forwards those requests.
+* If no node has the key any more, the namespace is sealed.
+
+Between members, keys are encrypted by the barrier as well as by TLS, so a sealed member learns nothing.
+"""
+
+import asyncio
+import contextlib
+import hashlib
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+
+from conclave.cluster.errors import ClusterError, NotLeader
+from conclave.core.seal.keys import Keys
+from conclave.core.seal.unsealing import Progress
+from conclave.core.state.view import AREA_UNSEALED
+from conclave.sdk.cooperative import in_turns
+from conclave.sdk.records import Records
+from conclave.storage.errors import StorageError
+
+if TYPE_CHECKING:
+    from conclave.core.node.vault import Vault
+
+
+MESSAGE_PREFIX: Final = b"namespace keys 1:"
+"""Starts a message between members. One with keys offers them; one without asks for all keys."""
+ANSWER_SECONDS_MAX: Final = 3.0
+RETRY_SECONDS_MIN: Final = 0.1
+RETRY_SECONDS_MAX: Final = 10.0
+ADOPTED_AT_ONCE: Final = 128
+
+_LOCATION: Final = hashlib.sha256(MESSAGE_PREFIX).digest()
+
+
+def fingerprint(key: bytes) -> bytes:
+    """Return the hash of a key for the record of its unsealed namespace."""
+    return hashlib.blake2b(key, digest_size=32, person=b"conclave.ns.key").digest()
+
+
+class NamespaceKeys:
+    """One node's part in holding and sharing the keys.
+
+    Attributes:
+        progress: the shares that this node has received as the leader, by namespace id.
+    """
+
+    def __init__(self, vault: "Vault") -> None:
+        self.progress: dict[str, Progress] = {}
+        self._vault = vault
+        self._held = vault.pipeline.namespace_keys
+        self._ids: dict[bytes, str] = {}  # of the held keys, by the storage keys of their records
+        self._fetching: asyncio.Task[None] | None = None
+
+    def forget(self) -> None:
+        """Drop all keys and shares, when this node is sealed."""
+        self._stop_fetching()
+        self._held.clear()
+        self._ids.clear()
+        self.progress.clear()
+
+    def record_changed(self, _index: int, storage_key: bytes) -> None:
+        """Handle the feed's report that a namespace was sealed or unsealed."""
+        if self._vault.store.reading().get(storage_key) is None:
+            self._drop(storage_key)
+            self._vault.on_rules_changed()
+        else:
+            self.fetch()
+
+    def state_replaced(self) -> None:
+        """Hold the keys of the namespaces that are unsealed in a new state, and no others."""
+        state = self._vault.store.reading()
+        for storage_key in [each for each in self._ids if state.get(each) is None]:
+            self._drop(storage_key)
+        self.fetch()
+
+    def _drop(self, storage_key: bytes) -> None:
+        if storage_key in self._ids:
+            del self._held[self._ids.pop(storage_key)]
+            self._keys().barrier.forget_derived()
+
+    async def share(self, namespace_id: str, key: bytes) -> None:
+        """Hold the key of a namespace whose record is committed, and send it to the other members."""
+        await self._adopt({namespace_id: key})
+        await self._exchange({namespace_id: key})
+
+    def fetch(self) -> None:
+        """Start to ask the other members for missing keys."""
+        self._stop_fetching()
+        if not self._vault.is_sealed:
+            self._fetching = self._vault.spawn(self._fetch())
+
+    def _stop_fetching(self) -> None:
+        if self._fetching is not None:
+            self._fetching.cancel()
+            self._fetching = None
+
+    async def _fetch(self) -> None:
+        pause_seconds = RETRY_SECONDS_MIN
+        try:
+            while self._records().directory.count(limit=len(self._held) + 1) > len(self._held):
+                await self._exchange({})
+                await asyncio.sleep(pause_seconds)
+                pause_seconds = min(2 * pause_seconds, RETRY_SECONDS_MAX)
+        except StorageError as error:
+            self._vault.failure(error)
+
+    async def _exchange(self, offered: Mapping[str, bytes]) -> None:
+        message = MESSAGE_PREFIX + self._encrypted(offered)
+        members = [peer.node_id for peer in self._vault.membership.peers() if not peer.is_sealed]
+        await asyncio.gather(*(self._ask(node_id, message) for node_id in members))
+
+    async def _ask(self, node_id: str, message: bytes) -> None:
+        with contextlib.suppress(ClusterError):  # the member that lacks a key asks again
+            answer = await self._vault.peers.ask_member(node_id, message, timeout_seconds=ANSWER_SECONDS_MAX)
+            await self._adopt(self._decrypted(answer))
+
+    async def serve(self, message: bytes) -> bytes:
+        """Answer the message of another member.
+
+        Raises:
+            ClusterError: this node is sealed, or not up to date.
+        """
+        offered = self._decrypted(message.removeprefix(MESSAGE_PREFIX))
+        if not offered:
+            return self._encrypted(self._held)
+        await self._vault.replica.read_barrier()
+        await self._adopt(offered)
+        return self._encrypted({})
+
+    async def _adopt(self, keys: Mapping[str, bytes]) -> None:
+        async for namespace_id in in_turns(keys.keys() - self._held.keys(), ADOPTED_AT_ONCE):
+            records = self._records()
+            if records.get(namespace_id) == fingerprint(keys[namespace_id]):
+                self._held[namespace_id] = keys[namespace_id]
+                self._ids[self._keys().barrier.child_key(records.directory.id, namespace_id.encode())] = namespace_id
+                self._vault.background.wake()
+        self._vault.on_rules_changed()
+
+    def _keys(self) -> Keys:
+        if self._vault.keys is None:
+            raise NotLeader("this node is sealed")
+        return self._vault.keys
+
+    def _records(self) -> Records:
+        return self._vault.services(self._keys(), self._vault.store.reading()).area(AREA_UNSEALED)
+
+    def _encrypted(self, keys: Mapping[str, bytes]) -> bytes:
+        return self._keys().barrier.seal_record(_LOCATION, msgspec.msgpack.encode(keys))
+
+    def _decrypted(self, sealed: bytes) -> dict[str, bytes]:
+        try:
+            return msgspec.msgpack.decode(self._keys().barrier.open_record(_LOCATION, sealed), type=dict[str, bytes])
+        except StorageError as error:
+            raise NotLeader("the members have different keyrings at the moment") from error

@@ -1,0 +1,176 @@
+"""Forwards a body that is too long for one frame to the leader, piece by piece.
+
+    forwarding node: request and first piece, then the others ─▶ leader: handles the request while it reads the pieces
+                ◀─ to each piece: continue, or the outcome of the request
+
+Rules it enforces:
+
+* The leader checks and records the request like one of its own clients', with the same token, before it accepts more pieces.
+* Only one piece is in transit at a time, so the client is read as fast as the leader can store the pieces.
+* Nothing is sent twice. An unanswered piece ends the upload: nothing has happened, unless it was the last one; then only the
+  log knows the outcome.
+* The number of simultaneous uploads and the pauses between pieces are limited.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator, Callable
+from os import urandom
+from typing import Any, Final
+
+import msgspec
+from msgspec import structs
+
+from conclave.cluster.errors import NotLeader, Unreachable
+from conclave.cluster.replica import Peers
+from conclave.core.node.forwarding import NO_LEADER, UNKNOWN_OUTCOME, VERSION, Ask, LeaderReply, Question, Reply
+from conclave.core.request.outcomes import Outcome, decode, encode
+from conclave.sdk.engine import Request
+from conclave.sdk.errors import InvalidRequest, Unavailable
+
+PIECE_BYTES: Final = 512 * 1024
+PIECE_SECONDS_MAX: Final = 30.0
+"""Time limit for the leader to store one piece."""
+END_SECONDS_MAX: Final = 3600.0
+"""Time limit for the whole request after the last piece; if the leader fails, the broken connection shows it at once."""
+SILENCE_SECONDS_MAX: Final = 60.0
+"""How long the leader waits for the next piece, and keeps an outcome that was not fetched."""
+ARRIVING_MAX: Final = 4
+UPLOAD_ID_BYTES: Final = 16
+
+BROKEN_OFF: Final = "the upload was interrupted; nothing has changed"
+TOO_MANY: Final = "too many uploads are in progress; try again"
+
+Handle = Callable[[Request, Callable[[Outcome], None]], None]
+
+_encode = msgspec.msgpack.Encoder().encode
+_decode_answer = msgspec.msgpack.Decoder(LeaderReply).decode
+
+
+class Uploads:
+    """Both sides of uploads on one node. Every method runs on the event loop.
+
+    Args:
+        peers: the connection to the leader.
+        handle: answers a request, like `Vault.handle`.
+    """
+
+    def __init__(self, peers: Peers, handle: Handle) -> None:
+        self._peers = peers
+        self._handle = handle
+        self._arriving: dict[bytes, _Arriving] = {}
+
+    # -- the forwarding node --
+
+    async def send(self, request: Request) -> Outcome:
+        """Let the leader handle a request with its upload, and return the outcome.
+
+        Raises:
+            Unavailable: there is no leader, or the connection to it was lost; the message tells the outcome of the request.
+        """
+        assert request.upload is not None, "only for requests with an upload"
+        upload_id = urandom(UPLOAD_ID_BYTES)
+        first: Request | None = structs.replace(request, upload=None)
+        async for piece in _regular(request.upload):
+            outcome = await self._ask(Question(VERSION, Ask.UPLOAD, upload_id, first, piece=piece), PIECE_SECONDS_MAX)
+            if outcome is not None:
+                return outcome
+            first = None
+        outcome = await self._ask(Question(VERSION, Ask.UPLOAD, upload_id, first), END_SECONDS_MAX)
+        return outcome if outcome is not None else Unavailable(UNKNOWN_OUTCOME)
+
+    async def _ask(self, question: Question, seconds_max: float) -> Outcome | None:
+        is_last = not question.piece
+        try:
+            answer = _decode_answer(await self._peers.ask_leader(_encode(question), timeout_seconds=seconds_max))
+        except NotLeader:
+            raise Unavailable(BROKEN_OFF if question.request is None else NO_LEADER) from None
+        except Unreachable:
+            raise Unavailable(UNKNOWN_OUTCOME if is_last else BROKEN_OFF) from None
+        return decode(answer.outcome) if answer.outcome else None
+
+    # -- the leader --
+
+    async def serve(self, question: Question, asker: str) -> LeaderReply:
+        """Receive one piece; the answer contains the outcome, if it is known."""
+        upload_id, request = question.request_id, question.request
+        arriving = self._arriving.get(upload_id)
+        if arriving is None:
+            if request is None:
+                return _answer(Unavailable(BROKEN_OFF))  # it began under another leader
+            if len(self._arriving) >= ARRIVING_MAX:
+                return _answer(Unavailable(TOO_MANY))
+            arriving = self._begin(upload_id, request, asker)
+        outcome = await arriving.take(question.piece)
+        if outcome is None:
+            return LeaderReply(VERSION, Reply.ANSWER)
+        self._arriving.pop(upload_id, None)
+        return _answer(outcome)
+
+    def _begin(self, upload_id: bytes, request: Request, asker: str) -> "_Arriving":
+        loop = asyncio.get_running_loop()
+        arriving = self._arriving[upload_id] = _Arriving(loop.create_future())
+        arriving.outcome.add_done_callback(
+            lambda _: loop.call_later(SILENCE_SECONDS_MAX, self._arriving.pop, upload_id, None)
+        )
+        request.forwarded_by = asker
+        request.upload = arriving
+        self._handle(request, arriving.done)
+        return arriving
+
+
+class _Arriving:
+    """An upload, as its handler reads it.
+
+    Args:
+        outcome: the outcome of the request, once known.
+    """
+
+    def __init__(self, outcome: "asyncio.Future[Outcome]") -> None:
+        self.outcome = outcome
+        self._pieces: asyncio.Queue[bytes] = asyncio.Queue(maxsize=1)
+
+    def done(self, outcome: Outcome) -> None:
+        """Set the outcome of the request."""
+        if not self.outcome.done():
+            self.outcome.set_result(outcome)
+
+    async def take(self, piece: bytes) -> Outcome | None:
+        """Pass on a piece (an empty one is the end); return the outcome if it is known, or after the last piece."""
+        putting = asyncio.ensure_future(self._pieces.put(piece))
+        either: set[asyncio.Future[Any]] = {putting, self.outcome}
+        try:
+            await asyncio.wait(either, return_when=asyncio.FIRST_COMPLETED)
+            if piece and not self.outcome.done():
+                return None
+            return await asyncio.shield(self.outcome)
+        finally:
+            putting.cancel()
+
+    def __aiter__(self) -> AsyncIterator[bytes]:
+        return self
+
+    async def __anext__(self) -> bytes:
+        try:
+            async with asyncio.timeout(SILENCE_SECONDS_MAX):
+                piece = await self._pieces.get()
+        except TimeoutError:
+            raise InvalidRequest(BROKEN_OFF) from None
+        if not piece:
+            raise StopAsyncIteration
+        return piece
+
+
+async def _regular(upload: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+    """Yield an upload in pieces of a suitable size for frames."""
+    collected = bytearray()
+    async for piece in upload:
+        collected += piece
+        while len(collected) >= PIECE_BYTES:
+            yield bytes(collected[:PIECE_BYTES])
+            del collected[:PIECE_BYTES]
+    if collected:
+        yield bytes(collected)
+
+
+def _answer(outcome: Outcome) -> LeaderReply:
+    return LeaderReply(VERSION, Reply.ANSWER, encode(outcome))

@@ -1,0 +1,428 @@
+"""A token's compiled policies: permitted requests, and the capabilities of a path. Pure.
+
+Rules for the same path in several policies are merged: capabilities are combined, `deny` overrides all others, parameter
+lists are merged. Exactly one rule applies to a request, the most specific match:
+
+    exact path  >  pattern with a later first wildcard  >  one that does not end in `*`  >  one with fewer `+`
+                >  the longer  >  the last in alphabetical order
+
+`*` is a wildcard only at the end, and matches any rest; `+` as a whole segment matches one segment. Elsewhere both are
+ordinary characters. The order does not depend on the requested path, so patterns are sorted once, and the first match
+applies.
+
+A listing has a trailing slash: "secret/metadata/" matches `secret/metadata/*`, also an exact rule without the slash, or if
+there is no other match, a pattern without it.
+
+Source: Vault's page "Policies"; precedence measured on a real server, and compared with it by `tests/compat/policies.py`.
+"""
+
+from bisect import bisect_left
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import lru_cache
+from operator import itemgetter
+from typing import Any, Final
+
+from msgspec import Struct
+
+from conclave.core.policy.parameter_rules import parameters_fit
+from conclave.core.policy.policies import ROOT, Policy, Rule, Scalar
+from conclave.core.state.doorkeeper import RepeatCache
+from conclave.sdk.engine import Operation
+
+CACHED_PATHS_MAX: Final = 1024
+"""Paths per Acl whose matching rule is cached."""
+CACHED_PATH_CHARACTERS_MAX: Final = 256
+"""Longer paths are not cached, because clients choose them, and could fill the memory."""
+
+_LIST: Final = Operation.LIST
+_SCAN: Final = Operation.SCAN
+"""Module-level names, because each request needs them, and enum members are slower."""
+_CAPABILITY: Final = {
+    Operation.READ: "read",
+    Operation.CREATE: "create",
+    Operation.UPDATE: "update",
+    Operation.PATCH: "patch",
+    Operation.DELETE: "delete",
+    Operation.LIST: "list",
+    Operation.SCAN: "scan",
+}
+_CONSTRAINED: Final = frozenset({Operation.READ, Operation.CREATE, Operation.UPDATE, Operation.PATCH})
+"""Operations whose parameters a rule can restrict; for others, they are ignored, as in Vault."""
+
+
+class Permissions(Struct, frozen=True):
+    """The combined permissions of all rules for one path."""
+
+    capabilities: frozenset[str]
+    allowed: dict[str, list[Scalar]]
+    denied: dict[str, list[Scalar]]
+    required: frozenset[str]
+    min_wrapping_ttl_seconds: int
+    max_wrapping_ttl_seconds: int
+    is_plain: bool  # no conditions besides the capabilities
+
+    @property
+    def is_denied(self) -> bool:
+        """Whether a `deny` closes the path."""
+        return "deny" in self.capabilities
+
+
+class Acl:
+    """The permissions of a token. Immutable except for a cache; shared by all tokens with the same policies."""
+
+    __slots__ = (
+        "_cache",
+        "_depth",
+        "_exact",
+        "_lengths",
+        "_patterns",
+        "_prefixes",
+        "_reach",
+        "_segmented",
+        "ends_ns",
+        "is_root",
+    )
+
+    def __init__(
+        self, exact: dict[str, Permissions], patterns: dict[str, Permissions], *, is_root: bool, ends_ns: int = 0
+    ) -> None:
+        """Use `compile`. The first matching pattern applies."""
+        self._exact = exact
+        self._patterns = patterns
+        self._prefixes: dict[str, tuple[int, Permissions]] = {}  # with their positions in that order
+        self._segmented: list[tuple[int, _Segments, Permissions]] = []  # those with `+`
+        for place, (path, permissions) in enumerate(patterns.items()):
+            if _has_segment_wildcard(path):
+                self._segmented.append((place, _Segments(path), permissions))
+            else:
+                self._prefixes[path[:-1]] = place, permissions
+        self._depth = max((pattern.count for _, pattern, _ in self._segmented), default=0)
+        self._lengths = sorted({len(prefix) for prefix in self._prefixes}, reverse=True)
+        self._cache: RepeatCache[str, Permissions | None] = RepeatCache(CACHED_PATHS_MAX)
+        self._reach: _Reach | None = None  # created on demand
+        self.is_root = is_root
+        self.ends_ns = ends_ns
+
+    @staticmethod
+    def compile(policies: Sequence[Policy], fill: Callable[[str], str | None] | None = None, now_ns: int = 0) -> "Acl":
+        """Compile policies. The result is valid until `ends_ns`, unless that is 0.
+
+        Args:
+            policies: the policies of a token.
+            fill: resolves the templates in a rule's path for the token's entity; if it returns None, or is None itself, the
+                rule is omitted.
+            now_ns: the time; expired rules are omitted.
+        """
+        merged: dict[str, Permissions] = {}
+        ends = {policy.ends_ns for policy in policies} | {rule.ends_ns for policy in policies for rule in policy.rules}
+        for policy in policies:
+            if 0 < policy.ends_ns <= now_ns:
+                continue
+            for rule in policy.rules:
+                if 0 < rule.ends_ns <= now_ns:
+                    continue
+                path = rule.path if not rule.is_templated else fill(rule.path) if fill is not None else None
+                if path is not None:
+                    merged[path] = _merge(merged.get(path), rule)
+        exact = {path: permissions for path, permissions in merged.items() if not is_pattern(path)}
+        patterns = {path: merged[path] for path in sorted(filter(is_pattern, merged), key=_precedence, reverse=True)}
+        ends_ns = min((each for each in ends if each > now_ns), default=0)
+        return Acl(exact, patterns, is_root=any(policy.name == ROOT for policy in policies), ends_ns=ends_ns)
+
+    def check(
+        self,
+        path: str,
+        operation: Operation,
+        *,
+        parameters: Callable[[], Mapping[str, Any]] | None = None,
+        sudo_needed: bool = False,
+        exists: Callable[[], bool | None] | None = None,
+        wrap_ttl_seconds: int | None = None,
+    ) -> bool:
+        """Whether a request is permitted.
+
+        Args:
+            path: without the version prefix; for a listing, with or without a trailing slash.
+            operation: the requested one; UPDATE becomes CREATE if `exists` returns False.
+            parameters: returns the request's fields; called only if a rule restricts them.
+            sudo_needed: whether the path also requires the `sudo` capability.
+            exists: tells whether a write would update, None if there is no difference; called only if the matching rule
+                distinguishes the two.
+            wrap_ttl_seconds: the requested lifetime of the wrapping token; None without wrapping.
+
+        Raises:
+            InvalidRequest: the parameters need too many comparisons.
+        """
+        if self.is_root:
+            return True
+        if (operation is _LIST or operation is _SCAN) and not path.endswith("/"):
+            path += "/"
+        found = self._find(path)
+        if found is None:
+            return False
+        granted = found.capabilities
+        if operation is Operation.UPDATE and exists is not None and ("create" in granted) != ("update" in granted):
+            operation = Operation.CREATE if exists() is False else operation
+        if _CAPABILITY[operation] not in granted or "deny" in granted or (sudo_needed and "sudo" not in granted):
+            return False
+        if found.is_plain:
+            return True
+        if not _wrapping_fits(found, wrap_ttl_seconds):
+            return False
+        if operation not in _CONSTRAINED:
+            return True
+        given = parameters() if parameters is not None else {}
+        return found.required <= given.keys() and parameters_fit(found.allowed, found.denied, given)
+
+    @property
+    def size(self) -> int:
+        """The number of rules."""
+        return len(self._exact) + len(self._patterns)
+
+    def capabilities(self, path: str) -> list[str]:
+        """Return the sorted capabilities at a path; ["deny"] for none, ["root"] for all."""
+        if self.is_root:
+            return ["root"]
+        found = self._find(path)
+        return ["deny"] if found is None else _shown(found)
+
+    def described(self) -> tuple[dict[str, list[str]], dict[str, list[str]]]:
+        """Return the sorted capabilities of exact paths, and of prefixes (without their `*`); rules with `+` are omitted."""
+        exact = {path: _shown(permissions) for path, permissions in self._exact.items()}
+        prefixes = {
+            path[:-1]: _shown(permissions)
+            for path, permissions in self._patterns.items()
+            if not _has_segment_wildcard(path)
+        }
+        return exact, prefixes
+
+    def reaches(self, prefix: str) -> bool:
+        """Whether anything is permitted at or below `prefix` ("secret/")."""
+        if self._reach is None:
+            self._reach = _Reach([*self._exact.items(), *self._patterns.items()])
+        return self.is_root or self._reach.includes(prefix)
+
+    def _find(self, path: str) -> Permissions | None:
+        cached = self._cache.get(path, _MISSING)
+        if not isinstance(cached, _Missing):
+            return cached
+        found = self._decide(path)
+        if len(path) <= CACHED_PATH_CHARACTERS_MAX:
+            self._cache.offer(path, found)
+        return found
+
+    def _decide(self, path: str) -> Permissions | None:
+        without_slash = path.removesuffix("/")
+        exact = self._exact.get(path) or self._exact.get(without_slash)
+        return exact or self._match(path) or (self._match(without_slash) if without_slash != path else None)
+
+    def _match(self, path: str) -> Permissions | None:
+        """Return the permissions of the first matching pattern.
+
+        The longest prefix comes first, so prefixes are looked up by length; only patterns with `+` are searched one by one.
+        """
+        prefixes = (self._prefixes.get(path[:length]) for length in self._lengths)
+        first, permissions = next(filter(None, prefixes), (len(self._patterns), None))
+        segments = path.split("/", self._depth)
+        for place, pattern, permitted in self._segmented:
+            if place > first:
+                break
+            if pattern.matches(segments):
+                return permitted
+        return permissions
+
+
+class AclBelow(Acl):
+    """The permissions of a token in a namespace below its own, at `prefix` ("app/"), for paths within that namespace."""
+
+    __slots__ = ("_outer", "_prefix")
+
+    def __init__(self, outer: Acl, prefix: str) -> None:
+        super().__init__({}, {}, is_root=outer.is_root, ends_ns=outer.ends_ns)
+        self._outer = outer
+        self._prefix = prefix
+
+    def described(self) -> tuple[dict[str, list[str]], dict[str, list[str]]]:
+        """Return the rules that apply in the namespace, as `Acl.described` does."""
+        exact, prefixes = self._outer.described()
+        nearest = max(filter(self._prefix.startswith, prefixes), key=len, default=None)
+        return self._inside(exact), self._inside(prefixes) | ({} if nearest is None else {"": prefixes[nearest]})
+
+    def _inside(self, rules: dict[str, list[str]]) -> dict[str, list[str]]:
+        return {path.removeprefix(self._prefix): each for path, each in rules.items() if path.startswith(self._prefix)}
+
+    def reaches(self, prefix: str) -> bool:
+        """Whether anything is permitted at or below `prefix`."""
+        return self._outer.reaches(self._prefix + prefix)
+
+    def _find(self, path: str) -> Permissions | None:
+        return self._outer._find(self._prefix + path)  # noqa: SLF001  (of the base class)
+
+
+def _shown(permissions: Permissions) -> list[str]:
+    return ["deny"] if permissions.is_denied or not permissions.capabilities else sorted(permissions.capabilities)
+
+
+class _Missing:
+    """Marks a path that was not looked up yet; None means that no rule matches."""
+
+
+_MISSING: Final = _Missing()
+
+
+def covering(rule_paths: Iterable[str], asked: str) -> list[str]:
+    """Return the paths of the rules that cover a path, the deciding one first."""
+    known = set(rule_paths)
+    patterns = sorted(filter(is_pattern, known), key=_precedence, reverse=True)
+    found: list[str] = []
+    without_slash = asked.removesuffix("/")
+    found += [each for each in dict.fromkeys((asked, without_slash)) if each in known and not is_pattern(each)]
+    segmented = {pattern: _Segments(pattern) for pattern in patterns if _has_segment_wildcard(pattern)}
+    for path in dict.fromkeys((asked, without_slash)):
+        segments = path.split("/")
+        found += [
+            pattern
+            for pattern in patterns
+            if (segmented[pattern].matches(segments) if pattern in segmented else path.startswith(pattern[:-1]))
+        ]
+    return list(dict.fromkeys(found))
+
+
+# -- patterns --
+
+
+def is_pattern(path: str) -> bool:
+    """Whether a rule's path has a wildcard."""
+    return path.endswith("*") or _has_segment_wildcard(path)
+
+
+def _has_segment_wildcard(path: str) -> bool:
+    return "+" in path and "+" in path.split("/")
+
+
+def _precedence(path: str) -> tuple[int, bool, int, int, str]:
+    """Return the sort key of a pattern; the greatest has precedence.
+
+    In a pattern with `+` as a segment, the first `+` counts as the first wildcard even if it is an ordinary character.
+    """
+    segments = path.split("/").count("+") if "+" in path else 0
+    first = path.index("+") if segments else len(path) - 1
+    return first, not path.endswith("*"), -segments, len(path), path
+
+
+class _Segments:
+    """A pattern with `+`, compared with the segments of a path. Compiling a policy's patterns could take a second."""
+
+    __slots__ = ("_is_open", "_last", "_literals", "_wanted", "count")
+
+    def __init__(self, pattern: str) -> None:
+        self._is_open = pattern.endswith("*")
+        segments = pattern.removesuffix("*").split("/")
+        self.count = len(segments)
+        self._last = segments.pop() if self._is_open else ""  # the start of a segment
+        places = [place for place, segment in enumerate(segments) if segment != "+"]
+        self._literals: Callable[[list[str]], object] = itemgetter(*places) if places else _no_literals
+        self._wanted = self._literals(segments)
+
+    def matches(self, segments: list[str]) -> bool:
+        """Whether a path matches; it must have been split at its first `count` slashes at least."""
+        if len(segments) < self.count or self._literals(segments) != self._wanted:
+            return False
+        if not self._is_open:
+            return len(segments) == self.count
+        return self._last == "+" or segments[self.count - 1].startswith(self._last)
+
+
+def _no_literals(_segments: list[str]) -> None:
+    return
+
+
+class _Reach:
+    """An index of all permitted paths, so that not every rule must be examined.
+
+    User interfaces ask this for every mount; there may be thousands of mounts and of rules.
+    """
+
+    __slots__ = ("_beginnings", "_paths", "_with_segments")
+
+    def __init__(self, rules: Iterable[tuple[str, Permissions]]) -> None:
+        allowed = [path for path, each in rules if each.capabilities and not each.is_denied]
+        self._with_segments = [path for path in allowed if _has_segment_wildcard(path)]
+        plain = [path for path in allowed if not _has_segment_wildcard(path)]
+        self._beginnings = {path[:-1] for path in plain if path.endswith("*")}
+        self._paths = sorted(self._beginnings.union(path for path in plain if not path.endswith("*")))
+
+    def includes(self, prefix: str) -> bool:
+        """Whether some rule covers `prefix` or a path below it."""
+        mount = prefix.rstrip("/")
+        if any(mount[:end] in self._beginnings for end in range(len(mount) + 1)):
+            return True
+        for start in (mount, mount + "/"):
+            index = bisect_left(self._paths, start)
+            if index < len(self._paths) and (self._paths[index] == mount or self._paths[index].startswith(mount + "/")):
+                return True
+        return any(_overlaps(path, prefix) for path in self._with_segments)
+
+
+def _overlaps(rule_path: str, prefix: str) -> bool:
+    """Whether a rule can match a path that starts with `prefix`."""
+    is_open = rule_path.endswith("*")
+    rule_segments = (rule_path[:-1] if is_open else rule_path).split("/")
+    wanted = prefix.rstrip("/").split("/")
+    for number, (have, want) in enumerate(zip(rule_segments, wanted, strict=False)):
+        if is_open and number == len(rule_segments) - 1:
+            return want.startswith(have)
+        if have not in ("+", want):
+            return False
+    return len(rule_segments) >= len(wanted)
+
+
+# -- merging --
+
+
+def _merge(before: Permissions | None, rule: Rule) -> Permissions:
+    if before is None:
+        before = _plain(rule.capabilities)
+    if before.is_plain and rule.is_plain:
+        return before if before.capabilities >= rule.capabilities else _plain(before.capabilities | rule.capabilities)
+    capabilities = before.capabilities | rule.capabilities
+    allowed = _merge_parameters(before.allowed, rule.allowed_parameters or {})
+    denied = _merge_parameters(before.denied, rule.denied_parameters or {})
+    required = before.required | {name.lower() for name in rule.required_parameters}
+    shortest = _least(before.min_wrapping_ttl_seconds, rule.min_wrapping_ttl_seconds)
+    longest = _least(before.max_wrapping_ttl_seconds, rule.max_wrapping_ttl_seconds)
+    is_plain = not (allowed or denied or required or shortest or longest)
+    return Permissions(capabilities, allowed, denied, frozenset(required), shortest, longest, is_plain)
+
+
+@lru_cache(1024)
+def _plain(capabilities: frozenset[str]) -> Permissions:
+    """Return permissions without conditions; the same object for all paths with these capabilities."""
+    return Permissions(capabilities, {}, {}, frozenset(), 0, 0, is_plain=True)
+
+
+def _least(one: int, other: int) -> int:
+    return min(one, other) if one and other else one or other
+
+
+def _merge_parameters(one: dict[str, list[Scalar]], other: dict[str, list[Scalar]]) -> dict[str, list[Scalar]]:
+    merged = dict(one)
+    for name, values in other.items():
+        before = merged.get(name)
+        if before is None:
+            merged[name] = values
+        else:
+            merged[name] = [*before, *values] if before and values else []
+    return merged
+
+
+# -- conditions --
+
+
+def _wrapping_fits(permissions: Permissions, wrap_ttl_seconds: int | None) -> bool:
+    shortest, longest = permissions.min_wrapping_ttl_seconds, permissions.max_wrapping_ttl_seconds
+    if not shortest and not longest:
+        return True
+    if wrap_ttl_seconds is None:
+        return False
+    return wrap_ttl_seconds >= shortest and (not longest or wrap_ttl_seconds <= longest)

@@ -1,0 +1,181 @@
+"""Why a request is allowed or refused: the rule that decides, the ones that lose to it, and what would grant access.
+
+It works on the same policies as `acl.py` and asks it for the result, so both always agree. Pure.
+"""
+
+from collections.abc import Callable, Sequence
+from typing import Any, Final
+
+import msgspec
+from msgspec import Struct
+
+from conclave.core.policy.acl import Acl, covering, is_pattern
+from conclave.core.policy.policies import ROOT, Policy, Rule, Scalar
+from conclave.sdk.engine import Operation
+
+LOSERS_MAX: Final = 50
+"""The most rules without effect that an explanation names."""
+NEEDED: Final = {operation: operation.value for operation in Operation}
+_AT_DIRECTORIES: Final = frozenset({"list", "scan"})
+
+
+class RuleView(Struct, frozen=True):
+    """A rule as an explanation names it."""
+
+    policy: str
+    line: int
+    path: str  # as it is written
+    capabilities: list[str]
+
+
+class Explanation(Struct, frozen=True):
+    """The result of a question.
+
+    Attributes:
+        is_allowed: whether the request is allowed.
+        reason: why, in one sentence.
+        deciding: the rules of the deciding path; several policies can have one for the same path.
+        outranked: rules that cover the path, too, and have no effect on it.
+        grant: a policy text that allows the request and changes nothing else; empty if none can.
+    """
+
+    is_allowed: bool
+    reason: str
+    deciding: list[RuleView]
+    outranked: list[RuleView]
+    grant: str = ""
+
+
+class Question(Struct, frozen=True):
+    """A request, and the policies that apply to it."""
+
+    policies: Sequence[Policy]
+    path: str
+    operation: Operation
+    fill: Callable[[str], str | None] | None = None
+    now_ns: int = 0
+    sudo_needed: bool = False
+    parameters: dict[str, Any] = {}
+
+
+def explain(question: Question) -> Explanation:
+    """Answer a question."""
+    acl = _compiled(question, [])
+    asked = _asked_path(question)
+    if acl.is_root:
+        return Explanation(is_allowed=True, reason=f"the policy {ROOT!r} allows everything", deciding=[], outranked=[])
+    rules = _active_rules(question)
+    ranked = covering(rules, asked)
+    deciding = rules[ranked[0]] if ranked else []
+    is_allowed = _is_allowed(acl, question)
+    return Explanation(
+        is_allowed=is_allowed,
+        reason=_reason(question, asked, deciding, is_allowed=is_allowed),
+        deciding=[_view(policy, rule) for policy, rule in deciding],
+        outranked=[_view(policy, rule) for path in ranked[1:] for policy, rule in rules[path]][:LOSERS_MAX],
+        grant=""
+        if is_allowed
+        else _grant(question, acl, asked, [rule for _, rule in deciding], is_exact=ranked[:1] == [asked]),
+    )
+
+
+def _compiled(question: Question, more: Sequence[Policy]) -> Acl:
+    return Acl.compile([*question.policies, *more], question.fill, question.now_ns)
+
+
+def _is_allowed(acl: Acl, question: Question) -> bool:
+    return acl.check(
+        question.path, question.operation, parameters=lambda: question.parameters, sudo_needed=question.sudo_needed
+    )
+
+
+def _asked_path(question: Question) -> str:
+    is_open = question.operation.is_listing and not question.path.endswith("/")
+    return question.path + "/" if is_open else question.path
+
+
+def _active_rules(question: Question) -> dict[str, list[tuple[Policy, Rule]]]:
+    """Return the rules that count now, by the path that they mean for this token."""
+    rules: dict[str, list[tuple[Policy, Rule]]] = {}
+    for policy in question.policies:
+        for rule in policy.rules:
+            if any(0 < each <= question.now_ns for each in (policy.ends_ns, rule.ends_ns)):
+                continue
+            path = rule.path if not rule.is_templated else question.fill(rule.path) if question.fill else None
+            if path is not None:
+                rules.setdefault(path, []).append((policy, rule))
+    return rules
+
+
+def _view(policy: Policy, rule: Rule) -> RuleView:
+    return RuleView(policy.name, rule.line, rule.path, sorted(rule.capabilities))
+
+
+def _reason(question: Question, asked: str, deciding: list[tuple[Policy, Rule]], *, is_allowed: bool) -> str:
+    needed = NEEDED[question.operation]
+    if not deciding:
+        return f"no rule covers {asked!r}"
+    granted = frozenset[str]().union(*(rule.capabilities for _, rule in deciding))
+    where = ", ".join(f"policy {policy.name!r}, line {rule.line}" for policy, rule in deciding)
+    if is_allowed:
+        return f"{needed!r} is granted by {where}"
+    if "deny" in granted:
+        return f"denied by {where}"
+    missing = [each for each in (needed, "sudo") if each not in granted and (each == needed or question.sudo_needed)]
+    if missing:
+        return f"the deciding rule ({where}) lacks {' and '.join(map(repr, missing))}"
+    return f"a condition on parameters or wrapping refuses the request ({where})"
+
+
+# -- what would grant access --
+
+
+def _grant(question: Question, acl: Acl, asked: str, deciding: list[Rule], *, is_exact: bool) -> str:
+    """Return rules for exactly this path that allow the request and leave every other right as it is."""
+    if is_pattern(asked) or "{{" in asked or '"' in asked or not asked.isprintable():
+        return ""
+    denied = any("deny" in rule.capabilities for rule in deciding)
+    if denied and is_exact:
+        return ""
+    needed = {NEEDED[question.operation]} | ({"sudo"} if question.sudo_needed else set())
+    kept = [] if denied or is_exact else deciding  # an exact rule takes the place of a pattern's, conditions included
+    capabilities = needed.union(*(rule.capabilities for rule in kept))
+    rules = [_merged(asked, capabilities, kept)]
+    if not asked.endswith("/"):  # such a rule also decides about listings of the directory of the same name
+        before = _at_directory(acl, asked)
+        if before != _at_directory(_compiled(question, [Policy("grant", tuple(rules))]), asked):
+            rules.append(Rule(asked + "/", frozenset(before or {"deny"})))
+    is_enough = _is_allowed(_compiled(question, [Policy("grant", tuple(rules))]), question)
+    return "\n".join(map(_text, rules)) if is_enough else ""
+
+
+def _at_directory(acl: Acl, path: str) -> frozenset[str]:
+    return _AT_DIRECTORIES.intersection(acl.capabilities(path + "/"))
+
+
+def _merged(path: str, capabilities: set[str], kept: list[Rule]) -> Rule:
+    conditions = [rule for rule in kept if not rule.is_plain]
+    if not conditions:
+        return Rule(path, frozenset(capabilities))
+    return msgspec.structs.replace(conditions[0], path=path, capabilities=frozenset(capabilities), ends_ns=0)
+
+
+def _text(rule: Rule) -> str:
+    lines = [f"  capabilities = {_json(sorted(rule.capabilities))}"]
+    parameters: tuple[tuple[str, dict[str, list[Scalar]] | None], ...] = (
+        ("allowed_parameters", rule.allowed_parameters),
+        ("denied_parameters", rule.denied_parameters),
+    )
+    for name, values in parameters:
+        if values:
+            pairs = "".join(f"    {_json(key)} = {_json(value)}\n" for key, value in values.items())
+            lines.append(f"  {name} = {{\n{pairs}  }}")
+    if rule.required_parameters:
+        lines.append(f"  required_parameters = {_json(list(rule.required_parameters))}")
+    wrapping = {"min_wrapping_ttl": rule.min_wrapping_ttl_seconds, "max_wrapping_ttl": rule.max_wrapping_ttl_seconds}
+    lines += [f'  {name} = "{seconds}s"' for name, seconds in wrapping.items() if seconds]
+    return f"path {_json(rule.path)} {{\n" + "\n".join(lines) + "\n}"
+
+
+def _json(value: Any) -> str:
+    return msgspec.json.encode(value).decode().replace('","', '", "')

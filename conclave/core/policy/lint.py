@@ -1,0 +1,74 @@
+"""Warnings about policy rules that no request can match. Pure.
+
+Such a rule is valid, so it is never refused: its mount may be enabled later.
+"""
+
+from collections.abc import Iterator
+from functools import cache
+from itertools import islice
+from typing import Final, Protocol
+
+from conclave.core.policy.policies import Policy, Rule
+from conclave.core.routing.router import Router
+
+WARNINGS_MAX: Final = 20
+KV_V2_FOLDERS: Final = ("config", "data", "delete", "destroy", "detailed-metadata", "metadata", "subkeys", "undelete")
+"""The first segments of all paths in a kv-v2 mount."""
+_API_PREFIX: Final = "v1/"
+
+
+class Below(Protocol):
+    """Finds the namespace of a rule."""
+
+    def __call__(self, start: str, /, *, is_open: bool) -> tuple[Router, str] | None:
+        """Return its router, and the rule's literal start within it; None if a wildcard may match further namespaces."""
+
+
+def warnings_for(policy: Policy, router: Router, below: Below | None = None, *, needs_mounts: bool) -> list[str]:
+    """Return a warning for each rule that cannot match; for missing mounts only with `needs_mounts`."""
+
+    @cache
+    def beginnings(of: Router) -> set[str]:
+        return {mount.path[:length] for mount in of.mounts for length in range(len(mount.path))}
+
+    def found() -> Iterator[str]:
+        for rule in policy.rules:
+            literal = _literal_start(rule.path)
+            is_open = literal != rule.path
+            place = (router, literal) if below is None else below(literal, is_open=is_open)
+            if place is None or (is_open and place[1] in beginnings(place[0])):
+                continue
+            cause = _cause(rule, *place, needs_mounts=needs_mounts)
+            if cause:
+                yield f'line {rule.line}: path "{rule.path}" matches no request: {cause}'
+
+    return list(islice(found(), WARNINGS_MAX))
+
+
+def _cause(rule: Rule, router: Router, within: str, *, needs_mounts: bool) -> str:
+    literal = _literal_start(rule.path)
+    is_open = literal != rule.path
+    location = router.locate(within)
+    if location.mount is None:
+        if rule.path.startswith(_API_PREFIX):
+            return f'policies leave out "/v1/"; write "{rule.path.removeprefix(_API_PREFIX)}"'
+        return "nothing is mounted there" if needs_mounts else ""
+    if location.mount.engine_key != "kv-v2" or _may_be_kv_path(location.relative_path, is_open=is_open):
+        return ""
+    mount_path = literal.removesuffix(within) + location.mount.path
+    folder = "metadata" if rule.capabilities <= {"list", "scan"} else "data"
+    return f'{mount_path} is a kv-v2 mount; write "{mount_path}{folder}/{rule.path[len(mount_path) :]}"'
+
+
+def _literal_start(pattern: str) -> str:
+    """Return the part of a pattern before its first wildcard or template."""
+    literal = pattern.partition("{{")[0].removesuffix("*")
+    plus = f"/{literal}/".find("/+/")
+    return literal if plus < 0 else literal[:plus]
+
+
+def _may_be_kv_path(start: str, *, is_open: bool) -> bool:
+    first, slash, _ = start.partition("/")
+    if is_open and not slash:
+        return any(folder.startswith(first) for folder in KV_V2_FOLDERS)
+    return first in KV_V2_FOLDERS

@@ -1,0 +1,567 @@
+"""Policies: documents that define which paths a token may use; their language and storage.
+
+    path "secret/data/app/*" {
+        capabilities = ["read", "update"]
+        allowed_parameters = { "*" = [] }
+    }
+
+A document is HCL or JSON, possibly in base64. The parser is pure and strict: unknown keys and capabilities are errors, with
+Vault's messages. `core/policy/acl.py` combines the rules. A document is parsed when it is written, and once by each
+node that needs it.
+
+Vault's words for features that this server lacks are stored if they only grant something, and refused if they restrict.
+
+`root` has no document and cannot be changed. A new namespace gets `default` and `default-ceiling`, which can be changed, but
+not deleted. Names are lower case. Source: Vault's page "Policies"; features measured on a real server.
+"""
+
+import base64
+import binascii
+import json
+import math
+import re
+from collections.abc import Iterable, Sequence
+from datetime import datetime
+from functools import cached_property, lru_cache
+from typing import Final, NoReturn, TypeAlias
+from urllib.parse import quote, unquote
+
+from msgspec import Struct, structs
+
+from conclave.core.identity.templates import check_template
+from conclave.core.state.namespace_view import namespace_id_of
+from conclave.formats import hcl
+from conclave.formats.durations import NANOSECONDS, parse_seconds
+from conclave.sdk.engine import Storage
+from conclave.sdk.errors import InvalidRequest
+
+ROOT: Final = "root"
+DEFAULT: Final = "default"
+CEILING: Final = "default-ceiling"
+RESERVED: Final = frozenset({ROOT, "response-wrapping"})
+"""Names of policies without a document, which cannot be written or deleted."""
+NAME_CHARACTERS_MAX: Final = 512
+"""The longest name of a policy."""
+POLICY_CHARACTERS_MAX: Final = 128 * 1024
+"""The longest document, about 2,000 rules: parsing it takes up to 50 ms, during which all requests wait."""
+
+QUOTED_CHARACTERS_MAX: Final = 2000
+"""Limit of the quoted text in an error message."""
+SECONDS_DIGITS_MAX: Final = 11
+"""Limit of digits for a time in seconds: until the year 5138."""
+_STRING: Final = re.compile(r'"[^"\n]*"')
+_UNQUOTED: Final = re.compile(r"[\w.~-]*", re.ASCII)
+_UNUSUAL_SPACE: Final = re.compile(r"\r(?!\n)|[^\S \t\r\n]|[\u200b\ufeff]")
+_JSON_STRING: Final = re.compile(r'"[^"\\]*(?:\\.[^"\\]*)*"', re.DOTALL)
+_NEW_JSON_SPACE: Final = re.compile(r"[\x1c-\x1f\u1680\u2028\u2029\u205f]")
+_NEW_HEREDOC: Final = re.compile(r"<<-?[ \t]*\d")
+
+CAPABILITIES: Final = frozenset({"create", "read", "update", "patch", "delete", "list", "scan", "sudo", "deny"})
+UNUSED_CAPABILITIES: Final = frozenset({"recover", "subscribe"})
+"""Vault's capabilities for loaded snapshots and for events. No request needs them here."""
+_RESTRICTIONS: Final = {
+    "control_group": "requests cannot wait for approvals",
+    "list_scan_response_keys_filter_path": "listings are not filtered",
+    "mfa_methods": "second factors are checked at login only; see identity/mfa/login-enforcement",
+    "pagination_limit": "the size of a page cannot be limited",
+}
+"""Keys that narrow a rule in Vault or OpenBao, and why they cannot be enforced."""
+_LEGACY: Final = {
+    "deny": frozenset({"deny"}),
+    "read": frozenset({"read", "list"}),
+    "write": frozenset({"create", "read", "update", "delete", "list"}),
+    "sudo": frozenset({"create", "read", "update", "delete", "list", "sudo"}),
+}
+"""The form before capabilities: `policy = "read"`."""
+
+DEFAULT_POLICY: Final = """\
+# A token may see what it is, and prolong or end itself.
+path "auth/token/lookup-self" { capabilities = ["read"] }
+path "auth/token/renew-self"  { capabilities = ["update"] }
+path "auth/token/revoke-self" { capabilities = ["update"] }
+
+# It may ask what it is allowed to do.
+path "sys/capabilities-self"        { capabilities = ["update"] }
+path "sys/internal/ui/resultant-acl" { capabilities = ["read"] }
+
+# It may look at the entity that it stands for.
+path "identity/entity/id/{{identity.entity.id}}"     { capabilities = ["read"] }
+path "identity/entity/name/{{identity.entity.name}}" { capabilities = ["read"] }
+
+# A lease's id is enough to look at it and to renew it.
+path "sys/leases/renew"  { capabilities = ["update"] }
+path "sys/leases/lookup" { capabilities = ["update"] }
+path "sys/renew"         { capabilities = ["update"] }
+
+# Its own cubbyhole belongs to it.
+path "cubbyhole/*" { capabilities = ["create", "read", "update", "delete", "list"] }
+
+# Response wrapping.
+path "sys/wrapping/wrap"   { capabilities = ["update"] }
+path "sys/wrapping/lookup" { capabilities = ["update"] }
+path "sys/wrapping/unwrap" { capabilities = ["update"] }
+
+# Tools that touch no secret.
+path "sys/tools/hash"   { capabilities = ["update"] }
+path "sys/tools/hash/*" { capabilities = ["update"] }
+
+# Sign-in with this cluster as identity provider.
+path "identity/oidc/provider/+/authorize" { capabilities = ["read", "update"] }
+"""
+CEILING_POLICY: Final = """\
+# Vault limits registered agents with this policy. Here it is an ordinary one, and no token gets it by default.
+path "agent-registry/registration/entity_id/{{identity.entity.id}}" { capabilities = ["read"] }
+path "policy/default"         { capabilities = ["read"] }
+path "policy/default-ceiling" { capabilities = ["read"] }
+"""
+
+
+Scalar: TypeAlias = str | int | float | bool
+"""A value that a rule compares with a parameter."""
+
+
+class Rule(Struct, frozen=True):
+    """The content of one `path` block."""
+
+    path: str  # without a leading slash: "secret/data/+/x*"
+    capabilities: frozenset[str]
+    allowed_parameters: dict[str, list[Scalar]] | None = None  # an empty list allows any value
+    denied_parameters: dict[str, list[Scalar]] | None = None
+    required_parameters: tuple[str, ...] = ()
+    min_wrapping_ttl_seconds: int = 0
+    max_wrapping_ttl_seconds: int = 0
+    ends_ns: int = 0  # its expiry; 0: none
+    line: int = 0  # the first line of its block in the document
+    has_unused_words: bool = False  # of Vault's features that this server lacks
+
+    @property
+    def is_plain(self) -> bool:
+        """Whether it has only capabilities, and no other conditions."""
+        conditions = (self.allowed_parameters, self.denied_parameters, self.required_parameters)
+        return not (any(conditions) or self.min_wrapping_ttl_seconds or self.max_wrapping_ttl_seconds)
+
+    @property
+    def is_templated(self) -> bool:
+        """Whether the path contains templates, which each token's entity fills in."""
+        return "{{" in self.path
+
+
+class Policy(Struct, frozen=True, eq=False, dict=True):
+    """A parsed document. No two instances are equal, so a new version can be recognized without comparing the rules."""
+
+    name: str
+    rules: tuple[Rule, ...]
+    ends_ns: int = 0  # its expiry; 0: none
+
+    @cached_property
+    def templates(self) -> tuple[str, ...]:
+        """The paths with templates."""
+        return tuple(rule.path for rule in self.rules if rule.is_templated)
+
+
+class StoredPolicy(Struct, frozen=True, array_like=True, dict=True):
+    """A stored document. New fields go last, with defaults."""
+
+    name: str
+    text: str
+    version: int
+    modified_ns: int
+    cas_required: bool = False
+    ends_ns: int = 0  # its expiry; 0: none
+
+    @cached_property
+    def parsed(self) -> Policy:
+        """The parsed document. It was valid when it was written, perhaps by a version with fewer checks."""
+        parsed = parse_policy(self.name, self.text, allows_colons=True, tokens_max=math.inf)
+        return structs.replace(parsed, ends_ns=self.ends_ns)
+
+
+ROOT_POLICY: Final = Policy(ROOT, ())
+
+
+# -- the language --
+
+
+def parse_policy(
+    name: str, text: str, *, allows_colons: bool = False, tokens_max: float = hcl.CLIENT_TOKENS_MAX
+) -> Policy:
+    """Parse a policy document.
+
+    Args:
+        name: the name of the policy.
+        text: HCL or JSON.
+        allows_colons: whether to accept `capabilities: [...]`, which is not HCL.
+        tokens_max: the limit of words and signs, which bounds the work.
+
+    Raises:
+        InvalidRequest: it is invalid; the message is Vault's.
+    """
+    try:
+        document = hcl.parse(text, allows_colons=allows_colons, tokens_max=tokens_max)
+        _check_keys(document.body)
+        blocks = document.body.blocks("path")
+    except hcl.HclError as error:
+        place = f"{error.line}:{error.column}" if error.column else f"line {error.line}"
+        raise _failure(f"At {place}: {error.problem}") from None
+    return Policy(name.lower(), tuple(_parse_rule(block) for block in blocks))
+
+
+def decode_text(text: str) -> str:
+    """Return a document as plain text; it may be encoded in base64."""
+    try:
+        return base64.b64decode(text, validate=True).decode()
+    except (binascii.Error, ValueError):  # every policy has characters that base64 does not have
+        return text
+
+
+def _check_keys(body: hcl.Object) -> None:
+    wrong = [item for item in body.items if item.key not in ("path", "name")]
+    if wrong:
+        raise _failure(_invalid_keys(wrong))
+
+
+def _invalid_keys(items: Sequence[hcl.Item]) -> str:
+    """List the invalid keys; like Vault, without the line of a block."""
+    lines = [
+        f'\t* invalid key "{item.key}" on line {0 if isinstance(item.value, hcl.Object) else item.line}\n'
+        for item in items
+    ]
+    noun = "1 error" if len(items) == 1 else f"{len(items)} errors"
+    return f"{noun} occurred:\n{''.join(lines)}\n"
+
+
+def _parse_rule(block: hcl.Item) -> Rule:
+    path = block.labels[0]
+    assert isinstance(block.value, hcl.Object), "blocks() returns only objects"
+    if "{{" in path or "}}" in path:
+        try:
+            check_template(path)
+        except ValueError as error:
+            _refuse(path, f"failed to validate policy templating: {error}")
+    if "+*" in path:
+        _refuse(path, f"path \"{path}\": invalid use of wildcards ('+*' is forbidden)")
+    capabilities: frozenset[str] = _one_of_each(())
+    allowed: dict[str, list[Scalar]] | None = None
+    denied: dict[str, list[Scalar]] | None = None
+    required: tuple[str, ...] = ()
+    wrapping = {"min_wrapping_ttl": 0, "max_wrapping_ttl": 0}
+    ends_ns = 0
+    items = [item for item in block.value.items if not _is_unused(path, item)]
+    has_unused_words = len(items) < len(block.value.items)
+    for item in items:
+        match item.key:
+            case "comment":
+                pass
+            case "policy":
+                capabilities |= _legacy(path, item)
+            case "capabilities":
+                capabilities = capabilities | _capabilities(path, item) if capabilities else _capabilities(path, item)
+            case "allowed_parameters":
+                allowed = _parameters(path, item)
+            case "denied_parameters":
+                denied = _parameters(path, item)
+            case "required_parameters":
+                required = tuple(_strings(path, item))
+            case "min_wrapping_ttl" | "max_wrapping_ttl":
+                wrapping[item.key] = _seconds(path, item)
+            case "expiration":
+                ends_ns = _point_in_time(path, item)
+            case _:
+                _refuse(path, _invalid_keys([item]))
+    if wrapping["max_wrapping_ttl"] and wrapping["max_wrapping_ttl"] < wrapping["min_wrapping_ttl"]:
+        _refuse(path, "max_wrapping_ttl cannot be less than min_wrapping_ttl")
+    has_unused_words |= not capabilities.isdisjoint(UNUSED_CAPABILITIES)
+    if "deny" in capabilities:
+        capabilities = frozenset({"deny"})
+    return Rule(
+        path.removeprefix("/"),
+        capabilities,
+        allowed,
+        denied,
+        required,
+        wrapping["min_wrapping_ttl"],
+        wrapping["max_wrapping_ttl"],
+        ends_ns,
+        block.line,
+        has_unused_words,
+    )
+
+
+def _is_unused(path: str, item: hcl.Item) -> bool:
+    """Tell whether a key of a rule changes nothing on this server; refuse one that would have to restrict the rule."""
+    if item.key == "subscribe_event_types":
+        _strings(path, item)
+        return True
+    if item.key not in _RESTRICTIONS:
+        return False
+    if item.value not in ([], "", 0):
+        _refuse(
+            path,
+            f'"{item.key}" on line {item.line} is not supported: {_RESTRICTIONS[item.key]}. '
+            "Without it, the rule would grant more than it says",
+        )
+    return True
+
+
+def _refuse(path: str, what: str) -> NoReturn:
+    raise _failure(f'path "{path}": {what}')
+
+
+def _failure(problem: str) -> InvalidRequest:
+    """Return the refusal of a document; the middle of a long quotation is omitted."""
+    if len(problem) > QUOTED_CHARACTERS_MAX:
+        half = QUOTED_CHARACTERS_MAX // 2
+        problem = f"{problem[:half]}…{problem[-half:]}"
+    return InvalidRequest(f"failed to parse policy: {problem}")
+
+
+def _strings(path: str, item: hcl.Item) -> list[str]:
+    return [_text(value) for value in _scalars(path, item)]
+
+
+def _scalars(path: str, item: hcl.Item) -> list[Scalar]:
+    values = item.value
+    if not isinstance(values, list) or not all(isinstance(value, str | int | float) for value in values):
+        _refuse(path, f'path "{path}": "{item.key}" must be a list of strings, on line {item.line}')
+    return values
+
+
+def _text(value: hcl.Value) -> str:
+    if isinstance(value, bool):
+        return "true" if value else "false"
+    return str(value)
+
+
+def _legacy(path: str, item: hcl.Item) -> frozenset[str]:
+    if item.value not in _LEGACY:
+        _refuse(path, f'path "{path}": invalid policy "{_text(item.value)}"')
+    return _LEGACY[str(item.value)]
+
+
+def _capabilities(path: str, item: hcl.Item) -> frozenset[str]:
+    found = _strings(path, item)
+    wrong = next((each for each in found if each not in CAPABILITIES and each not in UNUSED_CAPABILITIES), None)
+    if wrong is not None:
+        _refuse(path, f'path "{path}": invalid capability "{wrong}"')
+    return _one_of_each(tuple(found))
+
+
+@lru_cache(1024)
+def _one_of_each(capabilities: tuple[str, ...]) -> frozenset[str]:
+    """Return a shared set for all rules with the same capabilities, because there may be thousands."""
+    return frozenset(capabilities)
+
+
+def _parameters(path: str, item: hcl.Item) -> dict[str, list[Scalar]]:
+    """Parse `{ "name" = ["value", …] }`; names are case-insensitive.
+
+    If two names differ only in case, their lists are combined; if only one is empty, the stricter one applies, because an
+    empty list denies or allows every value.
+    """
+    objects = item.value if isinstance(item.value, list) else [item.value]
+    found: dict[str, list[Scalar]] = {}
+    for each in objects:
+        if not isinstance(each, hcl.Object):
+            _refuse(path, f'path "{path}": "{item.key}" must be a map of lists, on line {item.line}')
+        for inner in each.items:
+            name, values = inner.key.lower(), _scalars(path, inner)
+            before = found.get(name, values)
+            is_everything = item.key == "denied_parameters" and not (before and values)
+            found[name] = [] if is_everything else values if before is values else [*before, *values]
+    return found
+
+
+def _seconds(path: str, item: hcl.Item) -> int:
+    value = item.value
+    if not isinstance(value, (str, int, float)):
+        _refuse(path, f'"{item.key}" must be a duration, on line {item.line}')
+    try:
+        seconds = parse_seconds(value)
+    except ValueError as error:
+        _refuse(path, f"error parsing {item.key}: {error}")
+    if seconds < 0:
+        _refuse(path, f"{item.key} must not be negative")
+    return seconds
+
+
+def _point_in_time(path: str, item: hcl.Item) -> int:
+    try:
+        return parse_time_ns(_text(item.value))
+    except ValueError as error:
+        _refuse(path, f'path "{path}": invalid expiration time: {error}')
+
+
+def parse_time_ns(text: str) -> int:
+    """Return a time, given in RFC 3339 or as seconds since 1970, in nanoseconds.
+
+    Raises:
+        ValueError: it has neither form.
+    """
+    if text.isascii() and text.isdecimal() and len(text) <= SECONDS_DIGITS_MAX:
+        return int(text) * NANOSECONDS
+    try:
+        moment = datetime.fromisoformat(text)
+    except ValueError:
+        moment = None
+    if moment is None or moment.tzinfo is None:
+        raise ValueError("could not parse string as date and time")
+    return round(moment.timestamp()) * NANOSECONDS
+
+
+def is_read_by_earlier_versions(policy: Policy, text: str) -> bool:
+    """Whether nodes of every version interpret a valid document like this one.
+
+    Earlier versions do not support the expiry of rules, trailing commas in JSON, and unusual spaces and line ends.
+    """
+    if any(rule.ends_ns for rule in policy.rules):
+        return False
+    if not text.lstrip("\ufeff").lstrip().startswith("{"):
+        return _UNUSUAL_SPACE.search(_STRING.sub("", text.lstrip("\ufeff"))) is None
+    try:
+        json.loads(text.lstrip("\ufeff"), strict=False)
+    except ValueError:
+        return False
+    return True
+
+
+def needs_vault_policies(policy: Policy, text: str) -> bool:
+    """Whether programs before `Feature.VAULT_POLICIES` cannot parse a valid document.
+
+    They lack Vault's unused words, heredoc marks that start with a digit, and some of Unicode's separators in JSON.
+    """
+    if any(rule.has_unused_words for rule in policy.rules):
+        return True
+    if text.lstrip("\ufeff").lstrip().startswith("{"):
+        return bool(_NEW_JSON_SPACE.search(text) and _NEW_JSON_SPACE.search(_JSON_STRING.sub("", text)))
+    return bool(_NEW_HEREDOC.search(text) and _NEW_HEREDOC.search(_STRING.sub("", text)))
+
+
+# -- the store --
+
+
+class PolicyStore:
+    """Policies by name, in one directory.
+
+    Args:
+        storage: the directory.
+        now_ns: the time; expired policies are ignored. 0 includes them.
+    """
+
+    __slots__ = ("_now_ns", "_storage")
+
+    def __init__(self, storage: Storage, now_ns: int = 0) -> None:
+        self._storage = storage
+        self._now_ns = now_ns
+
+    def create_defaults(self, now_ns: int) -> None:
+        """Write the built-in policies of a new vault or namespace."""
+        self._storage.put(DEFAULT, StoredPolicy(DEFAULT, DEFAULT_POLICY, 1, now_ns))
+        self._storage.put(CEILING, StoredPolicy(CEILING, CEILING_POLICY, 1, now_ns))
+
+    def read(self, name: str) -> StoredPolicy | None:
+        """Return a policy's document; None if it does not exist."""
+        return self._find(_clean(name))
+
+    def _find(self, name: str) -> StoredPolicy | None:
+        if name == ROOT:
+            return None if namespace_id_of(self._storage) else StoredPolicy(ROOT, "", 0, 0)
+        stored = self._storage.recall(_record_name(name), StoredPolicy) if name else None
+        return None if stored is None or 0 < stored.ends_ns <= self._now_ns else stored
+
+    def exists(self, name: str) -> bool:
+        """Whether a policy with this name exists for tokens."""
+        return self._of_token(name) is not None
+
+    def load(self, name: str) -> Policy | None:
+        """Return a token's policy, parsed; None if it does not exist."""
+        stored = self._of_token(name)
+        return None if stored is None else ROOT_POLICY if stored.name == ROOT else stored.parsed
+
+    def _of_token(self, name: str) -> StoredPolicy | None:
+        """Return the policy with exactly this name, because another spelling might bypass a restriction."""
+        return self._find(name) if name == _clean(name) else None
+
+    def load_all(self, names: Iterable[str]) -> list[Policy]:
+        """Return the existing ones of these policies, parsed."""
+        return [policy for policy in map(self.load, names) if policy is not None]
+
+    def write(
+        self,
+        name: str,
+        text: str,
+        now_ns: int,
+        *,
+        cas: int | None = None,
+        cas_required: bool | None = None,
+        ends_ns: int = 0,
+    ) -> StoredPolicy:
+        """Create or replace a policy, and return its stored form.
+
+        Args:
+            name: case-insensitive; stored in lower case.
+            text: HCL or JSON, possibly in base64.
+            now_ns: the time.
+            cas: the version to replace, negative if there must be none; None to skip this check.
+            cas_required: whether later writes need `cas`; None keeps the present setting.
+            ends_ns: its expiry; 0: none.
+
+        Raises:
+            InvalidRequest: the name or document is invalid, or there is another version.
+        """
+        name = _clean(name)
+        if name in RESERVED:
+            raise InvalidRequest(f'cannot update "{name}" policy')
+        if not text:
+            raise InvalidRequest("'policy' parameter not supplied or empty")
+        if not 0 < len(name) <= NAME_CHARACTERS_MAX:
+            raise InvalidRequest(f"a policy's name has 1 to {NAME_CHARACTERS_MAX} characters")
+        if 0 < ends_ns <= now_ns:
+            raise InvalidRequest("refusing to update policy as expiration time has already elapsed")
+        text = _decoded(text)
+        parsed = parse_policy(name, text)
+        before = self.read(name) or StoredPolicy(name, "", 0, 0)
+        is_required = before.cas_required if cas_required is None else cas_required
+        if cas is None and is_required:
+            raise InvalidRequest("check-and-set parameter required for this call")
+        if cas is not None and max(cas, 0) != before.version:
+            raise InvalidRequest(f"check-and-set parameter {cas} did not match the current version {before.version}")
+        written = StoredPolicy(name, text, before.version + 1, now_ns, is_required, ends_ns)
+        written.__dict__["parsed"] = structs.replace(parsed, ends_ns=ends_ns)  # the property would parse it again
+        self._storage.put(_record_name(name), written)
+        return written
+
+    def delete(self, name: str) -> None:
+        """Remove a policy, if it exists.
+
+        Raises:
+            InvalidRequest: it cannot be removed.
+        """
+        name = _clean(name)
+        if name in RESERVED:
+            raise InvalidRequest(f'cannot delete "{name}" policy')
+        if name in (DEFAULT, CEILING):
+            raise InvalidRequest(f"cannot delete {name} policy")
+        if name:
+            self._storage.delete(_record_name(name))
+
+    def names(self) -> list[str]:
+        """Return all names, sorted, followed by `root`; includes expired policies."""
+        return [*sorted(map(unquote, self._storage.list())), ROOT]
+
+
+def _decoded(text: str) -> str:
+    """Return a document as plain text, after checking that it is short enough to parse."""
+    if len(text) <= POLICY_CHARACTERS_MAX * 3 // 2:  # base64 is a third longer
+        text = decode_text(text)
+    if len(text) > POLICY_CHARACTERS_MAX:
+        raise InvalidRequest(f"a policy has at most {POLICY_CHARACTERS_MAX} characters; split it into several policies")
+    return text
+
+
+def _clean(name: str) -> str:
+    return name.lower().strip("/")
+
+
+def _record_name(name: str) -> str:
+    """Return a policy's record name: flat, for any policy name."""
+    return name if _UNQUOTED.fullmatch(name) else quote(name, safe="")

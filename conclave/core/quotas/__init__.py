@@ -1,0 +1,1 @@
+"""Quotas: rate limits, lease counts, and the paths that they apply to."""

@@ -1,0 +1,177 @@
+"""Admission: the check of a request's token, and of the permission that its policies give.
+
+A token is found in its own namespace. Its policies are relative to that namespace, and grant nothing above or beside it.
+"""
+
+import contextlib
+from functools import partial
+
+from msgspec import structs
+
+from conclave.core.audit.records import Subject
+from conclave.core.context.caches import Caches
+from conclave.core.context.plans import Plan
+from conclave.core.context.request_context import RequestContext, Runtime
+from conclave.core.context.system_context import check_bearer, find_token, refusal_of_unknown
+from conclave.core.leases.revocation import note_cubbyhole, tokens_of, use_token
+from conclave.core.request import wrapping
+from conclave.core.request.namespace_routing import UNWRAPPING_PATHS
+from conclave.core.routing.mounts import CUBBYHOLE_PATH
+from conclave.core.routing.namespaces import namespace_id_in
+from conclave.core.state.view import AREA_TOKENS, Services
+from conclave.core.tokens.store import TokenRecord, is_good
+from conclave.sdk.engine import (
+    Operation,
+    Request,
+)
+from conclave.sdk.errors import (
+    InvalidRequest,
+    PermissionDenied,
+    invalid_token,
+    permission_denied,
+)
+
+
+class NeedsLeader(Exception):
+    """Only a writing transaction can do this: the token counts its uses, or the named record must be created first.
+
+    Nothing was done or recorded.
+    """
+
+
+class Admission:
+    """Admits the requests of one node.
+
+    Args:
+        caches: of tokens and compiled policies.
+        runtime: for the contexts in which engines tell create from update.
+    """
+
+    def __init__(self, caches: Caches, runtime: Runtime) -> None:
+        self._caches = caches
+        self._runtime = runtime
+
+    def admit(self, plan: Plan, request: Request, services: Services) -> TokenRecord | None:
+        """Check the token, and count its use if the transaction writes; return its record, or None if no token is needed.
+
+        Raises:
+            PermissionDenied: there is no valid token, or its policies do not permit the request.
+            InvalidRequest: the operation needs a wrapping token, and this is not one.
+            NeedsLeader: this transaction cannot count the token's use, or create the named record.
+        """
+        if not plan.is_authenticated:
+            return None
+        record = self._identify(request, services)
+        if record.num_uses > 0 and not services.transaction.is_writable:
+            raise NeedsLeader
+        self._authorize(plan, request, services, record)
+        is_left = plan.only_creates and not services.transaction.is_writable
+        if is_left and not self._exists(plan, request, services, record):
+            raise NeedsLeader
+        if record.namespace_id != services.namespace.id and record.name and _fills_cubbyhole(plan):
+            note_cubbyhole(services, record)
+        if record.num_uses > 0:
+            record = use_token(services, record)
+        return record
+
+    def readmit(
+        self, plan: Plan, request: Request, services: Services, admitted: TokenRecord | None
+    ) -> TokenRecord | None:
+        """Check a token again in a later step of the same request, without counting another use.
+
+        `admitted` is the result of `admit`.
+
+        Raises:
+            PermissionDenied: it has ended in the meantime, or its policies no longer permit the request.
+        """
+        if not plan.is_authenticated:
+            return None
+        if admitted is None or admitted.num_uses >= 0:
+            record = self._identify(request, services)
+        else:
+            # This is its last use. Its record may already be deleted, but its parents must still be valid.
+            record = admitted
+            unspent = structs.replace(admitted, num_uses=0)
+            if not is_good(services.above(record.namespace_id).area(AREA_TOKENS), unspent, services.now_ns):
+                raise invalid_token()
+            self._check_bearer(request, services, record)
+        self._authorize(plan, request, services, record)
+        return record
+
+    def count_use(self, plan: Plan, request: Request, services: Services) -> None:
+        """Count the use of a refused request's token.
+
+        Requests that need no token do not count, and neither do attempts from forbidden addresses: otherwise others could use
+        it up.
+        """
+        record = self.known_token(plan, request, services)
+        if record is None:
+            return
+        with contextlib.suppress(PermissionDenied):
+            self._check_bearer(request, services, record)
+            use_token(services, record)
+
+    def _find_token(self, request: Request, services: Services) -> TokenRecord | None:
+        if services.namespace.id:
+            return find_token(services, request.token)
+        record = tokens_of(services).lookup(self._caches.tokens(services), request.token, services.now_ns)
+        if record is None and namespace_id_in(
+            request.token
+        ):  # its policies will refuse, and the audit log will name it
+            return find_token(services, request.token)
+        return record
+
+    def _identify(self, request: Request, services: Services) -> TokenRecord:
+        record = self._find_token(request, services) if request.token else None
+        if record is None:
+            if request.path in UNWRAPPING_PATHS and request.token:
+                raise InvalidRequest(wrapping.NOT_VALID)
+            if request.path in UNWRAPPING_PATHS and not request.parameters().get("token"):
+                raise PermissionDenied(wrapping.NOTHING_GIVEN)
+            raise refusal_of_unknown(services, request.token)
+        self._check_bearer(request, services, record)
+        return record
+
+    def _check_bearer(self, request: Request, services: Services, record: TokenRecord) -> None:
+        if record.entity_id or record.bound_cidrs:  # any other token is good in all hands
+            check_bearer(record, request.remote_address, self._caches.rights_of_token(services, record))
+
+    def _authorize(self, plan: Plan, request: Request, services: Services, record: TokenRecord) -> None:
+        acl = self._caches.acl(services, record)
+        if acl.is_root:
+            return
+        is_allowed = acl.check(
+            plan.location.path,
+            request.operation,
+            parameters=request.parameters,
+            sudo_needed=plan.declaration is not None and plan.declaration.sudo,
+            exists=partial(self._exists, plan, request, services, record),
+            wrap_ttl_seconds=request.wrap_ttl_seconds or None,
+        )
+        if not is_allowed:
+            raise permission_denied()
+
+    def _exists(self, plan: Plan, request: Request, services: Services, record: TokenRecord) -> bool | None:
+        """Distinguish create from update for policies; None if the engine does not."""
+        if request.operation is not Operation.UPDATE or plan.engine is None or plan.declaration is None:
+            return None
+        context = RequestContext(plan, request, services, record, self._caches, self._runtime)
+        return plan.engine.exists(context, plan.location.relative_path)
+
+    def known_token(self, plan: Plan, request: Request, services: Services) -> TokenRecord | None:
+        """Return the record of a refused request's token, if it is valid."""
+        return self._find_token(request, services) if plan.is_authenticated and request.token else None
+
+    def subject(self, plan: Plan, request: Request, services: Services, token: TokenRecord | None) -> Subject:
+        """Return the data of a request for the audit log, in addition to the request itself."""
+        operation = request.operation
+        if token is not None and self._exists(plan, request, services, token) is False:
+            operation = Operation.CREATE
+        policies = () if token is None else self._caches.policies(services, token)
+        return Subject(
+            request, operation, plan.location.mount, token, policies, plan.is_authenticated, plan.location.namespace
+        )
+
+
+def _fills_cubbyhole(plan: Plan) -> bool:
+    return plan.writes and plan.location.mount is not None and plan.location.mount.path == CUBBYHOLE_PATH

@@ -1,0 +1,152 @@
+"""Finds the namespace of a request, and refuses requests that a namespace cannot serve.
+
+The namespace is that of the header, followed by the leading segments of the path. Two kinds of requests then move on:
+
+* Operations of a token on itself run in the token's namespace.
+* Operations on a token or a lease from a namespace further down run there, and need permission there.
+"""
+
+import re
+from collections.abc import Iterator
+from typing import Final
+
+from msgspec import structs
+
+from conclave.core.routing.mounts import is_system_path
+from conclave.core.routing.namespaces import ROOT_NAMESPACE, namespace_id_in
+from conclave.core.state.namespace_view import NAMESPACE_SEALED
+from conclave.core.state.view import Services
+from conclave.formats.text import clean_value
+from conclave.sdk.engine import Request
+from conclave.sdk.errors import InvalidRequest, NotFound, Sealed, Unavailable
+
+NOT_FOUND: Final = "namespace not found"
+UNAVAILABLE: Final = "operation unavailable in namespaces"
+ONLY_IN_ROOT: Final = "operation only available in root namespace"
+IGNORING_PATHS: Final = frozenset({"sys/leader", "sys/seal-status"})
+"""Paths that ignore the header, because `status` asks for them."""
+UNWRAPPING_PATHS: Final = frozenset({"sys/wrapping/rewrap", "sys/wrapping/unwrap"})
+
+_OWN_PATHS: Final = UNWRAPPING_PATHS | {f"auth/token/{verb}-self" for verb in ("lookup", "renew", "revoke")}
+_OBJECT_FIELDS: Final = {
+    **{f"auth/token/{verb}": "token" for verb in ("lookup", "renew", "revoke", "revoke-orphan")},
+    **{f"auth/token/{verb}-accessor": "accessor" for verb in ("lookup", "renew", "revoke")},
+    **{f"sys/leases/{verb}": "lease_id" for verb in ("lookup", "renew", "revoke")},
+    **{f"sys/{verb}": "lease_id" for verb in ("renew", "revoke")},
+}
+_LEASE_PREFIXES: Final = ("sys/leases/renew/", "sys/leases/revoke/", "sys/renew/", "sys/revoke/")
+_OBJECT_BYTES_MAX: Final = 32_768  # twice the longest token
+_SUFFIX: Final = re.compile(rb"\.[A-Za-z0-9]{6}\b")
+_IN_NAMESPACES: Final = re.compile(
+    r"sys/(auth|capabilities(-accessor|-self)?|internal/(counters|help|specs|ui)|leases|locked-users|mfa|mounts"
+    r"|namespaces|plugins/(catalog|reload/backend)|policies|policy|remount|renew|revoke(-force|-prefix)?|tools"
+    r"|version-history|wrapping)(/|\Z)"
+)
+"""The parts of `sys/` that every namespace has. A new part exists only in the root namespace until it is added here."""
+_OF_NODES: Final = re.compile(
+    r"sys/(generate-root|health|init|metrics|pprof|raw|rekey|seal|step-down|storage|unseal)(/|\Z)"
+)
+_UNLOCK_PATH: Final = "sys/namespaces/api-lock/unlock"
+_LEASES_PATHS: Final = ("sys/leases", "sys/renew", "sys/revoke")
+
+
+def may_move(path: str) -> bool:
+    """Whether a token or a lease can decide the namespace of requests to a path."""
+    return path in _OWN_PATHS or path in _OBJECT_FIELDS or path.startswith(_LEASE_PREFIXES)
+
+
+def locate(request: Request, root: Services) -> tuple[Request, Services]:
+    """Return the request with its path within its namespace, and the records of that namespace.
+
+    Raises:
+        NotFound: the namespace in the header does not exist.
+        RequestError: the request would leave a namespace that is not open; see `check_open`.
+    """
+    table = root.namespaces
+    namespace, unknown = table.descend(ROOT_NAMESPACE, request.namespace)
+    if unknown:
+        raise NotFound(NOT_FOUND)
+    namespace, path = table.descend(namespace, request.path)
+    target = table.get(target_id(request, path)) if may_move(path) else None
+    if target is not None and target.is_deleting and not path.startswith(_LEASES_PATHS):
+        target = None  # its tokens have ended, but its leases may remain
+    if target is not None and (path in _OWN_PATHS or target.is_within(namespace.id)):
+        if not target.is_within(namespace.id):
+            check_open(root.within(namespace))
+        namespace = target
+    return structs.replace(request, path=path, namespace=namespace.path), root.within(namespace)
+
+
+def target_id(request: Request, path: str) -> str:
+    """Return the namespace id of the token or lease that a request is about; `path` is one that `may_move`."""
+    if path in _OWN_PATHS:
+        return namespace_id_in(clean_value(request.token))
+    field = _OBJECT_FIELDS.get(path)
+    if field is None:
+        return namespace_id_in(path)
+    if len(request.body) > _OBJECT_BYTES_MAX or not (request.query or _SUFFIX.search(request.body)):
+        return ""
+    try:
+        text = request.parameters().get(field)
+    except InvalidRequest:  # the handler refuses it, after the check of the token
+        return ""
+    return namespace_id_in(clean_value(text)) if isinstance(text, str) else ""
+
+
+def check_open(services: Services, path: str = "") -> None:
+    """Check that a namespace serves requests to a path.
+
+    During a deletion, operators from above can still see and force the leases that delay it.
+
+    Raises:
+        NotFound: it is being deleted.
+        Unavailable: it or an ancestor is locked.
+        Sealed: it or an ancestor is sealed.
+        InvalidRequest: only the root namespace has this path.
+    """
+    namespace = services.namespace
+    if not namespace.id:
+        return
+    for each in services.namespaces.lineage(namespace):
+        if each.is_abandoned or (each.is_deleting and not path.startswith(_LEASES_PATHS)):
+            raise NotFound(NOT_FOUND)
+        if each.lock and not (each is namespace and path.rstrip("/") == _UNLOCK_PATH):
+            raise Unavailable(
+                "API access to this namespace has been locked by an administrator - "
+                f'"{each.path}" must be unlocked to gain access.'
+            )
+    if services.is_sealed:
+        raise Sealed(NAMESPACE_SEALED)
+    if is_system_path(path) and not _IN_NAMESPACES.match(path):
+        raise InvalidRequest(ONLY_IN_ROOT)
+
+
+def open_namespaces(services: Services) -> Iterator[Services]:
+    """Yield the records of a namespace and of all below it, except those that are sealed or being deleted."""
+    yield services
+    for namespace in services.namespaces.descendants(services.namespace):
+        below = services.within(namespace)
+        if not (below.is_sealed or namespace.is_deleting):
+            yield below
+
+
+def selected(header: str, path: str) -> str:
+    """Return the namespace that a header selects for a path ("team/app/"); empty for the root namespace.
+
+    Raises:
+        InvalidRequest: the path concerns the nodes.
+    """
+    name = clean_value(header).strip("/")
+    if name in ("", ROOT_NAMESPACE.shown_id) or path in IGNORING_PATHS:
+        return ""
+    if _OF_NODES.match(path):
+        raise InvalidRequest(UNAVAILABLE)
+    return name + "/"
+
+
+def descend(services: Services, path: str) -> tuple[Services, str]:
+    """Return the namespace of a path in a request's fields, and the path within it; raises like `check_open`."""
+    namespace, rest = services.namespaces.descend(services.namespace, path)
+    found = services.within(namespace)
+    check_open(found)
+    return found, rest

@@ -1,0 +1,126 @@
+"""The encoding of outcomes: for the leader's answers to standbys, and for log entries.
+
+An outcome is a `Response` or a `RequestError`. Its data is encoded as JSON text, so numbers keep their form.
+"""
+
+from http import HTTPStatus
+from typing import Any, Final
+
+import msgspec
+from msgspec import Struct
+
+from conclave.sdk import errors
+from conclave.sdk.engine import Auth, Lease, Response, WrapInfo
+
+Outcome = Response | errors.RequestError
+
+_KINDS: Final[dict[str, type[errors.RequestError]]] = {
+    kind.__name__: kind
+    for kind in vars(errors).values()
+    if isinstance(kind, type) and issubclass(kind, errors.RequestError)
+}
+
+VERSION: Final = 1
+
+
+class _Wire(Struct, array_like=True, omit_defaults=True):
+    """One outcome; new fields go last, with defaults."""
+
+    version: int
+    error: str = ""
+    messages: list[str] = []
+    data: bytes = b""
+    auth: Auth | None = None
+    lease: Lease | None = None
+    warnings: list[str] = []
+    flags: list[bool] = []  # is_bare, is_doubled, and whether the status is 404 or 202, for release 0.1.0
+    condition: str = ""  # unused
+    status: int = 0  # any other status
+    wrap_info: WrapInfo | None = None
+    raw: bytes | None = None
+    content_type: str = ""
+    location: str = ""
+    headers: dict[str, str] = {}
+    retry_after_seconds: int = 1
+    mount_type: str = ""
+
+
+def encode(outcome: Outcome) -> bytes:
+    """Encode an outcome."""
+    if isinstance(outcome, errors.RequestError):
+        location = outcome.location if isinstance(outcome, errors.Redirected) else ""
+        return msgspec.msgpack.encode(
+            _Wire(
+                VERSION,
+                error=errors.kind_of(outcome).__name__,
+                messages=list(outcome.messages),
+                data=msgspec.json.encode(dict(outcome.data)) if outcome.data else b"",
+                location=location,
+                headers=dict(outcome.headers),
+                retry_after_seconds=outcome.retry_after_seconds if isinstance(outcome, errors.Unavailable) else 1,
+            )
+        )
+    as_text = msgspec.json.encode if outcome.is_bare else json_text  # a bare answer keeps the order of its keys
+    flags = [
+        outcome.is_bare,
+        outcome.is_doubled,
+        outcome.status == HTTPStatus.NOT_FOUND,
+        outcome.status == HTTPStatus.ACCEPTED,
+    ]
+    return msgspec.msgpack.encode(
+        _Wire(
+            VERSION,
+            data=b"" if outcome.data is None else as_text(outcome.data),
+            auth=outcome.auth,
+            lease=outcome.lease,
+            warnings=outcome.warnings,
+            flags=flags,
+            status=0 if any(flags[2:]) else outcome.status,
+            wrap_info=outcome.wrap_info,
+            raw=outcome.raw,
+            content_type=outcome.content_type,
+            headers=dict(outcome.headers),
+            mount_type=outcome.mount_type,
+        )
+    )
+
+
+def decode(encoded: bytes) -> Outcome:
+    """Decode the result of `encode`.
+
+    Raises:
+        ValueError: the bytes are invalid, or from an unknown version.
+    """
+    wire = msgspec.msgpack.decode(encoded, type=_Wire)
+    if wire.version != VERSION:
+        raise ValueError(f"unknown version {wire.version} of an outcome; this node supports version {VERSION}")
+    if wire.location:
+        return errors.Redirected(wire.location)
+    if wire.error:
+        error = _KINDS.get(wire.error, errors.InternalError)(*wire.messages)
+        error.headers = wire.headers
+        if wire.data:
+            error.data = msgspec.json.decode(wire.data)
+        if isinstance(error, errors.Unavailable):
+            error.retry_after_seconds = wire.retry_after_seconds
+        return error
+    bare, doubled, absent, accepted = wire.flags
+    return Response(
+        data=msgspec.Raw(wire.data) if wire.data else None,
+        auth=wire.auth,
+        lease=wire.lease,
+        warnings=wire.warnings,
+        is_bare=bare,
+        is_doubled=doubled,
+        status=wire.status or (404 if absent else 202 if accepted else 0),
+        wrap_info=wire.wrap_info,
+        raw=wire.raw,
+        content_type=wire.content_type,
+        headers=wire.headers,
+        mount_type=wire.mount_type,
+    )
+
+
+def json_text(data: Any) -> bytes:
+    """Return the JSON text of an answer's data, with sorted keys as in Vault; Raw stays unchanged."""
+    return bytes(data) if isinstance(data, msgspec.Raw) else msgspec.json.encode(data, order="sorted")

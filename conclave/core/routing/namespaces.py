@@ -1,0 +1,235 @@
+"""Namespaces: their records, and the tree that they form.
+
+Tokens, accessors and the ids of leases and identities end with a dot and the id of their namespace, so one lookup finds
+their records. Those of the root namespace have no suffix, and the root namespace has no record.
+
+Area `namespaces`: `id/<id>` the records, `child/<parent's id>/<name>` the ids; for listeners, `headers`,
+`mount-headers/<mount uuid>`, `all-headers/<mount uuid>` and `certificates/<mount uuid>`.
+Source: OpenBao's page "Namespaces"; messages recorded from a real server. Why: docs/adr/0019-namespaces.md.
+"""
+
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from typing import Any, Final
+
+from msgspec import Struct
+
+from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.messages import ALL_HEADERS
+from conclave.sdk.records import Records
+
+ID_CHARACTERS: Final = 6
+DEPTH_MAX: Final = 16
+"""Levels below the root namespace; each request checks all levels above its own."""
+NAME_CHARACTERS_MAX: Final = 128
+HEADERS_MAX: Final = 1024
+"""Limit of the request headers that a mount in a namespace passes on, and of the names in the record that all share. While
+a mount's names do not fit into it, listeners keep all headers; so no namespace can use up the room of others."""
+HEADER_CHARACTERS_MAX: Final = 128
+PIECE_NAMES: Final = 64
+"""Children read at once."""
+ROOT_NAME: Final = "root"
+RESERVED_NAMES: Final = frozenset({ROOT_NAME, "api-lock", "audit", "auth", "cubbyhole", "identity", "sys"})
+
+_HEADERS: Final = "headers"
+_MOUNT_HEADERS: Final = "mount-headers/"
+_ALL_HEADERS: Final = "all-headers/"
+_CERTIFICATES: Final = "certificates/"
+_DOT: Final = slice(-ID_CHARACTERS - 1, -ID_CHARACTERS)
+
+
+class NamespaceSeal(Struct, array_like=True, frozen=True):
+    """The seal of a namespace with its own key. New fields go last, with defaults."""
+
+    shares: int
+    threshold: int
+    wrapped_key: bytes  # opened by the combined shares
+
+
+class Namespace(Struct, array_like=True, frozen=True):
+    """A stored namespace. New fields go last, with defaults."""
+
+    id: str  # empty for the root namespace
+    uuid: str
+    path: str  # from the root namespace: "team/app/"
+    ancestors: tuple[str, ...] = ()  # their ids, from the root namespace to the parent
+    seal_ids: tuple[str, ...] = ()  # of the sealable ones among these and itself; the last one's key encrypts its data
+    metadata: dict[str, str] = {}
+    seal: NamespaceSeal | None = None
+    lock: str = ""  # hash of the unlock key, while it is locked
+    is_deleting: bool = False
+    is_abandoned: bool = False  # it is being deleted without its key
+    created_ns: int = 0
+
+    @property
+    def name(self) -> str:
+        """The last segment of its path."""
+        return self.path[:-1].rpartition("/")[2]
+
+    @property
+    def shown_id(self) -> str:
+        """Its id in answers and logs."""
+        return self.id or ROOT_NAME
+
+    def is_within(self, namespace_id: str) -> bool:
+        """Whether it is that namespace, or below it."""
+        return namespace_id == self.id or namespace_id in self.ancestors
+
+    def describe(self) -> dict[str, Any]:
+        """Return its description for sys/namespaces."""
+        return {
+            "custom_metadata": self.metadata,
+            "id": self.id,
+            "locked": bool(self.lock),
+            "path": self.path,
+            "tainted": self.is_deleting,
+            "uuid": self.uuid,
+        }
+
+
+ROOT_NAMESPACE: Final = Namespace("", "", "")
+
+
+class _Headers(Struct, array_like=True, frozen=True):
+    names: frozenset[str] = frozenset()
+    mounts: dict[str, int] = {}  # in the shared record: the number of mounts that pass each one on
+
+
+class NamespaceTable:
+    """All namespaces, in one directory."""
+
+    __slots__ = ("_storage",)
+
+    def __init__(self, storage: Records) -> None:
+        self._storage = storage
+
+    def get(self, namespace_id: str) -> Namespace | None:
+        """Return a namespace by its id; None if it does not exist."""
+        return self._storage.recall(f"id/{namespace_id}", Namespace) if namespace_id else ROOT_NAMESPACE
+
+    def child(self, parent: Namespace, name: str) -> Namespace | None:
+        """Return the child with a name of one segment; None if it does not exist."""
+        if not name or name in RESERVED_NAMES:
+            return None
+        child_id = self._storage.recall(_children_of(parent.id) + name, bytes)
+        return None if child_id is None else self.get(child_id.decode())
+
+    def children(self, parent: Namespace) -> Iterator[Namespace]:
+        """Yield the children, unordered; they are read in pieces."""
+        cursor = b""
+        while True:
+            names, cursor = self._storage.directory.list_piece(_children_of(parent.id), cursor, limit=PIECE_NAMES)
+            yield from filter(None, (self.child(parent, name) for name in names))
+            if not cursor:
+                return
+
+    def descendants(self, parent: Namespace) -> Iterator[Namespace]:
+        """Yield all namespaces below one, unordered."""
+        for child in self.children(parent):
+            yield child
+            yield from self.descendants(child)
+
+    def has_children(self, parent: Namespace) -> bool:
+        """Whether there are namespaces below one."""
+        return self._storage.exists(_children_of(parent.id))
+
+    def descend(self, start: Namespace, path: str) -> tuple[Namespace, str]:
+        """Follow the leading segments of a path that name namespaces; return the last one, and the rest of the path."""
+        while True:
+            name, slash, rest = path.partition("/")
+            child = self.child(start, name) if slash else None
+            if child is None:
+                return start, path
+            start, path = child, rest
+
+    def lineage(self, namespace: Namespace) -> list[Namespace]:
+        """Return the ancestors below the root namespace, from the top, and then the namespace itself."""
+        return [*filter(None, map(self.get, namespace.ancestors[1:])), namespace]
+
+    def put(self, namespace: Namespace) -> None:
+        """Store a new or changed namespace."""
+        self._storage.put(f"id/{namespace.id}", namespace)
+        self._storage.put(_children_of(namespace.ancestors[-1]) + namespace.name, namespace.id.encode())
+
+    def remove(self, namespace: Namespace) -> None:
+        """Remove the record of an empty namespace."""
+        self._storage.delete(f"id/{namespace.id}")
+        self._storage.delete(_children_of(namespace.ancestors[-1]) + namespace.name)
+
+    @property
+    def wants_certificates(self) -> bool:
+        """Whether a mount in some namespace reads client certificates."""
+        return self._storage.exists(_CERTIFICATES)
+
+    def note_certificates(self, mount_uuid: str, *, are_wanted: bool) -> None:
+        """Record whether a mount reads client certificates."""
+        if are_wanted:
+            self._storage.put(_CERTIFICATES + mount_uuid, b"")
+        else:
+            self._storage.delete(_CERTIFICATES + mount_uuid)
+
+    def passed_headers(self) -> frozenset[str]:
+        """Return the request headers that listeners keep for mounts in namespaces; each mount gets only its own."""
+        if self._storage.exists(_ALL_HEADERS):
+            return frozenset({ALL_HEADERS})
+        return (self._storage.recall(_HEADERS, _Headers) or _Headers()).names
+
+    def needs_all_headers(self, mount_uuid: str) -> bool:
+        """Whether the headers of a mount did not fit into the shared record."""
+        return self._storage.exists(_ALL_HEADERS + mount_uuid)
+
+    def pass_headers(self, mount_uuid: str, names: Iterable[str]) -> None:
+        """Replace the headers of one mount.
+
+        Raises:
+            InvalidRequest: there are too many, or one is too long.
+        """
+        path, wanted = _MOUNT_HEADERS + mount_uuid, frozenset(name.lower() for name in names)
+        if len(wanted) > HEADERS_MAX or any(len(name) > HEADER_CHARACTERS_MAX for name in wanted):
+            raise InvalidRequest(
+                f"a mount in a namespace can pass on {HEADERS_MAX} different headers, "
+                f"with names of {HEADER_CHARACTERS_MAX} characters"
+            )
+        self._storage.delete(_ALL_HEADERS + mount_uuid)
+        own = (self._storage.get(path, _Headers) or _Headers()).names
+        if wanted == own:
+            return
+        before = self._storage.get(_HEADERS, _Headers) or _Headers()
+        others = Counter(dict.fromkeys(before.names, 1) | before.mounts) - Counter(own)
+        if len(others.keys() | wanted) > HEADERS_MAX:
+            self._storage.put(_ALL_HEADERS + mount_uuid, b"")
+            wanted = frozenset()
+        mounts = others + Counter(wanted)
+        self._storage.put(_HEADERS, _Headers(frozenset(mounts), dict(mounts)))
+        if wanted:
+            self._storage.put(path, _Headers(wanted))
+        else:
+            self._storage.delete(path)
+
+
+def _children_of(parent_id: str) -> str:
+    return f"child/{parent_id or ROOT_NAME}/"
+
+
+def qualified(text: str, namespace_id: str) -> str:
+    """Return a token or an id with the suffix of its namespace."""
+    return f"{text}.{namespace_id}" if namespace_id else text
+
+
+def namespace_id_in(text: str) -> str:
+    """Return the id in the suffix of a token or another id; empty for the root namespace."""
+    return text[-ID_CHARACTERS:] if text[_DOT] == "." and text[-ID_CHARACTERS:].isalnum() else ""
+
+
+def check_name(name: str) -> None:
+    """Check the name of a new namespace.
+
+    Raises:
+        InvalidRequest: it is reserved, too long, or has a character with a meaning in headers or policies.
+    """
+    if name in RESERVED_NAMES:
+        raise InvalidRequest(f'"{name}/" is a reserved path and cannot be used as a namespace name')
+    if len(name) > NAME_CHARACTERS_MAX:
+        raise InvalidRequest(f"a namespace name has at most {NAME_CHARACTERS_MAX} characters")
+    if any(character in "*+{}" or character.isspace() for character in name):
+        raise InvalidRequest("a namespace name cannot contain spaces, braces, * or +")

@@ -1,0 +1,111 @@
+"""Rotation of the keyring: a new key term for all data sealed from then on.
+
+The new keyring is an ordinary record in an ordinary entry, wrapped by the root key. Every node, including the leader, adopts
+it when that entry is applied (`Keys.refresh`). So no node can miss it, and data sealed with the new term always comes after
+that entry; with a new root key (`system/unseal/root_key_rotation.py`), the entry itself contains such data.
+
+A key may seal at most 2**32 records (NIST SP 800-38D, section 8.3). The active node rotates automatically, long before that:
+it stores its count from time to time, and the margin covers the part that a crash loses.
+
+Source: Vault's pages "Key rotation" and "sys/rotate/config".
+"""
+
+from typing import Final
+
+from msgspec import Struct
+
+from conclave.core.seal.keys import Keys
+from conclave.core.seal.rekey_results import forget_answer
+from conclave.core.seal.unseal_public_key import keep_lock
+from conclave.core.state.view import AREA_CLUSTER, Services
+from conclave.formats.durations import NANOSECONDS
+from conclave.sdk.records import Records
+from conclave.storage.barrier.keyring import wrap_keyring
+from conclave.storage.barrier.seal import KEYRING_KEY
+
+OPERATIONS_MAX: Final = 3_865_470_566
+"""Number of records after which a key is replaced, as in Vault: 90 % of 2**32."""
+OPERATIONS_MIN: Final = 1_000_000
+INTERVAL_SECONDS_MIN: Final = 24 * 3600
+"""The shortest interval that an operator can set."""
+COUNT_STEP: Final = 1 << 20
+"""Number of records after which the count is stored again; a crash loses at most this many."""
+
+_CONFIG: Final = "rotation"
+_COUNT: Final = "encryptions"
+
+
+class RotationConfig(Struct, array_like=True, frozen=True):
+    """The settings of automatic rotation. New fields go last, with defaults."""
+
+    enabled: bool = True
+    interval_seconds: int = 0  # 0: unlimited
+    max_operations: int = OPERATIONS_MAX
+
+
+class EncryptionCount(Struct, array_like=True, frozen=True):
+    """The last stored number of records sealed with a key term."""
+
+    key_term: int
+    count: int
+
+
+def read_config(services: Services) -> RotationConfig:
+    """Return the settings of automatic rotation."""
+    return _cluster(services).get(_CONFIG, RotationConfig) or RotationConfig()
+
+
+def write_config(services: Services, config: RotationConfig) -> None:
+    """Configure the automatic rotation of the encryption key."""
+    _cluster(services).put(_CONFIG, config)
+
+
+def rotate(services: Services, keys: Keys, new_root_key: bytes | None = None) -> bytes:
+    """Store a keyring with a new key term, and return the root key that wrapped the previous one.
+
+    Args:
+        services: in the transaction of the change.
+        keys: the keys of this leader.
+        new_root_key: wraps the new keyring. Then `keys` uses the new key term at once, also for the rest of the transaction;
+            if the transaction is not proposed, the caller must revert that (`Keys.refresh`).
+    """
+    wrapped = services.transaction.get(KEYRING_KEY)
+    assert wrapped is not None, "an unsealed vault has a keyring"
+    root_key, keyring = keys.open_keyring(wrapped)
+    keyring = keyring.rotate(services.now_ns)
+    services.transaction.put(KEYRING_KEY, wrap_keyring(new_root_key or root_key, keyring))
+    if new_root_key is not None:
+        keys.use(new_root_key, keyring)
+    _cluster(services).put(_COUNT, EncryptionCount(keyring.active, 0))
+    return root_key
+
+
+def restore_count(services: Services, keys: Keys) -> None:
+    """Continue the barrier's count from the stored one, when a node becomes active."""
+    written = _cluster(services).get(_COUNT, EncryptionCount)
+    barrier = keys.barrier
+    if written is not None and written.key_term == barrier.keyring.active:
+        barrier.encryption_count = max(barrier.encryption_count, written.count)
+
+
+def rotation_step(services: Services, keys: Keys) -> int:
+    """Rotate if it is due, or store the count; return whether anything was done (0 or 1). A background step."""
+    config = read_config(services)
+    barrier = keys.barrier
+    age_seconds = (services.now_ns - barrier.keyring.terms[barrier.keyring.active].install_time_ns) // NANOSECONDS
+    is_old = 0 < config.interval_seconds <= age_seconds
+    if config.enabled and (is_old or barrier.encryption_count >= config.max_operations):
+        rotate(services, keys)
+        return 1
+    if keep_lock(services, keys.lock) or forget_answer(services):
+        return 1
+    written = _cluster(services).get(_COUNT, EncryptionCount)
+    known = written.count if written is not None and written.key_term == barrier.keyring.active else 0
+    if barrier.encryption_count - known < COUNT_STEP:
+        return 0
+    _cluster(services).put(_COUNT, EncryptionCount(barrier.keyring.active, barrier.encryption_count))
+    return 1
+
+
+def _cluster(services: Services) -> Records:
+    return services.area(AREA_CLUSTER)

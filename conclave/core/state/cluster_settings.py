@@ -1,0 +1,131 @@
+"""Cluster-wide settings that operators change through the API: CORS, headers, rate limits.
+
+Area `settings`: one record each. They are read only after changes, not for each request. Source: Vault's API pages
+"sys/config/cors", "sys/config/ui", "sys/config/auditing" and "sys/quotas/config"; messages recorded from a real server.
+"""
+
+from typing import Final
+
+from msgspec import Struct, field
+
+from conclave.core.state.http_settings import CorsRules, HttpRules
+from conclave.sdk.engine import Storage
+from conclave.sdk.errors import InvalidRequest
+
+CORS_HEADERS: Final = (
+    "Content-Type",
+    "Authorization",
+    "X-Vault-Token",
+    "X-Vault-MFA",
+    "X-Vault-No-Request-Forwarding",
+    "X-Vault-Wrap-Format",
+    "X-Vault-Wrap-TTL",
+    "X-Requested-With",
+    "X-Vault-AWS-IAM-Server-ID",
+    "X-Vault-Policy-Override",
+)
+"""Request headers that web pages may always send."""
+ALWAYS_EXEMPT: Final = (
+    "sys/generate-root/attempt",
+    "sys/generate-root/update",
+    "sys/health",
+    "sys/seal-status",
+    "sys/unseal",
+)
+"""Paths without a rate limit by default, because the holders of key shares need them in an emergency."""
+ENTRIES_MAX: Final = 256
+"""Limit of entries per setting: origins, headers, paths."""
+
+
+class Cors(Struct, array_like=True, frozen=True):
+    """The web pages that may send requests from a browser. New fields go last, with defaults."""
+
+    allowed_origins: list[str] = []  # none: cross-origin requests are disabled
+    allowed_headers: list[str] = []  # in addition to `CORS_HEADERS`
+    allow_credentials: bool = False
+
+
+class HeaderNames(Struct, array_like=True, frozen=True):
+    """The request headers in audit records, in lower case, and whether their values are hashed."""
+
+    hashed: dict[str, bool] = {}
+
+
+class UiHeaders(Struct, array_like=True, frozen=True):
+    """Headers of answers below `/ui/`."""
+
+    values: dict[str, list[str]] = {}
+
+
+class QuotaSettings(Struct, array_like=True, frozen=True):
+    """Settings for all rate limits. New fields go last, with defaults."""
+
+    is_refusal_audited: bool = False
+    has_response_headers: bool = False
+    exempt_paths: list[str] = field(default_factory=lambda: list(ALWAYS_EXEMPT))  # within any namespace
+    absolute_exempt_paths: list[str] = []  # from the root namespace
+
+
+class Settings:
+    """The settings, in one directory.
+
+    Args:
+        storage: the directory.
+    """
+
+    __slots__ = ("_storage",)
+
+    def __init__(self, storage: Storage) -> None:
+        self._storage = storage
+
+    @property
+    def cors(self) -> Cors:
+        """The settings for cross-origin requests."""
+        return self._storage.get("cors", Cors) or Cors()
+
+    @cors.setter
+    def cors(self, value: Cors) -> None:
+        self._put("cors", value, len(value.allowed_origins) + len(value.allowed_headers))
+
+    @property
+    def audited_headers(self) -> HeaderNames:
+        """The request headers in audit records."""
+        return self._storage.get("audited-headers", HeaderNames) or HeaderNames()
+
+    @audited_headers.setter
+    def audited_headers(self, value: HeaderNames) -> None:
+        self._put("audited-headers", value, len(value.hashed))
+
+    @property
+    def ui_headers(self) -> UiHeaders:
+        """Headers of answers below `/ui/`."""
+        return self._storage.get("ui-headers", UiHeaders) or UiHeaders()
+
+    @ui_headers.setter
+    def ui_headers(self, value: UiHeaders) -> None:
+        self._put("ui-headers", value, sum(map(len, value.values.values())))
+
+    @property
+    def quotas(self) -> QuotaSettings:
+        """The settings for all rate limits."""
+        return self._storage.get("quotas", QuotaSettings) or QuotaSettings()
+
+    @quotas.setter
+    def quotas(self, value: QuotaSettings) -> None:
+        self._put("quotas", value, len(value.exempt_paths) + len(value.absolute_exempt_paths))
+
+    def show(self, rules: HttpRules) -> None:
+        """Update the listeners' rules with these settings."""
+        cors = self.cors
+        rules.cors = (
+            CorsRules(tuple(cors.allowed_origins), (*CORS_HEADERS, *cors.allowed_headers), cors.allow_credentials)
+            if cors.allowed_origins
+            else None
+        )
+        rules.audited_headers = self.audited_headers.hashed
+        rules.ui_headers = self.ui_headers.values
+
+    def _put(self, name: str, value: Struct, entries: int) -> None:
+        if entries > ENTRIES_MAX:
+            raise InvalidRequest(f"this setting can have at most {ENTRIES_MAX} entries, not {entries}")
+        self._storage.put(name, value)

@@ -1,0 +1,99 @@
+"""What the vault and its HTTP listeners know of each other: settings of HTTP, and the requests under way.
+
+Records under `sys/config/` hold the settings; the vault of each node keeps one `HttpRules` up to date, and listeners look at
+it for each request. Source: Vault's API pages "sys/config/cors", "sys/config/auditing", "sys/config/ui" and
+"sys/in-flight-req".
+"""
+
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from typing import Final, NamedTuple
+
+from msgspec import Struct
+
+from conclave.sdk.engine import Request
+
+MFA_HEADER: Final = "x-vault-mfa"
+AUTHORIZATION_HEADER: Final = "authorization"
+OWN_HEADERS: Final = frozenset({MFA_HEADER, AUTHORIZATION_HEADER})
+"""Always passed on, for logins and for clients of the OpenID Connect provider."""
+
+
+class CorsRules(Struct, frozen=True):
+    """Which web pages may ask this server from a browser."""
+
+    allowed_origins: tuple[str, ...]  # "http://a.example"; "*" alone allows every page
+    allowed_headers: tuple[str, ...]  # the complete list, as a browser is shown it
+    allow_credentials: bool = False
+
+
+class InFlight(Struct, frozen=True):
+    """A request that waits for its answer."""
+
+    request: Request
+    method: str
+    seconds: float  # since its last byte came
+
+
+class HttpSettings(NamedTuple):
+    """A copy of the settings in `HttpRules`, for another process."""
+
+    cors: CorsRules | None
+    audited_headers: Mapping[str, bool]
+    passed_headers: Collection[str]
+    ui_headers: Mapping[str, Sequence[str]]
+    wants_certificates: bool
+
+
+class HttpRules:
+    """The settings as they are now.
+
+    Attributes:
+        cors: None where requests of web pages are treated like any other.
+        audited_headers: names in lower case; whether their values are hashed.
+        passed_headers: names in lower case of those that some mount lets through to its engine.
+        ui_headers: of answers below `/ui/`, with their values.
+        wants_certificates: whether a mounted auth method reads client certificates.
+        listeners: each returns its requests under way; listeners add themselves.
+        senders: each sends the answers that its listener has collected in this turn of the event loop.
+        ask_workers: updates the requests of worker processes among these; None without workers.
+    """
+
+    __slots__ = (
+        "ask_workers",
+        "audited_headers",
+        "cors",
+        "listeners",
+        "passed_headers",
+        "senders",
+        "ui_headers",
+        "wants_certificates",
+    )
+
+    def __init__(self) -> None:
+        self.cors: CorsRules | None = None
+        self.audited_headers: Mapping[str, bool] = {}
+        self.passed_headers: Collection[str] = ()
+        self.ui_headers: Mapping[str, Sequence[str]] = {}
+        self.wants_certificates = False
+        self.listeners: list[Callable[[], Iterable[InFlight]]] = []
+        self.senders: list[Callable[[], None]] = []
+        self.ask_workers: Callable[[], Awaitable[None]] | None = None
+
+    @property
+    def settings(self) -> HttpSettings:
+        """All settings together."""
+        return HttpSettings._make(getattr(self, name) for name in HttpSettings._fields)
+
+    @settings.setter
+    def settings(self, settings: HttpSettings) -> None:
+        self.cors, self.audited_headers, self.passed_headers, self.ui_headers, self.wants_certificates = settings
+
+    def in_flight(self) -> Iterator[InFlight]:
+        """Yield the requests that wait for their answers."""
+        for listener in self.listeners:
+            yield from listener()
+
+    def send_answers(self) -> None:
+        """Send the collected answers of all listeners."""
+        for send in self.senders:
+            send()

@@ -1,0 +1,110 @@
+"""The node's router, updated after changes of the mounts: only changed mounts are read again.
+
+It contains the committed mounts; the feed reports changes. A transaction that sees more (proposed or own changes) gets its
+own router, with those mounts replaced.
+"""
+
+from collections import OrderedDict
+from collections.abc import Callable, Iterable
+from typing import Final
+
+from conclave.core.routing.mounts import Mount, MountTable, record_name
+from conclave.core.routing.router import Router
+from conclave.core.state.view import AREA_MOUNTS, Services
+from conclave.storage.state.overlay import Overlay
+
+NAMESPACES_MAX: Final = 2048
+"""Limit of the namespaces with a cached router: about 10 KB each, with a few mounts."""
+LOOKED_UP_SEGMENTS_MAX: Final = 3
+"""Segments of a path that `router_for` tries one by one."""
+
+
+class Routes:
+    """Updates the router of an unsealed node, until its state is replaced."""
+
+    __slots__ = ("_changed", "_paths", "_router")
+
+    def __init__(self) -> None:
+        self._router: Router | None = None
+        self._paths: dict[bytes, str] = {}  # of all mounts that the router has or had, by storage key
+        self._changed: set[bytes] = set()  # storage keys of mounts that changed after the router was built
+
+    def mount_changed(self, key: bytes) -> None:
+        """Handle the feed's report that the mount at this storage key was created, changed or removed."""
+        self._changed.add(key)
+
+    def router(self, services: Services) -> Router:
+        """Return a router with the mounts as seen by the transaction of `services`."""
+        area = services.area(AREA_MOUNTS).directory.id
+        unsettled = services.transaction.unsettled_keys(area)
+        if self._router is None:
+            router = new_router(services)
+            if not unsettled:
+                self._router = router
+                self._changed.clear()
+                for mount in router.mounts:
+                    self._paths[services.barrier.child_key(area, record_name(mount.path).encode())] = mount.path
+            return router
+        if unsettled:
+            return self._router.replaced(self._read(services, self._changed | unsettled))
+        if self._changed:
+            self._router = self._router.replaced(self._read(services, self._changed))
+            self._changed.clear()
+        return self._router
+
+    def _read(self, services: Services, keys: Iterable[bytes]) -> dict[str, Mount | None]:
+        """Return the mounts at some storage keys by path; None for removed ones."""
+        area = services.area(AREA_MOUNTS)
+        found: dict[str, Mount | None] = {}
+        for key in keys:
+            name = area.directory.name_under(key)
+            mount = None if name is None else area.recall(name, Mount)
+            if mount is not None:
+                self._paths[key] = mount.path
+                found[mount.path] = mount
+            elif key in self._paths:
+                found[self._paths[key]] = None
+        return found
+
+
+class NamespaceRoutes:
+    """The routers of recently used namespaces below the root; each is built when it is first needed."""
+
+    def __init__(self) -> None:
+        self._known: OrderedDict[str, tuple[Routes, Callable[[], None]]] = OrderedDict()
+
+    def router(self, services: Services, overlay: Overlay) -> Router:
+        """Return a router with the mounts of a namespace, as seen by the transaction of `services`."""
+        uuid = services.namespace.uuid
+        if uuid not in self._known:
+            if len(self._known) >= NAMESPACES_MAX:
+                self._drop_oldest()
+            routes, area = Routes(), services.area(AREA_MOUNTS).directory.id
+            self._known[uuid] = routes, overlay.subscribe(area, lambda _index, key: routes.mount_changed(key))
+        self._known.move_to_end(uuid)
+        return self._known[uuid][0].router(services)
+
+    def clear(self) -> None:
+        """Drop all routers."""
+        while self._known:
+            self._drop_oldest()
+
+    def _drop_oldest(self) -> None:
+        _, (_, unsubscribe) = self._known.popitem(last=False)
+        unsubscribe()
+
+
+def router_for(services: Services, path: str) -> Router:
+    """Return a router that is sufficient for one path, so that a rarely used namespace reads one mount instead of all."""
+    table, prefix = MountTable(services.area(AREA_MOUNTS)), ""
+    for segment in path.split("/", LOOKED_UP_SEGMENTS_MAX)[:LOOKED_UP_SEGMENTS_MAX]:
+        prefix += segment + "/"
+        mount = table.at(prefix)
+        if mount is not None:  # mounts are not nested, so it is the only one
+            return Router([mount])
+    return services.router
+
+
+def new_router(services: Services) -> Router:
+    """Return a router of all mounts, reading each of them."""
+    return Router(MountTable(services.area(AREA_MOUNTS)).all())

@@ -1,0 +1,530 @@
+"""The vault's replicated state: applied entries, the outcome of proposals, and the feed of changes.
+
+`Store` is the state machine of a `Replica`. It combines the overlay, the barrier's transactions and the replica: `commit`
+proposes a transaction's effects as one entry, and reports its outcome exactly once, as determined by the log:
+
+* COMMITTED  the entry was applied in the term in which it was proposed;
+* NOTHING    there was nothing to change and nothing in flight: the result is valid if this node led at that moment;
+* LOST       an entry of a later term has its index, or an earlier one: it did not happen, and never will;
+* UNKNOWN    its index was not applied within the deadline (this node is cut off).
+
+A transaction without changes (a refused check-and-set, a write with the same value) may have seen effects in flight, so
+`settled` delays its answer until these are committed. See docs/adr/0004-execution-on-the-leader.md.
+
+The restore of a snapshot freezes the store: nothing else can be proposed until the swap is applied, or this node loses
+leadership (docs/adr/0009-restoring-through-the-log.md).
+"""
+
+import asyncio
+import logging
+from collections.abc import Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor
+from enum import Enum
+from typing import Final, TypeVar
+
+from conclave.cluster.errors import NotLeader
+from conclave.cluster.replica import Replica, Standing, Ticket
+from conclave.cluster.waiting import to_the_end
+from conclave.sdk.errors import Unavailable
+from conclave.storage.errors import Full, StorageError
+from conclave.storage.state.overlay import Overlay
+from conclave.storage.state.transaction import Transaction
+from conclave.storage.state.writeset import Stage, WriteSet
+
+log = logging.getLogger(__name__)
+
+SETTLE_SECONDS_MAX: Final = 10.0
+"""How long a proposal may stay open before its client gets the answer that the outcome is unknown."""
+FULL_RETRY_SECONDS: Final = 1.0
+"""Pause before a flush is retried that failed because of a full disk."""
+FLUSH_POLL_SECONDS: Final = 0.05
+"""How often to check whether a flush to the state environment is due."""
+
+WHAT_TO_DO_ABOUT_DAMAGE: Final = (
+    "if other nodes are whole, remove this one from the cluster (operator raft remove-peer), wipe its data folder and "
+    "join it anew; if none is, restore a snapshot"
+)
+RESTORING: Final = "a snapshot is being restored"
+
+T = TypeVar("T")
+
+
+class Settlement(Enum):
+    """The outcome of a proposal."""
+
+    COMMITTED = "committed"
+    NOTHING = "nothing"  # nothing to commit and nothing in flight: valid if this node leads
+    LOST = "lost"
+    UNKNOWN = "unknown"
+
+
+class _Pending:
+    """The callbacks for one index and term, each with its deadline."""
+
+    __slots__ = ("began_seconds", "term", "waiting")
+
+    def __init__(self, term: int, began_seconds: float) -> None:
+        self.term = term
+        self.began_seconds = began_seconds
+        self.waiting: list[tuple[float, Callable[[Settlement], None]]] = []
+
+    def take_late(self, now_seconds: float) -> list[Callable[[Settlement], None]]:
+        """Remove and return the expired callbacks; their proposals may still be committed."""
+        late = [done for deadline, done in self.waiting if deadline < now_seconds]
+        self.waiting = [each for each in self.waiting if each[0] >= now_seconds]
+        return late
+
+    def take_all(self) -> list[Callable[[Settlement], None]]:
+        """Remove and return all callbacks, after the outcome is known."""
+        everybody, self.waiting = self.waiting, []
+        return [done for _, done in everybody]
+
+
+class Freeze:
+    """The exclusive right to propose, for the restore of a snapshot. It ends with leadership.
+
+    Args:
+        changes_keys: whether the new state has other keys, so that this node seals itself with the swap.
+    """
+
+    __slots__ = ("changes_keys", "swap_index")
+
+    def __init__(self, *, changes_keys: bool) -> None:
+        self.changes_keys = changes_keys
+        self.swap_index = 0
+
+
+class Store:
+    """The state machine, and the interface for proposing. Every method runs on the event loop.
+
+    Args:
+        overlay: committed and proposed effects over the state environment.
+        wall_clock_ns: nanoseconds since 1970; may jump, `now_ns` never goes back.
+        monotonic_seconds: for deadlines.
+    """
+
+    def __init__(
+        self, overlay: Overlay, *, wall_clock_ns: Callable[[], int], monotonic_seconds: Callable[[], float]
+    ) -> None:
+        self.overlay = overlay
+        self.on_standing: Callable[[Standing, int], None] = lambda _standing, _term: None
+        self.on_committed: Callable[[float], None] = lambda milliseconds: None  # noqa: ARG005  (told how long it took)
+        self.on_replaced: Callable[[], None] = lambda: None
+        self.on_applied: Callable[[int, bytes], None] | None = None  # gets each index with its write set, if it has one
+        self.on_reloaded: Callable[[], None] = lambda: None  # the state environment is another one
+        self.on_damage: Callable[[], None] = lambda: None  # called when `is_in_need` may have changed
+        self._wall_clock_ns = wall_clock_ns
+        self.monotonic_seconds = monotonic_seconds
+        self._replica: Replica | None = None
+        # An index that was truncated and reused has several; any of them may be committed.
+        self._pending: dict[int, list[_Pending]] = {}
+        self._settled_term = 0
+        self._flusher: asyncio.Task[None] | None = None
+        self._flush_thread = ThreadPoolExecutor(max_workers=1, thread_name_prefix="flush")
+        self._flush_fault: BaseException | None = None
+        self._damage: StorageError | None = None
+        self._flush_again_seconds = 0.0  # by the monotonic clock: no flush before this time, after a full disk
+        self._is_idle = asyncio.Event()
+        self._is_idle.set()
+        self._is_being_replaced = False
+        self._freeze: Freeze | None = None
+        self._read_thread = ThreadPoolExecutor(max_workers=1, thread_name_prefix="snapshot")
+
+    def connect(self, replica: Replica) -> None:
+        """Set the replica that orders this store's entries; once, before the first proposal."""
+        self._replica = replica
+
+    @property
+    def replica(self) -> Replica:
+        """The replica that orders the entries."""
+        assert self._replica is not None, "connect() comes first"
+        return self._replica
+
+    def now_ns(self) -> int:
+        """Return the time: this node's clock or the last applied entry's, whichever is later."""
+        return max(self._wall_clock_ns(), self.overlay.now_ns)
+
+    @property
+    def fault(self) -> str | None:
+        """Why this node can no longer store what it applies; None without a fault."""
+        if self._damage is not None:
+            return f"the state is damaged: {self._damage}; {WHAT_TO_DO_ABOUT_DAMAGE}"
+        return None if self._flush_fault is None else f"cannot flush the state: {self._flush_fault}"
+
+    @property
+    def is_damaged(self) -> bool:
+        """Whether the state is known to be damaged."""
+        return self._damage is not None
+
+    @property
+    def is_in_need(self) -> bool:
+        """Whether another node should lead: this one is damaged, and not about to be restored."""
+        return self.is_damaged and not self.is_frozen
+
+    def _need_changed(self) -> None:
+        if self.is_damaged:
+            self.on_damage()
+
+    def note_damage(self, error: StorageError) -> None:
+        """Report a damaged state in `fault`, until the state is replaced."""
+        if self._damage is None:
+            log.critical("the state is damaged", extra={"reason": str(error), "what_to_do": WHAT_TO_DO_ABOUT_DAMAGE})
+            self._damage = error
+            self.on_damage()
+
+    # -- transactions --
+
+    def reading(self) -> Transaction:
+        """Start to read the committed state; no changes are possible."""
+        return Transaction(self.overlay, uncommitted=False)
+
+    def writing(self) -> Transaction:
+        """Start an atomic step that sees every earlier proposal."""
+        return Transaction(self.overlay, uncommitted=True)
+
+    def commit(
+        self,
+        transaction: Transaction,
+        done: Callable[[Settlement], None],
+        *,
+        request_id: bytes = b"",
+        answer: bytes = b"",
+    ) -> None:
+        """Propose the changes of `transaction`, and report the outcome once.
+
+        A transaction without changes settles together with the last effect that it may have seen.
+
+        Args:
+            transaction: from `writing()`; must not be used again.
+            done: called once, possibly before this returns.
+            request_id: 16 bytes that identify a forwarded request. `answer` is its sealed outcome, for which its sender can
+                ask any later leader.
+            answer: see request_id.
+
+        Raises:
+            NotLeader: this node does not lead; nothing was proposed.
+            Overloaded: too much is in flight; nothing was proposed.
+            TooLarge: the entry exceeds its bound; nothing was proposed.
+            Unavailable: a snapshot restore is in progress, or was after the start of the transaction; nothing was proposed.
+        """
+        write_set = transaction.write_set(self.now_ns(), request_id=request_id, answer=answer)
+        if write_set is None:
+            self.settled(done)
+            return
+        if self._freeze is not None or transaction.is_outdated:
+            raise Unavailable(RESTORING)
+        self._propose(write_set, done)
+
+    def commit_changes(
+        self, puts: list[tuple[bytes, bytes]], deletes: list[bytes], done: Callable[[Settlement], None]
+    ) -> None:
+        """Do the same as `commit` with the changes of another process's transaction, whose reads the caller has checked."""
+        assert self._freeze is None, "nothing else is proposed during a restore"
+        if puts or deletes:
+            self._propose(WriteSet(self.now_ns(), puts, deletes), done)
+        else:
+            self.settled(done)
+
+    def _propose(self, write_set: WriteSet, done: Callable[[Settlement], None]) -> Ticket:
+        ticket = self.replica.propose(write_set.encode())
+        self.overlay.propose(ticket.index, write_set)
+        pending = _Pending(ticket.term, self.monotonic_seconds())
+        self._pending.setdefault(ticket.index, []).append(pending)
+        self._wait(pending, done)
+        return ticket
+
+    def settled(self, done: Callable[[Settlement], None]) -> None:
+        """Report once all present proposals are settled; at once if nothing is in flight."""
+        index = self.overlay.last_proposed_index
+        pending = self._pending.get(index) if index > self.overlay.applied_index else None
+        if pending is None:
+            done(Settlement.NOTHING)
+        else:
+            self._wait(pending[-1], done)
+
+    def _wait(self, pending: _Pending, done: Callable[[Settlement], None]) -> None:
+        pending.waiting.append((self.monotonic_seconds() + SETTLE_SECONDS_MAX, done))
+
+    # -- restoring a whole state through the log --
+
+    @property
+    def is_frozen(self) -> bool:
+        """Whether only the restore of a snapshot may propose."""
+        return self._freeze is not None
+
+    @property
+    def is_changing_keys(self) -> bool:
+        """Whether a state with other keys is being restored; the membership must not change then."""
+        return self._freeze is not None and self._freeze.changes_keys
+
+    @property
+    def has_leftovers(self) -> bool:
+        """Whether there is a staged state without a restore in progress."""
+        return self.overlay.staging_since > 0 and self._freeze is None
+
+    def freeze(self, *, changes_keys: bool = False) -> Freeze:
+        """Stop all other proposals from now on; earlier ones precede the restore in the log.
+
+        Args:
+            changes_keys: see `Freeze`.
+
+        Raises:
+            NotLeader: this node does not lead.
+            Unavailable: another restore is in progress.
+        """
+        if self.replica.standing is not Standing.LEADER:
+            raise NotLeader("this node does not lead")
+        if self._freeze is not None:
+            raise Unavailable(RESTORING)
+        self._freeze = Freeze(changes_keys=changes_keys)
+        self._need_changed()
+        return self._freeze
+
+    def thaw(self, freeze: Freeze) -> None:
+        """End a freeze. While its swap may still be applied, transactions that saw the old state cannot propose."""
+        if self._freeze is freeze and freeze.swap_index <= self.overlay.applied_index:
+            self._freeze = None
+            self._need_changed()
+
+    def stage(
+        self, freeze: Freeze, stage: Stage, puts: list[tuple[bytes, bytes]], done: Callable[[Settlement], None]
+    ) -> None:
+        """Propose a step of staging a state beside the live one.
+
+        Args:
+            freeze: from `freeze()`.
+            stage: any step but `SWAP`.
+            puts: the records to stage.
+            done: as for `commit`.
+
+        Raises:
+            NotLeader: this node does not lead, or has not led without interruption since the freeze.
+            Overloaded, TooLarge: as for `commit`.
+        """
+        self._check(freeze)
+        self._propose(WriteSet(self.now_ns(), puts, stage=stage), done)
+
+    def swap(self, freeze: Freeze, count: int, done: Callable[[Settlement], None]) -> int:
+        """Propose to replace the state by the staged one.
+
+        Args:
+            freeze: from `freeze()`.
+            count: the expected number of records.
+            done: as for `commit`.
+
+        Returns:
+            the entry's index: the swap has happened if `overlay.swapped_at` becomes this index.
+
+        Raises:
+            NotLeader, Overloaded: as for `stage`.
+        """
+        self._check(freeze)
+        ticket = self._propose(WriteSet(self.now_ns(), stage=Stage.SWAP, stage_count=count), done)
+        freeze.swap_index = ticket.index
+        return ticket.index
+
+    def abandon(self, done: Callable[[Settlement], None]) -> None:
+        """Propose to drop the staged records of an interrupted restore.
+
+        Raises:
+            NotLeader, Overloaded: as for `commit`.
+        """
+        assert self.has_leftovers, "only unused records can be dropped"
+        self._propose(WriteSet(self.now_ns(), stage=Stage.ABANDON), done)
+
+    def _check(self, freeze: Freeze) -> None:
+        if self._freeze is not freeze:
+            raise NotLeader("leadership was lost during the restore")
+
+    # -- called by the replica (StateMachine) --
+
+    @property
+    def applied(self) -> tuple[int, int]:
+        """Index and term of the last applied entry."""
+        return self.overlay.applied_index, self.overlay.applied_term
+
+    @property
+    def durable_index(self) -> int:
+        """The index of the durable state, which other nodes can use, too; staged records are not part of their snapshots."""
+        overlay = self.overlay
+        return min(overlay.durable_index, overlay.staging_since - 1) if overlay.staging_since else overlay.durable_index
+
+    @property
+    def membership(self) -> bytes:
+        """The membership record beside the applied index."""
+        return self.overlay.membership
+
+    def apply(self, index: int, term: int, data: bytes) -> None:
+        """Apply a committed entry: its effects, then the waiting answers."""
+        self.overlay.apply(index, term, data)
+        if self.overlay.swapped_at == index:
+            self._freeze = self._damage = None
+            self.on_replaced()  # before the answer is sent
+        if self.on_applied is not None:
+            self.on_applied(index, data)
+        self._settle(index, term)
+
+    def apply_membership(self, index: int, term: int, membership: bytes) -> None:
+        """Apply a committed membership change."""
+        self.overlay.apply_membership(index, term, membership)
+        if self.on_applied is not None:
+            self.on_applied(index, b"")
+        self._settle(index, term)
+
+    def standing_changed(self, standing: Standing, term: int) -> None:
+        """Drop uncommitted effects after a loss of leadership; notify the vault."""
+        if standing is not Standing.LEADER:
+            self.overlay.drop_proposed()
+            self._freeze = None
+            self._need_changed()
+        self.on_standing(standing, term)
+
+    async def prepare_replacement(self) -> None:
+        """End the current flush, and start no other: the state environment is about to be replaced."""
+        self._is_being_replaced = True
+        await self._is_idle.wait()
+
+    def state_replaced(self) -> None:
+        """Start again with a state from a snapshot; the outcome of proposals that it covers is unknown."""
+        self._is_being_replaced = False
+        self._flush_fault = self._damage = None
+        self.overlay.reload()
+        for index in [index for index in self._pending if index <= self.overlay.applied_index]:
+            for pending in self._pending.pop(index):
+                self._finish(pending.take_all(), Settlement.UNKNOWN)
+        self._lose_before(self.overlay.applied_term)
+        self.on_replaced()
+        self.on_reloaded()
+
+    def _settle(self, index: int, term: int) -> None:
+        for pending in self._pending.pop(index, ()):
+            if pending.term == term:
+                self.on_committed((self.monotonic_seconds() - pending.began_seconds) * 1e3)
+            settlement = Settlement.COMMITTED if pending.term == term else Settlement.LOST
+            self._finish(pending.take_all(), settlement)
+        if term > self._settled_term:
+            self._settled_term = term
+            self._lose_before(term)
+
+    def _lose_before(self, term: int) -> None:
+        """Settle proposals of earlier terms as lost: terms never decrease along the log, so they cannot be committed."""
+        for index, several in list(self._pending.items()):
+            lost = [pending for pending in several if pending.term < term]
+            if len(lost) == len(several):
+                del self._pending[index]
+            else:
+                self._pending[index] = [pending for pending in several if pending.term >= term]
+            for pending in lost:
+                self._finish(pending.take_all(), Settlement.LOST)
+
+    @staticmethod
+    def _finish(waiting: Iterable[Callable[[Settlement], None]], settlement: Settlement) -> None:
+        for done in waiting:
+            try:
+                done(settlement)
+            except Exception:  # a failing callback must not prevent the log from being applied
+                log.exception("an answer could not be delivered")
+
+    # -- background --
+
+    def start(self) -> None:
+        """Start to flush and to check deadlines."""
+        self._flusher = asyncio.get_running_loop().create_task(self._maintain(), name="store")
+
+    async def stop(self) -> None:
+        """Stop the background work; unflushed effects are replayed from the log."""
+        if self._flusher is not None:
+            self._flusher.cancel()
+            await asyncio.gather(self._flusher, return_exceptions=True)
+        self._flush_thread.shutdown(wait=True)
+        self._read_thread.shutdown(wait=True)
+
+    async def in_thread(self, work: Callable[[], T]) -> T:
+        """Run one step of reading or writing a snapshot file; steps run in order, one at a time."""
+        return await asyncio.get_running_loop().run_in_executor(self._read_thread, work)
+
+    def in_thread_later(self, work: Callable[[], object]) -> None:
+        """Run a step after the earlier ones, without waiting for it; `stop` waits."""
+        self._read_thread.submit(work)
+
+    async def flush_up_to(self, index: int) -> None:
+        """Write committed effects to the state environment until it includes this entry.
+
+        Raises:
+            StorageError: they could not be written.
+            Unavailable: the state is being replaced.
+        """
+        while self.overlay.durable_index < index:
+            if self._is_being_replaced:
+                raise Unavailable("the state of this node is being replaced; try again")
+            await self._is_idle.wait()
+            await self.flush()
+
+    async def flush(self) -> None:
+        """Write all committed effects to the state environment; does nothing during another flush.
+
+        Raises:
+            StorageError: they could not be written.
+        """
+        job = None if self._is_being_replaced else self.overlay.begin_flush()
+        if job is None:
+            return
+        self._is_idle.clear()
+        try:
+            # A cancelled caller must not leave an unfinished flush behind, because no other could ever start.
+            await to_the_end(asyncio.get_running_loop().run_in_executor(self._flush_thread, job.run))
+        finally:
+            if not job.has_failed:
+                self.overlay.finish_flush(job)
+            self._is_idle.set()
+
+    async def _maintain(self) -> None:
+        while True:
+            await asyncio.sleep(FLUSH_POLL_SECONDS)
+            self._expire_pending()
+            if self._flush_due():
+                await self._flush_watched()
+
+    def _flush_due(self) -> bool:
+        now = self.monotonic_seconds()
+        if self._flush_fault is not None and (
+            not isinstance(self._flush_fault, Full) or now < self._flush_again_seconds
+        ):
+            return False
+        return self.overlay.flush_due(now)
+
+    async def _flush_watched(self) -> None:
+        """Flush. If the state environment fails, the node continues with log and overlay, and `fault` has the reason."""
+        try:
+            await self.flush()
+        except Full as error:
+            if self._flush_fault is None:
+                log.error("cannot flush the state", extra={"reason": str(error)})  # noqa: TRY400  (its text says it all)
+            self._fail_flush(error)
+        except Exception as error:  # the edge of the loop: this node must not ignore unexpected errors
+            log.exception("cannot flush the state")
+            self._fail_flush(error)
+        else:
+            if self._flush_fault is not None:
+                log.info("the state can be flushed again")
+            self._flush_fault = None
+
+    def _fail_flush(self, error: Exception) -> None:
+        self._flush_fault = error
+        self._flush_again_seconds = self.monotonic_seconds() + FULL_RETRY_SECONDS
+
+    def _expire_pending(self) -> None:
+        now = self.monotonic_seconds()
+        for pending in [each for at_index in self._pending.values() for each in at_index]:
+            self._finish(pending.take_late(now), Settlement.UNKNOWN)
+
+
+async def settlement_of(propose: Callable[[Callable[[Settlement], None]], object]) -> Settlement:
+    """Call `propose` with a callback, and return the outcome; a cancelled waiter gets none.
+
+    Raises:
+        the exceptions of `propose`: then nothing was proposed.
+    """
+    settled: asyncio.Future[Settlement] = asyncio.get_running_loop().create_future()
+    propose(lambda settlement: None if settled.done() else settled.set_result(settlement))
+    return await settled

@@ -1,0 +1,262 @@
+"""The vault's records for its own engines (`sys/`, `auth/token/`, cubbyhole), within one transaction.
+
+An ordinary engine only gets a `Context`. The few that are part of the vault also access its records: mounts, policies,
+tokens, leases. Each area is a directory of the sealed tree. All of them share the request's transaction, so a change to
+several is one atomic step.
+
+A `Services` belongs to one namespace, and its areas lie below that namespace's directory. Code reaches another namespace only
+by asking for it: `root`, `within`, `of` or `above`.
+"""
+
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from conclave.core.routing.namespaces import ROOT_NAMESPACE, Namespace, NamespaceTable, namespace_id_in
+from conclave.core.state.namespace_view import NamespaceCipher, NamespaceRecords, SealableDirectory
+from conclave.sdk.engine import Engine
+from conclave.sdk.records import Records
+from conclave.storage.barrier.cipher import Barrier
+from conclave.storage.barrier.tables import OrderedTable
+from conclave.storage.barrier.tree import Directory
+from conclave.storage.state.transaction import Transaction
+
+if TYPE_CHECKING:
+    from conclave.core.routing.router import Router
+
+ROOT: Final = bytes(16)
+"""The parent of all areas; nothing is stored in it directly."""
+
+AREA_CLUSTER: Final = "cluster"
+AREA_MOUNTS: Final = "mounts"
+AREA_POLICIES: Final = "policies"
+AREA_TOKENS: Final = "tokens"
+AREA_LEASES: Final = "leases"
+AREA_DOOMED: Final = "doomed"
+AREA_AUDIT: Final = "audit"
+AREA_IDENTITY: Final = "identity"
+AREA_QUOTAS: Final = "quotas"
+AREA_LEASE_QUOTAS: Final = "lease-quotas"
+AREA_SETTINGS: Final = "settings"
+AREA_LOGICAL: Final = "logical"
+TABLE_EXPIRY: Final = "expiry"
+AREA_CLOSING: Final = "closing-mounts"
+AREA_HELD: Final = "held-leases"
+AREA_OVERDUE: Final = "overdue"
+AREA_NAMESPACES: Final = "namespaces"
+AREA_BUSY: Final = "busy-namespaces"
+AREA_UNSEALED: Final = "unsealed-namespaces"
+
+_SEALABLE_AREAS: Final = frozenset({AREA_HELD, AREA_IDENTITY, AREA_LEASES, AREA_POLICIES, AREA_TOKENS})
+NAMESPACE_AREAS: Final = _SEALABLE_AREAS | {AREA_CLOSING, AREA_DOOMED, AREA_MOUNTS, AREA_OVERDUE}
+"""The areas of every namespace. The last four do not need its key, so that a sealed namespace can be deleted."""
+
+
+def area_id(barrier: Barrier, name: str) -> bytes:
+    """Return the 16-byte directory id of an area with the vault's own records."""
+    return barrier.descend(ROOT, name + "/")
+
+
+class Limits:
+    """The system's lifetimes, in seconds."""
+
+    __slots__ = ("default_lease_ttl_seconds", "max_lease_ttl_seconds")
+
+    def __init__(self, default_lease_ttl_seconds: int, max_lease_ttl_seconds: int) -> None:
+        self.default_lease_ttl_seconds = default_lease_ttl_seconds
+        self.max_lease_ttl_seconds = max_lease_ttl_seconds
+
+
+class Services:
+    """The records of the root namespace within one transaction.
+
+    Args:
+        transaction: the request's; reading or writing.
+        barrier: encrypts and decrypts.
+        now_ns: the request's time.
+        random: returns this many random bytes.
+        limits: system-wide lifetimes.
+        engines, methods: the registries, type → instance.
+        router_of: returns the router of the mounts as seen by the transaction.
+        namespace_keys: the keys of unsealed namespaces that this node holds, by id.
+    """
+
+    __slots__ = (
+        "_directories",
+        "barrier",
+        "engines",
+        "limits",
+        "methods",
+        "namespace",
+        "namespace_keys",
+        "now_ns",
+        "random",
+        "router_of",
+        "transaction",
+    )
+
+    def __init__(
+        self,
+        transaction: Transaction,
+        barrier: Barrier,
+        *,
+        now_ns: int,
+        random: Callable[[int], bytes],
+        limits: Limits,
+        engines: Mapping[str, Engine],
+        methods: Mapping[str, Engine],
+        router_of: Callable[["Services"], "Router"],
+        namespace_keys: Mapping[str, bytes],
+    ) -> None:
+        self.transaction = transaction
+        self.barrier = barrier
+        self.now_ns = now_ns
+        self.random = random
+        self.limits = limits
+        self.engines = engines
+        self.methods = methods
+        self.namespace = ROOT_NAMESPACE
+        self.namespace_keys = namespace_keys
+        self.router_of = router_of
+        self._directories: dict[str, Records] = {}  # by the area's name, or the mount's id
+
+    def area(self, name: str) -> Records:
+        """Return the directory of one area (`AREA_…`)."""
+        records = self._directories.get(name)
+        if records is None:
+            records = self._directories[name] = Records(
+                Directory(self.transaction, self.barrier, area_id(self.barrier, name))
+            )
+        return records
+
+    def mount_storage(self, uuid: str) -> Records:
+        """Return the directory of a mount's own data, by the mount's id, so that moving a mount only moves its record."""
+        records = self._directories.get(uuid)
+        if records is None:
+            directory_id = self.barrier.descend(ROOT, f"{AREA_LOGICAL}/{uuid}/")
+            records = self._directories[uuid] = Records(Directory(self.transaction, self.barrier, directory_id))
+        return records
+
+    @property
+    def router(self) -> "Router":
+        """The router, which finds the mount of a path or an accessor."""
+        return self.router_of(self)
+
+    @property
+    def expiry(self) -> OrderedTable:
+        """The table of the leases of all namespaces, ordered by expiry."""
+        return OrderedTable(self.transaction, self.barrier, area_id(self.barrier, TABLE_EXPIRY))
+
+    @property
+    def cipher(self) -> NamespaceCipher | None:
+        """Encrypts with the namespace's key; None if it has none."""
+        return None
+
+    @property
+    def is_sealed(self) -> bool:
+        """Whether this node lacks the key of the namespace or of an ancestor."""
+        return False
+
+    def note_chores(self) -> None:
+        """Mark the namespace as having background work; the root namespace is always examined."""
+        if self.namespace.id:
+            self.root.area(AREA_BUSY).put(self.namespace.id, b"")
+
+    # -- other namespaces, in the same transaction --
+
+    @property
+    def root(self) -> "Services":
+        """The records of the root namespace, which include those of the whole cluster."""
+        return self
+
+    @property
+    def namespaces(self) -> NamespaceTable:
+        """The tree of namespaces."""
+        return NamespaceTable(self.root.area(AREA_NAMESPACES))
+
+    def within(self, namespace: Namespace) -> "Services":
+        """Return the records of a namespace; if it is sealed, reading or writing a value raises `Sealed`."""
+        if not namespace.id:
+            return self.root
+        keys, seal_ids = self.namespace_keys, namespace.seal_ids
+        has_key = seal_ids and all(each in keys and self.root.area(AREA_UNSEALED).exists(each) for each in seal_ids)
+        return NamespaceServices(self.root, namespace, keys[seal_ids[-1]] if has_key else None)
+
+    def of(self, namespace_id: str) -> "Services | None":
+        """Return the records of a namespace by its id; None if it does not exist."""
+        if namespace_id == self.namespace.id:
+            return self
+        namespace = self.namespaces.get(namespace_id)
+        return None if namespace is None else self.within(namespace)
+
+    def above(self, namespace_id: str) -> "Services":
+        """Return the records of a namespace that is known to exist: this one, an ancestor, or that of a valid token."""
+        found = self.of(namespace_id)
+        assert found is not None, "a namespace outlives its children and its tokens"
+        return found
+
+    def home_of(self, text: str) -> "Services | None":
+        """Return the records of the namespace in the suffix of a token or an id; None if it does not exist."""
+        return self.of(namespace_id_in(text))
+
+
+class NamespaceServices(Services):
+    """The records of a namespace below the root; `key` is None if it has no seal, or is sealed."""
+
+    __slots__ = ("_key", "_root")
+
+    def __init__(self, root: Services, namespace: Namespace, key: bytes | None) -> None:
+        super().__init__(
+            root.transaction,
+            root.barrier,
+            now_ns=root.now_ns,
+            random=root.random,
+            limits=root.limits,
+            engines=root.engines,
+            methods=root.methods,
+            router_of=root.router_of,
+            namespace_keys=root.namespace_keys,
+        )
+        self.namespace = namespace
+        self._root = root
+        self._key = key
+
+    def area(self, name: str) -> Records:
+        """Return the directory of one of `NAMESPACE_AREAS`."""
+        records = self._directories.get(name)
+        if records is None:
+            assert name in NAMESPACE_AREAS, "other areas exist in the root namespace only"
+            cipher = self.cipher if name in _SEALABLE_AREAS else None
+            directory = self._directory(f"namespace/{self.namespace.uuid}/{name}/", cipher)
+            above = partial(_area_above, self._root, name)
+            records = self._directories[name] = NamespaceRecords(directory, self.namespace.id, above)
+        return records
+
+    def mount_storage(self, uuid: str) -> Records:
+        """Return the directory of a mount's own data, which stays in its place when the mount changes namespaces."""
+        return Records(self._directory(f"{AREA_LOGICAL}/{uuid}/", self.cipher))
+
+    def _directory(self, path: str, cipher: NamespaceCipher | None) -> Directory:
+        directory_id = self.barrier.descend(ROOT, path)
+        if cipher is None:
+            return Directory(self.transaction, self.barrier, directory_id)
+        return SealableDirectory(self.transaction, self.barrier, directory_id, cipher)
+
+    @property
+    def cipher(self) -> NamespaceCipher | None:
+        """Encrypts with the namespace's key; None if it has none."""
+        return NamespaceCipher(self._key) if self.namespace.seal_ids else None
+
+    @property
+    def is_sealed(self) -> bool:
+        """Whether this node lacks the key of the namespace or of an ancestor."""
+        return self._key is None and bool(self.namespace.seal_ids)
+
+    @property
+    def root(self) -> Services:
+        """The records of the root namespace."""
+        return self._root
+
+
+def _area_above(root: Services, name: str, namespace_id: str) -> Records:
+    return root.above(namespace_id).area(name)

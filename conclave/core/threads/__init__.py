@@ -1,0 +1,1 @@
+"""Threads for computations that are too long for the event loop, shared fairly among clients. Start with `pool.py`."""

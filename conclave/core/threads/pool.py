@@ -1,0 +1,110 @@
+"""The threads for computations that are too long for the event loop, shared fairly (`core/threads/fair_queue.py`).
+
+Requests without a token have their own threads and a limited queue, because anybody can send them, and each login costs a
+password hash. The queue of the others is limited by the number of connections.
+"""
+
+import asyncio
+import os
+import threading
+import time
+from collections.abc import Callable, Hashable
+from concurrent.futures import Executor, Future, ThreadPoolExecutor
+from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
+
+from conclave.core.threads.fair_queue import JobQueue
+from conclave.sdk.errors import InvalidCredentials, TooManyRequests
+
+T = TypeVar("T")
+_Job: TypeAlias = tuple[Callable[[], Any], "Future[Any]"]
+
+THREADS_EACH_MAX: Final = 4
+"""Threads that one namespace can occupy with each kind of request."""
+SPARE_THREADS: Final = 2
+"""Further threads of each kind, which remain for the other namespaces."""
+WAITING_EACH_MAX: Final = 256
+"""Waiting requests without a token in one namespace: about five seconds of password hashes on four cores."""
+BUSY: Final = "too many requests without a token are waiting; try again"
+
+
+class Requester(NamedTuple):
+    """Whose turn a computation takes."""
+
+    namespace_id: str
+    mount_uuid: str = ""
+    address: str = ""
+    path: str = ""  # of the request, which names the user of a login
+    is_anonymous: bool = False
+
+
+NODE: Final = Requester("(node)")
+"""The node's own work, such as the hashes of audit records; no namespace delays it."""
+
+
+class Threads:
+    """The threads of one process.
+
+    Args:
+        executor: runs the jobs instead of threads of its own.
+    """
+
+    def __init__(self, executor: Executor | None = None) -> None:
+        threads = THREADS_EACH_MAX + SPARE_THREADS
+        hashing = min(THREADS_EACH_MAX, os.cpu_count() or 1)  # More would only slow all other work down.
+        self._executor = executor or ThreadPoolExecutor(2 * threads, thread_name_prefix="arithmetic")
+        self._usual = JobQueue[_Job](threads, THREADS_EACH_MAX)
+        self._anonymous = JobQueue[_Job](hashing + SPARE_THREADS, hashing, WAITING_EACH_MAX)
+        self._lock = threading.Lock()  # A thread takes its next job itself, without waiting for the event loop.
+
+    async def run(self, work: Callable[[], T], requester: Requester) -> T:
+        """Run a computation in its turn. If it raises `InvalidCredentials`, it counts as a failed login.
+
+        Raises:
+            TooManyRequests: it has no token, and too many others are waiting.
+        """
+        queue = self._anonymous if requester.is_anonymous else self._usual
+        client_id = requester.mount_uuid, requester.address
+        future: Future[T] = Future()
+        with self._lock:
+            queue.add(requester.namespace_id, client_id, (work, future), time.monotonic(), requester.path)
+            started = _start(queue)
+        if started is not None:
+            self._executor.submit(self._work, queue, started)
+        return await asyncio.wrap_future(future)
+
+    def stop(self) -> None:
+        """Stop the threads; waiting computations are cancelled."""
+        with self._lock:
+            for _, future in self._usual.waiting() + self._anonymous.waiting():
+                future.cancel()
+        self._executor.shutdown(wait=False, cancel_futures=True)
+
+    def _work(self, queue: JobQueue[_Job], started: tuple[str, Hashable, _Job] | None) -> None:
+        while started is not None:
+            is_failed_login = _perform(*started[2])
+            with self._lock:
+                queue.finish(started[0], started[1], is_failed_login=is_failed_login)
+                started = _start(queue)
+
+
+def _start(queue: JobQueue[_Job]) -> tuple[str, Hashable, _Job] | None:
+    """Return the next job that may run, and refuse the dropped ones."""
+    started = queue.start(time.monotonic())
+    while queue.dropped:
+        _, future = queue.dropped.pop()
+        if future.set_running_or_notify_cancel():
+            future.set_exception(TooManyRequests(BUSY, headers={"Retry-After": "1"}))
+    return started
+
+
+def _perform(work: Callable[[], T], future: "Future[T]") -> bool:
+    """Run a job unless it is cancelled; return whether it was a failed login."""
+    if not future.set_running_or_notify_cancel():
+        return False
+    try:
+        future.set_result(work())
+    except BaseException as error:  # noqa: BLE001  # the edge of a thread: the waiting request gets it
+        future.set_exception(error)
+        del future  # Otherwise the traceback forms a cycle, which keeps the request in memory.
+        return isinstance(error, InvalidCredentials)
+    return False

@@ -1,0 +1,506 @@
+"""Tokens: creating, finding, renewing and ending them.
+
+A service token has a record. The token itself is never stored, only its hash, which is the name of the record. An index leads
+from a parent to its children. A batch token has no record: its text is the sealed record.
+
+* The hash of a *direct* token is also its accessor, which saves a record. *Indexed* tokens have a random accessor, and an
+  index from it to the name. Release 0.1.0 cannot find direct tokens, so they are created only in an upgraded cluster.
+* A token is valid if its record exists, has not expired and has uses left, and its parent is valid, up to a token without a
+  parent. So deleting one record ends a whole tree of tokens at once; `core/leases/revocation.py` deletes the rest of
+  the tree in limited steps.
+* A token may be ended without its children: its record then remains, marked `is_released` and unusable, until all children
+  have become orphans.
+* One record, `ended-prefixes`, ends all tokens of a mount at once: every token that was issued before its time, with a lease
+  below its prefix, is invalid.
+* A token's parent may be in a namespace above. The index of children is always in the parent's namespace.
+
+Area `tokens`: `<name>` the records, `accessor/<accessor>`, `child/<parent>/<name>`, `ending/<name>` tokens to delete,
+`ended-prefixes`.
+Source: Vault's pages "Tokens" and "Token auth method (API)"; features measured on a real server.
+"""
+
+import base64
+import binascii
+import hashlib
+from collections.abc import Sequence
+from typing import Final, Protocol
+
+import msgspec
+from msgspec import Struct
+
+from conclave.core.policy.policies import DEFAULT, ROOT
+from conclave.core.routing.namespaces import namespace_id_in, qualified
+from conclave.core.state.namespace_view import NamespaceRecords, namespace_id_of
+from conclave.crypto.primitives import Random, hash_base62, hash_text, new_base62
+from conclave.formats.durations import NANOSECONDS
+from conclave.formats.text import clean_value
+from conclave.sdk.engine import Storage, TokenView
+from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.records import Records
+from conclave.storage.barrier.cipher import Barrier
+from conclave.storage.errors import StorageError
+
+SERVICE_PREFIX: Final = "hvs."
+BATCH_PREFIX: Final = "hvb."
+RESERVED_PREFIXES: Final = ("hvs.", "hvb.", "hvr.", "s.", "b.", "r.")
+"""Prefixes that a token chosen by a client must not have."""
+TEXT_CHARACTERS: Final = 24
+"""Random characters of a token and of an accessor: 142 bits."""
+DIRECT_PREFIX: Final = SERVICE_PREFIX + "A"
+"""Starts every direct token, which leaves 136 random bits; and by chance, one indexed token in 62."""
+ACCESSOR_DIRECTORIES: Final = ("accessor", "")
+"""The directories with accessors among their names; see `is_listed_accessor`."""
+ANCESTORS_MAX: Final = 128
+"""Limit of a chain of parents, because each lookup follows it."""
+TEXT_CHARACTERS_MAX: Final = 16_384
+"""The longest token: that of a batch token contains its policies and metadata, and must fit into a header."""
+RECORD_CHARACTERS_MAX: Final = 32_768
+"""Limit of a token's policies, metadata and display name together, because thousands of records are cached."""
+
+SERVICE: Final = "service"
+BATCH: Final = "batch"
+FIRST_ROOT_PATH: Final = "auth/token/root"
+"""The path of the first root token of a new vault; no other token has it."""
+USES_SPENT: Final = -1
+"""`num_uses` of a token during and after its last use; 0 means unlimited."""
+
+
+class TokenRecord(Struct, array_like=True, frozen=True):
+    """A stored token. New fields go last, with defaults."""
+
+    name: str  # see `name_of` and `direct_name_of`; empty for a batch token
+    accessor: str
+    policies: list[str]
+    path: str  # of its creation: "auth/token/create"
+    created_ns: int
+    ttl_seconds: int = 0  # at its creation; 0: unlimited
+    expires_ns: int = 0  # 0: never
+    explicit_max_ttl_seconds: int = 0
+    period_seconds: int = 0
+    num_uses: int = 0
+    parent: str = ""  # the parent's name; empty: an orphan
+    type: str = SERVICE
+    is_renewable: bool = False
+    display_name: str = ""
+    meta: dict[str, str] | None = None
+    entity_id: str = ""
+    role: str = ""
+    renewed_ns: int = 0
+    bound_cidrs: list[str] = []
+    is_released: bool = False  # ended without its children
+    max_ttl_seconds: int = 0  # its maximum age with renewals; 0: the system's
+    has_lease: bool = False  # even without an expiry; tokens of release 0.1.0 without one have none
+    evidence: str = ""  # confidential data of the auth method, for renewals
+    namespace_id: str = ""
+    groups: list[str] | None = None  # the names of its login's external groups, for renewals; None: unknown
+
+    @property
+    def is_root(self) -> bool:
+        """Whether it is a root token."""
+        return ROOT in self.policies
+
+    @property
+    def is_batch(self) -> bool:
+        """Whether it is a batch token, which has no record."""
+        return self.type == BATCH
+
+    @property
+    def lease_id(self) -> str:
+        """The lease of its expiry or revocation; empty if it has none."""
+        if not (self.expires_ns or self.has_lease) or self.is_batch:
+            return ""
+        if self.name != self.accessor:
+            return f"{self.path}/h{self.name}"
+        # The right to list leases must not reveal accessors.
+        return qualified(f"{self.path}/h{hash_text(self.name, 'conclave-lease')}", self.namespace_id)
+
+    @property
+    def last_ttl_seconds(self) -> int:
+        """The lifetime at its creation or last renewal, which is the default of the next renewal."""
+        return -((self.renewed_ns - self.expires_ns) // NANOSECONDS) if self.renewed_ns else self.ttl_seconds
+
+    def ttl_left_seconds(self, now_ns: int) -> int:
+        """Return the remaining lifetime, rounded down; 0 if it is unlimited."""
+        return max(0, (self.expires_ns - now_ns) // NANOSECONDS) if self.expires_ns else 0
+
+    def view(self) -> TokenView:
+        """Return the data that engines may see."""
+        return TokenView(self.accessor, self.policies, self.display_name, self.entity_id, self.is_root)
+
+
+ENDED_PREFIXES: Final = "ended-prefixes"
+"""The name of the record with the revoked prefixes."""
+
+
+class EndedPrefix(Struct, array_like=True, frozen=True):
+    """All leases below this prefix that were issued before a certain time are invalid. New fields go last, with defaults."""
+
+    prefix: str  # with a trailing slash: "auth/approle/"
+    time_ns: int
+    walk: list[tuple[str, bytes]] = []  # directories that still have to be deleted, and the position in each
+    clearing_ns: int = 0  # their records are deleted from this time on
+    is_forced: bool = False  # leases of secrets are removed even if the secrets cannot be revoked
+
+
+class EndedPrefixes(Struct, array_like=True, frozen=True):
+    """The prefixes whose leases have not all been deleted yet."""
+
+    prefixes: list[EndedPrefix] = []
+
+    def cover(self, lease_id: str, issued_ns: int) -> bool:
+        """Whether a lease is invalid because of its prefix."""
+        return any(lease_id.startswith(each.prefix) and issued_ns <= each.time_ns for each in self.prefixes)
+
+
+class Sealer(Protocol):
+    """Seals batch tokens."""
+
+    def seal(self, plaintext: bytes) -> bytes:
+        """Encrypt."""
+
+    def open(self, sealed: bytes) -> bytes | None:
+        """Decrypt a result of `seal`; None for anything else."""
+
+
+class BarrierSealer:
+    """Seals batch tokens with the barrier, so that every unsealed node can open them."""
+
+    __slots__ = ("_barrier",)
+    _LOCATION: Final = hashlib.blake2b(b"conclave batch token", digest_size=32).digest()
+
+    def __init__(self, barrier: Barrier) -> None:
+        self._barrier = barrier
+
+    def seal(self, plaintext: bytes) -> bytes:
+        """Encrypt."""
+        return self._barrier.seal_record(self._LOCATION, plaintext)
+
+    def open(self, sealed: bytes) -> bytes | None:
+        """Decrypt a result of `seal`; None for anything else."""
+        try:
+            return self._barrier.open_record(self._LOCATION, sealed)
+        except StorageError:
+            return None
+
+
+class Children(Struct, frozen=True):
+    """Some children of a token, and whether there are more."""
+
+    names: list[str]
+    has_more: bool
+
+
+_encode = msgspec.msgpack.Encoder().encode
+_decoder = msgspec.msgpack.Decoder(TokenRecord)
+
+
+class Tokens:
+    """The tokens of the vault; every method takes their directory as an argument.
+
+    Args:
+        random: returns this many random bytes.
+        sealer: seals and opens batch tokens.
+    """
+
+    __slots__ = ("_random", "_sealer")
+
+    def __init__(self, random: Random, sealer: Sealer) -> None:
+        self._random = random
+        self._sealer = sealer
+
+    # -- finding --
+
+    def lookup(self, storage: Storage, text: str, now_ns: int) -> TokenRecord | None:
+        """Return the record of a token if it is valid; otherwise None."""
+        record = self.find(storage, text)
+        return record if record is not None and is_good(storage, record, now_ns) else None
+
+    def find(self, storage: Storage, text: str) -> TokenRecord | None:
+        """Return the record of a token, valid or not; None if it does not exist."""
+        text = clean_value(text)  # remove surrounding white space, which files and editors add
+        if not text or len(text) > TEXT_CHARACTERS_MAX:
+            return None
+        if text.startswith(BATCH_PREFIX):
+            namespace_id = namespace_id_of(storage)
+            record = self._open_batch(text.removesuffix(qualified("", namespace_id)))
+            return record if record is not None and record.namespace_id == namespace_id else None
+        direct = storage.recall(direct_name_of(text), TokenRecord) if text.startswith(DIRECT_PREFIX) else None
+        return direct or storage.recall(name_of(text), TokenRecord)
+
+    def lookup_accessor(self, storage: Storage, accessor: str, now_ns: int) -> TokenRecord | None:
+        """Return the record of the valid token with this accessor; None if there is none."""
+        accessor = clean_value(accessor)
+        if not _is_accessor(accessor):
+            return None
+        name = storage.get(f"accessor/{accessor}")
+        record = storage.get(accessor if name is None else name.decode(), TokenRecord)
+        return record if record is not None and is_good(storage, record, now_ns) else None
+
+    def children(self, storage: Records, name: str, limit: int) -> Children:
+        """Return at most `limit` children of a token."""
+        names, cursor = storage.directory.list_piece(f"child/{name}", limit=limit)
+        return Children(names, bool(cursor))
+
+    def _open_batch(self, text: str) -> TokenRecord | None:
+        try:
+            sealed = base64.b64decode(_padded(text.removeprefix(BATCH_PREFIX)), altchars=b"-_", validate=True)
+        except (binascii.Error, ValueError):
+            return None
+        plaintext = self._sealer.open(sealed)
+        if plaintext is None:
+            return None
+        record = _decoder.decode(plaintext)
+        # Uses cannot be counted without a record; release 0.1.0 created batch tokens with a number of uses.
+        return msgspec.structs.replace(record, num_uses=0) if record.num_uses else record
+
+    # -- creating --
+
+    def create(
+        self,
+        storage: Storage,
+        *,
+        now_ns: int,
+        policies: Sequence[str],
+        path: str,
+        ttl_seconds: int = 0,
+        explicit_max_ttl_seconds: int = 0,
+        period_seconds: int = 0,
+        num_uses: int = 0,
+        parent: str = "",
+        token_type: str = SERVICE,
+        is_renewable: bool = False,
+        display_name: str = "",
+        meta: dict[str, str] | None = None,
+        entity_id: str = "",
+        role: str = "",
+        bound_cidrs: Sequence[str] = (),
+        text: str = "",
+        max_ttl_seconds: int = 0,
+        evidence: str = "",
+        groups: list[str] | None = None,
+        is_direct: bool = False,
+    ) -> tuple[str, TokenRecord]:
+        """Create a token.
+
+        Args:
+            storage: the directory of tokens.
+            now_ns: the time.
+            policies: exactly the ones of the new token, sorted.
+            path: of the request that creates it.
+            ttl_seconds: its lifetime; 0: unlimited.
+            explicit_max_ttl_seconds: its maximum lifetime, regardless of renewals; 0: the system's.
+            period_seconds: its lifetime after each renewal, without a maximum; 0: not periodic.
+            num_uses: its number of uses; 0: unlimited.
+            parent: name of its parent token; empty for an orphan.
+            token_type: `SERVICE` or `BATCH`.
+            is_renewable: whether it can be renewed.
+            display_name: shown by lookups, as are the next four.
+            meta: free text by name.
+            entity_id: its entity.
+            role: its token role.
+            bound_cidrs: the networks for its use.
+            text: the token, if chosen by the client; empty for a random one.
+            max_ttl_seconds: its maximum age with renewals; 0: the system's.
+            evidence: confidential data of the auth method, for renewals.
+            groups: the names of the login's external groups, for renewals.
+            is_direct: whether every member can find a direct token.
+
+        Returns:
+            the token, which cannot be recovered later, and its record.
+
+        Raises:
+            InvalidRequest: the token already exists, or the chain of parents is too long.
+        """
+        is_batch = token_type == BATCH
+        namespace_id = namespace_id_of(storage)
+        text, name, accessor = ("", "", "") if is_batch else self._new_ids(text, namespace_id, is_direct=is_direct)
+        record = TokenRecord(
+            name=name,
+            accessor=accessor,
+            policies=list(policies),
+            path=path,
+            created_ns=now_ns,
+            ttl_seconds=ttl_seconds,
+            expires_ns=now_ns + ttl_seconds * NANOSECONDS if ttl_seconds else 0,
+            explicit_max_ttl_seconds=explicit_max_ttl_seconds,
+            period_seconds=period_seconds,
+            num_uses=num_uses,
+            parent=parent,
+            type=token_type,
+            is_renewable=is_renewable and ttl_seconds > 0,
+            display_name=display_name,
+            meta=meta,
+            entity_id=entity_id,
+            role=role,
+            bound_cidrs=list(bound_cidrs),
+            max_ttl_seconds=max_ttl_seconds,
+            has_lease=not (ttl_seconds or is_batch or path == FIRST_ROOT_PATH),
+            evidence="" if is_batch else evidence,
+            namespace_id=namespace_id,
+            groups=None if is_batch else groups,
+        )
+        _check_size(record)
+        _check_chain(storage, record)
+        if is_batch:
+            text = BATCH_PREFIX + base64.urlsafe_b64encode(self._sealer.seal(_encode(record))).rstrip(b"=").decode()
+            text = qualified(text, namespace_id)
+            if len(text) > TEXT_CHARACTERS_MAX:
+                raise InvalidRequest(
+                    f"a batch token with so many policies or so much metadata has {len(text)} characters; the most is "
+                    f"{TEXT_CHARACTERS_MAX}, so make a service token"
+                )
+            return text, record
+        if storage.exists(name):
+            raise InvalidRequest("cannot create a token with a duplicate ID")
+        storage.put(name, record)
+        if accessor != name:
+            storage.put(f"accessor/{accessor}", name.encode())
+        if parent:
+            _home(storage, parent).put(f"child/{parent}/{name}", b"")
+        return text, record
+
+    def _new_ids(self, chosen: str, namespace_id: str, *, is_direct: bool) -> tuple[str, str, str]:
+        """Return the text, name and accessor of a new service token."""
+        if is_direct and not chosen:
+            text = DIRECT_PREFIX + qualified(new_base62(self._random, TEXT_CHARACTERS - 1), namespace_id)
+            name = direct_name_of(text)
+            return text, name, name
+        text = chosen or SERVICE_PREFIX + qualified(new_base62(self._random, TEXT_CHARACTERS), namespace_id)
+        return text, name_of(text), qualified(new_base62(self._random, TEXT_CHARACTERS), namespace_id)
+
+    # -- changing --
+
+    def use(self, storage: Storage, record: TokenRecord) -> TokenRecord:
+        """Count one use of a token with limited uses, and return its new record.
+
+        After its last use, the token is no longer accepted; the present request continues, and the record will be deleted.
+        """
+        if record.num_uses <= 0:
+            return record
+        left = USES_SPENT if record.num_uses == 1 else record.num_uses - 1
+        record = msgspec.structs.replace(record, num_uses=left)
+        storage.put(record.name, record)
+        if left == USES_SPENT:
+            storage.put(f"ending/{record.name}", b"")
+        return record
+
+    def renew(self, storage: Storage, record: TokenRecord, expires_ns: int, now_ns: int) -> TokenRecord:
+        """Change the expiry of a token, and return its new record."""
+        record = msgspec.structs.replace(record, expires_ns=expires_ns, renewed_ns=now_ns)
+        storage.put(record.name, record)
+        return record
+
+    def remove(self, storage: Records, record: TokenRecord) -> None:
+        """End a token and all its children: they become invalid at once, and are marked for deletion."""
+        storage.delete(record.name)
+        if record.accessor != record.name:
+            storage.delete(f"accessor/{record.accessor}")
+        if record.parent:
+            _home(storage, record.parent).delete(f"child/{record.parent}/{record.name}")
+        if storage.directory.exists(f"child/{record.name}/"):
+            storage.put(f"ending/{record.name}", b"")
+
+    def release(self, storage: Records, record: TokenRecord) -> None:
+        """End a token; its children become orphans: at once in effect, one by one in their records."""
+        self.remove(storage, record)
+        if storage.get(f"ending/{record.name}") is not None:
+            storage.put(record.name, msgspec.structs.replace(record, is_released=True))
+
+    def make_orphan(self, storage: Storage, name: str, parent: str) -> None:
+        """Detach a child from its parent."""
+        _home(storage, parent).delete(f"child/{parent}/{name}")
+        child = storage.get(name, TokenRecord)
+        if child is not None:
+            storage.put(name, msgspec.structs.replace(child, parent=""))
+
+    def ending(self, storage: Records, limit: int) -> list[str]:
+        """Return the names of at most `limit` ended tokens with remaining data."""
+        return storage.directory.list_piece("ending", limit=limit)[0]
+
+    def ended(self, storage: Storage, name: str) -> None:
+        """Record that a token has no remaining data."""
+        storage.delete(f"ending/{name}")
+
+
+def name_of(text: str) -> str:
+    """Return the name of an indexed token's record: a hash of the token in 64 hex digits, and the token's suffix."""
+    return qualified(hash_text(text, "conclave-token"), namespace_id_in(text))
+
+
+def direct_name_of(text: str) -> str:
+    """Return the name of a direct token's record, which has the form of an accessor."""
+    return qualified(hash_base62(text, "conclave-token", TEXT_CHARACTERS), namespace_id_in(text))
+
+
+def is_listed_accessor(storage: Storage, name: str) -> bool:
+    """Whether a name in one of `ACCESSOR_DIRECTORIES` is an accessor, and not the remaining record of an ended token."""
+    return _is_accessor(name) and not storage.exists(f"ending/{name}")
+
+
+def _is_accessor(text: str) -> bool:
+    return len(text.partition(".")[0]) == TEXT_CHARACTERS and "/" not in text
+
+
+def _home(storage: Storage, parent: str) -> Storage:
+    """Return the directory with the record of a token's parent."""
+    if isinstance(storage, NamespaceRecords) and namespace_id_in(parent) != storage.namespace_id:
+        return storage.above(namespace_id_in(parent))
+    return storage
+
+
+def is_good(storage: Storage, record: TokenRecord, now_ns: int) -> bool:
+    """Whether a token can be used: it has not expired, been used up or ended, and neither have its ancestors."""
+    ended = storage.recall(ENDED_PREFIXES, EndedPrefixes)
+    for _ in range(ANCESTORS_MAX):
+        if record.num_uses < 0 or record.is_released or 0 < record.expires_ns <= now_ns:
+            return False
+        if ended is not None and ended.cover(record.lease_id, record.created_ns):
+            return False
+        if not record.parent:
+            return True
+        if record.namespace_id:
+            storage = _home(storage, record.parent)
+            ended = storage.recall(ENDED_PREFIXES, EndedPrefixes)
+        parent = storage.recall(record.parent, TokenRecord)
+        if parent is None or parent.created_ns > record.created_ns:  # the latter: another token with the same text
+            return False
+        if parent.is_released:
+            return True
+        record = parent
+    return False
+
+
+def with_default(policies: Sequence[str], *, no_default: bool) -> list[str]:
+    """Return the policies of a new token: lower case, sorted, without duplicates, with `default` unless it is unwanted.
+
+    `root` makes all others redundant.
+    """
+    wanted = {policy.strip().lower() for policy in policies} - {""}
+    if ROOT in wanted:
+        return [ROOT]
+    return sorted(wanted if no_default else wanted | {DEFAULT})
+
+
+def _check_size(record: TokenRecord) -> None:
+    length = len(record.display_name) + len("".join(record.policies))
+    for name, value in (record.meta or {}).items():
+        length += len(name) + len(value)
+    if length > RECORD_CHARACTERS_MAX:
+        raise InvalidRequest(
+            f"policies, metadata and display name of a token have at most {RECORD_CHARACTERS_MAX} characters together"
+        )
+
+
+def _check_chain(storage: Storage, record: TokenRecord) -> None:
+    length = 1
+    parent = record.parent
+    while parent:
+        above = _home(storage, parent).recall(parent, TokenRecord)
+        parent = above.parent if above is not None else ""
+        length += 1
+    if length >= ANCESTORS_MAX:
+        raise InvalidRequest(f"a token can have at most {ANCESTORS_MAX} ancestors; create an orphan")
+
+
+def _padded(text: str) -> str:
+    return text + "=" * (-len(text) % 4)

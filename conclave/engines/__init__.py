@@ -1,0 +1,35 @@
+"""Secrets engines, one file each. A new engine is a file and a line here.
+
+The key is what a mount says in `Mount.engine_key`: its type, but "kv-v2" for a versioned kv.
+"""
+
+from typing import Final
+
+from conclave.engines.cubbyhole import Cubbyhole
+from conclave.engines.database import Database
+from conclave.engines.identity import Identity
+from conclave.engines.kubernetes import Kubernetes
+from conclave.engines.kv.v1 import KvV1
+from conclave.engines.kv.v2 import Kv
+from conclave.engines.ldap import Ldap
+from conclave.engines.pki import Pki
+from conclave.engines.rabbitmq import RabbitMq
+from conclave.engines.ssh import Ssh
+from conclave.engines.totp import Totp
+from conclave.engines.transit import Transit
+from conclave.sdk.engine import Engine
+
+REGISTRY: Final[dict[str, type[Engine]]] = {
+    "cubbyhole": Cubbyhole,
+    "database": Database,
+    "identity": Identity,
+    "kubernetes": Kubernetes,
+    "kv": KvV1,
+    "kv-v2": Kv,
+    "ldap": Ldap,
+    "pki": Pki,
+    "rabbitmq": RabbitMq,
+    "ssh": Ssh,
+    "totp": Totp,
+    "transit": Transit,
+}

@@ -1,0 +1,355 @@
+"""Databases: accounts that end with their lease, and passwords of existing accounts that change by themselves.
+
+* `records`     the stored data
+* `fields`      the fields that clients send, and their validation
+* `statements`  operators' statements, with names and passwords put in safely; `places` finds where they stand
+* `plugins`     kinds of databases; `postgresql`, `mysql` and `redis` are those there are
+* `*_address`   the forms of `connection_url`; `tls` makes the contexts that they ask for
+* `pool`        connections that are used again
+* `rotation`    changing passwords, so that none is ever lost
+
+Source: Vault's page "Database secrets engine (API)".
+"""
+
+from typing import Any, Final
+
+from msgspec import structs
+
+from conclave.engines.database import rotation
+from conclave.engines.database.fields import (
+    WriteConnection,
+    WriteRole,
+    WriteStaticRole,
+    changed_connection,
+    changed_role,
+    changed_static_role,
+    described_connection,
+    described_role,
+    described_static_role,
+    has_password_in_address,
+    is_allowed,
+)
+from conclave.engines.database.mysql_address import hosts_in
+from conclave.engines.database.plugins import PLUGINS, NameTaken, Plugin, open_plugin, plugin_class, scanned
+from conclave.engines.database.pool import OPEN_MAX
+from conclave.engines.database.records import Account, Connection, Role, Spared, StaticRole
+from conclave.engines.database.rotation import connection_path, database, settings_of, static_path
+from conclave.engines.database.statements import has_statements, plain_name, takes_any_name
+from conclave.formats.durations import NANOSECONDS
+from conclave.sdk.connectors.usernames import account_text
+from conclave.sdk.engine import (
+    Context,
+    Engine,
+    Feature,
+    HeldLease,
+    Lease,
+    MountContext,
+    Response,
+    Step,
+    Storage,
+    operation,
+)
+from conclave.sdk.errors import InternalError, InvalidRequest, NotFound, RequestError
+from conclave.sdk.fields.cron import is_new_form
+
+UNIQUE = "Role and Static Role names must be unique"
+SPARED_SECONDS: Final = 30 * 86_400
+"""How long a `Spared` record stays. It is needed for seconds, unless the cluster stops just then."""
+
+
+class Database(Engine):
+    """Accounts in PostgreSQL, MySQL, MariaDB, Redis and Valkey."""
+
+    type = "database"
+    calls_outside = True
+    swept = "spared/"
+    plugins = tuple(PLUGINS)
+
+    # -- connections --
+
+    @operation("config/{name}", update=WriteConnection)
+    async def configure(self, ctx: MountContext, name: str, body: WriteConnection) -> Step:
+        """Create or change a connection."""
+        connection = changed_connection(ctx.storage.get(connection_path(name), Connection), body)
+        try:
+            opened = open_plugin(structs.replace(settings_of(ctx, connection), is_new=True))
+        except InvalidRequest as error:
+            raise InvalidRequest(f"error creating database object: {error}") from None
+        if opened.needs_upgrade or not 0 <= (body.max_open_connections or 0) <= OPEN_MAX:
+            ctx.require(Feature.VAULT_FIELDS)
+        if connection.password_policy:
+            ctx.password(connection.password_policy)
+        _account_name(ctx, connection, "role", "name")
+        try:
+            if connection.is_verified:
+                await opened.verify()
+        except RequestError as error:
+            raise InvalidRequest(f"error creating database object: error verifying connection: {error}") from None
+        finally:
+            await opened.aclose()
+        if has_password_in_address(connection):
+            ctx.warn(
+                "Password found in connection_url, use a templated url to enable root rotation and prevent read access to "
+                "password information."
+            )
+
+        def keep(step: MountContext) -> Response:
+            step.storage.put(connection_path(name), connection)
+            return Response()
+
+        return keep
+
+    @operation("config/{name}", read=True)
+    def read_connection(self, ctx: Context, name: str) -> Response:
+        """Return a connection without its password."""
+        return Response(described_connection(_found(ctx, connection_path(name), Connection)))
+
+    @operation("config/{name}", delete=True)
+    def delete_connection(self, ctx: Context, name: str) -> Response:
+        """Delete a connection. Accounts that were made by it cannot be deleted any more."""
+        ctx.storage.delete(connection_path(name))
+        return Response()
+
+    @operation("config", list=True)
+    def list_connections(self, ctx: Context) -> Response:
+        """List the connections."""
+        return _listed(ctx, "config")
+
+    @operation("reset/{name}", update=True)
+    def reset(self, ctx: Context, name: str) -> Response:
+        """Close a connection and open it again."""
+        connection = ctx.storage.get(connection_path(name), Connection)
+        if connection is None:
+            raise InvalidRequest(f"failed to find entry for connection with name: {name!r}")
+        ctx.storage.put(connection_path(name), structs.replace(connection, opened=connection.opened + 1))
+        return Response()
+
+    @operation("reload/{plugin}", update=True)
+    def reload(self, ctx: Context, plugin: str) -> Response:
+        """Close all connections of a plugin and open them again."""
+        plugin_class(plugin)
+        names = []
+        for name in ctx.storage.list("config"):
+            connection = ctx.storage.get(connection_path(name), Connection)
+            if connection is not None and connection.plugin == plugin:
+                self.reset(ctx, name)
+                names.append(name)
+        return Response({"connections": names, "count": len(names)})
+
+    def reload_plugin(self, ctx: MountContext, plugin: str) -> int:
+        """Reopen the connections of a plugin, and return their number."""
+        return int(self.reload(ctx, plugin).data["count"])
+
+    @operation("rotate-root/{name}", update=True)
+    async def rotate_root(self, ctx: MountContext, name: str) -> Step:
+        """Change the password of the engine's own account. Nobody can read the new one."""
+        return await rotation.rotate_root(ctx, name)
+
+    # -- dynamic accounts --
+
+    @operation("roles/{name}", update=WriteRole)
+    def write_role(self, ctx: Context, name: str, body: WriteRole) -> Response:
+        """Create or change a role."""
+        if ctx.storage.exists(static_path(name)):
+            raise InvalidRequest(UNIQUE)
+        role = changed_role(ctx.storage.get(f"role/{name}", Role), body)
+        _check_creation(ctx, role, body)
+        ctx.storage.put(f"role/{name}", role)
+        return Response()
+
+    @operation("roles/{name}", read=True)
+    def read_role(self, ctx: Context, name: str) -> Response:
+        """Return a role."""
+        return Response(described_role(_found(ctx, f"role/{name}", Role)))
+
+    @operation("roles/{name}", delete=True)
+    def delete_role(self, ctx: Context, name: str) -> Response:
+        """Delete a role. Its accounts live on until their leases end."""
+        ctx.storage.delete(f"role/{name}")
+        return Response()
+
+    @operation("roles", list=True)
+    def list_roles(self, ctx: Context) -> Response:
+        """List the roles."""
+        return _listed(ctx, "role")
+
+    @operation("creds/{name}", read=True, writes=True)
+    async def credentials(self, ctx: MountContext, name: str) -> Response:
+        """Make an account for a role; it ends with its lease."""
+        role = ctx.storage.get(f"role/{name}", Role)
+        if role is None:
+            raise InvalidRequest(f"unknown role: {name}")
+        connection = rotation.connection_of(ctx, role.db_name, name)
+        if role.credential_type != "password":
+            raise InvalidRequest(f'unsupported credential_type: "{role.credential_type}"')
+        statements = role.creation_statements
+        if not has_statements(statements):
+            statements = plugin_class(connection.plugin).default_creation
+        if not statements:
+            raise InternalError("empty creation statements")
+        username = _account_name(ctx, connection, name, await _display_name(ctx, connection, role))
+        hosts = await scanned(statements, lambda: hosts_in(statements)) if connection.plugin.startswith("mysql") else []
+        account = Account(role.db_name, username, name, role.revocation_statements, hosts)
+        password = ctx.password(role.credential_config.get("password_policy") or connection.password_policy)
+        lease = await ctx.begin_lease(
+            account, ttl_seconds=role.default_ttl, max_ttl_seconds=role.max_ttl, target=role.db_name
+        )
+        try:
+            await database(ctx, role.db_name, connection).create(account.name, password, lease.expires_ns, statements)
+        except NameTaken:
+            await ctx.atomically(lambda step: _spare(step, lease.lease_id))
+            raise
+        return Response({"password": password, "username": account.name}, lease=lease)
+
+    async def end_lease(self, ctx: MountContext, lease: HeldLease) -> None:
+        """Delete the account, with the present statements of its role."""
+        if ctx.storage.exists(_spared_path(lease.id)):
+            return
+        account = lease.read(Account)
+        role = ctx.storage.get(f"role/{account.role}", Role)
+        if role is None or role.db_name != account.db_name:  # statements for another database do not count
+            role = Role(account.db_name, revocation_statements=account.revocation_statements)
+        # The leases of older programs have no hosts.
+        hosts = account.hosts or await scanned(role.creation_statements, lambda: hosts_in(role.creation_statements))
+        await self._open(ctx, account.db_name).delete(account.name, role.revocation_statements, hosts)
+
+    async def extend_lease(self, ctx: MountContext, lease: HeldLease) -> Lease:
+        """Let the account live longer."""
+        account = lease.read(Account)
+        role = ctx.storage.get(f"role/{account.role}", Role)
+        if role is None:
+            raise InvalidRequest(f'error during renew: could not find role with name "{account.role}"')
+        renewed = ctx.renewed(lease, ttl_seconds=role.default_ttl, max_ttl_seconds=role.max_ttl)
+        statements = role.renew_statements if role.db_name == account.db_name else []
+        await self._open(ctx, account.db_name).renew(account.name, renewed.expires_ns, statements)
+        return renewed
+
+    def sweep(self, storage: Storage, path: str, now_ns: int) -> None:
+        """Remove a `Spared` record that has expired."""
+        spared = storage.get(path, Spared)
+        if spared is not None and spared.expires_ns <= now_ns:
+            storage.delete(path)
+
+    def _open(self, ctx: MountContext, name: str) -> Plugin:
+        connection = ctx.storage.get(connection_path(name), Connection)
+        if connection is None:
+            raise InvalidRequest(f"failed to find entry for connection with name: {name!r}")
+        return database(ctx, name, connection)
+
+    # -- existing accounts --
+
+    @operation("static-roles/{name}", update=WriteStaticRole)
+    async def write_static_role(self, ctx: MountContext, name: str, body: WriteStaticRole) -> Step:
+        """Take over an account's password, or change when it is changed."""
+        if ctx.storage.exists(f"role/{name}"):
+            raise InvalidRequest(UNIQUE)
+        before = ctx.storage.get(static_path(name), StaticRole)
+        role = changed_static_role(before, body)
+        if is_new_form(body.rotation_schedule or ""):
+            ctx.require(Feature.VAULT_FIELDS)
+        if before is None or not before.rotated_ns:
+            skips = rotation.connection_of(ctx, role.db_name, name).skips_import_rotation
+            if before is None and (skips if body.skip_import_rotation is None else body.skip_import_rotation):
+                return lambda step: rotation.keep_imported(step, name, role)
+            return await rotation.rotate(ctx, name, new_role=role)
+        return lambda step: rotation.keep_changed(step, name, role)
+
+    @operation("static-roles/{name}", read=True)
+    def read_static_role(self, ctx: Context, name: str) -> Response:
+        """Return a static role."""
+        return Response(described_static_role(rotation.static_role(ctx, name)))
+
+    @operation("static-roles/{name}", delete=True)
+    def delete_static_role(self, ctx: MountContext, name: str) -> Response:
+        """Delete a static role. The account stays, with its last password."""
+        ctx.unschedule(rotation.STATIC_TASK + name)
+        ctx.storage.delete(static_path(name))
+        return Response()
+
+    @operation("static-roles", list=True)
+    def list_static_roles(self, ctx: Context) -> Response:
+        """List the static roles."""
+        return _listed(ctx, "static-role")
+
+    @operation("static-creds/{name}", read=True)
+    def static_credentials(self, ctx: Context, name: str) -> Response:
+        """Return the present password of an account."""
+        role = ctx.storage.get(static_path(name), StaticRole)
+        if role is None or not role.rotated_ns:
+            raise InvalidRequest(f"unknown role: {name}")
+        return Response(rotation.shown_credentials(role, ctx.now_ns))
+
+    @operation("rotate-role/{name}", update=True)
+    async def rotate_role(self, ctx: MountContext, name: str) -> Step:
+        """Change the password of a static role now."""
+        role = ctx.storage.get(static_path(name), StaticRole)
+        if role is None or not role.rotated_ns:
+            raise InvalidRequest("no static role found for role name")
+        return await rotation.rotate(ctx, name)
+
+    async def run_task(self, ctx: MountContext, task: str) -> Step | None:
+        """Change a password that is due, or finish what was interrupted."""
+        return await rotation.run_task(ctx, task)
+
+
+def _found(ctx: Context, path: str, as_type: Any) -> Any:
+    found = ctx.storage.get(path, as_type)
+    if found is None:
+        raise NotFound
+    return found
+
+
+def _listed(ctx: Context, folder: str) -> Response:
+    names = ctx.storage.list(folder)
+    if not names:
+        raise NotFound
+    return Response({"keys": names})
+
+
+def _spared_path(lease_id: str) -> str:
+    return f"spared/{lease_id.rpartition('/')[2]}"
+
+
+def _spare(ctx: Context, lease_id: str) -> Response:
+    ctx.storage.put(_spared_path(lease_id), Spared(ctx.now_ns + SPARED_SECONDS * NANOSECONDS))
+    return Response()
+
+
+def _check_creation(ctx: Context, role: Role, sent: WriteRole) -> None:
+    """Refuse statements that were sent but are empty, as an empty file gives them."""
+    if sent.creation_statements is None or has_statements(role.creation_statements):
+        return
+    connection = ctx.storage.get(connection_path(role.db_name), Connection)
+    has_default = connection is not None and plugin_class(connection.plugin).default_creation
+    if not has_default and (connection is not None or sent.creation_statements != []):
+        raise InvalidRequest("empty creation statements: creation_statements contains no statement")
+
+
+async def _display_name(ctx: Context, connection: Connection, role: Role) -> str:
+    """Return the client's name, without the characters that the role's statements might not keep as text."""
+    name, syntax = ctx.token.display_name if ctx.token else "", plugin_class(connection.plugin).syntax
+    if syntax is None:
+        return "-".join(name.split())
+    if name == plain_name(name):
+        return name
+    statements = [*role.creation_statements, *role.renew_statements, *role.revocation_statements]
+    is_pattern = "%" in name  # in the name of a database in MySQL's grants
+    is_kept = (
+        name.isprintable() and not is_pattern and await scanned(statements, lambda: takes_any_name(statements, syntax))
+    )
+    return name if is_kept else plain_name(name)
+
+
+def _account_name(ctx: Context, connection: Connection, role: str, display_name: str) -> str:
+    plugin = plugin_class(connection.plugin)
+    template = connection.details.get("username_template") or plugin.name_template
+    try:
+        name = account_text(template, {"DisplayName": display_name, "RoleName": role}, ctx.now_ns, ctx.random)
+    except InvalidRequest as error:
+        raise InvalidRequest(f"invalid username template: {error}") from None
+    if not name:
+        raise InvalidRequest("invalid username template: it gives an empty name")
+    return name.encode()[: plugin.name_bytes_max or None].decode(errors="ignore")
+
+
+__all__ = ["Database", "is_allowed"]

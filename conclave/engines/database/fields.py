@@ -1,0 +1,358 @@
+"""The fields that clients send to the database engine: what they mean, and how stored records are shown."""
+
+from typing import Annotated, Any, Final
+
+from msgspec import Meta, Struct, structs
+
+from conclave.engines.database.plugins import plugin_class
+from conclave.engines.database.records import Connection, Role, StaticRole
+from conclave.engines.database.shown_address import shown_address
+from conclave.engines.database.statements import statement_list
+from conclave.formats.durations import Seconds
+from conclave.formats.globs import matches_glob
+from conclave.formats.timestamps import rfc3339
+from conclave.sdk.engine import Feature
+from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.fields.cron import next_ns
+from conclave.sdk.fields.ignored import idle
+from conclave.sdk.fields.marks import needs
+from conclave.sdk.fields.root_rotation import RootRotation, described_rotation, refuse_schedule
+
+CREDENTIAL_TYPES: Final = frozenset({"password", "rsa_private_key", "client_certificate"})
+PERIOD_SECONDS_MIN: Final = 5
+WINDOW_SECONDS_MIN: Final = 3600
+_PLACEHOLDERS: Final = ("{{username}}", "{{password}}")
+ADDRESS_CHARACTERS_MAX: Final = 8_192
+_OWN_FIELDS: Final = frozenset(
+    {
+        "plugin_name",
+        "plugin_version",
+        "verify_connection",
+        "allowed_roles",
+        "root_rotation_statements",
+        "password_policy",
+        "password",
+        "skip_static_role_import_rotation",
+        *RootRotation.__struct_fields__,
+    }
+)
+_KEYS: Final = frozenset({"tls_certificate_key", "private_key"})
+_TLS_FIELDS: Final = (
+    "tls",
+    "ca_cert",
+    "tls_ca",
+    "tls_certificate",
+    "private_key",
+    "tls_certificate_key",
+    "tls_server_name",
+)
+"""The fields that ask for TLS, each in some of the plugins."""
+
+
+class WriteConnection(RootRotation):
+    """The fields of a connection; those that are not sent stay as they are."""
+
+    plugin_name: Annotated[
+        str | None, Meta(description="The kind of database, for example postgresql-database-plugin.")
+    ] = None
+    plugin_version: Annotated[str | None, idle("plugins are part of the server")] = None
+    verify_connection: Annotated[
+        bool | None, Meta(description="Whether to log in before the write succeeds; true by default.")
+    ] = None
+    skip_static_role_import_rotation: Annotated[
+        bool | None,
+        Meta(description="Whether the accounts of new static roles keep their passwords at first."),
+        needs(Feature.VAULT_FIELDS),
+    ] = None
+    auth_type: Annotated[str | None, Meta(description="Must be empty: logins by a cloud's IAM are not supported.")] = (
+        None
+    )
+    self_managed: Annotated[bool | None, Meta(description="Must be false: only Vault Enterprise has this.")] = None
+    allowed_roles: Annotated[list[str] | None, Meta(description="Roles that may use the connection; `*` for all.")] = (
+        None
+    )
+    root_rotation_statements: Annotated[Any, Meta(description="Statements that change the engine's own password.")] = (
+        None
+    )
+    password_policy: Annotated[str | None, Meta(description="The password policy for new passwords.")] = None
+    connection_url: Annotated[
+        str | None, Meta(description="The address, with {{username}} and {{password}} in their places.")
+    ] = None
+    username: Annotated[str | None, Meta(description="The engine's own account.")] = None
+    password: Annotated[str | None, Meta(description="The password of that account.")] = None
+    username_template: Annotated[str | None, Meta(description="A template for the names of accounts.")] = None
+    disable_escaping: Annotated[
+        bool | None, Meta(description="Put username and password into the address as they are.")
+    ] = None
+    max_open_connections: Annotated[
+        int | None, Meta(description="The most open connections; 4 by default, never more than 100.")
+    ] = None
+    max_idle_connections: Annotated[
+        int | None, Meta(description="The most unused ones; 0: as many as may be open.")
+    ] = None
+    max_connection_lifetime: Annotated[
+        str | int | None, Meta(description="How old a connection may become; 0s: any age.")
+    ] = None
+    password_authentication: Annotated[
+        str | None, Meta(description="PostgreSQL: `scram-sha-256` keeps passwords out of the database's log.")
+    ] = None
+    tls_ca: Annotated[
+        str | None, Meta(description="PostgreSQL and MySQL: authorities of the server's certificate, as PEM.")
+    ] = None
+    tls_certificate: Annotated[
+        str | None, Meta(description="PostgreSQL: a client certificate, as PEM."), needs(Feature.VAULT_FIELDS)
+    ] = None
+    private_key: Annotated[
+        str | None, Meta(description="PostgreSQL: the key of that certificate, as PEM."), needs(Feature.VAULT_FIELDS)
+    ] = None
+    tls_server_name: Annotated[
+        str | None, Meta(description="MySQL: the name in the server's certificate."), needs(Feature.VAULT_FIELDS)
+    ] = None
+    tls_certificate_key: Annotated[
+        str | None, Meta(description="MySQL: a client certificate with its key, as PEM.")
+    ] = None
+    tls_skip_verify: Annotated[bool | None, Meta(description="MySQL: take any certificate.")] = None
+    host: Annotated[str | None, Meta(description="Redis: the server.")] = None
+    port: Annotated[int | None, Meta(description="Redis: its port.")] = None
+    tls: Annotated[bool | None, Meta(description="Redis: whether the server has TLS.")] = None
+    insecure_tls: Annotated[bool | None, Meta(description="Redis: take any certificate.")] = None
+    ca_cert: Annotated[str | None, Meta(description="Redis: authorities of the server's certificate, as PEM.")] = None
+
+
+class WriteRole(Struct):
+    """The fields of a role; those that are not sent stay as they are."""
+
+    db_name: Annotated[str | None, Meta(description="The connection.")] = None
+    creation_statements: Annotated[Any, Meta(description="Statements that make an account.")] = None
+    revocation_statements: Annotated[Any, Meta(description="Statements that delete it.")] = None
+    renew_statements: Annotated[Any, Meta(description="Statements that let it live longer.")] = None
+    rollback_statements: Annotated[Any, idle("a failed creation is rolled back, or the account is deleted")] = None
+    default_ttl: Annotated[Seconds | None, Meta(description="How long accounts live; 0: as the mount says.")] = None
+    max_ttl: Annotated[Seconds | None, Meta(description="How long renewals can keep them; 0: as the mount says.")] = (
+        None
+    )
+    credential_type: Annotated[str | None, Meta(description="What accounts log in with; `password`.")] = None
+    credential_config: Annotated[dict[str, str] | None, Meta(description="`password_policy` for the passwords.")] = None
+
+
+class WriteStaticRole(Struct):
+    """The fields of a static role; those that are not sent stay as they are."""
+
+    db_name: Annotated[str | None, Meta(description="The connection.")] = None
+    username: Annotated[str | None, Meta(description="The existing account.")] = None
+    rotation_period: Annotated[Seconds | None, Meta(description="Time between two changes of the password.")] = None
+    rotation_schedule: Annotated[
+        str | None, Meta(description="Or when to change it, as in cron; in UTC, or in the zone after `CRON_TZ=`.")
+    ] = None
+    rotation_window: Annotated[
+        Seconds | None, Meta(description="How late a scheduled change may be; at least an hour.")
+    ] = None
+    rotation_statements: Annotated[Any, Meta(description="Statements that change the password.")] = None
+    skip_import_rotation: Annotated[
+        bool | None,
+        Meta(description="Whether the account keeps its password until it is due; by default as the connection says."),
+        needs(Feature.VAULT_FIELDS),
+    ] = None
+    self_managed_password: Annotated[str | None, Meta(description="Must be empty: only Vault Enterprise has this.")] = (
+        None
+    )
+    credential_type: Annotated[str | None, Meta(description="What the account logs in with; `password`.")] = None
+    credential_config: Annotated[dict[str, str] | None, Meta(description="`password_policy` for the passwords.")] = None
+
+
+def changed_connection(before: Connection | None, sent: WriteConnection) -> Connection:
+    """Return a connection with the sent fields.
+
+    Raises:
+        InvalidRequest: one of them is missing or cannot be used.
+    """
+    plugin = sent.plugin_name or (before.plugin if before else "")
+    if not plugin:
+        raise InvalidRequest("empty plugin name")
+    _check_supported(sent, plugin)
+    given = {
+        name: value for name, value in structs.asdict(sent).items() if name not in _OWN_FIELDS and value is not None
+    }
+    details = (before.details if before else {}) | given
+    for value in (sent.username, sent.password):
+        if value and any(placeholder in value for placeholder in _PLACEHOLDERS):
+            raise InvalidRequest("username and password must not contain {{username}} or {{password}}")
+    old = before or Connection(plugin, {})
+    statements = sent.root_rotation_statements
+    changes: dict[str, Any] = {
+        "password": sent.password,
+        "next_password": None if sent.password is None else "",
+        "allowed_roles": sent.allowed_roles,
+        "root_rotation_statements": None
+        if statements is None
+        else statement_list(statements, "root_rotation_statements"),
+        "password_policy": sent.password_policy,
+        "is_verified": sent.verify_connection,
+        "skips_import_rotation": sent.skip_static_role_import_rotation,
+        "is_rotation_disabled": sent.disable_automated_rotation,
+    }
+    return structs.replace(
+        old,
+        plugin=plugin,
+        details=details,
+        username=str(details.get("username") or ""),
+        opened=old.opened + 1,
+        **{name: value for name, value in changes.items() if value is not None},
+    )
+
+
+def _check_supported(sent: WriteConnection, plugin: str) -> None:
+    refuse_schedule(sent)
+    if sent.auth_type or sent.self_managed:
+        raise InvalidRequest(
+            "auth_type and self_managed are not supported: the engine logs in with an account of its own"
+        )
+    applied = plugin_class(plugin).tls_fields
+    for name in _TLS_FIELDS:
+        if getattr(sent, name) and name not in applied:
+            raise InvalidRequest(
+                f"{plugin} does not use {name}; TLS is set in connection_url, and by {', '.join(applied)}"
+            )
+    if len(sent.connection_url or "") > ADDRESS_CHARACTERS_MAX:
+        raise InvalidRequest(f"connection_url has more than {ADDRESS_CHARACTERS_MAX} characters")
+    for name in ("connection_url", "username", "password", "host"):
+        if "\0" in (getattr(sent, name) or ""):
+            raise InvalidRequest(f"{name} contains a null character")
+
+
+def has_password_in_address(connection: Connection) -> bool:
+    """Tell whether a password stands in the address itself."""
+    address = str(connection.details.get("connection_url") or "")
+    return shown_address(address) != address
+
+
+def described_connection(connection: Connection) -> dict[str, Any]:
+    """Return a connection as clients see it."""
+    details = {name: value for name, value in connection.details.items() if name not in _KEYS}
+    if "connection_url" in details:
+        details["connection_url"] = shown_address(str(details["connection_url"]))
+    return {
+        "allowed_roles": connection.allowed_roles,
+        "connection_details": details,
+        "password_policy": connection.password_policy,
+        "plugin_name": connection.plugin,
+        "plugin_version": "",
+        "root_credentials_rotate_statements": connection.root_rotation_statements,
+        "skip_static_role_import_rotation": connection.skips_import_rotation,
+        "verify_connection": connection.is_verified,
+        **described_rotation(is_disabled=connection.is_rotation_disabled),
+    }
+
+
+def is_allowed(connection: Connection, role: str) -> bool:
+    """Tell whether a role may use a connection."""
+    return any(matches_glob(allowed, role) for allowed in connection.allowed_roles)
+
+
+def _checked_type(credential_type: str) -> str:
+    if credential_type not in CREDENTIAL_TYPES:
+        raise InvalidRequest(f'invalid credential_type "{credential_type}"')
+    return credential_type
+
+
+def changed_role(before: Role | None, sent: WriteRole) -> Role:
+    """Return a role with the sent fields.
+
+    Raises:
+        InvalidRequest: one of them is missing or cannot be used.
+    """
+    role = before or Role("")
+    fields = {name: value for name, value in structs.asdict(sent).items() if value is not None}
+    for name in ("creation_statements", "revocation_statements", "renew_statements", "rollback_statements"):
+        if name in fields:
+            fields[name] = statement_list(fields[name], name)
+    role = structs.replace(role, **fields)
+    if not role.db_name:
+        raise InvalidRequest("database name is required")
+    _checked_type(role.credential_type)
+    if role.max_ttl and role.default_ttl > role.max_ttl:
+        raise InvalidRequest("default_ttl cannot be greater than max_ttl")
+    return role
+
+
+def described_role(role: Role) -> dict[str, Any]:
+    """Return a role as clients see it."""
+    described = structs.asdict(role)
+    if not role.credential_config:
+        del described["credential_config"]
+    return described
+
+
+def changed_static_role(before: StaticRole | None, sent: WriteStaticRole) -> StaticRole:
+    """Return a static role with the sent fields.
+
+    Raises:
+        InvalidRequest: one of them is missing or cannot be used.
+    """
+    role = before or StaticRole("", "")
+    if before is not None and before.rotated_ns and sent.username not in {None, before.username}:
+        raise InvalidRequest("cannot update static account username")
+    if sent.self_managed_password:
+        raise InvalidRequest("self_managed_password is not supported: the connection's account changes the passwords")
+    if sent.rotation_period and sent.rotation_schedule:
+        raise InvalidRequest(
+            "mutually exclusive fields rotation_period and rotation_schedule were both specified; only one of them can be "
+            "provided"
+        )
+    if sent.rotation_period:
+        role = structs.replace(role, period_seconds=sent.rotation_period, schedule="", window_seconds=0)
+    if sent.rotation_schedule:
+        next_ns(sent.rotation_schedule, 0)
+        role = structs.replace(role, period_seconds=0, schedule=sent.rotation_schedule)
+    if sent.rotation_window == 0:
+        role = structs.replace(role, window_seconds=0)
+    elif sent.rotation_window is not None:
+        if role.period_seconds:
+            raise InvalidRequest("rotation_window is invalid with use of rotation_period")
+        if sent.rotation_window < WINDOW_SECONDS_MIN:
+            raise InvalidRequest(f"rotation_window must be {WINDOW_SECONDS_MIN} seconds or more")
+        role = structs.replace(role, window_seconds=sent.rotation_window)
+    fields: dict[str, Any] = {
+        name: value
+        for name in ("db_name", "username", "credential_type", "credential_config")
+        if (value := getattr(sent, name)) is not None
+    }
+    if sent.skip_import_rotation is not None:
+        fields["skips_import_rotation"] = sent.skip_import_rotation
+    if sent.rotation_statements is not None:
+        fields["rotation_statements"] = statement_list(sent.rotation_statements, "rotation_statements")
+    role = structs.replace(role, **fields)
+    if not role.db_name:
+        raise InvalidRequest("database name is required")
+    if not role.username:
+        raise InvalidRequest("username is a required field to create a static account")
+    if not role.period_seconds and not role.schedule:
+        raise InvalidRequest("rotation_period is required to create static accounts")
+    if role.period_seconds and role.period_seconds < PERIOD_SECONDS_MIN:
+        raise InvalidRequest(f"rotation_period must be {PERIOD_SECONDS_MIN} seconds or more")
+    if _checked_type(role.credential_type) != "password":
+        raise InvalidRequest(f'unsupported credential_type: "{role.credential_type}"')
+    return role
+
+
+def last_rotation(role: StaticRole) -> str:
+    """Return when the engine last changed a password; Go's zero time if it never has."""
+    return rfc3339(role.rotated_ns) if role.password else "0001-01-01T00:00:00Z"
+
+
+def described_static_role(role: StaticRole) -> dict[str, Any]:
+    """Return a static role as clients see it."""
+    described: dict[str, Any] = {
+        "credential_type": role.credential_type,
+        "db_name": role.db_name,
+        "last_vault_rotation": last_rotation(role),
+        "rotation_statements": role.rotation_statements,
+        "skip_import_rotation": role.skips_import_rotation,
+        "username": role.username,
+    }
+    if role.schedule:
+        described |= {"rotation_schedule": role.schedule}
+        described |= {"rotation_window": role.window_seconds} if role.window_seconds else {}
+    else:
+        described["rotation_period"] = role.period_seconds
+    return described | ({"credential_config": role.credential_config} if role.credential_config else {})

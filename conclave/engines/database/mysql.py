@@ -1,0 +1,281 @@
+"""MySQL and MariaDB, by the driver aiomysql.
+
+* Statements about accounts take effect at once there, without a transaction. If one of several fails, the lease that was
+  begun before them has the account deleted.
+* Revocation needs only the right `CREATE USER`. If it fails, the account loses its rights and is locked.
+* The password is sent only after the server has offered the TLS that was asked for.
+
+Source: Vault's page "MySQL/MariaDB database plugin HTTP API".
+"""
+
+import asyncio
+import contextlib
+import ssl
+from collections.abc import Collection, Sequence
+from functools import cache
+from typing import Any, ClassVar, Final
+
+from conclave.engines.database.mysql_address import Address, address_of
+from conclave.engines.database.places import MYSQL, Syntax
+from conclave.engines.database.plugins import (
+    NameTaken,
+    NotReached,
+    Refused,
+    Settings,
+    driver,
+    hidden,
+    is_about_accounts,
+    prepared,
+    reason,
+)
+from conclave.engines.database.pool import Pool, limits
+from conclave.engines.database.statements import expanded, expiration, has_statements
+from conclave.engines.database.tls import tls_context
+from conclave.sdk.connectors.http_client import cause_of
+from conclave.sdk.errors import Unavailable
+
+CONNECT_SECONDS_MAX: Final = 6
+ROTATION: Final = "ALTER USER '{{username}}'@'%' IDENTIFIED BY '{{password}}';"
+NO_TLS: Final = "TLS requested but server does not support TLS"
+_CAN_TLS: Final = 0x800
+"""CLIENT_SSL among the capabilities of a handshake."""
+_DENIED: Final = frozenset({1045, 1698})
+_BROKEN: Final = frozenset({1053, 1927, 2006, 2013, 2055})
+_CANNOT_USER: Final = 1396
+_NO_GRANT: Final = frozenset({"1141", "1147", "1403"})
+_NO_ACCOUNT: Final = frozenset({"1133", "1269", "1396", "1470"})
+"""The last means that the name is too long for an account."""
+
+
+class MySql:
+    """A database server."""
+
+    name_template: ClassVar[str] = (
+        '{{ printf "v-%s-%s-%s-%s" (.DisplayName | truncate 10) (.RoleName | truncate 10) (random 20) (unix_time)'
+        " | truncate 32 }}"
+    )
+    default_creation: ClassVar[list[str]] = []
+    syntax: ClassVar[Syntax | None] = MYSQL
+    name_bytes_max: ClassVar[int] = 0
+    tls_fields: ClassVar[tuple[str, ...]] = ("tls_ca", "tls_certificate_key", "tls_server_name", "tls_skip_verify")
+
+    def __init__(self, settings: Settings) -> None:
+        self._settings, self._address = settings, address_of(settings)
+        self.needs_upgrade = self._address.needs_upgrade
+        self._secrets = [self._address.password, *settings.passwords]
+        self._password = ""
+        self._context: ssl.SSLContext | None = None
+        self._pool: Pool[Any] = Pool(self._connect, _close, limits(settings.details), _is_lost)
+
+    async def _connect(self) -> Any:
+        pymysql = driver("pymysql", "mysql")
+        if self._address.tls is not None and self._context is None:
+            self._context = await asyncio.to_thread(tls_context, self._address.tls)
+        failure: Exception | None = None
+        for password in dict.fromkeys((self._password or self._settings.passwords[0], *self._settings.passwords)):
+            try:
+                async with asyncio.timeout(CONNECT_SECONDS_MAX):
+                    opened = await self._log_in(password)
+            except (OSError, ValueError, pymysql.MySQLError) as error:
+                failure = error
+                if not error.args or error.args[0] not in _DENIED:
+                    break
+            else:
+                self._password = password
+                return opened
+        assert failure is not None, "there is at least one password"
+        cause = f": {cause_of(failure.__cause__)}" if failure.__cause__ else ""
+        raise NotReached(hidden(_said(failure) + cause, self._secrets)) from None
+
+    async def _log_in(self, password: str) -> Any:
+        address = self._address
+        opened = _connection_class()(
+            address,
+            **address.server,
+            user=address.user.replace("{{username}}", self._settings.username),
+            # The driver encodes passwords as Latin-1, and the server expects UTF-8.
+            password=address.password.replace("{{password}}", password).encode().decode("latin-1"),
+            db=address.database or None,
+            autocommit=True,
+            charset="utf8mb4",
+            ssl=self._context,
+        )
+        try:
+            await opened.open(is_strict=self._settings.is_new)
+        except BaseException:
+            opened.close()
+            raise
+        return opened
+
+    async def verify(self) -> str:
+        """See `Plugin`."""
+        async with self._pool.connection(is_fresh=True):
+            return self._password
+
+    async def _run(self, statements: Sequence[str], values: dict[str, str], skipped: Collection[str] = ()) -> list[Any]:
+        """Run statements one after the other; return the rows of the last.
+
+        Raises:
+            Refused: the first error. After one of the `skipped` codes, the next statements are still run.
+        """
+        pymysql = driver("pymysql", "mysql")
+        refusals: list[Refused] = []
+        try:
+            async with self._pool.connection() as connection, connection.cursor() as cursor:
+                for number, single in enumerate(await prepared(statements, values, connection.syntax)):
+                    try:
+                        await cursor.execute(single)
+                    except pymysql.MySQLError as error:
+                        if isinstance(error, pymysql.InterfaceError) or not error.args or error.args[0] in _BROKEN:
+                            raise
+                        text = hidden(_said(error), self._secrets, [values.get("password", "")])
+                        is_taken = number == 0 and error.args[0] == _CANNOT_USER and "CREATE USER" in text
+                        refusals.append((NameTaken if is_taken else Refused)(text, str(error.args[0])))
+                        if refusals[-1].code not in skipped:
+                            raise refusals[-1] from None
+                rows = [] if refusals else list(await cursor.fetchall())
+        except (pymysql.MySQLError, OSError) as error:
+            raise Unavailable(f"the connection to the database broke: {hidden(_said(error), self._secrets)}") from None
+        if refusals:
+            raise next((each for each in refusals if each.code not in _NO_GRANT), refusals[0])
+        return rows
+
+    async def create(self, name: str, password: str, expires_ns: int, statements: Sequence[str]) -> None:
+        """See `Plugin`."""
+        values = {"name": name, "username": name, "password": password, "expiration": expiration(expires_ns)}
+        await self._run(statements, values)
+
+    async def renew(self, name: str, expires_ns: int, statements: Sequence[str]) -> None:
+        """See `Plugin`. The database keeps no time of its own."""
+        if statements:
+            await self._run(statements, {"name": name, "username": name, "expiration": expiration(expires_ns)})
+
+    async def delete(self, name: str, statements: Sequence[str], hosts: Sequence[str]) -> None:
+        """See `Plugin`."""
+        try:
+            if has_statements(statements):
+                # An earlier attempt may have done some of them.
+                await self._run(statements, {"name": name, "username": name}, _NO_GRANT | _NO_ACCOUNT)
+            else:
+                for host in await self._hosts(name, hosts):
+                    await self._try("DROP USER '{{name}}'@'{{host}}'", name, host)
+        except Refused as refusal:
+            may_exist = await self._lock_out(name, hosts)
+            is_gone = not may_exist and (refusal.code in _NO_ACCOUNT or is_about_accounts(expanded(statements)))
+            if not is_gone and refusal.code not in _NO_GRANT:
+                raise
+
+    async def _lock_out(self, name: str, hosts: Sequence[str]) -> bool:
+        """Take an account's rights, and forbid its logins; return whether it may still exist."""
+        may_exist = False
+        for host in await self._hosts(name, hosts):
+            try:
+                may_exist |= await self._try(
+                    "REVOKE ALL PRIVILEGES, GRANT OPTION FROM '{{name}}'@'{{host}}'", name, host
+                )
+            except Refused:
+                may_exist = True
+            with contextlib.suppress(Refused):  # old servers cannot lock accounts
+                may_exist |= await self._try("ALTER USER '{{name}}'@'{{host}}' ACCOUNT LOCK", name, host)
+        return may_exist
+
+    async def _try(self, statement: str, name: str, host: str) -> bool:
+        """Run a statement about an account; return False if there is no such account."""
+        try:
+            await self._run([statement], {"name": name, "host": host})
+        except Refused as refusal:
+            if refusal.code not in _NO_ACCOUNT | _NO_GRANT:
+                raise
+            return False
+        return True
+
+    async def _hosts(self, name: str, known: Sequence[str]) -> list[str]:
+        """Return where an account may log in from: as the server says, or else as its creation has named them."""
+        try:
+            rows = await self._run(["SELECT Host FROM mysql.user WHERE User = '{{name}}'"], {"name": name})
+        except Refused:  # the engine's account need not have this right
+            return list(dict.fromkeys(("%", *known)))
+        return [row[0].decode() if isinstance(row[0], bytes) else str(row[0]) for row in rows]
+
+    async def set_password(self, name: str, password: str, statements: Sequence[str]) -> None:
+        """See `Plugin`."""
+        values = {"name": name, "username": name, "password": password}
+        await self._run(statements if has_statements(statements) else [ROTATION], values)
+
+    async def aclose(self) -> None:
+        """See `Plugin`."""
+        await self._pool.aclose()
+
+
+class OldMySql(MySql):
+    """A server whose names of accounts have 16 characters."""
+
+    name_template: ClassVar[str] = (
+        '{{ printf "v-%s-%s-%s" (.RoleName | truncate 4) (random 20) (unix_time) | truncate 16 }}'
+    )
+
+
+@cache
+def _connection_class() -> Any:
+    aiomysql, pymysql = driver("aiomysql", "mysql"), driver("pymysql", "mysql")
+
+    class Connection(aiomysql.Connection):  # type: ignore[name-defined, misc]  # the driver is imported late
+        """A connection that checks the server's handshake before it logs in; the driver would go on in clear text."""
+
+        def __init__(self, address: Address, **arguments: Any) -> None:
+            super().__init__(**arguments)
+            self.address, self.syntax = address, MYSQL
+
+        async def open(self, *, is_strict: bool) -> None:
+            """Log in, and set the session's variables; `is_strict`: whether an unknown one is an error."""
+            await self._connect()
+            async with self.cursor() as cursor:
+                for name, value in self.address.variables.items():
+                    with contextlib.suppress(*() if is_strict else (pymysql.DatabaseError,)):
+                        await cursor.execute(f"SET {name} = {value}")
+                await cursor.execute("SELECT @@sql_mode")
+                modes = str(await cursor.fetchone())
+            escaping = "" if "NO_BACKSLASH_ESCAPES" in modes else "'" if "ANSI_QUOTES" in modes else MYSQL.escaping
+            self.syntax = MYSQL._replace(escaping=escaping)
+
+        def is_lost(self) -> bool:
+            return self._reader is None or bool(self._reader.eof_received or self._reader.exception())
+
+        async def _request_authentication(self) -> None:
+            if self.address.tls is not None and not self.server_capabilities & _CAN_TLS:
+                if not self.address.may_fall_back:
+                    raise NotReached(NO_TLS)
+                self._ssl_context = None
+                self.client_flag &= ~_CAN_TLS
+            if self._server_auth_plugin == "mysql_clear_password":
+                self._check_plugin(self._server_auth_plugin)
+            await super()._request_authentication()
+            self._check_plugin(self._auth_plugin_used)
+
+        async def _process_auth(self, plugin: bytes, packet: Any) -> Any:
+            self._check_plugin(plugin.decode("latin-1"))
+            return await super()._process_auth(plugin, packet)
+
+        def _check_plugin(self, plugin: str) -> None:
+            is_secure = self._ssl_context is not None or "unix_socket" in self.address.server
+            if plugin == "mysql_clear_password" and not is_secure and not self.address.allows_clear_password:
+                raise NotReached(
+                    "the server asks for the password in clear text; use TLS, or allowCleartextPasswords=true"
+                )
+            if plugin == "mysql_native_password" and not self.address.allows_native_password:
+                raise NotReached("the server asks for mysql_native_password, which allowNativePasswords forbids")
+
+    return Connection
+
+
+async def _close(connection: Any) -> None:
+    connection.close()
+
+
+def _is_lost(connection: Any) -> bool:
+    return bool(connection.is_lost())
+
+
+def _said(error: Exception) -> str:
+    """Return the message of an error, whose first argument is a number."""
+    return str(error.args[1]) if len(error.args) > 1 and isinstance(error.args[1], str) else reason(error)

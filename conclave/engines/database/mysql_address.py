@@ -1,0 +1,175 @@
+"""The `connection_url` of MySQL, as Vault's driver go-sql-driver/mysql reads it.
+
+    {{username}}:{{password}}@tcp(db:3306)/shop?tls=true&timeout=5s&wait_timeout=60
+
+* Parameters of that driver are applied or dropped here; the others are session variables.
+* TLS that a parameter or field asks for is mandatory, unless `tls=preferred` or `allowFallbackToPlaintext` is given.
+* Messages never quote the address, because any part of a malformed one may be a password. Pure.
+
+Source: the section "DSN (Data Source Name)" of the driver's README.
+"""
+
+import re
+from collections.abc import Sequence
+from typing import Any, Final
+from urllib.parse import unquote, unquote_plus
+
+from msgspec import Struct
+
+from conclave.engines.database.plugins import Settings
+from conclave.engines.database.statements import expanded
+from conclave.engines.database.tls import Tls, certificates_of, key_of
+from conclave.formats.text import clean_value
+from conclave.sdk.errors import InvalidRequest
+
+PORT: Final = 3306
+HOSTS_MAX: Final = 16
+"""The most hosts of an account that its lease remembers."""
+FORM: Final = "connection_url must have the form {{username}}:{{password}}@tcp(HOST:PORT)/"
+_OF_DRIVER: Final = frozenset(
+    {
+        *("tls", "allowFallbackToPlaintext", "allowCleartextPasswords", "allowNativePasswords", "allowOldPasswords"),
+        *(
+            "allowAllFiles",
+            "charset",
+            "collation",
+            "checkConnLiveness",
+            "clientFoundRows",
+            "columnsWithAlias",
+            "compress",
+        ),
+        *("connectionAttributes", "interpolateParams", "loc", "maxAllowedPacket", "multiStatements", "parseTime"),
+        *("timeTruncate", "tinyInt1IsBool", "rejectReadOnly", "timeout", "readTimeout", "writeTimeout"),
+    }
+)
+_SERVER: Final = re.compile(r"(?P<net>tcp[46]?|unix)?(?:\((?P<host>.*)\))?", re.DOTALL)
+_HOST: Final = re.compile(r"\[(?P<ipv6>[^\]]*+)\](?::(?P<port>.*))?|(?P<name>[^:]*+)(?::(?P<number>[^:]*+))?")
+_ASKS_FOR_PROTECTION: Final = re.compile(r"ssl|tls|pubkey|encrypt|certificate", re.IGNORECASE)
+_VARIABLE: Final = re.compile(r"(?:@@?)?[\w.]+", re.ASCII)
+_HOST_OF_NAME: Final = re.compile(
+    r"""\{\{\s*+(?:user)?name\s*+\}\}[\\'"`]{0,8}\s*+@\s*+[\\'"`]{0,8}([\w.%:/-]{1,255})"""
+)
+_RELEASED_SERVER: Final = re.compile(r"(?:unix\([^)]*\)|(?:tcp)?\((?:[^:)]*|[^)]*:[0-9]+)\))?")
+"""The forms of the server that programs before `Feature.VAULT_FIELDS` read."""
+_TRUE: Final = frozenset({"1", "true"})
+
+
+class Address(Struct, frozen=True):
+    """How to connect.
+
+    Attributes:
+        server: the driver's arguments `host` and `port`, or `unix_socket`.
+        user: may contain `{{username}}`.
+        password: may contain `{{password}}`.
+        tls: None for clear text.
+        may_fall_back: whether clear text is acceptable if the server offers no TLS.
+        allows_clear_password: whether the password itself may be sent without TLS.
+        allows_native_password: whether the plugin mysql_native_password may be used.
+        variables: of the session, with their values as SQL.
+        needs_upgrade: see `Plugin`.
+    """
+
+    server: dict[str, Any]
+    user: str
+    password: str
+    database: str
+    tls: Tls | None
+    may_fall_back: bool
+    allows_clear_password: bool
+    allows_native_password: bool
+    variables: dict[str, str]
+    needs_upgrade: bool
+
+    def __repr__(self) -> str:
+        return f"Address({self.server!r})"
+
+
+def address_of(settings: Settings) -> Address:
+    """Return how to connect.
+
+    Raises:
+        InvalidRequest: the address is malformed, or asks for something that is not possible.
+    """
+    written = str(settings.details.get("connection_url") or "")
+    text = clean_value(written)
+    if not text:
+        raise InvalidRequest("connection_url cannot be empty")
+    # A password may contain any character, and a parameter a slash, as in loc=Europe/Berlin.
+    cut = text.rfind(")/") + 1 if ")/" in text else text.rfind("/")
+    account, _, server = text[:cut].rpartition("@")
+    found = _SERVER.fullmatch(server)
+    if cut < 0 or found is None:
+        raise InvalidRequest(FORM)
+    if settings.is_confined and found["net"] == "unix":
+        raise InvalidRequest("in a namespace, connection_url cannot name a Unix socket")
+    database, _, query = text[cut + 1 :].partition("?")
+    pairs = [pair.split("=", 1) for pair in query.split("&") if "=" in pair]
+    if len({value for name, value in pairs if name == "tls"}) > 1:
+        raise InvalidRequest("connection_url has several values of tls")
+    given = {name: unquote_plus(value) for name, value in pairs}
+    user, _, password = account.partition(":")
+    tls, may_fall_back = _tls(given, settings.details)
+    is_padded = not (written.startswith(text) if query else written == text)
+    return Address(
+        _server(found["net"] or "tcp", found["host"] or ""),
+        user,
+        password,
+        unquote(database),
+        tls,
+        may_fall_back,
+        given.get("allowCleartextPasswords", "").lower() in _TRUE,
+        given.get("allowNativePasswords", "true").lower() in _TRUE,
+        _variables(given, is_new=settings.is_new),
+        is_padded or "%" in database or not _RELEASED_SERVER.fullmatch(server),
+    )
+
+
+def hosts_in(statements: Sequence[str]) -> list[str]:
+    """Return the hosts from which an account may log in: those that follow `{{name}}@` in statements."""
+    found = (host[1] for statement in expanded(statements) for host in _HOST_OF_NAME.finditer(statement))
+    return list(dict.fromkeys(found))[:HOSTS_MAX]
+
+
+def _server(net: str, text: str) -> dict[str, Any]:
+    if net == "unix":
+        return {"unix_socket": text or "/tmp/mysql.sock"}  # noqa: S108  # the driver's default
+    found = _HOST.fullmatch(text)
+    if found is None:  # an IPv6 address without brackets
+        host, port = text, ""
+    else:
+        host, port = found["ipv6"] or found["name"] or "127.0.0.1", found["port"] or found["number"] or ""
+    if "," in text:
+        raise InvalidRequest("connection_url can name only one host for MySQL")
+    if port and not (re.fullmatch("[0-9]{1,5}", port) and 0 < int(port) < 65_536):
+        raise InvalidRequest("connection_url has an invalid port")
+    return {"host": host, "port": int(port or PORT)}
+
+
+def _tls(given: dict[str, str], details: dict[str, Any]) -> tuple[Tls | None, bool]:
+    """Return how to secure the connection, and whether clear text is acceptable."""
+    mode = given.get("tls", "").lower()
+    authorities, certificate = certificates_of(details, "tls_ca"), certificates_of(details, "tls_certificate_key")
+    server_name, skips = details.get("tls_server_name") or None, bool(details.get("tls_skip_verify"))
+    is_asked = bool(authorities or certificate or server_name) or mode not in {"", "0", "false"}
+    if not is_asked and (mode or not skips):
+        return None, True
+    checks = not skips and (bool(authorities or server_name) or mode not in {"skip-verify", "preferred"})
+    tls = Tls(
+        checks_chain=checks,
+        checks_name=checks,
+        authorities=authorities,
+        certificate=certificate,
+        key=key_of(details, "tls_certificate_key"),
+        server_name=server_name,
+    )
+    return tls, not is_asked or mode == "preferred" or given.get("allowFallbackToPlaintext", "").lower() in _TRUE
+
+
+def _variables(given: dict[str, str], *, is_new: bool) -> dict[str, str]:
+    variables = {name: value for name, value in given.items() if name not in _OF_DRIVER}
+    for name, value in variables.items():
+        if _ASKS_FOR_PROTECTION.search(name) and (is_new or value.lower() not in {"0", "false", "disable", "disabled"}):
+            raise InvalidRequest("connection_url has a parameter about encryption that is not supported; use tls=true")
+        if is_new and not _VARIABLE.fullmatch(name):
+            raise InvalidRequest("connection_url has a parameter that is neither the driver's nor a variable")
+    return {name: value for name, value in variables.items() if _VARIABLE.fullmatch(name)}

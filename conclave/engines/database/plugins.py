@@ -1,0 +1,210 @@
+"""Kinds of databases: what each of them has to do, and which there are.
+
+A new kind is a class like `Plugin` and a line in `PLUGINS`. Drivers are optional: each is imported when a connection is first
+opened.
+"""
+
+import asyncio
+import importlib
+import re
+from collections.abc import Callable, Sequence
+from typing import Any, ClassVar, Final, Protocol, TypeVar, cast
+
+from msgspec import Struct
+
+from conclave.engines.database.places import Syntax
+from conclave.engines.database.statements import filled
+from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
+
+T = TypeVar("T")
+INLINE_CHARACTERS_MAX: Final = 2_048
+"""Longer statements are scanned in a thread, because that can take more than 5 ms."""
+MESSAGE_CHARACTERS_MAX: Final = 1_000
+FRAGMENT_CHARACTERS_MIN: Final = 6
+"""The shortest part of a new password that is hidden in a message."""
+_ABOUT_ACCOUNTS: Final = re.compile(r"\b(?:role|user)\b", re.IGNORECASE)
+
+
+class Settings(Struct, frozen=True):
+    """What a connection is opened with.
+
+    Attributes:
+        details: the plugin's fields, as they were written.
+        username: of the engine's account.
+        passwords: of that account; the first that opens the database counts.
+        opened: see `records.Connection`.
+        is_confined: whether it is in a namespace, and so must not use the node's files, sockets and passwords.
+        is_new: whether it is being written. Stored connections keep working with parameters that a write refuses.
+    """
+
+    plugin: str
+    details: dict[str, Any]
+    username: str
+    passwords: tuple[str, ...]
+    opened: int = 0
+    is_confined: bool = False
+    is_new: bool = False
+
+    def __repr__(self) -> str:
+        return f"Settings({self.plugin!r})"
+
+
+class NotReached(Unavailable):
+    """The database was not asked for anything: it cannot be reached, or does not let the engine in."""
+
+
+class Refused(InvalidRequest):
+    """The database refuses a statement.
+
+    Attributes:
+        code: the database's code of the error; empty if the statement was not sent.
+    """
+
+    def __init__(self, message: str, code: str = "") -> None:
+        super().__init__(message)
+        self.code = code
+
+
+class NameTaken(Refused):
+    """An account of this name existed before, and nothing has changed."""
+
+
+class Plugin(Protocol):
+    """An open database. Each method can raise `NotReached`, `Refused`, or `Unavailable` if the outcome is unknown."""
+
+    name_template: ClassVar[str]
+    default_creation: ClassVar[list[str]]
+    """Statements for roles that have none; none: such a role is refused."""
+    syntax: ClassVar[Syntax | None]
+    """How its statements are read by default; None if they are not SQL."""
+    name_bytes_max: ClassVar[int]
+    """Where the database would cut a name off; 0 if it does not."""
+    tls_fields: ClassVar[tuple[str, ...]]
+    """The fields about TLS that it applies."""
+    needs_upgrade: bool
+    """Whether programs before `Feature.VAULT_FIELDS` would misread its settings."""
+
+    def __init__(self, settings: Settings) -> None:
+        """Take the settings; nothing is opened yet.
+
+        Raises:
+            InvalidRequest: a field is missing or cannot be used.
+        """
+
+    async def verify(self) -> str:
+        """Log in, and return the password that is valid."""
+
+    async def create(self, name: str, password: str, expires_ns: int, statements: Sequence[str]) -> None:
+        """Make an account.
+
+        Raises:
+            NameTaken: it exists already.
+        """
+
+    async def renew(self, name: str, expires_ns: int, statements: Sequence[str]) -> None:
+        """Let an account live longer."""
+
+    async def delete(self, name: str, statements: Sequence[str], hosts: Sequence[str]) -> None:
+        """Delete an account, if it is there. If that is refused, take as much of its access away as possible.
+
+        `hosts` are those that its creation has named, in MySQL.
+        """
+
+    async def set_password(self, name: str, password: str, statements: Sequence[str]) -> None:
+        """Give an existing account another password."""
+
+    async def aclose(self) -> None:
+        """Close all connections."""
+
+
+PLUGINS: Final[dict[str, tuple[str, str]]] = {
+    "postgresql-database-plugin": ("postgresql", "PostgreSql"),
+    "mysql-database-plugin": ("mysql", "MySql"),
+    "mysql-aurora-database-plugin": ("mysql", "OldMySql"),
+    "mysql-rds-database-plugin": ("mysql", "OldMySql"),
+    "mysql-legacy-database-plugin": ("mysql", "OldMySql"),
+    "redis-database-plugin": ("redis", "Redis"),
+    "valkey-database-plugin": ("redis", "Redis"),
+}
+"""Module and class of each plugin name."""
+
+
+def plugin_class(name: str) -> type[Plugin]:
+    """Return what works with a kind of database.
+
+    Raises:
+        InvalidRequest: there is no such plugin.
+    """
+    if name not in PLUGINS:
+        known = ", ".join(PLUGINS)
+        raise InvalidRequest(f"unknown plugin {name!r}; this server has {known}")
+    module, kind = PLUGINS[name]
+    return cast("type[Plugin]", getattr(importlib.import_module(f"conclave.engines.database.{module}"), kind))
+
+
+def driver(module: str, extra: str) -> Any:
+    """Import a database's driver.
+
+    Raises:
+        InvalidRequest: it is not installed; the message names the extra that brings it.
+    """
+    try:
+        return importlib.import_module(module)
+    except ImportError:
+        raise InvalidRequest(
+            f"the driver {module!r} is not installed on this node: install Conclave with the extra '{extra}'"
+        ) from None
+
+
+def open_plugin(settings: Settings) -> Plugin:
+    """Return a database that opens its connections when they are needed."""
+    return plugin_class(settings.plugin)(settings)
+
+
+def reason(error: BaseException) -> str:
+    """Return the message of a driver's error, or of the system's."""
+    if isinstance(error, RequestError):
+        return str(error)
+    return str(error) or type(error).__name__
+
+
+def hidden(text: str, passwords: Sequence[str], new_passwords: Sequence[str] = ()) -> str:
+    """Return a message of a database without the passwords that it may quote.
+
+    Args:
+        text: the message.
+        passwords: of the engine's account.
+        new_passwords: those in statements. Messages quote them with escapes, or cut off, so their parts are hidden too.
+    """
+    size = FRAGMENT_CHARACTERS_MIN
+    forms = [form for each in new_passwords for form in (each, re.sub(r"""['\\]""", r"\g<0>\g<0>", each))]
+    parts = {form[at : at + size] for form in forms for at in range(len(form) - size + 1)}
+    characters = list(text[:MESSAGE_CHARACTERS_MAX])
+    for secret in filter(None, {*passwords, *forms, *parts}):
+        at = text.find(secret, 0, len(characters) + len(secret))
+        while 0 <= at < len(characters):
+            characters[at : at + len(secret)] = "\0" * len(secret)
+            at = text.find(secret, at + len(secret), MESSAGE_CHARACTERS_MAX + len(secret))
+    return re.sub("\0+", "[password]", "".join(characters))
+
+
+async def scanned(statements: Sequence[str], work: Callable[[], T]) -> T:
+    """Return the result of work on statements, without delaying other requests."""
+    return work() if sum(map(len, statements)) <= INLINE_CHARACTERS_MAX else await asyncio.to_thread(work)
+
+
+async def prepared(statements: Sequence[str], values: dict[str, str], syntax: Syntax) -> list[str]:
+    """Return the single statements of a field with their values; see `statements.filled`.
+
+    Raises:
+        Refused: a value cannot be quoted.
+    """
+    try:
+        return await scanned(statements, lambda: filled(statements, values, syntax))
+    except InvalidRequest as error:
+        raise Refused(str(error)) from None
+
+
+def is_about_accounts(statements: Sequence[str]) -> bool:
+    """Tell whether expanded statements manage the database's own accounts, rather than rows of an application's table."""
+    return any(_ABOUT_ACCOUNTS.search(statement) for statement in statements)

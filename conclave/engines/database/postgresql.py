@@ -1,0 +1,356 @@
+"""PostgreSQL, by the driver asyncpg.
+
+* All statements of an operation are one message to the database, and one transaction: if one fails, nothing has changed.
+* Accounts can be made at the same time. PostgreSQL refuses some grants on the same objects then; these are tried again.
+* The database ends an account by itself (`VALID UNTIL`) a few seconds after the lease.
+* If an account cannot be deleted, it loses its login and its rights, each in a transaction of its own.
+* No prepared statement outlives its transaction, so a pooler such as PgBouncer may be in between.
+
+Source: Vault's page "PostgreSQL database plugin HTTP API"; RFC 5802 and RFC 7677 for SCRAM-SHA-256.
+"""
+
+import asyncio
+import base64
+import contextlib
+import hashlib
+import hmac
+import os
+import ssl
+import time
+import unicodedata
+from collections.abc import AsyncIterator, Sequence
+from typing import Any, ClassVar, Final
+
+from conclave.engines.database.places import POSTGRESQL, Syntax
+from conclave.engines.database.plugins import (
+    NameTaken,
+    NotReached,
+    Refused,
+    Settings,
+    driver,
+    hidden,
+    is_about_accounts,
+    prepared,
+    reason,
+)
+from conclave.engines.database.pool import Pool, limits
+from conclave.engines.database.postgresql_address import Address, address_of
+from conclave.engines.database.statements import expanded, expiration, has_statements
+from conclave.engines.database.tls import tls_context
+from conclave.sdk.errors import InvalidRequest, Unavailable
+
+GRACE_NS: Final = 5 * 10**9
+"""How much longer than its lease the database lets an account live."""
+CONNECT_SECONDS_MAX: Final = 6
+TRIES_MAX: Final = 20
+RENEWAL: Final = """ALTER ROLE "{{name}}" VALID UNTIL '{{expiration}}';"""
+ROTATION: Final = """ALTER ROLE "{{username}}" WITH PASSWORD '{{password}}';"""
+SCRAM_ROUNDS: Final = 4096
+_CONFLICTS: Final = frozenset({"40001", "40P01", "XX000"})
+"""Serialization failure, deadlock, and "tuple concurrently updated", which has no code of its own."""
+_AWAY: Final = ("08", "25006", "53", "57P", "58")
+"""How the codes of errors begin that say that the server cannot work: it ends, begins, lacks something or is a replica."""
+_DENIED: Final = ("28", "08P01")
+"""How the codes of a refused login begin; the second is PgBouncer's."""
+_WRONG_PASSWORD: Final = "28P01"  # noqa: S105  # a code
+_DUPLICATE_OBJECT: Final = "42710"
+_NO_SUCH_OBJECT: Final = "42704"
+_LOCK_TIMEOUT: Final = "SET LOCAL lock_timeout = '2s'"
+"""An open transaction of the account must not delay its revocation until the time for the lock-out is gone."""
+_ROLE: Final = "SELECT 1 FROM pg_roles WHERE rolname = $1::text::name"
+_RIGHTS: Final = """
+SELECT DISTINCT CASE classid
+    WHEN 'pg_default_acl'::regclass THEN (
+        SELECT 'ALTER DEFAULT PRIVILEGES FOR ROLE ' || defaclrole::regrole
+            || coalesce(' IN SCHEMA ' || nullif(defaclnamespace, 0)::regnamespace, '') || ' REVOKE ALL ON '
+            || CASE defaclobjtype WHEN 'r' THEN 'TABLES' WHEN 'S' THEN 'SEQUENCES' WHEN 'f' THEN 'FUNCTIONS'
+                WHEN 'T' THEN 'TYPES' WHEN 'n' THEN 'SCHEMAS' ELSE 'LARGE OBJECTS' END
+        FROM pg_default_acl WHERE pg_default_acl.oid = objid)
+    ELSE 'REVOKE ALL ON ' || CASE classid
+        WHEN 'pg_class'::regclass THEN 'TABLE'
+        WHEN 'pg_proc'::regclass THEN 'ROUTINE'
+        WHEN 'pg_foreign_server'::regclass THEN 'FOREIGN SERVER'
+        ELSE replace(replace((pg_identify_object(classid, objid, 0)).type, '-', ' '), ' ACL', '')
+    END || ' ' || (pg_identify_object(classid, objid, 0)).identity
+END
+FROM pg_shdepend JOIN pg_roles ON refclassid = 'pg_authid'::regclass AND refobjid = pg_roles.oid
+WHERE rolname = $1::text::name AND deptype = 'a'
+    AND dbid IN (0, (SELECT oid FROM pg_database WHERE datname = current_database()))
+"""
+"""The beginning of a statement that revokes each right of a role, in this database and on the server."""
+_MEMBERSHIPS: Final = """
+SELECT 'REVOKE ' || roleid::regrole FROM pg_auth_members JOIN pg_roles ON member = pg_roles.oid
+WHERE rolname = $1::text::name
+"""
+_END_SESSIONS: Final = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = $1::text::name"
+
+
+class PostgreSql:
+    """A database server, reached through one of its databases."""
+
+    name_template: ClassVar[str] = (
+        '{{ printf "v-%s-%s-%s-%s" (.DisplayName | truncate 8) (.RoleName | truncate 8) (random 20) (unix_time)'
+        " | truncate 63 }}"
+    )
+    default_creation: ClassVar[list[str]] = []
+    syntax: ClassVar[Syntax | None] = POSTGRESQL
+    name_bytes_max: ClassVar[int] = 63
+    tls_fields: ClassVar[tuple[str, ...]] = ("tls_ca", "tls_certificate", "private_key")
+
+    def __init__(self, settings: Settings) -> None:
+        self._addresses = {password: address_of(settings, password) for password in settings.passwords}
+        self._password = settings.passwords[0]
+        self._is_confined = settings.is_confined
+        self.needs_upgrade = self._addresses[self._password].needs_upgrade
+        self._secrets = [
+            *settings.passwords,
+            *(each.parameters.get("password", "") for each in self._addresses.values()),
+        ]
+        authentication = settings.details.get("password_authentication") or "password"
+        if settings.is_new and authentication not in {"password", "scram-sha-256"}:
+            raise InvalidRequest("password_authentication must be password or scram-sha-256")
+        self._is_scram = authentication == "scram-sha-256"
+        self._context: ssl.SSLContext | None = None
+        self._pool: Pool[Any] = Pool(self._connect, _close, limits(settings.details), _is_lost)
+
+    # -- connecting --
+
+    async def _connect(self) -> Any:
+        if self._addresses[self._password].parameters.get("service"):  # its parameters may ask for TLS
+            raise NotReached("the service of connection_url is not in the node's service file")
+        tls = self._addresses[self._password].tls
+        if tls is not None and (self._context is None or tls.has_files):  # files may have been renewed
+            self._context = await asyncio.to_thread(tls_context, tls)
+        failures: list[Exception] = []
+        for password in dict.fromkeys((self._password, *self._addresses)):
+            failures = []
+            opened = await self._first_host(self._addresses[password], failures)
+            if opened is not None:
+                self._password = password
+                return opened
+            if not any(_code(failure).startswith(_DENIED) for failure in failures):
+                break
+        raise NotReached(hidden("; ".join(dict.fromkeys(map(reason, failures))), self._secrets))
+
+    async def _first_host(self, address: Address, failures: list[Exception]) -> Any:
+        """Return a connection to the first host that lets the engine in; None if there is none."""
+        asyncpg = driver("asyncpg", "postgresql")
+        wanted = address.parameters.get("target_session_attrs", "any")
+        kinds = ("standby", "any") if wanted == "prefer-standby" else (wanted,)
+        candidates = [(host, kind) for kind in kinds for host in address.hosts]
+        ends = time.monotonic() + CONNECT_SECONDS_MAX
+        for number, (host, kind) in enumerate(candidates):
+            share_seconds = (ends - time.monotonic()) / (
+                len(candidates) - number
+            )  # a silent host leaves time for the rest
+            for uses_tls in address.uses_tls:
+                try:
+                    return await self._log_in(address, host, kind, share_seconds, uses_tls=uses_tls)
+                except (
+                    OSError,
+                    ValueError,
+                    asyncpg.PostgresError,
+                    asyncpg.InterfaceError,
+                    asyncpg.InternalClientError,
+                ) as error:
+                    failures.append(error)
+                    if _code(error) == _WRONG_PASSWORD:
+                        return None
+                    if isinstance(error, TimeoutError):
+                        break
+                    if len(address.uses_tls) > 1 and str(error).endswith("rejected SSL upgrade"):
+                        failures.pop()  # that is allowed, and would hide the cause
+        return None
+
+    async def _log_in(
+        self, address: Address, host: tuple[str | None, int], kind: str, seconds: float, *, uses_tls: bool
+    ) -> Any:
+        given = address.parameters
+        return await driver("asyncpg", "postgresql").connect(
+            host=host[0],
+            port=host[1],
+            user=given.get("user"),
+            password=given.get("password", "" if self._is_confined else None),  # None: the node's password file
+            passfile=given.get("passfile"),
+            database=given.get("dbname"),
+            ssl=self._context if uses_tls else False,
+            direct_tls=uses_tls and given.get("sslnegotiation") == "direct",
+            server_settings=address.server_settings,
+            target_session_attrs=kind,
+            krbsrvname=given.get("krbsrvname"),
+            gsslib=given.get("gsslib"),
+            timeout=min(seconds, address.connect_seconds or seconds),
+            statement_cache_size=0,
+        )
+
+    async def verify(self) -> str:
+        """See `Plugin`."""
+        async with self._connection(is_fresh=True) as connection:
+            await connection.execute("SELECT 1")
+        return self._password
+
+    @contextlib.asynccontextmanager
+    async def _connection(self, new_passwords: Sequence[str] = (), *, is_fresh: bool = False) -> AsyncIterator[Any]:
+        """Yield a connection, and convert the driver's errors."""
+        asyncpg = driver("asyncpg", "postgresql")
+        refusal = None
+        try:
+            async with self._pool.connection(is_fresh=is_fresh) as connection:
+                try:
+                    yield connection
+                except asyncpg.PostgresError as error:
+                    if _code(error).startswith(_AWAY):
+                        raise
+                    refusal = Refused(hidden(reason(error), self._secrets, new_passwords), _code(error))
+                    await connection.execute("ROLLBACK")  # a statement may have begun a transaction of its own
+        except (OSError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError) as error:
+            text = hidden(reason(error), self._secrets, new_passwords)
+            raise Unavailable(f"the connection to the database broke: {text}") from None
+        if refusal is not None:
+            raise refusal
+
+    # -- statements --
+
+    async def _run(
+        self, statements: Sequence[str], values: dict[str, str] | None, new_passwords: Sequence[str] = ()
+    ) -> None:
+        """Run statements in one transaction; without values, they are sent unchanged.
+
+        They are one message, so that all of them arrive or nothing: a node that stops half way leaves nothing open.
+        """
+        for attempt in range(1, TRIES_MAX + 1):
+            try:
+                async with self._connection(new_passwords) as connection:
+                    singles = statements if values is None else await prepared(statements, values, _syntax(connection))
+                    await connection.execute("\n;\n".join(singles) or "SELECT 1")  # a statement may end in a comment
+                    if connection.is_in_transaction():  # a statement has begun one of its own
+                        await connection.execute("COMMIT")
+            except Refused as refusal:
+                if refusal.code not in _CONFLICTS or attempt == TRIES_MAX:
+                    raise
+                await asyncio.sleep(0.005 * attempt)
+            else:
+                return
+
+    async def _column(self, query: str, name: str) -> list[Any]:
+        async with self._connection() as connection:
+            rows = await connection.fetch(query, name)
+        return [row[0] for row in rows]
+
+    async def create(self, name: str, password: str, expires_ns: int, statements: Sequence[str]) -> None:
+        """See `Plugin`."""
+        sent = scram_verifier(password) if self._is_scram else password
+        values = {"name": name, "username": name, "password": sent, "expiration": _until(expires_ns)}
+        try:
+            await self._run(statements, values, [password, sent])
+        except Refused as refusal:
+            if refusal.code == _DUPLICATE_OBJECT and name in str(refusal):
+                raise NameTaken(str(refusal), refusal.code) from None
+            raise
+
+    async def renew(self, name: str, expires_ns: int, statements: Sequence[str]) -> None:
+        """See `Plugin`."""
+        values = {"name": name, "username": name, "expiration": _until(expires_ns)}
+        await self._run(statements if has_statements(statements) else [RENEWAL], values)
+
+    async def set_password(self, name: str, password: str, statements: Sequence[str]) -> None:
+        """See `Plugin`."""
+        sent = scram_verifier(password) if self._is_scram else password
+        values = {"name": name, "username": name, "password": sent}
+        await self._run(statements if has_statements(statements) else [ROTATION], values, [password, sent])
+
+    # -- revocation --
+
+    async def delete(self, name: str, statements: Sequence[str], hosts: Sequence[str]) -> None:
+        """See `Plugin`."""
+        del hosts
+        if not has_statements(statements):
+            if await self._exists(name):
+                await self._drop(name)
+            return
+        try:
+            # They stop at an error: DROP OWNED must not follow a REASSIGN OWNED that has failed.
+            await self._run([_LOCK_TIMEOUT, *statements], {"name": name, "username": name})
+        except Refused as refusal:
+            if await self._exists(name):
+                await self._lock_out(name)
+                raise
+            if not (refusal.code == _NO_SUCH_OBJECT or is_about_accounts(expanded(statements))):
+                raise
+
+    async def _exists(self, role: str) -> bool:
+        return bool(await self._column(_ROLE, role))
+
+    async def _drop(self, role: str) -> None:
+        drop = f"DROP ROLE IF EXISTS {_identifier(role)}"
+        try:
+            await self._run([_LOCK_TIMEOUT, *await self._revocations(_RIGHTS, role), drop], None)
+        except Refused:
+            await self._lock_out(role)
+            await self._run([_LOCK_TIMEOUT, drop], None)
+
+    async def _lock_out(self, role: str) -> None:
+        """Forbid a role's logins, take its rights, and end its sessions, as far as the engine's account may."""
+        await self._end_sessions(role)  # they may hold locks
+        await self._run_possible([f"ALTER ROLE {_identifier(role)} NOLOGIN"])
+        await self._end_sessions(role)
+        for query in (_MEMBERSHIPS, _RIGHTS):
+            with contextlib.suppress(Refused):
+                await self._run_possible(await self._revocations(query, role))
+
+    async def _end_sessions(self, role: str) -> None:
+        with contextlib.suppress(Refused):
+            await self._column(_END_SESSIONS, role)
+
+    async def _revocations(self, query: str, role: str) -> list[str]:
+        return [f"{each} FROM {_identifier(role)} CASCADE" for each in await self._column(query, role) if each]
+
+    async def _run_possible(self, statements: Sequence[str]) -> None:
+        """Run those of independent statements that the database does not refuse, in few transactions."""
+        try:
+            if statements:
+                await self._run([_LOCK_TIMEOUT, *statements], None)
+        except Refused:
+            if half := len(statements) // 2:
+                await self._run_possible(statements[:half])
+                await self._run_possible(statements[half:])
+
+    async def aclose(self) -> None:
+        """See `Plugin`."""
+        await self._pool.aclose()
+
+
+def _syntax(connection: Any) -> Syntax:
+    is_standard = getattr(connection.get_settings(), "standard_conforming_strings", "on") == "on"
+    return POSTGRESQL if is_standard else POSTGRESQL._replace(escaping="'")
+
+
+def _code(error: Exception) -> str:
+    return str(getattr(error, "sqlstate", ""))
+
+
+def _is_lost(connection: Any) -> bool:
+    return bool(connection.is_closed())
+
+
+async def _close(connection: Any) -> None:
+    connection.terminate()
+
+
+def _identifier(name: str) -> str:
+    return '"' + name.replace('"', '""') + '"'
+
+
+def _until(expires_ns: int) -> str:
+    return expiration(expires_ns + GRACE_NS)
+
+
+def scram_verifier(password: str, salt: bytes = b"") -> str:
+    """Return what PostgreSQL stores of a password, so that the password itself does not reach its log."""
+    salt = salt or os.urandom(16)
+    prepared = unicodedata.normalize("NFKC", password).encode()
+    salted = hashlib.pbkdf2_hmac("sha256", prepared, salt, SCRAM_ROUNDS)
+    client_key = hmac.digest(salted, b"Client Key", "sha256")
+    stored, server_key = hashlib.sha256(client_key).digest(), hmac.digest(salted, b"Server Key", "sha256")
+    texts = (base64.b64encode(each).decode() for each in (salt, stored, server_key))
+    return "SCRAM-SHA-256${}:{}${}:{}".format(SCRAM_ROUNDS, *texts)

@@ -1,0 +1,256 @@
+"""Changing passwords of existing accounts, so that none is ever lost, whichever process dies.
+
+1. The new password is written down beside the old one, and a task is planned that finishes the work.
+2. The database changes it.
+3. The new password takes the place of the old one.
+
+If the work stops after step 1, either password may be valid. The task then sets the new password again. After two failures it
+takes another one, because a database may refuse a password for good. The engine's own account tries both passwords.
+"""
+
+from typing import Any, Final
+
+from msgspec import structs
+
+from conclave.engines.database.fields import has_password_in_address, is_allowed, last_rotation
+from conclave.engines.database.plugins import NotReached, Plugin, Refused, Settings, open_plugin
+from conclave.engines.database.records import Connection, StaticRole
+from conclave.formats.durations import NANOSECONDS
+from conclave.sdk.engine import Context, MountContext, Response, Step
+from conclave.sdk.errors import InternalError, InvalidRequest, NotFound
+from conclave.sdk.fields.cron import next_ns
+
+STATIC_TASK: Final = "static/"
+ROOT_TASK: Final = "root/"
+RESUME_NS: Final = 10 * NANOSECONDS
+"""How long after its beginning an interrupted change is taken up again."""
+SAME_ATTEMPTS_MAX: Final = 2
+
+
+def connection_path(name: str) -> str:
+    """Return where a connection is stored."""
+    return f"config/{name}"
+
+
+def static_path(name: str) -> str:
+    """Return where a static role is stored."""
+    return f"static-role/{name}"
+
+
+def settings_of(ctx: Context, connection: Connection) -> Settings:
+    """Return what a connection is opened with."""
+    passwords = tuple(dict.fromkeys((connection.password, connection.next_password or connection.password)))
+    is_confined = bool(ctx.request.namespace)
+    return Settings(
+        connection.plugin, connection.details, connection.username, passwords, connection.opened, is_confined
+    )
+
+
+def database(ctx: MountContext, name: str, connection: Connection) -> Plugin:
+    """Return the open database of a connection."""
+    return ctx.resource(name, settings_of(ctx, connection), open_plugin)
+
+
+def connection_of(ctx: Context, name: str, role: str) -> Connection:
+    """Return the connection of a role.
+
+    Raises:
+        InvalidRequest: there is none.
+        InternalError: the role may not use it.
+    """
+    connection = ctx.storage.get(connection_path(name), Connection)
+    if connection is None:
+        raise InvalidRequest(f'failed to find entry for connection with name: "{name}"')
+    if not is_allowed(connection, role):
+        raise InternalError(f'"{role}" is not an allowed role')
+    return connection
+
+
+def static_role(ctx: Context, name: str) -> StaticRole:
+    """Return a static role that is complete.
+
+    Raises:
+        NotFound: there is none.
+    """
+    role = ctx.storage.get(static_path(name), StaticRole)
+    if role is None or not role.rotated_ns:
+        raise NotFound
+    return role
+
+
+# -- static roles --
+
+
+async def rotate(ctx: MountContext, name: str, *, new_role: StaticRole | None = None, is_task: bool = False) -> Step:
+    """Change the password of a static role.
+
+    Args:
+        ctx: of the request or task.
+        name: of the role.
+        new_role: a role that begins with this change; if the database was not told, it never was.
+        is_task: whether the task itself runs, which is called again after a failure.
+    """
+
+    def write_down(step: MountContext) -> Response:
+        role = new_role or step.storage.get(static_path(name), StaticRole)
+        if role is None:
+            raise InvalidRequest("no static role found for role name")
+        connection = connection_of(step, role.db_name, name)
+        if role.next_password and role.attempts < SAME_ATTEMPTS_MAX:
+            role = structs.replace(role, attempts=role.attempts + 1)
+        else:
+            policy = role.credential_config.get("password_policy") or connection.password_policy
+            role = structs.replace(role, next_password=step.password(policy), attempts=1)
+        step.storage.put(static_path(name), role)
+        if not is_task:
+            step.schedule(STATIC_TASK + name, step.now_ns + RESUME_NS, target=role.db_name)
+        return Response({"role": role, "connection": connection})
+
+    written = (await ctx.atomically(write_down)).data
+    role: StaticRole = written["role"]
+    try:
+        opened = database(ctx, role.db_name, written["connection"])
+        await opened.set_password(role.username, role.next_password, role.rotation_statements)
+    except (NotReached, Refused) as error:
+        if new_role is not None:
+            await ctx.atomically(lambda step: _forget(step, name, role))
+            raise InvalidRequest(f"cannot change the password of {role.username!r}: {error}") from None
+        raise
+    return lambda step: _finish(step, name, role)
+
+
+def _forget(ctx: MountContext, name: str, role: StaticRole) -> Response:
+    """Remove a role whose account was not touched."""
+    if ctx.storage.get(static_path(name), StaticRole) == role:
+        ctx.storage.delete(static_path(name))
+        ctx.unschedule(STATIC_TASK + name)
+    return Response()
+
+
+def _finish(ctx: MountContext, name: str, changed: StaticRole) -> Response:
+    """Let the new password take the place of the old one, and plan the next change."""
+    role = ctx.storage.get(static_path(name), StaticRole)
+    if role is not None and role.next_password == changed.next_password:
+        role = structs.replace(role, password=role.next_password, next_password="", attempts=0, rotated_ns=ctx.now_ns)
+        ctx.storage.put(static_path(name), role)
+        ctx.schedule(STATIC_TASK + name, due_ns(role), target=role.db_name)
+    return Response()
+
+
+def keep_changed(ctx: MountContext, name: str, sent: StaticRole) -> Response:
+    """Store a role whose fields have changed, with the passwords that are valid now."""
+    role = static_role(ctx, name)
+    fields = ("password", "next_password", "attempts", "rotated_ns")
+    role = structs.replace(sent, **{field: getattr(role, field) for field in fields})
+    ctx.storage.put(static_path(name), role)
+    if not role.next_password:
+        ctx.schedule(STATIC_TASK + name, due_ns(role), target=role.db_name)
+    return Response()
+
+
+def keep_imported(ctx: MountContext, name: str, role: StaticRole) -> Response:
+    """Store a new role whose account keeps its password until the first change is due."""
+    if ctx.storage.exists(static_path(name)):
+        raise InvalidRequest("another request is creating this role; try again")
+    role = structs.replace(role, rotated_ns=ctx.now_ns, skips_import_rotation=True)
+    ctx.storage.put(static_path(name), role)
+    ctx.schedule(STATIC_TASK + name, due_ns(role), target=role.db_name)
+    return Response()
+
+
+def due_ns(role: StaticRole) -> int:
+    """Return when a password is to be changed next."""
+    if role.schedule:
+        return next_ns(role.schedule, role.rotated_ns)
+    return role.rotated_ns + role.period_seconds * NANOSECONDS
+
+
+def shown_credentials(role: StaticRole, now_ns: int) -> dict[str, Any]:
+    """Return a static role's password, and how long it stays."""
+    times: dict[str, Any] = {"rotation_period": role.period_seconds}
+    if role.schedule:
+        times = {"rotation_schedule": role.schedule}
+        times |= {"rotation_window": role.window_seconds} if role.window_seconds else {}
+    is_missed = due_ns(role) < now_ns and _is_too_late(role, now_ns)
+    next_change_ns = next_ns(role.schedule, now_ns) if is_missed else due_ns(role)
+    return {
+        "last_vault_rotation": last_rotation(role),
+        "password": role.password,
+        "ttl": max(0, (next_change_ns - now_ns) // NANOSECONDS),
+        "username": role.username,
+        **times,
+    }
+
+
+# -- the engine's own account --
+
+
+async def rotate_root(ctx: MountContext, name: str) -> Step:
+    """Change the password of the engine's own account."""
+    connection = ctx.storage.get(connection_path(name), Connection)
+    if connection is None:
+        raise InvalidRequest(f'failed to find entry for connection with name: "{name}"')
+    if not connection.username or not connection.password:
+        raise InvalidRequest("unable to rotate root credentials: no username and password in configuration")
+    if has_password_in_address(connection) and "{{password}}" not in connection.details["connection_url"]:
+        raise InvalidRequest("unable to rotate root credentials: write {{password}} for the password in connection_url")
+    valid = await database(ctx, name, connection).verify()
+
+    def write_down(step: MountContext) -> Response:
+        found = step.storage.get(connection_path(name), Connection)
+        if found != connection:
+            raise InvalidRequest("the connection has changed meanwhile; try again")
+        changed = structs.replace(found, password=valid, next_password=step.password(found.password_policy))
+        step.storage.put(connection_path(name), changed)
+        step.schedule(ROOT_TASK + name, step.now_ns + RESUME_NS, target=name)
+        return Response(changed)
+
+    changed: Connection = (await ctx.atomically(write_down)).data
+    opened = database(ctx, name, changed)
+    await opened.set_password(changed.username, changed.next_password, changed.root_rotation_statements)
+    return lambda step: _settle_root(step, name, changed, changed.next_password)
+
+
+def _settle_root(ctx: MountContext, name: str, changed: Connection, valid: str) -> Response:
+    """Keep the one password of the engine's account that is valid."""
+    found = ctx.storage.get(connection_path(name), Connection)
+    if found is not None and found.next_password == changed.next_password:
+        settled = structs.replace(found, password=valid, next_password="", opened=found.opened + 1)
+        ctx.storage.put(connection_path(name), settled)
+    ctx.unschedule(ROOT_TASK + name)
+    return Response()
+
+
+# -- tasks --
+
+
+async def run_task(ctx: MountContext, task: str) -> Step | None:
+    """Do what is due: change a static role's password, or find out which password of the engine's account is valid."""
+    if task.startswith(ROOT_TASK):
+        name = task.removeprefix(ROOT_TASK)
+        connection = ctx.storage.get(connection_path(name), Connection)
+        if connection is None or not connection.next_password:
+            return None
+        valid = await database(ctx, name, connection).verify()
+        return lambda step: _settle_root(step, name, connection, valid)
+    name = task.removeprefix(STATIC_TASK)
+    role = ctx.storage.get(static_path(name), StaticRole)
+    if role is None:
+        return None
+    if _is_too_late(role, ctx.now_ns):
+        return lambda step: _plan_next(step, name)
+    return await rotate(ctx, name, is_task=True)
+
+
+def _is_too_late(role: StaticRole, now_ns: int) -> bool:
+    """Whether no window of a scheduled change is open."""
+    if not role.schedule or not role.window_seconds or role.next_password:
+        return False
+    return next_ns(role.schedule, now_ns - role.window_seconds * NANOSECONDS - 1) > now_ns
+
+
+def _plan_next(ctx: MountContext, name: str) -> Response:
+    role = ctx.storage.get(static_path(name), StaticRole)
+    if role is not None:
+        ctx.schedule(STATIC_TASK + name, next_ns(role.schedule, ctx.now_ns), target=role.db_name)
+    return Response()

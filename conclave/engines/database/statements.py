@@ -1,0 +1,202 @@
+"""Statements that operators write, with names and passwords put in so that they never become SQL.
+
+    CREATE ROLE "{{name}}" LOGIN PASSWORD '{{password}}' VALID UNTIL '{{expiration}}';
+
+A value is quoted for a place that is read once. Other places (see `places`) accept only values that need no quoting there. If
+a value contains `$`, dollar-quoted texts get another delimiter.
+
+A statement may also be a JSON list of statements, or either in Base64, as Vault takes them. Pure.
+"""
+
+import base64
+import re
+import time
+from collections.abc import Mapping, Sequence
+from itertools import count
+from typing import Any, Final
+
+import msgspec
+
+from conclave.engines.database.places import QUOTES, Kind, Place, Syntax, places
+from conclave.formats.durations import NANOSECONDS
+from conclave.formats.text import TextError, clean_value, decode_text
+from conclave.sdk.errors import InvalidRequest
+
+STATEMENTS_MAX: Final = 100
+STATEMENT_CHARACTERS_MAX: Final = 65_536
+FIELD_CHARACTERS_MAX: Final = 262_144
+"""Of all statements of a field; checking them takes up to 15 ms."""
+MARKS_MAX: Final = 20_000
+"""The most placeholders and semicolons in a field: each costs memory when the statements are filled."""
+FILLED_CHARACTERS_MAX: Final = 4 * 1024 * 1024
+"""The most that the values of one operation may add to its statements."""
+_NOT_PLAIN: Final = re.compile(r"[^\w.:+@\-]")
+_BLANK: Final = re.compile(r"(?:[\s;]++|--[^\n]*+|/\*(?!M?!).*?\*/)*", re.DOTALL)
+_EXECUTES: Final = re.compile(r"\b(?:execute\b(?!\s*+(?:,|on\b))|prepare\b|dblink)")
+_JOINS: Final = re.compile(r"\|\||%[\d$*-]{0,16}s|\b(?:concat|concat_ws|replace|array_to_string|string_agg)\s*+\(")
+_OTHER_LANGUAGE: Final = re.compile(r"\blanguage\s++'?pl(?!pgsql)")
+_CALLS: Final = re.compile(r"\b(?:call|select|perform|execute|prepare)\b(?!\s*+(?:,|on\b))")
+_FORMATS: Final = re.compile(r"\bformat\s*+\(")
+_BODY_TAG: Final = re.compile(r"body(\d{1,9})")
+
+
+def statement_list(value: Any, name: str) -> list[str]:
+    """Return a field that is one statement or a list of them.
+
+    Raises:
+        InvalidRequest: it is neither, is too long, or is not text.
+    """
+    given = [] if value is None or value == "" else [value] if isinstance(value, str) else value
+    if not isinstance(given, list) or not all(isinstance(each, str) for each in given):
+        raise InvalidRequest(f"{name} must be a statement or a list of statements")
+    if len(given) > STATEMENTS_MAX or any(len(each) > STATEMENT_CHARACTERS_MAX for each in given):
+        raise InvalidRequest(
+            f"{name} can have {STATEMENTS_MAX} statements of {STATEMENT_CHARACTERS_MAX} characters at the most"
+        )
+    if sum(map(len, given)) > FIELD_CHARACTERS_MAX:
+        raise InvalidRequest(f"{name} can have {FIELD_CHARACTERS_MAX} characters in all")
+    marks = 0
+    for statement in given:
+        texts = _decoded(statement)
+        whole = "".join(texts)
+        if "\0" in statement or "\0" in whole:
+            raise InvalidRequest(f"{name} contains a null character; save the statements as text in UTF-8")
+        marks += len(texts) + whole.count(";") + whole.count("{{")
+        if marks > MARKS_MAX:
+            raise InvalidRequest(f"{name} can have {MARKS_MAX} statements and placeholders at the most")
+    return given
+
+
+def expanded(statements: Sequence[str]) -> list[str]:
+    """Return the statements that JSON lists and Base64 stand for, without those that are blank."""
+    return [text for statement in statements for text in _decoded(statement) if not _is_blank(text)]
+
+
+def has_statements(statements: Sequence[str]) -> bool:
+    """Tell whether there is anything to run."""
+    return any(not _is_blank(text) for statement in statements for text in _decoded(statement))
+
+
+def _decoded(statement: str) -> list[str]:
+    text = _without_base64(clean_value(statement))
+    try:
+        return msgspec.json.decode(text, type=list[str])
+    except msgspec.DecodeError:
+        return [text]
+
+
+def _without_base64(text: str) -> str:
+    try:
+        content = base64.b64decode(text.encode("ascii").translate(None, b" \t\r\n"), validate=True)
+        try:
+            decoded = decode_text(content, "statement").strip()
+        except TextError:
+            decoded = content.decode()  # with a null character, which `statement_list` names as the cause
+    except ValueError:
+        return text
+    return decoded if "".join(decoded.replace("\0", "").split()).isprintable() else text
+
+
+def _is_blank(text: str) -> bool:
+    found = _BLANK.match(text)
+    return found is not None and found.end() == len(text)
+
+
+def expiration(time_ns: int) -> str:
+    """Return the value of `{{expiration}}`: "2026-01-02 15:04:05+0000"."""
+    return time.strftime("%Y-%m-%d %H:%M:%S+0000", time.gmtime(time_ns // NANOSECONDS))
+
+
+def plain_name(text: str) -> str:
+    """Return a name with a dash for each character that could mean something in SQL."""
+    return re.sub("--+", "-", _NOT_PLAIN.sub("-", text))
+
+
+def takes_any_name(statements: Sequence[str], syntax: Syntax) -> bool:
+    """Tell whether names are only used as they stand: within quotes, and never passed to a function."""
+    return all(
+        _CALLS.search(text.lower()) is None
+        and _OTHER_LANGUAGE.search(text.lower()) is None
+        and all(place.kind is Kind.DIRECT for place in places(text, syntax) if place.name in {"name", "username"})
+        for text in expanded(statements)
+    )
+
+
+def filled(statements: Sequence[str], values: Mapping[str, str], syntax: Syntax) -> list[str]:
+    """Return the single statements of a field, with their placeholders replaced; an unknown one stays as it is.
+
+    Raises:
+        InvalidRequest: a value cannot be quoted for one of its places.
+    """
+    if any("\0" in value for value in values.values()):
+        raise InvalidRequest("a name or password has a null character")
+    texts = expanded(statements)
+    filling = _Filling(texts, values)
+    singles = [single.strip() for text in texts for single in filling.singles(text, syntax)]
+    return [single for single in singles if not _is_blank(single)]
+
+
+class _Filling:
+    """The values of one operation, and what its statements do with texts."""
+
+    def __init__(self, texts: Sequence[str], values: Mapping[str, str]) -> None:
+        self._values = values
+        whole = "\n".join(texts).lower()
+        self._joins_sql = bool(_EXECUTES.search(whole) and _JOINS.search(whole))
+        self._has_other_language = _OTHER_LANGUAGE.search(whole) is not None
+        self._has_format = _FORMATS.search(whole) is not None
+        self._renames = "$" in whole and any("$" in value for value in values.values())
+        taken = set(_BODY_TAG.findall(" ".join((whole, *values.values())))) if self._renames else set()
+        self._free_tags = (f"$body{number}$" for number in count() if str(number) not in taken)
+        self._tags: dict[str, str] = {}
+        self._room = FILLED_CHARACTERS_MAX
+
+    def singles(self, text: str, syntax: Syntax) -> list[str]:
+        """Return the filled statements of a text, which are separated by semicolons."""
+        singles, parts, at = [], [], 0
+        for place in places(text, syntax):
+            parts.append(text[at : place.start])
+            at, written = place.end, text[place.start : place.end]
+            if place.kind is Kind.END:
+                singles.append("".join(parts))
+                parts.clear()
+            elif place.kind is Kind.DELIMITER:
+                parts.append(self._delimiter(written))
+            elif place.name in self._values:
+                parts.append(self._value(place))
+            else:
+                parts.append(written)
+        return [*singles, "".join(parts) + text[at:]]
+
+    def _delimiter(self, written: str) -> str:
+        if self._renames and written not in self._tags:
+            self._tags[written] = next(self._free_tags)
+        return self._tags.get(written, written)
+
+    def _value(self, place: Place) -> str:
+        value = self._values[place.name]
+        self._room -= len(value)
+        if self._room < 0:
+            raise InvalidRequest(f"the values would add more than {FILLED_CHARACTERS_MAX} characters to the statements")
+        may_lose_quotes = self._has_other_language or (self._joins_sql and not place.is_protected)
+        kind = Kind.OPEN if may_lose_quotes and place.kind is not Kind.BARE else place.kind
+        if kind is Kind.DIRECT:
+            value = value.replace("\\", "\\\\") if place.has_escapes else value
+            return value.replace(place.quote, place.quote * 2) if place.quote else value
+        if kind is Kind.BARE:
+            if _NOT_PLAIN.search(value) or "--" in value:
+                raise InvalidRequest(
+                    f"{{{{{place.name}}}}} must stand in quotes: its value has characters that need them"
+                )
+            return value
+        forbidden = QUOTES + "\\"
+        if place.kind is not Kind.DIRECT:
+            forbidden += "%" * self._has_format + "$" * place.has_dollars
+        # The other values are useless without quotes around them, so they have some at every level.
+        is_unquoted = kind is Kind.OPEN and place.name not in {"password", "expiration"}
+        if any(each in value for each in forbidden) or (is_unquoted and _NOT_PLAIN.search(value)):
+            raise InvalidRequest(
+                f"{{{{{place.name}}}}} stands in a text that may be executed, and its value has characters that cannot be "
+                f"quoted there; pass '{{{{{place.name}}}}}' to format() with %I or %L, or to QUOTE() in MySQL"
+            )
+        return value

@@ -1,0 +1,187 @@
+"""entity-alias: the names of entities at auth mounts, one name per mount and entity."""
+
+from collections.abc import Mapping
+from typing import Annotated, Any
+
+import msgspec
+from msgspec import Meta
+
+from conclave.core.context.system_context import VaultContext
+from conclave.core.identity.attributes import Alias
+from conclave.core.routing.mounts import Mount
+from conclave.engines.identity.records import Pasted, auth_mounts, identities, in_pieces, listed
+from conclave.engines.identity.settings import Name
+from conclave.formats.timestamps import rfc3339
+from conclave.sdk.engine import Engine, Feature, Later, Response, operation
+from conclave.sdk.errors import InvalidRequest, NotFound
+from conclave.sdk.fields.marks import needs
+
+
+class WriteAlias(Pasted):
+    """The fields of an alias; missing ones stay unchanged."""
+
+    id: Annotated[str, Meta(description="The id of the alias to change.")] = ""
+    name: Annotated[str, Meta(description="The name at the auth mount.")] = ""
+    mount_accessor: Annotated[str, Meta(description="The auth mount's accessor.")] = ""
+    canonical_id: Annotated[str, Meta(description="The id of its entity.")] = ""
+    entity_id: Annotated[str, Meta(description="The older name of canonical_id.")] = ""
+    custom_metadata: Annotated[dict[str, str] | None, Meta(description="Free text by name.")] = None
+    external_id: Annotated[
+        Name, Meta(description="The user's id at an identity provider; cannot be changed."), needs(Feature.VAULT_FIELDS)
+    ] = ""
+    issuer: Annotated[Name, Meta(description="That provider; cannot be changed."), needs(Feature.VAULT_FIELDS)] = ""
+
+
+class AliasOperations(Engine):
+    """The operations on aliases; `alias` and `persona` are older names of `entity-alias`."""
+
+    @operation("persona", update=WriteAlias)
+    @operation("alias", update=WriteAlias)
+    @operation("entity-alias", update=WriteAlias)
+    def write_alias(self, ctx: VaultContext, body: WriteAlias) -> Response:
+        """Create an alias, or change the one with this id, or with this name and mount."""
+        if body.id:
+            return _change_alias(ctx, body.id, body)
+        if not (body.name and body.mount_accessor):
+            raise InvalidRequest("'id' or 'mount_accessor' and 'name' must be provided")
+        check_accessor(ctx, body.mount_accessor)
+        existing = identities(ctx).alias_named(body.mount_accessor, body.name)
+        return _make_alias(ctx, body) if existing is None else _change_alias(ctx, existing.id, body)
+
+    @operation("persona/id", list=True)
+    @operation("alias/id", list=True)
+    @operation("entity-alias/id", list=True)
+    @operation("entity-alias/id/", list=True)
+    def list_aliases(self, ctx: VaultContext) -> Later:
+        """List the ids of all aliases, with their details."""
+        return _listed(ctx)
+
+    @operation("persona/id/{alias_id}", read=True)
+    @operation("alias/id/{alias_id}", read=True)
+    @operation("entity-alias/id/{alias_id}", read=True)
+    def read_alias(self, ctx: VaultContext, alias_id: str) -> Response:
+        """Show an alias."""
+        alias = identities(ctx).alias(alias_id)
+        if alias is None:
+            raise NotFound
+        return read_answer(ctx, alias)
+
+    @operation("persona/id/{alias_id}", update=WriteAlias)
+    @operation("alias/id/{alias_id}", update=WriteAlias)
+    @operation("entity-alias/id/{alias_id}", update=WriteAlias)
+    def change_alias(self, ctx: VaultContext, alias_id: str, body: WriteAlias) -> Response:
+        """Change an alias: its name, mount, metadata or entity."""
+        return _change_alias(ctx, alias_id, body)
+
+    @operation("persona/id/{alias_id}", delete=True)
+    @operation("alias/id/{alias_id}", delete=True)
+    @operation("entity-alias/id/{alias_id}", delete=True)
+    def delete_alias(self, ctx: VaultContext, alias_id: str) -> Response:
+        """Remove an alias, but not its entity."""
+        store = identities(ctx)
+        alias = store.alias(alias_id)
+        if alias is not None:
+            store.delete_alias(alias)
+        return Response()
+
+
+async def _listed(ctx: VaultContext) -> Response:
+    mounts = auth_mounts(ctx)
+    return listed({alias.id: summary(alias, mounts) async for alias in in_pieces(identities(ctx).aliases())})
+
+
+def _make_alias(ctx: VaultContext, body: WriteAlias) -> Response:
+    store = identities(ctx)
+    entity_id = body.canonical_id or body.entity_id
+    entity = store.entity(entity_id) if entity_id else store.save_entity(store.new_entity())
+    if entity is None:
+        raise InvalidRequest("invalid canonical ID")
+    made = store.new_alias(name=body.name, mount_accessor=body.mount_accessor, entity_id=entity.id)
+    made = msgspec.structs.replace(
+        made, custom_metadata=body.custom_metadata or {}, external_id=body.external_id, issuer=body.issuer
+    )
+    return told(store.save_alias(made))
+
+
+def _change_alias(ctx: VaultContext, alias_id: str, body: WriteAlias) -> Response:
+    store = identities(ctx)
+    before = store.alias(alias_id)
+    if before is None:
+        raise InvalidRequest("invalid alias ID provided")
+    for name, sent, kept in (
+        ("issuer", body.issuer, before.issuer),
+        ("external_id", body.external_id, before.external_id),
+    ):
+        if sent and sent != kept:
+            raise InvalidRequest(f"changes to {name} after alias creation are prohibited")
+    after = msgspec.structs.replace(
+        before,
+        name=body.name or before.name,
+        mount_accessor=body.mount_accessor or before.mount_accessor,
+        entity_id=body.canonical_id or body.entity_id or before.entity_id,
+        custom_metadata=before.custom_metadata if body.custom_metadata is None else body.custom_metadata,
+    )
+    if after == before:
+        return told(before)
+    if after.mount_accessor != before.mount_accessor:
+        check_accessor(ctx, after.mount_accessor)
+    return told(store.save_alias(after))
+
+
+def read_answer(ctx: VaultContext, alias: Alias) -> Response:
+    """Return the answer to a read of an entity's or a group's alias."""
+    own = {"external_id": alias.external_id, "issuer": alias.issuer, "namespace_id": ctx.services.namespace.shown_id}
+    return Response(described_alias(alias, auth_mounts(ctx)) | own)
+
+
+def told(alias: Alias) -> Response:
+    """Return the ids of an alias and of its entity or group."""
+    return Response({"canonical_id": alias.entity_id, "id": alias.id})
+
+
+def check_accessor(ctx: VaultContext, accessor: str) -> None:
+    """Check the mount accessor in a request.
+
+    Raises:
+        InvalidRequest: no auth mount has it.
+    """
+    if accessor not in auth_mounts(ctx):
+        raise InvalidRequest(f'invalid mount accessor "{accessor}"')
+
+
+def place(alias: Alias, mounts: Mapping[str, Mount]) -> dict[str, str]:
+    """Return the displayed fields of an alias's mount; `mounts` are the auth mounts by accessor."""
+    mount = mounts.get(alias.mount_accessor)
+    return {
+        "mount_accessor": alias.mount_accessor,
+        "mount_path": mount.path if mount else "",
+        "mount_type": mount.type if mount else "",
+    }
+
+
+def described_alias(alias: Alias, mounts: Mapping[str, Mount]) -> dict[str, Any]:
+    """Return all displayed fields of an alias; `mounts` are the auth mounts by accessor."""
+    return {
+        "canonical_id": alias.entity_id,
+        "creation_time": rfc3339(alias.created_ns),
+        "custom_metadata": alias.custom_metadata,
+        "id": alias.id,
+        "last_update_time": rfc3339(alias.updated_ns),
+        "local": False,
+        "merged_from_canonical_ids": alias.merged_from_ids or None,
+        "metadata": alias.metadata,
+        "name": alias.name,
+        **place(alias, mounts),
+    }
+
+
+def summary(alias: Alias, mounts: Mapping[str, Mount]) -> dict[str, Any]:
+    """Return the fields of an alias in a listing; `mounts` are the auth mounts by accessor."""
+    return {
+        "canonical_id": alias.entity_id,
+        "custom_metadata": alias.custom_metadata,
+        "local": False,
+        "metadata": alias.metadata,
+        "name": alias.name,
+        **place(alias, mounts),
+    }

@@ -1,0 +1,243 @@
+"""entity: the users of the vault. Entities are created, changed, listed, merged and removed, by id and by name."""
+
+from collections.abc import Iterator, Mapping
+from functools import cached_property
+from typing import Annotated, Any, Final
+
+import msgspec
+from msgspec import Meta, field
+
+from conclave.core.context.system_context import VaultContext
+from conclave.core.identity.entities import Entity
+from conclave.core.routing.mounts import Mount
+from conclave.core.routing.namespaces import ROOT_NAME, namespace_id_in
+from conclave.engines.identity.aliases import described_alias, place
+from conclave.engines.identity.records import Pasted, Records, WriteRecord, auth_mounts, changes, identities
+from conclave.engines.identity.settings import Name
+from conclave.formats.timestamps import rfc3339
+from conclave.sdk.engine import Engine, Feature, Later, Response, operation
+from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.fields.marks import needs
+
+DELETED_AT_ONCE_MAX: Final = 10_000
+"""Limit of entities deleted by one request, in steps."""
+MERGED_AT_ONCE_MAX: Final = 100
+"""Limit of entities merged by one request, in a single step."""
+MEMBERSHIPS_AT_ONCE: Final = 500
+"""Entities and memberships per step; then other requests get a turn."""
+
+
+class WriteEntity(WriteRecord):
+    """The fields of an entity; missing ones stay unchanged."""
+
+    id: Annotated[str, Meta(description="The id of the entity to change.")] = ""
+    name: Annotated[str, Meta(description="Its name.")] = ""
+    policies: Annotated[list[str] | None, Meta(description="Policies of its tokens.")] = None
+    metadata: Annotated[dict[str, str] | None, Meta(description="Free text by name.")] = None
+    disabled: Annotated[bool | None, Meta(description="Refuse its tokens.")] = None
+    external_id: Annotated[
+        Name | None, Meta(description="Its unique id in another system."), needs(Feature.VAULT_FIELDS)
+    ] = None
+
+
+class Ids(Pasted):
+    """Several entities."""
+
+    entity_ids: Annotated[list[str], Meta(description="Their ids.")] = field(default_factory=list)
+
+
+class Merge(Pasted):
+    """Entities to merge. If both have an alias at the same mount, the request must choose one of them."""
+
+    from_entity_ids: Annotated[list[str], Meta(description="The entities to merge and remove.")] = field(
+        default_factory=list
+    )
+    to_entity_id: Annotated[str, Meta(description="The remaining entity.")] = ""
+    conflicting_alias_ids_to_keep: Annotated[
+        list[str], Meta(description="Of two aliases at one mount, the one to keep; only for a single merged entity.")
+    ] = field(default_factory=list)
+    force: Annotated[bool, Meta(description="Of two MFA secrets for one method, keep the remaining entity's.")] = False
+
+
+class Entities(Records[Entity, WriteEntity]):
+    """The entities, for one request."""
+
+    unknown = "entity not found from id"
+
+    def find(self, record_id: str) -> Entity | None:
+        """Return an entity by its id."""
+        return self.store.entity(record_id)
+
+    def find_named(self, name: str) -> Entity | None:
+        """Return an entity by its name."""
+        return self.store.entity_named(name)
+
+    @cached_property
+    def mounts(self) -> Mapping[str, Mount]:
+        """The auth mounts by their accessors."""
+        return auth_mounts(self.ctx)
+
+    def all(self) -> Iterator[Entity]:
+        """Yield all entities."""
+        return self.store.entities()
+
+    def save(self, before: Entity | None, body: WriteEntity) -> Response:
+        """Create or change an entity; the answer has the id of a new one, and is empty after a change, as in Vault."""
+        entity = before or self.store.new_entity(body.name)
+        disabled = entity.is_disabled if body.disabled is None else body.disabled
+        external_id = entity.external_id if body.external_id is None else body.external_id
+        saved = self.store.save_entity(
+            msgspec.structs.replace(entity, **changes(entity, body), is_disabled=disabled, external_id=external_id)
+        )
+        return Response({"aliases": None, "id": saved.id, "name": saved.name}) if before is None else Response()
+
+    def summary(self, record: Entity) -> dict[str, Any]:
+        """Return an entity's name, and its aliases if it has any."""
+        aliases = [
+            {"id": alias.id, "name": alias.name, **place(alias, self.mounts)} for alias in self.store.aliases_of(record)
+        ]
+        return {"name": record.name, "aliases": aliases} if record.alias_ids else {"name": record.name}
+
+    def described(self, record: Entity) -> Response:
+        """Return the answer with all displayed fields of an entity."""
+        every = [group.id for group in self.store.groups_of(record.id)]
+        own = set(self.store.direct_group_ids(record.id))
+        direct = [group_id for group_id in every if group_id in own]  # memberships outlive their group for a while
+        return Response(
+            {
+                "aliases": [described_alias(alias, self.mounts) for alias in self.store.aliases_of(record)],
+                "creation_time": rfc3339(record.created_ns),
+                "direct_group_ids": direct,
+                "disabled": record.is_disabled,
+                **({"external_id": record.external_id} if record.external_id else {}),
+                "group_ids": every,
+                "id": record.id,
+                "inherited_group_ids": [group_id for group_id in every if group_id not in own],
+                "last_update_time": rfc3339(record.updated_ns),
+                "merged_entity_ids": record.merged_entity_ids or None,
+                "metadata": record.metadata,
+                "name": record.name,
+                "namespace_id": namespace_id_in(record.id) or ROOT_NAME,
+                "policies": record.policies,
+            }
+        )
+
+    def remove(self, record: Entity) -> Response | Later:
+        """Remove an entity, its aliases and its memberships; in several steps if it has many."""
+        if len(self.store.direct_group_ids(record.id)) > MEMBERSHIPS_AT_ONCE:
+            return _delete_all(self.ctx, [record.id])
+        self.store.delete_entity(record)
+        return Response()
+
+
+class EntityOperations(Engine):
+    """The operations on entities."""
+
+    @operation("entity", update=WriteEntity)
+    def write_entity(self, ctx: VaultContext, body: WriteEntity) -> Response | Later:
+        """Create an entity, or change the one with this id, external id or name."""
+        entities = Entities(ctx)
+        known = None if body.id else entities.store.entity_by_external_id(body.external_id or "")
+        return entities.write(body) if known is None else entities.save(known, body)
+
+    @operation("entity/id", list=True)
+    @operation("entity/id/", list=True)
+    def list_entities(self, ctx: VaultContext) -> Later:
+        """List the ids of all entities, with what is known of each."""
+        return Entities(ctx).list_ids()
+
+    @operation("entity/name", list=True)
+    @operation("entity/name/", list=True)
+    def list_entity_names(self, ctx: VaultContext) -> Later:
+        """List the names of all entities."""
+        return Entities(ctx).list_names()
+
+    @operation("entity/id/{entity_id}", read=True)
+    def read_entity(self, ctx: VaultContext, entity_id: str) -> Response | Later:
+        """Show an entity."""
+        return Entities(ctx).show(entity_id)
+
+    @operation("entity/id/{entity_id}", update=WriteEntity)
+    def change_entity(self, ctx: VaultContext, entity_id: str, body: WriteEntity) -> Response | Later:
+        """Change an entity."""
+        return Entities(ctx).change(entity_id, body)
+
+    @operation("entity/id/{entity_id}", delete=True)
+    def delete_entity(self, ctx: VaultContext, entity_id: str) -> Response | Later:
+        """Remove an entity with its aliases; its tokens are refused afterwards."""
+        return Entities(ctx).delete(entity_id)
+
+    @operation("entity/name/{name...}", read=True)
+    def read_entity_named(self, ctx: VaultContext, name: str) -> Response | Later:
+        """Show the entity with this name."""
+        return Entities(ctx).show_named(name)
+
+    @operation("entity/name/{name...}", update=WriteEntity)
+    def write_entity_named(self, ctx: VaultContext, name: str, body: WriteEntity) -> Response | Later:
+        """Create or change the entity with this name."""
+        return Entities(ctx).write_named(name, body)
+
+    @operation("entity/name/{name...}", delete=True)
+    def delete_entity_named(self, ctx: VaultContext, name: str) -> Response | Later:
+        """Remove the entity with this name."""
+        return Entities(ctx).delete_named(name)
+
+    @operation("entity/batch-delete", update=Ids)
+    async def delete_entities(self, ctx: VaultContext, body: Ids) -> Response:
+        """Remove several entities; missing ones are ignored."""
+        if not body.entity_ids:
+            raise InvalidRequest("missing entity ids to delete")
+        if len(body.entity_ids) > DELETED_AT_ONCE_MAX:
+            raise InvalidRequest(f"at most {DELETED_AT_ONCE_MAX} entities can be deleted at once")
+        return await _delete_all(ctx, list(dict.fromkeys(body.entity_ids)))
+
+    @operation("entity/merge", update=Merge)
+    def merge(self, ctx: VaultContext, body: Merge) -> Response:
+        """Merge entities into one."""
+        store = identities(ctx)
+        if not body.from_entity_ids:
+            raise InvalidRequest("missing entity ids to merge from")
+        target = store.entity(body.to_entity_id)
+        if target is None:
+            raise InvalidRequest("entity id to merge to is invalid")
+        if len(body.from_entity_ids) > MERGED_AT_ONCE_MAX:
+            raise InvalidRequest(f"at most {MERGED_AT_ONCE_MAX} entities can be merged at once")
+        if len(body.from_entity_ids) > 1 and len(body.conflicting_alias_ids_to_keep) > 1:
+            raise InvalidRequest(
+                "aliases conflicts cannot be resolved with multiple from entity ids - merge one entity at a time"
+            )
+        for entity_id in dict.fromkeys(body.from_entity_ids):
+            if entity_id == target.id:
+                raise InvalidRequest("to_entity_id should not be present in from_entity_ids")
+            source = store.entity(entity_id)
+            if source is None:
+                raise InvalidRequest("entity id to merge from is invalid")
+            target = store.merge(source, target, body.conflicting_alias_ids_to_keep, is_forced=body.force)
+        return Response()
+
+
+async def _delete_all(ctx: VaultContext, waiting: list[str]) -> Response:
+    while waiting:
+        await ctx.atomically(lambda inner: _delete_some(inner, waiting))  # type: ignore[arg-type]  # it is of our kind
+    return Response()
+
+
+def _delete_some(ctx: VaultContext, waiting: list[str]) -> Response:
+    """Remove the last of these entities, as many as fit into one step, and remove them from the list.
+
+    An entity in too many groups for one step is first disabled, then removed from some of them.
+    """
+    store = identities(ctx)
+    left = MEMBERSHIPS_AT_ONCE
+    while waiting and left > 0:
+        entity = store.entity(waiting[-1])
+        memberships = 0 if entity is None else len(store.direct_group_ids(entity.id))
+        if entity is not None and memberships > left:
+            store.save_entity(msgspec.structs.replace(entity, is_disabled=True))
+            store.groups.replace_entity(entity.id, limit=left)
+            break
+        if entity is not None:
+            store.delete_entity(entity)
+        left -= 1 + memberships
+        waiting.pop()
+    return Response()

@@ -1,0 +1,99 @@
+"""group-alias: the names of external groups at auth mounts."""
+
+from typing import Annotated
+
+import msgspec
+from msgspec import Meta
+
+from conclave.core.context.system_context import VaultContext
+from conclave.core.identity.attributes import Alias
+from conclave.core.identity.groups import EXTERNAL, Group
+from conclave.engines.identity.aliases import check_accessor, read_answer, summary, told
+from conclave.engines.identity.records import (
+    Pasted,
+    auth_mounts,
+    group_aliases,
+    identities,
+    in_pieces,
+    listed,
+    new_group,
+)
+from conclave.sdk.engine import Engine, Later, Response, operation
+from conclave.sdk.errors import InvalidRequest, NotFound
+
+
+class WriteGroupAlias(Pasted):
+    """A group alias."""
+
+    id: Annotated[str, Meta(description="The id of the alias to change.")] = ""
+    name: Annotated[str, Meta(description="The group's name at the auth mount.")] = ""
+    mount_accessor: Annotated[str, Meta(description="The auth mount's accessor.")] = ""
+    canonical_id: Annotated[str, Meta(description="The id of its group, which must have the type `external`.")] = ""
+
+
+class GroupAliasOperations(Engine):
+    """The operations on group aliases."""
+
+    @operation("group-alias", update=WriteGroupAlias)
+    def write_group_alias(self, ctx: VaultContext, body: WriteGroupAlias) -> Response:
+        """Create a group alias, with a group of its own if none is named, or change the one with this id."""
+        return _save(ctx, body, body.id)
+
+    @operation("group-alias/id", list=True)
+    @operation("group-alias/id/", list=True)
+    def list_group_aliases(self, ctx: VaultContext) -> Later:
+        """List the ids of all group aliases, with their details."""
+        return _listed(ctx)
+
+    @operation("group-alias/id/{alias_id}", read=True)
+    def read_group_alias(self, ctx: VaultContext, alias_id: str) -> Response:
+        """Show a group alias."""
+        alias = group_aliases(ctx).find(alias_id)
+        if alias is None:
+            raise NotFound
+        return read_answer(ctx, alias)
+
+    @operation("group-alias/id/{alias_id}", update=WriteGroupAlias)
+    def change_group_alias(self, ctx: VaultContext, alias_id: str, body: WriteGroupAlias) -> Response:
+        """Change a group alias."""
+        return _save(ctx, body, alias_id)
+
+    @operation("group-alias/id/{alias_id}", delete=True)
+    def delete_group_alias(self, ctx: VaultContext, alias_id: str) -> Response:
+        """Remove a group alias, but not its group."""
+        alias = group_aliases(ctx).find(alias_id)
+        if alias is not None:
+            group_aliases(ctx).delete(alias)
+        return Response()
+
+
+async def _listed(ctx: VaultContext) -> Response:
+    mounts = auth_mounts(ctx)
+    return listed({alias.id: summary(alias, mounts) async for alias in in_pieces(group_aliases(ctx).all())})
+
+
+def _save(ctx: VaultContext, body: WriteGroupAlias, alias_id: str) -> Response:
+    before = group_aliases(ctx).find(alias_id)
+    if alias_id and before is None:
+        raise InvalidRequest("invalid group alias ID")
+    if not body.name:
+        raise InvalidRequest("missing alias name")
+    if not body.mount_accessor:
+        raise InvalidRequest("missing mount_accessor")
+    check_accessor(ctx, body.mount_accessor)
+    group = _group_of(ctx, body, before)
+    alias = before or identities(ctx).new_alias(name="", mount_accessor="", entity_id=group.id)
+    changed = msgspec.structs.replace(alias, name=body.name, mount_accessor=body.mount_accessor)
+    return told(group_aliases(ctx).save(changed, group))
+
+
+def _group_of(ctx: VaultContext, body: WriteGroupAlias, before: Alias | None) -> Group:
+    """Return the group for an alias; a new one if the request contains none."""
+    groups = identities(ctx).groups
+    group_id = body.canonical_id or (before.entity_id if before is not None else "")
+    if not group_id:
+        return groups.save(msgspec.structs.replace(new_group(ctx), type=EXTERNAL))
+    group = groups.find(group_id)
+    if group is None:
+        raise InvalidRequest("invalid group ID given in 'canonical_id'")
+    return group

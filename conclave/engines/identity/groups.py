@@ -1,0 +1,239 @@
+"""group: shared policies for entities and groups. Groups are created, changed, listed and removed, by id and by name."""
+
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping
+from functools import cached_property, partial
+from typing import Annotated, Any, Final
+
+import msgspec
+from msgspec import Meta
+
+from conclave.core.context.system_context import VaultContext
+from conclave.core.identity.attributes import ENTRIES_MAX
+from conclave.core.identity.group_aliases import GroupAliases
+from conclave.core.identity.groups import EXTERNAL, INTERNAL, Group
+from conclave.core.leases.revocation import doom_members
+from conclave.core.routing.mounts import Mount
+from conclave.core.routing.namespaces import ROOT_NAME, namespace_id_in
+from conclave.engines.identity.aliases import described_alias, place
+from conclave.engines.identity.members import all_members, few_members, replace_members
+from conclave.engines.identity.records import (
+    Records,
+    WriteRecord,
+    auth_mounts,
+    changes,
+    group_aliases,
+    in_pieces,
+    listed,
+    new_group,
+)
+from conclave.formats.base64_text import DATA_KIND
+from conclave.formats.text import clean_value
+from conclave.formats.timestamps import rfc3339
+from conclave.sdk.engine import Engine, Later, Response, operation
+from conclave.sdk.errors import InvalidRequest
+
+BODY_BYTES_MAX: Final = 5 << 20
+"""Limit of a request that writes a group: enough for the ids of 100,000 entities."""
+COUNTED_AT_ONCE_MAX: Final = 20_000
+"""Limit of the members that a listing of groups counts without a turn for other requests."""
+
+
+class WriteGroup(WriteRecord):
+    """The fields of a group; missing ones stay unchanged."""
+
+    id: Annotated[str, Meta(description="The id of the group to change.")] = ""
+    name: Annotated[str, Meta(description="Its name.")] = ""
+    type: Annotated[str, Meta(description="`internal` or `external`; cannot be changed.")] = ""
+    policies: Annotated[list[str] | None, Meta(description="Policies of its members' tokens.")] = None
+    metadata: Annotated[dict[str, str] | None, Meta(description="Free text by name.")] = None
+    member_entity_ids: Annotated[list[str] | None, Meta(description="Its entities.", extra={"kind": DATA_KIND})] = None
+    member_group_ids: Annotated[list[str] | None, Meta(description="Groups in it.")] = None
+
+
+class Groups(Records[Group, WriteGroup]):
+    """The groups, for one request."""
+
+    unknown = "invalid group ID"
+
+    @cached_property
+    def aliases(self) -> GroupAliases:
+        """The aliases of groups."""
+        return group_aliases(self.ctx)
+
+    @cached_property
+    def mounts(self) -> Mapping[str, Mount]:
+        """The auth mounts by their accessors."""
+        return auth_mounts(self.ctx)
+
+    def find(self, record_id: str) -> Group | None:
+        """Return a group by its id."""
+        return self.store.groups.find(record_id)
+
+    def find_named(self, name: str) -> Group | None:
+        """Return a group by its name."""
+        return self.store.groups.named(name)
+
+    def all(self) -> Iterator[Group]:
+        """Yield all groups."""
+        return self.store.groups.all()
+
+    def save(self, before: Group | None, body: WriteGroup) -> Response | Later:
+        """Create or change a group; the answer has the id of a new one, and is empty after a change, as in Vault."""
+        groups, entity_ids = self.store.groups, body.member_entity_ids
+        changed = partial(_changed, body=body, kind=_type_after(before, body))
+        group = before or new_group(self.ctx, body.name)
+        if entity_ids is not None:
+            if len(entity_ids) > ENTRIES_MAX or (before is not None and not groups.lists_all(before)):
+                return self._save_later(group, entity_ids, changed, is_new=before is None)
+            group = msgspec.structs.replace(group, member_entity_ids=list(dict.fromkeys(map(clean_value, entity_ids))))
+        return _saved(groups.save(changed(group)), is_new=before is None)
+
+    async def _save_later(
+        self, group: Group, entity_ids: list[str], changed: Callable[[Group], Group], *, is_new: bool
+    ) -> Response:
+        return _saved(await replace_members(self.ctx, group, entity_ids, changed), is_new=is_new)
+
+    async def list_ids(self) -> Response:
+        """List the ids of all groups, with a summary of each."""
+        groups, info = self.store.groups, {}
+        searched: Counter[str] | None = None
+        async for group in in_pieces(self.all()):
+            if not groups.needs_search(group):
+                count = await self._count(group)
+            else:
+                searched = await self._count_all() if searched is None else searched
+                count = searched[group.id]
+            info[group.id] = self.summary(group) | {"num_member_entities": count}
+        return listed(info)
+
+    async def _count(self, group: Group) -> int:
+        count = self.store.groups.index.count(group.id, COUNTED_AT_ONCE_MAX)
+        if count < COUNTED_AT_ONCE_MAX:
+            return len(group.member_entity_ids) + count
+        return sum([len(piece) async for piece in in_pieces(self.store.groups.members(group))])
+
+    async def _count_all(self) -> Counter[str]:
+        counts: Counter[str] = Counter()
+        async for group_ids in in_pieces(self.store.groups.index.memberships()):
+            counts.update(group_ids)
+        return counts
+
+    def summary(self, record: Group) -> dict[str, Any]:
+        """Return a group's name, its alias if it has one, and the number of its parents."""
+        alias = self.aliases.of(record.id) if record.type == EXTERNAL else None
+        known = {} if alias is None else {"id": alias.id, "name": alias.name, **place(alias, self.mounts)}
+        return {
+            **({"alias": known} if known else {}),
+            "name": record.name,
+            "num_parent_groups": len(self.store.groups.parent_ids(record.id)),
+        }
+
+    def described(self, record: Group) -> Response | Later:
+        """Return the answer with all displayed fields of a group."""
+        entity_ids = few_members(self.store.groups, record)
+        return self._described_later(record) if entity_ids is None else Response(self._fields(record, entity_ids))
+
+    async def _described_later(self, record: Group) -> Response:
+        return Response(self._fields(record, await all_members(self.store.groups, record)))
+
+    def _fields(self, record: Group, entity_ids: list[str]) -> dict[str, Any]:
+        alias = self.aliases.of(record.id) if record.type == EXTERNAL else None
+        return {
+            "alias": {} if alias is None else described_alias(alias, self.mounts),
+            "creation_time": rfc3339(record.created_ns),
+            "id": record.id,
+            "last_update_time": rfc3339(record.updated_ns),
+            "member_entity_ids": entity_ids if record.type == INTERNAL else entity_ids or None,
+            "member_group_ids": record.member_group_ids or None,
+            "metadata": record.metadata,
+            "modify_index": record.modify_index,
+            "name": record.name,
+            "namespace_id": namespace_id_in(record.id) or ROOT_NAME,
+            "parent_group_ids": self.store.groups.parent_ids(record.id) or None,
+            "policies": record.policies,
+            "type": record.type,
+        }
+
+    def remove(self, record: Group) -> Response:
+        """Remove a group; its policies no longer apply to its members."""
+        alias = self.aliases.of(record.id)
+        if alias is not None:
+            self.aliases.delete(alias)
+        self.store.groups.delete(record)
+        doom_members(self.ctx.services, record.id)
+        return Response()
+
+
+def _changed(group: Group, body: WriteGroup, kind: str) -> Group:
+    """Return a group with a request's fields, except its entities."""
+    group_ids = group.member_group_ids if body.member_group_ids is None else list(dict.fromkeys(body.member_group_ids))
+    return msgspec.structs.replace(group, **changes(group, body), type=kind, member_group_ids=group_ids)
+
+
+def _saved(group: Group, *, is_new: bool) -> Response:
+    return Response({"id": group.id, "name": group.name}) if is_new else Response()
+
+
+def _type_after(before: Group | None, body: WriteGroup) -> str:
+    kind = body.type or (before.type if before else INTERNAL)
+    if kind not in (INTERNAL, EXTERNAL):
+        raise InvalidRequest(f'invalid group type "{kind}"')
+    if before is not None and kind != before.type:
+        raise InvalidRequest("group type cannot be changed")
+    if kind == EXTERNAL and body.member_entity_ids:
+        raise InvalidRequest("member entities can't be set manually for external groups")
+    if kind == EXTERNAL and body.member_group_ids:
+        raise InvalidRequest("member groups can't be set for external groups")
+    return kind
+
+
+class GroupOperations(Engine):
+    """The operations on groups."""
+
+    @operation("group", update=WriteGroup, body_bytes_max=BODY_BYTES_MAX)
+    def write_group(self, ctx: VaultContext, body: WriteGroup) -> Response | Later:
+        """Create a group, or change the one with this id or name."""
+        return Groups(ctx).write(body)
+
+    @operation("group/id", list=True)
+    @operation("group/id/", list=True)
+    def list_groups(self, ctx: VaultContext) -> Later:
+        """List the ids of all groups, with their details."""
+        return Groups(ctx).list_ids()
+
+    @operation("group/name", list=True)
+    @operation("group/name/", list=True)
+    def list_group_names(self, ctx: VaultContext) -> Later:
+        """List the names of all groups."""
+        return Groups(ctx).list_names()
+
+    @operation("group/id/{group_id}", read=True)
+    def read_group(self, ctx: VaultContext, group_id: str) -> Response | Later:
+        """Show a group."""
+        return Groups(ctx).show(group_id)
+
+    @operation("group/id/{group_id}", update=WriteGroup, body_bytes_max=BODY_BYTES_MAX)
+    def change_group(self, ctx: VaultContext, group_id: str, body: WriteGroup) -> Response | Later:
+        """Change a group."""
+        return Groups(ctx).change(group_id, body)
+
+    @operation("group/id/{group_id}", delete=True)
+    def delete_group(self, ctx: VaultContext, group_id: str) -> Response | Later:
+        """Remove a group; its policies no longer apply to its members."""
+        return Groups(ctx).delete(group_id)
+
+    @operation("group/name/{name...}", read=True)
+    def read_group_named(self, ctx: VaultContext, name: str) -> Response | Later:
+        """Show the group with this name."""
+        return Groups(ctx).show_named(name)
+
+    @operation("group/name/{name...}", update=WriteGroup, body_bytes_max=BODY_BYTES_MAX)
+    def write_group_named(self, ctx: VaultContext, name: str, body: WriteGroup) -> Response | Later:
+        """Create or change the group with this name."""
+        return Groups(ctx).write_named(name, body)
+
+    @operation("group/name/{name...}", delete=True)
+    def delete_group_named(self, ctx: VaultContext, name: str) -> Response | Later:
+        """Remove the group with this name."""
+        return Groups(ctx).delete_named(name)

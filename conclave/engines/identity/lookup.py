@@ -1,0 +1,72 @@
+"""lookup: finds an entity or a group by its id, name or alias. Without a match, the answer is empty, not an error."""
+
+from typing import Annotated
+
+from msgspec import Meta
+
+from conclave.core.context.system_context import VaultContext
+from conclave.core.identity.entities import Entity
+from conclave.core.identity.groups import Group
+from conclave.engines.identity.entities import Entities
+from conclave.engines.identity.groups import Groups
+from conclave.engines.identity.records import Pasted
+from conclave.sdk.engine import Engine, Later, Response, operation
+from conclave.sdk.errors import InvalidRequest
+
+
+class Lookup(Pasted):
+    """The search criterion, exactly one."""
+
+    id: Annotated[str, Meta(description="An id.")] = ""
+    name: Annotated[str, Meta(description="A name.")] = ""
+    alias_id: Annotated[str, Meta(description="An alias's id.")] = ""
+    alias_name: Annotated[str, Meta(description="An alias's name; needs alias_mount_accessor.")] = ""
+    alias_mount_accessor: Annotated[str, Meta(description="The accessor of that alias's mount.")] = ""
+
+
+class LookupOperations(Engine):
+    """The operations that find an entity or a group."""
+
+    @operation("lookup/entity", update=Lookup, writes=False)
+    def look_up_entity(self, ctx: VaultContext, body: Lookup) -> Response:
+        """Find an entity by its id, name or alias."""
+        if not (body.id or body.name or body.alias_id or body.alias_name):
+            raise InvalidRequest("query parameter not supplied")
+        if body.alias_name and not body.alias_mount_accessor:
+            raise InvalidRequest("'alias_mount_accessor' must be supplied with 'alias_name'")
+        entities = Entities(ctx)
+        entity = _found(entities, body)
+        return Response() if entity is None else entities.described(entity)
+
+    @operation("lookup/group", update=Lookup, writes=False)
+    def look_up_group(self, ctx: VaultContext, body: Lookup) -> Response | Later:
+        """Find a group by its id, name or alias."""
+        if not (body.id or body.name or body.alias_id or body.alias_name):
+            raise InvalidRequest("query parameter not supplied")
+        if body.alias_name and not body.alias_mount_accessor:
+            raise InvalidRequest("both 'alias_name' and 'alias_mount_accessor' needs to be set")
+        groups = Groups(ctx)
+        group = _found_group(groups, body)
+        return Response() if group is None else groups.described(group)
+
+
+def _found_group(groups: Groups, body: Lookup) -> Group | None:
+    if body.id:
+        return groups.find(body.id)
+    if body.name:
+        return groups.find_named(body.name)
+    aliases = groups.aliases
+    alias = aliases.find(body.alias_id) if body.alias_id else aliases.named(body.alias_mount_accessor, body.alias_name)
+    return None if alias is None else groups.find(alias.entity_id)
+
+
+def _found(entities: Entities, body: Lookup) -> Entity | None:
+    if body.id:
+        return entities.find(body.id)
+    if body.name:
+        return entities.find_named(body.name)
+    store = entities.store
+    alias = (
+        store.alias(body.alias_id) if body.alias_id else store.alias_named(body.alias_mount_accessor, body.alias_name)
+    )
+    return None if alias is None else entities.find(alias.entity_id)

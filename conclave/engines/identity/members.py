@@ -1,0 +1,151 @@
+"""The entities of a group: reading any number of them, and replacing more than one atomic step can write.
+
+A replacement checks the whole request first. Then it removes the former members, stores the group's other fields, and adds
+the new members. So nobody ever has rights that neither the old group nor the new one gives them. If it is interrupted,
+repeating the request finishes it. A later replacement supersedes an unfinished one, so that two lists are never mixed.
+"""
+
+from collections import defaultdict
+from collections.abc import AsyncIterator, Callable, Sequence
+from functools import partial
+from itertools import islice
+from typing import Final, cast
+
+from conclave.core.context.system_context import VaultContext
+from conclave.core.identity.groups import Group, Groups
+from conclave.engines.identity.records import identities
+from conclave.formats.text import clean_value
+from conclave.sdk.cooperative import in_turns
+from conclave.sdk.engine import Feature, MountContext, Response
+from conclave.sdk.errors import InvalidRequest
+
+MEMBERS_AT_ONCE: Final = 200
+"""Memberships that one step checks or changes: about 10 ms."""
+PIECES_AT_ONCE: Final = 4
+"""A listing of at most this many pieces needs no turns."""
+SUPERSEDED: Final = "another request has changed this group's members or deleted it; read it before you try again"
+
+
+def few_members(groups: Groups, group: Group) -> list[str] | None:
+    """Return a group's entities if one step can read them; otherwise None."""
+    if groups.lists_all(group):
+        return group.member_entity_ids
+    pieces = list(islice(groups.members(group), PIECES_AT_ONCE + 2))  # the first is the record's own list
+    return None if len(pieces) > PIECES_AT_ONCE + 1 else sorted(each for piece in pieces for each in piece)
+
+
+async def all_members(groups: Groups, group: Group) -> list[str]:
+    """Return a group's entities, sorted, with turns for other requests."""
+    by_start: defaultdict[str, list[str]] = defaultdict(list)  # Sorting them all at once would take too long.
+    async for piece in in_turns(groups.members(group), PIECES_AT_ONCE):
+        for entity_id in piece:
+            by_start[entity_id[:2]].append(entity_id)
+    found = []
+    async for start in in_turns(sorted(by_start), MEMBERS_AT_ONCE):
+        found += sorted(by_start[start])
+    return found
+
+
+async def replace_members(
+    ctx: VaultContext, group: Group, entity_ids: Sequence[str], changed: Callable[[Group], Group]
+) -> Group:
+    """Change a group and make these entities its only ones, in several steps; return the group.
+
+    Args:
+        ctx: of the request.
+        group: as it is stored, or a new one.
+        entity_ids: as the client has sent them.
+        changed: returns a group with the request's other fields.
+
+    Raises:
+        InvalidRequest: a field is invalid, and nothing has changed; or another request has superseded this one.
+    """
+    groups = identities(ctx).groups
+    groups.check(changed(group))
+    joining: set[str] = set()
+    async for piece in _in_pieces(entity_ids):
+        cleaned = [clean_value(each) for each in piece]
+        groups.check_entities(group.id, cleaned)
+        joining.update(cleaned)
+    if joining:  # Older programs would not list members that are only in the index.
+        ctx.require(Feature.LARGE_GROUPS)
+    change = _Change(ctx, group)
+    await change.begin(changed)
+    leaving = []
+    async for piece in in_turns(groups.members(change.group), PIECES_AT_ONCE):
+        leaving += [each for each in piece if each not in joining]
+        joining.difference_update(piece)
+    # The client's own rights may come from this group, and every step checks them.
+    own_id = "" if ctx.token is None else ctx.token.entity_id
+    async for piece in _in_pieces(leaving):
+        await change.step(partial(Groups.remove_entities, entity_ids=[each for each in piece if each != own_id]))
+    await change.save(changed)
+    async for piece in _in_pieces(list(joining)):
+        await change.step(partial(Groups.add_entities, entity_ids=piece))
+    await change.step(partial(_finish, leaving=[own_id] if own_id in leaving else []))
+    return change.group
+
+
+def _finish(groups: Groups, group_id: str, leaving: Sequence[str]) -> None:
+    groups.remove_entities(group_id, leaving)
+    groups.index.end_change(group_id)
+
+
+def _in_pieces(entity_ids: Sequence[str]) -> AsyncIterator[Sequence[str]]:
+    starts = range(0, len(entity_ids), MEMBERS_AT_ONCE)
+    return in_turns((entity_ids[start : start + MEMBERS_AT_ONCE] for start in starts), MEMBERS_AT_ONCE)
+
+
+class _Change:
+    """The atomic steps of one replacement.
+
+    Attributes:
+        group: as of the last step that has read or stored it.
+    """
+
+    def __init__(self, ctx: VaultContext, group: Group) -> None:
+        self._ctx = ctx
+        self._id = ctx.random(16)
+        self._is_new = identities(ctx).groups.head(group.id) is None
+        self.group = group
+
+    async def begin(self, changed: Callable[[Group], Group]) -> None:
+        """Supersede other replacements; create the group if it is new."""
+
+        def work(groups: Groups) -> None:
+            self.group = groups.save(changed(self.group)) if self._is_new else self._present(groups)
+            groups.index.begin_change(self.group.id, self._id)
+
+        await self._atomically(work)
+
+    async def save(self, changed: Callable[[Group], Group]) -> None:
+        """Store the request's other fields, unless the group was created with them."""
+
+        def work(groups: Groups, _group_id: str) -> None:
+            self.group = groups.save(changed(self._present(groups)))
+
+        if not self._is_new:
+            await self.step(work)
+
+    async def step(self, work: Callable[[Groups, str], None]) -> None:
+        """Call a function with the groups and this one's id, unless the replacement is superseded."""
+
+        def checked(groups: Groups) -> None:
+            if groups.index.change_of(self.group.id) != self._id:
+                raise InvalidRequest(SUPERSEDED)
+            work(groups, self.group.id)
+
+        await self._atomically(checked)
+
+    def _present(self, groups: Groups) -> Group:
+        group = groups.find(self.group.id)
+        if group is None:
+            raise InvalidRequest(SUPERSEDED)
+        return group
+
+    async def _atomically(self, work: Callable[[Groups], None]) -> None:
+        def step(inner: MountContext) -> Response:
+            work(identities(cast("VaultContext", inner)).groups)  # all contexts of this engine have this type
+            return Response()
+
+        await self._ctx.atomically(step)

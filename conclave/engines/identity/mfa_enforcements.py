@@ -1,0 +1,90 @@
+"""mfa/login-enforcement: the logins that need a second factor. Source: Vault's API page "Login enforcement"."""
+
+from collections.abc import Callable
+from typing import Annotated, Any
+
+from msgspec import Meta, Struct
+
+from conclave.core.context.system_context import VaultContext
+from conclave.core.identity.attributes import check_name
+from conclave.core.identity.mfa import Enforcement
+from conclave.core.routing.mounts import TOKEN_PATH
+from conclave.crypto.primitives import new_uuid
+from conclave.engines.identity.records import auth_mounts, identities, listed, namespace_fields
+from conclave.engines.identity.settings import Names, shown, updated
+from conclave.sdk.engine import Engine, Feature, Response, operation
+from conclave.sdk.errors import InvalidRequest, NotFound
+
+
+class WriteEnforcement(Struct):
+    """An enforcement, which applies if any of its conditions matches; missing fields stay unchanged."""
+
+    mfa_method_ids: Annotated[Names | None, Meta(description="MFA methods; a code of one of them is enough.")] = None
+    auth_method_accessors: Annotated[Names | None, Meta(description="Applies to logins at these mounts.")] = None
+    auth_method_types: Annotated[Names | None, Meta(description="Applies to logins at mounts of these types.")] = None
+    identity_entity_ids: Annotated[Names | None, Meta(description="Applies to these entities.")] = None
+    identity_group_ids: Annotated[Names | None, Meta(description="Applies to these groups and their subgroups.")] = None
+
+
+class MfaEnforcementOperations(Engine):
+    """The operations on enforcements."""
+
+    @operation("mfa/login-enforcement", list=True)
+    def list_enforcements(self, ctx: VaultContext) -> Response:
+        """List the enforcements, with their settings."""
+        return listed({name: _described(ctx, name, each) for name, each in identities(ctx).mfa.enforcements().items()})
+
+    @operation("mfa/login-enforcement/{name}", read=True)
+    def read_enforcement(self, ctx: VaultContext, name: str) -> Response:
+        """Show an enforcement."""
+        enforcement = identities(ctx).mfa.enforcements().get(name)
+        if enforcement is None:
+            raise NotFound
+        return Response(_described(ctx, name, enforcement))
+
+    @operation("mfa/login-enforcement/{name}", update=WriteEnforcement)
+    def write_enforcement(self, ctx: VaultContext, name: str, body: WriteEnforcement) -> Response:
+        """Create or change an enforcement."""
+        check_name(name)
+        records = identities(ctx).mfa
+        if not (records.enforcements() or ctx.supports(Feature.LOGIN_MFA)):
+            raise InvalidRequest("nodes of an earlier version do not ask for a second factor; upgrade them first")
+        before = records.enforcements().get(name) or Enforcement(new_uuid(ctx.random))
+        after = updated(before, body)
+        _check(ctx, before, after)
+        if any(mount.path == TOKEN_PATH and after.covers(mount) for mount in auth_mounts(ctx).values()):
+            ctx.warn("The token auth method has no login, so the enforcement has no effect on it.")
+        records.set_enforcement(name, after)
+        return Response()
+
+    @operation("mfa/login-enforcement/{name}", delete=True)
+    def delete_enforcement(self, ctx: VaultContext, name: str) -> Response:
+        """Remove an enforcement."""
+        identities(ctx).mfa.set_enforcement(name, None)
+        return Response()
+
+
+def _check(ctx: VaultContext, before: Enforcement, after: Enforcement) -> None:
+    """Refuse an incomplete enforcement, and new entries that name nothing: a typo would leave logins unprotected."""
+    if not after.mfa_method_ids:
+        raise InvalidRequest("missing method ids")
+    if not (after.is_personal or after.auth_method_accessors or after.auth_method_types):
+        raise InvalidRequest(
+            "One of auth_method_accessors, auth_method_types, identity_group_ids, identity_entity_ids must be specified"
+        )
+    store = identities(ctx)
+    finders: dict[str, Callable[[str], object]] = {
+        "mfa_method_ids": store.mfa.methods().get,
+        "auth_method_accessors": auth_mounts(ctx).get,
+        "auth_method_types": ctx.services.methods.get,
+        "identity_entity_ids": store.entity,
+        "identity_group_ids": store.groups.head,
+    }
+    for field, find in finders.items():
+        for entry in sorted(set(getattr(after, field)) - set(getattr(before, field))):
+            if find(entry) is None:
+                raise InvalidRequest(f'invalid {field}: "{entry}" does not exist')
+
+
+def _described(ctx: VaultContext, name: str, enforcement: Enforcement) -> dict[str, Any]:
+    return shown(enforcement, WriteEnforcement) | namespace_fields(ctx) | {"id": enforcement.id, "name": name}

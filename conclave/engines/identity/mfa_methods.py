@@ -1,0 +1,196 @@
+"""mfa/method: TOTP methods, and the authenticators of entities.
+
+An authenticator keeps the algorithm, digits and period that it was set up with. Its secret is shown once.
+Source: Vault's API page "Identity: MFA, TOTP"; JSON measured on a real server.
+"""
+
+from typing import Annotated, Any, Final, Literal, cast
+
+from msgspec import Meta, Struct, field
+
+from conclave.core.context.system_context import VaultContext
+from conclave.core.identity.mfa import TOTP, Authenticator, Method
+from conclave.crypto.primitives import new_uuid
+from conclave.engines.identity.records import Pasted, caller, identities, listed, namespace_fields
+from conclave.engines.identity.settings import Duration, Name, shown, updated
+from conclave.formats import base64_text
+from conclave.sdk.engine import Engine, MountContext, Response, Step, operation
+from conclave.sdk.errors import InvalidRequest, NotFound
+from conclave.sdk.totp import DIGITS, QR_PIXELS_MAX, CodeKey, qr_png
+
+KEY_BYTES_MIN: Final = 10
+"""The shortest secret in common use: 80 bits."""
+KEY_BYTES_MAX: Final = 128
+"""HMAC shortens longer keys."""
+
+
+class WriteMethod(Struct):
+    """The stored settings of a TOTP method, as fields of a request."""
+
+    name: Annotated[Name, Meta(description="A unique name, which logins may use instead of the id.")] = field(
+        default="", name="method_name"
+    )
+    issuer: Annotated[Name, Meta(description="The organization that authenticator apps show.")] = ""
+    period_seconds: Annotated[Duration, Meta(description="Lifetime of a code; 30s by default.")] = field(
+        default=0, name="period"
+    )
+    key_size: Annotated[int | None, Meta(description="Bytes of a secret; 20 by default.")] = None
+    qr_size: Annotated[int | None, Meta(description="Side of the QR code in pixels; 200 by default, 0 for none.")] = (
+        None
+    )
+    algorithm: Annotated[
+        Literal["SHA1", "SHA256", "SHA512"] | None, Meta(description="`SHA1` (default), `SHA256` or `SHA512`.")
+    ] = None
+    digits: Annotated[int | None, Meta(description="Length of a code: 6 (default) or 8.")] = None
+    skew: Annotated[int | None, Meta(description="Tolerance for clocks, in periods: 0 or 1 (default).")] = None
+    max_validation_attempts: Annotated[int, Meta(description="Wrong codes before a pause; 5 by default.", ge=0)] = 0
+
+
+class WriteTotp(WriteMethod):
+    """The settings of a TOTP method; missing ones stay unchanged."""
+
+    enable_self_enrollment: Annotated[bool, Meta(description="Refused: a login cannot set up an authenticator.")] = (
+        False
+    )
+
+    def settings(self) -> WriteMethod:
+        """Return the stored ones of these fields.
+
+        Raises:
+            InvalidRequest: self-enrollment is requested, which Vault's community edition refuses, too.
+        """
+        if self.enable_self_enrollment:
+            raise InvalidRequest(
+                "enable_self_enrollment is not supported; let users call identity/mfa/method/totp/generate before the "
+                "method is enforced, or use admin-generate"
+            )
+        return WriteMethod(*(getattr(self, name) for name in WriteMethod.__struct_fields__))
+
+
+class OwnSecret(Pasted):
+    """An authenticator of the caller."""
+
+    method_id: Annotated[str, Meta(description="The id of the method.")] = ""
+
+
+class EntitySecret(OwnSecret):
+    """An authenticator of any entity."""
+
+    entity_id: Annotated[str, Meta(description="The id of the entity.")] = ""
+
+
+class MfaMethodOperations(Engine):
+    """The operations on MFA methods."""
+
+    @operation("mfa/method/totp/generate", update=OwnSecret)
+    async def generate_own_secret(self, ctx: VaultContext, body: OwnSecret) -> Step:
+        """Set up an authenticator for the caller's entity, unless it has one."""
+        return await _generate(ctx, EntitySecret(body.method_id, caller(ctx).id))
+
+    @operation("mfa/method/totp/admin-generate", update=EntitySecret)
+    async def generate_secret(self, ctx: VaultContext, body: EntitySecret) -> Step:
+        """Set up an authenticator for an entity, unless it has one."""
+        return await _generate(ctx, body)
+
+    @operation("mfa/method/totp/admin-destroy", update=EntitySecret)
+    def destroy_secret(self, ctx: VaultContext, body: EntitySecret) -> Response:
+        """Remove an entity's authenticator."""
+        identities(ctx).mfa.set_authenticator(body.entity_id, _method_for(ctx, body).id, None)
+        return Response()
+
+    @operation("mfa/method/totp", update=WriteTotp)
+    def create_method(self, ctx: VaultContext, body: WriteTotp) -> Response:
+        """Create a TOTP method, or change the one with this name."""
+        method = _named(ctx, body.name) or Method(new_uuid(ctx.random))
+        _save(ctx, updated(method, body.settings()))
+        return Response({"method_id": method.id})
+
+    @operation("mfa/method/totp/{method_id}", update=WriteTotp)
+    def change_method(self, ctx: VaultContext, method_id: str, body: WriteTotp) -> Response:
+        """Change a TOTP method."""
+        _save(ctx, updated(_known(ctx, method_id), body.settings()))
+        return Response()
+
+    @operation("mfa/method", list=True)
+    @operation("mfa/method/totp", list=True)
+    def list_methods(self, ctx: VaultContext) -> Response:
+        """List the MFA methods, with their settings."""
+        return listed({method.id: _described(ctx, method) for method in identities(ctx).mfa.methods().values()})
+
+    @operation("mfa/method/{method_id}", read=True)
+    @operation("mfa/method/totp/{method_id}", read=True)
+    def read_method(self, ctx: VaultContext, method_id: str) -> Response:
+        """Show an MFA method."""
+        method = identities(ctx).mfa.methods().get(method_id)
+        if method is None:
+            raise NotFound
+        return Response(_described(ctx, method))
+
+    @operation("mfa/method/totp/{method_id}", delete=True)
+    def delete_method(self, ctx: VaultContext, method_id: str) -> Response:
+        """Remove a TOTP method that no enforcement uses."""
+        records = identities(ctx).mfa
+        for name, enforcement in records.enforcements().items():
+            if method_id in enforcement.mfa_method_ids:
+                raise InvalidRequest(f'methodID is still used by an enforcement configuration: "{name}"')
+        records.set_method(method_id, None)
+        return Response()
+
+
+def _named(ctx: VaultContext, name: str) -> Method | None:
+    return next((method for method in identities(ctx).mfa.methods().values() if name and method.name == name), None)
+
+
+def _known(ctx: VaultContext, method_id: str) -> Method:
+    method = identities(ctx).mfa.methods().get(method_id)
+    if method is None:
+        raise InvalidRequest("there is no MFA method with this ID" if method_id else "missing method ID")
+    return method
+
+
+def _save(ctx: VaultContext, method: Method) -> None:
+    if not method.issuer:
+        raise InvalidRequest("issuer must be set")
+    if method.digits not in DIGITS:
+        raise InvalidRequest("digits can only be 6 or 8")
+    if method.skew not in (0, 1):
+        raise InvalidRequest("skew must be 0 or 1")
+    if not KEY_BYTES_MIN <= method.key_size <= KEY_BYTES_MAX:
+        raise InvalidRequest(f"key_size must be between {KEY_BYTES_MIN} and {KEY_BYTES_MAX}")
+    if not 0 <= method.qr_size <= QR_PIXELS_MAX:
+        raise InvalidRequest(f"qr_size must be between 0 and {QR_PIXELS_MAX}")
+    if ":" in method.name or "," in method.name:
+        raise InvalidRequest("method_name cannot contain ':' or ',', which are separators in X-Vault-MFA")
+    if (_named(ctx, method.name) or method).id != method.id:
+        raise InvalidRequest("method_name is already in use")
+    identities(ctx).mfa.set_method(method.id, method)
+
+
+def _described(ctx: VaultContext, method: Method) -> dict[str, Any]:
+    fields = shown(method, WriteMethod)
+    fields["name"] = fields.pop("method_name")
+    return fields | namespace_fields(ctx) | {"id": method.id, "type": TOTP}
+
+
+def _method_for(ctx: VaultContext, body: EntitySecret) -> Method:
+    """Return the method of a request, after checking that its entity exists."""
+    if identities(ctx).entity(body.entity_id) is None:
+        raise InvalidRequest("invalid entity ID" if body.entity_id else "missing entity ID")
+    return _known(ctx, body.method_id)
+
+
+async def _generate(ctx: VaultContext, body: EntitySecret) -> Step:
+    method = _method_for(ctx, body)
+    key = CodeKey(ctx.random(method.key_size), method.algorithm, method.digits, method.period_seconds)
+    url = key.url(method.issuer, body.entity_id)
+    image = await ctx.in_thread(lambda: qr_png(url, method.qr_size)) if method.qr_size else b""
+
+    def keep(step: MountContext) -> Response:
+        inner = cast("VaultContext", step)
+        records = identities(inner).mfa
+        if _method_for(inner, body).id in records.authenticators(body.entity_id):
+            return Response(warnings=[f'Entity already has a secret for MFA method "{method.name}"'])
+        records.set_authenticator(body.entity_id, method.id, Authenticator(key))
+        return Response({"barcode": base64_text.encode(image), "url": url})
+
+    return keep

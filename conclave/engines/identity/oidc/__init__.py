@@ -1,0 +1,45 @@
+"""identity/oidc: signed tokens about entities, and an OpenID Connect provider for other applications.
+
+* `records`    the stored types, and the references between them
+* `signing`    key pairs and signatures
+* `claims`     templates of claims
+* `keys`       named keys and their rotation
+* `discovery`  issuers, and the public documents below `.well-known`
+* `tokens`     roles, identity tokens and their introspection
+* `clients`    applications, and the assignments of their users
+* `providers`  providers and their scopes
+* `oauth`      the errors and checks that the provider's endpoints share
+* `authorize`  the authorization endpoint, and its page for browsers
+* `exchange`   the token and userinfo endpoints
+
+Source: Vault's pages "Identity tokens" and "OIDC provider"; OpenID Connect Core 1.0; JSON measured on a real server.
+"""
+
+from conclave.engines.identity.oidc.authorize import AuthorizeOperations
+from conclave.engines.identity.oidc.clients import ClientOperations
+from conclave.engines.identity.oidc.discovery import DiscoveryOperations
+from conclave.engines.identity.oidc.exchange import ExchangeOperations
+from conclave.engines.identity.oidc.keys import KeyOperations
+from conclave.engines.identity.oidc.providers import ProviderOperations
+from conclave.engines.identity.oidc.records import KINDS
+from conclave.engines.identity.oidc.tokens import TokenOperations
+from conclave.sdk.engine import Context
+
+
+class OidcOperations(
+    KeyOperations,
+    DiscoveryOperations,
+    TokenOperations,
+    ClientOperations,
+    ProviderOperations,
+    AuthorizeOperations,
+    ExchangeOperations,
+):
+    """All operations below `identity/oidc`."""
+
+    def exists(self, ctx: Context, path: str) -> bool | None:
+        """Tell whether a write would change an existing record."""
+        match path.split("/"):
+            case ["oidc", kind, name] if kind in KINDS:
+                return KINDS[kind].find(ctx, name) is not None
+        return None

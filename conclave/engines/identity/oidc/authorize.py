@@ -1,0 +1,135 @@
+"""The provider's authorization endpoint: turns the caller's token into a code for an application.
+
+Browsers have no token, so they get a page (`sign_in.html`) that logs in through the ordinary API, calls the endpoint, and
+returns to the application. Source: OpenID Connect Core 1.0, section 3.1.2; RFC 7636 (PKCE).
+"""
+
+from functools import cache
+from pathlib import Path
+from typing import Annotated, Final, TypeAlias
+
+from msgspec import Meta, Struct
+
+from conclave.core.context.system_context import VaultContext
+from conclave.core.login import tickets
+from conclave.crypto.primitives import new_base62
+from conclave.engines.identity.oidc import oauth
+from conclave.engines.identity.oidc.oauth import INVALID_REQUEST, Grant, OAuthError
+from conclave.engines.identity.oidc.records import PUBLIC, Client, Provider, allows
+from conclave.formats.durations import NANOSECONDS
+from conclave.sdk.auth import redirect_uris
+from conclave.sdk.engine import Context, Engine, Response, operation
+
+PARAMETER_CHARACTERS_MAX: Final = 4096
+Parameter: TypeAlias = Annotated[str, Meta(max_length=PARAMETER_CHARACTERS_MAX)]
+
+
+class Application(Struct):
+    """The application that asks for a sign-in."""
+
+    client_id: Annotated[Parameter, Meta(description="The id of the client.")] = ""
+    redirect_uri: Annotated[Parameter, Meta(description="One of the client's `redirect_uris`.")] = ""
+
+
+class Authorize(Application):
+    """An authentication request."""
+
+    response_type: Annotated[Parameter, Meta(description="Must be `code`.")] = ""
+    scope: Annotated[Parameter, Meta(description="Scopes with spaces between them, including `openid`.")] = ""
+    state: Annotated[Parameter, Meta(description="Returned unchanged.")] = ""
+    nonce: Annotated[Parameter, Meta(description="Copied into the ID token.")] = ""
+    max_age: Annotated[int | None, Meta(description="The maximum age of the caller's token, in seconds.")] = None
+    code_challenge: Annotated[Parameter, Meta(description="For PKCE, which public clients must use.")] = ""
+    code_challenge_method: Annotated[Parameter, Meta(description="`plain` (default) or `S256`.")] = ""
+    request: Annotated[str, Meta(description="Refused: request objects are not supported.")] = ""
+    request_uri: Annotated[str, Meta(description="Refused, like `request`.")] = ""
+
+
+class AuthorizeOperations(Engine):
+    """The operations that begin a sign-in."""
+
+    @operation("oidc/provider/{name}/authorize", read=Authorize, update=Authorize, writes=True)
+    def authorize(self, ctx: VaultContext, name: str, body: Authorize) -> Response:
+        """Return an authorization code for the caller's entity; it works once, within five minutes."""
+        try:
+            grant = _grant(ctx, oauth.provider_named(ctx, name), body)
+        except OAuthError as error:
+            return error.answer(state=body.state)
+        code = new_base62(ctx.random, 32)
+        tickets.issue(ctx.services, oauth.CODE_TICKET, code, grant)
+        return Response({"code": code, "state": body.state}, is_bare=True)
+
+    @operation("oidc/provider/{name}/sign-in", read=Application, authenticated=False)
+    def sign_in_page(self, ctx: Context, name: str, body: Application) -> Response:
+        """Return the sign-in page for browsers; its query is that of `authorize`."""
+        try:
+            _client(ctx, oauth.provider_named(ctx, name), body)  # the page trusts its redirect_uri
+        except OAuthError as error:
+            return error.answer()
+        nonce = new_base62(ctx.random, 24)
+        policy = (
+            f"default-src 'none'; script-src 'nonce-{nonce}'; style-src 'nonce-{nonce}'; connect-src 'self'; "
+            "form-action 'none'; frame-ancestors 'none'; base-uri 'none'"
+        )
+        return Response(
+            raw=_page().replace(b"$NONCE", nonce.encode()),
+            content_type="text/html; charset=utf-8",
+            headers={"Content-Security-Policy": policy, "Referrer-Policy": "same-origin"},
+        )
+
+
+@cache
+def _page() -> bytes:
+    return Path(__file__).with_name("sign_in.html").read_bytes()
+
+
+def _client(ctx: Context, provider: Provider, body: Application) -> Client:
+    client = Client.with_id(ctx, body.client_id)
+    if client is None:
+        raise OAuthError("invalid_client_id", "client with client_id not found")
+    if not body.redirect_uri:
+        raise OAuthError(INVALID_REQUEST, "redirect_uri parameter is required")
+    if not redirect_uris.is_allowed(body.redirect_uri, client.redirect_uris):
+        raise OAuthError("invalid_redirect_uri", "redirect_uri is not allowed for the client")
+    if not (allows(provider, client.client_id) and client.authorization_code):
+        raise OAuthError("unauthorized_client", "client is not authorized to use the provider")
+    return client
+
+
+def _grant(ctx: VaultContext, provider: Provider, body: Authorize) -> Grant:
+    client, token = _client(ctx, provider, body), ctx.token_record
+    assert token is not None, "the operation is authenticated"
+    _check_parameters(client, body)
+    scopes = oauth.granted_scopes(ctx, provider, body.scope)
+    entity = oauth.assigned_entity(ctx, client, token.entity_id, "access_denied")
+    if body.max_age is not None and ctx.now_ns - token.created_ns > body.max_age * NANOSECONDS:
+        raise OAuthError("max_age_violation", "active re-authentication is required by max_age")
+    return Grant(
+        provider=provider.name,
+        client_id=client.client_id,
+        entity_id=entity.id,
+        redirect_uri=body.redirect_uri,
+        scope=oauth.scope_text(scopes),
+        nonce=body.nonce,
+        code_challenge=body.code_challenge,
+        code_challenge_method=body.code_challenge_method,
+        auth_time_seconds=0 if body.max_age is None else token.created_ns // NANOSECONDS,
+    )
+
+
+def _check_parameters(client: Client, body: Authorize) -> None:
+    if body.request or body.request_uri:
+        name = "request" if body.request else "request_uri"
+        raise OAuthError(f"{name}_not_supported", f"{name} parameter is not supported")
+    if not body.response_type:
+        raise OAuthError(INVALID_REQUEST, "response_type parameter is required")
+    if body.response_type != "code":
+        raise OAuthError("unsupported_response_type", "unsupported response_type value")
+    if body.max_age is not None and body.max_age < 1:
+        raise OAuthError(INVALID_REQUEST, "max_age must be greater than zero")
+    if client.client_type == PUBLIC and not body.code_challenge:
+        raise OAuthError(INVALID_REQUEST, "PKCE is required for public clients")
+    if body.code_challenge_method not in ("", "plain", "S256"):
+        raise OAuthError(INVALID_REQUEST, "invalid code_challenge_method")
+    if body.code_challenge and not 43 <= len(body.code_challenge) <= 128:
+        raise OAuthError(INVALID_REQUEST, "invalid code_challenge")

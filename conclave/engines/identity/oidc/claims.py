@@ -1,0 +1,145 @@
+"""Templates of claims: JSON in which each `{{placeholder}}` stands for a whole value. Pure.
+
+    identity.entity.id | name | metadata | metadata.<key> | groups.ids | groups.names
+    identity.entity.aliases.<mount accessor>.id | name | metadata[.<key>] | custom_metadata[.<key>]
+    time.now | time.now.plus.<duration> | time.now.minus.<duration>
+
+A missing value is empty. Placeholders within strings or keys are refused, so an entity's data cannot change the structure.
+Source: Vault's page "Identity tokens", "Token contents and templates".
+"""
+
+import contextlib
+import re
+from collections.abc import Iterable
+from typing import Annotated, Any, Final, TypeAlias
+
+import msgspec
+from msgspec import Meta
+
+from conclave.core.context.system_context import VaultContext
+from conclave.core.identity.attributes import Alias
+from conclave.core.identity.entities import Entity
+from conclave.core.identity.templates import Person
+from conclave.formats import base64_text
+from conclave.formats.durations import NANOSECONDS, parse_seconds
+from conclave.formats.text import TextError, clean_value, decode_text, one_word
+from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.fields.bodies import decode_object
+
+RESERVED: Final = ("iat", "aud", "exp", "iss", "sub", "namespace", "nonce", "auth_time", "at_hash", "c_hash")
+TEMPLATE_CHARACTERS_MAX: Final = 8192
+CLAIMS_BYTES_MAX: Final = 44 * 1024
+"""Limit of a token's filled templates, so that it stays below `signed_tokens.TOKEN_CHARACTERS_MAX`."""
+
+Template: TypeAlias = Annotated[
+    Annotated[str, Meta(max_length=TEMPLATE_CHARACTERS_MAX)] | None,
+    Meta(description="Claims: JSON with placeholders, plain or in Base64; or `claim={{placeholder}}`, with commas."),
+]
+
+_PLACEHOLDER: Final = re.compile(r"\{\{([^{}]*)\}\}")
+_PAIR: Final = re.compile(r"([^={}]+)=\s*(\{\{[^{}]*\}\})\s*")
+_ONLY_A_VALUE: Final = '{"":0}'
+"""JSON that is a syntax error within a string, and as a key."""
+_NOBODY: Final = Person(Entity("", "", 0, 0), list, list)
+_NO_ALIAS: Final = Alias("", "", "", "", 0, 0)
+
+
+def checked_template(text: str) -> str:
+    """Return the JSON form of a client's template.
+
+    Raises:
+        InvalidRequest: it is not a JSON object, has an unknown placeholder, or sets a reserved claim.
+    """
+    with contextlib.suppress(ValueError, TextError):
+        text = clean_value(decode_text(base64_text.decode(one_word(text)), "template"))
+    pairs = [_PAIR.fullmatch(part) for part in text.split(",")]
+    if all(pairs):
+        text = "{" + ", ".join(f"{_json(pair[1].strip())}: {pair[2]}" for pair in pairs if pair) + "}"
+    for name in claim_names(text):
+        if name in RESERVED:
+            raise InvalidRequest(f'top level key "{name}" not allowed. Restricted keys: {", ".join(RESERVED)}')
+    filled([text], _NOBODY, 0)
+    return text
+
+
+def claim_names(template: str) -> list[str]:
+    """Return the names of a template's claims."""
+    return [name for name in _parsed(_PLACEHOLDER.sub(_ONLY_A_VALUE, template)) if name]
+
+
+def filled(templates: Iterable[str], person: Person, now_ns: int) -> dict[str, Any]:
+    """Return the claims of these templates for an entity.
+
+    Raises:
+        InvalidRequest: they exceed their limit.
+    """
+    claims: dict[str, Any] = {}
+    size = 0
+    for template in templates:
+        parts = _PLACEHOLDER.split(template)
+        for place, part in enumerate(parts):
+            if place % 2:
+                parts[place] = _json(_value(part.strip(), person, now_ns // NANOSECONDS))
+            size += len(parts[place].encode())
+            if size > CLAIMS_BYTES_MAX:
+                raise InvalidRequest(f"the claims of a token have at most {CLAIMS_BYTES_MAX >> 10} KiB")
+        claims |= _parsed("".join(parts))
+    return {name: value for name, value in claims.items() if name not in RESERVED}
+
+
+def standard_claims(ctx: VaultContext, issuer: str, subject: str, audience: str, ttl_seconds: int) -> dict[str, Any]:
+    """Return the claims that every token has."""
+    now = ctx.now_ns // NANOSECONDS
+    return {
+        "iss": issuer,
+        "sub": subject,
+        "aud": audience,
+        "iat": now,
+        "exp": now + ttl_seconds,
+        "namespace": ctx.services.namespace.shown_id,
+    }
+
+
+def _json(value: object) -> str:
+    return msgspec.json.encode(value).decode()
+
+
+def _parsed(text: str) -> dict[str, Any]:
+    try:
+        return decode_object(text.encode())
+    except InvalidRequest:
+        raise InvalidRequest(
+            "error parsing template JSON: it must be one object, with placeholders as whole values and without quotes"
+        ) from None
+
+
+def _value(name: str, person: Person, now_seconds: int) -> object:
+    value: object = None
+    match name.split("."):
+        case ["identity", "entity", "groups", "ids"]:
+            value = [group.id for group in person.groups()]
+        case ["identity", "entity", "groups", "names"]:
+            value = sorted(group.name for group in person.groups())
+        case ["identity", "entity", "aliases", accessor, *rest]:
+            alias = next((each for each in person.aliases() if each.mount_accessor == accessor), _NO_ALIAS)
+            value = _attribute(alias, rest)
+        case ["identity", "entity", *rest]:
+            value = _attribute(person.entity, rest)
+        case ["time", "now"]:
+            value = now_seconds
+        case ["time", "now", "plus" | "minus" as sign, *rest] if rest:
+            with contextlib.suppress(ValueError):
+                value = now_seconds + parse_seconds(".".join(rest)) * (1 if sign == "plus" else -1)
+    if value is None:
+        raise InvalidRequest(f'error parsing template: unknown placeholder "{name}"')
+    return value
+
+
+def _attribute(record: Entity | Alias, path: list[str]) -> object:
+    match path:
+        case ["id" | "name" as name]:
+            return getattr(record, name)
+        case ["metadata" | "custom_metadata" as name, *key] if hasattr(record, name):
+            entries = getattr(record, name) or {}
+            return entries.get(".".join(key), "") if key else entries
+    return None

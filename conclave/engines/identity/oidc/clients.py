@@ -1,0 +1,118 @@
+"""oidc/client, oidc/assignment: applications, and the entities and groups that may sign in to them."""
+
+import re
+from typing import Annotated, Any, Final
+
+from msgspec import Meta, Struct, field, structs
+
+from conclave.crypto.primitives import new_base62
+from conclave.engines.identity.oidc.keys import save_with_key
+from conclave.engines.identity.oidc.records import ALLOW_ALL, CONFIDENTIAL, PUBLIC, Assignment, Client, Key
+from conclave.engines.identity.records import in_pieces, listed
+from conclave.engines.identity.settings import Duration, Name, Names, shown, updated
+from conclave.sdk.engine import Context, Engine, Later, Response, Step, operation
+from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.listing import Page
+
+_REDIRECT_URI: Final = re.compile(r"(?!javascript:|data:)[a-z][a-z0-9+.-]*:\S+", re.IGNORECASE)
+
+
+class WriteClient(Struct):
+    """The settings of a client; missing ones stay unchanged."""
+
+    client_type: Annotated[Name, Meta(description="`confidential` (default) or `public`; cannot be changed.")] = ""
+    key: Annotated[Name, Meta(description="The signing key, by default `default`; cannot be changed.")] = ""
+    redirect_uris: Annotated[Names | None, Meta(description="Addresses to which browsers may return.")] = None
+    assignments: Annotated[Names | None, Meta(description="Assignments of its users; `allow_all`: everyone.")] = None
+    id_token_ttl_seconds: Annotated[Duration, Meta(description="Lifetime of ID tokens; 24h by default.")] = field(
+        default=0, name="id_token_ttl"
+    )
+    access_token_ttl_seconds: Annotated[Duration, Meta(description="Lifetime of access tokens; 24h by default.")] = (
+        field(default=0, name="access_token_ttl")
+    )
+    authorization_code: Annotated[bool | None, Meta(description="Users may sign in to it; true by default.")] = None
+    client_credentials: Annotated[bool | None, Meta(description="It may get signed tokens about itself.")] = None
+
+
+class WriteAssignment(Struct):
+    """The users of applications; missing fields stay unchanged."""
+
+    entity_ids: Annotated[Names | None, Meta(description="Entities.")] = None
+    group_ids: Annotated[Names | None, Meta(description="Groups, including their subgroups.")] = None
+
+
+class ClientOperations(Engine):
+    """The operations on clients and assignments."""
+
+    @operation("oidc/client", list=Page)
+    def list_clients(self, ctx: Context, body: Page) -> Later:
+        """List the clients, without their secrets."""
+        return _listed(ctx, body)
+
+    @operation("oidc/client/{name}", read=True)
+    def read_client(self, ctx: Context, name: str) -> Response:
+        """Show a client, with its secret."""
+        client = Client.at_path(ctx, name)
+        return Response(_described(client) | ({"client_secret": client.client_secret} if client.client_secret else {}))
+
+    @operation("oidc/client/{name}", update=WriteClient)
+    async def write_client(self, ctx: Context, name: str, body: WriteClient) -> Step:
+        """Create or change a client."""
+        return await save_with_key(ctx, lambda step: _configured(step, name, body))
+
+    @operation("oidc/client/{name}", delete=True)
+    def delete_client(self, ctx: Context, name: str) -> Response:
+        """Remove a client."""
+        return Client.delete(ctx, name)
+
+    @operation("oidc/assignment", list=Page)
+    def list_assignments(self, ctx: Context, body: Page) -> Response:
+        """List the assignments."""
+        return Assignment.listing(ctx, body)
+
+    @operation("oidc/assignment/{name}", read=True)
+    def read_assignment(self, ctx: Context, name: str) -> Response:
+        """Show an assignment."""
+        return Response(shown(Assignment.at_path(ctx, name), WriteAssignment))
+
+    @operation("oidc/assignment/{name}", update=WriteAssignment)
+    def write_assignment(self, ctx: Context, name: str, body: WriteAssignment) -> Response:
+        """Create or change an assignment."""
+        if name == ALLOW_ALL:
+            raise InvalidRequest(f'modification of assignment "{name}" not allowed')
+        return updated(Assignment.find(ctx, name) or Assignment(name), body).save(ctx)
+
+    @operation("oidc/assignment/{name}", delete=True)
+    def delete_assignment(self, ctx: Context, name: str) -> Response:
+        """Remove an assignment that no client uses."""
+        return Assignment.delete(ctx, name)
+
+
+async def _listed(ctx: Context, page: Page) -> Response:
+    clients = (Client.find(ctx, name) for name in Client.names(ctx, page))
+    return listed({client.name: _described(client) async for client in in_pieces(clients) if client})
+
+
+def _described(client: Client) -> dict[str, Any]:
+    return shown(client, WriteClient) | {"client_id": client.client_id}
+
+
+def _configured(ctx: Context, name: str, body: WriteClient) -> Client:
+    before = Client.find(ctx, name)
+    client = updated(before or Client(name, new_base62(ctx.random, 32)), body)
+    if client.client_type not in (CONFIDENTIAL, PUBLIC):
+        raise InvalidRequest(f'invalid client_type "{client.client_type}"')
+    for fixed in ("key", "client_type"):
+        if before is not None and getattr(client, fixed) != getattr(before, fixed):
+            raise InvalidRequest(f"{fixed} modification is not allowed")
+    if client.id_token_ttl_seconds > Key.known(ctx, client.key).verification_ttl_seconds:
+        raise InvalidRequest(
+            "a client's id_token_ttl cannot be greater than the verification_ttl of the key it references"
+        )
+    if not all(map(_REDIRECT_URI.fullmatch, client.redirect_uris)):
+        raise InvalidRequest("redirect_uris must be absolute addresses, such as https://app.example.com/callback")
+    if client.client_type == PUBLIC and client.client_credentials:
+        raise InvalidRequest("a public client has no secret, and cannot use client_credentials")
+    if before is None and client.client_type == CONFIDENTIAL:
+        return structs.replace(client, client_secret="hvo_secret_" + new_base62(ctx.random, 64))
+    return client

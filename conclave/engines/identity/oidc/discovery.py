@@ -1,0 +1,141 @@
+"""Issuers, and the public documents below `.well-known`: the configuration and the key set.
+
+By default an issuer starts with the leader's API address, so all nodes name the same one.
+Source: OpenID Connect Discovery 1.0.
+"""
+
+import re
+from collections.abc import Iterable
+from typing import Annotated, Any, Final
+from urllib.parse import quote
+
+from msgspec import Meta, Struct
+
+from conclave.core.context.system_context import VaultContext
+from conclave.engines.identity.oidc.records import ANY, OPENID, Client, Key, Provider, Role
+from conclave.engines.identity.oidc.signing import ALGORITHMS
+from conclave.engines.identity.settings import Name
+from conclave.formats.text import clean_value
+from conclave.sdk.engine import Context, Engine, Response, operation
+from conclave.sdk.errors import InvalidRequest
+
+_ORIGIN: Final = re.compile(r"https?://(?:[\w.-]+|\[[0-9A-Fa-f:.]+\])(?::\d{1,5})?", re.ASCII)
+
+
+class WriteIssuer(Struct):
+    """The address at which applications reach the cluster."""
+
+    issuer: Annotated[Name | None, Meta(description="Scheme, host and port; empty for the leader's `api_addr`.")] = None
+
+
+class DiscoveryOperations(Engine):
+    """The operations on issuers and public documents."""
+
+    @operation("oidc/config", read=True)
+    def read_issuer(self, ctx: Context) -> Response:
+        """Show the issuer of identity tokens."""
+        return Response({"issuer": _configured_origin(ctx)})
+
+    @operation("oidc/config", update=WriteIssuer)
+    def write_issuer(self, ctx: Context, body: WriteIssuer) -> Response:
+        """Set the issuer of identity tokens."""
+        if body.issuer is not None:
+            ctx.storage.put("oidc/issuer", checked_origin(body.issuer).encode())
+        if body.issuer:
+            ctx.warn('If "issuer" is set explicitly, all tokens must be validated against that address.')
+        return Response()
+
+    @operation("oidc/.well-known/openid-configuration", read=True, authenticated=False)
+    def describe_issuer(self, ctx: VaultContext) -> Response:
+        """Return the discovery document of identity tokens."""
+        return Response(_document(token_issuer(ctx), "id_token"), is_bare=True)
+
+    @operation("oidc/.well-known/keys", read=True, authenticated=False)
+    def read_key_set(self, ctx: Context) -> Response:
+        """Return the public keys that verify identity tokens."""
+        return Response({"keys": keys_used_by(ctx, Role)}, is_bare=True)
+
+    @operation("oidc/provider/{name}/.well-known/openid-configuration", read=True, authenticated=False)
+    def describe_provider(self, ctx: VaultContext, name: str) -> Response:
+        """Return the discovery document of a provider."""
+        provider = Provider.at_path(ctx, name)
+        issuer = provider_issuer(ctx, provider)
+        more = {
+            "authorization_endpoint": issuer.replace(_path(ctx), _path(ctx, "/ui/vault/"), 1) + "/authorize",
+            "token_endpoint": f"{issuer}/token",
+            "userinfo_endpoint": f"{issuer}/userinfo",
+            "request_parameter_supported": False,
+            "request_uri_parameter_supported": False,
+            "scopes_supported": [*provider.scopes_supported, OPENID],
+            "claims_supported": [],
+            "grant_types_supported": ["authorization_code"],
+            "token_endpoint_auth_methods_supported": ["none", "client_secret_basic", "client_secret_post"],
+            "code_challenge_methods_supported": ["plain", "S256"],
+        }
+        return Response(_document(issuer, "code") | more, is_bare=True)
+
+    @operation("oidc/provider/{name}/.well-known/keys", read=True, authenticated=False)
+    def read_provider_key_set(self, ctx: Context, name: str) -> Response:
+        """Return the public keys of a provider's clients."""
+        client_ids = Provider.at_path(ctx, name).allowed_client_ids
+        if ANY in client_ids:
+            return Response({"keys": keys_used_by(ctx, Client)}, is_bare=True)
+        names = {client.key for client_id in client_ids if (client := Client.with_id(ctx, client_id))}
+        return Response({"keys": _published(ctx, sorted(names))}, is_bare=True)
+
+
+def checked_origin(text: str) -> str:
+    """Return the start of an issuer, or "" for the default.
+
+    Raises:
+        InvalidRequest: it is not an HTTP address without a path.
+    """
+    origin = clean_value(text).removesuffix("/")
+    if origin and _ORIGIN.fullmatch(origin) is None:
+        raise InvalidRequest(
+            "invalid issuer, which must include only a scheme, host, and optional port (e.g. https://example.com:8200)"
+        )
+    return origin
+
+
+def _path(ctx: Context, prefix: str = "/v1/") -> str:
+    return f"{prefix}{quote(ctx.request.namespace)}identity/oidc"
+
+
+def token_issuer(ctx: VaultContext) -> str:
+    """Return the issuer of identity tokens."""
+    return (_configured_origin(ctx) or ctx.leader_address) + _path(ctx)
+
+
+def is_token_issuer(ctx: Context, issuer: str) -> bool:
+    """Whether a token with our signature is an identity token. By default, it may name an earlier leader."""
+    origin = _configured_origin(ctx)
+    return issuer == origin + _path(ctx) if origin else issuer.endswith(_path(ctx))
+
+
+def provider_issuer(ctx: VaultContext, provider: Provider) -> str:
+    """Return the issuer of a provider's tokens."""
+    return f"{provider.issuer or ctx.leader_address}{_path(ctx)}/provider/{quote(provider.name)}"
+
+
+def keys_used_by(ctx: Context, kind: type[Role | Client]) -> list[dict[str, str]]:
+    """Return the public keys of all roles, or of all clients."""
+    return _published(ctx, (name for name in Key.names(ctx) if Key(name).is_used_by(ctx, kind)))
+
+
+def _published(ctx: Context, names: Iterable[str]) -> list[dict[str, str]]:
+    return [jwk for name in names for jwk in Key.known(ctx, name).published(ctx.now_ns)]
+
+
+def _configured_origin(ctx: Context) -> str:
+    return (ctx.storage.recall("oidc/issuer", bytes) or b"").decode()
+
+
+def _document(issuer: str, response_type: str) -> dict[str, Any]:
+    return {
+        "issuer": issuer,
+        "jwks_uri": f"{issuer}/.well-known/keys",
+        "response_types_supported": [response_type],
+        "subject_types_supported": ["public"],
+        "id_token_signing_alg_values_supported": list(ALGORITHMS),
+    }

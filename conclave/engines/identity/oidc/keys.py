@@ -1,0 +1,163 @@
+"""oidc/key: named signing keys, and their rotation on request and by schedule.
+
+A rotation destroys the private key that has signed so far. Its public key stays published for `verification_ttl`, and no
+token lives longer than that.
+"""
+
+from collections.abc import Callable
+from typing import Annotated, Final
+
+from msgspec import Meta, Struct, field, structs
+
+from conclave.crypto.primitives import new_uuid
+from conclave.engines.identity.oidc.records import Client, Key, Role
+from conclave.engines.identity.oidc.signing import ALGORITHMS, KeyPair, RetiredKey, new_pair
+from conclave.engines.identity.settings import Duration, Name, Names, shown, updated
+from conclave.formats.durations import NANOSECONDS
+from conclave.sdk.engine import Context, Engine, Feature, MountContext, Response, Step, operation
+from conclave.sdk.errors import InvalidRequest, Unavailable
+from conclave.sdk.listing import Page
+
+RETIRED_MAX: Final = 50
+"""With this many published old keys, only the schedule rotates a key; it keeps about ten."""
+_TASK: Final = "rotate/"
+
+
+class WriteKey(Struct):
+    """The settings of a key; missing ones stay unchanged."""
+
+    algorithm: Annotated[Name, Meta(description=f"One of {', '.join(ALGORITHMS)}; RS256 by default.")] = ""
+    rotation_period_seconds: Annotated[Duration, Meta(description="Time between rotations; 24h by default.")] = field(
+        default=0, name="rotation_period"
+    )
+    verification_ttl_seconds: Annotated[
+        Duration, Meta(description="How long a public key stays published after a rotation; 24h by default.")
+    ] = field(default=0, name="verification_ttl")
+    allowed_client_ids: Annotated[Names | None, Meta(description="Roles and clients that may use it; `*`: all.")] = None
+
+
+class Rotate(Struct):
+    """A rotation."""
+
+    verification_ttl: Annotated[
+        Duration | None, Meta(description="Overrides the key's setting once; 0 ends the old key's tokens at once.")
+    ] = None
+
+
+class KeyOperations(Engine):
+    """The operations on keys."""
+
+    @operation("oidc/key", list=Page)
+    def list_keys(self, ctx: Context, body: Page) -> Response:
+        """List the signing keys."""
+        return Key.listing(ctx, body)
+
+    @operation("oidc/key/{name}", read=True)
+    def read_key(self, ctx: Context, name: str) -> Response:
+        """Show the settings of a signing key."""
+        return Response(shown(Key.at_path(ctx, name), WriteKey))
+
+    @operation("oidc/key/{name}", update=WriteKey)
+    async def write_key(self, ctx: Context, name: str, body: WriteKey) -> Step:
+        """Create or change a signing key; a new algorithm rotates it."""
+        return await _change(ctx, lambda step: _configured(step, name, body))
+
+    @operation("oidc/key/{name}", delete=True)
+    def delete_key(self, ctx: MountContext, name: str) -> Response:
+        """Remove a signing key that no role or client uses."""
+        ctx.unschedule(_TASK + name)
+        return Key.delete(ctx, name)
+
+    @operation("oidc/key/{name}/rotate", update=Rotate)
+    async def rotate_key(self, ctx: Context, name: str, body: Rotate) -> Step:
+        """Replace the key pair that signs."""
+
+        def rotated(step: Context) -> Key:
+            key = Key.find(step, name)
+            if key is None:
+                raise InvalidRequest(f'no named key found at "{name}"')
+            if body.verification_ttl != 0:
+                _check_room(step, key)
+            return _retiring(step, key, body.verification_ttl)
+
+        return await _change(ctx, rotated)
+
+    async def run_task(self, ctx: MountContext, task: str) -> Step | None:
+        """Rotate a key that is due."""
+        name = task.removeprefix(_TASK)
+        if Key.find(ctx, name) is None:
+            return None
+        return await _change(ctx, lambda step: _retiring(step, Key.known(step, name)))
+
+
+async def save_with_key(ctx: Context, build: Callable[[Context], Role | Client]) -> Step:
+    """Return the step that stores a role or client. The built-in key gets its pairs first, if this is its first use."""
+    key = Key.known(ctx, build(ctx).key)
+    if not key.pairs:
+        await ctx.atomically(await _change(ctx, lambda step: Key.known(step, key.name)))
+    return lambda step: build(step).save(step)
+
+
+async def _change(ctx: Context, changed: Callable[[Context], Key]) -> Step:
+    """Generate the pairs that a changed key lacks, and return the step that stores it and schedules its rotation."""
+    if not (ctx.supports(Feature.IDENTITY_TOKENS) or ctx.storage.exists(f"oidc/{Key.kind}/")):
+        raise InvalidRequest("nodes of an earlier version do not rotate signing keys; upgrade them first")
+    planned = changed(ctx)
+    key_ids = [new_uuid(ctx.random) for _ in range(2 - len(planned.pairs))]
+    fresh: list[KeyPair] = await ctx.in_thread(lambda: [new_pair(planned.algorithm, each) for each in key_ids])
+
+    def keep(step: MountContext) -> Response:
+        key = changed(step)
+        if len(key.pairs) < 2:
+            pairs = [pair for pair in key.pairs + fresh if pair.algorithm == key.algorithm][:2]
+            if len(pairs) < 2:
+                raise Unavailable("the key has just been changed; try again")
+            key = structs.replace(key, pairs=pairs, rotated_ns=step.now_ns)
+        step.schedule(_TASK + key.name, key.rotated_ns + key.rotation_period_seconds * NANOSECONDS)
+        return key.save(step)
+
+    return keep
+
+
+def _retiring(ctx: Context, key: Key, ttl_seconds: int | None = None) -> Key:
+    """Return a key without its current pair, and without expired public keys."""
+    expires_ns = ctx.now_ns + (key.verification_ttl_seconds if ttl_seconds is None else ttl_seconds) * NANOSECONDS
+    retired = [RetiredKey(pair.jwk, expires_ns) for pair in key.pairs[:1]] + key.retired
+    return structs.replace(key, pairs=key.pairs[1:], retired=[old for old in retired if old.expires_ns > ctx.now_ns])
+
+
+def _check_room(ctx: Context, key: Key) -> None:
+    if sum(old.expires_ns > ctx.now_ns for old in key.retired) >= RETIRED_MAX:
+        raise InvalidRequest(f"this key has {RETIRED_MAX} old public keys; wait, or rotate with verification_ttl=0")
+
+
+def _configured(ctx: Context, name: str, body: WriteKey) -> Key:
+    before = Key.find(ctx, name) or Key(name)
+    key = updated(before, body)
+    if key.algorithm not in ALGORITHMS:
+        raise InvalidRequest(f'unknown signing algorithm "{key.algorithm}"')
+    if key.rotation_period_seconds < 60:
+        raise InvalidRequest("rotation_period must be at least one minute")
+    if key.verification_ttl_seconds > 10 * key.rotation_period_seconds:
+        raise InvalidRequest("verification_ttl cannot be longer than 10x rotation_period")
+    if key.verification_ttl_seconds < before.verification_ttl_seconds:
+        _check_lifetimes(ctx, key)
+    if key.algorithm == before.algorithm:
+        return key
+    _check_room(ctx, key)
+    return structs.replace(_retiring(ctx, key), pairs=[])
+
+
+def _check_lifetimes(ctx: Context, key: Key) -> None:
+    lifetimes = {
+        "roles with a token ttl": (Role.known(ctx, name).ttl_seconds for name in key.users(ctx, Role)),
+        "clients with an id_token_ttl": (
+            Client.known(ctx, name).id_token_ttl_seconds for name in key.users(ctx, Client)
+        ),
+    }
+    for users, seconds in lifetimes.items():
+        if max(seconds, default=0) > key.verification_ttl_seconds:
+            raise InvalidRequest(
+                f'unable to update key "{key.name}" because it is currently referenced by one or more {users} '
+                f"greater than {key.verification_ttl_seconds} seconds"
+            )

@@ -1,0 +1,112 @@
+"""oidc/provider, oidc/scope: OpenID Connect providers, and the claims that applications can ask them for."""
+
+from collections.abc import Iterable
+from typing import Annotated, Any
+
+from msgspec import Meta, Struct, structs
+
+from conclave.core.context.system_context import VaultContext
+from conclave.engines.identity.oidc.claims import Template, checked_template, claim_names
+from conclave.engines.identity.oidc.discovery import WriteIssuer, checked_origin, provider_issuer
+from conclave.engines.identity.oidc.records import OPENID, Provider, Scope, allows
+from conclave.engines.identity.records import in_pieces, listed
+from conclave.engines.identity.settings import Name, Names, shown, updated
+from conclave.sdk.engine import Context, Engine, Later, Response, operation
+from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.listing import Page
+
+
+class WriteProvider(WriteIssuer):
+    """The settings of a provider; missing ones stay unchanged."""
+
+    allowed_client_ids: Annotated[Names | None, Meta(description="Clients that may use it; `*`: all.")] = None
+    scopes_supported: Annotated[Names | None, Meta(description="Scopes that clients can ask for.")] = None
+
+
+class ListProviders(Page):
+    """A page of providers."""
+
+    allowed_client_id: Annotated[str, Meta(description="Only providers that this client may use.")] = ""
+
+
+class WriteScope(Struct):
+    """The settings of a scope; missing ones stay unchanged."""
+
+    template: Template = None
+    description: Annotated[Name | None, Meta(description="Free text.")] = None
+
+
+class ProviderOperations(Engine):
+    """The operations on providers and scopes."""
+
+    @operation("oidc/provider", list=ListProviders)
+    def list_providers(self, ctx: VaultContext, body: ListProviders) -> Later:
+        """List the providers, with their settings."""
+        return _listed(ctx, body)
+
+    @operation("oidc/provider/{name}", read=True)
+    def read_provider(self, ctx: VaultContext, name: str) -> Response:
+        """Show a provider."""
+        return Response(_described(ctx, Provider.at_path(ctx, name)))
+
+    @operation("oidc/provider/{name}", update=WriteProvider)
+    def write_provider(self, ctx: Context, name: str, body: WriteProvider) -> Response:
+        """Create or change a provider."""
+        provider = updated(Provider.find(ctx, name) or Provider(name), body)
+        scopes = [scope for scope in provider.scopes_supported if scope != OPENID]  # that one is always supported
+        structs.replace(provider, issuer=checked_origin(provider.issuer), scopes_supported=scopes).save(ctx)
+        if conflict := conflict_of(Scope.known(ctx, scope) for scope in scopes):
+            ctx.warn(f"Found {conflict}. A client cannot ask for both.")
+        return Response()
+
+    @operation("oidc/provider/{name}", delete=True)
+    def delete_provider(self, ctx: Context, name: str) -> Response:
+        """Remove a provider."""
+        return Provider.delete(ctx, name)
+
+    @operation("oidc/scope", list=Page)
+    def list_scopes(self, ctx: Context, body: Page) -> Response:
+        """List the scopes."""
+        return Scope.listing(ctx, body)
+
+    @operation("oidc/scope/{name}", read=True)
+    def read_scope(self, ctx: Context, name: str) -> Response:
+        """Show a scope."""
+        return Response(shown(Scope.at_path(ctx, name), WriteScope))
+
+    @operation("oidc/scope/{name}", update=WriteScope)
+    def write_scope(self, ctx: Context, name: str, body: WriteScope) -> Response:
+        """Create or change a scope."""
+        if name == OPENID:
+            raise InvalidRequest(f'the "{OPENID}" scope name is reserved')
+        if " " in name:
+            raise InvalidRequest("the name of a scope cannot contain spaces")
+        scope = updated(Scope.find(ctx, name) or Scope(name), body)
+        return structs.replace(scope, template=checked_template(scope.template)).save(ctx)
+
+    @operation("oidc/scope/{name}", delete=True)
+    def delete_scope(self, ctx: Context, name: str) -> Response:
+        """Remove a scope that no provider uses."""
+        return Scope.delete(ctx, name)
+
+
+def conflict_of(scopes: Iterable[Scope]) -> str:
+    """Describe the first claim that two of these scopes set; "" if there is none."""
+    owners: dict[str, str] = {}
+    for scope in scopes:
+        for claim in claim_names(scope.template):
+            owner = owners.setdefault(claim, scope.name)
+            if owner != scope.name:
+                return f'scope templates with conflicting top-level keys: "{claim}" in "{owner}" and "{scope.name}"'
+    return ""
+
+
+async def _listed(ctx: VaultContext, body: ListProviders) -> Response:
+    providers = (Provider.find(ctx, name) for name in Provider.names(ctx, Page(body.after)))
+    wanted = body.allowed_client_id
+    found = [each async for each in in_pieces(providers) if each and (not wanted or allows(each, wanted))]
+    return listed({provider.name: _described(ctx, provider) for provider in found[: max(body.limit, 0) or None]})
+
+
+def _described(ctx: VaultContext, provider: Provider) -> dict[str, Any]:
+    return shown(provider, WriteProvider) | {"issuer": provider_issuer(ctx, provider)}

@@ -1,0 +1,276 @@
+"""The common part of entities and groups: a class with the rules, and abstract methods for the differences.
+
+A record is found by its id or name. Writing to an unknown id is an error; writing to an unknown name creates the record.
+Removing a missing record is no error, and an empty listing is `NotFound`, as everywhere in Vault. There may be many thousands
+of records, so listings are read in steps, with turns for other requests.
+"""
+
+from abc import ABC, abstractmethod
+from collections.abc import AsyncIterator, Iterable, Iterator, Mapping
+from typing import Annotated, Any, ClassVar, Final, Generic, Protocol, TypeVar
+
+from msgspec import Meta, Struct
+
+from conclave.core.context.system_context import VaultContext
+from conclave.core.identity.entities import Entity, Identities
+from conclave.core.identity.group_aliases import GroupAliases
+from conclave.core.identity.groups import Group
+from conclave.core.identity.templates import Person
+from conclave.core.policy.policies import RESERVED
+from conclave.core.routing.mounts import Mount
+from conclave.core.state.view import AREA_IDENTITY
+from conclave.formats.text import clean_value
+from conclave.sdk.cooperative import in_turns
+from conclave.sdk.engine import Feature, Later, Response
+from conclave.sdk.errors import InvalidRequest, NotFound
+
+PIECE: Final = 128
+"""Records read between two turns for other requests; fewer if they are large."""
+
+
+_IDS: Final = frozenset(
+    {
+        "alias_id",
+        "alias_mount_accessor",
+        "canonical_id",
+        "conflicting_alias_ids_to_keep",
+        "entity_id",
+        "entity_ids",
+        "external_id",
+        "from_entity_ids",
+        "id",
+        "member_group_ids",
+        "method_id",
+        "mount_accessor",
+        "to_entity_id",
+    }
+)
+
+T = TypeVar("T")
+
+
+class Pasted(Struct):
+    """Fields of a request with ids, from which surrounding white space is removed."""
+
+    def __post_init__(self) -> None:
+        """Clean the ids."""
+        for field in _IDS.intersection(self.__struct_fields__):
+            value = getattr(self, field)
+            if isinstance(value, list):
+                setattr(self, field, [clean_value(each) for each in value])
+            elif value:
+                setattr(self, field, clean_value(value))
+
+
+class WriteRecord(Pasted):
+    """The common part of requests that write an entity or a group."""
+
+    scim_client_id: Annotated[str, Meta(description="Refused: there is no provisioning by SCIM.")] = ""
+
+    def __post_init__(self) -> None:
+        """Refuse a record that only a SCIM client may change."""
+        super().__post_init__()
+        if self.scim_client_id:
+            raise InvalidRequest("cannot set scim_client_id")
+
+
+class Written(Protocol):
+    """The common fields of both kinds of records."""
+
+    id: str
+    name: str
+    policies: list[str] | None
+    metadata: dict[str, str] | None
+
+
+Record = TypeVar("Record", Entity, Group)
+Fields = TypeVar("Fields", bound=Written)
+
+
+class Records(ABC, Generic[Record, Fields]):
+    """The records of one kind, for one request."""
+
+    unknown: ClassVar[str]
+    """The error message for an unknown id."""
+
+    def __init__(self, ctx: VaultContext) -> None:
+        self.ctx = ctx
+        self.store = identities(ctx)
+
+    @abstractmethod
+    def find(self, record_id: str) -> Record | None:
+        """Return a record by its id."""
+
+    @abstractmethod
+    def find_named(self, name: str) -> Record | None:
+        """Return a record by its name."""
+
+    @abstractmethod
+    def all(self) -> Iterator[Record]:
+        """Yield all records, in order of their ids."""
+
+    @abstractmethod
+    def save(self, before: Record | None, body: Fields) -> Response | Later:
+        """Create or change a record, and return the answer."""
+
+    @abstractmethod
+    def summary(self, record: Record) -> dict[str, Any]:
+        """Return the fields of a record in a listing."""
+
+    @abstractmethod
+    def described(self, record: Record) -> Response | Later:
+        """Return the answer with all displayed fields of a record."""
+
+    @abstractmethod
+    def remove(self, record: Record) -> Response | Later:
+        """Remove a record with everything that depends on it, and return the answer."""
+
+    def known(self, record_id: str) -> Record:
+        """Return the record with the id in a request.
+
+        Raises:
+            InvalidRequest: it does not exist.
+        """
+        record = self.find(record_id)
+        if record is None:
+            raise InvalidRequest(self.unknown)
+        return record
+
+    def write(self, body: Fields) -> Response | Later:
+        """Create a record, or change the one with the id or name in the body."""
+        before = None
+        if body.id:
+            before = self.known(body.id)
+        elif body.name:
+            before = self.find_named(body.name)
+        return self.save(before, body)
+
+    def change(self, record_id: str, body: Fields) -> Response | Later:
+        """Change the record with this id."""
+        return self.save(self.known(record_id), body)
+
+    def write_named(self, name: str, body: Fields) -> Response | Later:
+        """Create or change the record with this name; a name in the body is ignored."""
+        body.name = name
+        return self.save(self.find_named(name), body)
+
+    def show(self, record_id: str) -> Response | Later:
+        """Show the record with this id.
+
+        Raises:
+            NotFound: it does not exist.
+        """
+        return self._shown(self.find(record_id))
+
+    def show_named(self, name: str) -> Response | Later:
+        """Show the record with this name.
+
+        Raises:
+            NotFound: it does not exist.
+        """
+        return self._shown(self.find_named(name))
+
+    def _shown(self, record: Record | None) -> Response | Later:
+        if record is None:
+            raise NotFound
+        return self.described(record)
+
+    def delete(self, record_id: str) -> Response | Later:
+        """Remove the record with this id, if it exists."""
+        return self._deleted(self.find(record_id))
+
+    def delete_named(self, name: str) -> Response | Later:
+        """Remove the record with this name, if it exists."""
+        return self._deleted(self.find_named(name))
+
+    def _deleted(self, record: Record | None) -> Response | Later:
+        return Response() if record is None else self.remove(record)
+
+    async def list_ids(self) -> Response:
+        """List the ids of all records, with a summary of each."""
+        return listed({record.id: self.summary(record) async for record in in_pieces(self.all())})
+
+    async def list_names(self) -> Response:
+        """List the names of all records, sorted."""
+        names = sorted([record.name async for record in in_pieces(self.all())])
+        if not names:
+            raise NotFound
+        return Response({"keys": names})
+
+
+def in_pieces(records: Iterable[T]) -> AsyncIterator[T]:
+    """Yield records one by one, with regular turns for other requests."""
+    return in_turns(records, PIECE)
+
+
+def changes(record: Entity | Group, body: Written) -> dict[str, Any]:
+    """Return the common fields after a write; missing ones stay unchanged."""
+    return {
+        "name": body.name or record.name,
+        "policies": record.policies if body.policies is None else _policies(body.policies),
+        "metadata": record.metadata if body.metadata is None else body.metadata,
+    }
+
+
+def _policies(policies: list[str]) -> list[str]:
+    cleaned = sorted({policy.strip().lower() for policy in policies} - {""})
+    for reserved in RESERVED.intersection(cleaned):
+        raise InvalidRequest(f"policies cannot contain {reserved}")
+    return cleaned
+
+
+def namespace_fields(ctx: VaultContext) -> dict[str, str]:
+    """Return the fields of an answer that name the request's namespace."""
+    return {"namespace_id": ctx.services.namespace.shown_id, "namespace_path": ctx.services.namespace.path}
+
+
+def identities(ctx: VaultContext) -> Identities:
+    """Return the vault's identities, within the request's transaction."""
+    return Identities(ctx.services.area(AREA_IDENTITY), ctx.random, ctx.now_ns)
+
+
+def new_group(ctx: VaultContext, name: str = "") -> Group:
+    """Return a group that is not stored yet; by default with a generated name."""
+    groups = identities(ctx).groups
+    if ctx.supports(Feature.LARGE_GROUPS):
+        groups.index.begin_if_empty()
+    return groups.new(name)
+
+
+def caller(ctx: VaultContext) -> Entity:
+    """Return the entity of the request's token.
+
+    Raises:
+        InvalidRequest: it has none.
+    """
+    entity = None if ctx.token is None else identities(ctx).bearer(ctx.token.entity_id)
+    if entity is None:
+        raise InvalidRequest("no entity associated with the request's token")
+    return entity
+
+
+def person(ctx: VaultContext, entity: Entity) -> Person:
+    """Return an entity for templates; its aliases and groups are read at most once."""
+    store = identities(ctx)
+    return Person(entity, lambda: store.aliases_of(entity), lambda: store.groups_of(entity.id))
+
+
+def group_aliases(ctx: VaultContext) -> GroupAliases:
+    """Return the vault's group aliases, within the request's transaction."""
+    return GroupAliases(ctx.services.area(AREA_IDENTITY), ctx.now_ns)
+
+
+def auth_mounts(ctx: VaultContext) -> Mapping[str, Mount]:
+    """Return the auth mounts by their accessors."""
+    return ctx.services.router.auth_mounts
+
+
+def listed(info: dict[str, Any]) -> Response:
+    """Return the answer to a listing of ids, with details.
+
+    Raises:
+        NotFound: there are none.
+    """
+    if not info:
+        raise NotFound
+    return Response({"key_info": info, "keys": list(info)})

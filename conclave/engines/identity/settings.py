@@ -1,0 +1,40 @@
+"""Settings that are written field by field. A request's Struct has the attribute names of the stored record. Pure."""
+
+from typing import Annotated, Any, Final, TypeAlias, TypeVar
+
+from msgspec import Meta, Struct, structs
+
+from conclave.core.identity.attributes import ENTRIES_MAX, NAME_CHARACTERS_MAX
+from conclave.formats.durations import SECONDS_KIND
+from conclave.formats.text import clean_value
+
+S = TypeVar("S", bound=Struct)
+
+SECONDS_MAX: Final = 100 * 365 * 86_400
+"""The longest duration: its end must fit into a timestamp."""
+
+Name: TypeAlias = Annotated[str, Meta(max_length=NAME_CHARACTERS_MAX)]
+Names: TypeAlias = Annotated[list[Name], Meta(max_length=ENTRIES_MAX)]
+Duration: TypeAlias = Annotated[int, Meta(le=SECONDS_MAX, extra={"kind": SECONDS_KIND})]
+
+
+def updated(record: S, body: Struct) -> S:
+    """Return a record with the fields of a request. Fields at their default were not sent, and stay unchanged."""
+    sent = {
+        field.name: _cleaned(value)
+        for field in structs.fields(body)
+        if (value := getattr(body, field.name)) != field.default
+    }
+    return structs.replace(record, **sent)
+
+
+def shown(record: Struct, fields: type[Struct]) -> dict[str, Any]:
+    """Return a record's writable fields by their names in the API."""
+    names = zip(fields.__struct_encode_fields__, fields.__struct_fields__, strict=True)
+    return {name: getattr(record, attribute) for name, attribute in names}
+
+
+def _cleaned(value: object) -> object:
+    if isinstance(value, list):
+        return list(dict.fromkeys(filter(None, map(clean_value, value))))
+    return clean_value(value) if isinstance(value, str) else value

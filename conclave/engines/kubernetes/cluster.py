@@ -1,0 +1,182 @@
+"""The API server of a Kubernetes cluster, as far as the engine needs it.
+
+The objects of a lease share a name, and an annotation with a mark of that lease. The first object owns the others, so that
+Kubernetes removes them with it. Each is deleted with its uid as a precondition: that needs no right to read it, and a foreign
+object of the same name stays. If a uid was not recorded, the mark tells whether the object is the lease's.
+"""
+
+import base64
+import re
+from typing import Any, Final
+from urllib.parse import quote
+
+import msgspec
+from msgspec import Struct
+
+from conclave.engines.kubernetes.roles import Role
+from conclave.sdk.connectors.http_client import refused
+from conclave.sdk.connectors.kubernetes_client import ApiServer, Object
+from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
+
+TOKEN_SECONDS_MIN: Final = 600
+"""Kubernetes gives no token for less. One of an account that was made ends earlier, with the account."""
+NAME_CHARACTERS_MAX: Final = 253
+RBAC: Final = "rbac.authorization.k8s.io"
+MARK: Final = "conclave/lease"
+LABELS: Final = {"app.kubernetes.io/managed-by": "conclave", "app.kubernetes.io/created-by": "conclave-kubernetes"}
+_NAME_PART: Final = re.compile(r"[a-z0-9]([a-z0-9-]*[a-z0-9])?")
+_DRY_RUN: Final = {"dryRun": ["All"], "propagationPolicy": "Foreground"}
+"""Options of a DELETE that changes nothing, and returns the whole object, because its deletion would be pending."""
+_FOLDERS: Final = {
+    "ServiceAccount": ("/api/v1", "serviceaccounts"),
+    "Role": (f"/apis/{RBAC}/v1", "roles"),
+    "RoleBinding": (f"/apis/{RBAC}/v1", "rolebindings"),
+    "ClusterRole": (f"/apis/{RBAC}/v1", "clusterroles"),
+    "ClusterRoleBinding": (f"/apis/{RBAC}/v1", "clusterrolebindings"),
+}
+
+
+class Made(Struct, frozen=True, array_like=True):
+    """What a lease stands for. New fields come last, with defaults.
+
+    Attributes:
+        namespace: of the account.
+        name: of the account and all objects beside it.
+        kinds: of the objects that are made, in order; none for an account that existed.
+        mark: random text that the objects carry.
+    """
+
+    namespace: str
+    name: str
+    kinds: list[str]
+    mark: str
+
+
+class Cluster(ApiServer):
+    """A cluster, and the token that manages it."""
+
+    async def make(self, made: Made, role: Role, uids: dict[str, str]) -> None:
+        """Make the objects of a lease.
+
+        Args:
+            made: the objects.
+            role: with its parsed rules.
+            uids: is filled by kind, also after a failure. It has an empty text for an object that was not made, and lacks
+                one for which the outcome is unknown.
+        """
+        uids |= dict.fromkeys(made.kinds, "")
+        owner: dict[str, str] | None = None
+        for kind in made.kinds:
+            metadata: dict[str, Any] = {
+                "name": made.name,
+                "labels": role.extra_labels | LABELS,
+                "annotations": role.extra_annotations | {MARK: made.mark},
+            }
+            if not kind.startswith("Cluster"):
+                metadata["namespace"] = made.namespace
+            if owner is not None:
+                metadata["ownerReferences"] = [owner]
+            value = {"apiVersion": _version(kind), "kind": kind, "metadata": metadata, **_content(kind, made, role)}
+            del uids[kind]
+            reply = await self.call("POST", _folder(kind, made.namespace), value)
+            if not reply.is_success:
+                if reply.status < 500:
+                    uids[kind] = ""
+                raise refused(reply, f"creating the {kind} failed")
+            uids[kind] = reply.read(Object).metadata.uid
+            owner = owner or {"apiVersion": _version(kind), "kind": kind, "name": made.name, "uid": uids[kind]}
+
+    async def remove(self, made: Made, uids: dict[str, str]) -> None:
+        """Delete the objects of a lease, the account first: its token is dead from then on.
+
+        Raises:
+            RequestError: the first failure; the other objects were still tried.
+        """
+        failures = []
+        for kind in reversed(made.kinds):
+            try:
+                await self._delete(kind, made, uids.get(kind))
+            except RequestError as error:
+                failures.append(error)
+        if failures:
+            raise failures[0]
+
+    async def _delete(self, kind: str, made: Made, uid: str | None) -> None:
+        path = f"{_folder(kind, made.namespace)}/{quote(made.name, safe='')}"
+        if uid is None:
+            uid = await self._marked_uid(kind, path, made.mark)
+        if uid:
+            reply = await self.call("DELETE", path, {"preconditions": {"uid": uid}})
+            if not reply.is_success and reply.status not in {404, 409}:
+                raise refused(reply, f"deleting the {kind} failed")
+
+    async def _marked_uid(self, kind: str, path: str, mark: str) -> str:
+        """Return the uid of an object; empty if it is missing or lacks the mark."""
+        reply = await self.call("GET", path)
+        if reply.status == 403:  # the rights that Vault documents have no `get`
+            reply = await self.call("DELETE", f"{path}?dryRun=All", _DRY_RUN)
+        if reply.status == 404:
+            return ""
+        if not reply.is_success:
+            raise refused(reply, f"deleting the {kind} failed")
+        metadata = reply.read(Object).metadata
+        return metadata.uid if metadata.annotations.get(MARK) == mark else ""
+
+    async def token(self, namespace: str, account: str, seconds: int, audiences: list[str]) -> tuple[str, int]:
+        """Return a token of an account, and how many seconds it lives."""
+        path = f"{_folder('ServiceAccount', namespace)}/{quote(account, safe='')}/token"
+        spec: dict[str, Any] = {"expirationSeconds": seconds}
+        if audiences:
+            spec["audiences"] = audiences
+        value = {"apiVersion": "authentication.k8s.io/v1", "kind": "TokenRequest", "spec": spec}
+        reply = await self.call("POST", path, value)
+        if not reply.is_success:
+            raise refused(reply, "creating the token failed")
+        token = str(reply.json()["status"]["token"])
+        return token, _lifetime(token)
+
+
+def object_name(text: str) -> str:
+    """Return a text as the name of a service account (RFC 1123), with dashes for characters that it cannot have.
+
+    Raises:
+        InvalidRequest: it has no letter or digit.
+    """
+    name = text.lower()[:NAME_CHARACTERS_MAX]
+    if not all(map(_NAME_PART.fullmatch, name.split("."))):
+        name = re.sub(r"[^a-z0-9]", "-", name).strip("-")
+    if not name:
+        raise InvalidRequest("name_template gives a name without a letter or digit")
+    return name
+
+
+def _lifetime(token: str) -> int:
+    """Return the seconds from a token's issue to its end; it is not verified, since the API server has just sent it."""
+    try:
+        part = token.split(".")[1]
+        claims = msgspec.json.decode(base64.urlsafe_b64decode(part + "=" * (-len(part) % 4)))
+        return int(claims["exp"]) - int(claims["iat"])
+    except (IndexError, KeyError, TypeError, ValueError):
+        raise Unavailable("the API server answered with something that is no token") from None
+
+
+def _version(kind: str) -> str:
+    return "v1" if kind == "ServiceAccount" else f"{RBAC}/v1"
+
+
+def _folder(kind: str, namespace: str) -> str:
+    root, plural = _FOLDERS[kind]
+    return (
+        f"{root}/{plural}" if kind.startswith("Cluster") else f"{root}/namespaces/{quote(namespace, safe='')}/{plural}"
+    )
+
+
+def _content(kind: str, made: Made, role: Role) -> dict[str, Any]:
+    if kind == "ServiceAccount":
+        return {}
+    if kind.endswith("Binding"):
+        referred = {"apiGroup": RBAC, "kind": role.kubernetes_role_type, "name": role.kubernetes_role_name or made.name}
+        subject = {"kind": "ServiceAccount", "name": made.name, "namespace": made.namespace}
+        return {"roleRef": referred, "subjects": [subject]}
+    assert role.rules is not None, "the caller parses the rules of an older role"
+    return {"rules": role.rules.rules}

@@ -1,0 +1,158 @@
+"""Roles of the kubernetes engine: their fields and their validation."""
+
+from typing import Annotated, Any
+
+import msgspec
+from msgspec import Meta, Struct
+
+from conclave.formats.durations import Seconds, format_duration
+from conclave.sdk.connectors.kubernetes_objects import Parsed, Rules, Selector, invalid_text, read_rules, read_selector
+from conclave.sdk.errors import InvalidRequest
+
+
+class Role(Struct, frozen=True, array_like=True):
+    """A role, as it is stored. New fields come last, with defaults.
+
+    `selector` and `rules` are the parsed `namespace_selector` and `generated_role_rules`. Older versions omit them.
+    """
+
+    namespaces: list[str] = []
+    namespace_selector: str = ""
+    service_account_name: str = ""
+    kubernetes_role_name: str = ""
+    kubernetes_role_type: str = "Role"
+    generated_role_rules: str = ""
+    name_template: str = ""
+    token_default_ttl: int = 0
+    token_max_ttl: int = 0
+    token_default_audiences: list[str] = []
+    extra_labels: dict[str, str] = {}
+    extra_annotations: dict[str, str] = {}
+    selector: Selector | None = None
+    rules: Rules | None = None
+
+    @property
+    def only_namespace(self) -> str:
+        """The namespace, if the role allows exactly one."""
+        is_one = len(self.namespaces) == 1 and self.namespaces != ["*"] and not self.namespace_selector
+        return self.namespaces[0] if is_one else ""
+
+    @property
+    def can_bind_cluster(self) -> bool:
+        """Whether a role like this can be bound in the whole cluster."""
+        return self.kubernetes_role_type == "ClusterRole" or bool(self.service_account_name)
+
+    def allows(self, namespace: str) -> bool:
+        """Tell whether a namespace is allowed by its name."""
+        return "*" in self.namespaces or namespace in map(str.lower, self.namespaces)
+
+    def made_kinds(self, *, is_cluster_wide: bool) -> list[str]:
+        """Return the kinds of objects that are made for a lease, the owner of the others first."""
+        if self.service_account_name:
+            return []
+        binding = "ClusterRoleBinding" if is_cluster_wide else "RoleBinding"
+        made_role = [self.kubernetes_role_type] if self.generated_role_rules else []
+        return [*made_role, binding, "ServiceAccount"]
+
+
+class WriteRole(Struct):
+    """The fields of a role; those that are not sent stay as they are."""
+
+    allowed_kubernetes_namespaces: Annotated[
+        list[str] | None, Meta(description="Namespaces in which accounts may be; `*` for all.")
+    ] = None
+    allowed_kubernetes_namespace_selector: Annotated[
+        str | None, Meta(description="A label selector for more namespaces, as JSON or YAML.")
+    ] = None
+    service_account_name: Annotated[str | None, Meta(description="An account that exists.")] = None
+    kubernetes_role_name: Annotated[str | None, Meta(description="A role that exists, for accounts that are made.")] = (
+        None
+    )
+    kubernetes_role_type: Annotated[str | None, Meta(description="Role or ClusterRole.")] = None
+    generated_role_rules: Annotated[str | None, Meta(description="Rules of a role that is made, as JSON or YAML.")] = (
+        None
+    )
+    name_template: Annotated[str | None, Meta(description="A template for the names of what is made.")] = None
+    token_default_ttl: Annotated[
+        Seconds | None, Meta(description="How long tokens live where nothing is asked for.")
+    ] = None
+    token_max_ttl: Annotated[Seconds | None, Meta(description="How long tokens can live at most.")] = None
+    token_default_audiences: Annotated[list[str] | None, Meta(description="Who tokens are for.")] = None
+    extra_labels: Annotated[dict[str, str] | None, Meta(description="More labels of what is made.")] = None
+    extra_annotations: Annotated[dict[str, str] | None, Meta(description="More annotations of what is made.")] = None
+
+
+def parsed_selector(text: str) -> Parsed[Selector]:
+    """Parse a role's namespace selector. Must not run on the event loop.
+
+    Raises:
+        InvalidRequest: it is invalid.
+    """
+    try:
+        return read_selector(text)
+    except ValueError as error:
+        message = "failed to parse 'allowed_kubernetes_namespace_selector' as k8s.io/api/meta/v1/LabelSelector object"
+        raise invalid_text(message, error) from None
+
+
+def parsed_rules(text: str) -> Parsed[Rules]:
+    """Parse a role's rules; as `parsed_selector`."""
+    try:
+        return read_rules(text)
+    except ValueError as error:
+        message = "failed to parse 'generated_role_rules' as k8s.io/api/rbac/v1/Policy object"
+        raise invalid_text(message, error) from None
+
+
+def changed(role: Role, sent: WriteRole, selector: Selector | None, rules: Rules | None) -> Role:
+    """Return a role with the sent fields; `selector` and `rules` are the parsed texts among them.
+
+    Raises:
+        InvalidRequest: it contradicts itself.
+    """
+    names = {
+        "allowed_kubernetes_namespaces": "namespaces",
+        "allowed_kubernetes_namespace_selector": "namespace_selector",
+    }
+    fields = {names.get(name, name): value for name, value in msgspec.structs.asdict(sent).items() if value is not None}
+    if sent.allowed_kubernetes_namespace_selector is not None:
+        fields["selector"] = selector
+    if sent.generated_role_rules is not None:
+        fields["rules"] = rules
+    role = msgspec.structs.replace(role, **fields)
+    kind = {"role": "Role", "clusterrole": "ClusterRole"}.get(role.kubernetes_role_type.lower())
+    if kind is None:
+        raise InvalidRequest("kubernetes_role_type must be either 'Role' or 'ClusterRole'")
+    role = msgspec.structs.replace(role, kubernetes_role_type=kind)
+    if not role.namespaces and not role.namespace_selector:
+        raise InvalidRequest(
+            "one (at least) of allowed_kubernetes_namespaces or allowed_kubernetes_namespace_selector must be set"
+        )
+    if sum(map(bool, (role.service_account_name, role.kubernetes_role_name, role.generated_role_rules))) != 1:
+        raise InvalidRequest(
+            "one (and only one) of service_account_name, kubernetes_role_name or generated_role_rules must be set"
+        )
+    if role.token_max_ttl and role.token_default_ttl > role.token_max_ttl:
+        raise InvalidRequest(
+            f"token_default_ttl {format_duration(role.token_default_ttl)} cannot be greater than token_max_ttl "
+            f"{format_duration(role.token_max_ttl)}"
+        )
+    return role
+
+
+def described(role: Role) -> dict[str, Any]:
+    """Return a role as clients see it."""
+    return {
+        "allowed_kubernetes_namespace_selector": role.namespace_selector,
+        "allowed_kubernetes_namespaces": role.namespaces or None,
+        "extra_annotations": role.extra_annotations or None,
+        "extra_labels": role.extra_labels or None,
+        "generated_role_rules": role.generated_role_rules,
+        "kubernetes_role_name": role.kubernetes_role_name,
+        "kubernetes_role_type": role.kubernetes_role_type,
+        "name_template": role.name_template,
+        "service_account_name": role.service_account_name,
+        "token_default_audiences": role.token_default_audiences or None,
+        "token_default_ttl": role.token_default_ttl,
+        "token_max_ttl": role.token_max_ttl,
+    }

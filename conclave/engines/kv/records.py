@@ -1,0 +1,310 @@
+"""The stored form of versioned secrets, and changes to them; `v2.py` has the API.
+
+* `meta/<path>` is one record with the metadata of all versions, and with as much of their data as is small, the newest first.
+  So most reads read one record, without decoding the data, and most writes write one. The data of other versions is in
+  separate records, `version/<hash of the path>.<number>`, to which the oldest data moves when there is no more room. Data is
+  stored as the JSON text of the request (canonical, number literals unchanged).
+* A version is deleted (its data is kept and can be restored) or destroyed (its data is removed). If there are more than
+  `max_versions`, the oldest are removed.
+* One step removes the data of a limited number of versions; then other requests get a turn. If a removal is interrupted, the
+  secret remains intact, with fewer versions.
+* While a mount is upgraded from version 1 (`upgrade.py`), a secret may still be in `data/<path>`. It is read as version 1,
+  and converted before its first change. A secret is never in both places.
+"""
+
+from collections.abc import Callable, Iterable
+from itertools import islice
+from typing import Final, TypeAlias
+
+import msgspec
+from msgspec import Struct
+
+from conclave.crypto.primitives import hash_text
+from conclave.engines.kv.authors import UPGRADE, Author, author_of, with_author
+from conclave.formats.durations import NANOSECONDS
+from conclave.sdk.engine import Context
+
+VERSIONS_DEFAULT: Final = 10
+"""Number of versions that are kept by default."""
+VERSIONS_MAX: Final = 4096
+"""The largest possible number: each write writes the metadata of all versions, which takes a few milliseconds for this
+many."""
+BESIDE_BYTES_MAX: Final = 1536
+"""Size of the version data in the metadata record. With ten versions, and 200 bytes of name and custom metadata, LMDB can
+store two such records in a page. A larger record would make writes slower, because this data is written again with each
+version."""
+REMOVED_MAX: Final = 256
+"""Versions whose data one step removes."""
+UNVERSIONED: Final = "data/"
+"""The directory in which version 1 of the engine keeps its secrets."""
+
+
+class Version(Struct, array_like=True, frozen=True, gc=False):
+    """The metadata of one version. New fields go last, with defaults."""
+
+    created_ns: int
+    deletion_ns: int = 0  # 0: never; may be in the future (delete_version_after)
+    is_destroyed: bool = False
+    created_by: int = 0  # this and the next: a number in `Secret.authors`
+    deleted_by: int = 0
+
+    def is_readable(self, now_ns: int) -> bool:
+        """Whether its data can be read."""
+        return not self.is_destroyed and not 0 < self.deletion_ns <= now_ns
+
+
+Change: TypeAlias = Callable[[Version, int], Version]
+"""Returns a changed version; the number is that of the change's author."""
+
+
+class Secret(Struct, array_like=True, frozen=True):
+    """The metadata of a secret. New fields go last, with defaults."""
+
+    created_ns: int
+    updated_ns: int
+    current_version: int = 0
+    oldest_version: int = 0
+    versions: dict[int, Version] = {}
+    max_versions: int = 0  # 0: the mount's setting
+    cas_required: bool = False
+    delete_version_after_seconds: int = 0
+    custom_metadata: dict[str, str] | None = None
+    metadata_version: int = 0
+    metadata_cas_required: bool = False
+    newest_data: bytes = b""  # JSON text, never empty; b"": in a separate record, destroyed, or never written
+    older_data: dict[int, bytes] = {}  # the same for others, by number, oldest first
+    authors: dict[int, Author] = {}
+    updated_by: int = 0
+
+
+class Config(Struct, array_like=True, frozen=True):
+    """The mount's settings for all its secrets. New fields go last, with defaults."""
+
+    max_versions: int = 0
+    cas_required: bool = False
+    delete_version_after_seconds: int = 0
+    metadata_cas_required: bool = False
+    upgrade_ns: int = 0  # the start of the upgrade from version 1, until it has ended
+
+
+# -- reading --
+
+
+def load(ctx: Context, path: str) -> Secret | None:
+    """Return the metadata of the secret at a path; None if there is none. Use `load_to_change` before a change."""
+    if not path or path.endswith("/"):
+        return None
+    return ctx.storage.get("meta/" + path, Secret) or _unversioned(ctx, path)
+
+
+def exists(ctx: Context, path: str) -> bool:
+    """Tell whether there is a secret at a path."""
+    if ctx.storage.exists("meta/" + path):
+        return True
+    return load_config(ctx).upgrade_ns > 0 and ctx.storage.exists(UNVERSIONED + path)
+
+
+def directories(ctx: Context, path: str) -> list[str]:
+    """Return the directories with the secrets below a path. Secrets move to the last one, so list them in this order."""
+    return [UNVERSIONED + path, "meta/" + path] if load_config(ctx).upgrade_ns else ["meta/" + path]
+
+
+def _unversioned(ctx: Context, path: str) -> Secret | None:
+    since_ns = load_config(ctx).upgrade_ns
+    data = ctx.storage.get(UNVERSIONED + path) if since_ns else None
+    if data is None:
+        return None
+    versions = {1: Version(since_ns, created_by=1)}
+    return Secret(since_ns, since_ns, 1, 1, versions, newest_data=data, authors={1: UPGRADE}, updated_by=1)
+
+
+def load_config(ctx: Context) -> Config:
+    """Return the mount's settings for all secrets."""
+    return ctx.storage.recall("config", Config) or Config()
+
+
+def data_of(ctx: Context, path: str, secret: Secret, number: int) -> bytes:
+    """Return the data of a readable version, as JSON text."""
+    beside = secret.newest_data if number == secret.current_version else secret.older_data.get(number)
+    if beside:
+        return beside
+    data = ctx.storage.get(_version_name(path, number))
+    assert data is not None, "a readable version has its data"
+    return data
+
+
+def _version_name(path: str, number: int) -> str:
+    return f"{_versions_name(path)}.{number}"
+
+
+def _versions_name(path: str) -> str:
+    return f"version/{hash_text(path, 'conclave-kv')[:32]}"
+
+
+# -- writing --
+
+
+def load_to_change(ctx: Context, path: str) -> Secret | None:
+    """Return the metadata of a secret like `load`, after converting it if it is still unversioned."""
+    if not path or path.endswith("/"):
+        return None
+    return ctx.storage.get("meta/" + path, Secret) or convert(ctx, path)
+
+
+def convert(ctx: Context, path: str) -> Secret | None:
+    """Store an unversioned secret as version 1, and return its metadata; None if there is none."""
+    secret = _unversioned(ctx, path)
+    if secret is None:
+        return None
+    if len(secret.newest_data) > BESIDE_BYTES_MAX:
+        ctx.storage.put(_version_name(path, 1), secret.newest_data)
+        secret = msgspec.structs.replace(secret, newest_data=b"")
+    save(ctx, path, secret)
+    ctx.storage.delete(UNVERSIONED + path)
+    return secret
+
+
+def save(ctx: Context, path: str, secret: Secret) -> None:
+    """Store the metadata of a secret."""
+    ctx.storage.put("meta/" + path, secret)
+
+
+def add_version(ctx: Context, path: str, secret: Secret, config: Config, data: bytes, operation: str) -> Secret:
+    """Write a new version, remove surplus ones, and return the new metadata."""
+    number = secret.current_version + 1
+    authors, author = _with_client(ctx, secret, operation)
+    version = Version(ctx.now_ns, deletion_ns(secret, config, ctx.now_ns), False, author)
+    kept = max(secret.max_versions, config.max_versions) or VERSIONS_DEFAULT  # the larger, as measured
+    versions = secret.versions | {number: version}
+    oldest = max(secret.oldest_version, number - kept + 1)
+    pushed_out: list[int] = []
+    for each in versions:  # oldest first
+        if each >= oldest:
+            break
+        if len(pushed_out) == REMOVED_MAX:  # the limit was lowered: later writes remove the others
+            oldest = each
+            break
+        pushed_out.append(each)
+    for each in pushed_out:
+        del versions[each]
+    beside = secret.older_data | ({secret.current_version: secret.newest_data} if secret.newest_data else {})
+    own = [each for each in pushed_out if beside.pop(each, None) is None]
+    is_beside = len(data) <= BESIDE_BYTES_MAX
+    # Before the removals: after a put, these need not check for an empty directory.
+    if not is_beside:
+        ctx.storage.put(_version_name(path, number), data)
+    _make_room(ctx, path, beside, len(data) if is_beside else 0)
+    if own:
+        _remove_data(ctx, path, own)
+    secret = msgspec.structs.replace(
+        secret,
+        updated_ns=ctx.now_ns,
+        current_version=number,
+        oldest_version=oldest,
+        versions=versions,
+        newest_data=data if is_beside else b"",
+        older_data=beside,
+        authors=authors,
+        updated_by=author,
+    )
+    save(ctx, path, secret)
+    return secret
+
+
+def _with_client(ctx: Context, secret: Secret, operation: str) -> tuple[dict[int, Author], int]:
+    def used() -> set[int]:
+        return {number for each in secret.versions.values() for number in (each.created_by, each.deleted_by)}
+
+    return with_author(secret.authors, author_of(ctx, operation), used)
+
+
+def _make_room(ctx: Context, path: str, beside: dict[int, bytes], new_bytes: int) -> None:
+    """Move the oldest data from the metadata to separate records, until the new data fits."""
+    excess = sum(map(len, beside.values())) + new_bytes - BESIDE_BYTES_MAX
+    while excess > 0:
+        number = next(iter(beside))
+        excess -= len(beside[number])
+        ctx.storage.put(_version_name(path, number), beside.pop(number))
+
+
+def _remove_data(ctx: Context, path: str, numbers: Iterable[int]) -> None:
+    name = _versions_name(path)
+    for number in numbers:
+        ctx.storage.delete(f"{name}.{number}")
+
+
+def change_versions(ctx: Context, path: str, numbers: Iterable[int], change: Change, operation: str = "update") -> None:
+    """Change the metadata of versions, and remove the data of destroyed ones; missing versions are ignored."""
+    secret = load_to_change(ctx, path)
+    found = [number for number in dict.fromkeys(numbers) if secret is not None and number in secret.versions]
+    if secret is None or not found:
+        return
+    authors, author = _with_client(ctx, secret, operation)
+    versions = secret.versions | {number: change(secret.versions[number], author) for number in found}
+    newest = b"" if versions[secret.current_version].is_destroyed else secret.newest_data
+    older = {number: data for number, data in secret.older_data.items() if not versions[number].is_destroyed}
+    _remove_data(ctx, path, [number for number in found if versions[number].is_destroyed])
+    changed = msgspec.structs.replace(
+        secret, versions=versions, newest_data=newest, older_data=older, authors=authors, updated_by=author
+    )
+    save(ctx, path, changed)
+
+
+def shorten(ctx: Context, path: str) -> bool:
+    """Remove the oldest versions of a secret that has too many for one step; return False if it does not."""
+    secret = load(ctx, path)
+    if secret is None or len(secret.versions) <= REMOVED_MAX:
+        return False
+    gone = list(islice(secret.versions, REMOVED_MAX))
+    _remove_data(ctx, path, [number for number in gone if number not in secret.older_data])
+    left = {number: version for number, version in secret.versions.items() if number > gone[-1]}
+    older = {number: data for number, data in secret.older_data.items() if number in left}
+    changed = msgspec.structs.replace(secret, versions=left, oldest_version=gone[-1] + 1, older_data=older)
+    save(ctx, path, changed)
+    return True
+
+
+def remove(ctx: Context, path: str) -> None:
+    """Remove a secret with its versions, which must fit into one step."""
+    secret = load_to_change(ctx, path)
+    if secret is not None:
+        _remove_data(ctx, path, [number for number in secret.versions if number not in secret.older_data])
+        ctx.storage.delete("meta/" + path)
+
+
+# -- changes of a version --
+
+
+def _delete_after_seconds(secret: Secret, config: Config) -> int:
+    """Return the lifetime of a new version: the shorter one of mount and secret; negative means unlimited."""
+    mine, mounts = secret.delete_version_after_seconds, config.delete_version_after_seconds
+    if mine < 0 or (mine == 0 and mounts < 0):
+        return 0
+    return min(mine, mounts) if mine > 0 and mounts > 0 else max(mine, mounts)
+
+
+def deletion_ns(secret: Secret, config: Config, now_ns: int) -> int:
+    """Return when a version that is written or restored now will be deleted automatically; 0: never."""
+    after_seconds = _delete_after_seconds(secret, config)
+    return now_ns + after_seconds * NANOSECONDS if after_seconds else 0
+
+
+def deleted(now_ns: int) -> Change:
+    """Return a function that deletes a readable version."""
+    return lambda version, author: (
+        msgspec.structs.replace(version, deletion_ns=now_ns, deleted_by=author)
+        if version.is_readable(now_ns)
+        else version
+    )
+
+
+def undeleted(deletion_ns: int) -> Change:
+    """Return a function that restores a version, unless it is destroyed, with a new time of deletion; 0: never."""
+    return lambda version, _: (
+        version if version.is_destroyed else msgspec.structs.replace(version, deletion_ns=deletion_ns, deleted_by=0)
+    )
+
+
+def destroyed(version: Version, _author: int) -> Version:
+    """Return a version marked as destroyed."""
+    return msgspec.structs.replace(version, is_destroyed=True)

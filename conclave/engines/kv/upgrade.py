@@ -1,0 +1,55 @@
+"""The upgrade of a kv mount from version 1 to 2, in place: each secret becomes version 1.
+
+The mount serves version 2 from the first moment, because `records.py` also reads unconverted secrets. A task converts them
+in small steps. Each step is atomic and starts from whatever is left, so the next leader simply continues.
+"""
+
+from functools import partial
+from typing import Final
+
+from msgspec import structs
+
+from conclave.engines.kv.records import UNVERSIONED, convert, load_config
+from conclave.formats.durations import NANOSECONDS
+from conclave.sdk.engine import MountContext, Response
+from conclave.sdk.listing import all_paths
+
+TASK: Final = "upgrade"
+STEP_RECORDS_MAX: Final = 24
+"""Records, including those of directories, after which a step ends: about 5 ms."""
+STEP_BYTES_MAX: Final = 512 << 10
+"""Data after which a step ends."""
+RUN_SECONDS: Final = 5
+"""After this time the task schedules itself again, well before its time limit."""
+
+
+def begin(ctx: MountContext) -> None:
+    """Start the upgrade, in the step that changes the mount's version."""
+    if ctx.storage.exists(UNVERSIONED):
+        ctx.storage.put("config", structs.replace(load_config(ctx), upgrade_ns=ctx.now_ns))
+        ctx.schedule(TASK, ctx.now_ns)
+
+
+async def run(ctx: MountContext) -> None:
+    """Convert secrets for a while."""
+    step = partial(_convert_some, ctx.now_ns + RUN_SECONDS * NANOSECONDS)
+    while (await ctx.atomically(step)).data["continues"]:
+        pass
+
+
+def _convert_some(until_ns: int, ctx: MountContext) -> Response:
+    config = load_config(ctx)
+    if not config.upgrade_ns:  # the mount was disabled, and its records are being deleted
+        return Response({"continues": False})
+    records = size = 0
+    for path in all_paths(ctx.storage, UNVERSIONED):
+        size += len(ctx.storage.get(UNVERSIONED + path) or b"")
+        records += 1 + path.count("/")
+        convert(ctx, path)
+        if records >= STEP_RECORDS_MAX or size >= STEP_BYTES_MAX:
+            break
+    if not records:
+        ctx.storage.put("config", structs.replace(config, upgrade_ns=0))
+    elif ctx.now_ns >= until_ns:
+        ctx.schedule(TASK, ctx.now_ns)
+    return Response({"continues": records > 0 and ctx.now_ns < until_ns})

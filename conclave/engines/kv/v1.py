@@ -1,0 +1,71 @@
+"""Secrets by path, version 1 of the key/value engine: each path has one value, the complete body of the write.
+
+The body is stored as JSON text (canonical, number literals unchanged) and returned unchanged. A field `ttl` or `lease` tells
+readers how long to use it; nothing expires here. Source: Vault's API page "KV secrets engine, version 1".
+"""
+
+import msgspec
+
+from conclave.formats.durations import parse_seconds
+from conclave.sdk.engine import Context, Engine, Later, Lease, Response, operation
+from conclave.sdk.errors import InvalidRequest, NotFound
+from conclave.sdk.fields.values import SENT_BYTES_MAX, stored_object
+from conclave.sdk.listing import Page, list_names, scan_names
+
+
+class KvV1(Engine):
+    """Unversioned secrets by path."""
+
+    type = "kv"
+    preparable = frozenset({"write"})
+
+    def exists(self, ctx: Context, path: str) -> bool | None:
+        """Tell create from update."""
+        return bool(path) and not path.endswith("/") and ctx.storage.exists(f"data/{path}")
+
+    @operation("{path...}", read=True)
+    def read(self, ctx: Context, path: str) -> Response:
+        """Read a secret."""
+        data = None if not path or path.endswith("/") else ctx.storage.get(f"data/{path}")
+        if data is None:
+            raise NotFound
+        return Response(
+            msgspec.Raw(data), lease=Lease("", _ttl_seconds(data) or ctx.mount.default_lease_ttl_seconds, False)
+        )
+
+    @operation("{path...}", update=True, body_bytes_max=SENT_BYTES_MAX)
+    def write(self, ctx: Context, path: str) -> Response:
+        """Write a secret."""
+        if not path or path.endswith("/"):
+            raise InvalidRequest("cannot write to a path ending in '/'")
+        ctx.storage.put(f"data/{path}", stored_object(ctx.request.body))
+        return Response()
+
+    @operation("{path...}", delete=True)
+    def delete(self, ctx: Context, path: str) -> Response:
+        """Remove a secret."""
+        if path and not path.endswith("/"):
+            ctx.storage.delete(f"data/{path}")
+        return Response()
+
+    @operation("{path...}", list=Page)
+    def list_names(self, ctx: Context, path: str, body: Page) -> Response | Later:
+        """List the names of secrets and directories."""
+        return list_names(ctx.storage, f"data/{path}", body)
+
+    @operation("{path...}", scan=Page)
+    def scan(self, ctx: Context, path: str, body: Page) -> Response | Later:
+        """List the paths of all secrets below a directory."""
+        return scan_names(ctx.storage, f"data/{path}", body)
+
+
+def _ttl_seconds(data: bytes) -> int:
+    """Return the lifetime in the secret's own fields; 0 if there is no valid one."""
+    if b'"ttl"' not in data and b'"lease"' not in data:
+        return 0
+    fields = msgspec.json.decode(data)
+    value = fields.get("ttl", fields.get("lease"))
+    try:
+        return max(0, parse_seconds(value)) if isinstance(value, (str, int, float)) else 0
+    except ValueError:
+        return 0

@@ -1,0 +1,627 @@
+"""Secrets by path, version 2 of the key/value engine: every write is a version that can be read, deleted and destroyed.
+
+`records.py` stores the versions, and removes old ones. A write may contain the version that it replaces (`options.cas`); 0
+means that there must be none.
+
+Version 1 is in `v1.py`, the upgrade from it in `upgrade.py`.
+Source: Vault's API page "KV secrets engine, version 2"; messages and JSON recorded from a
+real server.
+"""
+
+from collections.abc import Callable, Coroutine
+from functools import partial
+from typing import Annotated, Any, Final
+
+import msgspec
+from msgspec import Meta, Raw, Struct
+
+from conclave.engines.kv import upgrade
+from conclave.engines.kv.authors import describe_author
+from conclave.engines.kv.records import (
+    REMOVED_MAX,
+    VERSIONS_MAX,
+    Config,
+    Secret,
+    Version,
+    add_version,
+    change_versions,
+    data_of,
+    deleted,
+    deletion_ns,
+    destroyed,
+    directories,
+    exists,
+    load,
+    load_config,
+    load_to_change,
+    remove,
+    save,
+    shorten,
+    undeleted,
+)
+from conclave.formats.durations import Seconds, SignedSeconds, format_duration
+from conclave.formats.timestamps import rfc3339
+from conclave.sdk.engine import Context, Engine, Later, MountContext, Response, Step, operation
+from conclave.sdk.errors import InvalidRequest, NotFound, unsupported_operation
+from conclave.sdk.fields.bodies import bounded, merge_patch
+from conclave.sdk.fields.values import SENT_BYTES_MAX, stored_json
+from conclave.sdk.listing import Page, list_merged
+
+DETAILED_MAX: Final = 256
+"""Secrets with details in one listing; each needs the decryption of a record."""
+DETAILED_VERSIONS_MAX: Final = 4096
+"""Versions with details in one listing; it ends with the first secret that exceeds the rest."""
+SUBKEYS_BYTES_MAX: Final = 64 << 10
+"""The largest secret whose keys are extracted without a thread, because it may have thousands."""
+SEGMENT_BYTES_MAX: Final = 2048
+"""The longest segment of a path."""
+CUSTOM_KEYS_MAX: Final = 64
+CUSTOM_KEY_CHARACTERS_MAX: Final = 128
+CUSTOM_VALUE_CHARACTERS_MAX: Final = 512
+"""Vault's limits for custom metadata."""
+
+_WRONG_PATH: Final = (
+    "Invalid path for a versioned K/V secrets engine. See the API docs for the appropriate API endpoints to use. "
+    "If using the Vault CLI, use 'vault kv {}' for this operation."
+)
+_ROOT_PATH: Final = "Non-listing operations on the root of a K/V v2 mount are not supported."
+_AREAS: Final = frozenset({"data", "metadata", "delete", "undelete", "destroy", "subkeys", "detailed-metadata"})
+_STORED_NAMES: Final = {
+    "max_versions": "max_versions",
+    "cas_required": "cas_required",
+    "delete_version_after": "delete_version_after_seconds",
+    "metadata_cas_required": "metadata_cas_required",
+}
+_UNSET: Final = Secret(0, 0)
+_encode_sorted = msgspec.json.Encoder(order="sorted").encode
+
+
+# -- fields --
+
+
+class Write(Struct):
+    """A new version."""
+
+    data: Annotated[Raw, Meta(description="The secret: a JSON object.")] = Raw(b"")
+    options: Annotated[dict[str, Any], Meta(description="`cas`: the version to replace, 0 for none.")] = {}
+    version: Annotated[int, Meta(description="Ignored.")] = 0
+
+
+class Which(Struct):
+    """The version to read."""
+
+    version: Annotated[int, Meta(description="Its number; the newest by default.")] = 0
+
+
+class Names(Page):
+    """A listing of secrets."""
+
+    exclude_deleted: Annotated[bool, Meta(description="Leave out secrets whose newest version is deleted.")] = False
+
+
+class Subkeys(Struct):
+    """Options for the structure of a secret."""
+
+    version: Annotated[int, Meta(description="Its number; the newest by default.")] = 0
+    depth: Annotated[int, Meta(description="The maximum depth; 0: unlimited.")] = 0
+
+
+class Numbers(Struct):
+    """Several versions."""
+
+    versions: Annotated[list[int], Meta(description="Their numbers.")] = []
+
+
+class Settings(Struct):
+    """The settings of a mount."""
+
+    max_versions: Annotated[int | None, Meta(description="Number of versions to keep; 0 means 10.")] = None
+    cas_required: Annotated[bool | None, Meta(description="Whether each write needs `cas`.")] = None
+    delete_version_after: Annotated[
+        SignedSeconds | None, Meta(description="Lifetime of a version; 0: the mount's setting; negative: unlimited.")
+    ] = None
+    metadata_cas_required: Annotated[bool | None, Meta(description="The same for writes of metadata.")] = None
+
+
+class MetadataWrite(Settings):
+    """The metadata of a secret."""
+
+    delete_version_after: Annotated[
+        Seconds | None, Meta(description="Lifetime of a version; 0: the mount's setting.")
+    ] = None
+    custom_metadata: Annotated[
+        dict[str, str] | None, Meta(description="Free text by name; replaces the present entries.")
+    ] = None
+    metadata_cas: Annotated[int | None, Meta(description="The version of the metadata to replace.")] = None
+
+
+class MetadataPatch(Settings):
+    """Changes of a secret's metadata; null resets a field."""
+
+    delete_version_after: Annotated[
+        Seconds | None, Meta(description="Lifetime of a version; 0: the mount's setting.")
+    ] = None
+    custom_metadata: Annotated[dict[str, Any] | None, Meta(description="Entries to set; null removes an entry.")] = None
+    metadata_cas: Annotated[int | None, Meta(description="The version of the metadata to replace.")] = None
+
+
+_METADATA_NAMES: Final = frozenset(field.encode_name for field in msgspec.structs.fields(MetadataWrite))
+
+# -- the engine --
+
+
+class Kv(Engine):
+    """Versioned secrets by path."""
+
+    type = "kv"
+    preparable = frozenset({"write", "patch"})
+
+    def exists(self, ctx: Context, path: str) -> bool | None:
+        """Tell create from update for secrets and their metadata."""
+        area, _, name = path.partition("/")
+        if area not in ("data", "metadata") or not name or name.endswith("/"):
+            return None
+        return exists(ctx, name)
+
+    def take_over(self, ctx: MountContext) -> None:
+        """Make each secret of version 1 the first version of a versioned secret."""
+        upgrade.begin(ctx)
+
+    async def run_task(self, ctx: MountContext, task: str) -> None:
+        """Continue the upgrade."""
+        assert task == upgrade.TASK, "there is no other"
+        await upgrade.run(ctx)
+
+    # data
+
+    @operation("data/{path...}", read=Which)
+    def read(self, ctx: Context, path: str, body: Which) -> Response:
+        """Read a version of a secret, the newest by default."""
+        secret = load(ctx, path)
+        if secret is None:
+            raise NotFound
+        number = body.version if body.version > 0 else secret.current_version
+        version = secret.versions.get(number)
+        if version is None:
+            raise NotFound
+        about = _encode_sorted(_describe_version(secret, number))
+        if not version.is_readable(ctx.now_ns):
+            return Response(Raw(b'{"data":null,"metadata":' + about + b"}"), status=404)
+        data = data_of(ctx, path, secret, number)
+        return Response(Raw(b'{"data":' + data + b',"metadata":' + about + b"}"))
+
+    @operation("data/{path...}", update=Write, body_bytes_max=SENT_BYTES_MAX)
+    def write(self, ctx: Context, path: str, body: Write) -> Response:
+        """Write a new version of a secret."""
+        _check_path(path)
+        data = _checked_data(bytes(body.data))
+        config = load_config(ctx)
+        before = load_to_change(ctx, path)
+        secret = before or Secret(ctx.now_ns, ctx.now_ns)
+        _check_and_set(secret, config, body.options)
+        secret = add_version(ctx, path, secret, config, data, "create" if before is None else "update")
+        return Response(_describe_version(secret, secret.current_version))
+
+    @operation("data/{path...}", patch=Write, body_bytes_max=SENT_BYTES_MAX)
+    def patch(self, ctx: Context, path: str, body: Write) -> Response:
+        """Write a new version as a merge patch (RFC 7396) of the newest."""
+        _check_path(path)
+        change = _checked_data(bytes(body.data))
+        config = load_config(ctx)
+        secret = load_to_change(ctx, path)
+        if secret is not None:
+            _check_and_set(secret, config, body.options)
+        newest = secret.versions.get(secret.current_version) if secret is not None else None
+        if secret is None or newest is None:
+            return Response(status=404, raw=b"", content_type="application/json")  # no body at all, as measured
+        if not newest.is_readable(ctx.now_ns):
+            return Response(_describe_version(secret, secret.current_version), status=404)
+        before = data_of(ctx, path, secret, secret.current_version)
+        secret = add_version(ctx, path, secret, config, bounded(merge_patch(before, change)), "patch")
+        return Response(_describe_version(secret, secret.current_version))
+
+    @operation("data/{path...}", delete=True)
+    def delete_newest(self, ctx: Context, path: str) -> Response:
+        """Delete the newest version; it can be undeleted."""
+        secret = load(ctx, path)
+        if secret is not None:
+            change_versions(ctx, path, [secret.current_version], deleted(ctx.now_ns), "delete")
+        return Response()
+
+    @operation("delete/{path...}", update=Numbers)
+    def delete_versions(self, ctx: Context, path: str, body: Numbers) -> Response:
+        """Delete versions; they can be undeleted."""
+        change_versions(ctx, path, _wanted(body), deleted(ctx.now_ns))
+        return Response()
+
+    @operation("undelete/{path...}", update=Numbers)
+    def undelete(self, ctx: Context, path: str, body: Numbers) -> Response:
+        """Undelete versions; if versions expire, their time starts again."""
+        wanted, secret = _wanted(body), load(ctx, path)
+        if secret is not None:
+            change_versions(ctx, path, wanted, undeleted(deletion_ns(secret, load_config(ctx), ctx.now_ns)), "undelete")
+        return Response()
+
+    @operation("destroy/{path...}", update=Numbers)
+    def destroy(self, ctx: Context, path: str, body: Numbers) -> Response | Coroutine[Any, Any, Step]:
+        """Destroy the data of versions permanently."""
+        numbers = _wanted(body, "no version number provided")
+        if len(numbers) > REMOVED_MAX:
+            return _destroy_in_steps(ctx, path, numbers)
+        change_versions(ctx, path, numbers, destroyed)
+        return Response()
+
+    @operation("subkeys/{path...}", read=Subkeys)
+    def subkeys(self, ctx: Context, path: str, body: Subkeys) -> Response | Later:
+        """Show the keys of a version without their values."""
+        secret = load(ctx, path)
+        number = 0 if secret is None else body.version if body.version > 0 else secret.current_version
+        if secret is None or number not in secret.versions:
+            raise NotFound
+        about = _describe_version(secret, number)
+        if not secret.versions[number].is_readable(ctx.now_ns):
+            return Response({"metadata": about, "subkeys": None}, status=404)
+        data = data_of(ctx, path, secret, number)
+
+        def shown() -> Response:
+            keys = msgspec.json.decode(data)
+            # An empty secret has no keys; an empty object within one is shown as null.
+            return Response({"metadata": about, "subkeys": {} if keys == {} else _without_values(keys, body.depth)})
+
+        async def later() -> Response:
+            return await ctx.in_thread(shown)
+
+        return shown() if len(data) <= SUBKEYS_BYTES_MAX else later()
+
+    # metadata
+
+    @operation("metadata", list=Names)
+    @operation("metadata/{path...}", list=Names)
+    def list_names(self, ctx: Context, body: Names, path: str = "") -> Response | Later:
+        """List the names of secrets and directories."""
+        select = partial(_is_undeleted, ctx, path) if body.exclude_deleted else bool
+        return list_merged(ctx.storage, directories(ctx, path), body, select=select)
+
+    @operation("metadata", scan=Page)
+    @operation("metadata/{path...}", scan=Page)
+    def scan(self, ctx: Context, body: Page, path: str = "") -> Response | Later:
+        """List the paths of all secrets below a directory."""
+        return list_merged(ctx.storage, directories(ctx, path), body, is_deep=True)
+
+    @operation("detailed-metadata", list=Page)
+    @operation("detailed-metadata/{path...}", list=Page)
+    def list_in_detail(self, ctx: Context, body: Page, path: str = "") -> Response | Later:
+        """List the names of secrets and directories, with details of each secret."""
+        return list_merged(ctx.storage, directories(ctx, path), _detailed(body), partial(_show_in_detail, ctx, path))
+
+    @operation("detailed-metadata", scan=Page)
+    @operation("detailed-metadata/{path...}", scan=Page)
+    def scan_in_detail(self, ctx: Context, body: Page, path: str = "") -> Response | Later:
+        """List the paths of all secrets below a directory, with details of each."""
+        show = partial(_show_in_detail, ctx, path)
+        return list_merged(ctx.storage, directories(ctx, path), _detailed(body), show, is_deep=True)
+
+    @operation("metadata/{path...}", read=True)
+    def read_metadata(self, ctx: Context, path: str) -> Response:
+        """Show the metadata of a secret and its versions."""
+        secret = load(ctx, path)
+        if secret is None:
+            raise NotFound
+        return Response(_describe_secret(secret))
+
+    @operation("metadata/{path...}", update=MetadataWrite)
+    def write_metadata(self, ctx: Context, path: str, body: MetadataWrite) -> Response:
+        """Set the metadata of a secret, which need not exist yet."""
+        _check_path(path)
+        sent = ctx.request.parameters()
+        if _METADATA_NAMES.isdisjoint(sent):
+            return Response()  # without fields nothing changes, not even the version of the metadata
+        secret = load_to_change(ctx, path) or Secret(ctx.now_ns, ctx.now_ns)
+        custom = body.custom_metadata if "custom_metadata" in sent else secret.custom_metadata  # null removes it
+        _save_metadata(ctx, path, secret, body, custom)
+        return Response()
+
+    @operation("metadata/{path...}", patch=MetadataPatch)
+    def patch_metadata(self, ctx: Context, path: str, body: MetadataPatch) -> Response:
+        """Change the settings of a secret."""
+        secret = load_to_change(ctx, path)
+        if secret is None:
+            return Response(status=404, raw=b"", content_type="application/json")  # no body at all, as measured
+        sent = ctx.request.parameters()
+        if _METADATA_NAMES.isdisjoint(sent):
+            return Response()  # see above
+        unset = [name for name, value in sent.items() if value is None]
+        custom = {} if "custom_metadata" in unset else dict(secret.custom_metadata or {})
+        for name, value in (body.custom_metadata or {}).items():
+            if value is None:
+                custom.pop(name, None)
+            elif isinstance(value, str):
+                custom[name] = value
+            else:
+                raise InvalidRequest(f'custom_metadata validation failed: the value of "{name}" is not a string')
+        defaults = {stored: getattr(_UNSET, stored) for name, stored in _STORED_NAMES.items() if name in unset}
+        _save_metadata(ctx, path, msgspec.structs.replace(secret, **defaults), body, custom)
+        return Response()
+
+    @operation("metadata/{path...}", delete=True)
+    def delete_metadata(self, ctx: Context, path: str) -> Response | Coroutine[Any, Any, Step]:
+        """Remove a secret with all its versions."""
+        secret = load(ctx, path)
+        if secret is not None and len(secret.versions) > REMOVED_MAX:
+            return _remove_in_steps(ctx, path)
+        remove(ctx, path)
+        return Response()
+
+    # the mount
+
+    @operation("config", read=True)
+    def read_config(self, ctx: Context) -> Response:
+        """Show the configuration of this mount."""
+        config = load_config(ctx)
+        return Response(
+            {
+                "cas_required": config.cas_required,
+                "delete_version_after": format_duration(config.delete_version_after_seconds),
+                "max_versions": config.max_versions,
+                "metadata_cas_required": config.metadata_cas_required,
+            }
+        )
+
+    @operation("config", update=Settings)
+    def write_config(self, ctx: Context, body: Settings) -> Response:
+        """Configure this mount."""
+        given = _given(body)
+        if "delete_version_after_seconds" in given:
+            given["delete_version_after_seconds"] = max(-1, given["delete_version_after_seconds"])
+        ctx.storage.put("config", msgspec.structs.replace(load_config(ctx), **given))
+        return Response()
+
+    @operation("{path...}", read=True)
+    def wrong_read(self, ctx: Context, path: str) -> Response:
+        """Refuse: this path does not exist in a versioned mount."""
+        return _wrong_path(ctx, path, "get")
+
+    @operation("{path...}", update=True, writes=False)
+    def wrong_write(self, ctx: Context, path: str) -> Response:
+        """Refuse: this path does not exist in a versioned mount."""
+        return _wrong_path(ctx, path, "put")
+
+    @operation("{path...}", list=True, scan=True)
+    def wrong_list(self, ctx: Context, path: str) -> Response:
+        """Refuse: this path does not exist in a versioned mount."""
+        return _wrong_path(ctx, path, "list")
+
+    @operation("{path...}", delete=True, writes=False)
+    def wrong_delete(self, ctx: Context, path: str) -> Response:
+        """Refuse: this path does not exist in a versioned mount."""
+        return _wrong_path(ctx, path, "delete")
+
+
+def _wrong_path(ctx: Context, path: str, command: str) -> Response:
+    """Answer a request without a matching pattern; if the area exists, the operation is wrong."""
+    del ctx
+    area, _, name = path.partition("/")
+    if path == "config" and command == "delete":
+        raise unsupported_operation()
+    if area in _AREAS and (name or command == "list"):
+        raise unsupported_operation()
+    warning = _ROOT_PATH if area in _AREAS and area != "subkeys" else _WRONG_PATH.format(command)
+    return Response(status=404, warnings=[warning])
+
+
+# -- operations in steps --
+
+
+async def _remove_in_steps(ctx: Context, path: str) -> Step:
+    """Remove a secret with too many versions for one step, the oldest first."""
+    is_long = True
+
+    def remove_some(step: Context) -> Response:
+        nonlocal is_long
+        is_long = shorten(step, path)
+        return Response()
+
+    while is_long:
+        await ctx.atomically(remove_some)
+    return partial(_done, partial(remove, path=path))
+
+
+async def _destroy_in_steps(ctx: Context, path: str, numbers: list[int]) -> Step:
+    """Destroy more versions than fit into one step."""
+    pieces = [numbers[start : start + REMOVED_MAX] for start in range(0, len(numbers), REMOVED_MAX)]
+    steps = [partial(_done, partial(change_versions, path=path, numbers=piece, change=destroyed)) for piece in pieces]
+    for step in steps[:-1]:
+        await ctx.atomically(step)
+    return steps[-1]
+
+
+def _done(change: Callable[[Context], None], step: Context) -> Response:
+    change(step)
+    return Response()
+
+
+# -- checks --
+
+
+def _check_path(path: str) -> None:
+    if not path:
+        raise NotFound
+    if path.endswith("/"):
+        raise InvalidRequest("cannot write to a path ending in '/'")
+    # A character has at most four bytes, so hardly any path needs to be split.
+    if len(path) * 4 > SEGMENT_BYTES_MAX and any(len(part.encode()) > SEGMENT_BYTES_MAX for part in path.split("/")):
+        raise InvalidRequest(f"a segment of a secret's path has at most {SEGMENT_BYTES_MAX} bytes")
+
+
+def _checked_data(sent: bytes) -> bytes:
+    """Return the data of a write in its stored form."""
+    if not sent:
+        raise InvalidRequest("no data provided")
+    data = stored_json(sent)
+    if not data.startswith(b"{") and data != b"null":
+        kind = {"[": "[]interface {}", '"': "string", "t": "bool", "f": "bool"}.get(chr(data[0]), "json.Number")
+        raise InvalidRequest(
+            f"error converting input for field \"data\": '' expected type 'map[string]interface {{}}', "
+            f"got unconvertible type '{kind}'"
+        )
+    return data
+
+
+def _check_and_set(secret: Secret, config: Config, options: dict[str, Any]) -> None:
+    if "cas" in options:
+        given = options["cas"] or 0
+        try:
+            expected = None if isinstance(given, float) else int(given)
+        except (TypeError, ValueError):
+            expected = None
+        if expected is None:
+            raise InvalidRequest("error parsing check-and-set parameter")
+        if expected != secret.current_version:
+            raise InvalidRequest("check-and-set parameter did not match the current version")
+    elif secret.cas_required or config.cas_required:
+        raise InvalidRequest("check-and-set parameter required for this call")
+
+
+def _wanted(body: Numbers, problem: str = "No version number provided") -> list[int]:
+    if not body.versions:
+        raise InvalidRequest(problem)
+    if len(body.versions) > VERSIONS_MAX:
+        raise InvalidRequest(f"at most {VERSIONS_MAX} versions are allowed per request")
+    return body.versions
+
+
+# -- settings --
+
+
+def _given(body: Settings) -> dict[str, Any]:
+    """Return the settings in a request, by the names of the stored fields."""
+    given = {stored: getattr(body, name) for name, stored in _STORED_NAMES.items()}
+    if body.max_versions is not None and body.max_versions < 0:
+        raise InvalidRequest("max_versions must not be negative")
+    if body.max_versions is not None and body.max_versions > VERSIONS_MAX:
+        raise InvalidRequest(f"max_versions must be at most {VERSIONS_MAX}")
+    return {name: value for name, value in given.items() if value is not None}
+
+
+def _save_metadata(
+    ctx: Context, path: str, secret: Secret, body: MetadataWrite | MetadataPatch, custom: dict[str, str] | None
+) -> None:
+    config = load_config(ctx)
+    if body.cas_required is False and config.cas_required:
+        ctx.warn('"cas_required" set to false, but is mandated by backend config. This value will be ignored.')
+    if body.metadata_cas is not None and body.metadata_cas != secret.metadata_version:
+        raise InvalidRequest("metadata check-and-set parameter does not match the current version")
+    if body.metadata_cas is None and (secret.metadata_cas_required or config.metadata_cas_required):
+        raise InvalidRequest("metadata check-and-set parameter required for this call")
+    _check_custom_metadata(custom or {})
+    changed = msgspec.structs.replace(
+        secret,
+        updated_ns=ctx.now_ns,
+        custom_metadata=custom or None,
+        metadata_version=secret.metadata_version + 1,
+        **_given(body),
+    )
+    save(ctx, path, changed)
+
+
+def _check_custom_metadata(custom: dict[str, str]) -> None:
+    if len(custom) > CUSTOM_KEYS_MAX:
+        raise _no_metadata(f"payload must contain at most {CUSTOM_KEYS_MAX} keys, provided {len(custom)}")
+    for key, value in custom.items():
+        if not 0 < len(key) <= CUSTOM_KEY_CHARACTERS_MAX:
+            bounds = f"0 < len(key) <= {CUSTOM_KEY_CHARACTERS_MAX}"
+            raise _no_metadata(f'length of key "{key}" is {len(key)} but must be {bounds}')
+        if not 0 < len(value) <= CUSTOM_VALUE_CHARACTERS_MAX:
+            bounds = f"0 < len(value) <= {CUSTOM_VALUE_CHARACTERS_MAX}"
+            raise _no_metadata(f'length of value for key "{key}" is {len(value)} but must be {bounds}')
+        if not key.isprintable():
+            raise _no_metadata(f"key {key!r} contains unprintable characters")
+        if not value.isprintable():
+            raise _no_metadata(f'value for key "{key}" contains unprintable characters')
+
+
+def _no_metadata(problem: str) -> InvalidRequest:
+    return InvalidRequest(f"1 error occurred:\n\t* custom_metadata validation failed: {problem}\n\n")
+
+
+# -- answers --
+
+
+def _describe_version(secret: Secret, number: int) -> dict[str, Any]:
+    return {
+        "created_time": rfc3339(secret.versions[number].created_ns),
+        "custom_metadata": secret.custom_metadata,
+        "deletion_time": _deletion_time(secret.versions[number]),
+        "destroyed": secret.versions[number].is_destroyed,
+        "version": number,
+    }
+
+
+def _deletion_time(version: Version) -> str:
+    return rfc3339(version.deletion_ns) if version.deletion_ns else ""
+
+
+def _is_undeleted(ctx: Context, path: str, name: str) -> bool:
+    secret = load(ctx, _as_directory(path) + name)
+    newest = None if secret is None else secret.versions.get(secret.current_version)
+    return newest is None or not 0 < newest.deletion_ns <= ctx.now_ns
+
+
+def _as_directory(path: str) -> str:
+    return f"{path.rstrip('/')}/" if path.strip("/") else ""
+
+
+def _detailed(page: Page) -> Page:
+    return Page(page.after, min(page.limit, DETAILED_MAX) if page.limit > 0 else DETAILED_MAX)
+
+
+def _show_in_detail(ctx: Context, path: str, names: list[str]) -> Response:
+    """Return names, with the details of each secret within the limits."""
+    if not names:
+        raise NotFound
+    directory = _as_directory(path)
+    details: dict[str, Any] = {}
+    versions = 0
+    for name in names:
+        secret = load(ctx, directory + name)
+        versions += len(secret.versions) if secret is not None else 0
+        if versions > DETAILED_VERSIONS_MAX and details:
+            break
+        details[name] = {} if secret is None else _describe_secret(secret)
+    if len(details) == DETAILED_MAX or len(details) < len(names):
+        ctx.warn(f"Only {len(details)} entries are listed in detail at once; continue with `after`.")
+    return Response({"key_info": details, "keys": list(details)})
+
+
+def _describe_secret(secret: Secret) -> dict[str, Any]:
+    authors = {number: describe_author(author) for number, author in secret.authors.items()}
+    return {
+        "cas_required": secret.cas_required,
+        "created_time": rfc3339(secret.created_ns),
+        "current_metadata_version": secret.metadata_version,
+        "current_version": secret.current_version,
+        "custom_metadata": secret.custom_metadata,
+        "delete_version_after": format_duration(secret.delete_version_after_seconds),
+        "last_updated_by": authors.get(secret.updated_by),
+        "max_versions": secret.max_versions,
+        "metadata_cas_required": secret.metadata_cas_required,
+        "oldest_version": secret.oldest_version,
+        "updated_time": rfc3339(secret.updated_ns),
+        "versions": {
+            str(number): {
+                "created_by": authors.get(version.created_by),
+                "created_time": rfc3339(version.created_ns),
+                "deleted_by": authors.get(version.deleted_by),
+                "deletion_time": _deletion_time(version),
+                "destroyed": version.is_destroyed,
+            }
+            for number, version in secret.versions.items()
+        },
+    }
+
+
+def _without_values(data: Any, depth: int) -> Any:
+    """Return nested objects with every value replaced by null, down to `depth` levels; 0: unlimited."""
+    if not isinstance(data, dict) or not data:
+        return None
+    return {key: None if depth == 1 else _without_values(value, max(0, depth - 1)) for key, value in data.items()}

@@ -1,0 +1,240 @@
+"""Existing accounts of the directory whose passwords the engine changes: those of static roles and of libraries.
+
+    settled    `password` is the valid one
+    changing   `next_password` is written down, and the directory may have heard of it; a task is planned that sets it again
+    settled    the directory has it
+
+So a password is never lost, whichever node dies. A password that the directory refuses (its own rules) is replaced by another
+before the next attempt. Each account belongs to one static role or one library.
+"""
+
+from collections.abc import Callable, Iterable, Sequence
+from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from conclave.crypto.primitives import hash_text
+from conclave.engines.ldap.calls import TARGET, ask, in_turn
+from conclave.engines.ldap.config import RESUME_SECONDS, configured, new_password
+from conclave.formats.durations import NANOSECONDS
+from conclave.sdk.connectors.ldap_client import Directory
+from conclave.sdk.engine import Context, MountContext, Response, Step, Storage
+from conclave.sdk.errors import InvalidRequest, RequestError
+
+TASK: Final = "password/"
+
+
+class Loan(Struct, frozen=True, array_like=True):
+    """Who has borrowed an account of a library. New fields come last, with defaults."""
+
+    id: str
+    token: str  # a hash of it
+    entity_id: str = ""
+
+
+class Account(Struct, frozen=True, array_like=True):
+    """An account, as it is stored. New fields come last, with defaults.
+
+    Attributes:
+        username: as the role or the library has it; the directory does not tell capitals.
+        owner: "static-role/web" or "library/team".
+        dn: of the entry; empty: it is searched by the user's name.
+        password: the one that is shown; empty: the engine does not know it.
+        last_password: the one before.
+        next_password: see above.
+        is_returned: its loan ends with the change that is under way.
+        period_seconds: of a static role: how long a password is valid.
+        counted_ns: when that time began.
+        rotated_ns: when the password was last changed; 0: never.
+        password_policy: of a static role; empty: that of the configuration.
+    """
+
+    username: str
+    owner: str
+    dn: str = ""
+    password: str = ""
+    last_password: str = ""
+    next_password: str = ""
+    is_returned: bool = False
+    loan: Loan | None = None
+    period_seconds: int = 0
+    counted_ns: int = 0
+    rotated_ns: int = 0
+    password_policy: str = ""
+
+    def __repr__(self) -> str:
+        return f"Account({self.username!r})"
+
+    @property
+    def key(self) -> str:
+        """What it is found by."""
+        return account_key(self.username)
+
+    @property
+    def due_ns(self) -> int:
+        """When its password is to be changed; 0: when it is returned."""
+        return self.counted_ns + self.period_seconds * NANOSECONDS if self.period_seconds else 0
+
+    def needs_change(self, now_ns: int) -> bool:
+        """Tell whether a change of its password is due, or not finished."""
+        return bool(self.next_password) or 0 < self.due_ns <= now_ns
+
+    @property
+    def is_incomplete(self) -> bool:
+        """Whether its first password has not been set."""
+        return bool(self.next_password) and not self.counted_ns
+
+    @property
+    def is_available(self) -> bool:
+        """Whether a library can lend it."""
+        return self.loan is None and not self.next_password and bool(self.password)
+
+
+def account_key(username: str) -> str:
+    """Return what an account is found by."""
+    return hash_text(username.casefold(), "ldap account")
+
+
+def find(storage: Storage, username: str) -> Account | None:
+    """Return an account that the engine manages."""
+    return storage.get(f"account/{account_key(username)}", Account)
+
+
+def save(ctx: MountContext, account: Account) -> None:
+    """Keep an account, and plan the next change of its password."""
+    ctx.storage.put(f"account/{account.key}", account)
+    due_ns = ctx.now_ns + RESUME_SECONDS * NANOSECONDS if account.next_password else account.due_ns
+    if due_ns:
+        ctx.schedule(TASK + account.key, due_ns, target=TARGET)
+    else:
+        ctx.unschedule(TASK + account.key)
+
+
+def forget(ctx: MountContext, username: str) -> None:
+    """Let go of an account; the directory keeps it, with its last password."""
+    ctx.storage.delete(f"account/{account_key(username)}")
+    ctx.unschedule(TASK + account_key(username))
+
+
+def check_free(ctx: Context, username: str, owner: str) -> None:
+    """Check that an account can become that of a role or library.
+
+    Raises:
+        InvalidRequest: it belongs to another.
+    """
+    found = find(ctx.storage, username)
+    if found is not None and not (found.is_incomplete and found.owner == owner):
+        raise InvalidRequest(f'"{username}" is already managed by the secrets engine')
+
+
+async def change_passwords(
+    ctx: MountContext,
+    usernames: Sequence[str],
+    *,
+    prepare: Callable[[MountContext], object] | None = None,
+    give_up: Callable[[MountContext], Response] | None = None,
+    only_if_due: bool = False,
+) -> Callable[[MountContext], None]:
+    """Give accounts new passwords, and return what writes down that it is done, for the last step.
+
+    Args:
+        ctx: of the request or the task.
+        usernames: of accounts that are managed when `prepare` has run.
+        prepare: changes more in the step that writes down the new passwords.
+        give_up: undoes that if it fails and it is certain which passwords are valid; without it, a task goes on.
+        only_if_due: for the task, which may have waited for a request that has changed the password.
+
+    Raises:
+        RequestError: the directory refuses, or cannot be reached.
+    """
+
+    def write_down(step: MountContext) -> Response:
+        if prepare is not None:
+            prepare(step)
+        config = configured(step)
+        found = [account for name in usernames if (account := find(step.storage, name)) is not None]
+        begun = [
+            replace(account, next_password=account.next_password or new_password(step, config, account.password_policy))
+            for account in found
+            if not only_if_due or account.needs_change(step.now_ns)
+        ]
+        for account in begun:
+            save(step, account)
+        return Response((config, begun))
+
+    async with in_turn(ctx, map(account_key, usernames)):
+        config, accounts = (await ctx.atomically(write_down)).data
+        begun: list[Account] = []
+        changed: list[Account] = []
+
+        def change(directory: Directory) -> None:
+            for account in accounts:
+                dn = account.dn or config.find_user(directory, account.username)
+                begun.append(account)
+                config.set_password(directory, dn, account.next_password)
+                changed.append(account)
+
+        try:
+            if accounts:
+                secrets = [account.next_password for account in accounts]
+                await ask(ctx, config.settings(ctx.now_ns), change, secrets=secrets)
+        except RequestError as error:
+            done = list(changed)
+            is_refused = isinstance(error, InvalidRequest)
+            if give_up is not None and (is_refused or len(begun) == len(done)):
+                await ctx.atomically(give_up)
+            else:
+                refused = accounts[len(done) : len(done) + 1] if is_refused else []
+                await ctx.atomically(lambda step: _after_failure(step, done, refused))
+            raise
+    return lambda step: _settle(step, accounts)
+
+
+def _after_failure(ctx: MountContext, done: Sequence[Account], refused: Sequence[Account]) -> Response:
+    """Keep what was done, and let the next attempt use another password: it may be this one that the directory refuses."""
+    _settle(ctx, done)
+    for account in refused:
+        current = find(ctx.storage, account.username)
+        if current is not None and current.next_password == account.next_password:
+            save(ctx, replace(current, next_password=new_password(ctx, configured(ctx), current.password_policy)))
+    return Response()
+
+
+def _settle(ctx: MountContext, accounts: Iterable[Account]) -> None:
+    """Write down that the directory has the new passwords."""
+    for account in accounts:
+        current = find(ctx.storage, account.username)
+        if current is None:  # it was let go
+            continue
+        if current.next_password == account.next_password:
+            current = replace(
+                current,
+                password=account.next_password,
+                last_password=current.password,
+                next_password="",
+                is_returned=False,
+                loan=None if current.is_returned else current.loan,
+                counted_ns=ctx.now_ns,
+                rotated_ns=ctx.now_ns,
+            )
+        save(ctx, current)
+
+
+async def run_password_task(ctx: MountContext, task: str) -> Step:
+    """Change a password that is due, or go on where a dead leader stopped."""
+    path = f"account/{task.removeprefix(TASK)}"
+    account = ctx.storage.get(path, Account)
+    settle = None
+    if account is not None and account.needs_change(ctx.now_ns):
+        settle = await change_passwords(ctx, [account.username], only_if_due=True)
+
+    def finish(step: MountContext) -> Response:
+        if settle is not None:
+            settle(step)
+        current = step.storage.get(path, Account)
+        if current is not None:
+            save(step, current)  # plans the next change
+        return Response()
+
+    return finish

@@ -1,0 +1,335 @@
+"""Dynamic roles: entries that are made for a lease, and end with it.
+
+A role has LDIF texts, which are templates: one makes the entries, one deletes them, and one tidies up after a failure. If an
+entry is already gone, that is a success. An entry that cannot be deleted loses its password.
+
+The role's present deletion counts. The first one is kept with the lease, for when the role is gone, or has changed so that it
+no longer finds the entries.
+"""
+
+import binascii
+import hashlib
+from base64 import b64decode
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
+from itertools import count
+from typing import Annotated, Final, NamedTuple
+
+from msgspec import Meta, Struct
+from msgspec.structs import asdict, replace
+
+from conclave.crypto.primitives import hash_text, new_base62
+from conclave.engines.ldap.calls import TARGET, ask, failure
+from conclave.engines.ldap.config import PASSWORD_CHARACTERS, Config, configured, new_password
+from conclave.engines.ldap.ldif import LdifError, parse_ldif
+from conclave.engines.ldap.names import checked
+from conclave.formats.durations import NANOSECONDS, Seconds
+from conclave.formats.timestamps import rfc3339
+from conclave.sdk.connectors.ldap_client import Directory, DirectoryRefusal, EntryChange, dn_value
+from conclave.sdk.connectors.usernames import account_text
+from conclave.sdk.engine import Context, Engine, Feature, HeldLease, Later, Lease, MountContext, Response, operation
+from conclave.sdk.errors import InvalidRequest, NotFound, RequestError
+from conclave.sdk.fields.marks import needs
+from conclave.sdk.listing import Page, list_names
+
+NAME_TEMPLATE: Final = "v_{{.DisplayName}}_{{.RoleName}}_{{random 10}}_{{unix_time}}"
+PASSWORD_TRIES_MAX: Final = 100
+GONE: Final[Mapping[str, frozenset[int]]] = {
+    "add": frozenset({68}),
+    "delete": frozenset({32}),
+    "modify": frozenset({16, 20, 32}),
+    "rename": frozenset({32}),
+}
+"""By kind of change, the result codes (RFC 4511, appendix A) that say that an earlier attempt has done it."""
+
+
+class Role(Struct, frozen=True, array_like=True):
+    """A role, as it is stored. New fields come last, with defaults."""
+
+    creation_ldif: str = ""
+    deletion_ldif: str = ""
+    rollback_ldif: str = ""
+    username_template: str = ""
+    default_ttl: int = 0
+    max_ttl: int = 0
+    password_policy: str = ""
+
+
+class WriteRole(Struct):
+    """The fields of a role; those that are not sent stay as they are."""
+
+    creation_ldif: Annotated[
+        str | None, Meta(description="LDIF that makes the entries: a template, as it is or in Base64.")
+    ] = None
+    deletion_ldif: Annotated[str | None, Meta(description="LDIF that deletes the entries.")] = None
+    rollback_ldif: Annotated[str | None, Meta(description="LDIF that tidies up if making them fails.")] = None
+    username_template: Annotated[str | None, Meta(description="A template for the users' names.")] = None
+    default_ttl: Annotated[Seconds | None, Meta(description="Lifetime of the entries; 0 for the mount's default.")] = (
+        None
+    )
+    max_ttl: Annotated[
+        Seconds | None, Meta(description="How long renewals can keep them; 0 for the mount's maximum.")
+    ] = None
+    password_policy: Annotated[
+        str | None,
+        Meta(description="The password policy for its passwords; by default that of the configuration."),
+        needs(Feature.VAULT_FIELDS),
+    ] = None
+
+
+class Subject(Struct, frozen=True, array_like=True):
+    """For whom entries are made, and when; what templates are filled with. New fields come last, with defaults."""
+
+    username: str
+    password: str
+    display_name: str
+    role: str
+    issued_ns: int
+    expires_ns: int
+    seed: bytes
+
+    def changes(self, template: str) -> list[EntryChange]:
+        """Return what an LDIF template says for this user.
+
+        Raises:
+            InvalidRequest: the template is broken, or makes no LDIF.
+        """
+        names = (self.username, self.display_name, self.role)
+        text = self._text(template, str)
+        escaped = self._text(template, dn_value) if any(dn_value(each) != each for each in names) else text
+        try:
+            return parse_ldif(text, escaped)
+        except LdifError as error:
+            raise InvalidRequest(f"LDIF is invalid: {error}") from None
+
+    def _text(self, template: str, escape: Callable[[str], str]) -> str:
+        fields: dict[str, str | int] = {
+            "Username": escape(self.username),
+            "Password": self.password,
+            "DisplayName": escape(self.display_name),
+            "RoleName": escape(self.role),
+            "IssueTime": rfc3339(self.issued_ns // NANOSECONDS * NANOSECONDS),
+            "IssueTimeSeconds": self.issued_ns // NANOSECONDS,
+            "ExpirationTime": rfc3339(self.expires_ns // NANOSECONDS * NANOSECONDS),
+            "ExpirationTimeSeconds": self.expires_ns // NANOSECONDS,
+        }
+        numbers = count()
+
+        def random(length: int) -> bytes:
+            """Give each text of a lease the same letters, so that a deletion finds what a creation has named."""
+            return hashlib.shake_256(self.seed + next(numbers).to_bytes(8, "big")).digest(length)
+
+        return account_text(template, fields, self.issued_ns, random, {"utf16le": _utf16le})
+
+
+class Made(Struct, frozen=True, array_like=True, tag="made"):
+    """What a lease stands for. New fields come last, with defaults.
+
+    Attributes:
+        deletion: by the role's LDIF when the entries were made.
+        deletion_hash: of that LDIF.
+        subject: without the password, for a later LDIF; None in the leases of older programs.
+    """
+
+    role: str
+    deletion: list[EntryChange]
+    deletion_hash: str = ""
+    subject: Subject | None = None
+
+
+class DynamicRoleOperations(Engine):
+    """Dynamic roles and their credentials."""
+
+    @operation("role/{name...}", update=WriteRole)
+    def write_role(self, ctx: MountContext, name: str, body: WriteRole) -> Response:
+        """Create or change a role."""
+        path = f"role/{checked(name)}"
+        sent = {field: value for field, value in asdict(body).items() if value is not None}
+        for field in ("creation_ldif", "deletion_ldif", "rollback_ldif"):
+            if field in sent:
+                sent[field] = _without_base64(sent[field])
+        role = replace(ctx.storage.get(path, Role) or Role(), **sent)
+        _check(ctx, role)
+        if body.password_policy:
+            ctx.password(body.password_policy)
+        ctx.storage.put(path, role)
+        return Response()
+
+    @operation("role/{name...}", read=True)
+    def read_role(self, ctx: Context, name: str) -> Response:
+        """Return a role."""
+        role = ctx.storage.get(f"role/{checked(name)}", Role)
+        if role is None:
+            raise NotFound
+        return Response(
+            {field: value for field, value in sorted(asdict(role).items()) if value or field != "password_policy"}
+        )
+
+    @operation("role/{name...}", delete=True)
+    def delete_role(self, ctx: Context, name: str) -> Response:
+        """Delete a role. Its entries live on until their leases end."""
+        ctx.storage.delete(f"role/{checked(name)}")
+        return Response()
+
+    @operation("role", list=Page)
+    def list_roles(self, ctx: Context, body: Page) -> Response | Later:
+        """List the roles."""
+        return list_names(ctx.storage, "role", body)
+
+    @operation("role/{path...}", list=Page)
+    def list_roles_below(self, ctx: Context, path: str, body: Page) -> Response | Later:
+        """List the roles in a folder."""
+        return list_names(ctx.storage, f"role/{path.lower()}", body)
+
+    @operation("creds/{name...}", read=True, writes=True)
+    async def credentials(self, ctx: MountContext, name: str) -> Response:
+        """Make the entries of a role for a new user."""
+        name = checked(name)
+        role = ctx.storage.get(f"role/{name}", Role)
+        if role is None:
+            raise NotFound
+        config = configured(ctx)
+        subject = _subject(ctx, role, name, _writable_password(ctx, config, role))
+        lease = await ctx.begin_lease(
+            Made(name, subject.changes(role.deletion_ldif), _hash(role.deletion_ldif), replace(subject, password="")),
+            ttl_seconds=role.default_ttl,
+            max_ttl_seconds=role.max_ttl,
+            target=TARGET,
+        )
+        subject = replace(subject, expires_ns=lease.expires_ns)
+        creation = subject.changes(role.creation_ldif)
+        rollback = subject.changes(role.rollback_ldif) if role.rollback_ldif else []
+        settings, secrets = config.settings(ctx.now_ns), [subject.password]
+        try:
+            await ask(ctx, settings, lambda directory: _make(directory, creation, rollback), secrets=secrets)
+        except InvalidRequest as error:
+            raise InvalidRequest(f"failed to create user: {error}") from None
+        answer = {
+            "distinguished_names": [change.dn for change in creation],
+            "password": subject.password,
+            "username": subject.username,
+        }
+        return Response(answer, lease=lease)
+
+
+async def delete_entries(ctx: MountContext, made: Made) -> None:
+    """Delete what was made for a lease."""
+    config, role = configured(ctx), ctx.storage.get(f"role/{made.role}", Role)
+    present = []
+    if role is not None and made.subject is not None and _hash(role.deletion_ldif) != made.deletion_hash:
+        with suppress(InvalidRequest):  # it cannot be filled for this user
+            present = made.subject.changes(role.deletion_ldif)
+    unknown = new_base62(ctx.random, PASSWORD_CHARACTERS)
+
+    def delete(directory: Directory) -> None:
+        undone = _undo(directory, present)
+        failures = undone.failures
+        if not present or undone.done < undone.tried:
+            first = _undo(directory, made.deletion)
+            failures = failures or ([] if undone.done else first.failures)
+            for change, _ in (*undone.failures, *first.failures):
+                if change.kind == "delete":
+                    with suppress(DirectoryRefusal):
+                        config.remove_password(directory, change.dn, unknown)
+        if failures:
+            raise failures[0][1]
+
+    await ask(ctx, config.settings(ctx.now_ns), delete, secrets=[unknown])
+
+
+def _hash(ldif: str) -> str:
+    return hash_text(ldif, "ldap deletion")
+
+
+def renewed(ctx: MountContext, lease: HeldLease, made: Made) -> Lease:
+    """Return a lease that lives on as the role says now."""
+    role = ctx.storage.get(f"role/{made.role}", Role)
+    if role is None:
+        raise InvalidRequest("unable to renew: role does not exist")
+    return ctx.renewed(lease, ttl_seconds=role.default_ttl, max_ttl_seconds=role.max_ttl)
+
+
+def _make(directory: Directory, creation: Iterable[EntryChange], rollback: Sequence[EntryChange]) -> None:
+    try:
+        for change in creation:
+            directory.change(change)
+    except DirectoryRefusal as refusal:
+        if failures := _undo(directory, rollback).failures:
+            raise DirectoryRefusal(f"{refusal}; failed to roll back: {failures[0][1]}", refusal.code) from None
+        raise
+
+
+class _Undone(NamedTuple):
+    """How many changes were tried and done, and those that the directory has refused. The others were done before."""
+
+    tried: int
+    done: int
+    failures: list[tuple[EntryChange, DirectoryRefusal]]
+
+
+def _undo(directory: Directory, changes: Iterable[EntryChange]) -> _Undone:
+    """Do as many of the changes as possible; a change that is already done is no failure."""
+    tried, done, failures = 0, 0, []
+    for change in changes:
+        # A change of several attributes is refused as a whole if one of them is done already.
+        parts = [replace(change, changes=[each]) for each in change.changes] if change.kind == "modify" else [change]
+        for part in parts:
+            tried += 1
+            try:
+                directory.change(part)
+                done += 1
+            except DirectoryRefusal as refusal:
+                if refusal.code not in GONE[part.kind]:
+                    failures.append((part, refusal))
+    return _Undone(tried, done, failures)
+
+
+def _subject(ctx: Context, role: Role, name: str, password: str) -> Subject:
+    display_name = ctx.token.display_name if ctx.token else ""
+    fields = {"DisplayName": display_name, "RoleName": name}
+    username = account_text(role.username_template or NAME_TEMPLATE, fields, ctx.now_ns, ctx.random)
+    if not username.strip() or not (username + display_name).isprintable():
+        raise InvalidRequest("failed to generate username: the name is empty, or has characters that cannot be printed")
+    seconds = min(role.default_ttl or ctx.mount.default_lease_ttl_seconds, ctx.mount.max_lease_ttl_seconds)
+    expires_ns = ctx.now_ns + seconds * NANOSECONDS
+    return Subject(username, password, display_name, name, ctx.now_ns, expires_ns, ctx.random(32))
+
+
+def _writable_password(ctx: MountContext, config: Config, role: Role) -> str:
+    """Return a password that stands in LDIF as it is: one that begins with a space or a colon would be changed."""
+    for _ in range(PASSWORD_TRIES_MAX):
+        password = new_password(ctx, config, role.password_policy)
+        if password[0] not in " :<" and not password.endswith(" "):
+            return password
+    raise InvalidRequest(
+        "the password policy makes passwords that LDIF cannot hold: they begin with a space, ':' or '<'"
+    )
+
+
+def _check(ctx: Context, role: Role) -> None:
+    """Check that templates can be filled, and make LDIF."""
+    for field in ("creation_ldif", "deletion_ldif"):
+        if not getattr(role, field):
+            raise failure(f"missing {field}")
+    try:
+        subject = _subject(ctx, role, "role", "password")
+    except RequestError as error:
+        raise failure(f"invalid username_template: {error}") from None
+    for field in ("creation_ldif", "deletion_ldif", "rollback_ldif"):
+        try:
+            if text := getattr(role, field):
+                subject.changes(text)
+        except RequestError as error:
+            raise failure(f"invalid {field}: {error}") from None
+
+
+def _without_base64(text: str) -> str:
+    """Return a text that may be written in Base64; LDIF itself has colons, so it is none."""
+    try:
+        return b64decode("".join(text.split()), validate=True).decode()
+    except (binascii.Error, ValueError):
+        return text
+
+
+def _utf16le(text: str) -> str:
+    return text.encode("utf-16-le").decode(errors="surrogateescape")

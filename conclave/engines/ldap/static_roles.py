@@ -1,0 +1,210 @@
+"""Static roles: existing accounts whose passwords the engine changes again and again, and shows."""
+
+from typing import Annotated, Final
+
+from msgspec import Meta, Struct
+from msgspec.structs import replace
+
+from conclave.engines.ldap.accounts import Account, change_passwords, check_free, find, forget, save
+from conclave.engines.ldap.config import configured
+from conclave.engines.ldap.names import UserName, checked
+from conclave.formats.durations import NANOSECONDS, Seconds
+from conclave.formats.timestamps import rfc3339
+from conclave.sdk.engine import Context, Engine, Feature, Later, MountContext, Response, Step, operation
+from conclave.sdk.errors import InternalError, InvalidRequest, NotFound, RequestError
+from conclave.sdk.fields.marks import needs
+from conclave.sdk.listing import Page, list_names
+
+PERIOD_SECONDS_MIN: Final = 5
+DN_CHARACTERS_MAX: Final = 4_096
+NEVER: Final = "0001-01-01T00:00:00Z"
+"""How Vault writes a time that has not come."""
+
+
+class StaticRole(Struct, frozen=True, array_like=True):
+    """A role, as it is stored; the rest is in its account. New fields come last, with defaults."""
+
+    username: str
+
+
+class WriteStaticRole(Struct):
+    """The fields of a static role; those that are not sent stay as they are."""
+
+    username: Annotated[UserName | None, Meta(description="The user's name; it cannot change.")] = None
+    dn: Annotated[
+        Annotated[str, Meta(max_length=DN_CHARACTERS_MAX)] | None,
+        Meta(description="The user's entry; without it, the user is searched by name."),
+    ] = None
+    rotation_period: Annotated[Seconds | None, Meta(description="How long a password is valid; 5 seconds or more.")] = (
+        None
+    )
+    skip_import_rotation: Annotated[
+        bool | None, Meta(description="Whether the user keeps the present password until it is due.")
+    ] = None
+    password_policy: Annotated[
+        str | None,
+        Meta(description="The password policy for its passwords; by default that of the configuration."),
+        needs(Feature.VAULT_FIELDS),
+    ] = None
+
+
+class StaticRoleOperations(Engine):
+    """Static roles and their credentials."""
+
+    @operation("static-role/{name...}", update=WriteStaticRole)
+    async def write_static_role(self, ctx: MountContext, name: str, body: WriteStaticRole) -> Step:
+        """Take over an account, which changes its password, or change its role."""
+        name = checked(name)
+        if body.password_policy:
+            ctx.password(body.password_policy)
+        if _account(ctx, name) is not None:
+            return lambda step: _update(step, name, body)
+        account = _new_account(ctx, name, body)
+        skips = configured(ctx).skip_static_role_import_rotation
+        if skips if body.skip_import_rotation is None else body.skip_import_rotation:
+            return lambda step: _create(step, name, replace(account, counted_ns=step.now_ns))
+        settle = await change_passwords(
+            ctx,
+            [account.username],
+            prepare=lambda step: _create(step, name, account),
+            give_up=lambda step: _remove(step, name),
+        )
+
+        def finish(step: MountContext) -> Response:
+            settle(step)
+            return Response()
+
+        return finish
+
+    @operation("static-role/{name...}", read=True)
+    def read_static_role(self, ctx: Context, name: str) -> Response:
+        """Return a static role, without the password."""
+        account = _account(ctx, checked(name))
+        if account is None:
+            raise NotFound
+        data = {"dn": account.dn, "rotation_period": account.period_seconds, "username": account.username}
+        if account.password_policy:
+            data["password_policy"] = account.password_policy
+        return Response(({"last_vault_rotation": rfc3339(account.rotated_ns)} if account.rotated_ns else {}) | data)
+
+    @operation("static-role/{name...}", delete=True)
+    def delete_static_role(self, ctx: MountContext, name: str) -> Response:
+        """Let go of an account. It keeps its last password."""
+        return _remove(ctx, checked(name))
+
+    @operation("static-role", list=Page)
+    def list_static_roles(self, ctx: Context, body: Page) -> Response | Later:
+        """List the static roles."""
+        return list_names(ctx.storage, "static-role", body)
+
+    @operation("static-role/{path...}", list=Page)
+    def list_static_roles_below(self, ctx: Context, path: str, body: Page) -> Response | Later:
+        """List the static roles in a folder."""
+        return list_names(ctx.storage, f"static-role/{path.lower()}", body)
+
+    @operation("static-cred/{name...}", read=True)
+    def read_static_credentials(self, ctx: Context, name: str) -> Response:
+        """Return the present password of a static role, and how long it is valid."""
+        account = _account(ctx, checked(name))
+        if account is None:
+            raise InvalidRequest(f"unknown role: {name.lower()}")
+        return Response(
+            {
+                "dn": account.dn,
+                "last_password": account.last_password,
+                "last_vault_rotation": rfc3339(account.rotated_ns) if account.rotated_ns else NEVER,
+                "password": account.password,
+                "rotation_period": account.period_seconds,
+                "ttl": max(0, round((account.due_ns - ctx.now_ns) / NANOSECONDS)),
+                "username": account.username,
+            }
+        )
+
+    @operation("rotate-role/{name...}", update=True)
+    async def rotate_static_role(self, ctx: MountContext, name: str) -> Step:
+        """Change the password of a static role now."""
+        account = _account(ctx, checked(name))
+        if account is None:
+            raise InvalidRequest(f"role doesn't exist: {name.lower()}")
+        try:
+            settle = await change_passwords(ctx, [account.username])
+        except RequestError as error:
+            raise InternalError(
+                "unable to finish rotating credentials; retries will continue in the background but it is also safe to "
+                f"retry manually: {', '.join(error.messages)}"
+            ) from None
+
+        def finish(step: MountContext) -> Response:
+            settle(step)
+            return Response()
+
+        return finish
+
+
+def _account(ctx: Context, name: str) -> Account | None:
+    """Return the account of a role; None if there is no role, or its creation was cut off."""
+    role = ctx.storage.get(f"static-role/{name}", StaticRole)
+    account = None if role is None else find(ctx.storage, role.username)
+    return None if account is None or account.is_incomplete else account
+
+
+def _new_account(ctx: Context, name: str, body: WriteStaticRole) -> Account:
+    if body.username is None:
+        raise InvalidRequest("username is a required field to manage a static account")
+    if not body.username:
+        raise InvalidRequest("username must not be empty")
+    check_free(ctx, body.username, f"static-role/{name}")
+    if body.rotation_period is None:
+        raise InvalidRequest("rotation_period is required to create static accounts")
+    _check_period(body.rotation_period)
+    return Account(
+        body.username,
+        f"static-role/{name}",
+        body.dn or "",
+        period_seconds=body.rotation_period,
+        password_policy=body.password_policy or "",
+    )
+
+
+def _check_period(seconds: int) -> None:
+    if seconds < PERIOD_SECONDS_MIN:
+        raise InvalidRequest(f"rotation_period must be {PERIOD_SECONDS_MIN} seconds or more")
+
+
+def _create(ctx: MountContext, name: str, account: Account) -> Response:
+    if _account(ctx, name) is not None:
+        raise InvalidRequest("the role was created by another request meanwhile")
+    check_free(ctx, account.username, account.owner)
+    _remove(ctx, name)  # the remains of a creation that was cut off
+    ctx.storage.put(f"static-role/{name}", StaticRole(account.username))
+    save(ctx, account)
+    return Response()
+
+
+def _update(ctx: MountContext, name: str, body: WriteStaticRole) -> Response:
+    account = _account(ctx, name)
+    if account is None:
+        raise InvalidRequest("the role was deleted by another request meanwhile")
+    if body.username == "":
+        raise InvalidRequest("username must not be empty")
+    if body.username not in {None, account.username}:
+        raise InvalidRequest("cannot update static account username")
+    if body.dn and body.dn != account.dn:
+        raise InvalidRequest("cannot update static account distinguished name (dn)")
+    if body.skip_import_rotation is not None:
+        raise InvalidRequest("skip_import_rotation has no effect on updates")
+    if body.rotation_period is not None:
+        _check_period(body.rotation_period)
+        account = replace(account, period_seconds=body.rotation_period)
+    if body.password_policy is not None:
+        account = replace(account, password_policy=body.password_policy)
+    save(ctx, account if body.dn is None else replace(account, dn=body.dn))
+    return Response()
+
+
+def _remove(ctx: MountContext, name: str) -> Response:
+    role = ctx.storage.get(f"static-role/{name}", StaticRole)
+    if role is not None:
+        forget(ctx, role.username)
+        ctx.storage.delete(f"static-role/{name}")
+    return Response()

@@ -1,0 +1,73 @@
+"""A certificate authority: X.509 certificates, their revocation, CRLs and OCSP.
+
+Operations:
+
+* `authorities`, `imports`   create and import roots and intermediates
+* `issuers`, `keys`          manage them
+* `config`, `roles`          settings and roles
+* `issuing`                  issue, sign, sign-verbatim
+* `revocation`               revoke, leases, rotation of CRLs
+* `downloads`, `ocsp`        certificates, CRLs and status, without a token
+* `listings`, `tidy`         list certificates, remove expired ones (`tidy_runs`)
+* `acme/`                    certificates for clients that prove their names
+* `external_crls`            sign CRLs whose entries come from the client
+
+A request becomes a certificate in `leaves`: `names` reads the names, `rules` and `validity` apply the role, `extensions` and
+`drafts` build the result within the issuers' `name_constraints`, with a key from `new_keys` and a number from `serials`.
+`catalog`, `settings`, `inventory` and `ledger` hold the records, and `crl` builds CRLs from the ledger.
+`algorithms`, `formats`, `der` and `keystores` adapt the library; `fields` and `authority_fields` declare shared fields.
+
+Sources: RFC 5280; Vault's page "PKI secrets engine (API)"; answers and messages measured on a real server.
+"""
+
+from conclave.engines.pki import tidy, tidy_runs
+from conclave.engines.pki.acme import routes as acme
+from conclave.engines.pki.issuance.roles import RoleOperations
+from conclave.engines.pki.operations.authorities import AuthorityOperations
+from conclave.engines.pki.operations.config import ConfigOperations
+from conclave.engines.pki.operations.downloads import DownloadOperations
+from conclave.engines.pki.operations.external_crls import ExternalCrlOperations
+from conclave.engines.pki.operations.imports import ImportOperations
+from conclave.engines.pki.operations.issuers import IssuerOperations
+from conclave.engines.pki.operations.issuing import IssuingOperations
+from conclave.engines.pki.operations.keys import KeyOperations
+from conclave.engines.pki.operations.listings import ListingOperations
+from conclave.engines.pki.operations.ocsp import OcspOperations
+from conclave.engines.pki.operations.revocation import RevocationOperations
+from conclave.engines.pki.store import crl
+from conclave.sdk.engine import Ending, MountContext
+
+
+class Pki(
+    acme.AcmeOperations,
+    tidy.TidyOperations,
+    ExternalCrlOperations,
+    ListingOperations,
+    OcspOperations,
+    DownloadOperations,
+    RevocationOperations,
+    ConfigOperations,
+    KeyOperations,
+    IssuerOperations,
+    ImportOperations,
+    AuthorityOperations,
+    RoleOperations,
+    IssuingOperations,
+):
+    """A certificate authority for X.509 certificates."""
+
+    type = "pki"
+
+    def run_task(self, ctx: MountContext, task: str) -> Ending:
+        """Build a CRL, tidy, or do the work of ACME."""
+        if task.startswith(acme.TASK_PREFIX):
+            return acme.run_task(ctx, task)
+        if task == tidy.AUTOMATIC_TASK:
+            tidy.start_automatically(ctx)
+            return None
+        if task == tidy_runs.TASK:
+            return tidy_runs.run_task(ctx)
+        return crl.run_task(ctx, task.removeprefix(crl.TASK_PREFIX))
+
+
+__all__ = ["Pki"]

@@ -1,0 +1,121 @@
+"""How ACME uses the roles and issuers of its mount. Refusals are `InvalidRequest`, as in the rest of the engine.
+
+A certificate gets the proven names and the key of the signing request, and nothing else from the client. This also holds for
+the policy `sign-verbatim`: an organization or an extension in a request is not proven.
+"""
+
+from collections.abc import Sequence
+from ipaddress import ip_address
+from typing import Final, NamedTuple
+
+from cryptography import x509
+from msgspec import structs
+
+from conclave.engines.pki.acme.identifiers import Identifier, common_names
+from conclave.engines.pki.encoding.fields import CertificateFields
+from conclave.engines.pki.encoding.formats import SigningRequest
+from conclave.engines.pki.encoding.names import Names
+from conclave.engines.pki.encoding.settings import cluster_of
+from conclave.engines.pki.issuance.drafts import Draft, new_draft
+from conclave.engines.pki.issuance.roles import Role, find_role
+from conclave.engines.pki.issuance.rules import NameRules, check_key
+from conclave.engines.pki.issuance.validity import validity
+from conclave.engines.pki.store.catalog import Issuer, catalog_of
+from conclave.formats.durations import NANOSECONDS
+from conclave.sdk.engine import Context, MountContext
+from conclave.sdk.errors import InvalidRequest
+
+ANY_NAME: Final = Role(allow_any_name=True, key_type="any", require_cn=False, client_flag=False)
+"""The role behind the policy `sign-verbatim`."""
+COMMON_NAME_CHARACTERS_MAX: Final = 64
+"""RFC 5280, appendix A."""
+
+
+class Terms(NamedTuple):
+    """Everything that decides about the certificates of a directory."""
+
+    role: Role
+    issuer: Issuer
+    max_ttl_seconds: int
+    keeps_usages: bool  # those of the role, instead of only ServerAuth
+
+
+def mount_url(ctx: Context) -> str:
+    """Return the URL at which clients reach the mount, with a final slash."""
+    url = cluster_of(ctx.storage).path
+    if not url:
+        raise InvalidRequest(
+            "ACME feature requires local cluster 'path' field configuration to be set: see config/cluster"
+        )
+    return url.rstrip("/") + "/"
+
+
+def role_named(ctx: Context, name: str) -> Role:
+    """Return a role that must exist and store its certificates."""
+    role = find_role(ctx.storage, name)
+    if role is None:
+        raise InvalidRequest(f"role does not exist: {name}")
+    if role.no_store:
+        raise InvalidRequest(f"ACME cannot use the role {name}, because it has no_store=true")
+    return role
+
+
+def issuer_id(ctx: Context, reference: str) -> str:
+    """Return the id of an issuer; empty if it does not exist."""
+    issuer = catalog_of(ctx.storage).find_issuer(reference)
+    return "" if issuer is None else issuer.id
+
+
+def check_names(ctx: MountContext, terms: Terms, identifiers: Sequence[Identifier]) -> None:
+    """Refuse identifiers that the role or the issuer's name constraints forbid."""
+    names, subject = _names(identifiers), x509.Name([])
+    NameRules(ctx, terms.role).check(names, "the order")
+    catalog_of(ctx.storage).check_constraints(terms.issuer, subject, names.alternatives(subject))
+
+
+def draft(ctx: MountContext, terms: Terms, identifiers: Sequence[Identifier], request: SigningRequest) -> Draft:
+    """Return the draft of a certificate, for a request that asks for exactly these identifiers."""
+    role = terms.role if terms.keeps_usages else _for_servers(terms.role)
+    check_key(role, request.kind)
+    rules, names = NameRules(ctx, terms.role), _names(identifiers)
+    # Most clients send no common name. If the role wants one, it is the first identifier that fits.
+    candidates = [each.value for each in (*common_names(request), *(identifiers if role.require_cn else ()))]
+    fitting = (name for name in candidates if len(name) <= COMMON_NAME_CHARACTERS_MAX and rules.allows_name(name))
+    names.common_name = next(fitting, "")
+    rules.check(names, "the order")
+    subject = names.subject(role.fixed_subject)
+    return new_draft(
+        ctx, terms.issuer, role, subject, _validity(ctx, terms), role.fixed_extensions + names.alternatives(subject)
+    )
+
+
+def _validity(ctx: Context, terms: Terms) -> tuple[int, int]:
+    # A client cannot ask for a shorter lifetime, so an issuer that ends soon shortens it instead of refusing.
+    behavior = "truncate" if terms.issuer.settings.leaf_not_after_behavior == "err" else ""
+    role = structs.replace(
+        terms.role, ttl=min(terms.role.ttl or ctx.mount.default_lease_ttl_seconds, terms.max_ttl_seconds)
+    )
+    start, end = validity(ctx, role, CertificateFields(), terms.issuer, behavior)
+    end = min(end, ctx.now_ns // NANOSECONDS + terms.max_ttl_seconds)  # The role may have a fixed not_after.
+    if start >= end:
+        raise InvalidRequest("the role's not_before is beyond the max_ttl of config/acme")
+    return start, end
+
+
+def _names(identifiers: Sequence[Identifier]) -> Names:
+    return Names(
+        hosts=[each.value for each in identifiers if each.type == "dns"],
+        addresses=[ip_address(each.value) for each in identifiers if each.type == "ip"],
+    )
+
+
+def _for_servers(role: Role) -> Role:
+    return structs.replace(
+        role,
+        server_flag=True,
+        client_flag=False,
+        code_signing_flag=False,
+        email_protection_flag=False,
+        ext_key_usage=[],
+        ext_key_usage_oids=[],
+    )

@@ -1,0 +1,116 @@
+"""The certificates of orders: finalization, download and revocation (RFC 8555, sections 7.4 and 7.6)."""
+
+from msgspec import Struct
+
+from conclave.engines.pki.acme import authority, cleanup, jws, limits, orders
+from conclave.engines.pki.acme.exchange import Call, Responder
+from conclave.engines.pki.acme.identifiers import read_request
+from conclave.engines.pki.acme.problems import Problem, missing, reported_as
+from conclave.engines.pki.acme.records import ORDERS, SERIALS, Order, Status
+from conclave.engines.pki.encoding.formats import serial_text, written_der
+from conclave.engines.pki.issuance import leaves
+from conclave.engines.pki.issuance.drafts import Issued
+from conclave.engines.pki.operations import revocation
+from conclave.engines.pki.store.catalog import catalog_of
+from conclave.engines.pki.store.inventory import REVOCATIONS, find_certificate
+from conclave.formats.x509.reader import LIBRARY_ERRORS, Certificate
+from conclave.sdk.engine import Response
+
+
+class _Finalization(Struct):
+    csr: str
+
+
+class _Revocation(Struct):
+    certificate: str
+    reason: int | None = None
+
+
+async def finalize(call: Call, order_id: str) -> Responder:
+    """Sign the certificate of a ready order in a thread; return the step that stores it."""
+    identifiers = _with_status(call, order_id, Status.READY).identifiers
+    request = read_request(jws.decode(call.message.read(_Finalization).csr, "csr"), identifiers)
+    with reported_as("badCSR"):
+        if request.key == call.key.public().key:
+            raise Problem("badCSR", "the certificate's key must differ from the account's key")
+        draft = authority.draft(call.ctx, call.directory.terms, identifiers, request)
+        certificate = await call.ctx.in_thread(lambda: draft.sign(request.key))
+    return lambda later: _keep(later, order_id, certificate)
+
+
+def _keep(call: Call, order_id: str, certificate: Issued) -> Response:
+    ctx, terms = call.ctx, call.directory.terms
+    order = _with_status(call, order_id, Status.READY)  # Another request may have finalized it in the meantime.
+    with reported_as("malformed"):
+        leaves.keep(ctx, catalog_of(ctx.storage), terms.issuer, terms.role, certificate)
+    order.serial, order.issuer_id = serial_text(certificate.serial), terms.issuer.id
+    order.certificate_expires_seconds = certificate.not_after
+    order.save(ctx.storage)
+    ctx.storage.put(SERIALS + order.serial, order.id.encode())
+    limits.count(ctx.storage, call.account, open_names=-len(order.authorizations))
+    call.account.save(ctx.storage)
+    ctx.storage.delete(order.unfinished_path)
+    ctx.unschedule(cleanup.TASK + order.id)
+    return orders.shown(call, order)
+
+
+def download(call: Call, order_id: str) -> Response:
+    """Return the certificate of an order, followed by the chain of its issuer."""
+    order, catalog = _with_status(call, order_id, Status.VALID), catalog_of(call.ctx.storage)
+    stored, issuer = find_certificate(call.ctx.storage, order.serial), catalog.find_issuer(order.issuer_id)
+    if stored is None or issuer is None:
+        raise missing("the certificate or its issuer")
+    chain = [written_der(stored.der), *(each.pem for each in catalog.chain(issuer))]
+    return Response(raw="\n".join(chain).encode() + b"\n", content_type="application/pem-certificate-chain")
+
+
+def _with_status(call: Call, order_id: str, needed: Status) -> Order:
+    order = orders.owned(call, order_id)
+    if (status := order.status(call.ctx.now_ns)) is not needed:
+        raise Problem("orderNotReady", f"the order is {status}, and must be {needed}")
+    return order
+
+
+def revoke(call: Call) -> Response:
+    """Revoke a stored certificate."""
+    asked = call.message.read(_Revocation)
+    if asked.reason:
+        raise Problem("badRevocationReason", "the CRLs contain no reasons; omit the reason, or use 0 (unspecified)")
+    certificate = _stored(call, jws.decode(asked.certificate, "certificate"))
+    with reported_as("malformed"):
+        if not _may_revoke(call, certificate):
+            raise Problem(
+                "unauthorized", "this needs the certificate's key, its account, or proof of its names", status=403
+            )
+        if REVOCATIONS.get(call.ctx.storage, certificate.serial_number) is not None:
+            raise Problem("alreadyRevoked", "the certificate is already revoked")
+        if revocation.revoke(call.ctx, certificate) is None:
+            raise Problem("malformed", "the certificate has expired")
+    return Response(raw=b"")
+
+
+def _stored(call: Call, der: bytes) -> Certificate:
+    try:
+        certificate = Certificate(der)
+    except LIBRARY_ERRORS:
+        raise Problem("malformed", "the certificate cannot be parsed; DER is expected") from None
+    stored = find_certificate(call.ctx.storage, serial_text(abs(certificate.serial_number)))
+    if stored is None or stored.der != der:
+        raise missing("the certificate")
+    return certificate
+
+
+def _may_revoke(call: Call, certificate: Certificate) -> bool:
+    if call.signer is None:
+        return bool(certificate.public_key() == call.key.public().key)
+    storage, now_ns = call.ctx.storage, call.ctx.now_ns
+    order_id = storage.get(SERIALS + serial_text(certificate.serial_number))
+    issued = None if order_id is None else storage.get(ORDERS + order_id.decode(), Order)
+    if issued is None:
+        return False
+    return issued.account_id == call.signer.id or {
+        each.identifier
+        for order in call.signer.orders(storage)
+        for each in order.authorizations
+        if order.status_of(each, now_ns) is Status.VALID
+    }.issuperset(issued.identifiers)

@@ -1,0 +1,150 @@
+"""Removal of ACME records. Unfinished orders expire by a task; `tidy_acme` removes the rest, in bounded steps.
+
+* An account that is revoked or deactivated loses its unfinished orders (RFC 8555, section 7.3.6).
+* An order goes `safety_buffer` after its certificate has expired.
+* An account without orders is revoked at the age `acme_account_safety_buffer`. It goes that long after it has ended.
+* An unused binding goes at the same age.
+
+Source: Vault's API page "PKI secrets engine", section "Tidy".
+"""
+
+from typing import Final
+
+from msgspec import Struct
+
+from conclave.engines.pki.acme import limits
+from conclave.engines.pki.acme.records import (
+    ACCOUNTS,
+    BINDINGS,
+    ORDERS,
+    SERIALS,
+    UNFINISHED,
+    Account,
+    Binding,
+    Order,
+    Status,
+    key_path,
+)
+from conclave.formats.durations import NANOSECONDS
+from conclave.sdk.engine import Context, MountContext, Storage
+from conclave.sdk.records import Records
+
+TASK: Final = "acme/expire/"
+"""The prefix of the task that ends an order."""
+ACCOUNT_TASK: Final = "acme/cancel/"
+"""The prefix of the task that ends the remaining orders of an account."""
+STEP_RECORDS_MAX: Final = 32
+STEP_ORDERS_MAX: Final = 64
+"""Orders of one account that a step ends."""
+_FOLDERS: Final = (ORDERS, ACCOUNTS, BINDINGS)
+
+
+class Progress(Struct, array_like=True):
+    """The position and the results of a run of tidy. New fields go last, with defaults."""
+
+    folder: int = 0
+    cursor: bytes = b""
+    accounts: int = 0
+    revoked_accounts: int = 0
+    deleted_accounts: int = 0
+    deleted_orders: int = 0
+
+    def counts(self) -> dict[str, int]:
+        """Return the fields for `tidy-status`."""
+        return {
+            "total_acme_account_count": self.accounts,
+            "acme_account_revoked_count": self.revoked_accounts,
+            "acme_account_deleted_count": self.deleted_accounts,
+            "acme_orders_deleted_count": self.deleted_orders,
+        }
+
+
+def expire(ctx: Context, order_id: str) -> None:
+    """Remove an order that got no certificate in its time."""
+    order = ctx.storage.get(ORDERS + order_id, Order)
+    if order is not None and not order.serial:
+        _remove_orders(ctx.storage, order.owner(ctx.storage), [order])
+
+
+def end_account(ctx: MountContext, account: Account, status: Status) -> None:
+    """Store an account as revoked or deactivated, and remove its unfinished orders; a task continues if there are many."""
+    account.status, account.since_ns = status, ctx.now_ns
+    _cancel_orders(ctx, account, account.recent_orders)
+
+
+def cancel_remaining(ctx: MountContext, account_id: str) -> None:
+    """Remove more unfinished orders of an account, unless it was restored."""
+    account = ctx.storage.get(ACCOUNTS + account_id, Account)
+    if account is not None and account.status is not Status.VALID:
+        _cancel_orders(ctx, account, [])
+
+
+def _cancel_orders(ctx: MountContext, account: Account, first_ids: list[str]) -> None:
+    storage, folder = ctx.storage, f"{UNFINISHED}{account.id}/"
+    assert isinstance(storage, Records), "engines get this type"
+    listed, _ = storage.directory.list_piece(folder, b"", limit=STEP_ORDERS_MAX)
+    ids = list(dict.fromkeys([*first_ids, *listed]))[:STEP_ORDERS_MAX]
+    orders = [order for each in ids if (order := storage.get(ORDERS + each, Order)) and not order.serial]
+    _remove_orders(storage, account, orders)
+    for each in ids:
+        storage.delete(folder + each)
+        ctx.unschedule(TASK + each)
+    if storage.exists(folder):
+        ctx.schedule(ACCOUNT_TASK + account.id, ctx.now_ns)
+
+
+def tidy(ctx: MountContext, progress: Progress, buffer_seconds: int, account_buffer_seconds: int) -> bool:
+    """Examine the next records and advance `progress`; return whether the run is complete."""
+    storage, folder = ctx.storage, _FOLDERS[progress.folder]
+    assert isinstance(storage, Records), "engines get this type"
+    names, progress.cursor = storage.directory.list_piece(folder, progress.cursor, limit=STEP_RECORDS_MAX)
+    before_ns = ctx.now_ns - (buffer_seconds if folder == ORDERS else account_buffer_seconds) * NANOSECONDS
+    for path in (folder + name for name in names):
+        if folder == ORDERS:
+            _tidy_order(storage, path, before_ns, progress)
+        elif folder == ACCOUNTS:
+            _tidy_account(ctx, path, before_ns, progress)
+        elif (binding := storage.get(path, Binding)) and binding.created_ns < before_ns:
+            storage.delete(path)
+    if not progress.cursor:
+        progress.folder += 1
+    return progress.folder == len(_FOLDERS)
+
+
+def _tidy_order(storage: Storage, path: str, before_ns: int, progress: Progress) -> None:
+    order = storage.get(path, Order)
+    if order is None or (order.serial and order.certificate_expires_seconds * NANOSECONDS >= before_ns):
+        return
+    account = order.owner(storage)
+    if order.serial or account.status is not Status.VALID:
+        _remove_orders(storage, account, [order])
+        progress.deleted_orders += 1
+
+
+def _remove_orders(storage: Storage, account: Account, orders: list[Order]) -> None:
+    """Remove orders of an account, and store the account."""
+    names = sum(len(order.authorizations) for order in orders)
+    open_names = sum(len(order.authorizations) for order in orders if not order.serial)
+    limits.count(storage, account, names=-names, open_names=-open_names)
+    removed = {order.id for order in orders}
+    account.order_count -= len(removed)
+    account.recent_orders = [each for each in account.recent_orders if each not in removed]
+    account.save(storage)
+    for order in orders:
+        storage.delete(SERIALS + order.serial if order.serial else order.unfinished_path)
+        storage.delete(ORDERS + order.id)
+
+
+def _tidy_account(ctx: MountContext, path: str, before_ns: int, progress: Progress) -> None:
+    account = ctx.storage.get(path, Account)
+    progress.accounts += 1
+    if account is None or account.order_count or account.since_ns >= before_ns:
+        return
+    if account.status is Status.VALID:
+        end_account(ctx, account, Status.REVOKED)
+        progress.revoked_accounts += 1
+    else:
+        limits.count(ctx.storage, account, accounts=-1)
+        ctx.storage.delete(key_path(account.directory, account.key))
+        ctx.storage.delete(path)
+        progress.deleted_accounts += 1

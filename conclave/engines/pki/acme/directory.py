@@ -1,0 +1,71 @@
+"""Directories: the role and the issuer behind a URL, and whether the settings allow them.
+
+Source: Vault's API page "PKI secrets engine", section "ACME directories". A closed directory answers 403 instead of Vault's
+500, because clients repeat a 500.
+"""
+
+from typing import Any, NamedTuple
+
+from conclave.engines.pki.acme import authority
+from conclave.engines.pki.acme.problems import Problem, reported_as
+from conclave.engines.pki.acme.settings import ALL, Settings, load
+from conclave.engines.pki.store.catalog import catalog_of
+from conclave.sdk.engine import Context
+
+
+class Directory(NamedTuple):
+    """An open directory. Its path is relative to the mount: "roles/web/acme/"."""
+
+    path: str
+    mount_url: str
+    settings: Settings
+    terms: authority.Terms
+
+    def url(self, resource: str) -> str:
+        """Return the URL of a resource, such as "new-order"."""
+        return self.mount_url + self.path + resource
+
+    def document(self) -> dict[str, Any]:
+        """Return the directory object (RFC 8555, section 7.1.1)."""
+        return {
+            "keyChange": self.url("key-change"),
+            "meta": {"externalAccountRequired": self.settings.requires_binding},
+            "newAccount": self.url("new-account"),
+            "newNonce": self.url("new-nonce"),
+            "newOrder": self.url("new-order"),
+            "revokeCert": self.url("revoke-cert"),
+        }
+
+
+def path_of(issuer_ref: str, role: str) -> str:
+    """Return the path of a directory; both names may be empty."""
+    return (issuer_ref and f"issuer/{issuer_ref}/") + (role and f"roles/{role}/") + "acme/"
+
+
+def find(ctx: Context, issuer_ref: str, role_name: str) -> Directory:
+    """Return the directory for the names in a URL.
+
+    Raises:
+        Problem: it does not exist, or is closed.
+    """
+    settings = load(ctx)
+    if not settings.enabled:
+        raise Problem("malformed", "ACME is disabled on this mount; see config/acme", status=404)
+    if not role_name and settings.default_directory_policy == "forbid":
+        raise _closed("default directory")
+    if role_name and not settings.allows_role(role_name):
+        raise _closed("specified role")
+    with reported_as("malformed"):
+        name = role_name or settings.default_role
+        role = authority.role_named(ctx, name) if name else authority.ANY_NAME
+        issuer = catalog_of(ctx.storage).signer(issuer_ref or role.issuer_ref)
+        url = authority.mount_url(ctx)
+    allowed_ids = (authority.issuer_id(ctx, each) for each in settings.allowed_issuers)
+    if issuer_ref and settings.allowed_issuers != ALL and issuer.id not in allowed_ids:
+        raise _closed("specified issuer")
+    terms = authority.Terms(role, issuer, settings.max_ttl, settings.allow_role_ext_key_usage)
+    return Directory(path_of(issuer_ref, role_name), url, settings, terms)
+
+
+def _closed(what: str) -> Problem:
+    return Problem("unauthorized", f"{what} not allowed by ACME policy", status=403)

@@ -1,0 +1,77 @@
+"""The operator's view of ACME accounts: list them, inspect them, and lock one out. The paths are Vault's."""
+
+from typing import Annotated, Any
+
+from msgspec import Meta, Struct
+
+from conclave.engines.pki.acme import cleanup
+from conclave.engines.pki.acme.exchange import timestamp
+from conclave.engines.pki.acme.records import ACCOUNTS, Account, Order, Status, find
+from conclave.formats.durations import NANOSECONDS
+from conclave.sdk.engine import Context, Engine, Later, MountContext, Response, operation
+from conclave.sdk.errors import InvalidRequest, NotFound
+from conclave.sdk.listing import Page, list_names
+
+
+class WriteStatus(Struct):
+    """The fields of a change of an account."""
+
+    status: Annotated[str, Meta(description="`revoked` or `valid`.")] = ""
+
+
+class ManagementOperations(Engine):
+    """The operations on ACME accounts that need a token."""
+
+    @operation("acme/mgmt/account/keyid", list=Page)
+    def list_acme_accounts(self, ctx: Context, body: Page) -> Response | Later:
+        """List the ACME accounts of all directories."""
+        return list_names(ctx.storage, ACCOUNTS, body)
+
+    @operation("acme/mgmt/account/keyid/{keyid}", read=True)
+    def read_acme_account(self, ctx: Context, keyid: str) -> Response:
+        """Return an ACME account with its latest orders."""
+        account = find(ctx.storage, ACCOUNTS, keyid, Account)
+        if account is None:
+            raise NotFound
+        return Response(
+            _shown(account) | {"orders": [_order(each, ctx.now_ns) for each in account.orders(ctx.storage)]}
+        )
+
+    @operation("acme/mgmt/account/keyid/{keyid}", update=WriteStatus)
+    def write_acme_account(self, ctx: MountContext, keyid: str, body: WriteStatus) -> Response:
+        """Revoke or restore an ACME account; its unfinished orders end, and its certificates stay valid."""
+        account = find(ctx.storage, ACCOUNTS, keyid, Account)
+        if account is None:
+            raise InvalidRequest(f"ACME account {keyid} did not exist")
+        if body.status not in (Status.VALID, Status.REVOKED):
+            raise InvalidRequest("status must be valid or revoked")
+        if account.status is Status.DEACTIVATED:
+            raise InvalidRequest("the account's owner has deactivated it, which is final")
+        if account.status is Status.VALID and body.status == Status.REVOKED:
+            cleanup.end_account(ctx, account, Status.REVOKED)
+        elif account.status != body.status:
+            account.status, account.since_ns = Status.VALID, ctx.now_ns
+            account.save(ctx.storage)
+        return Response(_shown(account))
+
+
+def _shown(account: Account) -> dict[str, Any]:
+    return {
+        "key_id": account.id,
+        "status": account.status.value,
+        "directory": account.directory,
+        "contacts": account.contact,
+        "created_time": timestamp(account.created_ns),
+        "revoked_time": "" if account.status is Status.VALID else timestamp(account.since_ns),
+        "eab": {"eab_id": account.binding_id} if account.binding_id else {},
+    }
+
+
+def _order(order: Order, now_ns: int) -> dict[str, str]:
+    return {
+        "order_id": order.id,
+        "status": order.status(now_ns).value,
+        "order_expiry": timestamp(order.expires_ns),
+        "cert_serial_number": order.serial,
+        "cert_expiry": timestamp(order.certificate_expires_seconds * NANOSECONDS) if order.serial else "",
+    }

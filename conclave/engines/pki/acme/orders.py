@@ -1,0 +1,160 @@
+"""Orders, their authorizations and their challenges, as clients see them (RFC 8555, sections 7.4 and 7.5).
+
+An account sees only its own orders. The id of an authorization is the id of its order and its position there.
+"""
+
+from typing import Any, Final
+
+from msgspec import Struct
+
+from conclave.crypto.primitives import new_uuid
+from conclave.engines.pki.acme import authority, cleanup, jws, limits, records, validation
+from conclave.engines.pki.acme.exchange import Call, answer, timestamp
+from conclave.engines.pki.acme.identifiers import Identifier, canonical
+from conclave.engines.pki.acme.problems import Problem, missing, reported_as
+from conclave.engines.pki.acme.records import ORDERS, Authorization, Order, Status
+from conclave.formats.durations import NANOSECONDS
+from conclave.sdk.engine import Response
+
+IDENTIFIERS_MAX: Final = 100
+"""Names and addresses in one order, as at Let's Encrypt."""
+LIFETIME_SECONDS: Final = 24 * 3600
+"""Time to prove the names and to finalize."""
+RECENT_MAX: Final = 50
+"""An account's list of orders has this many, because each takes a read."""
+
+
+class _NewOrder(Struct, rename="camel"):
+    identifiers: list[Identifier]
+    not_before: str | None = None
+    not_after: str | None = None
+
+
+class _Update(Struct):
+    status: str | None = None
+
+
+def create(call: Call) -> Response:
+    """Create an order for names that the directory's role allows."""
+    ctx, account = call.ctx, call.account
+    authorizations = [Authorization(each, jws.encode(ctx.random(32))) for each in _identifiers(call)]
+    order = Order(new_uuid(ctx.random), account.id, ctx.now_ns + LIFETIME_SECONDS * NANOSECONDS, authorizations)
+    limits.count(ctx.storage, account, open_names=len(authorizations), names=len(authorizations))
+    account.order_count += 1
+    account.recent_orders = [*account.recent_orders, order.id][-RECENT_MAX:]
+    account.save(ctx.storage)
+    order.save(ctx.storage)
+    ctx.storage.put(order.unfinished_path, b"")
+    ctx.schedule(cleanup.TASK + order.id, order.expires_ns)
+    return shown(call, order, status=201)
+
+
+def _identifiers(call: Call) -> list[Identifier]:
+    asked = call.message.read(_NewOrder)
+    if asked.not_before or asked.not_after:
+        raise Problem("malformed", "notBefore and notAfter are not supported; the role decides the lifetime")
+    if not 1 <= len(asked.identifiers) <= IDENTIFIERS_MAX:
+        raise Problem("malformed", f"an order needs 1 to {IDENTIFIERS_MAX} identifiers")
+    identifiers = list(dict.fromkeys(map(canonical, asked.identifiers)))
+    with reported_as("rejectedIdentifier", "the server will not issue certificates for the identifier: "):
+        authority.check_names(call.ctx, call.directory.terms, identifiers)
+    return identifiers
+
+
+def owned(call: Call, order_id: str) -> Order:
+    """Return an order of the signing account.
+
+    Raises:
+        Problem: it has no such order.
+    """
+    account, order = call.account, records.find(call.ctx.storage, ORDERS, order_id, Order)
+    if order is None or order.account_id != account.id:
+        raise missing("the order")
+    return order
+
+
+def listed(call: Call) -> Response:
+    """Return the URLs of the latest orders, without failed ones."""
+    usable = (
+        order for order in call.account.orders(call.ctx.storage) if order.status(call.ctx.now_ns) is not Status.INVALID
+    )
+    return answer({"orders": [call.directory.url(f"order/{order.id}") for order in usable]})
+
+
+def shown(call: Call, order: Order, *, status: int = 200) -> Response:
+    """Return an order as an answer."""
+    url = call.directory.url(f"order/{order.id}")
+    document: dict[str, Any] = {
+        "status": order.status(call.ctx.now_ns),
+        "expires": timestamp(order.expires_ns),
+        "identifiers": order.identifiers,
+        "authorizations": [call.directory.url(f"authorization/{each}") for each in _authorization_ids(order)],
+        "finalize": f"{url}/finalize",
+    }
+    if order.serial:
+        document["certificate"] = f"{url}/cert"
+    if errors := [each.error for each in order.authorizations if each.error and each.status is Status.INVALID]:
+        document["error"] = Problem(*errors[0]).document()
+    return answer(document, status=status, location=url)
+
+
+def authorization(call: Call, auth_id: str) -> Response:
+    """Return an authorization, after deactivating it on request."""
+    order, position = _locate(call, auth_id)
+    proof = order.authorizations[position]
+    if call.message.read(_Update).status == Status.DEACTIVATED:
+        if order.status_of(proof, call.ctx.now_ns) in (Status.INVALID, Status.EXPIRED):
+            raise Problem("malformed", "only a pending or valid authorization can be deactivated")
+        proof.status = Status.DEACTIVATED
+        order.save(call.ctx.storage)
+    is_decided = proof.status in (Status.VALID, Status.INVALID)
+    kinds = (proof.challenge,) if is_decided else proof.identifier.challenges
+    document = {
+        "status": order.status_of(proof, call.ctx.now_ns),
+        "expires": timestamp(order.expires_ns),
+        "identifier": Identifier(proof.identifier.type, proof.identifier.host),
+        "challenges": [_challenge(call, auth_id, proof, kind) for kind in kinds],
+    }
+    return answer({**document, "wildcard": True} if proof.identifier.is_wildcard else document)
+
+
+def challenge(call: Call, auth_id: str, kind: str) -> Response:
+    """Return a challenge. A request with a payload starts its validation."""
+    order, position = _locate(call, auth_id)
+    proof = order.authorizations[position]
+    if kind not in proof.identifier.challenges:
+        raise missing("the challenge")
+    if call.message.payload and proof.challenge != kind:
+        call.message.read(dict[str, Any])
+        if (status := order.status_of(proof, call.ctx.now_ns)) is not Status.PENDING:
+            raise Problem("malformed", f"the authorization is {status}")
+        if proof.challenge:
+            raise Problem("malformed", f"the challenge {proof.challenge} of this authorization is already in progress")
+        validation.enqueue(call.ctx, call.account, order.id, position)
+        proof.challenge = kind
+        order.save(call.ctx.storage)
+    response = answer(_challenge(call, auth_id, proof, kind))
+    response.headers = {"Link": f'<{call.directory.url(f"authorization/{auth_id}")}>;rel="up"'}
+    return response
+
+
+def _authorization_ids(order: Order) -> list[str]:
+    return [f"{order.id}-{position}" for position in range(len(order.authorizations))]
+
+
+def _locate(call: Call, auth_id: str) -> tuple[Order, int]:
+    order = owned(call, auth_id.rpartition("-")[0])
+    ids = _authorization_ids(order)
+    if auth_id not in ids:
+        raise missing("the authorization")
+    return order, ids.index(auth_id)
+
+
+def _challenge(call: Call, auth_id: str, proof: Authorization, kind: str) -> dict[str, Any]:
+    document = {"type": kind, "url": call.directory.url(f"challenge/{auth_id}/{kind}"), "token": proof.token}
+    if kind != proof.challenge:
+        return {**document, "status": Status.PENDING}
+    if proof.validated_ns:
+        return {**document, "status": Status.VALID, "validated": timestamp(proof.validated_ns)}
+    error = {} if proof.error is None else {"error": Problem(*proof.error).document()}
+    return {**document, "status": Status.PROCESSING if proof.status is Status.PENDING else Status.INVALID, **error}

@@ -1,0 +1,214 @@
+"""The three ways to check a client's control of a name: http-01, dns-01 and tls-alpn-01.
+
+Clients without a token choose the hosts, so these rules apply:
+
+* Connections go only to ports 80 and 443, without proxies, and never to link-local, multicast or unspecified addresses.
+* Every address must be within the mount's permitted ranges, and outside its excluded ones.
+* A name is resolved once, and the checked address is the one that is used. The same holds for each redirect.
+* Answers have limits of time and size, and their content never appears in an error.
+
+Source: RFC 8555, sections 8.3, 8.4 and 10.4; RFC 8737 (tls-alpn-01).
+"""
+
+import asyncio
+import socket
+import ssl
+from collections.abc import Awaitable, Callable
+from contextlib import aclosing
+from hashlib import sha256
+from ipaddress import IPv6Address, ip_address
+from typing import Any, Final, TypeVar
+
+import dns.asyncresolver
+import dns.exception
+import dns.resolver
+import httpx
+from cryptography import x509
+
+from conclave.engines.pki.acme import jws
+from conclave.engines.pki.acme.identifiers import Identifier, alternative_names, of_text
+from conclave.engines.pki.acme.problems import Problem
+from conclave.engines.pki.acme.settings import Settings, resolver_address
+from conclave.formats.x509.reader import LIBRARY_ERRORS, Certificate
+
+T = TypeVar("T")
+
+PORTS: Final = {"http": 80, "https": 443}
+ATTEMPT_SECONDS_MAX: Final = 7.0
+"""Below the time limit of a task."""
+CONNECT_SECONDS_MAX: Final = 3.0
+"""Leaves time for a second address."""
+ADDRESSES_MAX: Final = 8
+REDIRECTS_MAX: Final = 10
+BODY_BYTES_MAX: Final = 512
+"""A key authorization has 87."""
+_ALPN: Final = "acme-tls/1"
+_ACME_IDENTIFIER: Final = x509.ObjectIdentifier("1.3.6.1.5.5.7.1.31")
+_OCTET_STRING_OF_32: Final = b"\x04\x20"
+
+
+class Prober:
+    """Checks challenges. Create it in a thread, because the first one loads libraries. It keeps no connection open.
+
+    Args:
+        settings: for the DNS server and the address ranges.
+        call: runs a blocking call in a thread.
+    """
+
+    def __init__(self, settings: Settings, call: Callable[[Callable[[], Any]], Awaitable[Any]]) -> None:
+        self._settings, self._resolver = settings, settings.dns_resolver
+        self._call = call
+        self._http = httpx.AsyncHTTPTransport(
+            verify=_any_certificate(), limits=httpx.Limits(max_keepalive_connections=0)
+        )
+        self._alpn = _any_certificate()
+        self._alpn.set_alpn_protocols([_ALPN])
+
+    async def check(self, kind: str, host: str, key_authorization: str) -> None:
+        """Check that a host presents a key authorization ("token.thumbprint").
+
+        Raises:
+            Problem: it does not, or cannot be reached.
+        """
+        probe = {"http-01": self._http_01, "dns-01": self._dns_01, "tls-alpn-01": self._tls_alpn_01}[kind]
+        try:
+            async with asyncio.timeout(ATTEMPT_SECONDS_MAX):
+                await probe(host, key_authorization)
+        except TimeoutError:
+            raise Problem("connection", f"{host} did not answer within {ATTEMPT_SECONDS_MAX:g} seconds") from None
+        except (httpx.HTTPError, httpx.InvalidURL, ValueError):
+            raise Problem("connection", f"{host} sent an invalid answer or redirect") from None
+
+    async def _http_01(self, host: str, expected: str) -> None:
+        path = f"/.well-known/acme-challenge/{expected.partition('.')[0]}"
+        first = url = httpx.URL(scheme="http", host=host, path=path)
+        for _ in range(REDIRECTS_MAX + 1):
+            async with aclosing(await self._get(url)) as reply:
+                if reply.has_redirect_location:
+                    url = url.join(reply.headers["location"])
+                    continue
+                if not reply.is_success:
+                    raise Problem("incorrectResponse", f"{first} answered with the status {reply.status_code}")
+                if (await _body(reply)).strip() != expected.encode():
+                    raise Problem("incorrectResponse", f"{first} did not return the key authorization")
+                return
+        raise Problem("connection", f"{first} has more than {REDIRECTS_MAX} redirects")
+
+    async def _get(self, url: httpx.URL) -> httpx.Response:
+        if url.scheme not in PORTS or url.port not in (None, *PORTS.values()):
+            raise Problem("connection", "a redirect must lead to http or https, on port 80 or 443")
+        host, port = url.raw_host.decode(), url.port or PORTS[url.scheme]
+        headers = {"Host": url.netloc.decode(), "User-Agent": "Conclave ACME", "Accept": "*/*", "Connection": "close"}
+        extensions = {"sni_hostname": host, "timeout": {"connect": CONNECT_SECONDS_MAX}}
+
+        async def send(address: str) -> httpx.Response:
+            request = httpx.Request(
+                "GET", url.copy_with(host=address, port=port), headers=headers, extensions=extensions
+            )
+            return await self._http.handle_async_request(request)
+
+        return await self._reach(host, port, send)
+
+    async def _dns_01(self, host: str, expected: str) -> None:
+        name = f"_acme-challenge.{host}"
+        texts = [b"".join(record.strings).strip() for record in await self._records(name, "TXT")]
+        if not texts:
+            raise Problem("dns", f"{name} has no TXT record")
+        if jws.encode(sha256(expected.encode()).digest()).encode() not in texts:
+            raise Problem("incorrectResponse", f"no TXT record of {name} matches the key authorization")
+
+    async def _tls_alpn_01(self, host: str, expected: str) -> None:
+        async def handshake(address: str) -> bytes:
+            async with asyncio.timeout(CONNECT_SECONDS_MAX):
+                transport, _ = await asyncio.get_running_loop().create_connection(
+                    asyncio.Protocol, address, PORTS["https"], ssl=self._alpn, server_hostname=host
+                )
+            session: ssl.SSLObject | None = transport.get_extra_info("ssl_object")
+            transport.abort()
+            if session is None or session.selected_alpn_protocol() != _ALPN:
+                raise Problem("tls", f"{host} did not select the protocol {_ALPN}")
+            return session.getpeercert(binary_form=True) or b""
+
+        _check_certificate(await self._reach(host, PORTS["https"], handshake), host, expected)
+
+    async def _reach(self, host: str, port: int, connect: Callable[[str], Awaitable[T]]) -> T:
+        """Return the result for the first address of a host that accepts a connection."""
+        usable = list(filter(is_permitted, await self._addresses(host)))
+        allowed = list(filter(self._settings.allows_address, usable))
+        if usable and not allowed:
+            raise Problem("rejectedIdentifier", f"the address ranges in config/acme do not allow contacting {host}")
+        problem = Problem("dns", f"{host} has no usable address")
+        for address in allowed[:ADDRESSES_MAX]:
+            try:
+                return await connect(address)
+            except ssl.SSLError:
+                problem = Problem("tls", f"the TLS handshake with {host} failed")
+            except (OSError, httpx.ConnectError, httpx.ConnectTimeout):
+                problem = Problem("connection", f"cannot connect to {host} at {address}, port {port}")
+        raise problem
+
+    async def _addresses(self, host: str) -> list[str]:
+        if of_text(host).type == "ip":
+            return [host]
+        if self._resolver:
+            answers = await asyncio.gather(
+                self._records(host, "A"), self._records(host, "AAAA"), return_exceptions=True
+            )
+            addresses = [record.address for each in answers if isinstance(each, list) for record in each]
+            if not addresses and isinstance(answers[0], BaseException):
+                raise answers[0]
+            return addresses
+        try:
+            found = await self._call(lambda: socket.getaddrinfo(host, None, type=socket.SOCK_STREAM))
+        except OSError as error:
+            raise Problem("dns", f"cannot resolve {host}: {error.strerror}") from None
+        return [address for *_, (address, *_) in found]
+
+    async def _records(self, name: str, kind: str) -> list[Any]:
+        try:
+            resolver = dns.asyncresolver.Resolver(configure=not self._resolver)
+            if self._resolver:
+                address, resolver.port = resolver_address(self._resolver)
+                resolver.nameservers = [address]
+            return list(await resolver.resolve(name, kind, search=False, lifetime=CONNECT_SECONDS_MAX))
+        except (dns.resolver.NXDOMAIN, dns.resolver.NoAnswer):
+            return []
+        except (dns.exception.DNSException, OSError) as error:
+            raise Problem("dns", f"the {kind} query for {name} failed ({type(error).__name__})") from None
+
+
+def is_permitted(text: str) -> bool:
+    """Tell whether an address may be contacted. Private ones may: they are the purpose of a private authority."""
+    address = ip_address(text)
+    if isinstance(address, IPv6Address):
+        address = address.ipv4_mapped or address
+    return not (address.is_link_local or address.is_multicast or address.is_unspecified)
+
+
+async def _body(reply: httpx.Response) -> bytes:
+    body = b""
+    async for piece in reply.aiter_raw():
+        body += piece
+        if len(body) > BODY_BYTES_MAX:
+            raise Problem("incorrectResponse", f"the answer to the challenge has more than {BODY_BYTES_MAX} bytes")
+    return body
+
+
+def _check_certificate(der: bytes, host: str, expected: str) -> None:
+    try:
+        extensions = Certificate(der).extensions
+        proof = extensions.get_extension_for_oid(_ACME_IDENTIFIER)
+    except (*LIBRARY_ERRORS, x509.ExtensionNotFound):
+        raise Problem("incorrectResponse", f"{host} sent no certificate with an acmeIdentifier") from None
+    if alternative_names(extensions) != [Identifier("dns", host)]:
+        raise Problem("incorrectResponse", f"the challenge's certificate must have {host} as its only name")
+    if not proof.critical or proof.value.public_bytes() != _OCTET_STRING_OF_32 + sha256(expected.encode()).digest():
+        raise Problem("incorrectResponse", "the acmeIdentifier must be critical, and match the key authorization")
+
+
+def _any_certificate() -> ssl.SSLContext:
+    """Return a context that accepts every certificate: the host may not have a valid one yet."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
+    return context

@@ -1,0 +1,145 @@
+"""Accounts and orders as they are stored. New fields go last, with defaults.
+
+An order contains its authorizations, and its status follows from theirs (RFC 8555, section 7.1.6). As in Vault, orders do not
+share authorizations: every renewal proves its names again.
+"""
+
+import re
+from enum import StrEnum
+from hashlib import sha256
+from typing import Final, TypeVar
+
+from msgspec import Struct
+
+from conclave.engines.pki.acme.identifiers import Identifier
+from conclave.engines.pki.acme.jws import Key
+from conclave.sdk.engine import Storage
+
+T = TypeVar("T")
+
+ACCOUNTS: Final = "acme/accounts/"
+ORDERS: Final = "acme/orders/"
+BINDINGS: Final = "acme/bindings/"
+SERIALS: Final = "acme/serials/"
+"""The id of the order for each issued certificate."""
+UNFINISHED: Final = "acme/unfinished/"
+"""A folder for each account, with an empty record for each order without a certificate. Earlier releases do not keep it."""
+_ID: Final = re.compile(r"[0-9a-f-]{36}")
+
+
+class Status(StrEnum):
+    """The states of accounts, orders, authorizations and challenges."""
+
+    PENDING = "pending"
+    PROCESSING = "processing"
+    READY = "ready"
+    VALID = "valid"
+    INVALID = "invalid"
+    DEACTIVATED = "deactivated"
+    EXPIRED = "expired"
+    REVOKED = "revoked"
+
+
+class Account(Struct, array_like=True):
+    """An account. It belongs to one directory."""
+
+    id: str
+    directory: str  # "roles/web/acme/"
+    key: Key
+    created_ns: int
+    since_ns: int  # when it got its status
+    contact: list[str] = []
+    binding_id: str = ""
+    status: Status = Status.VALID
+    recent_orders: list[str] = []
+    order_count: int = 0
+    open_names: int = 0  # in its orders without a certificate
+
+    @property
+    def group(self) -> str:
+        """Accounts with and without an external binding have separate limits and queues."""
+        return "bound" if self.binding_id else "unbound"
+
+    def orders(self, storage: Storage) -> list["Order"]:
+        """Return its latest orders."""
+        return [order for each in self.recent_orders if (order := storage.get(ORDERS + each, Order))]
+
+    def save(self, storage: Storage) -> None:
+        """Store the account."""
+        storage.put(ACCOUNTS + self.id, self)
+
+
+class Authorization(Struct, array_like=True):
+    """The proof for one identifier, and the challenge that the client has chosen."""
+
+    identifier: Identifier
+    token: str
+    status: Status = Status.PENDING
+    challenge: str = ""
+    attempts: int = 0
+    error: tuple[str, str] | None = None  # kind and detail of the last failure
+    validated_ns: int = 0
+
+
+class Order(Struct, array_like=True):
+    """An order, and its certificate once that is issued."""
+
+    id: str
+    account_id: str
+    expires_ns: int
+    authorizations: list[Authorization]
+    serial: str = ""
+    issuer_id: str = ""
+    certificate_expires_seconds: int = 0
+
+    @property
+    def identifiers(self) -> list[Identifier]:
+        """The ordered names and addresses."""
+        return [each.identifier for each in self.authorizations]
+
+    @property
+    def unfinished_path(self) -> str:
+        """The path of its record below `UNFINISHED`."""
+        return f"{UNFINISHED}{self.account_id}/{self.id}"
+
+    def status(self, now_ns: int) -> Status:
+        """Return the status of the order."""
+        if self.serial:
+            return Status.VALID
+        unproven = {self.status_of(each, now_ns) for each in self.authorizations} - {Status.VALID}
+        if not unproven:
+            return Status.READY
+        return Status.PENDING if unproven == {Status.PENDING} else Status.INVALID
+
+    def status_of(self, authorization: Authorization, now_ns: int) -> Status:
+        """Return the status of an authorization, which expires with its order."""
+        is_expired = now_ns >= self.expires_ns and authorization.status in (Status.PENDING, Status.VALID)
+        return Status.EXPIRED if is_expired else authorization.status
+
+    def owner(self, storage: Storage) -> Account:
+        """Return the account of the order."""
+        account = storage.get(ACCOUNTS + self.account_id, Account)
+        assert account is not None, "an account is kept while it has orders"
+        return account
+
+    def save(self, storage: Storage) -> None:
+        """Store the order."""
+        storage.put(ORDERS + self.id, self)
+
+
+class Binding(Struct, frozen=True, array_like=True):
+    """An unused key for external account binding."""
+
+    directory: str
+    key: bytes
+    created_ns: int
+
+
+def find(storage: Storage, folder: str, record_id: str, as_type: type[T]) -> T | None:
+    """Return a record by an id that may come from a client."""
+    return storage.get(folder + record_id, as_type) if _ID.fullmatch(record_id) else None
+
+
+def key_path(directory: str, key: Key) -> str:
+    """Return the path of the record with the id of a key's account."""
+    return "acme/keys/" + sha256(directory.encode() + key.json).hexdigest()

@@ -1,0 +1,188 @@
+"""The settings of ACME for a mount: `config/acme`. A write changes only the given fields.
+
+Source: Vault's API page "PKI secrets engine", section "Set ACME configuration".
+"""
+
+import os
+from ipaddress import ip_address
+from typing import Annotated, Final
+
+from msgspec import Meta, Struct, structs
+
+from conclave.engines.pki.acme import authority
+from conclave.formats.durations import Seconds
+from conclave.formats.text import variable
+from conclave.sdk.engine import Context, Feature, Response
+from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.fields import cidrs
+from conclave.sdk.fields.marks import needs
+
+ALL: Final = ("*",)
+ALLOWED_MAX: Final = 100
+"""Entries of `allowed_roles` and of `allowed_issuers`; each takes a read."""
+_PATH: Final = "acme/config"
+_EAB_POLICIES: Final = ("not-required", "new-account-required", "always-required")
+_HEADERS: Final = ("Link", "Location", "Replay-Nonce")
+
+
+class Settings(Struct, frozen=True, array_like=True):
+    """The settings as they are stored. New fields go last, with defaults."""
+
+    enabled: bool = False
+    allowed_issuers: tuple[str, ...] = ALL
+    allowed_roles: tuple[str, ...] = ALL
+    allow_role_ext_key_usage: bool = False
+    default_directory_policy: str = "sign-verbatim"
+    dns_resolver: str = ""
+    eab_policy: str = "not-required"
+    max_ttl: int = 90 * 24 * 3600
+    challenge_permitted_ip_ranges: tuple[str, ...] | None = None
+    challenge_excluded_ip_ranges: tuple[str, ...] | None = None
+
+    @property
+    def default_role(self) -> str:
+        """The role of directories that name none; empty if there is none."""
+        kind, _, name = self.default_directory_policy.partition(":")
+        return name if kind == "role" else ""
+
+    @property
+    def requires_binding(self) -> bool:
+        """Whether new accounts need an external binding."""
+        return self.eab_policy != "not-required"
+
+    def allows_role(self, name: str) -> bool:
+        """Tell whether ACME may use a role."""
+        return self.allowed_roles == ALL or name in self.allowed_roles
+
+    def allows_address(self, address: str) -> bool:
+        """Tell whether the ranges let a challenge contact an address; an exclusion takes priority."""
+        excluded = self.challenge_excluded_ip_ranges
+        is_excluded = bool(excluded and cidrs.contains(excluded, address))
+        return not is_excluded and cidrs.contains(self.challenge_permitted_ip_ranges or (), address)
+
+
+class WriteSettings(Struct):
+    """The fields of `config/acme`."""
+
+    enabled: Annotated[bool | None, Meta(description="Whether the mount answers ACME requests.")] = None
+    allowed_issuers: Annotated[list[str] | None, Meta(description="Issuers that a directory's URL may name, or *.")] = (
+        None
+    )
+    allowed_roles: Annotated[list[str] | None, Meta(description="Roles that ACME may use, or *.")] = None
+    allow_role_ext_key_usage: Annotated[
+        bool | None, Meta(description="Use the role's extended key usages instead of only ServerAuth.")
+    ] = None
+    default_directory_policy: Annotated[
+        str | None, Meta(description="For directories without a role: sign-verbatim, forbid or role:NAME.")
+    ] = None
+    dns_resolver: Annotated[str | None, Meta(description="DNS server for challenges, as IP:port.")] = None
+    eab_policy: Annotated[str | None, Meta(description="not-required, new-account-required or always-required.")] = None
+    max_ttl: Annotated[Seconds | None, Meta(description="Longest lifetime of a certificate; initially 90 days.")] = None
+    challenge_permitted_ip_ranges: Annotated[
+        list[str] | None,
+        Meta(description="The only address ranges that challenges may contact; empty for all."),
+        needs(Feature.VAULT_FIELDS),
+    ] = None
+    challenge_excluded_ip_ranges: Annotated[
+        list[str] | None,
+        Meta(description="Address ranges that challenges never contact, even if they are permitted."),
+        needs(Feature.VAULT_FIELDS),
+    ] = None
+
+
+def load(ctx: Context) -> Settings:
+    """Return the settings in effect."""
+    stored = _stored(ctx)
+    return structs.replace(stored, eab_policy="always-required") if _restricting_variable() else stored
+
+
+def shown(ctx: Context) -> Response:
+    """Return the settings as an answer, with warnings about anything that stops clients."""
+    stored = _stored(ctx)
+    missing = [name for name in _HEADERS if name.lower() not in ctx.mount.response_headers]
+    if stored.enabled and missing:
+        ctx.warn(f"ACME clients will fail until the mount's allowed_response_headers include {', '.join(missing)}.")
+    if stored.enabled and stored != load(ctx):
+        ctx.warn(f"{_restricting_variable()} is set, so every account needs an external binding.")
+    return Response(structs.asdict(stored))
+
+
+def change(ctx: Context, body: WriteSettings) -> None:
+    """Store the given fields.
+
+    Raises:
+        InvalidRequest: the resulting settings are invalid.
+    """
+    given = {name: value for name, value in structs.asdict(body).items() if value is not None}
+    for field in given.keys() & {"challenge_permitted_ip_ranges", "challenge_excluded_ip_ranges"}:
+        given[field] = _checked_ranges(field, given[field])
+    new = structs.replace(
+        _stored(ctx), **{name: tuple(each) if isinstance(each, list) else each for name, each in given.items()}
+    )
+    if given != {"enabled": False}:  # Disabling must work even after a role or an issuer was deleted.
+        _check_values(new)
+        _check_references(ctx, new)
+    ctx.storage.put(_PATH, new)
+
+
+def _checked_ranges(field: str, texts: list[str]) -> list[str]:
+    try:
+        return cidrs.check_cidrs(texts, keeps_length=True)
+    except InvalidRequest as error:
+        raise InvalidRequest(f"invalid CIDR or IP address in {field}: {error}") from None
+
+
+def _check_values(new: Settings) -> None:
+    if new.eab_policy not in _EAB_POLICIES:
+        raise InvalidRequest(f"invalid eab policy name: use one of {', '.join(_EAB_POLICIES)}")
+    if new.enabled and new.eab_policy != "always-required" and (name := _restricting_variable()):
+        raise InvalidRequest(f"{name} is set, so eab_policy must be always-required")
+    if not new.default_role and new.default_directory_policy not in ("forbid", "sign-verbatim"):
+        raise InvalidRequest("invalid default_directory_policy: use forbid, sign-verbatim or role:NAME")
+    if new.max_ttl <= 0:
+        raise InvalidRequest("max_ttl must be greater than 0")
+    if new.dns_resolver:
+        resolver_address(new.dns_resolver)
+    for field, names in (("allowed_roles", new.allowed_roles), ("allowed_issuers", new.allowed_issuers)):
+        if names != ALL and ("*" in names or not 1 <= len(names) <= ALLOWED_MAX):
+            raise InvalidRequest(f"{field} must be either '*' or 1 to {ALLOWED_MAX} names")
+    if new.default_role and not new.allows_role(new.default_role):
+        raise InvalidRequest("the role of default_directory_policy must be in allowed_roles")
+
+
+def _check_references(ctx: Context, new: Settings) -> None:
+    if new.default_role:
+        authority.role_named(ctx, new.default_role)
+    for name in () if new.allowed_roles == ALL else new.allowed_roles:
+        authority.role_named(ctx, name)
+    for reference in () if new.allowed_issuers == ALL else new.allowed_issuers:
+        if not authority.issuer_id(ctx, reference):
+            raise InvalidRequest(f"allowed_issuers: unable to find PKI issuer for reference: {reference}")
+    if new.enabled:
+        authority.mount_url(ctx)
+
+
+def resolver_address(text: str) -> tuple[str, int]:
+    """Split the address of a DNS server.
+
+    Raises:
+        InvalidRequest: it is not an IP address with a port.
+    """
+    host, _, port = text.strip().rpartition(":")
+    try:
+        address = ip_address(host.strip("[]"))
+        if 0 < int(port) < 65536 and host.startswith("[") == (address.version == 6):
+            return str(address), int(port)
+    except ValueError:
+        pass
+    raise InvalidRequest("failed to parse DNS resolver address: expected IP:port, such as 10.0.0.2:53 or [fd00::2]:53")
+
+
+def _stored(ctx: Context) -> Settings:
+    return ctx.storage.recall(_PATH, Settings) or Settings()
+
+
+def _restricting_variable() -> str:
+    """Return the name of the server's environment variable that forbids accounts without a binding, if it is set."""
+    name, value = variable(os.environ, "BAO_DISABLE_PUBLIC_ACME", "VAULT_DISABLE_PUBLIC_ACME")
+    return "" if value.lower() in ("0", "f", "false") else name

@@ -1,0 +1,131 @@
+"""The queues of challenges that wait for validation, and the task that works on each queue.
+
+The queues are stored, so a new leader continues them. There are few of them, so that slow hosts cannot occupy all tasks of
+the mount and delay its CRLs. An account always uses the same queue. Failures are retried (RFC 8555, section 8.2).
+"""
+
+import asyncio
+import logging
+from typing import TYPE_CHECKING, Final
+from zlib import crc32
+
+from msgspec import Struct
+
+from conclave.engines.pki.acme import settings
+from conclave.engines.pki.acme.problems import Problem
+from conclave.engines.pki.acme.records import ORDERS, Account, Order, Status
+from conclave.formats.durations import NANOSECONDS
+from conclave.sdk.engine import MountContext, Response, Step
+
+if TYPE_CHECKING:
+    from conclave.engines.pki.acme.probes import Prober
+
+log = logging.getLogger(__name__)
+
+TASK: Final = "acme/queues/"
+"""The prefix of the tasks. The name of a task is also the path of its queue."""
+QUEUES: Final = 4
+"""For each of the two groups of accounts."""
+WAITING_MAX: Final = 500
+"""Challenges in one queue, which is a single record."""
+BATCH_MAX: Final = 25
+"""Challenges of one queue that are validated at the same time."""
+RETRY_SECONDS: Final = (2, 4, 8, 16)
+"""Pauses between attempts. Together they are below the 90 seconds that certbot waits."""
+
+
+class _Waiting(Struct, frozen=True, array_like=True, order=True):
+    due_ns: int
+    order_id: str
+    position: int
+
+
+class _Queue(Struct, frozen=True, array_like=True):
+    waiting: list[_Waiting]  # sorted
+
+
+def enqueue(ctx: MountContext, account: Account, order_id: str, position: int) -> None:
+    """Schedule the validation of an authorization.
+
+    Raises:
+        Problem: the account's queue is full.
+    """
+    task = f"{TASK}{account.group}-{crc32(account.id.encode()) % QUEUES}"
+    waiting = _load(ctx, task)
+    if len(waiting) >= WAITING_MAX:
+        raise Problem("rateLimited", "too many challenges wait for validation; try again in a minute", retry_seconds=60)
+    _store(ctx, task, [*waiting, _Waiting(ctx.now_ns, order_id, position)])
+
+
+async def run(ctx: MountContext, task: str) -> Step:
+    """Validate the due challenges of a queue; the returned step records the results."""
+    due = [each for each in _load(ctx, task)[:BATCH_MAX] if each.due_ns <= ctx.now_ns]
+    present = settings.load(ctx)
+    prober = await ctx.in_thread(lambda: _prober(ctx, present))
+    results = dict(zip(due, await asyncio.gather(*(_attempt(ctx, prober, each) for each in due)), strict=True))
+
+    def record(step: MountContext) -> Response:
+        left = [_conclude(step, each, results[each]) if each in results else each for each in _load(step, task)]
+        _store(step, task, [each for each in left if each is not None])
+        return Response()
+
+    return record
+
+
+def _prober(ctx: MountContext, present: settings.Settings) -> "Prober":
+    from conclave.engines.pki.acme.probes import Prober  # noqa: PLC0415  # its libraries take half a second to import
+
+    return Prober(present, ctx.call)
+
+
+async def _attempt(ctx: MountContext, prober: "Prober", waiting: _Waiting) -> Problem | None:
+    order = _pending(ctx, waiting)
+    account = None if order is None else order.owner(ctx.storage)
+    if order is None or account is None or account.status is not Status.VALID or not settings.load(ctx).enabled:
+        return Problem("unauthorized", "the authorization or its account has ended, or ACME is disabled")
+    proof = order.authorizations[waiting.position]
+    try:
+        await prober.check(proof.challenge, proof.identifier.host, f"{proof.token}.{account.key.thumbprint}")
+    except Problem as problem:
+        return problem
+    except Exception:  # The edge of the libraries: one strange host must not stop its whole queue.
+        log.exception("an ACME challenge failed unexpectedly", extra={"type": proof.challenge})
+        return Problem("serverInternal", "the validation failed unexpectedly; see the server's log")
+    return None
+
+
+def _conclude(ctx: MountContext, waiting: _Waiting, problem: Problem | None) -> _Waiting | None:
+    """Record an attempt, and return the next one if there is any."""
+    order = _pending(ctx, waiting)
+    if order is None:
+        return None
+    proof, retry = order.authorizations[waiting.position], None
+    if problem is None:
+        proof.status, proof.validated_ns = Status.VALID, ctx.now_ns
+    elif proof.attempts < len(RETRY_SECONDS):
+        retry = _Waiting(ctx.now_ns + RETRY_SECONDS[proof.attempts] * NANOSECONDS, order.id, waiting.position)
+    else:
+        proof.status = Status.INVALID
+    proof.error = None if problem is None else (problem.kind, problem.detail)
+    proof.attempts += 1
+    order.save(ctx.storage)
+    return retry
+
+
+def _pending(ctx: MountContext, waiting: _Waiting) -> Order | None:
+    order = ctx.storage.get(ORDERS + waiting.order_id, Order)
+    if order is None or order.status_of(order.authorizations[waiting.position], ctx.now_ns) is not Status.PENDING:
+        return None
+    return order
+
+
+def _load(ctx: MountContext, task: str) -> list[_Waiting]:
+    return (ctx.storage.get(task, _Queue) or _Queue([])).waiting
+
+
+def _store(ctx: MountContext, task: str, waiting: list[_Waiting]) -> None:
+    if waiting:
+        ctx.storage.put(task, _Queue(sorted(waiting)))
+        ctx.schedule(task, min(waiting).due_ns)
+    else:
+        ctx.storage.delete(task)

@@ -1,0 +1,146 @@
+"""The types of keys and signatures: which exist, their names in the API, and which are too slow for the event loop."""
+
+from functools import cache
+from hashlib import sha256
+from typing import Final, NamedTuple, TypeAlias
+
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding, rsa
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
+
+from conclave.sdk.errors import InvalidRequest
+
+PrivateKey: TypeAlias = rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey | ed25519.Ed25519PrivateKey
+PublicKey: TypeAlias = rsa.RSAPublicKey | ec.EllipticCurvePublicKey | ed25519.Ed25519PublicKey
+Hash: TypeAlias = hashes.SHA256 | hashes.SHA384 | hashes.SHA512
+
+RSA_BITS: Final = (2048, 3072, 4096, 8192)
+_CURVES: Final = {224: ec.SECP224R1(), 256: ec.SECP256R1(), 384: ec.SECP384R1(), 521: ec.SECP521R1()}
+_CURVE_NAMES: Final = frozenset(curve.name for curve in _CURVES.values())
+_HASHES: Final[dict[int, Hash]] = {256: hashes.SHA256(), 384: hashes.SHA384(), 512: hashes.SHA512()}
+
+
+class KeyKind(NamedTuple):
+    """The type and size of a key."""
+
+    type: str  # "rsa", "ec" or "ed25519"
+    bits: int  # 0 for ed25519
+
+    @property
+    def is_quick(self) -> bool:
+        """Whether generating such a key, or signing with it, costs less than handing the work to a thread."""
+        return self.bits <= 256
+
+    def generate(self) -> PrivateKey:
+        """Return a new key."""
+        if self.type == "ec":
+            return ec.generate_private_key(_CURVES[self.bits])
+        return (
+            rsa.generate_private_key(65537, self.bits) if self.type == "rsa" else ed25519.Ed25519PrivateKey.generate()
+        )
+
+
+class Scheme(NamedTuple):
+    """A signature algorithm."""
+
+    key_type: str
+    hash_bits: int = 0  # 0 for ed25519
+    is_pss: bool = False
+
+    @property
+    def hash(self) -> Hash | None:
+        """Its hash function."""
+        return _HASHES.get(self.hash_bits)
+
+    @property
+    def pss(self) -> padding.PSS | None:
+        """Its padding, if that is not the default one."""
+        return padding.PSS(padding.MGF1(_HASHES[self.hash_bits]), self.hash_bits // 8) if self.is_pss else None
+
+    def sign(self, key: PrivateKey, message: bytes) -> bytes:
+        """Return the signature of a message."""
+        if isinstance(key, rsa.RSAPrivateKey):
+            return key.sign(message, self.pss or padding.PKCS1v15(), _HASHES[self.hash_bits])
+        if isinstance(key, ec.EllipticCurvePrivateKey):
+            return key.sign(message, ec.ECDSA(_HASHES[self.hash_bits]))
+        return key.sign(message)
+
+
+SCHEMES: Final = {
+    **{f"SHA{bits}WithRSA": Scheme("rsa", bits) for bits in _HASHES},
+    **{f"SHA{bits}WithRSAPSS": Scheme("rsa", bits, is_pss=True) for bits in _HASHES},
+    **{f"ECDSAWithSHA{bits}": Scheme("ec", bits) for bits in _HASHES},
+    "Ed25519": Scheme("ed25519"),
+    "PureEd25519": Scheme("ed25519"),
+}
+"""The values of `revocation_signature_algorithm`."""
+
+
+def key_kind(key_type: str, bits: int) -> KeyKind:
+    """Return the kind of key that a request names; 0 bits mean the default size.
+
+    Raises:
+        InvalidRequest: there is no such kind.
+    """
+    if key_type == "ed25519":
+        return KeyKind(key_type, 0)
+    if key_type == "ec":
+        if bits and bits not in _CURVES:
+            raise InvalidRequest(f"unsupported bit length for EC key: {bits}")
+        return KeyKind(key_type, bits or 256)
+    if key_type != "rsa":
+        raise InvalidRequest(f"unknown key type {key_type}")
+    if bits and bits < RSA_BITS[0]:
+        raise InvalidRequest(f"RSA keys < 2048 bits are unsafe and not supported: got {bits}")
+    if bits and bits not in RSA_BITS:
+        raise InvalidRequest(f"unsupported bit length for RSA key: {bits}")
+    return KeyKind(key_type, bits or 2048)
+
+
+def supported(key: object) -> PublicKey:
+    """Return a public key from outside after checking its type.
+
+    Raises:
+        InvalidRequest: this engine does not work with such keys.
+    """
+    if isinstance(key, ec.EllipticCurvePublicKey) and key.curve.name in _CURVE_NAMES:
+        return key
+    if isinstance(key, rsa.RSAPublicKey) and key.key_size <= RSA_BITS[-1] and key.public_numbers().e < 2**32:
+        return key
+    if isinstance(key, ed25519.Ed25519PublicKey):
+        return key
+    raise InvalidRequest("unsupported key: use RSA with up to 8192 bits, P-224, P-256, P-384, P-521 or Ed25519")
+
+
+def kind_of(key: PublicKey) -> KeyKind:
+    """Return the type and size of a key."""
+    if isinstance(key, ec.EllipticCurvePublicKey):
+        return KeyKind("ec", key.key_size)
+    return KeyKind("rsa", key.key_size) if isinstance(key, rsa.RSAPublicKey) else KeyKind("ed25519", 0)
+
+
+def type_of(key: PrivateKey) -> str:
+    """Return the type of a private key."""
+    if isinstance(key, ec.EllipticCurvePrivateKey):
+        return "ec"
+    return "rsa" if isinstance(key, rsa.RSAPrivateKey) else "ed25519"
+
+
+def fingerprint(key: PublicKey) -> bytes:
+    """Return a hash that identifies a key."""
+    return sha256(key.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)).digest()
+
+
+def check_signature_bits(bits: int) -> None:
+    """Refuse a size of hash that does not exist; 0 means the default."""
+    if bits and bits not in _HASHES:
+        raise InvalidRequest(f"unsupported hash signature algorithm: {bits}")
+
+
+@cache
+def scheme_for(kind: KeyKind, signature_bits: int = 0, use_pss: bool = False) -> Scheme:
+    """Return the algorithm for a signing key. Only RSA has a choice: a curve determines its hash (RFC 5480, section 4)."""
+    check_signature_bits(signature_bits)
+    if kind.type == "rsa":
+        return Scheme("rsa", signature_bits or 256, use_pss)
+    return Scheme(kind.type, kind.bits and min(max(kind.bits, 256), 512))

@@ -1,0 +1,86 @@
+"""Fields that several operations share, and the merging of partial writes."""
+
+from typing import Annotated, Final, TypeAlias, TypeVar
+
+from msgspec import Meta, Struct, structs
+
+from conclave.formats.durations import Seconds
+from conclave.sdk.engine import Context, Operation
+from conclave.sdk.errors import InvalidRequest
+
+S = TypeVar("S", bound=Struct)
+
+NAMES_MAX: Final = 256
+"""Names in one certificate, and entries in most lists. Public authorities allow 100 to 250."""
+TEXT_CHARACTERS_MAX: Final = 1024
+"""The longest name, pattern or URL."""
+KEYSTORE_FORMATS: Final = ("pkcs12_bundle", "jks_bundle")
+KEYSTORE_PASSWORD: Final = "changeit"  # noqa: S105  # Java's well-known default
+
+Text: TypeAlias = Annotated[str, Meta(max_length=TEXT_CHARACTERS_MAX)]
+Texts: TypeAlias = Annotated[list[Text], Meta(max_length=NAMES_MAX)]
+Csr: TypeAlias = Annotated[str, Meta(description="The certificate signing request, in PEM form.")]
+IssuerRef: TypeAlias = Annotated[Text, Meta(description="The name or id of the issuer, or `default`.")]
+IssuerName: TypeAlias = Annotated[str, Meta(description="A name for the issuer, unique in the mount.")]
+KeyName: TypeAlias = Annotated[str, Meta(description="A name for the key, unique in the mount.")]
+KeyRef: TypeAlias = Annotated[Text, Meta(description="For the type `existing`: the name or id of the key.")]
+KeyType: TypeAlias = Annotated[Text, Meta(description="`rsa`, `ec` or `ed25519`.")]
+KeyBits: TypeAlias = Annotated[
+    int, Meta(description="RSA: 2048 (default), 3072, 4096 or 8192. EC: 224, 256 (default), 384 or 521.")
+]
+SignatureBits: TypeAlias = Annotated[int, Meta(description="The hash of RSA signatures: 256 (default), 384 or 512.")]
+UsePss: TypeAlias = Annotated[bool, Meta(description="Use PSS instead of PKCS#1 v1.5 for RSA signatures.")]
+KeyUsages: TypeAlias = Annotated[Texts, Meta(description="Key usages, such as `DigitalSignature`.")]
+Purposes: TypeAlias = Annotated[Texts, Meta(description="Extended key usages, such as `ServerAuth`.")]
+PurposeOids: TypeAlias = Annotated[Texts, Meta(description="Further extended key usages, as OIDs.")]
+Backdating: TypeAlias = Annotated[Seconds, Meta(description="How far in the past the validity starts.")]
+SubjectPart: TypeAlias = Annotated[Texts, Meta(description="The values of this attribute in the subject.")]
+MarksLeaf: TypeAlias = Annotated[bool, Meta(description="Add basic constraints that say `CA:FALSE`.")]
+
+
+class CertificateFields(Struct):
+    """The names, lifetime and format of a requested certificate."""
+
+    common_name: Annotated[Text, Meta(description="The common name.")] = ""
+    alt_names: Annotated[Texts, Meta(description="Further host names and email addresses.")] = []
+    ip_sans: Annotated[Texts, Meta(description="IP addresses.")] = []
+    uri_sans: Annotated[Texts, Meta(description="URIs.")] = []
+    other_sans: Annotated[Texts, Meta(description="Other names, each as `OID;UTF8:value`.")] = []
+    serial_number: Annotated[Text, Meta(description="The subject's serial number, not the certificate's.")] = ""
+    user_ids: Annotated[Texts, Meta(description="User ids in the subject.")] = []
+    exclude_cn_from_sans: Annotated[bool, Meta(description="Omit the common name from the alternative names.")] = False
+    ttl: Annotated[Seconds, Meta(description="The lifetime; by default that of the role or mount.")] = 0
+    not_before: Annotated[Text, Meta(description="The start of the validity, as `YYYY-MM-DDTHH:MM:SSZ`.")] = ""
+    not_after: Annotated[Text, Meta(description="The end of the validity, instead of `ttl`.")] = ""
+    format: Annotated[
+        str, Meta(description="`pem`, `pem_bundle`; in Base64: `der`, `pkcs12_bundle` or `jks_bundle`.")
+    ] = "pem"
+    private_key_format: Annotated[str, Meta(description="`pkcs8` returns a private key as PKCS#8.")] = "der"
+    pkcs12_password: Annotated[Text, Meta(description="The password of a `pkcs12_bundle`.")] = KEYSTORE_PASSWORD
+    pkcs12_encoder: Annotated[
+        Text, Meta(description="`modern2026` uses PBMAC1; programs that lack it need `modern2023`.")
+    ] = "modern2026"
+    jks_password: Annotated[Text, Meta(description="The password of a `jks_bundle`.")] = KEYSTORE_PASSWORD
+    jks_private_key_alias: Annotated[Text, Meta(description="The name of the key in a `jks_bundle`.")] = "1"
+
+    def check_formats(self) -> None:
+        """Refuse unknown formats and options."""
+        if self.format not in ("pem", "der", "pem_bundle", *KEYSTORE_FORMATS):
+            raise InvalidRequest(
+                'the "format" path parameter must be "pem", "der", or "pem_bundle", or a key store: "pkcs12_bundle" or '
+                '"jks_bundle"'
+            )
+        if self.private_key_format not in ("", "der", "pem", "pkcs8"):
+            raise InvalidRequest('"private_key_format" must be "der", "pem" or "pkcs8"')
+        if self.pkcs12_encoder not in ("", "modern2026", "modern2023"):
+            raise InvalidRequest('"pkcs12_encoder" must be "modern2026" or "modern2023"')
+        alias = self.jks_private_key_alias  # Java encodes NUL and characters beyond 16 bits in its own way.
+        if not alias.isprintable() or max(alias, default="") > "\uffff":
+            raise InvalidRequest('"jks_private_key_alias" must have only printable characters of 16 bits')
+
+
+def merged(ctx: Context, present: S, body: S) -> S:
+    """Return settings with the fields that the request contains. In a PATCH, null restores a field's default."""
+    is_patch = ctx.request.operation is Operation.PATCH
+    sent = {name for name, value in ctx.request.parameters().items() if is_patch or value is not None}
+    return structs.replace(present, **{name: getattr(body, name) for name in body.__struct_fields__ if name in sent})

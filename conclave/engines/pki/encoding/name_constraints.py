@@ -1,0 +1,204 @@
+"""Decides whether the name constraints of an authority allow the names of a certificate. Pure.
+
+As in Vault, a domain includes its subdomains, also in email addresses and URIs; with a leading dot, it has only those. As in
+OpenSSL, a common name counts as a host name if it looks like one and the certificate has no other. A check takes a lookup for
+each part of a name, whatever the number of constraints.
+
+Source: RFC 5280, section 4.2.1.10.
+"""
+
+from collections.abc import Hashable, Iterable, Iterator, Sequence
+from contextlib import suppress
+from hashlib import sha256
+from ipaddress import IPv4Network, IPv6Network, ip_address
+from typing import Final, NamedTuple
+from urllib.parse import urlsplit
+
+from cryptography import x509
+from cryptography.x509.oid import NameOID
+
+from conclave.engines.pki.encoding import der
+from conclave.engines.pki.encoding.extensions import Extension
+from conclave.engines.pki.encoding.names import HOST_CHARACTERS_MAX, folded, host_name
+from conclave.sdk.errors import InvalidRequest
+
+DNS, EMAIL, URI, ADDRESS, DIRECTORY = "DNS name", "email address", "URI", "IP address", "directory name"
+LOOKUPS_MAX: Final = 30_000
+"""For one certificate: about 15 ms. 256 usual names take 3,000 for each authority with constraints."""
+_USER_PRINCIPAL_NAME: Final = x509.ObjectIdentifier("1.3.6.1.4.1.311.20.2.3")
+
+
+class _Subtrees(NamedTuple):
+    """The permitted or the excluded subtrees."""
+
+    by_kind: dict[str, set[Hashable]]
+    prefix_lengths: set[int]  # of its address ranges
+    host_parents: set[str]  # a wildcard below one of these covers one of its hosts
+
+    @classmethod
+    def of(cls, bases: Iterable[x509.GeneralName] | None) -> "_Subtrees":
+        subtrees = cls({}, set(), set())
+        for base in bases or ():
+            subtrees.by_kind.setdefault(_kind(base), set()).add(_key(base))
+            if isinstance(base.value, IPv4Network | IPv6Network):
+                subtrees.prefix_lengths.add(base.value.prefixlen)
+            elif isinstance(base, x509.DNSName) and not base.value.startswith("."):
+                subtrees.host_parents.add(folded(base.value).partition(".")[2])
+        return subtrees
+
+
+class Budget:
+    """The lookups that are left for one certificate."""
+
+    def __init__(self) -> None:
+        self._left = LOOKUPS_MAX
+
+    def spend(self, count: int) -> None:
+        """Refuse the certificate if it needs too many."""
+        self._left -= count
+        if self._left < 0:
+            raise InvalidRequest("the certificate has too many names to check them against the name constraints")
+
+
+class Constraints:
+    """The name constraints of one authority's certificate."""
+
+    def __init__(self, extension: x509.NameConstraints) -> None:
+        self._permitted = _Subtrees.of(extension.permitted_subtrees)
+        self._excluded = _Subtrees.of(extension.excluded_subtrees)
+        self._prefix_lengths = self._permitted.prefix_lengths | self._excluded.prefix_lengths
+
+    def violation(self, names: Sequence[x509.GeneralName], budget: Budget) -> str:
+        """Return why the first forbidden name is forbidden; empty if all are allowed."""
+        budget.spend(4 * len(names))
+        for name in names:
+            kind = _kind(name)
+            permitted, excluded = self._permitted.by_kind.get(kind), self._excluded.by_kind.get(kind)
+            if permitted is None and excluded is None:
+                continue
+            keys = _enclosing(name, self._prefix_lengths)
+            budget.spend(len(keys) * (10 if kind == DIRECTORY else 1))
+            if not keys:
+                return f"{_shown(name)} cannot be matched against constraints"
+            if excluded and (not excluded.isdisjoint(keys) or self._covers_excluded_host(name)):
+                return f"{_shown(name)} is excluded by a constraint"
+            if permitted and permitted.isdisjoint(keys):
+                return f"{_shown(name)} is not permitted by any constraint"
+        return ""
+
+    def _covers_excluded_host(self, name: x509.GeneralName) -> bool:
+        if not isinstance(name, x509.DNSName):
+            return False
+        label, _, parent = folded(name.value).partition(".")
+        return "*" in label and parent in self._excluded.host_parents
+
+
+def constrained_names(subject: x509.Name, extensions: Iterable[Extension]) -> list[x509.GeneralName]:
+    """Return all names of a certificate to which constraints apply."""
+    names = [name for each in extensions if isinstance(each.value, x509.SubjectAlternativeName) for name in each.value]
+    if not any(isinstance(name, x509.DNSName) for name in names):
+        hosts = (host_name(str(each.value)) for each in subject.get_attributes_for_oid(NameOID.COMMON_NAME))
+        names += [x509.DNSName(host) for host in hosts if "." in host and not _is_address(host)]
+    emails = subject.get_attributes_for_oid(NameOID.EMAIL_ADDRESS)
+    # The public constructor refuses malformed addresses; here they must count as names that match nothing.
+    names += [x509.RFC822Name._init_without_validation(str(each.value)) for each in emails]  # noqa: SLF001
+    return [*names, x509.DirectoryName(subject)] if subject.rdns else names
+
+
+def _kind(name: x509.GeneralName) -> str:
+    if isinstance(name, x509.OtherName):
+        return f"other name {name.type_id.dotted_string}"
+    return _KINDS.get(type(name), "registered id")
+
+
+_KINDS: Final[dict[type, str]] = {
+    x509.DNSName: DNS,
+    x509.RFC822Name: EMAIL,
+    x509.UniformResourceIdentifier: URI,
+    x509.IPAddress: ADDRESS,
+    x509.DirectoryName: DIRECTORY,
+}
+
+
+def _value(name: x509.GeneralName) -> object:
+    if isinstance(name, x509.OtherName) and name.type_id == _USER_PRINCIPAL_NAME:
+        with suppress(InvalidRequest):
+            return der.read_text(name.value)
+    return name.value
+
+
+def _key(base: x509.GeneralName) -> Hashable:
+    """Return the form in which a subtree is looked up."""
+    value = _value(base)
+    if isinstance(value, str):
+        mailbox, _, host = value.rpartition("@")
+        return (mailbox, folded(host)) if mailbox else folded(host)
+    if isinstance(value, IPv4Network | IPv6Network):
+        return value.version, value.prefixlen, int(value.network_address) >> (value.max_prefixlen - value.prefixlen)
+    return _directory_keys(value)[-1] if isinstance(value, x509.Name) else value
+
+
+def _enclosing(name: x509.GeneralName, prefix_lengths: Iterable[int]) -> Sequence[Hashable]:
+    """Return the keys of all subtrees that contain a name; none if it is malformed."""
+    value = _value(name)
+    if isinstance(value, x509.Name):
+        return _directory_keys(value)
+    if isinstance(name, x509.IPAddress):
+        if isinstance(name.value, IPv4Network | IPv6Network):
+            return []
+        address = getattr(name.value, "ipv4_mapped", None) or name.value
+        lengths = {0, *(each for each in prefix_lengths if each <= address.max_prefixlen)}
+        return [(address.version, each, int(address) >> (address.max_prefixlen - each)) for each in lengths]
+    if not isinstance(value, str):
+        return [value]
+    if isinstance(name, x509.DNSName):
+        return list(_domains(value))
+    if isinstance(name, x509.UniformResourceIdentifier):
+        return list(_domains(_host_of(value)))
+    mailbox, _, host = value.rpartition("@")
+    domains = list(_domains(host))
+    return [(mailbox, folded(host)), *domains] if mailbox and domains else []
+
+
+def _domains(host: str) -> Iterator[str]:
+    """Yield a host and each of its parents, with and without a leading dot. The empty domain contains all."""
+    host = folded(host)
+    if len(host) > HOST_CHARACTERS_MAX or "" in host.split(".") or not host.isprintable() or " " in host:
+        return
+    yield host
+    while host:
+        host = host.partition(".")[2]
+        yield from (host, f".{host}")
+
+
+def _host_of(uri: str) -> str:
+    """Return the host name in a URI; empty if it has none, or one that clients could read differently."""
+    try:
+        host = urlsplit(uri).hostname or ""
+    except ValueError:
+        return ""
+    return "" if _is_address(host) or "%" in host or "\\" in uri else host
+
+
+def _is_address(text: str) -> bool:
+    if ":" not in text and not text[-1:].isdigit():
+        return False
+    try:
+        ip_address(text)
+    except ValueError:
+        return False
+    return True
+
+
+def _directory_keys(name: x509.Name) -> list[bytes]:
+    """Return a key for each start of a name, the empty one first. Case and repeated spaces do not count."""
+    keys = [b""]
+    for part in name.rdns:
+        attributes = sorted((each.oid.dotted_string, str(each.value).casefold().split()) for each in part)
+        keys.append(sha256(keys[-1] + repr(attributes).encode()).digest())
+    return keys
+
+
+def _shown(name: x509.GeneralName) -> str:
+    value = _value(name)
+    return f'{_kind(name)} "{value.rfc4514_string() if isinstance(value, x509.Name) else value!s}"'

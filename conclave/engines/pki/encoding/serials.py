@@ -1,0 +1,37 @@
+"""The serial numbers of new certificates. Pure.
+
+    bits 01 · expiry in seconds since 1970 (38 bits) · second of issue, modulo 256 (1 byte) · random (14 bytes)
+
+So the order of serial numbers is the order of expiry, and one record serves lookups, listings and tidy
+(`engines/pki/store/inventory.py`). The second of issue spreads certificates with a fixed expiry over 256 directories.
+Both times are in the certificate anyway.
+Sources: RFC 5280, section 4.1.2.2 (positive, at most 20 bytes); the CA/Browser Forum's Baseline Requirements, section 7.1
+(at least 64 random bits).
+"""
+
+from collections.abc import Callable
+from typing import Final
+
+RANDOM_BYTES: Final = 14
+_EXPIRY_SHIFT: Final = 8 * (1 + RANDOM_BYTES)
+_EXPIRY_END: Final = 1 << 38  # after the year 9999
+
+
+def new_serial(random: Callable[[int], bytes], not_after: int, now: int) -> int:
+    """Return the serial number for a certificate that ends at `not_after`; times are seconds since 1970."""
+    return first_serial(not_after) | (now % 256) << 8 * RANDOM_BYTES | int.from_bytes(random(RANDOM_BYTES))
+
+
+def undated_serial(random: Callable[[int], bytes]) -> int:
+    """Return a random serial number of the same length."""
+    return 1 << 158 | int.from_bytes(random(20)) >> 2
+
+
+def first_serial(not_after: int) -> int:
+    """Return the lowest serial number for this expiry."""
+    return (_EXPIRY_END | not_after % _EXPIRY_END) << _EXPIRY_SHIFT
+
+
+def expiry_in(serial: int) -> int:
+    """Return the expiry in a result of `new_serial`. For any other serial number, the result has no meaning."""
+    return (serial >> _EXPIRY_SHIFT) - _EXPIRY_END

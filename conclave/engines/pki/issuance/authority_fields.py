@@ -1,0 +1,152 @@
+"""The fields of requests for roots and intermediates, and the parts of a certificate that follow from them."""
+
+from collections.abc import Iterable
+from ipaddress import ip_network
+from typing import Annotated
+
+from cryptography import x509
+from msgspec import Meta
+
+from conclave.engines.pki.encoding import extensions, fields
+from conclave.engines.pki.encoding.extensions import Extension, extension
+from conclave.engines.pki.encoding.fields import Text, Texts
+from conclave.engines.pki.encoding.names import names_in, organization_parts
+from conclave.engines.pki.issuance.roles import Role
+from conclave.engines.pki.store.catalog import DEFAULT
+from conclave.formats.durations import Seconds
+from conclave.sdk.engine import Context
+from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.fields.ignored import idle
+from conclave.sdk.fields.managed_keys import ManagedKey
+
+
+class AuthorityFields(fields.CertificateFields):
+    """The fields of certificates and signing requests of authorities."""
+
+    country: fields.SubjectPart = []
+    province: fields.SubjectPart = []
+    locality: fields.SubjectPart = []
+    street_address: fields.SubjectPart = []
+    postal_code: fields.SubjectPart = []
+    organization: fields.SubjectPart = []
+    ou: fields.SubjectPart = []
+    signature_bits: fields.SignatureBits = 0
+    use_pss: fields.UsePss = False
+    key_usage: fields.KeyUsages = []
+
+    def identity(self, ctx: Context, common_name: str = "") -> tuple[x509.Name, list[Extension]]:
+        """Return the subject and the alternative names; a `common_name` overrides the field."""
+        names = names_in(self, common_name)
+        names.add_fields(self, ctx.warn)
+        names.check_form()
+        subject = names.subject(organization_parts(self))
+        return subject, names.alternatives(subject)
+
+
+class GenerateCsr(AuthorityFields):
+    """The fields of an intermediate's signing request."""
+
+    key_type: fields.KeyType = "rsa"
+    key_bits: fields.KeyBits = 0
+    key_name: fields.KeyName = ""
+    key_ref: fields.KeyRef = DEFAULT
+    managed_key_name: ManagedKey = ""
+    managed_key_id: ManagedKey = ""
+    external_key_ref: ManagedKey = ""
+    add_basic_constraints: Annotated[bool, Meta(description="Ask for `CA:TRUE`, as Active Directory requires.")] = False
+    ttl: Annotated[Seconds, idle("the signer chooses the validity")] = 0
+    not_before_duration: Annotated[Seconds, idle("the signer chooses the validity")] = 0
+    not_before: Annotated[str, idle("the signer chooses the validity")] = ""
+    not_after: Annotated[str, idle("the signer chooses the validity")] = ""
+
+
+class ConstrainedFields(AuthorityFields):
+    """The fields of an authority's certificate."""
+
+    not_before_duration: fields.Backdating = 30
+    ext_key_usage: fields.Purposes = []
+    ext_key_usage_oids: fields.PurposeOids = []
+    max_path_length: Annotated[
+        int, Meta(description="Levels of authorities below it; -1: as many as its issuer allows.")
+    ] = -1
+    permitted_dns_domains: Annotated[Texts, Meta(description="Name constraint: the only allowed domains.")] = []
+    excluded_dns_domains: Annotated[Texts, Meta(description="Name constraint: forbidden domains.")] = []
+    permitted_ip_ranges: Annotated[Texts, Meta(description="Name constraint: the only allowed address ranges.")] = []
+    excluded_ip_ranges: Annotated[Texts, Meta(description="Name constraint: forbidden address ranges.")] = []
+    permitted_email_addresses: Annotated[Texts, Meta(description="Name constraint: the only allowed mailboxes.")] = []
+    excluded_email_addresses: Annotated[Texts, Meta(description="Name constraint: forbidden mailboxes.")] = []
+    permitted_uri_domains: Annotated[Texts, Meta(description="Name constraint: the only allowed hosts of URIs.")] = []
+    excluded_uri_domains: Annotated[Texts, Meta(description="Name constraint: forbidden hosts of URIs.")] = []
+
+    def as_role(self) -> Role:
+        """Return the settings that a leaf would take from its role."""
+        return Role(
+            key_type="any",
+            not_before_duration=self.not_before_duration,
+            signature_bits=self.signature_bits,
+            use_pss=self.use_pss,
+        )
+
+    def powers(self, ctx: Context, path_length: int, more_usages: Iterable[str] = ()) -> list[Extension]:
+        """Return the extensions that make a certificate an authority, and limit it; a negative length is unlimited."""
+        for warning in extensions.usage_warnings(self.key_usage, self.ext_key_usage):
+            ctx.warn(warning)
+        found = [
+            *extensions.key_usage(["CertSign", "CRLSign", *self.key_usage, *more_usages]),
+            *extensions.purposes(self.ext_key_usage, self.ext_key_usage_oids),
+            extension(
+                x509.BasicConstraints(ca=True, path_length=None if path_length < 0 else path_length), is_critical=True
+            ),
+        ]
+        permitted = _subtrees(
+            self.permitted_dns_domains,
+            self.permitted_ip_ranges,
+            self.permitted_email_addresses,
+            self.permitted_uri_domains,
+        )
+        excluded = _subtrees(
+            self.excluded_dns_domains, self.excluded_ip_ranges, self.excluded_email_addresses, self.excluded_uri_domains
+        )
+        if permitted or excluded:
+            found.append(extension(x509.NameConstraints(permitted or None, excluded or None), is_critical=True))
+        return found
+
+
+class GenerateRoot(ConstrainedFields):
+    """The fields of a new root."""
+
+    issuer_name: fields.IssuerName = ""
+    key_type: fields.KeyType = "rsa"
+    key_bits: fields.KeyBits = 0
+    key_name: fields.KeyName = ""
+    key_ref: fields.KeyRef = DEFAULT
+    managed_key_name: ManagedKey = ""
+    managed_key_id: ManagedKey = ""
+    external_key_ref: ManagedKey = ""
+
+
+class SignIntermediate(ConstrainedFields):
+    """The fields of `sign-intermediate`."""
+
+    csr: fields.Csr = ""
+    issuer_ref: fields.IssuerRef = DEFAULT
+    issuer_name: Annotated[Text, idle("the certificate becomes an issuer only by an import")] = ""
+    use_csr_values: Annotated[bool, Meta(description="Take the subject and the extensions from the CSR.")] = False
+    skid: Annotated[Text, Meta(description="The subject key identifier in hexadecimal; computed by default.")] = ""
+    enforce_leaf_not_after_behavior: Annotated[
+        bool, Meta(description="Apply the issuer's `leaf_not_after_behavior`.")
+    ] = False
+
+
+def _subtrees(domains: list[str], ranges: list[str], emails: list[str], uris: list[str]) -> list[x509.GeneralName]:
+    if any("*" in domain for domain in domains):
+        raise InvalidRequest("invalid name constraint: omit the wildcard; a domain includes its subdomains")
+    try:
+        return [
+            *map(x509.DNSName, domains),
+            *(x509.IPAddress(ip_network(each, strict=False)) for each in ranges),
+            *map(x509.RFC822Name, emails),
+            *map(x509.UniformResourceIdentifier, uris),
+        ]
+    except ValueError as error:
+        raise InvalidRequest(f"invalid name constraint: {error}") from None

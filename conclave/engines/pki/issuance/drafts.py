@@ -1,0 +1,172 @@
+"""Drafts: certificates that have passed all checks and lack only their public key and signature.
+
+Signing a draft needs no storage, so it can run in a thread.
+"""
+
+from collections.abc import Iterable, Sequence
+from typing import Any, Final
+
+from cryptography import x509
+from cryptography.hazmat.primitives.serialization import Encoding
+from msgspec import Struct
+
+from conclave.engines.pki.encoding.algorithms import PrivateKey, PublicKey, Scheme, scheme_for, type_of
+from conclave.engines.pki.encoding.extensions import Extension, key_identifier
+from conclave.engines.pki.encoding.fields import KEYSTORE_FORMATS, CertificateFields
+from conclave.engines.pki.encoding.formats import (
+    SigningRequest,
+    load_private_key,
+    moment,
+    serial_text,
+    written_der,
+    written_key,
+)
+from conclave.engines.pki.encoding.serials import new_serial, undated_serial
+from conclave.engines.pki.issuance.roles import Role
+from conclave.engines.pki.store.catalog import Issuer, catalog_of, locations_of, private_key_of
+from conclave.engines.pki.store.inventory import CERTIFICATES, StoredCertificate, require_readable
+from conclave.formats import base64_text, pem
+from conclave.formats.durations import NANOSECONDS
+from conclave.sdk.engine import Context, Feature
+from conclave.sdk.errors import InvalidRequest
+
+ISSUER_FIELD: Final = 3
+SUBJECT_FIELD: Final = 5
+"""Positions in the signed part of a certificate."""
+
+
+class Issued(Struct, frozen=True):
+    """A new certificate. It is encoded once, for both its record and the answer."""
+
+    serial: int
+    not_before: int  # seconds since 1970
+    not_after: int
+    der: bytes
+
+    def store(self, ctx: Context, authority: str) -> None:
+        """Store it as a certificate of this authority."""
+        record = StoredCertificate(self.not_after, authority, self.der)
+        CERTIFICATES.put(ctx.storage, self.serial, record, is_dated=ctx.supports(Feature.DATED_CERTIFICATES))
+
+
+class Draft(Struct):
+    """The content of a certificate, and the key that will sign it."""
+
+    serial: int
+    subject: x509.Name
+    validity: tuple[int, int]
+    extensions: list[Extension]  # of two with the same OID, the later one counts
+    issuer_name: x509.Name
+    signing_key: PrivateKey
+    scheme: Scheme
+    exact_names: dict[int, bytes] = {}  # names that the library cannot write, by `ISSUER_FIELD` and `SUBJECT_FIELD`
+
+    def sign(self, key: PublicKey, identifier: Extension | None = None) -> Issued:
+        """Return the certificate for a key; `identifier` is its `key_identifier`, if that is known."""
+        listed = [identifier or key_identifier(key), *self.extensions]
+        builder = x509.CertificateBuilder(
+            issuer_name=self.issuer_name,
+            subject_name=self.subject,
+            public_key=key,
+            serial_number=self.serial,
+            not_valid_before=moment(self.validity[0]),
+            not_valid_after=moment(self.validity[1]),
+            extensions=list({each.oid: each for each in listed}.values()),
+        )
+        try:
+            signed = builder.sign(self.signing_key, self.scheme.hash, rsa_padding=self.scheme.pss)
+        except (ValueError, NotImplementedError) as error:  # the library reads some extensions that it cannot write
+            raise InvalidRequest(f"unable to create certificate: {error}") from None
+        der = signed.public_bytes(Encoding.DER)
+        if self.exact_names:
+            from conclave.formats.x509.repair import with_fields  # noqa: PLC0415  # few nodes ever need its library
+
+            der = with_fields(der, self.exact_names, lambda content: self.scheme.sign(self.signing_key, content))
+        return Issued(self.serial, *self.validity, der)
+
+
+def new_draft(
+    ctx: Context, issuer: Issuer, role: Role, subject: x509.Name, validity: tuple[int, int], own: Sequence[Extension]
+) -> Draft:
+    """Return a draft with its own extensions and the issuer's; the role chooses the signature algorithm.
+
+    Raises:
+        InvalidRequest: the name constraints of the issuer or its ancestors forbid one of its names.
+    """
+    catalog_of(ctx.storage).check_constraints(issuer, subject, own)
+    urls = locations_of(ctx.storage, issuer.id, issuer.settings)
+    return Draft(
+        serial_for(ctx, validity[1]),
+        subject,
+        validity,
+        [*own, *issuer.references(urls)],
+        issuer.subject,
+        private_key_of(ctx.storage, issuer.key_id),
+        scheme_for(issuer.kind, role.signature_bits, role.use_pss),
+        {} if issuer.certificate.is_strict else {ISSUER_FIELD: issuer.certificate.subject_der},
+    )
+
+
+def copied_extensions(ctx: Context, csr: SigningRequest) -> list[Extension]:
+    """Return the extensions of a signing request for its certificate; those that were not strict DER are rewritten."""
+    require_readable(ctx, csr.source)
+    try:
+        return csr.source.extensions_to_copy()
+    except ValueError as error:
+        raise InvalidRequest(f"certificate request could not be parsed: {error}") from None
+
+
+def serial_for(ctx: Context, not_after: int) -> int:
+    """Return a new serial number. It is undated during an upgrade: the old layout needs random first digits."""
+    if ctx.supports(Feature.DATED_CERTIFICATES):
+        return new_serial(ctx.random, not_after, ctx.now_ns // NANOSECONDS)
+    return undated_serial(ctx.random)
+
+
+def certificate_data(certificate: Issued, issuer: Issuer, chain: Iterable[Issuer], form: str) -> dict[str, Any]:
+    """Return the fields of an answer that describe a new certificate."""
+    issuing, *shown = [written_der(each.der, form) if form == "der" else each.pem for each in (issuer, *chain)]
+    own = written_der(certificate.der, form)
+    data: dict[str, Any] = {
+        "certificate": "\n".join([own, *shown]) if form == "pem_bundle" else own,
+        "issuing_ca": issuing,
+        "serial_number": serial_text(certificate.serial),
+        "expiration": certificate.not_after,
+    }
+    if shown:
+        data["ca_chain"] = shown
+    return data
+
+
+def add_private_key(
+    data: dict[str, Any], key: PrivateKey, fields: CertificateFields, bundle: str = "certificate"
+) -> None:
+    """Add a private key to an answer; with the format `pem_bundle`, also at the start of the field `bundle`."""
+    add_written_key(
+        data, written_key(key, fields.format, fields.private_key_format), type_of(key), fields.format, bundle
+    )
+
+
+def add_written_key(data: dict[str, Any], text: str, key_type: str, form: str, bundle: str = "certificate") -> None:
+    """Do the same as `add_private_key` with the result of `written_key`."""
+    data["private_key"], data["private_key_type"] = text, key_type
+    if form == "pem_bundle":
+        data[bundle] = f"{text}\n{data[bundle]}"
+
+
+def add_keystore(ctx: Context, data: dict[str, Any], fields: CertificateFields) -> None:
+    """For the format of a key store, replace the answer's `certificate` by a file that also has its chain and its key."""
+    if fields.format not in KEYSTORE_FORMATS:
+        return
+    from conclave.engines.pki.encoding import keystores  # noqa: PLC0415  # few nodes ever need its library
+
+    certificates, key = [pem.der_of(each) for each in (data["certificate"], *data.get("ca_chain", ()))], b""
+    if "private_key" in data:
+        key = pem.der_of(written_key(load_private_key(data["private_key"].encode()), "pem", "pkcs8"))
+    if fields.format == "jks_bundle":
+        alias, now_ms = fields.jks_private_key_alias or "1", ctx.now_ns // 1_000_000
+        file = keystores.jks(certificates, key, fields.jks_password, ctx.random, alias=alias, now_ms=now_ms)
+    else:
+        has_pbmac1 = fields.pkcs12_encoder != "modern2023"
+        file = keystores.pkcs12(certificates, key, fields.pkcs12_password, ctx.random, has_pbmac1=has_pbmac1)
+    data["certificate"] = base64_text.encode(file)

@@ -1,0 +1,95 @@
+"""Certificates for servers, clients and people: from a request and a role to a checked draft, and into storage."""
+
+from cryptography import x509
+from cryptography.x509.oid import NameOID
+
+from conclave.engines.pki.encoding.extensions import find
+from conclave.engines.pki.encoding.fields import CertificateFields
+from conclave.engines.pki.encoding.formats import SigningRequest
+from conclave.engines.pki.encoding.names import Names, attributes_of, names_in
+from conclave.engines.pki.issuance.drafts import Draft, Issued, copied_extensions, new_draft
+from conclave.engines.pki.issuance.roles import Role
+from conclave.engines.pki.issuance.rules import NameRules, check_key
+from conclave.engines.pki.issuance.validity import validity
+from conclave.engines.pki.store.catalog import Catalog, Issuer
+from conclave.sdk.engine import Context, MountContext
+from conclave.sdk.errors import InvalidRequest
+
+
+def draft_leaf(
+    ctx: MountContext,
+    issuer: Issuer,
+    role: Role,
+    fields: CertificateFields,
+    csr: SigningRequest | None = None,
+) -> Draft:
+    """Return the draft of a certificate under a role.
+
+    Args:
+        ctx: of the request.
+        issuer: from `Catalog.signer`.
+        role: decides everything but the names and the lifetime.
+        fields: the requested names and lifetime.
+        csr: from `parse_csr` or `check_csr`. Only its names are used.
+
+    Raises:
+        InvalidRequest: the role or the issuer does not allow the request.
+    """
+    if csr is None:
+        names = names_in(fields)
+        names.add_fields(fields, ctx.warn)
+    else:
+        check_key(role, csr.kind)
+        names = _names_with_csr(ctx, role, fields, csr)
+    if role.require_cn and not names.common_name:
+        raise InvalidRequest(
+            'the common_name field is required, or must be provided in a CSR with "use_csr_common_name" set to true, '
+            'unless "require_cn" is set to false'
+        )
+    NameRules(ctx, role).check(names, "CSR" if csr is not None and role.use_csr_sans else "the API")
+    subject = names.subject(role.fixed_subject)
+    own = role.fixed_extensions + names.alternatives(subject)
+    return new_draft(ctx, issuer, role, subject, validity(ctx, role, fields, issuer), own)
+
+
+def draft_verbatim(ctx: Context, issuer: Issuer, role: Role, fields: CertificateFields, csr: SigningRequest) -> Draft:
+    """Return a draft with the subject and the extensions of a signing request. It never becomes an authority."""
+    check_key(role, csr.kind)
+    constraints = find(csr, x509.BasicConstraints)
+    if constraints is not None and constraints.ca:
+        ctx.warn("the CSR asks for a CA certificate, which only sign-intermediate issues; this was ignored")
+    copied = [each for each in copied_extensions(ctx, csr) if each.oid != x509.BasicConstraints.oid]
+    return new_draft(
+        ctx, issuer, role, csr.subject, validity(ctx, role, fields, issuer), role.fixed_extensions + copied
+    )
+
+
+def keep(ctx: Context, catalog: Catalog, issuer: Issuer, role: Role, certificate: Issued) -> list[Issuer]:
+    """Store a new certificate, unless the role says `no_store`, and return its chain; `catalog` is that of this step.
+
+    Raises:
+        InvalidRequest: the issuer was deleted or revoked while a thread signed the certificate.
+    """
+    issuer = catalog.signer(issuer.id)
+    if not role.no_store:
+        certificate.store(ctx, issuer.authority)
+    return catalog.chain(issuer)
+
+
+def _names_with_csr(ctx: Context, role: Role, fields: CertificateFields, csr: SigningRequest) -> Names:
+    subject = attributes_of(csr.subject)
+    common_name = subject.get(NameOID.COMMON_NAME, [""])[-1] if role.use_csr_common_name else ""
+    if common_name and fields.common_name not in ("", common_name):
+        ctx.warn('the common_name field was provided but the role is set with "use_csr_common_name" set to true')
+    names = names_in(fields, common_name)
+    if not names.serial_number and role.serial_number_source != "json":
+        names.serial_number = subject.get(NameOID.SERIAL_NUMBER, [""])[-1]
+    names.user_ids = names.user_ids or subject.get(NameOID.USER_ID, [])
+    if not role.use_csr_sans:
+        names.add_fields(fields, ctx.warn)
+        return names
+    names.add_csr(csr, ctx.warn)
+    for field in ("alt_names", "ip_sans", "uri_sans"):
+        if getattr(fields, field):
+            ctx.warn(f'the {field} field was provided but the role is set with "use_csr_sans" set to true')
+    return names

@@ -1,0 +1,264 @@
+"""Roles: the names, keys, usages and lifetimes that certificates may have. `rules.py` and `validity.py` enforce them.
+
+A write replaces the whole role; a PATCH changes single fields. Record: `roles/<name>`, with the names of its fields.
+"""
+
+from collections.abc import Iterable
+from functools import cached_property
+from typing import Annotated, Any, Final
+
+import msgspec
+from cryptography import x509
+from msgspec import Meta, Struct, field, structs
+
+from conclave.engines.pki.encoding import extensions, fields
+from conclave.engines.pki.encoding.algorithms import check_signature_bits, key_kind
+from conclave.engines.pki.encoding.fields import Text, Texts, merged
+from conclave.engines.pki.encoding.formats import parse_time
+from conclave.engines.pki.encoding.names import folded, organization_parts, other_name
+from conclave.engines.pki.store.catalog import DEFAULT, NAME, catalog_of
+from conclave.formats.durations import Seconds
+from conclave.formats.text import clean_value
+from conclave.sdk.engine import Context, Engine, Later, Response, Storage, operation
+from conclave.sdk.errors import InvalidRequest, NotFound
+from conclave.sdk.fields.cidrs import check_cidrs
+from conclave.sdk.listing import Page, list_names
+
+DOMAINS_MAX: Final = 4096
+"""Entries of `allowed_domains`; plain domains are looked up in a set."""
+PATTERNS_MAX: Final = 128
+"""Globs and templates among them; each name is compared with each of these."""
+
+
+class Domains(Struct, frozen=True):
+    """Allowed domains, prepared for comparisons."""
+
+    names: frozenset[str]
+    globs: list[str]
+
+    @classmethod
+    def of(cls, domains: Iterable[str]) -> "Domains":
+        """Prepare the entries of `allowed_domains`; an empty one allows nothing."""
+        names = frozenset(folded(domain) for domain in domains if domain)
+        return cls(names, [name for name in names if "*" in name])
+
+
+class Role(Struct, dict=True):
+    """The fields of a role."""
+
+    issuer_ref: fields.IssuerRef = DEFAULT
+    ttl: Annotated[Seconds, Meta(description="The default lifetime; 0: the mount's.")] = 0
+    max_ttl: Annotated[Seconds, Meta(description="The longest `ttl`; 0: the mount's.")] = 0
+    not_before_duration: fields.Backdating = 30
+    not_before: Annotated[Text, Meta(description="A fixed start of the validity, as `YYYY-MM-DDTHH:MM:SSZ`.")] = ""
+    not_after: Annotated[Text, Meta(description="A fixed end of the validity.")] = ""
+    not_before_bound: Annotated[
+        Text, Meta(description="For a request's `not_before`: `permit`, `duration` or `forbid`.")
+    ] = "permit"
+    not_after_bound: Annotated[
+        Text, Meta(description="For a request's `not_after`: `permit`, `ttl-limited`, `forbid`, or the latest time.")
+    ] = "permit"
+
+    allowed_domains: Annotated[
+        list[Text], Meta(description="Domains, for the three `allow_…domains` options.", max_length=DOMAINS_MAX)
+    ] = []
+    allowed_domains_template: Annotated[bool, Meta(description="Fill identity templates in the domains.")] = False
+    allow_bare_domains: Annotated[bool, Meta(description="Allow the domains themselves.")] = False
+    allow_subdomains: Annotated[bool, Meta(description="Allow names below the domains, at any depth.")] = False
+    allow_glob_domains: Annotated[bool, Meta(description="Let `*` in a domain match any characters.")] = False
+    allow_globs_in_identity_templates: Annotated[bool, Meta(description="Accept `*` in a template's value.")] = False
+    allow_wildcard_certificates: Annotated[bool, Meta(description="Allow names such as `*.example.com`.")] = True
+    allow_localhost: Annotated[bool, Meta(description="Allow `localhost` and `localdomain`.")] = True
+    allow_any_name: Annotated[bool, Meta(description="Allow names in any domain.")] = False
+    allow_token_displayname: Annotated[bool, Meta(description="Allow the display name of the client's token.")] = False
+    enforce_hostnames: Annotated[bool, Meta(description="Allow only well-formed host names.")] = True
+    allow_ip_sans: Annotated[bool, Meta(description="Allow IP addresses.")] = True
+    allowed_ip_sans_cidr: Annotated[Texts, Meta(description="The ranges of these addresses; empty: all.")] = []
+    allowed_uri_sans: Annotated[Texts, Meta(description="Allowed URIs, with globs.")] = []
+    allowed_uri_sans_template: Annotated[bool, Meta(description="Fill identity templates in the URIs.")] = False
+    allowed_other_sans: Annotated[Texts, Meta(description="Allowed other names, as `OID;UTF8:glob`; `*`: all.")] = []
+    allowed_serial_numbers: Annotated[Texts, Meta(description="Allowed serial numbers of subjects, with globs.")] = []
+    allowed_user_ids: Annotated[Texts, Meta(description="Allowed user ids, with globs.")] = []
+    require_cn: Annotated[bool, Meta(description="Refuse requests without a common name.")] = True
+    cn_validations: Annotated[
+        Texts, Meta(description="Kinds of common names: `email`, `hostname`; `disabled` allows any text.")
+    ] = field(default_factory=lambda: ["email", "hostname"])
+    use_csr_common_name: Annotated[bool, Meta(description="Take the common name from the CSR.")] = True
+    use_csr_sans: Annotated[bool, Meta(description="Take the alternative names from the CSR.")] = True
+    serial_number_source: Annotated[
+        Text, Meta(description="`json` ignores the serial number in a CSR's subject; `json-csr` uses it.")
+    ] = "json-csr"
+
+    key_type: Annotated[Text, Meta(description="`rsa`, `ec`, `ed25519` or `any`.")] = "rsa"
+    key_bits: fields.KeyBits = 0
+    signature_bits: fields.SignatureBits = 0
+    use_pss: fields.UsePss = False
+    key_usage: fields.KeyUsages = field(default_factory=lambda: list(extensions.LEAF_USAGES))
+    ext_key_usage: fields.Purposes = []
+    ext_key_usage_oids: fields.PurposeOids = []
+    server_flag: Annotated[bool, Meta(description="Add the usage `ServerAuth`.")] = True
+    client_flag: Annotated[bool, Meta(description="Add the usage `ClientAuth`.")] = True
+    code_signing_flag: Annotated[bool, Meta(description="Add the usage `CodeSigning`.")] = False
+    email_protection_flag: Annotated[bool, Meta(description="Add the usage `EmailProtection`.")] = False
+    policy_identifiers: Annotated[
+        Texts, Meta(description="Policy OIDs, or a JSON list of objects with `oid`, `cps` and `notice`.")
+    ] = []
+    basic_constraints_valid_for_non_ca: fields.MarksLeaf = False
+
+    country: fields.SubjectPart = []
+    province: fields.SubjectPart = []
+    locality: fields.SubjectPart = []
+    street_address: fields.SubjectPart = []
+    postal_code: fields.SubjectPart = []
+    organization: fields.SubjectPart = []
+    ou: fields.SubjectPart = []
+
+    generate_lease: Annotated[bool, Meta(description="Give each certificate a lease, whose end revokes it.")] = False
+    no_store: Annotated[bool, Meta(description="Do not store the certificates.")] = False
+
+    @cached_property
+    def fixed_extensions(self) -> list[extensions.Extension]:
+        """The extensions that all its certificates have."""
+        flags = {
+            "ServerAuth": self.server_flag,
+            "ClientAuth": self.client_flag,
+            "CodeSigning": self.code_signing_flag,
+            "EmailProtection": self.email_protection_flag,
+        }
+        purposes = [*self.ext_key_usage, *(name for name, is_set in flags.items() if is_set)]
+        found = extensions.key_usage(self.key_usage) + extensions.purposes(purposes, self.ext_key_usage_oids)
+        if self.basic_constraints_valid_for_non_ca:
+            found.append(extensions.extension(x509.BasicConstraints(ca=False, path_length=None), is_critical=True))
+        return [extensions.encoded(each) for each in found + extensions.policies(self.policy_identifiers)]
+
+    @cached_property
+    def fixed_subject(self) -> list[x509.RelativeDistinguishedName]:
+        """The parts of the subject that all its certificates have."""
+        return organization_parts(self)
+
+    @cached_property
+    def domains(self) -> Domains:
+        """Its domains, except for templates."""
+        return Domains.of(set(self.allowed_domains) - set(self.domain_templates))
+
+    @cached_property
+    def domain_templates(self) -> list[str]:
+        """Its domains that depend on the client."""
+        return [domain for domain in self.allowed_domains if self.allowed_domains_template and "{{" in domain]
+
+
+class RoleOperations(Engine):
+    """The operations on roles."""
+
+    @operation("roles", list=Page)
+    def list_roles(self, ctx: Context, body: Page) -> Response | Later:
+        """List the roles."""
+        return list_names(ctx.storage, "roles", body)
+
+    @operation("roles/{name}", read=True)
+    def read_role(self, ctx: Context, name: str) -> Response:
+        """Return a role."""
+        role = find_role(ctx.storage, name)
+        if role is None:
+            raise NotFound
+        return Response(_shown(ctx, role))
+
+    @operation("roles/{name}", update=Role)
+    def write_role(self, ctx: Context, name: str, body: Role) -> Response:
+        """Create or replace a role; omitted fields get their defaults."""
+        if not NAME.fullmatch(name):
+            raise InvalidRequest("a role's name has up to 256 letters, digits and `_`, with `-` and `.` between them")
+        return _store(ctx, name, body)
+
+    @operation("roles/{name}", patch=Role)
+    def patch_role(self, ctx: Context, name: str, body: Role) -> Response:
+        """Change some fields of a role."""
+        present = role_of(ctx.storage, name)
+        role = merged(ctx, present, body)
+        if role.key_type != present.key_type:  # the size of the old type does not fit the new one
+            role.key_bits = body.key_bits
+        return _store(ctx, name, role)
+
+    @operation("roles/{name}", delete=True)
+    def delete_role(self, ctx: Context, name: str) -> Response:
+        """Delete a role; its certificates stay valid."""
+        ctx.storage.delete(f"roles/{name}")
+        return Response()
+
+
+def find_role(storage: Storage, name: str) -> Role | None:
+    """Return a cached role, which must not be changed; `structs.replace` makes variants."""
+    return storage.recall(f"roles/{name}", Role) if NAME.fullmatch(name) else None
+
+
+def role_of(storage: Storage, name: str) -> Role:
+    """Return a role that must exist, like `find_role`."""
+    role = find_role(storage, name)
+    if role is None:
+        raise InvalidRequest(f"unknown role: {name}")
+    return role
+
+
+def _store(ctx: Context, name: str, role: Role) -> Response:
+    _complete(ctx, role)
+    _check_lifetimes(role)
+    _check_name_rules(role)
+    check_signature_bits(role.signature_bits)
+    _ = role.fixed_extensions  # refuses malformed usages and policies
+    if catalog_of(ctx.storage).find_issuer(role.issuer_ref) is None:
+        ctx.warn(f"the issuer {role.issuer_ref} does not exist yet; this role cannot issue certificates without it")
+    ctx.storage.put(f"roles/{name}", role)
+    return Response(_shown(ctx, role), warnings=extensions.usage_warnings(role.key_usage, role.ext_key_usage))
+
+
+def _shown(ctx: Context, role: Role) -> dict[str, Any]:
+    """Return the fields. As in Vault, the default hash appears unless the key of the role's issuer determines it."""
+    issuer = catalog_of(ctx.storage).find_issuer(role.issuer_ref)
+    default_bits = 256 if issuer is None or issuer.kind.type == "rsa" else 0
+    return structs.asdict(role) | {"signature_bits": role.signature_bits or default_bits}
+
+
+def _complete(ctx: Context, role: Role) -> None:
+    """Bring the fields into their stored form."""
+    role.issuer_ref = role.issuer_ref or DEFAULT
+    role.not_before_bound = role.not_before_bound or "permit"
+    role.not_after_bound = role.not_after_bound or "permit"
+    role.allowed_domains = [clean_value(domain) for domain in role.allowed_domains]
+    role.allowed_ip_sans_cidr = check_cidrs(role.allowed_ip_sans_cidr, keeps_length=True)
+    role.cn_validations = [kind.lower() for kind in role.cn_validations] or Role().cn_validations
+    if role.key_type != "any":
+        role.key_bits = key_kind(role.key_type, role.key_bits).bits
+    if role.no_store and role.generate_lease:
+        ctx.warn("no_store and generate_lease exclude each other; no_store takes priority")
+        role.generate_lease = False
+    policies = ctx.request.parameters().get("policy_identifiers")
+    if isinstance(policies, str) and policies.lstrip().startswith("["):  # its commas do not separate entries
+        try:
+            parsed = msgspec.json.decode(policies, type=list[extensions.Policy])
+            role.policy_identifiers = msgspec.convert([msgspec.json.encode(each).decode() for each in parsed], Texts)
+        except (msgspec.DecodeError, RecursionError) as error:
+            raise InvalidRequest(f"policy_identifiers: {error}") from None
+
+
+def _check_lifetimes(role: Role) -> None:
+    if 0 < role.max_ttl < role.ttl:
+        raise InvalidRequest('"ttl" value must be less than "max_ttl" value')
+    for name, text in (("not_before", role.not_before), ("not_after", role.not_after)):
+        if text:
+            parse_time(text, name)
+    if role.not_before_bound not in ("permit", "duration", "forbid"):
+        raise InvalidRequest("not_before_bound must be permit, duration or forbid")
+    if role.not_after_bound not in ("permit", "ttl-limited", "forbid"):
+        parse_time(role.not_after_bound, "not_after_bound, unless it is permit, ttl-limited or forbid,")
+
+
+def _check_name_rules(role: Role) -> None:
+    if role.cn_validations != ["disabled"] and not {"email", "hostname"}.issuperset(role.cn_validations):
+        raise InvalidRequest("cn_validations must be email, hostname, both of them, or disabled alone")
+    if role.serial_number_source not in ("", "json", "json-csr"):
+        raise InvalidRequest("serial_number_source must be json or json-csr")
+    if sum("*" in domain or "{{" in domain for domain in role.allowed_domains) > PATTERNS_MAX:
+        raise InvalidRequest(f"allowed_domains has at most {PATTERNS_MAX} globs and templates")
+    if role.allowed_other_sans != ["*"]:
+        for pattern in role.allowed_other_sans:
+            other_name(pattern)

@@ -1,0 +1,194 @@
+"""Decides whether a role allows the names and the key of a request.
+
+The checks see each name in the form that goes into the certificate. Source: the parameters of roles on Vault's page "PKI
+secrets engine (API)". `tests/engines/pki/differences.md` lists where a real server decides differently.
+"""
+
+import re
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from conclave.engines.pki.encoding.algorithms import RSA_BITS, KeyKind
+from conclave.engines.pki.encoding.names import HOST_CHARACTERS_MAX, Names, folded, host_name, other_name
+from conclave.engines.pki.issuance.roles import Domains, Role
+from conclave.formats.globs import matches_glob
+from conclave.sdk.engine import MountContext
+from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.fields import cidrs
+from conclave.sdk.fields.role_templates import RoleTemplates
+
+GLOB_STEPS_MAX: Final = 75_000
+"""The work of all comparisons in one request, about 15 ms: enough for 256 usual names and 256 usual globs."""
+_CHARACTER_PAIRS_PER_STEP: Final = 256
+_LOCAL: Final = frozenset({"localhost", "localdomain"})
+_WILDCARD_LABEL: Final = re.compile(r"(?:(?!-)[a-z0-9-]+(?<!-))?\*(?:(?!-)[a-z0-9-]+(?<!-))?")
+
+
+class NameRules:
+    """The rules of a role for the client of one request."""
+
+    def __init__(self, ctx: MountContext, role: Role) -> None:
+        self._ctx = ctx
+        self._role = role
+        self._steps = 0
+        self._shapes: dict[str, tuple[str, str, int]] = {}
+        self._domains = [role.domains]
+        if role.domain_templates:
+            self._domains.append(Domains.of(self._filled("allowed_domains", role.domain_templates)))
+        self._own = _LOCAL if role.allow_localhost else frozenset()
+        if role.allow_token_displayname and ctx.token is not None and ctx.token.display_name:
+            self._own |= {folded(ctx.token.display_name)}
+
+    def check(self, names: Names, source: str = "the API") -> None:
+        """Refuse the first name that the role forbids; `source` is the origin of the alternative names, for messages."""
+        role = self._role
+        names.check_form()
+        if names.common_name and not self._allows_common_name(names.common_name):
+            raise _forbidden(f"common name {names.common_name}")
+        if names.serial_number and not self._matches(role.allowed_serial_numbers, names.serial_number):
+            raise _forbidden(f"serial_number {names.serial_number}")
+        for host in dict.fromkeys(names.hosts):
+            is_checked = host and host == names.common_name and "disabled" not in role.cn_validations
+            if "@" in host or not (is_checked or self.allows_name(host)):
+                raise _forbidden(f"subject alternate name {host}")
+        for email in names.emails:
+            if "@" not in email or not self.allows_name(email):
+                raise _forbidden(f"email address {email}")
+        if names.user_ids:
+            self._check_user_ids(names.user_ids)
+        if names.others:
+            self._check_others(names.others)
+        if names.addresses:
+            self._check_addresses(map(str, names.addresses), source)
+        if names.uris:
+            self._check_uris(names.uris, source)
+
+    def allows_name(self, name: str) -> bool:
+        """Whether the role allows a host name, a wildcard or an email address."""
+        role, name = self._role, folded(name)
+        mailbox, at, host = name.rpartition("@")
+        if "@" in mailbox or not host or (at and "*" in host) or not self._is_well_formed(host):
+            return False
+        if role.allow_any_name:
+            return True
+        if len(host) > HOST_CHARACTERS_MAX:
+            return False
+        parents = _parents(host) if role.allow_subdomains else []
+        if not self._own.isdisjoint((name, host, *parents)):
+            return True
+        candidates = [name, host, *parents] if role.allow_bare_domains else parents
+        for domains in self._domains:
+            if not domains.names.isdisjoint(candidates) or (
+                role.allow_glob_domains and self._matches(domains.globs, name)
+            ):
+                return True
+        return False
+
+    def allows_address(self, address: str) -> bool:
+        """Whether the role allows an IP address."""
+        return self._role.allow_ip_sans and cidrs.contains(self._role.allowed_ip_sans_cidr, address)
+
+    def _is_well_formed(self, host: str) -> bool:
+        role = self._role
+        if "*" not in host:
+            return not role.enforce_hostnames or bool(host_name(host))
+        label, dot, rest = host.partition(".")
+        if not role.allow_wildcard_certificates or label.count("*") != 1 or "*" in rest:  # RFC 6125, section 6.4.3
+            return False
+        return not role.enforce_hostnames or bool(_WILDCARD_LABEL.fullmatch(label) and (not dot or host_name(rest)))
+
+    def _allows_common_name(self, name: str) -> bool:
+        kinds = self._role.cn_validations
+        return "disabled" in kinds or (("email" if "@" in name else "hostname") in kinds and self.allows_name(name))
+
+    def _check_user_ids(self, user_ids: Iterable[str]) -> None:
+        exact = set(map(folded, self._role.allowed_user_ids))
+        for user_id in user_ids:
+            if folded(user_id) not in exact and not self._matches(self._role.allowed_user_ids, user_id):
+                raise _forbidden(f"user_id {user_id} is")
+
+    def _check_others(self, others: Iterable[tuple[str, str]]) -> None:
+        if self._role.allowed_other_sans == ["*"]:
+            return
+        allowed = [other_name(pattern) for pattern in self._role.allowed_other_sans]
+        for oid, value in others:
+            patterns = [pattern for each, pattern in allowed if each == oid]
+            if not patterns:
+                raise _forbidden(f"other SAN OID {oid}")
+            if not self._matches(patterns, value):
+                raise InvalidRequest(f"other SAN {value} not allowed for OID {oid} by this role")
+
+    def _check_addresses(self, addresses: Iterable[str], source: str) -> None:
+        if not self._role.allow_ip_sans:
+            raise InvalidRequest(
+                f"IP Subject Alternative Names are not allowed in this role, but was provided via {source}"
+            )
+        for address in addresses:
+            if not self.allows_address(address):
+                raise InvalidRequest(f'the IP address "{address}" is not allowed in this role')
+
+    def _check_uris(self, uris: Iterable[str], source: str) -> None:
+        patterns = self._role.allowed_uri_sans
+        if not patterns:
+            raise InvalidRequest(
+                f"URI Subject Alternative Names are not allowed in this role, but were provided via {source}"
+            )
+        if self._role.allowed_uri_sans_template:
+            patterns = self._filled("allowed_uri_sans", patterns)
+        if not all(self._matches(patterns, uri) for uri in uris):
+            raise InvalidRequest(
+                f"URI Subject Alternative Names were provided via {source} which are not valid for this role"
+            )
+
+    def _matches(self, patterns: Sequence[str], text: str) -> bool:
+        if text in patterns:
+            return True
+        self._spend(len(patterns))
+        for pattern in patterns:
+            start, end, stars = self._shapes.get(pattern) or self._shapes.setdefault(pattern, _shape(pattern))
+            if stars and text.endswith(end) and text.startswith(start):
+                self._spend(8 + 2 * stars + len(pattern) * len(text) // _CHARACTER_PAIRS_PER_STEP)
+                if matches_glob(pattern, text):
+                    return True
+        return False
+
+    def _spend(self, steps: int) -> None:
+        self._steps += steps
+        if self._steps > GLOB_STEPS_MAX:
+            raise InvalidRequest("the names take too long to compare with the role's globs; use fewer or shorter ones")
+
+    def _filled(self, field: str, patterns: Sequence[str]) -> list[str]:
+        """Return patterns with the client's identity in their templates; one without a value allows nothing."""
+        accepts_globs, templates = self._role.allow_globs_in_identity_templates, RoleTemplates(self._ctx, field)
+        return [
+            filled
+            for pattern in patterns
+            if (filled := templates.fill(pattern)) and (accepts_globs or filled.count("*") == pattern.count("*"))
+        ]
+
+
+def check_key(role: Role, kind: KeyKind) -> None:
+    """Refuse the key of a signing request if it has another type than the role's, or is smaller."""
+    if role.key_type not in ("any", kind.type):
+        raise InvalidRequest(f"role requires keys of type {role.key_type}")
+    if role.key_type != "any" and kind.bits < role.key_bits:
+        raise InvalidRequest(f"role requires a minimum of a {role.key_bits}-bit key, but CSR's key is {kind.bits} bits")
+    if kind.type == "rsa" and kind.bits < RSA_BITS[0]:
+        raise InvalidRequest("RSA keys < 2048 bits are unsafe and not supported")
+
+
+def _parents(host: str) -> list[str]:
+    parents = []
+    while "." in host:
+        host = host.partition(".")[2]
+        parents.append(host)
+    return parents
+
+
+def _shape(pattern: str) -> tuple[str, str, int]:
+    """Return the fixed start and end of a glob, which rule out most names, and its number of stars."""
+    return pattern.partition("*")[0], pattern.rpartition("*")[2], pattern.count("*")
+
+
+def _forbidden(name: str) -> InvalidRequest:
+    return InvalidRequest(f"{name} not allowed by this role")

@@ -1,0 +1,84 @@
+"""The validity of a new certificate, from its request, role, mount and issuer. Times are seconds since 1970."""
+
+from conclave.engines.pki.encoding.fields import CertificateFields
+from conclave.engines.pki.encoding.formats import parse_time
+from conclave.engines.pki.issuance.roles import Role
+from conclave.engines.pki.store.catalog import Issuer
+from conclave.formats.durations import NANOSECONDS, format_duration
+from conclave.formats.timestamps import rfc3339
+from conclave.sdk.engine import Context
+from conclave.sdk.errors import InvalidRequest
+
+
+def validity(
+    ctx: Context, role: Role, fields: CertificateFields, issuer: Issuer | None, behavior: str = ""
+) -> tuple[int, int]:
+    """Return the start and the end.
+
+    Args:
+        ctx: for the time, the mount's lifetimes, and warnings.
+        role: its lifetimes and bounds.
+        fields: the request.
+        issuer: None for a root.
+        behavior: overrides the issuer's `leaf_not_after_behavior`, unless that is `always_enforce_err`.
+    """
+    now = ctx.now_ns // NANOSECONDS
+    if (role.not_before and fields.not_before) or (role.not_after and fields.not_after):
+        ctx.warn("the role's not_before and not_after override those of the request")
+    start, end = _start(role, fields, now), _end(ctx, role, fields, now)
+    if issuer is not None and end > issuer.not_after:
+        if not behavior or issuer.settings.leaf_not_after_behavior == "always_enforce_err":
+            behavior = issuer.settings.leaf_not_after_behavior
+        if behavior == "truncate" and issuer.not_after > now:
+            end = issuer.not_after
+        elif behavior != "permit":
+            raise InvalidRequest(
+                f"cannot satisfy request, as TTL would result in notAfter of {_shown(end)} "
+                f"that is beyond the expiration of the CA certificate at {_shown(issuer.not_after)}"
+            )
+    if start > end:
+        raise InvalidRequest(
+            f"The certificate's Not Before ({_shown(start)}) is later than the certificate's Not After ({_shown(end)})"
+        )
+    return start, end
+
+
+def _start(role: Role, fields: CertificateFields, now: int) -> int:
+    backdated = max(0, now - (role.not_before_duration or 30))
+    if fields.not_before and role.not_before_bound == "forbid":
+        raise InvalidRequest("not_before_bound is set to forbid. not_before cannot be provided.")
+    if role.not_before or not fields.not_before:
+        return parse_time(role.not_before, "not_before") if role.not_before else backdated
+    start = parse_time(fields.not_before, "not_before")
+    if role.not_before_bound == "duration" and start < backdated:
+        raise InvalidRequest(f"not_before_bound is set to duration. not_before cannot be before {_shown(backdated)}.")
+    return start
+
+
+def _end(ctx: Context, role: Role, fields: CertificateFields, now: int) -> int:
+    bound, fixed = role.not_after_bound, role.not_after or fields.not_after
+    if fields.not_after and bound == "forbid":
+        raise InvalidRequest("not_after_bound is set to forbid. not_after cannot be provided.")
+    if fixed and fields.ttl:
+        raise InvalidRequest(
+            "Either ttl or not_after should be provided. Both should not be provided in the same request."
+        )
+    ttl = fields.ttl or role.ttl or ctx.mount.default_lease_ttl_seconds
+    longest = role.max_ttl or ctx.mount.max_lease_ttl_seconds
+    if ttl > longest and not fixed:
+        ctx.warn(
+            f'TTL "{format_duration(ttl)}" is longer than permitted maxTTL "{format_duration(longest)}", '
+            "so maxTTL is being used"
+        )
+    by_ttl = now + min(ttl, longest)
+    end = parse_time(fixed, "not_after") if fixed else by_ttl
+    if bound in ("permit", "forbid") or (bound == "ttl-limited" and role.not_after):
+        return end
+    latest = by_ttl if bound == "ttl-limited" else parse_time(bound, "not_after_bound")
+    if end > latest:
+        raise InvalidRequest(f"not_after_bound is set to {bound}. The certificate cannot end after {_shown(latest)}.")
+    return end
+
+
+def _shown(seconds: int) -> str:
+    return rfc3339(seconds * NANOSECONDS)

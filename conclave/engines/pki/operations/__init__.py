@@ -1,0 +1,1 @@
+"""The paths of the pki engine, one file for each topic. Start with `issuing.py`."""

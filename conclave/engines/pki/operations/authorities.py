@@ -1,0 +1,247 @@
+"""The operations that create authorities: roots, signing requests of intermediates, and their certificates."""
+
+from typing import Annotated, Any
+
+from cryptography import x509
+from cryptography.hazmat.primitives.serialization import Encoding
+from cryptography.x509.oid import NameOID
+from msgspec import Meta, Struct
+
+from conclave.crypto.primitives import new_uuid
+from conclave.engines.pki.encoding import extensions
+from conclave.engines.pki.encoding.algorithms import SCHEMES, PrivateKey, key_kind, kind_of, scheme_for, supported
+from conclave.engines.pki.encoding.extensions import Extension, extension
+from conclave.engines.pki.encoding.fields import KEYSTORE_FORMATS, IssuerRef
+from conclave.engines.pki.encoding.formats import (
+    SigningRequest,
+    expiry_of,
+    first_object,
+    load_certificate,
+    parse_csr,
+    written_der,
+)
+from conclave.engines.pki.encoding.names import attribute_of
+from conclave.engines.pki.issuance.authority_fields import GenerateCsr, GenerateRoot, SignIntermediate
+from conclave.engines.pki.issuance.drafts import (
+    SUBJECT_FIELD,
+    Draft,
+    add_keystore,
+    add_private_key,
+    certificate_data,
+    copied_extensions,
+    new_draft,
+    serial_for,
+)
+from conclave.engines.pki.issuance.leaves import keep
+from conclave.engines.pki.issuance.roles import Role
+from conclave.engines.pki.issuance.rules import check_key
+from conclave.engines.pki.issuance.validity import validity
+from conclave.engines.pki.store import crl
+from conclave.engines.pki.store.catalog import (
+    DEFAULT,
+    Issuer,
+    IssuerSettings,
+    catalog_of,
+    check_name,
+    editable_catalog,
+    locations_of,
+    private_key_of,
+)
+from conclave.formats.x509.reader import Certificate
+from conclave.sdk.engine import Context, Engine, MountContext, Response, Step, operation
+from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.fields.managed_keys import refuse_managed_key
+
+
+class SignSelfIssued(Struct):
+    """The fields of `sign-self-issued`."""
+
+    certificate: Annotated[str, Meta(description="The self-issued certificate of an authority, in PEM form.")] = ""
+    issuer_ref: IssuerRef = DEFAULT
+    require_matching_certificate_algorithms: Annotated[
+        bool, Meta(description="Refuse a key of another type than the issuer's.")
+    ] = False
+
+
+class AuthorityOperations(Engine):
+    """The operations that create roots and intermediates."""
+
+    @operation("issuers/generate/root/{exported}", update=GenerateRoot)
+    @operation("root/generate/{exported}", update=GenerateRoot)
+    async def generate_root(self, ctx: Context, exported: str, body: GenerateRoot) -> Step:
+        """Create a self-signed issuer; its key is `internal`, `exported` or `existing`."""
+        check_name(catalog_of(ctx.storage).issuers, "issuer", body.issuer_name)
+        issuer_id = new_uuid(ctx.random)
+        draft = await _draft_root(ctx, issuer_id, exported, body)
+        private = draft.signing_key
+        certificate = await ctx.in_thread(lambda: draft.sign(private.public_key()))
+
+        def store(step: MountContext) -> Response:
+            catalog = editable_catalog(step.storage)
+            key, _ = catalog.add_key(step, private, body.key_name)
+            issuer, _ = catalog.add_issuer(issuer_id, Certificate(certificate.der), body.issuer_name)
+            issuer.settings.revocation_signature_algorithm = next(
+                name for name in SCHEMES if SCHEMES[name] == draft.scheme
+            )
+            if catalog.default_follows_latest_issuer:
+                catalog.default_issuer = issuer.id
+            catalog.save(step)
+            certificate.store(step, issuer.authority)
+            crl.refresh(step, [each.authority for each in catalog.issuers.values() if each.key_id == key.id])
+            data = certificate_data(certificate, issuer, [], body.format)
+            data |= {"issuer_id": issuer.id, "issuer_name": issuer.name, "key_id": key.id, "key_name": key.name}
+            if exported == "exported":
+                add_private_key(data, private, body)
+            add_keystore(step, data, body)
+            return Response(data)
+
+        return store
+
+    @operation("root/rotate/{exported}", update=GenerateRoot)
+    async def rotate_root(self, ctx: Context, exported: str, body: GenerateRoot) -> Step:
+        """Create another root, named `next` by default; `root/replace` makes it the default issuer."""
+        if not body.issuer_name and catalog_of(ctx.storage).find_issuer("next") is None:
+            body.issuer_name = "next"
+        return await self.generate_root(ctx, exported, body)
+
+    @operation("intermediate/cross-sign", update=GenerateCsr)
+    @operation("issuers/generate/intermediate/{exported}", update=GenerateCsr)
+    @operation("intermediate/generate/{exported}", update=GenerateCsr)
+    async def generate_csr(self, ctx: Context, body: GenerateCsr, exported: str = "existing") -> Step:
+        """Create the signing request of an intermediate; its key is `internal`, `exported` or `existing`."""
+        if body.format in KEYSTORE_FORMATS:
+            raise InvalidRequest(f"a signing request has no certificate for the format {body.format}")
+        subject, listed = body.identity(ctx)
+        listed += extensions.key_usage(body.key_usage)
+        if body.add_basic_constraints:
+            listed.append(extension(x509.BasicConstraints(ca=True, path_length=None), is_critical=True))
+        private = await _key_for(ctx, exported, body)
+        scheme = scheme_for(kind_of(private.public_key()), body.signature_bits, body.use_pss)
+        builder = x509.CertificateSigningRequestBuilder(subject, listed)
+        csr = await ctx.in_thread(lambda: builder.sign(private, scheme.hash, rsa_padding=scheme.pss))
+
+        def store(step: Context) -> Response:
+            catalog = editable_catalog(step.storage)
+            key, _ = catalog.add_key(step, private, body.key_name)
+            catalog.save(step)
+            data: dict[str, Any] = {
+                "csr": written_der(csr.public_bytes(Encoding.DER), body.format, "CERTIFICATE REQUEST"),
+                "key_id": key.id,
+            }
+            if exported == "exported":
+                add_private_key(data, private, body, "csr")
+            return Response(data, warnings=extensions.usage_warnings(body.key_usage, []))
+
+        return store
+
+    @operation("issuer/{issuer_ref}/sign-intermediate", update=SignIntermediate)
+    @operation("root/sign-intermediate", update=SignIntermediate)
+    async def sign_intermediate(self, ctx: Context, body: SignIntermediate, issuer_ref: str = "") -> Step:
+        """Issue the certificate of an intermediate authority."""
+        body.check_formats()
+        issuer = catalog_of(ctx.storage).signer(issuer_ref or body.issuer_ref or DEFAULT)
+        csr, role = parse_csr(body.csr), body.as_role()
+        check_key(role, csr.kind)
+        subject, listed = _intermediate_content(ctx, issuer, body, csr)
+        period = validity(ctx, role, body, issuer, "" if body.enforce_leaf_not_after_behavior else "permit")
+        if period[1] > issuer.not_after:
+            ctx.warn("this certificate expires after its issuer; clients will reject it once the issuer has expired")
+        draft = new_draft(ctx, issuer, role, subject, period, listed)
+        certificate = await ctx.in_thread(lambda: draft.sign(csr.key))
+
+        def store(step: Context) -> Response:
+            chain = keep(step, catalog_of(step.storage), issuer, role, certificate)
+            data = certificate_data(certificate, issuer, chain, body.format)
+            add_keystore(step, data, body)
+            return Response(data | {"ca_chain": [written_der(certificate.der, body.format), *data["ca_chain"]]})
+
+        return store
+
+    @operation("issuer/{issuer_ref}/sign-self-issued", update=SignSelfIssued)
+    @operation("root/sign-self-issued", update=SignSelfIssued, sudo=True)
+    async def sign_self_issued(self, ctx: Context, body: SignSelfIssued, issuer_ref: str = "") -> Response:
+        """Cross-sign another root, keeping its serial number, validity and extensions."""
+        issuer = catalog_of(ctx.storage).signer(issuer_ref or body.issuer_ref or DEFAULT)
+        given = load_certificate(first_object(body.certificate, "certificate", "CERTIFICATE"))
+        key = supported(given.public_key())
+        if not extensions.is_authority(given):
+            raise InvalidRequest("given certificate is not a CA certificate")
+        if given.subject != given.issuer:
+            raise InvalidRequest("given certificate is not self-issued")
+        if body.require_matching_certificate_algorithms and kind_of(key).type != issuer.kind.type:
+            raise InvalidRequest("the issuer's public key algorithm does not match that of the given certificate")
+        period = int(given.not_valid_before_utc.timestamp()), expiry_of(given)
+        draft = new_draft(ctx, issuer, Role(), given.subject, period, list(given.extensions))
+        draft.serial = given.serial_number
+        if not given.is_strict:
+            draft.exact_names[SUBJECT_FIELD] = given.subject_der
+        certificate = await ctx.in_thread(lambda: draft.sign(key))
+        return Response({"certificate": written_der(certificate.der), "issuing_ca": issuer.pem})
+
+
+async def _key_for(ctx: Context, exported: str, body: GenerateRoot | GenerateCsr) -> PrivateKey:
+    body.check_formats()
+    refuse_managed_key(body.managed_key_name, body.managed_key_id, body.external_key_ref)
+    catalog = catalog_of(ctx.storage)
+    if exported == "existing":
+        if ctx.request.parameters().keys() & {"key_type", "key_bits", "key_name"}:
+            ctx.warn("key_type, key_bits and key_name have no effect on an existing key")
+        return private_key_of(ctx.storage, catalog.key(body.key_ref or DEFAULT).id)
+    if exported not in ("internal", "exported"):
+        raise InvalidRequest('the "exported" path parameter must be "internal", "exported" or "existing"')
+    if body.key_ref not in ("", DEFAULT):
+        ctx.warn('key_ref has no effect unless the path ends in "existing"')
+    check_name(catalog.keys, "key", body.key_name)
+    return await ctx.in_thread(key_kind(body.key_type, body.key_bits).generate)
+
+
+async def _draft_root(ctx: Context, issuer_id: str, exported: str, body: GenerateRoot) -> Draft:
+    subject, listed = body.identity(ctx)
+    _check_subject(subject)
+    listed += body.powers(ctx, body.max_path_length)
+    try:
+        listed += extensions.locations(locations_of(ctx.storage, issuer_id, IssuerSettings()))
+    except InvalidRequest as error:
+        ctx.warn(f"the root contains no URLs: {error}")
+    period = validity(ctx, body.as_role(), body, None)
+    key = await _key_for(ctx, exported, body)
+    listed.append(extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(key.public_key())))
+    scheme = scheme_for(kind_of(key.public_key()), body.signature_bits, body.use_pss)
+    return Draft(serial_for(ctx, period[1]), subject, period, listed, subject, key, scheme)
+
+
+def _intermediate_content(
+    ctx: Context, issuer: Issuer, body: SignIntermediate, csr: SigningRequest
+) -> tuple[x509.Name, list[Extension]]:
+    usages: list[str] = []
+    if body.use_csr_values:
+        subject, listed, usages = csr.subject, copied_extensions(ctx, csr), extensions.key_usages_of(csr)
+    else:
+        subject, listed = body.identity(ctx, "" if body.common_name else attribute_of(csr.subject, NameOID.COMMON_NAME))
+    _check_subject(subject)
+    listed += body.powers(ctx, _path_length(ctx, issuer, body.max_path_length), usages)
+    if body.skid:
+        try:
+            listed.append(extension(x509.SubjectKeyIdentifier(bytes.fromhex(body.skid.replace(":", "")))))
+        except ValueError:
+            raise InvalidRequest("cannot parse requested SKID value as hex") from None
+    return subject, listed
+
+
+def _path_length(ctx: Context, issuer: Issuer, wanted: int) -> int:
+    constraints = extensions.find(issuer.certificate, x509.BasicConstraints)
+    if constraints is None or constraints.path_length is None:
+        return wanted
+    longest = constraints.path_length - 1
+    if longest < 0:
+        raise InvalidRequest(
+            "signing certificate has a max path length of zero, and cannot issue further CA certificates"
+        )
+    if wanted > longest:
+        ctx.warn(f"max_path_length was reduced to {longest}, the most that the issuer allows")
+    return wanted if 0 <= wanted <= longest else longest
+
+
+def _check_subject(subject: x509.Name) -> None:
+    if not subject.rdns:  # RFC 5280, section 4.1.2.6
+        raise InvalidRequest("the common_name field is required: an authority must have a subject")

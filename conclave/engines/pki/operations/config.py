@@ -1,0 +1,125 @@
+"""The operations on a mount's settings and defaults. A write changes only the fields that it contains."""
+
+from typing import Annotated
+
+from msgspec import Meta, Struct, structs
+
+from conclave.engines.pki.encoding import settings
+from conclave.engines.pki.encoding.fields import Text, merged
+from conclave.engines.pki.encoding.settings import Cluster, CrlSettings, Urls
+from conclave.engines.pki.store import crl
+from conclave.engines.pki.store.catalog import DEFAULT, catalog_of, editable_catalog
+from conclave.formats.text import clean_value
+from conclave.sdk.engine import Context, Engine, MountContext, Response, operation
+from conclave.sdk.errors import InvalidRequest
+
+
+class SetDefault(Struct):
+    """The choice of a default issuer or key."""
+
+    default: Annotated[Text, Meta(description="The name or id of the new default.")] = ""
+
+
+class SetDefaultIssuer(SetDefault):
+    """The fields of `config/issuers`."""
+
+    default_follows_latest_issuer: Annotated[
+        bool | None, Meta(description="Make each new issuer that has a key the default.")
+    ] = None
+
+
+class ConfigOperations(Engine):
+    """The operations below `config/`."""
+
+    @operation("config/cluster", read=True)
+    def read_cluster(self, ctx: Context) -> Response:
+        """Return the addresses of this mount."""
+        return Response(structs.asdict(settings.cluster_of(ctx.storage)))
+
+    @operation("config/cluster", update=Cluster)
+    def write_cluster(self, ctx: Context, body: Cluster) -> Response:
+        """Set the addresses of this mount, for ACME and for templates in URLs."""
+        cluster = merged(
+            ctx, settings.cluster_of(ctx.storage), Cluster(clean_value(body.path), clean_value(body.aia_path))
+        )
+        for name, url in structs.asdict(cluster).items():
+            if url:
+                settings.check_url(url, name)
+        ctx.storage.put(settings.CLUSTER, cluster)
+        return self.read_cluster(ctx)
+
+    @operation("config/urls", read=True)
+    def read_urls(self, ctx: Context) -> Response:
+        """Return the URLs that new certificates contain."""
+        return Response(structs.asdict(settings.urls_of(ctx.storage)))
+
+    @operation("config/urls", update=Urls)
+    def write_urls(self, ctx: Context, body: Urls) -> Response:
+        """Set the URLs that new certificates contain."""
+        urls = merged(ctx, settings.urls_of(ctx.storage), body)
+        urls.check(has_templates=urls.enable_templating)
+        ctx.storage.put(settings.URLS, urls)
+        return self.read_urls(ctx)
+
+    @operation("config/crl", read=True)
+    def read_crl_settings(self, ctx: Context) -> Response:
+        """Return the options of CRLs and OCSP."""
+        return Response(structs.asdict(settings.crl_settings_of(ctx.storage)))
+
+    @operation("config/crl", update=CrlSettings)
+    def write_crl_settings(self, ctx: MountContext, body: CrlSettings) -> Response:
+        """Set the options of CRLs and OCSP; a change rebuilds the CRLs."""
+        present = settings.crl_settings_of(ctx.storage)
+        changed = merged(ctx, present, body)
+        changed.max_crl_entries = changed.max_crl_entries or present.max_crl_entries  # Clients send 0 for no change.
+        changed.check()
+        if changed != present:
+            ctx.storage.put(settings.CRL, changed)
+            crl.refresh(ctx, catalog_of(ctx.storage).authorities())
+        return self.read_crl_settings(ctx)
+
+    @operation("config/issuers", read=True)
+    def read_default_issuer(self, ctx: Context) -> Response:
+        """Return the default issuer."""
+        catalog = catalog_of(ctx.storage)
+        return Response(
+            {"default": catalog.default_issuer, "default_follows_latest_issuer": catalog.default_follows_latest_issuer}
+        )
+
+    @operation("config/issuers", update=SetDefaultIssuer)
+    def write_default_issuer(self, ctx: Context, body: SetDefaultIssuer) -> Response:
+        """Set the default issuer."""
+        catalog = editable_catalog(ctx.storage)
+        if body.default_follows_latest_issuer is not None:
+            catalog.default_follows_latest_issuer = body.default_follows_latest_issuer
+        if body.default or body.default_follows_latest_issuer is None:
+            issuer = catalog.issuer(_reference(body, "issuer"))
+            catalog.default_issuer = issuer.id
+            if not issuer.key_id:
+                ctx.warn("the default issuer has no key; it cannot sign certificates or CRLs until its key is imported")
+        catalog.save(ctx)
+        return self.read_default_issuer(ctx)
+
+    @operation("root/replace", update=SetDefault)
+    def replace_root(self, ctx: Context, body: SetDefault) -> Response:
+        """Set the default issuer; without a field, to the one named `next`."""
+        return self.write_default_issuer(ctx, SetDefaultIssuer(body.default or "next"))
+
+    @operation("config/keys", read=True)
+    def read_default_key(self, ctx: Context) -> Response:
+        """Return the default key."""
+        return Response({"default": catalog_of(ctx.storage).default_key})
+
+    @operation("config/keys", update=SetDefault)
+    def write_default_key(self, ctx: Context, body: SetDefault) -> Response:
+        """Set the default key."""
+        catalog = editable_catalog(ctx.storage)
+        catalog.default_key = catalog.key(_reference(body, "key")).id
+        catalog.save(ctx)
+        return self.read_default_key(ctx)
+
+
+def _reference(body: SetDefault, kind: str) -> str:
+    if body.default in ("", DEFAULT):
+        raise InvalidRequest(f"Invalid {kind} specification; must be non-empty and can't be 'default'.")
+    return body.default

@@ -1,0 +1,224 @@
+"""Certificates, chains and CRLs for everybody: any node serves them, without a token.
+
+Paths that end in `pem`, `der` or `raw`, and the short ones (`ca`, `crl`), answer with a file; a missing one is a 204. The
+others answer with JSON.
+"""
+
+from base64 import b64encode
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from email.utils import formatdate, parsedate_to_datetime
+from typing import Any, Final
+
+from cryptography import x509
+
+from conclave.engines.pki.encoding.extensions import find
+from conclave.engines.pki.encoding.formats import written_der
+from conclave.engines.pki.operations.issuers import public_data
+from conclave.engines.pki.operations.revocation import revocation_times
+from conclave.engines.pki.store.catalog import CRL_SIGNING, DEFAULT, Issuer, catalog_of
+from conclave.engines.pki.store.inventory import REVOCATIONS, find_certificate
+from conclave.engines.pki.store.ledger import DELTA, FULL, SMALL_PAGES_MAX, Book, Published
+from conclave.formats.x509.reader import Certificate
+from conclave.sdk.cooperative import in_turns
+from conclave.sdk.engine import Context, Engine, Handler, Later, MountContext, Response, operation
+from conclave.sdk.errors import InvalidRequest, NotFound, Unavailable
+
+JSON_CRL_BYTES_MAX: Final = 4 << 20
+"""The largest CRL within JSON, about 100,000 entries: an answer is encoded in one step. Files have no limit."""
+_CERTIFICATE_TYPES: Final = {"der": "application/pkix-cert", "pem": "application/pem-certificate-chain"}
+_CRL_TYPES: Final = {"der": "application/pkix-crl", "pem": "application/x-pem-file"}
+_TRIMMED: Final = "trimmed pem"  # of the paths without an issuer
+_PEM_PIECE_BYTES: Final = 48 * 1024  # whole lines
+
+
+def _public(*patterns: str) -> Callable[[Handler], Handler]:
+    """Declare reads that need no token."""
+
+    def declare(handler: Handler) -> Handler:
+        for pattern in patterns:
+            operation(pattern, read=True, authenticated=False)(handler)
+        return handler
+
+    return declare
+
+
+class DownloadOperations(Engine):
+    """The public paths. The fixed ones below `cert/` come before those with a serial number."""
+
+    @_public("ca", "ca/pem", "cert/ca/raw", "cert/ca/raw/pem", "issuer/{issuer_ref}/der", "issuer/{issuer_ref}/pem")
+    def download_issuer(self, ctx: MountContext, issuer_ref: str = "") -> Response:
+        """Return the certificate of an issuer, or of the default one, as a file."""
+        issuer, form = _chosen(ctx, issuer_ref), _form(ctx)
+        if issuer is None:
+            return _file(b"", _CERTIFICATE_TYPES[form])
+        content = issuer.der if form == "der" else issuer.pem.encode() + (b"\n" if issuer_ref else b"")
+        return _unmodified(ctx) or _file(content, _CERTIFICATE_TYPES[form])
+
+    @_public("issuer/{issuer_ref}/json")
+    def read_public_issuer(self, ctx: MountContext, issuer_ref: str) -> Response:
+        """Return the certificate and the chain of an issuer."""
+        catalog = catalog_of(ctx.storage)
+        issuer = catalog.issuer(issuer_ref)
+        return _unmodified(ctx) or Response(public_data(catalog, issuer))
+
+    @_public("cert/ca")
+    def read_default_certificate(self, ctx: MountContext) -> Response:
+        """Return the certificate of the default issuer."""
+        issuer = catalog_of(ctx.storage).issuer(DEFAULT)
+        return _unmodified(ctx) or Response(_described(issuer.certificate) | revocation_times(issuer.revoked_ns))
+
+    @_public("ca_chain")
+    def download_chain(self, ctx: Context) -> Response:
+        """Return the chain of the default issuer as a PEM file."""
+        issuer = _chosen(ctx, "")
+        return _file(b"" if issuer is None else _chain(ctx, issuer).encode(), _CERTIFICATE_TYPES["der"])
+
+    @_public("cert/ca_chain")
+    def read_chain(self, ctx: Context) -> Response:
+        """Return the chain of the default issuer."""
+        issuer = catalog_of(ctx.storage).issuer(DEFAULT)
+        chain = _chain(ctx, issuer)
+        return Response(
+            _described(issuer.certificate) | {"certificate": chain, "ca_chain": chain, **revocation_times(0)}
+        )
+
+    @_public("issuer/{issuer_ref}/crl/der", "issuer/{issuer_ref}/crl/pem")
+    @_public("crl", "crl/pem", "cert/crl/raw", "cert/crl/raw/pem")
+    def download_crl(self, ctx: MountContext, issuer_ref: str = "") -> Response | Later:
+        """Return the CRL of an issuer, or of the default one, as a file."""
+        return _crl_file(ctx, issuer_ref, FULL)
+
+    @_public("issuer/{issuer_ref}/crl/delta/der", "issuer/{issuer_ref}/crl/delta/pem")
+    @_public("crl/delta", "crl/delta/pem", "cert/delta-crl/raw", "cert/delta-crl/raw/pem")
+    def download_delta_crl(self, ctx: MountContext, issuer_ref: str = "") -> Response | Later:
+        """Return the delta CRL of an issuer, or of the default one, as a file."""
+        return _crl_file(ctx, issuer_ref, DELTA)
+
+    @_public("cert/crl", "issuer/{issuer_ref}/crl")
+    def read_crl(self, ctx: MountContext, issuer_ref: str = "") -> Response | Later:
+        """Return the CRL of an issuer, or of the default one."""
+        return _crl_json(ctx, issuer_ref, FULL)
+
+    @_public("cert/delta-crl", "issuer/{issuer_ref}/crl/delta")
+    def read_delta_crl(self, ctx: MountContext, issuer_ref: str = "") -> Response | Later:
+        """Return the delta CRL of an issuer, or of the default one."""
+        return _crl_json(ctx, issuer_ref, DELTA)
+
+    @_public("cert/{serial}")
+    def read_certificate(self, ctx: Context, serial: str) -> Response:
+        """Return a stored certificate, and the time of its revocation."""
+        stored = find_certificate(ctx.storage, serial)
+        if stored is None:
+            raise NotFound
+        certificate = stored.certificate
+        data = _described(certificate) | revocation_times(0)
+        revocation = REVOCATIONS.get(ctx.storage, certificate.serial_number)
+        if revocation is not None and revocation.authority == stored.authority:
+            data |= revocation_times(revocation.revoked_ns)
+            if issuer := catalog_of(ctx.storage).representative(stored.authority, CRL_SIGNING):
+                data["issuer_id"] = issuer.id
+        return Response(data)
+
+    @_public("cert/{serial}/raw", "cert/{serial}/raw/pem")
+    def download_certificate(self, ctx: Context, serial: str) -> Response:
+        """Return a stored certificate as a file."""
+        stored, form = find_certificate(ctx.storage, serial), _form(ctx)
+        if stored is None:
+            return _file(b"", _CERTIFICATE_TYPES[form])
+        return _file(stored.der if form == "der" else written_der(stored.der).encode(), _CERTIFICATE_TYPES[form])
+
+
+def _described(certificate: Certificate) -> dict[str, Any]:
+    data, signer = {"certificate": certificate.pem()}, find(certificate, x509.AuthorityKeyIdentifier)
+    return data | {"authority_key_id": signer.key_identifier.hex(":")} if signer and signer.key_identifier else data
+
+
+def crl_pem(der: bytes, form: str = "pem") -> Iterator[bytes]:
+    """Yield a CRL in PEM form, in pieces; the form `_TRIMMED` has no newline at its end."""
+    yield b"-----BEGIN X509 CRL-----\n"
+    for start in range(0, len(der), _PEM_PIECE_BYTES):
+        text = b64encode(der[start : start + _PEM_PIECE_BYTES])
+        yield b"\n".join([text[at : at + 64] for at in range(0, len(text), 64)]) + b"\n"
+    yield b"-----END X509 CRL-----" + (b"" if form == _TRIMMED else b"\n")
+
+
+def _chosen(ctx: Context, issuer_ref: str) -> Issuer | None:
+    catalog = catalog_of(ctx.storage)
+    return catalog.issuer(issuer_ref) if issuer_ref else catalog.find_issuer(DEFAULT)
+
+
+def _form(ctx: Context) -> str:
+    return "pem" if ctx.request.path.endswith("/pem") else "der"
+
+
+def _file(content: bytes, content_type: str) -> Response:
+    return Response(raw=content, content_type=content_type, status=200 if content else 204)
+
+
+def _chain(ctx: Context, issuer: Issuer) -> str:
+    return "\n".join(each.pem for each in catalog_of(ctx.storage).chain(issuer))
+
+
+def _unmodified(ctx: MountContext, modified: int = 0) -> Response | None:
+    """Return a 304 if the client's copy is newer than this second and than the last change of issuers."""
+    for since in ctx.headers.get("if-modified-since", ()):
+        modified = max(modified, catalog_of(ctx.storage).modified)
+        with suppress(ValueError, OverflowError):  # RFC 9110, section 13.1.3: a malformed date is ignored
+            if modified < parsedate_to_datetime(since).timestamp():
+                return Response(status=304, headers={"Last-Modified": formatdate(modified, usegmt=True)})
+    return None
+
+
+def _crl_file(ctx: MountContext, issuer_ref: str, kind: str) -> Response | Later:
+    issuer, form = _chosen(ctx, issuer_ref), _form(ctx)
+    if issuer is None:
+        return _file(b"", _CRL_TYPES[form])
+    exact = _TRIMMED if form == "pem" and not issuer_ref else form
+    return _with_crl(ctx, Book(ctx.storage, issuer.authority), kind, exact, lambda crl: _file(crl, _CRL_TYPES[form]))
+
+
+def _crl_json(ctx: MountContext, issuer_ref: str, kind: str) -> Response | Later:
+    book = Book(ctx.storage, catalog_of(ctx.storage).issuer(issuer_ref or DEFAULT).authority)
+    crl = book.published(kind)
+    if crl is not None and crl.entry_bytes > JSON_CRL_BYTES_MAX:
+        raise InvalidRequest(
+            "this CRL is too large for JSON; download it from issuer/NAME/crl/der or issuer/NAME/crl/pem"
+        )
+
+    def show(pem: bytes) -> Response:
+        text = pem.decode()
+        return Response({"crl": text} if issuer_ref else {"certificate": text.rstrip(), **revocation_times(0)})
+
+    return _with_crl(ctx, book, kind, "pem", show)
+
+
+def _with_crl(
+    ctx: MountContext, book: Book, kind: str, form: str, show: Callable[[bytes], Response]
+) -> Response | Later:
+    crl = book.published(kind)
+    if crl is None:
+        raise InvalidRequest("unable to find CRL for issuer: it lacks its key or the usage crl-signing, or is very new")
+    if unmodified := _unmodified(ctx, crl.this_update):
+        return unmodified
+    if form not in crl.assembled:
+        if not crl.selection.is_small:
+            return _assemble_later(ctx, book, crl, form, show)
+        der = b"".join([crl.before, *book.read(crl.selection), crl.after])
+        crl.assembled[form] = der if form == "der" else b"".join(crl_pem(der, form))
+    return show(crl.assembled[form])
+
+
+async def _assemble_later(
+    ctx: Context, book: Book, crl: Published, form: str, show: Callable[[bytes], Response]
+) -> Response:
+    async with crl.assembling:
+        if "der" not in crl.assembled:
+            pages = [page async for page in in_turns(book.read(crl.selection), SMALL_PAGES_MAX)]
+            if sum(map(len, pages)) != crl.entry_bytes:
+                raise Unavailable("tidy has replaced this CRL while it was being read; try again")
+            crl.assembled["der"] = await ctx.in_thread(lambda: b"".join([crl.before, *pages, crl.after]))
+        if form not in crl.assembled:
+            pieces = [piece async for piece in in_turns(crl_pem(crl.assembled["der"], form), 8)]
+            crl.assembled[form] = await ctx.in_thread(lambda: b"".join(pieces))
+    return show(crl.assembled[form])

@@ -1,0 +1,152 @@
+"""CRLs whose entries come from the client: merged from other CRLs, or listed one by one. They are signed, and not stored."""
+
+from base64 import b64decode, b64encode
+from collections.abc import Iterator, Sequence
+from typing import Annotated, Any, Final
+
+from cryptography import x509
+from msgspec import Meta, Struct
+
+from conclave.engines.pki.encoding import der
+from conclave.engines.pki.encoding.algorithms import supported
+from conclave.engines.pki.encoding.extensions import Extension, extension
+from conclave.engines.pki.encoding.fields import Text
+from conclave.engines.pki.encoding.formats import first_object, parse_oid, parse_time, serial_number
+from conclave.engines.pki.operations.downloads import crl_pem
+from conclave.engines.pki.store.catalog import CRL_SIGNING, Issuer, catalog_of, private_key_of
+from conclave.engines.pki.store.crl import crl_extensions
+from conclave.formats.durations import NANOSECONDS, Seconds
+from conclave.formats.x509.reader import LIBRARY_ERRORS
+from conclave.sdk.cooperative import in_turns
+from conclave.sdk.engine import Context, Engine, Response, operation
+from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.fields.bodies import convert_fields
+
+CRLS_MAX: Final = 64
+CRL_CHARACTERS_MAX: Final = 1 << 20
+"""One CRL to merge, about 20,000 entries; it is parsed in one step."""
+EXTENSIONS_MAX: Final = 32
+_AT_ONCE: Final = 128
+
+
+class CrlFields(Struct):
+    """The fields of both operations."""
+
+    crl_number: Annotated[int, Meta(description="The number of the CRL.", ge=0)] = 0
+    delta_crl_base_number: Annotated[int, Meta(description="For a delta CRL: the number of its base.", ge=-1)] = -1
+    next_update: Annotated[Seconds, Meta(description="The lifetime of the CRL.", ge=1)] = 72 * 3600
+    format: Annotated[str, Meta(description="`pem`, or `der` in Base64.")] = "pem"
+
+
+class ResignCrls(CrlFields):
+    """The fields of `resign-crls`."""
+
+    crls: Annotated[list[str], Meta(description="CRLs of this issuer, in PEM form.", max_length=CRLS_MAX)] = []
+
+
+class SignRevocationList(CrlFields):
+    """The fields of `sign-revocation-list`."""
+
+    revoked_certs: Annotated[
+        list[dict[str, Any]], Meta(description="Objects with `serial_number`, `revocation_time` and `extensions`.")
+    ] = []
+    extensions: Annotated[
+        list[dict[str, Any]], Meta(description="Objects with `id`, `critical` and `value` (Base64).")
+    ] = []
+
+
+class _GivenEntry(Struct):
+    serial_number: Text
+    revocation_time: Text
+    extensions: list[dict[str, Any]] = []
+
+
+class _GivenExtension(Struct):
+    id: Text
+    value: str
+    critical: bool = False
+
+
+class ExternalCrlOperations(Engine):
+    """The operations that sign a client's CRL."""
+
+    @operation("issuer/{issuer_ref}/resign-crls", update=ResignCrls)
+    async def resign_crls(self, ctx: Context, issuer_ref: str, body: ResignCrls) -> Response:
+        """Merge CRLs of one issuer, such as those of several clusters; the earliest revocation of a certificate counts."""
+        issuer = catalog_of(ctx.storage).signer(issuer_ref, CRL_SIGNING)
+        if not body.crls:
+            raise InvalidRequest("crls must contain at least one CRL")
+        earliest: dict[int, tuple[int, bytes]] = {}
+        async for text in in_turns(body.crls, 1):
+            async for serial, entry in in_turns(_entries_of(text, issuer), _AT_ONCE):
+                earliest[serial] = min(entry, earliest.get(serial, entry))
+        return await _signed(ctx, issuer, body, [entry for _, entry in earliest.values()], [])
+
+    @operation("issuer/{issuer_ref}/sign-revocation-list", update=SignRevocationList)
+    async def sign_revocation_list(self, ctx: Context, issuer_ref: str, body: SignRevocationList) -> Response:
+        """Sign a CRL with the given entries and extensions."""
+        issuer = catalog_of(ctx.storage).signer(issuer_ref, CRL_SIGNING)
+        entries = {serial: entry async for serial, entry in in_turns(map(_entry, body.revoked_certs), _AT_ONCE)}
+        if len(entries) < len(body.revoked_certs):
+            raise InvalidRequest("revoked_certs contains a duplicate serial number")
+        return await _signed(ctx, issuer, body, list(entries.values()), body.extensions)
+
+
+async def _signed(
+    ctx: Context, issuer: Issuer, body: CrlFields, entries: list[bytes], more: Sequence[dict[str, Any]]
+) -> Response:
+    form, now = body.format.lower(), ctx.now_ns // NANOSECONDS
+    if form not in ("pem", "der"):
+        raise InvalidRequest('format must be "pem" or "der"')
+    listed = _extensions(more, crl_extensions(issuer, body.crl_number, body.delta_crl_base_number))
+    key = private_key_of(ctx.storage, catalog_of(ctx.storage).signer(issuer.id, CRL_SIGNING).key_id)
+
+    def sign() -> bytes:
+        validity = now, now + body.next_update
+        before, after = der.crl_frame(
+            issuer.certificate.subject_der, key, issuer.revocation_scheme, validity, entries, listed
+        )
+        crl = b"".join([before, *entries, after])
+        return b64encode(crl) if form == "der" else b"".join(crl_pem(crl))
+
+    return Response({"crl": (await ctx.in_thread(sign)).decode()})
+
+
+def _entries_of(text: str, issuer: Issuer) -> Iterator[tuple[int, tuple[int, bytes]]]:
+    """Yield each serial number in a CRL, with the second of its revocation and its encoded entry."""
+    try:
+        crl = x509.load_pem_x509_crl(first_object(text, "crls", "X509 CRL", CRL_CHARACTERS_MAX))
+        has_other_name = issuer.certificate.is_strict and crl.issuer != issuer.subject  # The library reads no others.
+        if has_other_name or not crl.is_signature_valid(supported(issuer.certificate.public_key())):
+            raise InvalidRequest("a CRL was not signed by requested issuer")
+        for entry in crl:
+            second = int(entry.revocation_date_utc.timestamp())
+            yield entry.serial_number, (second, der.crl_entry(entry.serial_number, second, list(entry.extensions)))
+    except LIBRARY_ERRORS as error:
+        raise InvalidRequest(f"failed decoding a CRL: {error}") from None
+
+
+def _entry(fields: dict[str, Any]) -> tuple[int, bytes]:
+    given = convert_fields(_GivenEntry, fields)
+    serial = int(given.serial_number) if given.serial_number.isdecimal() else serial_number(given.serial_number)
+    if serial is None:
+        raise InvalidRequest("serial_number must be decimal, or hexadecimal with colons or dashes")
+    return serial, der.crl_entry(
+        serial, parse_time(given.revocation_time, "revocation_time"), _extensions(given.extensions)
+    )
+
+
+def _extensions(given: Sequence[dict[str, Any]], own: Sequence[Extension] = ()) -> list[Extension]:
+    if len(given) > EXTENSIONS_MAX:
+        raise InvalidRequest(f"a CRL or an entry has at most {EXTENSIONS_MAX} extensions")
+    found = {each.oid: each for each in own}
+    for each in (convert_fields(_GivenExtension, fields) for fields in given):
+        oid = parse_oid(each.id, "extensions")
+        if oid in found:
+            raise InvalidRequest(f"the extension {each.id} is a duplicate, or is set by the server")
+        try:
+            value = b64decode(each.value, validate=True)
+        except ValueError:
+            raise InvalidRequest(f"the value of the extension {each.id} is not Base64") from None
+        found[oid] = extension(x509.UnrecognizedExtension(oid, value), is_critical=each.critical)
+    return list(found.values())

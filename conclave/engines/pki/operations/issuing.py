@@ -1,0 +1,192 @@
+"""The operations `issue`, `sign` and `sign-verbatim`.
+
+With P-256 and Ed25519 keys, a request is one atomic step. Larger keys are generated and used in a thread.
+"""
+
+from collections.abc import Callable, Coroutine
+from typing import Annotated, Any, Final, TypeAlias
+
+from msgspec import Meta, Struct, field, structs
+
+from conclave.engines.pki.encoding import fields
+from conclave.engines.pki.encoding.algorithms import KeyKind, key_kind
+from conclave.engines.pki.encoding.extensions import LEAF_USAGES, usage_warnings
+from conclave.engines.pki.encoding.formats import SigningRequest, parse_csr
+from conclave.engines.pki.encoding.new_keys import KeyOrder, NewKey, new_keys
+from conclave.engines.pki.issuance.drafts import Draft, Issued, add_keystore, add_written_key, certificate_data
+from conclave.engines.pki.issuance.leaves import draft_leaf, draft_verbatim, keep
+from conclave.engines.pki.issuance.roles import Role, role_of
+from conclave.engines.pki.operations.revocation import LeasedCertificate
+from conclave.engines.pki.store.catalog import Catalog, Issuer, catalog_of
+from conclave.formats.durations import NANOSECONDS
+from conclave.sdk.engine import Context, Engine, MountContext, Response, Step, operation
+from conclave.sdk.errors import InvalidRequest
+
+Answer: TypeAlias = Response | Coroutine[Any, Any, Step]
+_NAME_FIELDS: Final = ("common_name", "alt_names", "ip_sans", "uri_sans", "other_sans", "serial_number", "user_ids")
+
+
+class LeafFields(fields.CertificateFields):
+    """The fields of all three operations."""
+
+    remove_roots_from_chain: Annotated[bool, Meta(description="Omit self-signed issuers from `ca_chain`.")] = False
+    issuer_ref: Annotated[
+        fields.Text,
+        Meta(description="The issuer for `sign-verbatim` without a role; else the path or the role names it."),
+    ] = ""
+    cert_metadata: Annotated[str, Meta(description="Must be empty: certificates have no metadata.")] = ""
+
+
+class Issue(LeafFields):
+    """The fields of `issue`."""
+
+    key_type: Annotated[str, Meta(description="`rsa`, `ec` or `ed25519`, if the role's type is `any`.")] = ""
+    key_bits: fields.KeyBits = 0
+
+
+class Sign(LeafFields):
+    """The fields of `sign`."""
+
+    csr: fields.Csr = ""
+
+
+class SignVerbatim(Sign):
+    """The fields of `sign-verbatim`. Usages in the CSR override those given here."""
+
+    role: Annotated[fields.Text, Meta(description="A role for the issuer, the lifetimes, leases and storage.")] = ""
+    key_usage: fields.KeyUsages = field(default_factory=lambda: list(LEAF_USAGES))
+    ext_key_usage: fields.Purposes = []
+    ext_key_usage_oids: fields.PurposeOids = []
+    signature_bits: fields.SignatureBits = 0
+    use_pss: fields.UsePss = False
+    basic_constraints_valid_for_non_ca: fields.MarksLeaf = False
+
+
+class IssuingOperations(Engine):
+    """The operations that create leaf certificates."""
+
+    costly = frozenset({"issue", "sign", "sign_verbatim"})
+    preparable = costly
+
+    @operation("issuer/{issuer_ref}/issue/{role}", update=Issue)
+    @operation("issue/{role}", update=Issue)
+    def issue(self, ctx: MountContext, role: str, body: Issue, issuer_ref: str = "") -> Answer:
+        """Generate a private key and its certificate under a role; the key is not stored."""
+        rules = role_of(ctx.storage, role)
+        body.check_formats()
+        catalog = catalog_of(ctx.storage)
+        issuer = _issuer_for(ctx, catalog, issuer_ref or rules.issuer_ref, body)
+        kind = _kind_to_generate(ctx, rules, body)
+        draft, order = draft_leaf(ctx, issuer, rules, body), _Order(issuer, rules, body)
+        wanted = KeyOrder(kind, body.format, body.private_key_format)
+        if kind.is_quick and issuer.kind.is_quick:
+            return order.hand_out(ctx, catalog, *_certified(draft, issuer.spare_keys.take(wanted, ctx.now_ns)))
+        return ctx.in_thread(lambda: order.last_step(*_certified(draft, *new_keys(wanted, 1))))
+
+    @operation("issuer/{issuer_ref}/sign/{role}", update=Sign)
+    @operation("sign/{role}", update=Sign)
+    def sign(self, ctx: MountContext, role: str, body: Sign, issuer_ref: str = "") -> Answer:
+        """Issue a certificate for the key of a signing request, under a role."""
+        return _sign(ctx, role_of(ctx.storage, role), body, issuer_ref, draft_leaf)
+
+    @operation("issuer/{issuer_ref}/sign-verbatim/{role}", update=SignVerbatim)
+    @operation("issuer/{issuer_ref}/sign-verbatim", update=SignVerbatim)
+    @operation("sign-verbatim/{role}", update=SignVerbatim)
+    @operation("sign-verbatim", update=SignVerbatim)
+    def sign_verbatim(self, ctx: MountContext, body: SignVerbatim, role: str = "", issuer_ref: str = "") -> Answer:
+        """Issue a certificate with the subject and extensions of a signing request, without checking its names."""
+        role = role or body.role
+        base = role_of(ctx.storage, role) if role else Role(issuer_ref=body.issuer_ref or "default")
+        if ignored := [name for name in _NAME_FIELDS if getattr(body, name)]:
+            ctx.warn(f"sign-verbatim takes all names from the CSR, and ignores {', '.join(ignored)}")
+        for warning in usage_warnings(body.key_usage, body.ext_key_usage):
+            ctx.warn(warning)
+        return _sign(ctx, _verbatim_role(base, body), body, issuer_ref, draft_verbatim)
+
+
+def _verbatim_role(base: Role, body: SignVerbatim) -> Role:
+    return structs.replace(
+        base,
+        key_type="any",
+        key_usage=body.key_usage,
+        ext_key_usage=body.ext_key_usage,
+        ext_key_usage_oids=body.ext_key_usage_oids,
+        server_flag=False,
+        client_flag=False,
+        code_signing_flag=False,
+        email_protection_flag=False,
+        policy_identifiers=[],
+        signature_bits=body.signature_bits,
+        use_pss=body.use_pss,
+        basic_constraints_valid_for_non_ca=body.basic_constraints_valid_for_non_ca
+        or base.basic_constraints_valid_for_non_ca,
+    )
+
+
+def _issuer_for(ctx: Context, catalog: Catalog, reference: str, body: LeafFields) -> Issuer:
+    """Return the issuer of the path or the role. The body cannot name another, because policies grant paths."""
+    if body.cert_metadata:
+        raise InvalidRequest("certificate metadata is not supported; omit cert_metadata")
+    issuer = catalog.signer(reference)
+    if body.issuer_ref and catalog.find_issuer(body.issuer_ref) is not issuer:
+        ctx.warn("issuer_ref has no effect: the path or the role names the issuer")
+    return issuer
+
+
+def _kind_to_generate(ctx: Context, role: Role, body: Issue) -> KeyKind:
+    if role.key_type != "any":
+        if body.key_type or body.key_bits:
+            ctx.warn("key_type and key_bits have no effect: the role determines them")
+        return KeyKind(role.key_type, role.key_bits)
+    if not body.key_type:
+        raise InvalidRequest('role key type "any" not allowed for issuing certificates without the field key_type')
+    return key_kind(body.key_type, body.key_bits)
+
+
+def _sign(
+    ctx: MountContext,
+    role: Role,
+    body: Sign,
+    issuer_ref: str,
+    make_draft: Callable[[MountContext, Issuer, Role, Sign, SigningRequest], Draft],
+) -> Answer:
+    body.check_formats()
+    catalog = catalog_of(ctx.storage)
+    issuer = _issuer_for(ctx, catalog, issuer_ref or role.issuer_ref, body)
+    csr = parse_csr(body.csr)
+    draft, order = make_draft(ctx, issuer, role, body, csr), _Order(issuer, role, body)
+    if issuer.kind.is_quick:
+        return order.hand_out(ctx, catalog, draft.sign(csr.key))
+    return ctx.in_thread(lambda: order.last_step(draft.sign(csr.key)))
+
+
+def _certified(draft: Draft, key: NewKey) -> tuple[Issued, NewKey]:
+    return draft.sign(key.public, key.identifier), key
+
+
+class _Order(Struct, frozen=True):
+    """A request that its role and issuer allow."""
+
+    issuer: Issuer
+    role: Role
+    body: LeafFields
+
+    def hand_out(self, ctx: MountContext, catalog: Catalog, certificate: Issued, key: NewKey | None = None) -> Response:
+        """Store its certificate and answer with it."""
+        chain = keep(ctx, catalog, self.issuer, self.role, certificate)
+        if self.body.remove_roots_from_chain:
+            chain = [each for each in chain if not each.is_root]
+        data = certificate_data(certificate, self.issuer, chain, self.body.format)
+        data["not_before"], data["authority_key_id"] = certificate.not_before, self.issuer.key_id_text
+        if key is not None:
+            add_written_key(data, key.private_text, key.type, self.body.format)
+        add_keystore(ctx, data, self.body)
+        if not self.role.generate_lease:
+            return Response(data)
+        seconds = max(1, certificate.not_after - ctx.now_ns // NANOSECONDS)
+        lease = ctx.lease(LeasedCertificate(data["serial_number"]), ttl_seconds=seconds, is_renewable=False)
+        return Response(data, lease=lease)
+
+    def last_step(self, certificate: Issued, key: NewKey | None = None) -> Step:
+        """Return `hand_out` as the step after a thread. The catalog may have changed in the meantime."""
+        return lambda ctx: self.hand_out(ctx, catalog_of(ctx.storage), certificate, key)

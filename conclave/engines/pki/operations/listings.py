@@ -1,0 +1,95 @@
+"""Listings of certificates and revocations, sorted by serial number. A page costs what it contains."""
+
+from collections.abc import Iterator
+from typing import Any, Final
+
+import msgspec
+from cryptography import x509
+from cryptography.x509.oid import NameOID
+
+from conclave.engines.pki.encoding.algorithms import kind_of, supported
+from conclave.engines.pki.encoding.extensions import find
+from conclave.engines.pki.encoding.formats import expiry_of
+from conclave.engines.pki.encoding.names import attribute_of
+from conclave.engines.pki.store.inventory import CERTIFICATES, REVOCATIONS, Shelf, find_certificate
+from conclave.formats.durations import NANOSECONDS
+from conclave.formats.timestamps import rfc3339
+from conclave.formats.x509.reader import Certificate
+from conclave.sdk.cooperative import in_turns
+from conclave.sdk.engine import Context, Engine, Later, Response, operation, raw_json
+from conclave.sdk.errors import InvalidRequest, NotFound
+from conclave.sdk.listing import Page
+
+SERIALS_MAX: Final = 250_000
+"""Serial numbers in one answer (15 MB), which is encoded in one step."""
+DETAILED_MAX: Final = 25_000
+"""The same for certificates with their details."""
+_SHOWN_HOSTS_MAX: Final = 5
+_AT_ONCE: Final = 32
+
+
+class ListingOperations(Engine):
+    """The listings."""
+
+    @operation("certs", list=Page)
+    def list_certificates(self, ctx: Context, body: Page) -> Later:
+        """List the serial numbers of the stored certificates."""
+        return _listing(ctx, CERTIFICATES, body)
+
+    @operation("certs/revoked", list=Page)
+    def list_revoked(self, ctx: Context, body: Page) -> Later:
+        """List the serial numbers of the revoked certificates."""
+        return _listing(ctx, REVOCATIONS, body)
+
+    @operation("certs/detailed", list=Page)
+    def list_detailed(self, ctx: Context, body: Page) -> Later:
+        """List the stored certificates with their names, keys and validity."""
+        return _detailed_listing(ctx, body)
+
+
+async def _listing(ctx: Context, shelf: Shelf[Any], page: Page) -> Response:
+    return Response({"keys": await _serials(ctx, shelf, page, SERIALS_MAX)})
+
+
+async def _detailed_listing(ctx: Context, page: Page) -> Response:
+    details = {
+        serial: raw_json(msgspec.json.encode(_details(stored.certificate)))
+        async for serial in in_turns(await _serials(ctx, CERTIFICATES, page, DETAILED_MAX), _AT_ONCE)
+        if (stored := find_certificate(ctx.storage, serial))
+    }
+    return Response({"keys": list(details), "key_info": details})
+
+
+async def _serials(ctx: Context, shelf: Shelf[Any], page: Page, most: int) -> list[str]:
+    wanted = page.limit if 0 < page.limit <= most else most + 1
+    found: list[str] = []
+    for run in shelf.serials(ctx.storage, page.after.lower().replace("-", ":")):
+        found += await _first(run, wanted)
+    found = sorted(found)[:wanted]
+    if len(found) > most:
+        raise InvalidRequest(f"an answer lists at most {most} certificates; ask for pages with `limit` and `after`")
+    if not found:
+        raise NotFound
+    return found
+
+
+async def _first(run: Iterator[list[str]], count: int) -> list[str]:
+    found: list[str] = []
+    async for serials in in_turns(run, _AT_ONCE):
+        found += serials[: count - len(found)]
+        if len(found) == count:
+            break
+    return found
+
+
+def _details(certificate: Certificate) -> dict[str, Any]:
+    kind, names = kind_of(supported(certificate.public_key())), find(certificate, x509.SubjectAlternativeName)
+    return {
+        "common_name": attribute_of(certificate.subject, NameOID.COMMON_NAME),
+        "dns_names": names.get_values_for_type(x509.DNSName)[:_SHOWN_HOSTS_MAX] if names else None,
+        "issuer": certificate.issuer.rfc4514_string(),
+        "key_bits": kind.bits or 256,
+        "key_type": kind.type,
+        "not_after": rfc3339(expiry_of(certificate) * NANOSECONDS),
+        "not_before": rfc3339(int(certificate.not_valid_before_utc.timestamp()) * NANOSECONDS),
+    }

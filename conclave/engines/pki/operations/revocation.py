@@ -1,0 +1,183 @@
+"""Revocation of certificates: by serial number, by certificate, by proof of the private key, and at the end of a lease."""
+
+from typing import Annotated, Any
+
+from msgspec import Meta, Struct
+
+from conclave.engines.pki.encoding import der
+from conclave.engines.pki.encoding.fields import Text
+from conclave.engines.pki.encoding.formats import (
+    expiry_of,
+    first_object,
+    load_certificate,
+    load_private_key,
+    serial_text,
+)
+from conclave.engines.pki.encoding.settings import CRL_ENTRIES_DEFAULT, crl_settings_of
+from conclave.engines.pki.store import crl
+from conclave.engines.pki.store.catalog import catalog_of
+from conclave.engines.pki.store.inventory import (
+    CERTIFICATES,
+    REVOCATIONS,
+    Revocation,
+    find_certificate,
+    store_certificate,
+)
+from conclave.engines.pki.store.ledger import DELTA, FULL, Book
+from conclave.formats.durations import NANOSECONDS
+from conclave.formats.timestamps import rfc3339
+from conclave.formats.x509.reader import Certificate
+from conclave.sdk.engine import Context, Engine, Feature, HeldLease, MountContext, Response, operation
+from conclave.sdk.errors import InvalidRequest
+
+
+class LeasedCertificate(Struct, frozen=True, array_like=True):
+    """The data of a certificate's lease. New fields go last, with defaults."""
+
+    serial: str
+
+
+class Revoke(Struct):
+    """The fields of `revoke`."""
+
+    serial_number: Annotated[Text, Meta(description="The serial number, in hexadecimal with colons or dashes.")] = ""
+    certificate: Annotated[str, Meta(description="Or the certificate in PEM form; it need not be stored.")] = ""
+
+
+class RevokeWithKey(Revoke):
+    """The fields of `revoke-with-key`."""
+
+    private_key: Annotated[str, Meta(description="The certificate's private key, in PEM form.")] = ""
+
+
+class RevocationOperations(Engine):
+    """The operations that revoke certificates and rebuild CRLs."""
+
+    @operation("revoke", update=Revoke)
+    def revoke_certificate(self, ctx: MountContext, body: Revoke) -> Response:
+        """Revoke a certificate."""
+        return _answer(revoke(ctx, _named(ctx, body)))
+
+    @operation("revoke-with-key", update=RevokeWithKey)
+    def revoke_with_key(self, ctx: MountContext, body: RevokeWithKey) -> Response:
+        """Revoke a certificate whose private key the client has."""
+        certificate = _named(ctx, body)
+        key = load_private_key(first_object(body.private_key, "private_key", "PRIVATE KEY"))
+        if key.public_key() != certificate.public_key():
+            raise InvalidRequest("provided private key does not match certificate's public key")
+        return _answer(revoke(ctx, certificate))
+
+    @operation("crl/rotate", read=True, writes=True)
+    async def rotate_crls(self, ctx: MountContext) -> Response:
+        """Rebuild the CRLs of all issuers."""
+        return await _rotate(ctx, FULL)
+
+    @operation("crl/rotate-delta", read=True, writes=True)
+    async def rotate_delta_crls(self, ctx: MountContext) -> Response:
+        """Rebuild the delta CRLs of all issuers."""
+        return await _rotate(ctx, DELTA)
+
+    def end_lease(self, ctx: MountContext, lease: HeldLease) -> None:
+        """Revoke the certificate of a lease, unless it has expired."""
+        stored = find_certificate(ctx.storage, lease.read(LeasedCertificate).serial)
+        if stored is not None and stored.expires_at * NANOSECONDS > ctx.now_ns:
+            revoke(ctx, stored.certificate)
+
+
+def revoke(ctx: MountContext, certificate: Certificate) -> Revocation | None:
+    """Revoke a certificate within this step. Return its revocation, which may be an earlier one; None if it has expired.
+
+    Raises:
+        InvalidRequest: this mount did not sign it, it is one of the mount's issuers, or the CRL is full.
+    """
+    serial, catalog = certificate.serial_number, catalog_of(ctx.storage)
+    for issuer in catalog.issuers.values():
+        if issuer.certificate == certificate:
+            raise InvalidRequest(
+                f"adding issuer (id: {issuer.id}) to its own CRL is not allowed; use issuer/{issuer.id}/revoke"
+            )
+    stored = CERTIFICATES.get(ctx.storage, serial)
+    if stored is not None and stored.certificate.tbs_certificate_bytes != certificate.tbs_certificate_bytes:
+        raise InvalidRequest(f"another certificate with serial {serial_text(serial)} is stored in this mount")
+    authority = catalog.authority_of(certificate) if stored is None else stored.authority
+    if not authority:
+        raise InvalidRequest("unable to verify signature on presented cert from any present issuer in this mount")
+    if earlier := earlier_revocation(ctx, serial, authority):
+        return earlier
+    has_expired = expiry_of(certificate) * NANOSECONDS < ctx.now_ns
+    if has_expired and not crl_settings_of(ctx.storage).allow_expired_cert_revocation:
+        ctx.warn(f"certificate with serial {serial_text(serial)} already expired; refusing to add to CRL")
+        return None
+    _check_room(ctx, authority)
+    if stored is None:
+        store_certificate(ctx, certificate, authority)
+    revocation = record_revocation(ctx, serial, expiry_of(certificate), authority)
+    if not crl.update(ctx, authority):
+        ctx.warn("the CRL is being rebuilt in the background; OCSP already reports the revocation")
+    return revocation
+
+
+def _check_room(ctx: Context, authority: str) -> None:
+    """Enforce `max_crl_entries`. Its default does not stop a CRL that is larger already, as earlier releases allowed."""
+    settings, count = crl_settings_of(ctx.storage), Book(ctx.storage, authority).count()
+    limit = settings.max_crl_entries
+    if 0 < limit <= count and not settings.disable and not CRL_ENTRIES_DEFAULT == limit < count:
+        raise InvalidRequest(
+            f"revocation list size ({count + 1}) exceeds configured maximum ({limit}); the certificate was not revoked. "
+            "Raise max_crl_entries in config/crl, or run tidy with tidy_revoked_certs=true"
+        )
+
+
+def earlier_revocation(ctx: Context, serial: int, authority: str) -> Revocation | None:
+    """Return the revocation of a certificate, if it has one.
+
+    Raises:
+        InvalidRequest: the serial number is taken. Imported authorities may have counted from the same start.
+    """
+    earlier = REVOCATIONS.get(ctx.storage, serial)
+    if earlier is not None and earlier.authority != authority:
+        raise InvalidRequest(
+            f"another issuer of this mount has revoked a certificate with serial {serial_text(serial)}"
+        )
+    return earlier
+
+
+def record_revocation(ctx: Context, serial: int, not_after: int, authority: str) -> Revocation:
+    """Store a new revocation and its CRL entry, without building a CRL."""
+    now = ctx.now_ns // NANOSECONDS
+    expires_at = max(not_after, now)  # never before the ledger's cutoff
+    position = Book(ctx.storage, authority).append(expires_at, der.crl_entry(serial, now))
+    revocation = Revocation(expires_at, authority, ctx.now_ns, position)
+    REVOCATIONS.put(ctx.storage, serial, revocation, is_dated=ctx.supports(Feature.DATED_CERTIFICATES))
+    return revocation
+
+
+def revocation_times(revoked_ns: int) -> dict[str, Any]:
+    """Return the fields of an answer for the time of a revocation; 0 means none."""
+    return {
+        "revocation_time": revoked_ns // NANOSECONDS,
+        "revocation_time_rfc3339": rfc3339(revoked_ns) if revoked_ns else "",
+    }
+
+
+def _named(ctx: Context, body: Revoke) -> Certificate:
+    if body.serial_number and body.certificate:
+        raise InvalidRequest("Must provide either the certificate or the serial to revoke; not both.")
+    if body.certificate:
+        return load_certificate(first_object(body.certificate, "certificate", "CERTIFICATE"))
+    if not body.serial_number:
+        raise InvalidRequest("The serial number or certificate to revoke must be provided.")
+    stored = find_certificate(ctx.storage, body.serial_number)
+    if stored is None:
+        raise InvalidRequest(f"certificate with serial {body.serial_number} not found.")
+    return stored.certificate
+
+
+def _answer(revocation: Revocation | None) -> Response:
+    return Response(None if revocation is None else {"state": "revoked", **revocation_times(revocation.revoked_ns)})
+
+
+async def _rotate(ctx: MountContext, kind: str) -> Response:
+    for authority in catalog_of(ctx.storage).authorities():
+        await crl.rotate(ctx, authority, kind)
+    return Response({"success": True})

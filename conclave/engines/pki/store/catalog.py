@@ -1,0 +1,398 @@
+"""The issuers and keys of a mount, their names, and the chains between them.
+
+    catalog      all issuers, the public facts of all keys, and the defaults
+    keys/<id>    a private key
+
+Issuers with the same subject and key (reissued or cross-signed ones) form one *authority*. It has one CRL. Certificates refer
+to their authority, so their revocations survive the deletion and a later import of an issuer.
+
+Parsed certificates and keys are cached on the recalled records. They leave memory when a record changes or the node is
+sealed.
+"""
+
+import re
+from collections.abc import Mapping, Sequence
+from functools import cached_property
+from hashlib import sha256
+from typing import Annotated, Final
+
+from cryptography import x509
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, load_der_private_key
+from msgspec import Meta, Struct, field
+
+from conclave.crypto.primitives import new_uuid
+from conclave.engines.pki.encoding import extensions
+from conclave.engines.pki.encoding.algorithms import (
+    SCHEMES,
+    KeyKind,
+    PrivateKey,
+    Scheme,
+    fingerprint,
+    kind_of,
+    scheme_for,
+    supported,
+)
+from conclave.engines.pki.encoding.fields import IssuerName, Text, Texts
+from conclave.engines.pki.encoding.formats import expiry_of, written_der
+from conclave.engines.pki.encoding.name_constraints import Budget, Constraints, constrained_names
+from conclave.engines.pki.encoding.new_keys import SpareKeys
+from conclave.engines.pki.encoding.settings import Locations, cluster_of, urls_of
+from conclave.formats.durations import NANOSECONDS
+from conclave.formats.x509.reader import Certificate
+from conclave.sdk.engine import Context, Storage
+from conclave.sdk.errors import InvalidRequest
+
+ISSUERS_MAX: Final = 256
+"""Issuers in a mount, and also keys; they share one record."""
+DEFAULT: Final = "default"
+ISSUING: Final = "issuing-certificates"
+CRL_SIGNING: Final = "crl-signing"
+OCSP_SIGNING: Final = "ocsp-signing"
+READ_ONLY: Final = "read-only"
+USAGES: Final = (CRL_SIGNING, ISSUING, OCSP_SIGNING, READ_ONLY)
+NAME: Final = re.compile(r"\w([\w.-]{0,254}\w)?", re.ASCII)
+"""The names of issuers, keys and roles."""
+_CATALOG: Final = "catalog"
+
+
+class IssuerSettings(Locations):
+    """The part of an issuer that operators change."""
+
+    issuer_name: IssuerName = ""
+    usage: Annotated[Texts, Meta(description="`issuing-certificates`, `crl-signing`, `ocsp-signing`, `read-only`.")] = (
+        field(default_factory=lambda: list(USAGES))
+    )
+    leaf_not_after_behavior: Annotated[
+        Text,
+        Meta(description="For certificates that would outlive it: `err`, `truncate`, `permit`, `always_enforce_err`."),
+    ] = "err"
+    manual_chain: Annotated[Texts, Meta(description="Issuers that replace the computed chain, `self` first.")] = []
+    revocation_signature_algorithm: Annotated[Text, Meta(description="For CRLs, such as `SHA384WithRSA`.")] = ""
+    enable_aia_url_templating: Annotated[bool, Meta(description="Replace templates, as in `config/urls`.")] = False
+
+
+class _References(Struct):
+    urls: Locations | None = None
+    encoded: list[extensions.Extension] = []
+
+
+class Issuer(Struct, array_like=True, dict=True):
+    """The certificate of an authority. New fields go last, with defaults."""
+
+    id: str
+    der: bytes
+    authority: str
+    key_fingerprint: bytes
+    settings: IssuerSettings
+    key_id: str = ""  # empty if the mount does not have its key
+    parent: str = ""  # the authority that signed it; empty if unknown
+    revoked_ns: int = 0
+
+    @property
+    def name(self) -> str:
+        """Its name; may be empty."""
+        return self.settings.issuer_name
+
+    @property
+    def is_root(self) -> bool:
+        """Whether it is self-signed."""
+        return self.parent == self.authority
+
+    @cached_property
+    def certificate(self) -> Certificate:
+        """Its certificate."""
+        return Certificate(self.der)
+
+    @cached_property
+    def pem(self) -> str:
+        """Its certificate in PEM form, without the last newline."""
+        return written_der(self.der)
+
+    @cached_property
+    def subject(self) -> x509.Name:
+        """Its subject."""
+        return self.certificate.subject
+
+    @cached_property
+    def constraints(self) -> Constraints | None:
+        """Its name constraints."""
+        found = extensions.find(self.certificate, x509.NameConstraints)
+        return None if found is None else Constraints(found)
+
+    @cached_property
+    def not_after(self) -> int:
+        """Its expiry, in seconds since 1970."""
+        return expiry_of(self.certificate)
+
+    @cached_property
+    def kind(self) -> KeyKind:
+        """The type and size of its key."""
+        return kind_of(supported(self.certificate.public_key()))
+
+    @cached_property
+    def key_identifier(self) -> extensions.Extension:
+        """The extension by which certificates and CRLs refer to its key."""
+        identifier = x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(self._own_identifier)
+        return extensions.encoded(extensions.extension(identifier))
+
+    @cached_property
+    def key_id_text(self) -> str:
+        """The `authority_key_id` of its certificates."""
+        return self._own_identifier.digest.hex(":")
+
+    @property
+    def _own_identifier(self) -> x509.SubjectKeyIdentifier:
+        own = extensions.find(self.certificate, x509.SubjectKeyIdentifier)
+        return own or x509.SubjectKeyIdentifier.from_public_key(self.certificate.public_key())
+
+    def references(self, urls: Locations) -> list[extensions.Extension]:
+        """Return the extensions by which certificates refer to its key and its URLs; cached while the URLs stay the same."""
+        known = self._references
+        if known.urls != urls:
+            known.encoded = [self.key_identifier, *map(extensions.encoded, extensions.locations(urls))]
+            known.urls = urls
+        return known.encoded
+
+    @cached_property
+    def spare_keys(self) -> SpareKeys:
+        """The keys for its next certificates."""
+        return SpareKeys()
+
+    @cached_property
+    def _references(self) -> _References:
+        return _References()
+
+    @property
+    def revocation_scheme(self) -> Scheme:
+        """The algorithm of its CRLs."""
+        return SCHEMES.get(self.settings.revocation_signature_algorithm) or scheme_for(self.kind)
+
+    @property
+    def is_fit_for_crls(self) -> bool:
+        """Whether its certificate permits signing CRLs."""
+        usage = extensions.find(self.certificate, x509.KeyUsage)
+        return usage is None or usage.crl_sign
+
+    def can(self, usage: str) -> bool:
+        """Whether it has a key and may be used in this way."""
+        return bool(self.key_id) and usage in self.settings.usage
+
+    def has_signed(self, certificate: Certificate) -> bool:
+        """Whether a certificate is from its authority."""
+        return certificate.is_issued_by(self.certificate)
+
+
+class Key(Struct, array_like=True):
+    """The public facts of a key. New fields go last, with defaults."""
+
+    id: str
+    name: str
+    type: str
+    fingerprint: bytes
+
+
+class _Secret(Struct, array_like=True, dict=True):
+    pkcs8: bytes
+
+    @cached_property
+    def key(self) -> PrivateKey:
+        key = load_der_private_key(self.pkcs8, None, unsafe_skip_rsa_key_validation=True)
+        assert isinstance(key, PrivateKey), "it was checked before it was stored"
+        return key
+
+
+class Catalog(Struct, array_like=True):
+    """The issuers and keys of a mount, by id. New fields go last, with defaults."""
+
+    issuers: dict[str, Issuer] = {}
+    keys: dict[str, Key] = {}
+    default_issuer: str = ""
+    default_key: str = ""
+    default_follows_latest_issuer: bool = False
+    modified: int = 0  # seconds since 1970
+
+    def find_issuer(self, reference: str) -> Issuer | None:
+        """Return the issuer with this id or name, or the default one."""
+        return self.issuers.get(self.default_issuer if reference == DEFAULT else _id_of(self.issuers, reference))
+
+    def find_key(self, reference: str) -> Key | None:
+        """Return the key with this id or name, or the default one."""
+        return self.keys.get(self.default_key if reference == DEFAULT else _id_of(self.keys, reference))
+
+    def issuer(self, reference: str) -> Issuer:
+        """Return an issuer that must exist."""
+        issuer = self.find_issuer(reference)
+        if issuer is None:
+            raise _unknown("issuer", reference)
+        return issuer
+
+    def key(self, reference: str) -> Key:
+        """Return a key that must exist."""
+        key = self.find_key(reference)
+        if key is None:
+            raise _unknown("key", reference)
+        return key
+
+    def signer(self, reference: str, usage: str = ISSUING) -> Issuer:
+        """Return an issuer that must have a key and this usage."""
+        issuer = self.issuer(reference)
+        if not issuer.key_id:
+            raise InvalidRequest(f"unable to fetch corresponding key for issuer {reference}; import its key to sign")
+        if usage not in issuer.settings.usage:
+            had = ",".join(issuer.settings.usage)
+            raise InvalidRequest(f"requested usage {usage} for issuer {reference} but only had usage {had}")
+        return issuer
+
+    def representative(self, authority: str, usage: str) -> Issuer | None:
+        """Return an issuer of an authority that has this usage, preferably the default one."""
+        able = [issuer for issuer in self.issuers.values() if issuer.authority == authority and issuer.can(usage)]
+        return max(able, key=lambda issuer: issuer.id == self.default_issuer, default=None)
+
+    def authorities(self) -> list[str]:
+        """Return the authorities of all issuers."""
+        return list(dict.fromkeys(issuer.authority for issuer in self.issuers.values()))
+
+    def authority_of(self, certificate: Certificate) -> str:
+        """Return the authority that signed a certificate; empty if the mount does not have it."""
+        return next((issuer.authority for issuer in self.issuers.values() if issuer.has_signed(certificate)), "")
+
+    def chain(self, issuer: Issuer) -> list[Issuer]:
+        """Return an issuer and all its known ancestors, the nearest first. Cross-signed issuers may form cycles."""
+        if issuer.settings.manual_chain:
+            return [self.issuers[each] for each in issuer.settings.manual_chain if each in self.issuers]
+        chain, parents = [issuer], [issuer.parent]
+        for parent in parents:
+            for each in self.issuers.values():
+                if each.authority == parent and each.id != issuer.id:
+                    chain.append(each)
+                    if each.parent not in parents:
+                        parents.append(each.parent)
+        return chain
+
+    def check_constraints(self, issuer: Issuer, subject: x509.Name, own: Sequence[extensions.Extension]) -> None:
+        """Refuse a certificate unless one path from its issuer to a topmost known ancestor allows its names."""
+        if not any(each.constraints for each in self.issuers.values()):
+            return
+        names, budget = constrained_names(subject, own), Budget()
+        candidates, seen, violation = [issuer], set(), ""
+        for each in candidates:
+            if found := each.constraints and each.constraints.violation(names, budget):
+                violation = violation or found
+            elif each.is_root:
+                return
+            elif each.parent not in seen:
+                seen.add(each.parent)
+                parents = [other for other in self.issuers.values() if other.authority == each.parent]
+                if not parents:
+                    return
+                candidates += parents
+        if violation:
+            raise InvalidRequest(
+                f"a root or intermediate certificate is not authorized to sign for this name: {violation}"
+            )
+
+    def add_key(self, ctx: Context, private: PrivateKey, name: str = "") -> tuple[Key, bool]:
+        """Store a key, unless the mount has it, and link it to its issuers; return it, and whether it is new."""
+        public = private.public_key()
+        key = Key(new_uuid(ctx.random), name, kind_of(public).type, fingerprint(public))
+        for known in self.keys.values():
+            if known.fingerprint == key.fingerprint:
+                return known, False
+        check_name(self.keys, "key", name)
+        _check_room(self.keys, "key")
+        ctx.storage.put(
+            f"keys/{key.id}", _Secret(private.private_bytes(Encoding.DER, PrivateFormat.PKCS8, NoEncryption()))
+        )
+        self.keys[key.id] = key
+        self.default_key = self.default_key or key.id
+        for issuer in self.issuers.values():
+            if issuer.key_fingerprint == key.fingerprint:
+                issuer.key_id = key.id
+                self.default_issuer = self.default_issuer or issuer.id
+        return key, True
+
+    def add_issuer(self, issuer_id: str, certificate: Certificate, name: str = "") -> tuple[Issuer, bool]:
+        """Add an issuer, unless the mount has it, and link it to its key and relatives; result as for `add_key`."""
+        der, key = certificate.der, fingerprint(supported(certificate.public_key()))
+        for known in self.issuers.values():
+            if known.der == der:
+                return known, False
+        check_name(self.issuers, "issuer", name)
+        _check_room(self.issuers, "issuer")
+        authority = sha256(key + certificate.subject_der).hexdigest()[:32]
+        issuer = Issuer(issuer_id, der, authority, key, IssuerSettings(issuer_name=name))
+        issuer.key_id = next((each.id for each in self.keys.values() if each.fingerprint == key), "")
+        if not issuer.is_fit_for_crls:
+            issuer.settings.usage.remove(CRL_SIGNING)
+        self.issuers[issuer_id] = issuer
+        for orphan in self.issuers.values():
+            if not orphan.parent and issuer.has_signed(orphan.certificate):
+                orphan.parent = authority
+        issuer.parent = issuer.parent or self.authority_of(certificate)
+        if issuer.key_id and not self.default_issuer:
+            self.default_issuer = issuer_id
+        return issuer, True
+
+    def remove_key(self, storage: Storage, key_id: str) -> None:
+        """Delete a key."""
+        del self.keys[key_id]
+        storage.delete(f"keys/{key_id}")
+        if self.default_key == key_id:
+            self.default_key = ""
+
+    def save(self, ctx: Context) -> None:
+        """Store the changes."""
+        self.modified = ctx.now_ns // NANOSECONDS
+        ctx.storage.put(_CATALOG, self)
+
+
+def catalog_of(storage: Storage) -> Catalog:
+    """Return the cached catalog, which must not be changed."""
+    return storage.recall(_CATALOG, Catalog) or Catalog()
+
+
+def editable_catalog(storage: Storage) -> Catalog:
+    """Return a copy of the catalog to change and save."""
+    return storage.get(_CATALOG, Catalog) or Catalog()
+
+
+def private_key_of(storage: Storage, key_id: str) -> PrivateKey:
+    """Return a key that the catalog lists."""
+    secret = storage.recall(f"keys/{key_id}", _Secret)
+    assert secret is not None, "a key and its entry in the catalog change together"
+    return secret.key
+
+
+def locations_of(storage: Storage, issuer_id: str, own: IssuerSettings) -> Locations:
+    """Return the URLs for an issuer's certificates: its own, or else the mount's."""
+    if own.has_urls:
+        return own.filled(cluster_of(storage), issuer_id) if own.enable_aia_url_templating else own
+    urls = urls_of(storage)
+    return urls.filled(cluster_of(storage), issuer_id) if urls.enable_templating else urls
+
+
+def check_name(others: Mapping[str, Issuer | Key], kind: str, name: str, own_id: str = "") -> None:
+    """Refuse a name for an issuer or key that is malformed or taken; an empty one is valid."""
+    if name.lower() == DEFAULT:
+        raise InvalidRequest(f"reserved keyword 'default' can not be used as {kind} name")
+    if name and not NAME.fullmatch(name):
+        raise InvalidRequest(f"{kind} name contained invalid characters")
+    if _id_of(others, name) not in ("", own_id):
+        raise InvalidRequest(f"{kind} name already in use")
+
+
+def _id_of(entries: Mapping[str, Issuer | Key], reference: str) -> str:
+    if not reference or reference in entries:
+        return reference
+    return next((entry.id for entry in entries.values() if entry.name == reference), "")
+
+
+def _check_room(entries: Mapping[str, Issuer | Key], kind: str) -> None:
+    if len(entries) >= ISSUERS_MAX:
+        raise InvalidRequest(f"a mount has at most {ISSUERS_MAX} {kind}s; delete unused ones")
+
+
+def _unknown(kind: str, reference: str) -> InvalidRequest:
+    if reference == DEFAULT:
+        return InvalidRequest(f"no default {kind} currently configured")
+    return InvalidRequest(f"unable to find PKI {kind} for reference: {reference}")

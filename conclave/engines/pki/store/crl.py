@@ -1,0 +1,195 @@
+"""Builds the full and delta CRLs of each authority, and decides when.
+
+A small CRL is built in the step that makes it necessary. A large one is read in turns and signed in a thread, by the task
+`crl/<authority>`; revocations that arrive meanwhile share the next build. Of two concurrent builds, only the first to
+finish is published, so CRL numbers never repeat.
+"""
+
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from functools import partial
+from itertools import takewhile
+from typing import Final
+
+from cryptography import x509
+
+from conclave.engines.pki.encoding import der
+from conclave.engines.pki.encoding.extensions import Extension, delta_locations, extension
+from conclave.engines.pki.encoding.settings import crl_settings_of
+from conclave.engines.pki.store.catalog import CRL_SIGNING, Issuer, catalog_of, locations_of, private_key_of
+from conclave.engines.pki.store.ledger import (
+    DELTA,
+    FULL,
+    PAGE_ENTRIES,
+    SMALL_PAGES_MAX,
+    Book,
+    Entries,
+    Published,
+    Selection,
+)
+from conclave.formats.durations import NANOSECONDS, parse_seconds
+from conclave.sdk.cooperative import in_turns
+from conclave.sdk.engine import Context, MountContext, Response, Step
+from conclave.sdk.errors import InvalidRequest
+
+TASK_PREFIX: Final = "crl/"
+STEP_BUILDS_MAX: Final = 3
+"""Authorities whose CRLs one step builds; tasks build the others."""
+STEP_KEY_BITS_MAX: Final = 4096
+"""A signature with a larger key takes too long for a step."""
+
+
+class _Build:
+    """One build of a CRL, for the state at its start."""
+
+    def __init__(self, ctx: Context, issuer: Issuer, kind: str) -> None:
+        settings, now = crl_settings_of(ctx.storage), ctx.now_ns // NANOSECONDS
+        self._issuer = issuer
+        self._key = private_key_of(ctx.storage, issuer.key_id)
+        self._book = Book(ctx.storage, issuer.authority)
+        self._ledger = ledger = self._book.ledger()
+        self._base = self._book.published(FULL) if kind == DELTA else None
+        self._validity = now, now + parse_seconds(settings.expiry)
+        self._is_disabled = settings.disable
+        start = ledger.start if self._base is None else self._base.selection.end
+        self._selection = Selection(ledger.end if settings.disable else start, ledger.end, ledger.cutoff)
+        self._delta_urls: list[Extension] = []
+        with suppress(InvalidRequest):  # a template without a value must not prevent a revocation
+            self._delta_urls = delta_locations(locations_of(ctx.storage, issuer.id, issuer.settings))
+
+    def try_in_step(self, ctx: Context) -> bool:
+        """Build and publish the CRL now if that is quick; return whether it was."""
+        if not self._selection.is_small or self._issuer.kind.bits > STEP_KEY_BITS_MAX:
+            return False
+        self._sign(list(self._book.read_counted(self._selection)))(ctx)
+        return True
+
+    async def in_turns(self, ctx: Context) -> Step:
+        """Build the CRL while other requests go on, and return the step that publishes it."""
+        pages = [page async for page in in_turns(self._book.read_counted(self._selection), SMALL_PAGES_MAX)]
+        return await ctx.in_thread(lambda: self._sign(pages))
+
+    def _sign(self, pages: Sequence[Entries]) -> "partial[Response]":
+        number, selection, start = self._ledger.crl_number + 1, self._selection, self._ledger.start
+        if self._base is not None:
+            return partial(self._publish, {DELTA: self._signed(number, selection, pages, self._base.number)}, start)
+        if not self._is_disabled:  # later builds skip the leading pages that tidy has emptied
+            start = min(
+                selection.end,
+                (selection.pages.start + len(list(takewhile(lambda page: not page.number, pages)))) * PAGE_ENTRIES,
+            )
+        nothing = Selection(selection.end, selection.end, selection.cutoff)
+        crls = {FULL: self._signed(number, selection, pages), DELTA: self._signed(number + 1, nothing, [], number)}
+        return partial(self._publish, crls, start)
+
+    def _signed(self, number: int, selection: Selection, pages: Sequence[Entries], base: int = -1) -> Published:
+        issuer, contents, count = self._issuer, [page.content for page in pages], sum(page.number for page in pages)
+        listed = crl_extensions(issuer, number, base) + (self._delta_urls if base < 0 else [])
+        frame = der.crl_frame(
+            issuer.certificate.subject_der, self._key, issuer.revocation_scheme, self._validity, contents, listed
+        )
+        return Published(
+            number, self._ledger.revision, *self._validity, selection, *frame, sum(map(len, contents)), count
+        )
+
+    def _publish(self, crls: dict[str, Published], start: int, ctx: Context) -> Response:
+        book = Book(ctx.storage, self._issuer.authority)
+        ledger = book.ledger()
+        if (ledger.crl_number, ledger.revision) == (self._ledger.crl_number, self._ledger.revision):
+            for kind, crl in crls.items():
+                book.publish(kind, crl)
+            ledger.crl_number, ledger.start = crls[DELTA].number, start
+            book.save(ledger)
+        return Response()
+
+
+def crl_extensions(issuer: Issuer, number: int, base: int) -> list[Extension]:
+    """Return the extensions that every CRL has; `base` is the number of a delta CRL's full CRL, or negative."""
+    listed = [issuer.key_identifier, extension(x509.CRLNumber(number))]
+    return listed if base < 0 else [*listed, extension(x509.DeltaCRLIndicator(base), is_critical=True)]
+
+
+def refresh(ctx: MountContext, authorities: Iterable[str], cutoff: int = 0) -> None:
+    """Replace the CRLs of authorities after a change; the new ones omit entries that expired before `cutoff`."""
+    builds = 0
+    for authority in dict.fromkeys(authorities):
+        book = Book(ctx.storage, authority)
+        ledger = book.ledger()
+        ledger.revision += 1
+        ledger.cutoff = max(ledger.cutoff, cutoff)
+        book.save(ledger)
+        if _signer(ctx, authority) is None:
+            book.withdraw()
+        elif builds < STEP_BUILDS_MAX:
+            builds += 1
+            update(ctx, authority)
+        else:
+            _plan(ctx, authority)
+
+
+def update(ctx: MountContext, authority: str) -> bool:
+    """Build a CRL that is due, and plan the next; return False if a due one is left to the task."""
+    build = _due_build(ctx, authority)
+    is_current = build is None or build.try_in_step(ctx)
+    _plan(ctx, authority)
+    return is_current
+
+
+async def run_task(ctx: MountContext, authority: str) -> Step:
+    """Build a CRL that is due; the last step publishes it, and plans the next."""
+    build = _due_build(ctx, authority)
+    publish = None if build is None else await build.in_turns(ctx)
+
+    def conclude(step: MountContext) -> Response:
+        if publish is not None:
+            publish(step)
+        _plan(step, authority)
+        return Response()
+
+    return conclude
+
+
+async def rotate(ctx: MountContext, authority: str, kind: str) -> None:
+    """Return when a new CRL of this kind is published that covers all revocations so far."""
+    book = Book(ctx.storage, authority)
+    first = book.ledger()
+    while (issuer := _signer(ctx, authority)) is not None:
+        await ctx.atomically(await _Build(ctx, issuer, kind).in_turns(ctx))
+        crl = book.published(kind)
+        if crl is not None and crl.number > first.crl_number and crl.selection.end >= first.end:
+            return
+
+
+def _signer(ctx: Context, authority: str) -> Issuer | None:
+    return catalog_of(ctx.storage).representative(authority, CRL_SIGNING)
+
+
+def _due_build(ctx: Context, authority: str) -> _Build | None:
+    issuer = _signer(ctx, authority)
+    for kind, due in _due_times(ctx, authority).items():
+        if issuer is not None and due * NANOSECONDS <= ctx.now_ns:
+            return _Build(ctx, issuer, kind)
+    return None
+
+
+def _due_times(ctx: Context, authority: str) -> dict[str, int]:
+    """Return the second at which each kind of CRL must be built next, the full one first."""
+    settings, book = crl_settings_of(ctx.storage), Book(ctx.storage, authority)
+    ledger, full, delta = book.ledger(), book.published(FULL), book.published(DELTA)
+    if full is None or delta is None or full.revision != ledger.revision:
+        return {FULL: 0}
+    if not settings.auto_rebuild:
+        return {FULL: 0} if full.selection.end < ledger.end and not settings.disable else {}
+    times = {FULL: full.next_update - parse_seconds(settings.auto_rebuild_grace_period)}
+    if settings.enable_delta and delta.selection.end < ledger.end:
+        times[DELTA] = delta.this_update + parse_seconds(settings.delta_rebuild_interval)
+    return times
+
+
+def _plan(ctx: MountContext, authority: str) -> None:
+    """Schedule the task, but never postpone it: a stream of revocations must not keep it from running."""
+    times = _due_times(ctx, authority)
+    if times and _signer(ctx, authority) is not None:
+        due_ns, planned_ns = max(ctx.now_ns, min(times.values()) * NANOSECONDS), ctx.planned(TASK_PREFIX + authority)
+        if planned_ns is None or planned_ns > due_ns + NANOSECONDS:
+            ctx.schedule(TASK_PREFIX + authority, due_ns)

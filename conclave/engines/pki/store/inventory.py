@@ -1,0 +1,207 @@
+"""The stored certificates and revocations of a mount, arranged so that no operation has to read them all.
+
+    certs-dated/40/6b/1f/c4/07/9a/<serial>  a certificate whose serial number starts with its expiry
+    (`engines/pki/encoding/serials.py`) certs/1a/2/<serial>                     any other certificate, below the first
+    digits of its serial number certs-by-time/006b/1f/c4/07/<serial>    empty, for such a certificate; the directories
+    spell the second of its expiry revoked-dated/…, revoked/…, revoked-by-time/…   the same for revocations
+
+The sealed tree does not keep names in order. These directories do: a page of a listing opens only the directories that it
+covers, and tidy visits only expired records. The certificates of one second share a directory, so a flush writes few pages.
+"""
+
+from collections.abc import Callable, Iterator
+from typing import Final, Generic, TypeAlias, TypeVar
+
+from msgspec import Struct
+
+from conclave.engines.pki.encoding.formats import expiry_of, serial_number, serial_text
+from conclave.engines.pki.encoding.serials import expiry_in, first_serial
+from conclave.formats.x509.reader import Certificate, Request
+from conclave.sdk.engine import Context, Feature, Storage
+from conclave.sdk.listing import PIECE_NAMES
+from conclave.sdk.records import Records
+
+_DATED_CHARACTERS: Final = len("40/6b/1f/c4/07/9a/")
+_Run: TypeAlias = Iterator[list[str]]
+"""Serial numbers as sorted texts, in pieces. Each piece takes bounded work, and may be empty."""
+
+
+class Expiring(Struct, frozen=True, array_like=True):
+    """A record that tidy may remove some time after `expires_at`."""
+
+    expires_at: int  # seconds since 1970
+    authority: str  # the signer of the certificate
+
+
+class StoredCertificate(Expiring, frozen=True):
+    """An issued certificate. New fields go last, with defaults."""
+
+    der: bytes
+
+    @property
+    def certificate(self) -> Certificate:
+        """The parsed certificate."""
+        return Certificate(self.der)
+
+
+class Revocation(Expiring, frozen=True):
+    """The revocation of a certificate. New fields go last, with defaults."""
+
+    revoked_ns: int
+    position: int  # in the ledger of its authority
+
+
+R = TypeVar("R", bound=Expiring)
+
+
+class IndexedShelf(Generic[R]):
+    """Records of one type, by any serial number, with an index by expiry."""
+
+    def __init__(self, directory: str, record_type: type[R]) -> None:
+        self._directory = directory
+        self._type = record_type
+
+    def get(self, storage: Storage, serial: int) -> R | None:
+        """Return the record of a serial number."""
+        return storage.get(self._path(serial), self._type)
+
+    def put(self, storage: Storage, serial: int, record: R) -> None:
+        """Store a new record."""
+        storage.put(self._path(serial), record)
+        storage.put(self._time_path(serial, record), b"")
+
+    def remove(self, storage: Storage, serial: int) -> None:
+        """Remove the record of a serial number, if there is one."""
+        record = storage.get(self._path(serial), self._type)
+        if record is not None:
+            storage.delete(self._path(serial))
+            storage.delete(self._time_path(serial, record))
+
+    def serials(self, storage: Storage, after: str = "") -> _Run:
+        """Return the serial numbers after a given one."""
+        return _run(storage, f"{self._directory}/", len("1a/2/"), after)
+
+    def expired(self, storage: Storage, before: int, limit: int) -> list[int]:
+        """Return up to `limit` serial numbers whose records expired before this second."""
+        return _serials_before(storage, f"{self._directory}-by-time/", _time_directory(max(0, before)), limit)
+
+    def _path(self, serial: int) -> str:
+        text = serial_text(serial)
+        return f"{self._directory}/{text[:2]}/{text[3:4] or '0'}/{text}"
+
+    def _time_path(self, serial: int, record: R) -> str:
+        return f"{self._directory}-by-time/{_time_directory(record.expires_at)}{serial:x}"
+
+
+class Shelf(Generic[R]):
+    """Records of one type. A record needs no index entry if its serial number starts with its expiry."""
+
+    def __init__(self, directory: str, record_type: type[R]) -> None:
+        self._dated = f"{directory}-dated/"
+        self._type = record_type
+        self._others = IndexedShelf(directory, record_type)
+
+    def get(self, storage: Storage, serial: int) -> R | None:
+        """Return the record of a serial number."""
+        return storage.get(self._path(serial), self._type) or self._others.get(storage, serial)
+
+    def put(self, storage: Storage, serial: int, record: R, *, is_dated: bool) -> None:
+        """Store a new record. Older members find no dated records, so they would report a revoked certificate as good."""
+        if is_dated and expiry_in(serial) == record.expires_at:
+            storage.put(self._path(serial), record)
+        else:
+            self._others.put(storage, serial, record)
+
+    def remove(self, storage: Storage, serial: int) -> None:
+        """Remove the record of a serial number, if there is one."""
+        if not storage.delete(self._path(serial)):
+            self._others.remove(storage, serial)
+
+    def serials(self, storage: Storage, after: str = "") -> list[_Run]:
+        """Return the serial numbers after a given one, in two runs."""
+        return [_run(storage, self._dated, _DATED_CHARACTERS, after), self._others.serials(storage, after)]
+
+    def expired(self, storage: Storage, before: int, limit: int) -> list[int]:
+        """Return up to `limit` serial numbers whose records expired before this second."""
+        end = _dated_directory(serial_text(first_serial(max(0, before))))
+        found = _serials_before(storage, self._dated, end, limit)
+        return found + self._others.expired(storage, before, limit - len(found))
+
+    def _path(self, serial: int) -> str:
+        text = serial_text(serial)
+        return f"{self._dated}{_dated_directory(text)}{text}"
+
+
+CERTIFICATES: Final = Shelf("certs", StoredCertificate)
+REVOCATIONS: Final = Shelf("revoked", Revocation)
+
+
+def find_certificate(storage: Storage, serial: str) -> StoredCertificate | None:
+    """Return the certificate with a serial number, as a client writes it."""
+    number = serial_number(serial)
+    return None if number is None else CERTIFICATES.get(storage, number)
+
+
+def store_certificate(ctx: Context, certificate: Certificate, authority: str) -> None:
+    """Store a certificate that an authority of this mount has signed."""
+    require_readable(ctx, certificate)
+    record = StoredCertificate(expiry_of(certificate), authority, certificate.der)
+    CERTIFICATES.put(ctx.storage, certificate.serial_number, record, is_dated=ctx.supports(Feature.DATED_CERTIFICATES))
+
+
+def require_readable(ctx: Context, source: Certificate | Request) -> None:
+    """Before storing the content of a certificate or request, wait for members that read only strict DER."""
+    if not source.is_strict:
+        ctx.require(Feature.VAULT_FIELDS)
+
+
+def _dated_directory(serial: str) -> str:
+    return serial[:_DATED_CHARACTERS].replace(":", "/")
+
+
+def _time_directory(seconds: int) -> str:
+    digits = f"{seconds:010x}"
+    return f"{digits[:4]}/{digits[4:6]}/{digits[6:8]}/{digits[8:]}/"
+
+
+def _run(storage: Storage, top: str, characters: int, after: str) -> _Run:
+    def is_wanted(below: str) -> bool:
+        start = below[:-1].replace("/", ":")  # of its serial numbers
+        return start >= after[: len(start)]
+
+    for directory in _directories(storage, top, characters, is_wanted):
+        found: list[str] = []
+        for names in _pieces(storage, directory, PIECE_NAMES):
+            found += names
+            yield []
+        yield sorted(name for name in found if name > after)
+
+
+def _serials_before(storage: Storage, top: str, end: str, limit: int) -> list[int]:
+    """Return up to `limit` serial numbers from the directories before `end`."""
+    found: list[str] = []
+    directories = _directories(storage, top, len(end), lambda below: below < end)
+    while len(found) < limit and (directory := next(directories, "")):
+        found += next(_pieces(storage, directory, limit - len(found)))
+    return [int(name.replace(":", ""), 16) for name in found]
+
+
+def _directories(storage: Storage, top: str, characters: int, is_wanted: Callable[[str], bool]) -> Iterator[str]:
+    """Yield, in order, the directories whose path below `top` has this length, and is wanted at each of its slashes."""
+    walk = [""]
+    while walk:
+        below = walk.pop()
+        if len(below) < characters:
+            walk += filter(is_wanted, [below + name for name in reversed(storage.list(top + below))])
+        else:
+            yield top + below
+
+
+def _pieces(storage: Storage, directory: str, size: int) -> Iterator[list[str]]:
+    assert isinstance(storage, Records), "engines get this type"
+    cursor = b""
+    while True:
+        names, cursor = storage.directory.list_piece(directory, cursor, limit=size)
+        yield names
+        if not cursor:
+            return

@@ -1,0 +1,155 @@
+"""The operations that start, cancel, schedule and report runs of tidy; `tidy_runs.py` does the work."""
+
+from typing import Annotated, Any, Final, TypeAlias
+
+from msgspec import Meta, structs
+
+from conclave.engines.pki.acme import cleanup
+from conclave.engines.pki.encoding.fields import merged
+from conclave.engines.pki.encoding.settings import duration_seconds
+from conclave.engines.pki.tidy_runs import State, TidyOptions, last_run, start
+from conclave.formats.durations import NANOSECONDS, Seconds
+from conclave.formats.timestamps import rfc3339
+from conclave.sdk.engine import Context, Engine, Feature, MountContext, Response, operation
+from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.fields.ignored import idle
+
+AUTOMATIC_TASK: Final = "auto-tidy"
+COUNTS: Final = (
+    "cert_store_deleted_count",
+    "revoked_cert_deleted_count",
+    "missing_issuer_cert_count",
+    "revocation_queue_deleted_count",
+    "cross_revoked_cert_deleted_count",
+    "cert_metadata_deleted_count",
+    "cmpv2_nonce_deleted_count",
+    *cleanup.Progress().counts(),
+)
+_IDLE_SECONDS: Final = {
+    "min_startup_backoff_duration": 300,
+    "max_startup_backoff_duration": 900,
+    "revocation_queue_safety_buffer": 48 * 3600,
+}
+"""Vault's defaults of durations that are only stored. Their fields default to None, so that only a given value warns."""
+_Backoff: TypeAlias = Annotated[Seconds | None, idle("the schedule is stored, so a start of the server causes no run")]
+_SETTINGS: Final = "config/auto-tidy"
+_NULL_BY_DEFAULT: Final = (
+    "error",
+    "message",
+    "time_started",
+    "time_finished",
+    "last_auto_tidy_finished",
+    "current_cert_store_count",
+    "current_revoked_cert_count",
+)
+
+
+class AutoTidy(TidyOptions):
+    """The fields of `config/auto-tidy`."""
+
+    enabled: Annotated[bool, Meta(description="Run tidy regularly.")] = False
+    interval_duration: Annotated[Seconds, Meta(description="The time between two runs.", ge=1)] = 12 * 3600
+    maintain_stored_certificate_counts: Annotated[bool, idle("stored certificates are not counted")] = False
+    publish_stored_certificate_count_metrics: Annotated[bool, idle("stored certificates are not counted")] = False
+    min_startup_backoff_duration: _Backoff = None
+    max_startup_backoff_duration: _Backoff = None
+
+
+class TidyOperations(Engine):
+    """The operations of tidy."""
+
+    @operation("tidy", update=TidyOptions)
+    def start_tidy(self, ctx: MountContext, body: TidyOptions) -> Response:
+        """Start removing expired certificates, revocations or issuers."""
+        duration_seconds(body.pause_duration, "pause_duration")
+        if not start(ctx, body):
+            return Response(warnings=["Tidy operation already in progress."])
+        if not body.has_targets:
+            return Response(status=202, warnings=["No targets to tidy; set tidy_cert_store or tidy_revoked_certs."])
+        return Response(status=202, warnings=["Tidy operation successfully started. tidy-status shows its progress."])
+
+    @operation("tidy-status", read=True)
+    def read_tidy_status(self, ctx: Context) -> Response:
+        """Return the options and the progress of the current or last run."""
+        data: dict[str, Any] = dict.fromkeys([*_shown(TidyOptions()), *COUNTS, *_NULL_BY_DEFAULT])
+        data |= {"state": "Inactive", "internal_backend_uuid": ctx.mount.uuid}
+        run = last_run(ctx.storage)
+        if run is not None:
+            data |= _shown(run.options) | dict.fromkeys(COUNTS, 0) | run.counts | {"state": run.state.value}
+            times = {
+                "time_started": run.started_ns,
+                "time_finished": run.finished_ns,
+                "last_auto_tidy_finished": run.last_automatic_ns,
+            }
+            data |= {name: rfc3339(time_ns) for name, time_ns in times.items() if time_ns}
+        return Response(data)
+
+    @operation("tidy-cancel", update=True)
+    def cancel_tidy(self, ctx: Context) -> Response:
+        """Stop the current run."""
+        run = last_run(ctx.storage)
+        if run is None or run.state is not State.RUNNING:
+            return Response(warnings=["Tidy operation cannot be cancelled as none is currently running."])
+        run.state, run.finished_ns = State.CANCELLED, ctx.now_ns
+        run.save(ctx.storage)
+        return self.read_tidy_status(ctx)
+
+    @operation("config/auto-tidy", read=True)
+    def read_auto_tidy(self, ctx: Context) -> Response:
+        """Return the settings of automatic tidy."""
+        return Response(_shown(_settings(ctx)))
+
+    @operation("config/auto-tidy", update=AutoTidy)
+    def write_auto_tidy(self, ctx: MountContext, body: AutoTidy) -> Response:
+        """Change the settings of automatic tidy."""
+        present = _settings(ctx)
+        changed = merged(ctx, present, body)
+        changed.tidy_revoked_certs |= changed.tidy_revocation_list
+        changed.tidy_revocation_list = False
+        duration_seconds(changed.pause_duration, "pause_duration")
+        _check_idle_durations(ctx, changed)
+        if changed.enabled and not changed.has_targets:
+            raise InvalidRequest(
+                "Auto-tidy enabled but no tidy operations were requested; set tidy_cert_store, for example"
+            )
+        ctx.storage.put(_SETTINGS, changed)
+        if not changed.enabled:
+            ctx.unschedule(AUTOMATIC_TASK)
+        elif not present.enabled or changed.interval_duration != present.interval_duration:
+            _plan(ctx, changed)
+        return Response(_shown(changed))
+
+
+def start_automatically(ctx: MountContext) -> None:
+    """Start a run unless one is in progress, and plan the next."""
+    settings = _settings(ctx)
+    if settings.enabled:
+        start(ctx, settings, is_automatic=True)
+        _plan(ctx, settings)
+
+
+def _check_idle_durations(ctx: Context, settings: AutoTidy) -> None:
+    seconds = {name: value for name, value in _shown(settings).items() if name in _IDLE_SECONDS}
+    if seconds != _IDLE_SECONDS:
+        ctx.require(Feature.VAULT_FIELDS)
+    for name, value in seconds.items():
+        if value < 1:
+            raise InvalidRequest(f"{name} must be at least 1 second")
+    if seconds["max_startup_backoff_duration"] < seconds["min_startup_backoff_duration"]:
+        raise InvalidRequest("max_startup_backoff_duration must be greater or equal to min_startup_backoff_duration")
+
+
+def _plan(ctx: MountContext, settings: AutoTidy) -> None:
+    ctx.schedule(AUTOMATIC_TASK, ctx.now_ns + settings.interval_duration * NANOSECONDS)
+
+
+def _settings(ctx: Context) -> AutoTidy:
+    return ctx.storage.get(_SETTINGS, AutoTidy) or AutoTidy()
+
+
+def _shown(options: TidyOptions) -> dict[str, Any]:
+    data: dict[str, Any] = {
+        name: _IDLE_SECONDS.get(name) if value is None else value for name, value in structs.asdict(options).items()
+    }
+    data["tidy_revoked_certs"] |= data.pop("tidy_revocation_list")
+    return data | {"revoked_safety_buffer": options.revoked_safety_buffer or options.safety_buffer}

@@ -1,0 +1,224 @@
+"""A run of tidy: its options, its stored progress, and its phases.
+
+Each step removes a few expired records and stores the progress with them. So every node reports the same status, and the next
+leader continues an interrupted run.
+"""
+
+import asyncio
+from collections.abc import Callable
+from enum import Enum, StrEnum, auto
+from typing import Annotated, Final, TypeAlias
+
+from msgspec import Meta, Struct, field
+
+from conclave.engines.pki.acme import cleanup
+from conclave.engines.pki.encoding.fields import Text
+from conclave.engines.pki.operations.issuers import remove_issuers
+from conclave.engines.pki.store import crl
+from conclave.engines.pki.store.catalog import editable_catalog
+from conclave.engines.pki.store.inventory import CERTIFICATES, REVOCATIONS
+from conclave.engines.pki.store.ledger import FULL, Book
+from conclave.formats.durations import NANOSECONDS, Seconds, parse_duration_ns
+from conclave.sdk.engine import Feature, MountContext, Response, Step, Storage
+from conclave.sdk.fields.ignored import idle
+from conclave.sdk.fields.marks import needs
+
+TASK: Final = "tidy"
+STEP_RECORDS_MAX: Final = 48
+"""Certificates that one step removes, in about 4 ms; a revocation costs three times as much."""
+TASK_NS_MAX: Final = 6 * NANOSECONDS
+"""After this time the task schedules itself again, well within the time limit of tasks."""
+_RUN: Final = "tidy/run"
+_DAY: Final = 86_400
+_Buffer: TypeAlias = Annotated[Seconds, Meta(ge=1)]
+_Replicated: TypeAlias = Annotated[bool, idle("there is no replication between clusters")]
+
+
+class TidyOptions(Struct):
+    """The fields of `tidy`."""
+
+    tidy_cert_store: Annotated[bool, Meta(description="Remove expired certificates.")] = False
+    tidy_revoked_certs: Annotated[bool, Meta(description="Remove expired revoked certificates, also from CRLs.")] = (
+        False
+    )
+    tidy_revocation_list: Annotated[bool, Meta(description="An older name of `tidy_revoked_certs`.")] = False
+    tidy_expired_issuers: Annotated[bool, Meta(description="Remove expired issuers, except the default one.")] = False
+    tidy_acme: Annotated[bool, Meta(description="Remove old ACME orders, accounts and bindings.")] = False
+    acme_account_safety_buffer: Annotated[_Buffer, Meta(description="How long unused ACME accounts stay.")] = 30 * _DAY
+    safety_buffer: Annotated[_Buffer, Meta(description="How long certificates stay after their expiry.")] = 3 * _DAY
+    revoked_safety_buffer: Annotated[Seconds, Meta(description="The same for revocations; 0: `safety_buffer`.")] = 0
+    issuer_safety_buffer: Annotated[_Buffer, Meta(description="The same for issuers.")] = 365 * _DAY
+    page_size: Annotated[int, Meta(description="Records per step; the server uses 48 at most.", ge=5)] = 1000
+    pause_duration: Annotated[Text, Meta(description="A pause between two steps.")] = "0s"
+    tidy_revoked_cert_issuer_associations: Annotated[bool, idle("revocations never lose their issuer")] = False
+    tidy_invalid_certs: Annotated[bool, idle("only well-formed certificates are stored")] = False
+    tidy_move_legacy_ca_bundle: Annotated[bool, idle("there is no legacy bundle")] = False
+    tidy_revocation_queue: _Replicated = False
+    tidy_cross_cluster_revoked_certs: _Replicated = False
+    revocation_queue_safety_buffer: Annotated[Seconds | None, idle("there is no replication between clusters")] = None
+    tidy_cert_metadata: Annotated[bool, idle("certificates have no metadata"), needs(Feature.VAULT_FIELDS)] = False
+    tidy_cmpv2_nonce_store: Annotated[bool, idle("there is no CMPv2"), needs(Feature.VAULT_FIELDS)] = False
+
+    @property
+    def has_targets(self) -> bool:
+        """Whether any `tidy_…` option is set."""
+        return any(getattr(self, name) for name in self.__struct_fields__ if name.startswith("tidy_"))
+
+
+class State(StrEnum):
+    """The state of a run, as `tidy-status` shows it."""
+
+    RUNNING = "Running"
+    FINISHED = "Finished"
+    CANCELLED = "Cancelled"
+
+
+class Run(Struct, array_like=True):
+    """The current or last run. New fields go last, with defaults."""
+
+    options: TidyOptions
+    started_ns: int
+    is_automatic: bool
+    last_automatic_ns: int  # when an automatic run last finished
+    state: State = State.RUNNING
+    finished_ns: int = 0
+    phase: int = 0  # an index of `PHASES`
+    counts: dict[str, int] = {}  # by their names in `tidy-status`
+    acme: cleanup.Progress = field(default_factory=cleanup.Progress)
+
+    def cutoff(self, buffer_seconds: int) -> int:
+        """Return the second before which a record must have expired."""
+        return self.started_ns // NANOSECONDS - buffer_seconds
+
+    def count(self, name: str, number: int = 1) -> None:
+        """Add to one of the counts."""
+        self.counts[name] = self.counts.get(name, 0) + number
+
+    def save(self, storage: Storage) -> None:
+        """Store the progress."""
+        storage.put(_RUN, self)
+
+
+class Progress(Enum):
+    """The result of one step of a phase."""
+
+    MORE = auto()
+    WAITING = auto()  # for a CRL
+    DONE = auto()
+
+
+def last_run(storage: Storage) -> Run | None:
+    """Return the current or last run."""
+    return storage.get(_RUN, Run)
+
+
+def start(ctx: MountContext, options: TidyOptions, *, is_automatic: bool = False) -> bool:
+    """Start a run; return False if one is in progress."""
+    last = last_run(ctx.storage)
+    if last is not None and last.state is State.RUNNING:
+        return False
+    Run(options, ctx.now_ns, is_automatic, last.last_automatic_ns if last else 0).save(ctx.storage)
+    ctx.schedule(TASK, ctx.now_ns)
+    return True
+
+
+async def run_task(ctx: MountContext) -> Step:
+    """Continue the run for a few seconds; the last step schedules the rest."""
+    next_ns, pause_ns = ctx.now_ns, 0
+    while next_ns < ctx.now_ns + TASK_NS_MAX:
+        await asyncio.sleep(pause_ns / NANOSECONDS)
+        can_continue, now_ns, pause_ns = (await ctx.atomically(_advance)).data
+        next_ns = now_ns + pause_ns
+        if not can_continue:
+            break
+
+    def conclude(step: MountContext) -> Response:
+        run = last_run(step.storage)
+        if run is not None and run.state is State.RUNNING and run.started_ns <= now_ns:
+            step.schedule(TASK, next_ns)
+        return Response()
+
+    return conclude
+
+
+def _advance(ctx: MountContext) -> Response:
+    """Do one step; the answer says whether another can follow, the time, and the pause before it."""
+    run = last_run(ctx.storage)
+    if run is None or run.state is not State.RUNNING:
+        return Response((False, ctx.now_ns, 0))
+    progress = PHASES[run.phase](ctx, run)
+    if progress is Progress.DONE:
+        run.phase += 1
+    if run.phase == len(PHASES):
+        run.state, run.finished_ns = State.FINISHED, ctx.now_ns
+        if run.is_automatic:
+            run.last_automatic_ns = ctx.now_ns
+    run.save(ctx.storage)
+    pause_ns = parse_duration_ns(run.options.pause_duration) if progress is Progress.MORE else 0
+    return Response((progress is not Progress.WAITING, ctx.now_ns, pause_ns))
+
+
+def _tidy_certificates(ctx: MountContext, run: Run) -> Progress:
+    options = run.options
+    if not options.tidy_cert_store:
+        return Progress.DONE
+    serials = CERTIFICATES.expired(
+        ctx.storage, run.cutoff(options.safety_buffer), min(options.page_size, STEP_RECORDS_MAX)
+    )
+    for serial in serials:
+        CERTIFICATES.remove(ctx.storage, serial)
+    run.count("cert_store_deleted_count", len(serials))
+    return Progress.MORE if serials else Progress.DONE
+
+
+def _tidy_revocations(ctx: MountContext, run: Run) -> Progress:
+    """Remove expired revocations, but only after their authority has published a CRL without them."""
+    options = run.options
+    if not (options.tidy_revoked_certs or options.tidy_revocation_list):
+        return Progress.DONE
+    cutoff = run.cutoff(options.revoked_safety_buffer or options.safety_buffer)
+    serials = REVOCATIONS.expired(ctx.storage, cutoff, min(options.page_size, STEP_RECORDS_MAX // 3))
+    for serial in serials:
+        revocation = REVOCATIONS.get(ctx.storage, serial)
+        assert revocation is not None, "a record and its index entry change together"
+        book = Book(ctx.storage, revocation.authority)
+        if book.ledger().cutoff < cutoff:
+            crl.refresh(ctx, [revocation.authority], cutoff)
+            return Progress.MORE
+        published = book.published(FULL)
+        if published is not None and published.selection.cutoff < cutoff:
+            return Progress.WAITING
+        book.remove(revocation.position)
+        REVOCATIONS.remove(ctx.storage, serial)
+        stored = CERTIFICATES.get(ctx.storage, serial)
+        if stored is not None and stored.authority == revocation.authority:
+            CERTIFICATES.remove(ctx.storage, serial)
+        run.count("revoked_cert_deleted_count")
+    return Progress.MORE if serials else Progress.DONE
+
+
+def _tidy_issuers(ctx: MountContext, run: Run) -> Progress:
+    if run.options.tidy_expired_issuers:
+        catalog, cutoff = editable_catalog(ctx.storage), run.cutoff(run.options.issuer_safety_buffer)
+        others = [issuer for issuer in catalog.issuers.values() if issuer.id != catalog.default_issuer]
+        if expired := [issuer for issuer in others if issuer.not_after < cutoff]:
+            remove_issuers(ctx, catalog, expired)
+    return Progress.DONE
+
+
+def _tidy_acme(ctx: MountContext, run: Run) -> Progress:
+    options = run.options
+    if not options.tidy_acme:
+        return Progress.DONE
+    is_done = cleanup.tidy(ctx, run.acme, options.safety_buffer, options.acme_account_safety_buffer)
+    run.counts |= run.acme.counts()
+    return Progress.DONE if is_done else Progress.MORE
+
+
+PHASES: Final[tuple[Callable[[MountContext, Run], Progress], ...]] = (
+    _tidy_certificates,
+    _tidy_revocations,
+    _tidy_issuers,
+    _tidy_acme,
+)
+"""Runs store their position in this list, so new phases go last."""

@@ -1,0 +1,291 @@
+"""RabbitMQ: accounts of a broker that end with their lease.
+
+The engine works with the broker's management API (HTTP). An account gets the role's tags, and rights in virtual hosts and on
+topics. All leases of a mount have one lifetime, `config/lease`.
+
+Source: Vault's page "RabbitMQ secrets engine (API)"; the broker's own API reference.
+"""
+
+from typing import Annotated, Any, Final
+from urllib.parse import quote
+
+import msgspec
+from msgspec import Meta, Struct
+
+from conclave.formats.durations import Seconds
+from conclave.sdk.connectors.http_client import HttpClient, HttpSettings, check_address, refused
+from conclave.sdk.connectors.usernames import account_text
+from conclave.sdk.engine import Context, Engine, HeldLease, Lease, MountContext, Response, operation
+from conclave.sdk.errors import InvalidRequest, NotFound, RequestError
+from conclave.sdk.fields.root_rotation import RootRotation, refuse_schedule
+
+NAME_TEMPLATE: Final = '{{ printf "%s-%s" (.DisplayName) (uuid) }}'
+RIGHTS_MAX: Final = 1_000
+"""The most virtual hosts, and topics of one of them, that a role can name."""
+
+
+class Connection(Struct, frozen=True, array_like=True):
+    """How the broker is reached, as it is stored. New fields come last, with defaults."""
+
+    address: str
+    username: str
+    password: str
+    password_policy: str = ""
+    username_template: str = ""
+
+
+class LeaseTimes(Struct, frozen=True, array_like=True):
+    """The lifetime of all accounts; 0: as the mount says."""
+
+    ttl_seconds: int = 0
+    max_ttl_seconds: int = 0
+
+
+class Rights(Struct, frozen=True):
+    """Patterns of what an account may do in a virtual host."""
+
+    configure: str = ""
+    write: str = ""
+    read: str = ""
+
+
+class TopicRights(Struct, frozen=True):
+    """Patterns of routing keys that an account may write to and read from."""
+
+    write: str = ""
+    read: str = ""
+
+
+class Role(Struct, frozen=True, array_like=True):
+    """What accounts are given."""
+
+    tags: str = ""
+    vhosts: dict[str, Rights] = {}
+    vhost_topics: dict[str, dict[str, TopicRights]] = {}
+
+
+class Account(Struct, frozen=True, array_like=True):
+    """What a lease stands for."""
+
+    name: str
+
+
+class WriteConnection(RootRotation):
+    """The fields of `config/connection`; each write replaces all of them."""
+
+    connection_uri: Annotated[
+        str, Meta(description="Address of the management API, for example http://broker:15672.")
+    ] = ""
+    username: Annotated[str, Meta(description="An administrator of the broker.")] = ""
+    password: Annotated[str, Meta(description="The administrator's password.")] = ""
+    verify_connection: Annotated[
+        bool, Meta(description="Whether to log in to the broker before the write succeeds.")
+    ] = True
+    password_policy: Annotated[str, Meta(description="The password policy for the accounts' passwords.")] = ""
+    username_template: Annotated[str, Meta(description="A template for the accounts' names.")] = ""
+
+
+class WriteLease(Struct):
+    """The fields of `config/lease`."""
+
+    ttl: Annotated[Seconds, Meta(description="Lifetime of an account; 0 for the mount's default.")] = 0
+    max_ttl: Annotated[
+        Seconds, Meta(description="How long renewals can keep an account; 0 for the mount's maximum.")
+    ] = 0
+
+
+class WriteRole(Struct):
+    """The fields of a role."""
+
+    tags: Annotated[str, Meta(description="Tags of the accounts, separated by commas.")] = ""
+    vhosts: Annotated[Any, Meta(description="Rights in virtual hosts, as JSON: {VHOST: {configure, write, read}}.")] = (
+        ""
+    )
+    vhost_topics: Annotated[Any, Meta(description="Rights on topics, as JSON: {VHOST: {EXCHANGE: {write, read}}}.")] = (
+        ""
+    )
+
+
+class RabbitMq(Engine):
+    """Accounts of a RabbitMQ broker."""
+
+    type = "rabbitmq"
+    calls_outside = True
+
+    @operation("config/connection", update=WriteConnection)
+    async def configure(self, ctx: MountContext, body: WriteConnection) -> Response:
+        """Set how the broker is reached."""
+        refuse_schedule(body)
+        for name in ("connection_uri", "username", "password"):
+            if not getattr(body, name):
+                raise InvalidRequest(f"missing {name}")
+        if body.username_template:
+            _check_template(ctx, body.username_template)
+        if body.password_policy:
+            ctx.password(body.password_policy)
+        connection = Connection(
+            check_address(body.connection_uri, "connection_uri"),
+            body.username,
+            body.password,
+            body.password_policy,
+            body.username_template,
+        )
+        if body.verify_connection:
+            await _verify(connection)
+        return await ctx.atomically(lambda step: _keep(step, connection))
+
+    @operation("config/lease", read=True)
+    def read_lease(self, ctx: Context) -> Response:
+        """Return the lifetime of accounts."""
+        times = ctx.storage.get("config/lease", LeaseTimes)
+        if times is None:
+            raise NotFound
+        return Response({"max_ttl": times.max_ttl_seconds, "ttl": times.ttl_seconds})
+
+    @operation("config/lease", update=WriteLease)
+    def write_lease(self, ctx: Context, body: WriteLease) -> Response:
+        """Set the lifetime of accounts."""
+        ctx.storage.put("config/lease", LeaseTimes(body.ttl, body.max_ttl))
+        return Response()
+
+    @operation("roles/{name}", update=WriteRole)
+    def write_role(self, ctx: Context, name: str, body: WriteRole) -> Response:
+        """Create or replace a role."""
+        vhosts = _json_field(body.vhosts, "vhosts", dict[str, Rights])
+        topics = _json_field(body.vhost_topics, "vhost_topics", dict[str, dict[str, TopicRights]])
+        if not body.tags and not vhosts:
+            raise InvalidRequest("both tags and vhosts not specified")
+        ctx.storage.put(f"role/{name}", Role(body.tags, vhosts, topics))
+        return Response()
+
+    @operation("roles/{name}", read=True)
+    def read_role(self, ctx: Context, name: str) -> Response:
+        """Return a role."""
+        role = ctx.storage.get(f"role/{name}", Role)
+        if role is None:
+            raise NotFound
+        return Response(
+            msgspec.to_builtins({"tags": role.tags, "vhost_topics": role.vhost_topics, "vhosts": role.vhosts})
+        )
+
+    @operation("roles/{name}", delete=True)
+    def delete_role(self, ctx: Context, name: str) -> Response:
+        """Delete a role. Its accounts live on until their leases end."""
+        ctx.storage.delete(f"role/{name}")
+        return Response()
+
+    @operation("roles", list=True)
+    def list_roles(self, ctx: Context) -> Response:
+        """List the roles."""
+        names = ctx.storage.list("role")
+        if not names:
+            raise NotFound
+        return Response({"keys": names})
+
+    @operation("creds/{name}", read=True, writes=True)
+    async def credentials(self, ctx: MountContext, name: str) -> Response:
+        """Make an account for a role; it ends with its lease."""
+        role = ctx.storage.get(f"role/{name}", Role)
+        if role is None:
+            raise InvalidRequest(f"unknown role: {name}")
+        connection = _connection(ctx)
+        times = ctx.storage.get("config/lease", LeaseTimes) or LeaseTimes()
+        account = Account(_account_name(ctx, connection.username_template or NAME_TEMPLATE, name))
+        password = ctx.password(connection.password_policy)
+        lease = await ctx.begin_lease(
+            account, ttl_seconds=times.ttl_seconds, max_ttl_seconds=times.max_ttl_seconds, target="broker"
+        )
+        client = _client(ctx, connection)
+        user = quote(account.name, safe="")
+        await _put(client, f"/api/users/{user}", {"password": password, "tags": role.tags}, "creating the user failed")
+        for vhost, rights in role.vhosts.items():
+            path = f"/api/permissions/{quote(vhost, safe='')}/{user}"
+            await _put(client, path, rights, f"setting the rights in {vhost!r} failed")
+        for vhost, topics in role.vhost_topics.items():
+            for exchange, topic_rights in topics.items():
+                path = f"/api/topic-permissions/{quote(vhost, safe='')}/{user}"
+                value = {"exchange": exchange, "write": topic_rights.write, "read": topic_rights.read}
+                await _put(client, path, value, f"setting the topic rights in {vhost!r} failed")
+        return Response({"username": account.name, "password": password}, lease=lease)
+
+    async def end_lease(self, ctx: MountContext, lease: HeldLease) -> None:
+        """Delete the account."""
+        account = lease.read(Account)
+        reply = await _client(ctx, _connection(ctx)).call("DELETE", f"/api/users/{quote(account.name, safe='')}")
+        if not reply.is_success and reply.status != 404:
+            raise refused(reply, "deleting the user failed")
+
+    async def extend_lease(self, ctx: MountContext, lease: HeldLease) -> Lease:
+        """Renew the lease; the broker keeps no time of its own."""
+        times = ctx.storage.get("config/lease", LeaseTimes) or LeaseTimes()
+        return ctx.renewed(lease, ttl_seconds=times.ttl_seconds, max_ttl_seconds=times.max_ttl_seconds)
+
+
+def _keep(ctx: Context, connection: Connection) -> Response:
+    ctx.storage.put("config/connection", connection)
+    return Response()
+
+
+def _connection(ctx: Context) -> Connection:
+    connection = ctx.storage.get("config/connection", Connection)
+    if connection is None:
+        raise InvalidRequest("the connection is not configured: write config/connection")
+    return connection
+
+
+def _settings(connection: Connection) -> HttpSettings:
+    return HttpSettings(connection.address, username=connection.username, password=connection.password)
+
+
+def _client(ctx: MountContext, connection: Connection) -> HttpClient:
+    return ctx.resource("broker", _settings(connection), HttpClient)
+
+
+async def _verify(connection: Connection) -> None:
+    client = HttpClient(_settings(connection))
+    try:
+        reply = await client.call("GET", "/api/users")
+    except RequestError as error:
+        raise InvalidRequest(f"failed to validate the connection: {error}") from None
+    finally:
+        await client.aclose()
+    if not reply.is_success:
+        raise InvalidRequest(f"failed to validate the connection: {reply.status} {reply.reason}")
+
+
+async def _put(client: HttpClient, path: str, value: Any, what: str) -> None:
+    reply = await client.call("PUT", path, value)
+    if not reply.is_success:
+        password = value.get("password", "") if isinstance(value, dict) else ""
+        error = refused(reply, what)
+        raise type(error)(str(error).replace(password, "[password]")) if password else error
+
+
+def _account_name(ctx: Context, template: str, role: str) -> str:
+    fields = {"DisplayName": ctx.token.display_name if ctx.token else "", "RoleName": role}
+    name = account_text(template, fields, ctx.now_ns, ctx.random)
+    if name in {"", ".", ".."}:  # in a path of the API, they would name something else
+        raise InvalidRequest("the username template gives an empty name, or only dots")
+    return name
+
+
+def _check_template(ctx: Context, template: str) -> None:
+    try:
+        _account_name(ctx, template, "role")
+    except InvalidRequest as error:
+        raise InvalidRequest(f"invalid username template: {error}") from None
+
+
+def _json_field(value: Any, name: str, as_type: Any) -> Any:
+    """Return a field that clients send as JSON text, or as the object itself."""
+    try:
+        parsed = (
+            as_type()
+            if value is None or value == ""
+            else msgspec.convert(msgspec.json.decode(value) if isinstance(value, str) else value, as_type)
+        )
+    except (TypeError, msgspec.ValidationError, msgspec.DecodeError) as error:
+        raise InvalidRequest(f"failed to unmarshal {name}: {error}") from None
+    if len(parsed) > RIGHTS_MAX or any(isinstance(each, dict) and len(each) > RIGHTS_MAX for each in parsed.values()):
+        raise InvalidRequest(f"{name} has more than {RIGHTS_MAX} entries")
+    return parsed

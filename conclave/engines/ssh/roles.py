@@ -1,0 +1,242 @@
+"""Roles of the ssh engine: type `ca` for certificates, type `otp` for one-time passwords. A write replaces the whole role."""
+
+import asyncio
+from collections.abc import AsyncIterator
+from functools import cached_property
+from typing import Annotated, Any, Final
+
+import msgspec
+from msgspec import Meta, Struct
+from msgspec.structs import asdict, replace
+
+from conclave.engines.ssh.certificates import RSA_HASHES, encode_options
+from conclave.engines.ssh.issuers import DEFAULT
+from conclave.formats.durations import Seconds
+from conclave.formats.text import clean_value
+from conclave.sdk.engine import Context, Engine, Later, Response, operation
+from conclave.sdk.errors import InvalidRequest, NotFound
+from conclave.sdk.fields.cidrs import check_cidrs
+from conclave.sdk.listing import Page, list_names
+
+BODY_BYTES_MAX: Final = 32 << 10
+"""The largest role or request; it bounds the time for all checks."""
+SSH_PORT: Final = 22
+_ZERO_ADDRESS: Final = "zeroaddress"
+_COMMON_FIELDS: Final = frozenset({"key_type", "default_user", "allowed_users"})
+_OTP_FIELDS: Final = frozenset({"cidr_list", "exclude_cidr_list", "port"})
+
+
+class WriteRole(Struct, frozen=True):
+    """The fields of a role. Lists are separated by commas."""
+
+    key_type: Annotated[str, Meta(description="ca for certificates, otp for one-time passwords.")] = ""
+    default_user: Annotated[str, Meta(description="The user if a request names none.")] = ""
+    allowed_users: Annotated[str, Meta(description="The users that a request may name; * for all.")] = ""
+    cidr_list: Annotated[str, Meta(description="For otp: the address ranges of the hosts.")] = ""
+    exclude_cidr_list: Annotated[str, Meta(description="For otp: exceptions from cidr_list.")] = ""
+    port: Annotated[int, Meta(description="For otp: the port that clients connect to.", ge=0, le=65535)] = SSH_PORT
+    issuer_ref: Annotated[str, Meta(description="The id or name of the issuer.")] = DEFAULT
+    algorithm_signer: Annotated[
+        str, Meta(description="For an RSA issuer: rsa-sha2-256 (default), rsa-sha2-512 or ssh-rsa.")
+    ] = DEFAULT
+    ttl: Annotated[Seconds, Meta(description="The lifetime of a certificate; 0: the mount's default.")] = 0
+    max_ttl: Annotated[Seconds, Meta(description="The longest lifetime; 0: the mount's maximum.")] = 0
+    not_before_duration: Annotated[Seconds, Meta(description="How far certificates are backdated.")] = 30
+    allow_user_certificates: Annotated[bool, Meta(description="Sign keys of users.")] = False
+    allow_host_certificates: Annotated[bool, Meta(description="Sign keys of hosts.")] = False
+    allow_empty_principals: Annotated[bool, Meta(description="Sign certificates that name no user or host.")] = False
+    allowed_domains: Annotated[str, Meta(description="The domains of hosts; * for all.")] = ""
+    allow_bare_domains: Annotated[bool, Meta(description="Allow the domains themselves as host names.")] = False
+    allow_subdomains: Annotated[bool, Meta(description="Allow host names below the domains.")] = False
+    allow_user_key_ids: Annotated[bool, Meta(description="Let requests choose the key id, which sshd logs.")] = False
+    key_id_format: Annotated[
+        str, Meta(description="The key id, with {{token_display_name}}, {{role_name}} and {{public_key_hash}}.")
+    ] = ""
+    allowed_user_key_lengths: Annotated[
+        dict[str, Any], Meta(description="The allowed key types, each with its sizes in bits; empty for all.")
+    ] = {}
+    allowed_critical_options: Annotated[str, Meta(description="Options that requests may set; empty for all.")] = ""
+    default_critical_options: Annotated[dict[str, str], Meta(description="The options if a request sets none.")] = {}
+    allowed_extensions: Annotated[str, Meta(description="Extensions that requests may set; * for all.")] = ""
+    default_extensions: Annotated[dict[str, str], Meta(description="The extensions if a request sets none.")] = {}
+    default_user_template: Annotated[bool, Meta(description="Fill identity templates in default_user.")] = False
+    allowed_users_template: Annotated[bool, Meta(description="Fill identity templates in allowed_users.")] = False
+    allowed_domains_template: Annotated[bool, Meta(description="Fill identity templates in allowed_domains.")] = False
+    default_extensions_template: Annotated[bool, Meta(description="Fill them in default_extensions.")] = False
+    allow_commas_in_identity_templates: Annotated[bool, Meta(description="Let a template yield several names.")] = False
+    allow_wildcards_in_identity_templates: Annotated[bool, Meta(description="Let a template yield a *.")] = False
+
+
+class Role(WriteRole, frozen=True, array_like=True, dict=True):
+    """A stored role. New fields of `WriteRole` go last, with defaults."""
+
+    @cached_property
+    def users(self) -> frozenset[str]:
+        """The entries of `allowed_users`."""
+        return frozenset(entries(self.allowed_users))
+
+    @cached_property
+    def domains(self) -> frozenset[str]:
+        """The entries of `allowed_domains`."""
+        return frozenset(entries(self.allowed_domains))
+
+    @cached_property
+    def default_users(self) -> list[str]:
+        """The entries of `default_user`."""
+        return entries(self.default_user)
+
+    @cached_property
+    def encoded_critical_options(self) -> bytes:
+        """Its default critical options, as a certificate contains them."""
+        return encode_options(self.default_critical_options)
+
+    @cached_property
+    def encoded_extensions(self) -> bytes:
+        """Its default extensions, likewise; templates are not filled."""
+        return encode_options(self.default_extensions)
+
+
+class WriteZeroAddress(Struct, frozen=True):
+    """The roles whose one-time passwords are for any address."""
+
+    roles: Annotated[list[str], Meta(description="Their names.", max_length=256)] = []
+
+
+class ZeroAddress(WriteZeroAddress, frozen=True, array_like=True):
+    """The stored form of these roles."""
+
+
+def entries(text: str) -> list[str]:
+    """Return the entries of a list with commas."""
+    return [entry for entry in map(clean_value, text.split(",")) if entry] if text else []
+
+
+def find_role(ctx: Context, name: str) -> Role | None:
+    """Return a role; None if there is none."""
+    return ctx.storage.recall(f"roles/{name}", Role)
+
+
+def zero_address_roles(ctx: Context) -> list[str]:
+    """Return the names of the roles for any address."""
+    return (ctx.storage.recall(_ZERO_ADDRESS, ZeroAddress) or ZeroAddress()).roles
+
+
+async def each_role(ctx: Context, page: Page) -> AsyncIterator[tuple[str, Role]]:
+    """Yield the roles in the order of their names, with turns for other requests in between."""
+    listed = list_names(ctx.storage, "roles", page, Response)
+    for name in (listed if isinstance(listed, Response) else await listed).data:
+        role = ctx.storage.get(f"roles/{name}", Role)
+        if role is not None:
+            yield name, role
+        await asyncio.sleep(0)
+
+
+class RoleOperations(Engine):
+    """The part of the ssh engine that manages roles."""
+
+    type = "ssh-roles"
+
+    @operation("roles/{name}", update=WriteRole, body_bytes_max=BODY_BYTES_MAX)
+    def write_role(self, ctx: Context, name: str, body: WriteRole) -> Response:
+        """Create or replace a role."""
+        role, defaults = _checked(Role(**asdict(body))), asdict(Role())
+        for field, value in asdict(role).items():
+            if value and value != defaults[field] and not _applies(field, role):
+                ctx.warn(f"'{field}' has no effect: the role has key_type={role.key_type}")
+        ctx.storage.put(f"roles/{name}", role)
+        return Response()
+
+    @operation("roles/{name}", read=True)
+    def read_role(self, ctx: Context, name: str) -> Response:
+        """Show a role."""
+        role = find_role(ctx, name)
+        if role is None:
+            raise NotFound
+        return Response({field: value for field, value in asdict(role).items() if _applies(field, role)})
+
+    @operation("roles/{name}", delete=True)
+    def delete_role(self, ctx: Context, name: str) -> Response:
+        """Delete a role; its certificates and passwords stay valid."""
+        ctx.storage.delete(f"roles/{name}")
+        unlimited = zero_address_roles(ctx)
+        if name in unlimited:
+            ctx.storage.put(_ZERO_ADDRESS, ZeroAddress([each for each in unlimited if each != name]))
+        return Response()
+
+    @operation("roles", list=Page)
+    @operation("roles/", list=Page)
+    def list_roles(self, ctx: Context, body: Page) -> Later:
+        """List the roles with their types."""
+        return _listed(ctx, body)
+
+    @operation("config/zeroaddress", update=WriteZeroAddress, body_bytes_max=BODY_BYTES_MAX)
+    def write_zero_address(self, ctx: Context, body: WriteZeroAddress) -> Response:
+        """Choose the roles whose one-time passwords are for any address, whatever their ranges."""
+        if not body.roles:
+            raise InvalidRequest("Missing roles")
+        for name in body.roles:
+            if not name or "/" in name or not ctx.storage.exists(f"roles/{name}"):
+                raise InvalidRequest(f'Role "{name}" does not exist')
+        ctx.storage.put(_ZERO_ADDRESS, ZeroAddress(body.roles))
+        return Response()
+
+    @operation("config/zeroaddress", read=True)
+    def read_zero_address(self, ctx: Context) -> Response:
+        """Show the roles for any address."""
+        if not ctx.storage.exists(_ZERO_ADDRESS):
+            raise NotFound
+        return Response({"roles": zero_address_roles(ctx)})
+
+    @operation("config/zeroaddress", delete=True)
+    def delete_zero_address(self, ctx: Context) -> Response:
+        """Limit all roles to their address ranges."""
+        ctx.storage.delete(_ZERO_ADDRESS)
+        return Response()
+
+
+async def _listed(ctx: Context, page: Page) -> Response:
+    info = {
+        name: {"key_type": role.key_type} | ({"issuer_ref": role.issuer_ref} if role.key_type == "ca" else {})
+        async for name, role in each_role(ctx, page)
+    }
+    if not info:
+        raise NotFound
+    return Response({"key_info": info, "keys": list(info)})
+
+
+def _applies(field: str, role: Role) -> bool:
+    return field in _COMMON_FIELDS or (field in _OTP_FIELDS) == (role.key_type == "otp")
+
+
+def _checked(role: Role) -> Role:
+    """Return a role in its stored form; some clients send empty values for the defaults."""
+    role = replace(
+        role,
+        key_type=role.key_type.lower(),
+        port=role.port or SSH_PORT,
+        issuer_ref=role.issuer_ref or DEFAULT,
+        algorithm_signer=role.algorithm_signer or DEFAULT,
+        allowed_user_key_lengths={name: _sizes(name, sizes) for name, sizes in role.allowed_user_key_lengths.items()},
+    )
+    if role.key_type == "otp":
+        if not role.default_user:
+            raise InvalidRequest("missing default user")
+        check_cidrs(entries(role.cidr_list) + entries(role.exclude_cidr_list))
+        return role
+    if role.key_type != "ca":
+        raise InvalidRequest("invalid key type" if role.key_type else "missing key type")
+    if not (role.allow_user_certificates or role.allow_host_certificates):
+        raise InvalidRequest("Either 'allow_user_certificates' or 'allow_host_certificates' must be set to 'true'")
+    if role.algorithm_signer not in (DEFAULT, *RSA_HASHES):
+        raise InvalidRequest(f'unknown algorithm signer "{role.algorithm_signer}"')
+    if role.ttl > role.max_ttl > 0:
+        raise InvalidRequest('"ttl" value must be less than "max_ttl" when both are specified')
+    return role
+
+
+def _sizes(name: str, given: object) -> list[int]:
+    sizes = entries(given) if isinstance(given, str) else given if isinstance(given, list) else [given]
+    try:
+        return msgspec.convert(sizes, list[Annotated[int, Meta(ge=0, le=1 << 16)]], strict=False)
+    except msgspec.ValidationError:
+        raise InvalidRequest(f"error processing allowed_user_key_lengths: {name} needs numbers of bits") from None

@@ -1,0 +1,175 @@
+"""Decides the content of a certificate from a role and a request. Nothing that the role forbids gets into it.
+
+Users can often influence the values of identity templates. So a value with a comma or a `*` is refused, unless the role
+allows it. Requested extensions and options replace the role's defaults.
+"""
+
+import hashlib
+import re
+from collections.abc import Iterable, Mapping
+from typing import Annotated, Final
+
+from msgspec import Meta, Struct
+
+from conclave.engines.ssh.certificates import Grant, encode_options
+from conclave.engines.ssh.keys import KeyKind, PublicKey
+from conclave.engines.ssh.roles import Role, entries
+from conclave.formats.durations import NANOSECONDS, Seconds
+from conclave.sdk.engine import Context, MountContext
+from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.fields.role_templates import RoleTemplates
+
+PRINCIPALS_MAX: Final = 256
+"""OpenSSH refuses certificates with more."""
+PRINCIPAL_CHARACTERS_MAX: Final = 1024
+"""Four times the longest host name."""
+KEY_ID_CHARACTERS_MAX: Final = 64 << 10
+"""Twice the longest role, whose format can repeat a long display name."""
+_KEY_ID_VARIABLE: Final = re.compile(r"\{\{(token_display_name|role_name|public_key_hash)\}\}")
+
+
+class CertificateRequest(Struct):
+    """The requested content of a certificate."""
+
+    cert_type: Annotated[str, Meta(description="user or host.")] = "user"
+    valid_principals: Annotated[str, Meta(description="User or host names, separated by commas.")] = ""
+    ttl: Annotated[Seconds, Meta(description="The lifetime; 0: the role's.")] = 0
+    key_id: Annotated[str, Meta(description="The text that sshd logs; needs allow_user_key_ids.")] = ""
+    critical_options: Annotated[dict[str, str], Meta(description="Options instead of the role's defaults.")] = {}
+    extensions: Annotated[dict[str, str], Meta(description="Extensions instead of the role's defaults.")] = {}
+
+
+def grant_for(ctx: MountContext, role: Role, request: CertificateRequest) -> Grant:
+    """Return the rights for a request.
+
+    Raises:
+        InvalidRequest: the role does not allow them.
+    """
+    if request.key_id and not role.allow_user_key_ids:
+        raise InvalidRequest("setting key_id is not allowed by role")
+    if request.cert_type not in ("user", "host"):
+        raise InvalidRequest("cert_type must be either 'user' or 'host'")
+    is_host = request.cert_type == "host"
+    if not (role.allow_host_certificates if is_host else role.allow_user_certificates):
+        raise InvalidRequest(f"cert_type '{request.cert_type}' is not allowed by role")
+    now = ctx.now_ns // NANOSECONDS
+    return Grant(
+        is_host,
+        _principals(ctx, role, request.valid_principals, is_host=is_host),
+        max(0, now - role.not_before_duration),
+        now + _ttl_seconds(ctx, role, request.ttl),
+        _critical_options(role, request.critical_options),
+        _extensions(ctx, role, request.extensions),
+    )
+
+
+def key_problem(role: Role, kind: KeyKind) -> str:
+    """Return why a role does not sign keys of a kind; empty if it does."""
+    allowed = role.allowed_user_key_lengths
+    if not allowed:
+        return ""
+    names = [name for name in (*kind.short_names, kind.name) if name in allowed]
+    if not names:
+        return f"key of type {(*kind.short_names, kind.name)[0]} is not allowed"
+    is_size_implied = not kind.bits or (kind.name in names and kind.name != "ssh-rsa")
+    if is_size_implied or any(kind.bits in allowed[name] for name in names):
+        return ""
+    return f"key is of an invalid size: {kind.bits}"
+
+
+def default_key_id(role: Role, role_name: str, display_name: str, key: PublicKey) -> str:
+    """Return the key id for a request without one."""
+    digest = hashlib.sha256(key.blob).hexdigest()
+    if not role.key_id_format:
+        return f"vault-{display_name}-{digest}" if display_name else f"vault-{digest}"
+    values = {"token_display_name": display_name, "role_name": role_name, "public_key_hash": digest}
+    if sum(len(values[name]) for name in _KEY_ID_VARIABLE.findall(role.key_id_format)) > KEY_ID_CHARACTERS_MAX:
+        raise InvalidRequest(f"the role's key_id_format yields more than {KEY_ID_CHARACTERS_MAX} characters")
+    return _KEY_ID_VARIABLE.sub(lambda found: values[found[1]], role.key_id_format)
+
+
+def _principals(ctx: MountContext, role: Role, requested: str, *, is_host: bool) -> list[str]:
+    names = sorted(set(entries(requested) or ([] if is_host else _default_users(ctx, role))))
+    listed = role.allowed_domains if is_host else role.allowed_users
+    if not (names or role.allow_empty_principals):
+        raise InvalidRequest(  # It has the words of both Vault and OpenBao.
+            "empty valid principals not allowed by role: refusing to issue unsafe, globally-valid certificate with no "
+            "principals specified; set valid_principals or default_user"
+        )
+    if names and not listed:
+        raise InvalidRequest("role is not configured to allow any principals")
+    if len(names) > PRINCIPALS_MAX:
+        raise InvalidRequest(f"a certificate has at most {PRINCIPALS_MAX} principals")
+    allowed = role.domains if is_host else role.users
+    if role.allowed_domains_template if is_host else role.allowed_users_template:
+        filled = _filled(ctx, role, "allowed_domains" if is_host else "allowed_users", allowed)
+        allowed = frozenset(name for text in filled for name in text.split(",") if name)
+        listed = ",".join(filled)
+    for name in names:
+        if len(name) > PRINCIPAL_CHARACTERS_MAX or not name.isprintable():
+            raise InvalidRequest(f"a principal has at most {PRINCIPAL_CHARACTERS_MAX} characters, all printable")
+        if listed != "*" and not (_is_allowed_host(role, allowed, name) if is_host else name in allowed):
+            raise InvalidRequest(f"{name} is not a valid value for valid_principals")
+    return names
+
+
+def _default_users(ctx: MountContext, role: Role) -> list[str]:
+    if not (role.default_user_template and role.default_user):
+        return role.default_users
+    names = [
+        name for text in _filled(ctx, role, "default_user", role.default_users) for name in text.split(",") if name
+    ]
+    if not names:
+        raise InvalidRequest(f"template '{role.default_user}' could not be rendered: it has no value for this token")
+    return names
+
+
+def _filled(ctx: MountContext, role: Role, field: str, listed: Iterable[str]) -> list[str]:
+    """Return list entries for the client's entity; empty without a value. " root" must not be trimmed to "root"."""
+    templates = RoleTemplates(ctx, field)
+    forbidden = "" if role.allow_commas_in_identity_templates else ","
+    forbidden += "" if role.allow_wildcards_in_identity_templates else "*"
+    return [(templates.fill(entry, forbidden) or "").replace(", ", ",") for entry in listed]
+
+
+def _is_allowed_host(role: Role, domains: frozenset[str], name: str) -> bool:
+    if role.allow_bare_domains and name in domains:
+        return True
+    parents = (name[at + 1 :] for at, character in enumerate(name) if character == ".")
+    return role.allow_subdomains and not domains.isdisjoint(parents)
+
+
+def _ttl_seconds(ctx: Context, role: Role, requested: int) -> int:
+    longest = role.max_ttl or ctx.mount.max_lease_ttl_seconds
+    if requested > longest:
+        raise InvalidRequest(f"ttl is larger than maximum allowed {longest}")
+    return requested or min(role.ttl or ctx.mount.default_lease_ttl_seconds, longest)
+
+
+def _critical_options(role: Role, requested: Mapping[str, str]) -> bytes:
+    if requested and role.allowed_critical_options and (refused := _unlisted(requested, role.allowed_critical_options)):
+        raise InvalidRequest(f"critical options not on allowed list: {refused}")
+    return encode_options(requested) if requested else role.encoded_critical_options
+
+
+def _extensions(ctx: MountContext, role: Role, requested: Mapping[str, str]) -> bytes:
+    if requested:
+        if role.allowed_extensions != "*" and (refused := _unlisted(requested, role.allowed_extensions)):
+            raise InvalidRequest(f"extensions {refused} are not on allowed list")
+        return encode_options(requested)
+    if not role.default_extensions_template:
+        return role.encoded_extensions
+    extensions, templates = {}, RoleTemplates(ctx, "default_extensions")
+    for name, template in role.default_extensions.items():
+        value = templates.fill(template)
+        if value is None:
+            ctx.warn(f"The extension {name} was left out: its template has no value for this token.")
+        else:
+            extensions[name] = value
+    return encode_options(extensions)
+
+
+def _unlisted(requested: Mapping[str, str], allowed: str) -> str:
+    """Return the names that are not allowed, as Go prints a list; empty if there are none."""
+    names = sorted(requested.keys() - entries(allowed))
+    return f"[{' '.join(names)}]" if names else ""

@@ -1,0 +1,150 @@
+"""transit/backup and restore: a key with all its versions and settings, unencrypted, in Conclave's own format.
+
+`restore` also takes the backups of Vault and OpenBao (`vault_backups.py`).
+"""
+
+import base64
+import binascii
+from collections.abc import Iterator, Sequence
+from typing import Annotated, Final
+
+import msgspec
+from msgspec import Meta, Struct
+
+from conclave.engines.transit import keyset, primitives, vault_backups
+from conclave.engines.transit.keyset import Key, KeyVersion
+from conclave.engines.transit.primitives import KEY_TYPES
+from conclave.engines.transit.rotation import check_period, keep
+from conclave.formats.base64_text import Data
+from conclave.formats.durations import Seconds
+from conclave.formats.text import clean_value
+from conclave.sdk.engine import Context, Engine, Feature, MountContext, Response, Step, operation
+from conclave.sdk.errors import InvalidRequest, NotFound
+
+BACKUP_VERSION: Final = 1
+BACKUP_CHARACTERS_MAX: Final = 2 << 20
+"""The longest accepted backup; a key with the maximum of versions is shorter."""
+VAULT_CHARACTERS_MAX: Final = 5 << 20
+"""The same for Vault's format, which has each version twice, and numbers in decimal."""
+BODY_BYTES_MAX: Final = VAULT_CHARACTERS_MAX + (64 << 10)
+_JSON_START: Final = "ey"  # in base64
+
+
+class Backup(Struct):
+    """The backup to restore."""
+
+    backup: Annotated[Data, Meta(description="The result of `backup`, also of Vault or OpenBao.")] = ""
+    name: Annotated[str, Meta(description="Another name for the key.")] = ""
+    force: Annotated[bool, Meta(description="Replace an existing key.")] = False
+    auto_rotate_period: Annotated[Seconds | None, Meta(description="The rotation period, instead of the backup's.")] = (
+        None
+    )
+
+
+class BackupOperations(Engine):
+    """The part of transit that backs up and restores keys."""
+
+    type = "transit-backups"
+
+    @operation("backup/{name}", read=True)
+    def backup(self, ctx: Context, name: str) -> Response:
+        """Return a key with all its versions, unencrypted."""
+        key = keyset.find(ctx, name)
+        if key is None:
+            raise NotFound("1 error occurred:\n\t* key not found\n\n")
+        if not key.is_exportable:
+            raise InvalidRequest("1 error occurred:\n\t* exporting is disallowed on the policy\n\n")
+        if not key.allows_plaintext_backup:
+            raise InvalidRequest("1 error occurred:\n\t* plaintext backup is disallowed on the policy\n\n")
+        packed = bytes([BACKUP_VERSION]) + msgspec.msgpack.encode(key)
+        return Response({"backup": base64.b64encode(packed).decode()})
+
+    @operation("restore", update=Backup, body_bytes_max=BODY_BYTES_MAX)
+    async def restore(self, ctx: Context, body: Backup) -> Step:
+        """Restore a key from a backup, under its own name or another one."""
+        return await _restore(ctx, body, body.name)
+
+    @operation("restore/{name}", update=Backup, body_bytes_max=BODY_BYTES_MAX)
+    async def restore_as(self, ctx: Context, name: str, body: Backup) -> Step:
+        """Restore a key from a backup under this name."""
+        return await _restore(ctx, body, name)
+
+
+async def _restore(ctx: Context, body: Backup, name: str) -> Step:
+    is_foreign = body.backup[:16].lstrip("\ufeff \t\r\n").startswith(_JSON_START)
+    key = await ctx.in_thread(lambda: _unpacked(ctx, body.backup, is_foreign=is_foreign))
+    if is_foreign or key.has_counter_kdf:
+        ctx.require(Feature.VAULT_BACKUPS)
+    name = name or key.name
+    highest_minimum = max(key.min_decryption_version, key.min_encryption_version, key.min_available_version)
+    is_whole = key.latest_version in key.versions and highest_minimum <= key.latest_version
+    if not name or "/" in name or key.type not in KEY_TYPES or not is_whole or not _has_sound_derivation(key):
+        raise InvalidRequest("the backup is damaged, or the name is invalid")
+    keyset.check_room(list(key.versions.values()))
+    if key.is_imported or not key.allows_rotation:
+        keyset.refuse_outdated(ctx, "an imported key")
+    if key.kind.is_recent or key.derives_like_vault or any(each.certificate_chain for each in key.versions.values()):
+        keyset.refuse_outdated(ctx, "this key")
+    if body.auto_rotate_period is not None:
+        key = msgspec.structs.replace(key, auto_rotate_period_seconds=body.auto_rotate_period)
+    check_period(ctx, key.auto_rotate_period_seconds)
+    for versions in _pieces(key):
+        await ctx.in_thread(lambda versions=versions: _check_versions(key, versions))  # type: ignore[misc]  # bound now
+
+    def put(step: MountContext) -> Response:
+        if keyset.find(step, name) is not None and not body.force:
+            raise InvalidRequest(f"1 error occurred:\n\t* key {name!r} already exists\n\n")
+        keep(step, msgspec.structs.replace(key, name=name))
+        return Response()
+
+    return put
+
+
+def _has_sound_derivation(key: Key) -> bool:
+    if key.has_counter_kdf and (key.is_convergent or not key.kind.is_symmetric or key.kind.key_bytes != 32):
+        return False
+    return (
+        key.kind.derives and (key.kind.encrypts or not key.is_convergent) if key.is_derived else not key.is_convergent
+    )
+
+
+def _pieces(key: Key) -> Iterator[list[KeyVersion]]:
+    """Yield the versions to check without a pause: checking an RSA key takes milliseconds of a shared thread."""
+    versions = list(key.versions.values())
+    length = 1 if key.kind.is_slow else len(versions)
+    return (versions[start : start + length] for start in range(0, len(versions), length))
+
+
+def _check_versions(key: Key, versions: Sequence[KeyVersion]) -> None:
+    """Check the restored versions: the backup may have been changed, and later uses rely on valid keys."""
+    try:
+        for version in versions:
+            if version.key or key.kind.is_symmetric:
+                is_sound = primitives.check_kept(key.kind, version.key) == version.public_text
+            else:
+                primitives.check_type(key.kind, version.public)
+                is_sound = not key.is_derived
+            if not is_sound:
+                raise ValueError("the two halves do not match")  # noqa: TRY301  (as if it had been found there)
+    except ValueError:
+        raise InvalidRequest("the backup contains an invalid key") from None
+
+
+def _unpacked(ctx: Context, text: str, *, is_foreign: bool) -> Key:
+    if not text:
+        raise InvalidRequest("'backup' must be supplied")
+    characters_max = VAULT_CHARACTERS_MAX if is_foreign else BACKUP_CHARACTERS_MAX
+    if len(text) > characters_max:
+        raise InvalidRequest(f"a backup has at most {characters_max} characters")
+    try:
+        packed = primitives.decode_base64(clean_value(text))
+    except ValueError as error:
+        raise InvalidRequest(f"1 error occurred:\n\t* {error}\n\n") from None
+    if is_foreign:
+        return vault_backups.convert(packed, ctx.random)
+    try:
+        if packed[:1] != bytes([BACKUP_VERSION]):
+            raise InvalidRequest("the backup comes from an unknown version of this server")
+        return msgspec.msgpack.decode(packed[1:], type=Key)
+    except (msgspec.MsgspecError, binascii.Error):
+        raise InvalidRequest("the backup is damaged") from None

@@ -1,0 +1,177 @@
+"""Batches: one request with many items, each with its own result, in order.
+
+A malformed batch is refused as a whole; an item that fails gets an `error` instead of a result. A single request is treated
+as a batch of one, so both share their code.
+
+Work whose amount the client determines runs in a thread, in steps, so that other requests are not delayed.
+"""
+
+from collections.abc import Callable, Mapping, Sequence
+from types import MappingProxyType
+from typing import Any, Final, TypeVar
+
+import msgspec
+from msgspec import Raw, Struct
+
+from conclave.engines.transit import primitives
+from conclave.sdk.engine import Context, Later, Response
+from conclave.sdk.errors import InvalidRequest
+
+ITEMS_MAX: Final = 10_000
+"""Limit of items per batch; clients can send several."""
+AT_ONCE_MICROSECONDS: Final = 900
+AT_ONCE_BYTES_MAX: Final = 64 << 10
+"""Work above this estimated time or body size runs in a thread. Smaller work is finished sooner than a thread can start."""
+PIECE_MICROSECONDS: Final = 20_000
+"""How long a thread works on a batch before other work, such as logins, gets a turn."""
+MISSING: Final = "\0"
+"""The value of a missing field; an empty text is a value."""
+
+Item = TypeVar("Item", bound=Struct)
+_GO_TYPES: Final = {
+    bool: "bool",
+    int: "json.Number",
+    float: "json.Number",
+    list: "[]interface {}",
+    dict: "map[string]interface {}",
+}
+
+
+def parse_items(raw: Raw, kind: type[Item], required: Sequence[tuple[str, str]] = ()) -> list[Item] | None:
+    """Return the items of `batch_input`; None if the request has none.
+
+    Args:
+        raw: the field of the request.
+        kind: the type of an item: a Struct of optional strings and numbers.
+        required: required fields, with their purpose. Missing ones have the value `MISSING`.
+
+    Raises:
+        InvalidRequest: the batch is empty, too long or malformed.
+    """
+    if not raw:
+        return None
+    try:
+        items = msgspec.json.decode(raw, type=list[kind], strict=False)  # type: ignore[valid-type]  # an argument
+    except msgspec.ValidationError:
+        return _parse_slowly(raw, kind, required)
+    if not items or any(getattr(item, name) == MISSING for item in items for name, _ in required):
+        return _parse_slowly(raw, kind, required)
+    _check_count(items)
+    return items
+
+
+def _parse_slowly(raw: Raw, kind: type[Item], required: Sequence[tuple[str, str]]) -> list[Item] | None:
+    """Parse items one by one: either some fields are null, which is allowed, or there is an error to report."""
+    given = msgspec.json.decode(raw)
+    if given is None:
+        return None
+    if not isinstance(given, list):
+        raise _refused(f"source data must be an array or slice, got {_GO_TYPES.get(type(given), 'string')}")
+    if not given:
+        raise InvalidRequest("missing batch input to process")
+    _check_count(given)
+    return [_parse_item(position, item, kind, required) for position, item in enumerate(given)]
+
+
+def _check_count(items: Sequence[object]) -> None:
+    if len(items) > ITEMS_MAX:
+        raise InvalidRequest(f"a batch has at most {ITEMS_MAX} items")
+
+
+def _parse_item(position: int, item: Any, kind: type[Item], required: Sequence[tuple[str, str]]) -> Item:
+    if not isinstance(item, dict):
+        raise _refused(f"[{position}] expected a map, got '{_GO_TYPES.get(type(item), 'string')}'")
+    for name, purpose in required:
+        if name not in item:
+            raise _refused(f"'[{position}].{name}' missing {name} to {purpose}")
+    try:
+        return msgspec.convert({name: value for name, value in item.items() if value is not None}, kind, strict=False)
+    except msgspec.ValidationError:
+        wrong = next(
+            (name for name in kind.__struct_fields__ if name in item and not isinstance(item[name], str)),
+            kind.__struct_fields__[0],
+        )
+        raise _refused(
+            f"'[{position}].{wrong}' expected type 'string', got unconvertible type "
+            f"'{_GO_TYPES.get(type(item.get(wrong)), 'string')}'"
+        ) from None
+
+
+def _refused(problem: str) -> InvalidRequest:
+    return InvalidRequest(f"1 error occurred:\n\t* failed to parse batch input: {problem}\n\n")
+
+
+def run(
+    ctx: Context,
+    items: Sequence[Item],
+    perform: Callable[[Item], dict[str, Any]],
+    *,
+    item_microseconds: int,
+    failure_code: int = 0,
+    on_error: Mapping[str, Any] = MappingProxyType({}),
+) -> Response | Later:
+    """Answer a batch with the result of `perform` for each item, or its error.
+
+    Args:
+        ctx: of the request.
+        items: each has a `reference`, which is returned with its result.
+        perform: raises InvalidRequest if an item fails; may be called in a thread.
+        item_microseconds: estimated time per item.
+        failure_code: HTTP status if some items fail; it is 400 if all fail. 0 for that of a success in both cases.
+        on_error: additional fields in the result of a failed item.
+    """
+
+    def result(item: Item) -> dict[str, Any]:
+        try:
+            done = perform(item)
+        except InvalidRequest as error:
+            done = {**on_error, "error": error.messages[0] if error.messages else "invalid request"}
+        return done | {"reference": getattr(item, "reference", "")}
+
+    def answer(results: list[dict[str, Any]]) -> Response:
+        failures = sum("error" in each for each in results)
+        status = 400 if failure_code and failures == len(results) else failure_code
+        return Response({"batch_results": results}, status=status if failures else 0)
+
+    async def later() -> Response:
+        results: list[dict[str, Any]] = []
+        length = max(1, PIECE_MICROSECONDS // item_microseconds)
+        for start in range(0, len(items), length):
+            piece = items[start : start + length]
+            results += await ctx.in_thread(lambda piece=piece: [result(item) for item in piece])  # type: ignore[misc]  # bound now
+        return answer(results)
+
+    if _is_quick(ctx, len(items) * item_microseconds):
+        return answer([result(item) for item in items])
+    return later()
+
+
+def run_one(ctx: Context, perform: Callable[[], dict[str, Any]], *, microseconds: int) -> Response | Later:
+    """Answer a request with a single value, in a thread if it takes long or the value is large.
+
+    Args:
+        ctx: of the request.
+        perform: raises InvalidRequest if it fails; may be called in a thread.
+        microseconds: estimated time for a small value.
+    """
+    return Response(perform()) if _is_quick(ctx, microseconds) else _run_one_later(ctx, perform)
+
+
+async def _run_one_later(ctx: Context, perform: Callable[[], dict[str, Any]]) -> Response:
+    return Response(await ctx.in_thread(perform))
+
+
+def _is_quick(ctx: Context, microseconds: int) -> bool:
+    return microseconds <= AT_ONCE_MICROSECONDS and len(ctx.request.body) <= AT_ONCE_BYTES_MAX
+
+
+def decoded(text: str, prefix: str = "") -> bytes:
+    """Return the bytes of a base64 field.
+
+    Raises:
+        InvalidRequest: it is not base64; `prefix` precedes the message.
+    """
+    try:
+        return primitives.decode_base64(text) if text else b""
+    except ValueError as error:
+        raise InvalidRequest(f"{prefix}{error}") from None

@@ -1,0 +1,309 @@
+"""transit/encrypt, decrypt, rewrap and datakey, each for a single value or a batch.
+
+Encrypting with a missing key creates it, unless the mount forbids that: on the leader, and with the capability `create`. All
+other operations change nothing, and any node answers them.
+"""
+
+import base64
+from functools import partial
+from typing import Annotated, Any, Final, TypeAlias
+
+from cryptography.hazmat.primitives.asymmetric import rsa
+from msgspec import Meta, Raw, Struct
+
+from conclave.engines.transit import batches, keyset, primitives
+from conclave.engines.transit.batches import MISSING
+from conclave.engines.transit.keys import mount_config
+from conclave.engines.transit.keyset import Key
+from conclave.sdk.engine import Context, Engine, Feature, Later, Response, operation
+from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.fields.ignored import idle
+
+DATA_KEY_BITS: Final = (128, 256, 512)
+Padding: TypeAlias = Annotated[
+    str, Meta(description="For an RSA key: oaep (the default), or pkcs1v15 for old systems.")
+]
+Nonce: TypeAlias = Annotated[str, Meta(description="Must be empty: the server chooses each nonce.")]
+
+
+class Item(Struct):
+    """One value of a batch."""
+
+    plaintext: str = MISSING
+    ciphertext: str = MISSING
+    context: str = ""
+    associated_data: str = ""
+    key_version: int = 0
+    reference: str = ""
+    padding_scheme: str = ""
+    decrypt_padding_scheme: str = ""
+    encrypt_padding_scheme: str = ""
+    nonce: str = ""
+
+
+class Encrypt(Struct):
+    """The value to encrypt."""
+
+    plaintext: Annotated[str, Meta(description="The value, base64.")] = MISSING
+    context: Annotated[str, Meta(description="For a derived key: its context, base64.")] = ""
+    associated_data: Annotated[str, Meta(description="Authenticated together with the ciphertext; base64.")] = ""
+    key_version: Annotated[int, Meta(description="The version to use; 0 for the latest.")] = 0
+    batch_input: Annotated[Raw, Meta(description="Several values at once, each with the fields above.")] = Raw(b"")
+    type: Annotated[str, Meta(description="Type of a new key.")] = "aes256-gcm96"
+    convergent_encryption: Annotated[bool, Meta(description="For a new key.")] = False
+    partial_failure_response_code: Annotated[int, Meta(description="HTTP code if some of a batch fail.")] = 0
+    padding_scheme: Padding = ""
+    nonce: Nonce = ""
+    iv: Annotated[str, idle("no key type uses CBC")] = ""
+
+
+class Decrypt(Struct):
+    """The value to decrypt."""
+
+    ciphertext: Annotated[str, Meta(description="The result of `encrypt`.")] = MISSING
+    context: Annotated[str, Meta(description="For a derived key: its context, base64.")] = ""
+    associated_data: Annotated[str, Meta(description="The same as for the encryption; base64.")] = ""
+    batch_input: Annotated[Raw, Meta(description="Several values at once, each with the fields above.")] = Raw(b"")
+    partial_failure_response_code: Annotated[int, Meta(description="HTTP code if some of a batch fail.")] = 0
+    padding_scheme: Padding = ""
+    nonce: Annotated[str, idle("a ciphertext contains its nonce")] = ""
+
+
+class Rewrap(Struct):
+    """The value to encrypt again with a newer version of the key."""
+
+    ciphertext: Annotated[str, Meta(description="The result of `encrypt`.")] = MISSING
+    context: Annotated[str, Meta(description="For a derived key: its context, base64.")] = ""
+    associated_data: Annotated[str, Meta(description="The same as for the encryption; base64.")] = ""
+    key_version: Annotated[int, Meta(description="The version to use; 0 for the latest.")] = 0
+    batch_input: Annotated[Raw, Meta(description="Several values at once, each with the fields above.")] = Raw(b"")
+    decrypt_padding_scheme: Padding = ""
+    encrypt_padding_scheme: Padding = ""
+    nonce: Nonce = ""
+
+
+class DataKey(Struct):
+    """The new data key."""
+
+    bits: Annotated[int, Meta(description="Its length: 128, 256 or 512.")] = 256
+    context: Annotated[str, Meta(description="For a derived key: its context, base64.")] = ""
+    associated_data: Annotated[str, Meta(description="Authenticated together with the ciphertext; base64.")] = ""
+    key_version: Annotated[int, Meta(description="The version to encrypt it with; 0 for the latest.")] = 0
+    padding_scheme: Padding = ""
+    nonce: Nonce = ""
+
+
+class CryptOperations(Engine):
+    """The part of transit that encrypts and decrypts."""
+
+    type = "transit-crypt"
+
+    def exists(self, ctx: Context, path: str) -> bool | None:
+        """Tell create from update, because encrypting can create a missing key."""
+        area, _, name = path.partition("/")
+        if area not in ("encrypt", "keys") or not name or "/" in name:
+            return None
+        return keyset.find(ctx, name) is not None
+
+    @operation("encrypt/{name}", update=Encrypt, only_creates=True)
+    def encrypt(self, ctx: Context, name: str, body: Encrypt) -> Response | Later:
+        """Encrypt a value, or a batch of them."""
+        _refuse_nonce(body.nonce)
+        items = batches.parse_items(body.batch_input, Item, [("plaintext", "encrypt")])
+        if items is None and body.plaintext == MISSING:
+            raise InvalidRequest("missing plaintext to encrypt")
+        found = keyset.find(ctx, name)
+        if found is not None or mount_config(ctx).disables_upsert:
+            return _encrypted(ctx, body, items, keyset.checked(found))
+        key = _new_key(ctx, name, body, items)
+        answered = _encrypted(ctx, body, items, key)
+        if isinstance(answered, Response):
+            keyset.save(ctx, key)
+            return answered
+        answered.close()  # the key must be stored first
+        return _encrypted_later(ctx, body, items, key)
+
+    @operation("decrypt/{name}", update=Decrypt, writes=False)
+    def decrypt(self, ctx: Context, name: str, body: Decrypt) -> Response | Later:
+        """Decrypt a value, or a batch of them."""
+        items = batches.parse_items(body.batch_input, Item, [("ciphertext", "decrypt")])
+        if items is None and body.ciphertext == MISSING:
+            raise InvalidRequest("missing ciphertext to decrypt")
+        key = keyset.usable(ctx, name)
+        each = key.kind.private_microseconds
+        if items is not None:
+            failure_code = _failure_code(ctx, body)
+            return batches.run(
+                ctx,
+                items,
+                partial(_decrypt, key, body.padding_scheme),
+                item_microseconds=each,
+                failure_code=failure_code,
+            )
+        item = Item(ciphertext=body.ciphertext, context=body.context, associated_data=body.associated_data)
+        return batches.run_one(ctx, lambda: _decrypt(key, body.padding_scheme, item), microseconds=each)
+
+    @operation("rewrap/{name}", update=Rewrap, writes=False)
+    def rewrap(self, ctx: Context, name: str, body: Rewrap) -> Response | Later:
+        """Encrypt data again with a newer version of its key, without showing the plaintext."""
+        _refuse_nonce(body.nonce)
+        items = batches.parse_items(body.batch_input, Item, [("ciphertext", "decrypt")])
+        if items is None and body.ciphertext in (MISSING, ""):
+            raise InvalidRequest("missing ciphertext to decrypt")
+        key = keyset.usable(ctx, name)
+        each = key.kind.private_microseconds + key.kind.public_microseconds
+        if items is not None:
+            return batches.run(ctx, items, partial(_rewrap, ctx, key, body), item_microseconds=each)
+        item = Item(
+            ciphertext=body.ciphertext,
+            context=body.context,
+            associated_data=body.associated_data,
+            key_version=body.key_version,
+        )
+        return batches.run_one(ctx, lambda: _rewrap(ctx, key, body, item), microseconds=each)
+
+    @operation("datakey/{form}/{name}", update=DataKey, writes=False)
+    def data_key(self, ctx: Context, form: str, name: str, body: DataKey) -> Response:
+        """Generate a data key: encrypted, and with `plaintext` also in clear."""
+        _refuse_nonce(body.nonce)
+        if form not in ("plaintext", "wrapped"):
+            raise InvalidRequest("Invalid path, must be 'plaintext' or 'wrapped'")
+        key = keyset.usable(ctx, name)
+        if body.bits not in DATA_KEY_BITS:
+            raise InvalidRequest("invalid bit length")
+        drawn = base64.b64encode(ctx.random(body.bits // 8)).decode()
+        item = Item(
+            plaintext=drawn, context=body.context, associated_data=body.associated_data, key_version=body.key_version
+        )
+        data = _encrypt(ctx, key, body.padding_scheme, item)
+        if form == "plaintext":
+            data["plaintext"] = drawn
+        return Response(data)
+
+
+def _new_key(ctx: Context, name: str, body: Encrypt, items: list[Item] | None) -> Key:
+    """Return the new key for an encryption; it is not stored yet."""
+    kind = keyset.kind_named(ctx, body.type)
+    if not kind.encrypts or kind.is_slow:
+        raise InvalidRequest(keyset.NOT_FOUND)
+    contexts = [body.context] if items is None else [item.context for item in items]
+    is_derived = any(contexts)
+    if is_derived and not all(contexts):
+        raise InvalidRequest("context should be set either in all the request blocks or in none")
+    if body.convergent_encryption and not is_derived:
+        raise InvalidRequest("convergent encryption requires derivation to be enabled, so context is required")
+    return Key(
+        name,
+        kind.name,
+        {1: keyset.new_version(ctx, kind)},
+        is_derived=is_derived,
+        is_convergent=body.convergent_encryption,
+        derives_like_vault=is_derived and ctx.supports(Feature.TRANSIT_EXTENSIONS),
+    )
+
+
+def _failure_code(ctx: Context, body: Encrypt | Decrypt) -> int:
+    """Return the HTTP status of a batch in which some items fail; it must be one that allows a body."""
+    code = body.partial_failure_response_code or 400
+    if not 200 <= code <= 599 or code in (204, 205, 304):
+        ctx.warn("invalid HTTP response code override from partial_failure_response_code, reverting to 400")
+        return 400
+    return code
+
+
+def _encrypted(ctx: Context, body: Encrypt, items: list[Item] | None, key: Key) -> Response | Later:
+    """Answer a request with the values encrypted by this key."""
+    each = key.kind.public_microseconds
+    if items is not None:
+        failure_code = _failure_code(ctx, body)
+        return batches.run(
+            ctx,
+            items,
+            partial(_encrypt, ctx, key, body.padding_scheme),
+            item_microseconds=each,
+            failure_code=failure_code,
+        )
+    return batches.run_one(ctx, partial(_encrypt, ctx, key, "", body), microseconds=each)
+
+
+async def _encrypted_later(ctx: Context, body: Encrypt, items: list[Item] | None, new: Key) -> Response:
+    """Store a new key, unless it was created in the meantime, and encrypt with the stored one."""
+    kept = new
+
+    def keep(step: Context) -> Response:
+        nonlocal kept
+        found = keyset.find(step, new.name)
+        if found is None:
+            keyset.save(step, new)
+        else:
+            kept = keyset.checked(found)
+        return Response()
+
+    await ctx.atomically(keep)
+    answered = _encrypted(ctx, body, items, kept)
+    return answered if isinstance(answered, Response) else await answered
+
+
+def _encrypt(ctx: Context, key: Key, padding: str, item: Item | Encrypt) -> dict[str, Any]:
+    plaintext = batches.decoded(item.plaintext)
+    return _seal(ctx, key, plaintext, item, item.padding_scheme or padding)
+
+
+def _seal(ctx: Context, key: Key, plaintext: bytes, item: Item | Encrypt, padding: str) -> dict[str, Any]:
+    kind = key.kind
+    if not kind.encrypts:
+        raise InvalidRequest(f"message encryption not supported for key type {key.type}")
+    _refuse_nonce(item.nonce)
+    number = key.for_making(item.key_version, "encryption")
+    if kind.is_symmetric:
+        context = batches.decoded(item.context)
+        associated = batches.decoded(item.associated_data)
+        nonce = (
+            key.convergent_nonce(number, context, plaintext, associated)
+            if key.is_convergent
+            else ctx.random(kind.nonce_bytes)
+        )
+        sealed = primitives.encrypt_symmetric(key.cipher(number, context), nonce, plaintext, associated)
+    else:
+        _refuse_associated(key, item)
+        public = key.public_key(number)
+        assert isinstance(public, rsa.RSAPublicKey), "all other encryption keys are symmetric"
+        sealed = primitives.encrypt_rsa(public, plaintext, padding)
+    return {"ciphertext": keyset.join(number, sealed), "key_version": number}
+
+
+def _decrypt(key: Key, padding: str, item: Item) -> dict[str, Any]:
+    return {"plaintext": primitives.encode_base64(_open(key, item, item.padding_scheme or padding))}
+
+
+def _open(key: Key, item: Item, padding: str) -> bytes:
+    kind = key.kind
+    if not kind.encrypts:
+        raise InvalidRequest(f"message decryption not supported for key type {key.type}")
+    number, payload = key.split(item.ciphertext, "ciphertext")
+    try:
+        sealed = primitives.decode_base64(payload)
+    except ValueError:
+        raise InvalidRequest("invalid ciphertext: could not decode base64") from None
+    if not kind.is_symmetric:
+        _refuse_associated(key, item)
+        private = key.private_key(number)
+        assert isinstance(private, rsa.RSAPrivateKey), "all other encryption keys are symmetric"
+        return primitives.decrypt_rsa(private, sealed, padding)
+    cipher = key.cipher(number, batches.decoded(item.context))
+    return primitives.decrypt_symmetric(cipher, sealed, batches.decoded(item.associated_data), kind.nonce_bytes)
+
+
+def _rewrap(ctx: Context, key: Key, body: Rewrap, item: Item) -> dict[str, Any]:
+    plaintext = _open(key, item, item.decrypt_padding_scheme or body.decrypt_padding_scheme)
+    return _seal(ctx, key, plaintext, item, item.encrypt_padding_scheme or body.encrypt_padding_scheme)
+
+
+def _refuse_nonce(nonce: str) -> None:
+    if nonce:
+        raise InvalidRequest("provided nonce not allowed for this key")
+
+
+def _refuse_associated(key: Key, item: Item | Encrypt) -> None:
+    if item.associated_data:
+        raise InvalidRequest(f"'associated_data' provided for non-AEAD cipher suite {key.type}")

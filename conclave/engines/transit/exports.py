@@ -1,0 +1,166 @@
+"""transit/export and byok-export: key material in clear, or wrapped for the import by another system.
+
+Secret material leaves only if its key is exportable. Public keys and certificates can always be exported.
+"""
+
+from collections.abc import Callable
+from typing import Annotated, Any, Final
+
+from cryptography.hazmat.primitives.asymmetric import ed25519, rsa
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, PublicFormat
+from msgspec import Meta, Struct
+
+from conclave.crypto.key_wrapping import wrap_key
+from conclave.crypto.private_keys import seed_and_public
+from conclave.engines.transit import batches, keyset
+from conclave.engines.transit.imports import oaep_hash
+from conclave.engines.transit.keyset import Key, KeyVersion
+from conclave.engines.transit.primitives import MlDsaPrivateKey, encode_base64
+from conclave.sdk.engine import Context, Engine, Later, Response, operation
+from conclave.sdk.errors import InvalidRequest, NotFound
+
+EXPORT_MICROSECONDS: Final = 100
+WRAP_MICROSECONDS: Final = 2000
+"""Estimated times for exporting and for wrapping one version."""
+_SECRET_KINDS: Final = ("encryption-key", "signing-key", "hmac-key")
+_PUBLIC_KINDS: Final = ("public-key", "certificate-chain")
+
+
+class Export(Struct):
+    """The form of the exported key."""
+
+    format: Annotated[str, Meta(description="raw, der or pem (PKCS #8 or PKIX); the default depends on the type.")] = ""
+
+
+class WrappedExport(Struct):
+    """The options of the wrapping."""
+
+    hash: Annotated[str, Meta(description="For OAEP: SHA1, SHA224, SHA256, SHA384 or SHA512.")] = "SHA256"
+
+
+class ExportOperations(Engine):
+    """The part of transit that exports keys."""
+
+    type = "transit-exports"
+
+    @operation("export/{kind}/{name}", read=Export)
+    @operation("export/{kind}/{name}/{version}", read=Export)
+    def export(self, ctx: Context, kind: str, name: str, body: Export, version: str = "") -> Response | Later:
+        """Return all usable versions of an exportable key, one version, or the `latest`."""
+        if kind not in _SECRET_KINDS + _PUBLIC_KINDS:
+            raise InvalidRequest(f"invalid export type: {kind}")
+        key = keyset.find(ctx, name)
+        if key is None:
+            raise NotFound
+        _check_kind(keyset.checked(key), kind)
+        _check_format(key, kind, body.format)
+        return _answer(ctx, key, version, lambda number: _exported(key, number, kind, body.format), EXPORT_MICROSECONDS)
+
+    @operation("byok-export/{destination}/{source}", read=WrappedExport)
+    @operation("byok-export/{destination}/{source}/{version}", read=WrappedExport)
+    def export_wrapped(
+        self, ctx: Context, destination: str, source: str, body: WrappedExport, version: str = ""
+    ) -> Response | Later:
+        """Return an exportable key, wrapped for an RSA key of this mount, such as another server's wrapping key."""
+        target = keyset.usable(ctx, destination, missing="no such destination key to export to")
+        key = keyset.usable(ctx, source, missing="no such source key for export")
+        if not key.is_exportable:
+            raise InvalidRequest("key is not exportable")
+        receiver = None if target.kind.is_symmetric else target.versions[target.latest_version].public
+        if not isinstance(receiver, rsa.RSAPublicKey):
+            raise InvalidRequest(f"the destination must be an RSA key, not of type {target.type}")
+        algorithm = oaep_hash(body.hash)
+
+        def wrapped(number: int) -> str:
+            return encode_base64(wrap_key(_with_secret(key, number).key, receiver, algorithm, ctx.random))
+
+        return _answer(ctx, key, version, wrapped, WRAP_MICROSECONDS)
+
+
+def _check_kind(key: Key, kind: str) -> None:
+    if kind in _SECRET_KINDS and not key.is_exportable:
+        raise InvalidRequest("private key material is not exportable")
+    if kind == "encryption-key" and not key.kind.encrypts:
+        raise InvalidRequest("encryption not supported for the key")
+    if kind == "signing-key" and not key.kind.signs:
+        raise InvalidRequest("signing not supported for the key")
+    if kind == "public-key" and key.kind.is_symmetric:
+        raise InvalidRequest(f"unknown key type {key.type} for export type public-key")
+    if kind == "certificate-chain" and not key.kind.signs:
+        raise InvalidRequest("certificate chain not supported for keys that do not support signing")
+
+
+def _check_format(key: Key, kind: str, form: str) -> None:
+    if kind == "certificate-chain":
+        possible = ["pem"]
+    elif kind == "hmac-key" or key.kind.is_symmetric:
+        possible = ["raw"]
+    else:
+        possible = ["der", "pem"] if key.type.startswith(("rsa-", "ecdsa-")) else ["raw", "der", "pem"]
+    if form and form not in possible:
+        raise InvalidRequest(f"invalid format: {form}; this export supports {', '.join(possible)}")
+
+
+def _answer(ctx: Context, key: Key, wanted: str, show: Callable[[int], str], microseconds: int) -> Response | Later:
+    numbers = [_wanted_version(key, wanted.removeprefix("v"))] if wanted else key.usable_versions()
+
+    def exported() -> dict[str, Any]:
+        return {"keys": {str(number): show(number) for number in numbers}, "name": key.name, "type": key.type}
+
+    return batches.run_one(ctx, exported, microseconds=len(numbers) * microseconds)
+
+
+def _wanted_version(key: Key, wanted: str) -> int:
+    if wanted == "latest":
+        return key.latest_version
+    if not (wanted.isascii() and wanted.isdecimal()) or len(wanted) > 9:
+        raise InvalidRequest("invalid key version")
+    number = int(wanted)
+    if number < key.min_decryption_version:
+        raise InvalidRequest("version for export is below minimum decryption version")
+    if number not in key.versions:
+        raise InvalidRequest("version does not exist or cannot be found")
+    return number
+
+
+def _exported(key: Key, number: int, kind: str, form: str) -> str:
+    version = key.versions[number]
+    if kind == "hmac-key":
+        return encode_base64(version.hmac_key)
+    if kind == "public-key":
+        return _public_text(version, form)
+    if kind == "certificate-chain":
+        if not version.certificate_chain:
+            raise InvalidRequest("selected key version does not have a certificate chain imported")
+        return version.certificate_chain
+    if key.kind.is_symmetric:
+        return encode_base64(version.key)
+    return _private_text(_with_secret(key, number), form)
+
+
+def _with_secret(key: Key, number: int) -> KeyVersion:
+    version = key.versions[number]
+    if not version.key:
+        raise InvalidRequest(f"version {number} of this key has no private part that could be exported")
+    return version
+
+
+def _public_text(version: KeyVersion, form: str) -> str:
+    if form == "der":
+        return encode_base64(version.public.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo))
+    if form == "pem":
+        return version.public.public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo).decode()
+    return version.public_text
+
+
+def _private_text(version: KeyVersion, form: str) -> str:
+    if form == "der":
+        return encode_base64(version.key)
+    private = version.private
+    if form == "pem":
+        return private.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()).decode()
+    if isinstance(private, ed25519.Ed25519PrivateKey):
+        return encode_base64(seed_and_public(private))
+    if isinstance(private, MlDsaPrivateKey):
+        return encode_base64(private.private_bytes_raw())
+    return private.private_bytes(Encoding.PEM, PrivateFormat.TraditionalOpenSSL, NoEncryption()).decode()

@@ -1,0 +1,304 @@
+"""transit/keys and related paths: create, read, list, configure, trim and delete keys."""
+
+from typing import Annotated, Final
+
+import msgspec
+from msgspec import Meta, Struct
+
+from conclave.engines.transit import batches, keyset
+from conclave.engines.transit.keyset import Key
+from conclave.engines.transit.primitives import HMAC_BYTES_MAX, HMAC_BYTES_MIN, KeyType
+from conclave.engines.transit.rotation import check_period, described, forget, keep
+from conclave.formats.durations import Seconds
+from conclave.sdk.engine import Context, Engine, Feature, Later, MountContext, Response, Step, operation
+from conclave.sdk.errors import InvalidRequest, NotFound
+from conclave.sdk.fields.ignored import idle
+from conclave.sdk.fields.managed_keys import ManagedKey, refuse_managed_key
+from conclave.sdk.listing import Page, list_names
+
+CACHE_SIZE_MIN: Final = 10
+
+
+class CreateKey(Struct):
+    """The new key."""
+
+    type: Annotated[str, Meta(description="Its type, such as aes256-gcm96, ed25519, ecdsa-p256, rsa-2048.")] = (
+        "aes256-gcm96"
+    )
+    derived: Annotated[
+        bool, Meta(description="Derive a separate key for each context, which every request must contain.")
+    ] = False
+    convergent_encryption: Annotated[
+        bool, Meta(description="Whether the same plaintext and context give the same ciphertext; needs `derived`.")
+    ] = False
+    exportable: Annotated[bool, Meta(description="Whether the key can be exported; cannot be disabled later.")] = False
+    allow_plaintext_backup: Annotated[
+        bool, Meta(description="Whether it can be backed up; cannot be disabled later.")
+    ] = False
+    key_size: Annotated[int, Meta(description="Length in bytes of a key of type hmac: 32 to 512.")] = 0
+    auto_rotate_period: Annotated[
+        Seconds, Meta(description="Maximum age of a version before the next rotation; 0, or at least an hour.")
+    ] = 0
+    context: Annotated[str, Meta(description="For a derived ed25519 key: shows the public key of this context.")] = ""
+    managed_key_name: ManagedKey = ""
+    managed_key_id: ManagedKey = ""
+    external_key_ref: ManagedKey = ""
+
+
+class ReadKey(Struct):
+    """Options for reading a key."""
+
+    context: Annotated[str, Meta(description="For a derived ed25519 key: shows the public keys of this context.")] = ""
+
+
+class Config(Struct):
+    """The changed settings; missing fields stay unchanged."""
+
+    min_decryption_version: Annotated[int | None, Meta(description="The oldest version that may decrypt.")] = None
+    min_encryption_version: Annotated[
+        int | None, Meta(description="The oldest version that may encrypt; 0: the latest.")
+    ] = None
+    deletion_allowed: Annotated[bool | None, Meta(description="Whether the key can be deleted.")] = None
+    exportable: Annotated[bool | None, Meta(description="True makes it exportable, permanently.")] = None
+    allow_plaintext_backup: Annotated[bool | None, Meta(description="True allows backups, permanently.")] = None
+    auto_rotate_period: Annotated[Seconds | None, Meta(description="As for a new key.")] = None
+
+
+class Trim(Struct):
+    """The versions to remove."""
+
+    min_available_version: Annotated[int | None, Meta(description="The oldest version to keep.")] = None
+
+
+class KeysConfig(Struct):
+    """The settings for all keys of this mount."""
+
+    disable_upsert: Annotated[bool | None, Meta(description="Do not create missing keys when encrypting.")] = None
+
+
+class CacheConfig(Struct):
+    """The size of Vault's key cache."""
+
+    size: Annotated[int, idle("all mounts share one cache of a fixed size")] = 0
+
+
+class MountConfig(Struct, array_like=True, frozen=True):
+    """The stored settings of a mount. New fields go last, with defaults."""
+
+    disables_upsert: bool = False
+    cache_size: int = 0  # only shown, for tools that compare it with their own settings
+
+
+def mount_config(ctx: Context) -> MountConfig:
+    """Return the settings for all keys of this mount."""
+    return ctx.storage.get("config", MountConfig) or MountConfig()
+
+
+class KeyOperations(Engine):
+    """The part of transit that manages keys."""
+
+    type = "transit-keys"
+
+    @operation("keys", list=Page)
+    @operation("keys/", list=Page)
+    def list_keys(self, ctx: Context, body: Page) -> Response | Later:
+        """List the names of all keys."""
+        return list_names(ctx.storage, "key", body)
+
+    @operation("keys/{name}", read=ReadKey)
+    def read_key(self, ctx: MountContext, name: str, body: ReadKey) -> Response:
+        """Show a key: its settings and usable versions, and the public halves."""
+        key = keyset.find(ctx, name)
+        if key is None:
+            raise NotFound
+        return described(ctx, key, batches.decoded(body.context))
+
+    @operation("keys/{name}", update=CreateKey)
+    async def create_key(self, ctx: Context, name: str, body: CreateKey) -> Step:
+        """Create a key; an existing one stays as it is."""
+        kind = _checked(ctx, body)
+        check_period(ctx, body.auto_rotate_period)
+        is_new = keyset.find(ctx, name) is None
+        private = await ctx.in_thread(kind.generate) if is_new and kind.is_slow and kind.generate is not None else None
+
+        def make(step: MountContext) -> Response:
+            key = keyset.find(step, name)
+            if key is None:
+                version = (
+                    keyset.version_of(step, private)
+                    if private is not None
+                    else keyset.new_version(step, kind, body.key_size)
+                )
+                key = Key(
+                    name,
+                    kind.name,
+                    {1: version},
+                    is_derived=body.derived,
+                    is_convergent=body.convergent_encryption,
+                    is_exportable=body.exportable,
+                    allows_plaintext_backup=body.allow_plaintext_backup,
+                    key_size=body.key_size if kind.name == "hmac" else 0,
+                    auto_rotate_period_seconds=body.auto_rotate_period,
+                    derives_like_vault=body.derived and step.supports(Feature.TRANSIT_EXTENSIONS),
+                )
+                keep(step, key)
+            return described(step, key, batches.decoded(body.context))
+
+        return make
+
+    @operation("keys/{name}", delete=True)
+    def delete_key(self, ctx: MountContext, name: str) -> Response:
+        """Delete a key permanently; data encrypted with it is lost."""
+        key = keyset.find(ctx, name)
+        if key is None:
+            raise InvalidRequest(f"error deleting policy {name}: could not delete key; not found")
+        if not key.allows_deletion:
+            raise InvalidRequest(f"error deleting policy {name}: deletion is not allowed for this key")
+        forget(ctx, key)
+        return Response()
+
+    @operation("keys/{name}/config", update=Config)
+    def configure(self, ctx: MountContext, name: str, body: Config) -> Response:
+        """Change the settings of a key."""
+        key = keyset.find(ctx, name)
+        if key is None:
+            raise InvalidRequest(f"no existing key named {name} could be found")
+        check_period(ctx, body.auto_rotate_period or 0)
+        key = _configured(ctx, key, body)
+        keep(ctx, key)
+        return described(ctx, key)
+
+    @operation("keys/{name}/trim", update=Trim)
+    def trim(self, ctx: MountContext, name: str, body: Trim) -> Response:
+        """Remove old versions permanently."""
+        key = keyset.find(ctx, name)
+        if key is None:
+            raise InvalidRequest("invalid key name")
+        if body.min_available_version is None:
+            raise InvalidRequest("missing min_available_version")
+        key = _trimmed(key, body.min_available_version)
+        keep(ctx, key)
+        return described(ctx, key)
+
+    @operation("keys/{name}/soft-delete", delete=True)
+    def soft_delete(self, ctx: MountContext, name: str) -> Response:
+        """Delete a key softly: it cannot be used until it is restored."""
+        return _mark(ctx, name, is_soft_deleted=True)
+
+    @operation("keys/{name}/soft-delete-restore", update=True)
+    def restore_soft_deleted(self, ctx: MountContext, name: str) -> Response:
+        """Restore a softly deleted key."""
+        return _mark(ctx, name, is_soft_deleted=False)
+
+    @operation("config/keys", read=True)
+    def read_config(self, ctx: Context) -> Response:
+        """Show the configuration of this mount."""
+        return Response({"disable_upsert": mount_config(ctx).disables_upsert})
+
+    @operation("config/keys", update=KeysConfig)
+    def write_config(self, ctx: Context, body: KeysConfig) -> Response:
+        """Configure this mount."""
+        if body.disable_upsert is not None:
+            ctx.storage.put("config", MountConfig(body.disable_upsert, mount_config(ctx).cache_size))
+        return self.read_config(ctx)
+
+    @operation("cache-config", read=True)
+    def read_cache_config(self, ctx: Context) -> Response:
+        """Show the cache size that was set."""
+        return Response({"size": mount_config(ctx).cache_size})
+
+    @operation("cache-config", update=CacheConfig)
+    def write_cache_config(self, ctx: Context, body: CacheConfig) -> Response:
+        """Store a cache size, for tools that set one."""
+        if body.size and body.size < CACHE_SIZE_MIN:
+            raise InvalidRequest(f"size must be 0 or a value greater or equal to {CACHE_SIZE_MIN}")
+        ctx.storage.put("config", MountConfig(mount_config(ctx).disables_upsert, body.size))
+        return self.read_cache_config(ctx)
+
+
+def _checked(ctx: Context, body: CreateKey) -> KeyType:
+    refuse_managed_key(body.managed_key_name, body.managed_key_id, body.external_key_ref)
+    kind = keyset.kind_named(ctx, body.type)
+    if body.convergent_encryption and not body.derived:
+        raise InvalidRequest("convergent encryption requires derivation to be enabled")
+    if body.derived and not kind.derives:
+        raise InvalidRequest(
+            "1 error occurred:\n\t* key derivation and convergent encryption not supported for keys of type "
+            f"{kind.name}\n\n"
+        )
+    if body.convergent_encryption and not kind.encrypts:
+        raise InvalidRequest(f"convergent encryption not supported for keys of type {kind.name}")
+    if kind.name == "hmac" and body.key_size and not HMAC_BYTES_MIN <= body.key_size <= HMAC_BYTES_MAX:
+        raise InvalidRequest(f"invalid key_size {body.key_size}")
+    if kind.name == "hmac" and not body.key_size:
+        raise InvalidRequest(
+            f"1 error occurred:\n\t* invalid key size {body.key_size} for HMAC key, must be between {HMAC_BYTES_MIN} and "
+            f"{HMAC_BYTES_MAX} bytes\n\n"
+        )
+    if kind.name != "hmac" and body.key_size:
+        raise InvalidRequest(f"key_size is not valid for algorithm {kind.name}")
+    return kind
+
+
+def _configured(ctx: Context, key: Key, body: Config) -> Key:
+    lowest = key.min_decryption_version if body.min_decryption_version is None else max(1, body.min_decryption_version)
+    floor = key.min_encryption_version if body.min_encryption_version is None else body.min_encryption_version
+    if (body.min_decryption_version or 0) < 0:
+        raise InvalidRequest("min decryption version cannot be negative")
+    if floor < 0:
+        raise InvalidRequest("min encryption version cannot be negative")
+    if lowest > key.latest_version:
+        raise InvalidRequest(
+            f"cannot set min decryption version of {lowest}, latest key version is {key.latest_version}"
+        )
+    if floor > key.latest_version:
+        raise InvalidRequest(
+            f"cannot set min encryption version of {floor}, latest key version is {key.latest_version}"
+        )
+    if 0 < floor < lowest:
+        raise InvalidRequest(
+            f"cannot set min encryption/decryption values; min encryption version of {floor} must be greater than or "
+            f"equal to min decryption version of {lowest}"
+        )
+    if lowest < key.min_available_version:
+        raise InvalidRequest("min decryption version should not be less then min available version")
+    for name, before, wanted in (
+        ("exportable", key.is_exportable, body.exportable),
+        ("allow_plaintext_backup", key.allows_plaintext_backup, body.allow_plaintext_backup),
+    ):
+        if before and wanted is False:
+            ctx.warn(f"{name} cannot be disabled once it is enabled")
+    period_seconds = key.auto_rotate_period_seconds if body.auto_rotate_period is None else body.auto_rotate_period
+    return msgspec.structs.replace(
+        key,
+        auto_rotate_period_seconds=period_seconds,
+        min_decryption_version=lowest,
+        min_encryption_version=floor,
+        allows_deletion=key.allows_deletion if body.deletion_allowed is None else body.deletion_allowed,
+        is_exportable=key.is_exportable or bool(body.exportable),
+        allows_plaintext_backup=key.allows_plaintext_backup or bool(body.allow_plaintext_backup),
+    )
+
+
+def _trimmed(key: Key, lowest: int) -> Key:
+    if lowest < key.min_available_version:
+        raise InvalidRequest("minimum available version cannot be decremented")
+    if key.min_encryption_version == 0:
+        raise InvalidRequest("minimum available version cannot be set when minimum encryption version is not set")
+    if lowest > key.latest_version:
+        raise InvalidRequest("minimum available version cannot be higher than the latest version")
+    if lowest > key.min_encryption_version:
+        raise InvalidRequest("minimum available version cannot be higher than minimum encryption version")
+    if lowest > key.min_decryption_version:
+        raise InvalidRequest("minimum available version cannot be higher than minimum decryption version")
+    kept = {number: version for number, version in key.versions.items() if number >= lowest}
+    return msgspec.structs.replace(key, versions=kept, min_available_version=lowest)
+
+
+def _mark(ctx: MountContext, name: str, *, is_soft_deleted: bool) -> Response:
+    key = keyset.find(ctx, name)
+    if key is None:
+        raise InvalidRequest("key not found")
+    key = msgspec.structs.replace(key, is_soft_deleted=is_soft_deleted)
+    keep(ctx, key)
+    return described(ctx, key)

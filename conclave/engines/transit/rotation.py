@@ -1,0 +1,119 @@
+"""Rotation of keys: on request, or automatically when the latest version reaches the age `auto_rotate_period`.
+
+A key with a period has a task (`MountContext.schedule`), which is rescheduled whenever the key is stored. So a manual
+rotation delays the next automatic one, and deleted and soft-deleted keys are not rotated. Source: Vault's API page "Transit
+secrets engine"; messages recorded from a real server.
+"""
+
+from typing import Final
+
+import msgspec
+
+from conclave.engines.transit import keyset
+from conclave.engines.transit.keyset import Key
+from conclave.formats.durations import NANOSECONDS
+from conclave.sdk.engine import Context, Engine, Feature, MountContext, Response, Step, operation
+from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.fields.managed_keys import ManagedKey, refuse_managed_key
+
+PERIOD_SECONDS_MIN: Final = 3600
+
+
+class Rotate(msgspec.Struct):
+    """Where the new version comes from."""
+
+    managed_key_name: ManagedKey = ""
+    managed_key_id: ManagedKey = ""
+    external_key_ref: ManagedKey = ""
+
+
+class RotationOperations(Engine):
+    """The part of transit that rotates keys."""
+
+    type = "transit-rotation"
+
+    @operation("keys/{name}/rotate", update=Rotate)
+    async def rotate(self, ctx: Context, name: str, body: Rotate) -> Step:
+        """Add a new version to a key, which is used from now on."""
+        refuse_managed_key(body.managed_key_name, body.managed_key_id, body.external_key_ref)
+        return await _rotation(ctx, name)
+
+    async def run_task(self, ctx: MountContext, task: str) -> Step | None:
+        """Rotate a key that is due."""
+        name = task.removeprefix(_task(""))
+        key = keyset.find(ctx, name)
+        return None if key is None or not _due_ns(key) else await _rotation(ctx, name)
+
+
+async def _rotation(ctx: Context, name: str) -> Step:
+    kind = _rotatable(ctx, name).kind
+    private = await ctx.in_thread(kind.generate) if kind.is_slow and kind.generate is not None else None
+
+    def add(step: MountContext) -> Response:
+        key = _rotatable(step, name)
+        version = (
+            keyset.version_of(step, private)
+            if private is not None
+            else keyset.new_version(step, key.kind, key.key_size)
+        )
+        key = msgspec.structs.replace(key.with_version(version), is_imported=False)
+        keep(step, key)
+        return described(step, key)
+
+    return add
+
+
+def _rotatable(ctx: Context, name: str) -> Key:
+    key = keyset.usable(ctx, name, missing="key not found")
+    if not key.allows_rotation:
+        raise InvalidRequest(f"imported key {name} does not allow rotation; give it a new version by import_version")
+    return key
+
+
+def check_period(ctx: Context, seconds: int) -> None:
+    """Check that a key can have this rotation period.
+
+    Raises:
+        InvalidRequest: it is too short, or a node of the cluster does not support it.
+    """
+    if 0 < seconds < PERIOD_SECONDS_MIN:
+        raise InvalidRequest("auto rotate period must be 0 to disable or at least an hour")
+    if seconds and not ctx.supports(Feature.TRANSIT_EXTENSIONS):
+        raise InvalidRequest("nodes of an earlier version do not rotate keys automatically; upgrade them first")
+
+
+def keep(ctx: MountContext, key: Key) -> None:
+    """Store a new or changed key, and schedule its next rotation."""
+    keyset.save(ctx, key)
+    due_ns = _due_ns(key)
+    if due_ns:
+        ctx.schedule(_task(key.name), due_ns)
+    else:
+        ctx.unschedule(_task(key.name))
+
+
+def forget(ctx: MountContext, key: Key) -> None:
+    """Delete a key and its scheduled rotation."""
+    ctx.storage.delete(f"key/{key.name}")
+    ctx.unschedule(_task(key.name))
+
+
+def described(ctx: MountContext, key: Key, context: bytes = b"") -> Response:
+    """Return a key's description, with a warning if its period was set by an old version that ignored it."""
+    if _due_ns(key) and ctx.planned(_task(key.name)) is None:
+        ctx.warn(
+            "This key has an auto_rotate_period from before an upgrade, which has no effect until it is set again."
+        )
+        key = msgspec.structs.replace(key, auto_rotate_period_seconds=0)
+    return Response(key.describe(context))
+
+
+def _due_ns(key: Key) -> int:
+    """Return when a key must be rotated; 0: never."""
+    if not key.auto_rotate_period_seconds or not key.allows_rotation or key.is_soft_deleted:
+        return 0
+    return key.versions[key.latest_version].created_ns + key.auto_rotate_period_seconds * NANOSECONDS
+
+
+def _task(name: str) -> str:
+    return f"rotate/{name}"

@@ -1,0 +1,332 @@
+"""transit/sign, verify, hmac, hash and random."""
+
+import base64
+import hmac
+from collections.abc import Callable
+from functools import partial
+from typing import Annotated, Any, Final
+
+from msgspec import Meta, Raw, Struct
+
+from conclave.engines.transit import batches, keyset, primitives, signatures
+from conclave.engines.transit.batches import MISSING
+from conclave.engines.transit.keyset import Key
+from conclave.engines.transit.primitives import HASHES
+from conclave.engines.transit.signatures import MU, NO_HASH, SALT_AS_HASH, SALT_AUTO, SignatureRules
+from conclave.formats.base64_text import Data
+from conclave.sdk.engine import Context, Engine, Later, Response, operation
+from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.fields.ignored import idle
+
+RANDOM_BYTES_MAX: Final = 131_072
+HMAC_MICROSECONDS: Final = 15
+"""Estimated time for a small message."""
+SALT_DIGITS_MAX: Final = 4
+_SALTS: Final = {"auto": SALT_AUTO, "0": SALT_AUTO, "hash": SALT_AS_HASH, "-1": SALT_AS_HASH}
+_BAD_INPUT: Final = "unable to decode input as base64: "
+_JWS_ALPHABET: Final = "-_"
+_SOURCES: Final = ("platform", "seal", "all")
+
+
+class Item(Struct):
+    """One message of a batch."""
+
+    input: str = MISSING
+    signature: str = ""
+    hmac: str = ""
+    context: str = ""
+    reference: str = ""
+    signature_context: str = ""
+
+
+class Sign(Struct):
+    """The message to sign, and the options."""
+
+    input: Annotated[str, Meta(description="The message, base64; with `prehashed` its hash.")] = ""
+    context: Annotated[str, Meta(description="For a derived key: its context, base64.")] = ""
+    key_version: Annotated[int, Meta(description="The version to use; 0 for the latest.")] = 0
+    hash_algorithm: Annotated[str, Meta(description="Hash function: sha2-256 by default; none: see prehashed.")] = ""
+    algorithm: Annotated[str, Meta(description="The older name of hash_algorithm.")] = ""
+    prehashed: Annotated[
+        bool,
+        Meta(
+            description="Whether the input is already a hash. With hash_algorithm=none and signature_algorithm=pkcs1v15 "
+            "it is signed without the identifier of a hash function. For ML-DSA, set hash_algorithm=mldsa-mu."
+        ),
+    ] = False
+    marshaling_algorithm: Annotated[str, Meta(description="Form of ECDSA signatures: asn1 or jws.")] = "asn1"
+    signature_algorithm: Annotated[str, Meta(description="Scheme of RSA signatures: pss or pkcs1v15.")] = ""
+    salt_length: Annotated[str, Meta(description="Salt of PSS: auto (or 0), hash (or -1), or a number of bytes.")] = (
+        "auto"
+    )
+    batch_input: Annotated[Raw, Meta(description="Several messages at once, each with input and context.")] = Raw(b"")
+    signature_context: Annotated[str, Meta(description="Must be empty: no signature scheme here has a context.")] = ""
+
+
+class Verify(Sign):
+    """The message to verify, and the options of its signature."""
+
+    signature: Annotated[str, Meta(description="The result of `sign`.")] = ""
+    hmac: Annotated[str, Meta(description="The result of `hmac`.")] = ""
+    cmac: Annotated[str, Meta(description="Must be empty: there are no CMAC keys.")] = ""
+
+
+class Hmac(Struct):
+    """The message for an HMAC."""
+
+    input: Annotated[str, Meta(description="The message, base64.")] = MISSING
+    algorithm: Annotated[str, Meta(description="Hash function: sha2-256 by default.")] = "sha2-256"
+    key_version: Annotated[int, Meta(description="The version to use; 0 for the latest.")] = 0
+    batch_input: Annotated[Raw, Meta(description="Several messages at once.")] = Raw(b"")
+
+
+class Hash(Struct):
+    """The message to hash."""
+
+    input: Annotated[Data, Meta(description="The message, base64.")] = MISSING
+    algorithm: Annotated[str, Meta(description="Hash function: sha2-256 by default.")] = "sha2-256"
+    format: Annotated[str, Meta(description="hex or base64.")] = "hex"
+
+
+class RandomBytes(Struct):
+    """The number of bytes, and their encoding."""
+
+    bytes: Annotated[int, Meta(description="How many.")] = 32
+    format: Annotated[str, Meta(description="hex or base64.")] = "base64"
+    source: Annotated[str, Meta(description="platform, seal or all; each is the system's source.")] = "platform"
+    drbg: Annotated[str, idle("all bytes come from the system's source")] = ""
+
+
+class SignOperations(Engine):
+    """The part of transit that signs and hashes."""
+
+    type = "transit-sign"
+
+    @operation("sign/{name}", update=Sign, writes=False)
+    @operation("sign/{name}/{algorithm}", update=Sign, writes=False)
+    def sign(self, ctx: Context, name: str, body: Sign, algorithm: str = "") -> Response | Later:
+        """Sign a message, or a batch of them."""
+        items = batches.parse_items(body.batch_input, Item)
+        key = keyset.usable(ctx, name, missing="signing key not found")
+        if not key.kind.signs:
+            raise InvalidRequest(f"key type {key.type} does not support signing")
+        rules = _rules(ctx, key, body, algorithm)
+        each = key.kind.private_microseconds
+        if items is not None:
+            sign = partial(_sign, key, body.key_version, rules)
+            return batches.run(ctx, items, sign, item_microseconds=each, on_error={"key_version": 0})
+        try:
+            key.for_making(body.key_version, "signing")
+        except InvalidRequest as error:
+            raise InvalidRequest(f"1 error occurred:\n\t* {error.messages[0]}\n\n") from None
+        return batches.run_one(ctx, partial(_sign, key, body.key_version, rules, body), microseconds=each)
+
+    @operation("verify/{name}", update=Verify, writes=False)
+    @operation("verify/{name}/{algorithm}", update=Verify, writes=False)
+    def verify(self, ctx: Context, name: str, body: Verify, algorithm: str = "") -> Response | Later:
+        """Verify a signature or an HMAC."""
+        items = batches.parse_items(body.batch_input, Item)
+        if body.cmac:
+            raise InvalidRequest("key type cmac is not supported")
+        if items is None and not body.signature and not body.hmac:
+            raise InvalidRequest("neither a 'signature' nor an 'hmac' were given to verify")
+        given = items or [Item(input=body.input, signature=body.signature, hmac=body.hmac, context=body.context)]
+        is_hmac = bool(given[0].hmac) and not given[0].signature
+        if any(
+            (bool(item.hmac) and not item.signature) != is_hmac or not (item.hmac or item.signature) for item in given
+        ):
+            raise InvalidRequest("elements of batch_input must all provide 'signature' or all provide 'hmac'")
+        key = keyset.usable(
+            ctx, name, missing="encryption key not found" if is_hmac else "signature verification key not found"
+        )
+        if is_hmac:
+            hash_name = _known_hash(algorithm or body.hash_algorithm or body.algorithm or "sha2-256")
+            check: Callable[[Item], dict[str, Any]] = partial(_check_hmac, key, hash_name)
+            each = HMAC_MICROSECONDS
+        else:
+            if not key.kind.signs:
+                raise InvalidRequest(f"key type {key.type} does not support verification")
+            check = partial(_check_signature, key, _rules(ctx, key, body, algorithm))
+            each = key.kind.public_microseconds
+        if items is not None:
+            return batches.run(ctx, items, check, item_microseconds=each, on_error={"valid": False})
+        return batches.run_one(ctx, lambda: check(given[0]), microseconds=each)
+
+    @operation("hmac/{name}", update=Hmac, writes=False)
+    @operation("hmac/{name}/{algorithm}", update=Hmac, writes=False)
+    def hmac(self, ctx: Context, name: str, body: Hmac, algorithm: str = "") -> Response | Later:
+        """Return the HMAC of a message, or of a batch."""
+        items = batches.parse_items(body.batch_input, Item)
+        key = keyset.usable(ctx, name)
+        hash_name = _known_hash(algorithm or body.algorithm)
+        number = _hmac_version(key, body.key_version)
+        make = partial(_hmac, key, number, hash_name)
+        if items is not None:
+            return batches.run(ctx, items, make, item_microseconds=HMAC_MICROSECONDS)
+        return batches.run_one(ctx, lambda: make(Item(input=body.input)), microseconds=HMAC_MICROSECONDS)
+
+    @operation("hash", update=Hash, writes=False)
+    @operation("hash/{algorithm}", update=Hash, writes=False)
+    def hash(self, ctx: Context, body: Hash, algorithm: str = "") -> Response | Later:
+        """Hash a message, without a key."""
+        if body.input == MISSING:
+            raise InvalidRequest("input missing")
+        hash_name = algorithm or body.algorithm
+        if body.format not in ("hex", "base64"):
+            raise InvalidRequest(f'unsupported encoding format {body.format}; must be "hex" or "base64"')
+        if hash_name not in HASHES or hash_name == "sha1":
+            raise InvalidRequest(f"unsupported algorithm {hash_name}")
+
+        def hashed() -> dict[str, Any]:
+            message = batches.decoded(body.input, _BAD_INPUT)
+            return {"sum": _shown(primitives.digest(hash_name, message), body.format)}
+
+        return batches.run_one(ctx, hashed, microseconds=HMAC_MICROSECONDS)
+
+    @operation("random", update=RandomBytes, writes=False)
+    @operation("random/{first}", update=RandomBytes, writes=False)
+    @operation("random/{first}/{second}", update=RandomBytes, writes=False)
+    def random(self, ctx: Context, body: RandomBytes, first: str = "", second: str = "") -> Response:
+        """Return random bytes. The path can contain their number, or a source (all sources are the system's)."""
+        is_source_first = second or first in _SOURCES
+        source, count_text = (first, second) if is_source_first else (body.source or "platform", first)
+        if source not in _SOURCES:
+            raise InvalidRequest(f'unsupported entropy source "{source}"; must be "platform" or "seal", or "all"')
+        if source == "seal":
+            ctx.warn("no seal/entropy augmentation available, using platform entropy source")
+        if body.drbg not in ("", "auto", "hmacdrbg"):
+            raise InvalidRequest('invalid setting for drbg; must be absent, "auto" or "hmacdrbg"')
+        count = body.bytes
+        if count_text:
+            if not (count_text.isascii() and count_text.isdecimal()) or len(count_text) > 9:
+                raise InvalidRequest(
+                    f'error parsing url-set byte count: strconv.ParseInt: parsing "{count_text}": invalid syntax'
+                )
+            count = int(count_text)
+        if count < 1:
+            raise InvalidRequest("'bytes' cannot be less than 1")
+        if count > RANDOM_BYTES_MAX:
+            raise InvalidRequest(f"'bytes' should be less than {RANDOM_BYTES_MAX}")
+        if body.format not in ("hex", "base64"):
+            raise InvalidRequest(f'unsupported encoding format "{body.format}"; must be "hex" or "base64"')
+        return Response({"random_bytes": _shown(ctx.random(count), body.format)})
+
+
+def _shown(value: bytes, form: str) -> str:
+    return value.hex() if form == "hex" else base64.b64encode(value).decode()
+
+
+def _known_hash(name: str) -> str:
+    if name == NO_HASH:
+        raise InvalidRequest("algorithm cannot be none")
+    if name not in HASHES:
+        raise InvalidRequest(f"unsupported algorithm {name}")
+    return name
+
+
+def _rules(ctx: Context, key: Key, body: Sign, algorithm: str) -> SignatureRules:
+    hash_name = algorithm or body.hash_algorithm or body.algorithm or "sha2-256"
+    if hash_name not in HASHES and hash_name not in (NO_HASH, MU):
+        raise InvalidRequest(f'invalid hash algorithm "{hash_name}"')
+    if body.marshaling_algorithm not in ("asn1", "jws"):
+        raise InvalidRequest(f'invalid marshaling type "{body.marshaling_algorithm}"')
+    scheme = body.signature_algorithm or "pss"
+    if key.type.startswith("rsa-") and scheme not in ("pss", "pkcs1v15"):
+        raise InvalidRequest(f"1 error occurred:\n\t* unsupported rsa signature algorithm {scheme}\n\n")
+    _refuse_signature_context(body)
+    if key.type == "ed25519" and body.prehashed and hash_name != MU:
+        raise InvalidRequest("only Pure Ed25519 signatures supported, prehashed must be false")
+    if hash_name == MU:
+        if not (body.prehashed and key.type.startswith("mldsa-")):
+            raise InvalidRequest(f"hash_algorithm={MU} requires prehashed=true and an ML-DSA key")
+    elif key.type.startswith(("ed25519", "mldsa-")):
+        if body.prehashed:
+            ctx.warn(f"'prehashed' has no effect: a key of type {key.type} signs the input as it is")
+    elif hash_name == NO_HASH and not (body.prehashed and scheme == "pkcs1v15" and key.type.startswith("rsa-")):
+        raise InvalidRequest("hash_algorithm=none requires both prehashed=true and signature_algorithm=pkcs1v15")
+    return SignatureRules(
+        hash_name, body.prehashed, body.marshaling_algorithm, scheme, _salt_bytes(body.salt_length.strip())
+    )
+
+
+def _salt_bytes(text: str) -> int:
+    """Return the length of a salt for `SignatureRules`."""
+    if text in _SALTS:
+        return _SALTS[text]
+    digits = text.removeprefix("+")
+    if text.startswith("-") and text[1:].isdecimal():
+        raise InvalidRequest(f"salt length is invalid: {text}")
+    if not (digits.isascii() and digits.isdecimal() and len(digits) <= SALT_DIGITS_MAX):
+        raise InvalidRequest(f"salt length neither 'auto', 'hash', nor an int: {text}")
+    return int(digits)
+
+
+def _sign(key: Key, wanted: int, rules: SignatureRules, item: Item | Sign) -> dict[str, Any]:
+    number = key.for_making(wanted, "signing")
+    message = _message(item)
+    private = key.private_key(number, batches.decoded(item.context))
+    is_plain = not key.is_derived and len(message) <= batches.AT_ONCE_BYTES_MAX
+    quick = key.versions[number].quick_signer if is_plain else None
+    signature = quick(message) if quick else signatures.sign(private, message, rules)
+    is_jws = rules.marshaling == "jws"
+    data: dict[str, Any] = {
+        "key_version": number,
+        "signature": keyset.join(number, signature, _JWS_ALPHABET if is_jws else ""),
+    }
+    if key.is_derived:
+        data["public_key"] = primitives.public_text(private.public_key())
+    return data
+
+
+def _check_signature(key: Key, rules: SignatureRules, item: Item) -> dict[str, Any]:
+    number, payload = key.split(item.signature, "signature")
+    message = _message(item)
+    is_jws = rules.marshaling == "jws"
+    try:
+        signature = (
+            primitives.decode_base64(payload + "=" * (-len(payload) % 4), _JWS_ALPHABET)
+            if is_jws
+            else primitives.decode_base64(payload)
+        )
+    except ValueError:
+        raise InvalidRequest("invalid base64 signature value") from None
+    public = key.public_key(number, batches.decoded(item.context))
+    return {"valid": signatures.verifies(public, message, signature, rules)}
+
+
+def _refuse_signature_context(item: Item | Sign) -> None:
+    """A signature that ignored its context would be valid in every other one."""
+    if item.signature_context:
+        raise InvalidRequest("only pure signatures are supported, signature_context must be empty")
+
+
+def _message(item: Item | Sign) -> bytes:
+    _refuse_signature_context(item)
+    if item.input == MISSING:
+        raise InvalidRequest("missing input")
+    return batches.decoded(item.input, _BAD_INPUT)
+
+
+def _hmac_version(key: Key, wanted: int) -> int:
+    """Return the version for an HMAC: the requested one, 0 for the latest; with its own error messages."""
+    if wanted < 0:
+        raise InvalidRequest("key version does not exist (cannot be negative)")
+    if wanted > key.latest_version:
+        raise InvalidRequest(f"key version does not exist; latest key version is {key.latest_version}")
+    if 0 < wanted < key.min_encryption_version:
+        raise InvalidRequest("cannot generate HMAC: version is too old (disallowed by policy)")
+    return key.for_making(wanted, "HMAC")
+
+
+def _hmac(key: Key, number: int, hash_name: str, item: Item) -> dict[str, Any]:
+    message = _message(item)
+    made = primitives.hmac_digest(hash_name, key.versions[number].hmac_key, message)
+    return {"hmac": keyset.join(number, made)}
+
+
+def _check_hmac(key: Key, hash_name: str, item: Item) -> dict[str, Any]:
+    number, payload = key.split(item.hmac, "hmac")
+    given = batches.decoded(payload, "unable to decode verification string as base64: ")
+    message = _message(item)
+    made = primitives.hmac_digest(hash_name, key.versions[number].hmac_key, message)
+    return {"valid": hmac.compare_digest(given, made)}

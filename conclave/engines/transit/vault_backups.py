@@ -1,0 +1,242 @@
+"""Converts a backup of Vault or OpenBao, which is JSON, into a key. The caller checks the result like any other backup.
+
+The document has the key's settings with its usable versions, and an archive of all versions that were not trimmed. The two
+servers number the newer types differently. Source: backups measured with Vault 2.0.1 and OpenBao 2.7.2.
+"""
+
+import re
+from collections.abc import Callable
+from datetime import datetime
+from typing import Annotated, Final, TypeAlias
+
+import msgspec
+from cryptography.hazmat.primitives.asymmetric import ec, ed25519, mldsa, rsa
+from msgspec import Meta, Raw, Struct, field
+
+from conclave.engines.transit import primitives
+from conclave.engines.transit.keyset import HMAC_KEY_BYTES, VERSIONS_MAX, Key, KeyVersion
+from conclave.engines.transit.primitives import KEY_TYPES, KeyType, PrivateKey, PublicKey
+from conclave.formats import pem
+from conclave.formats.durations import NANOSECONDS
+from conclave.sdk.errors import InvalidRequest
+
+VALUES_MAX: Final = 40 * VERSIONS_MAX
+"""A version has up to 20 values, and appears twice."""
+VERSION_BYTES_MAX: Final = 128 << 10
+"""An RSA key with the longest certificate chain takes less."""
+_COMMON_TYPES: Final = (
+    "aes256-gcm96",
+    "ecdsa-p256",
+    "ed25519",
+    "rsa-2048",
+    "rsa-4096",
+    "chacha20-poly1305",
+    "ecdsa-p384",
+    "ecdsa-p521",
+    "aes128-gcm96",
+    "rsa-3072",
+)
+_VAULT_TYPES: Final = dict(enumerate(_COMMON_TYPES)) | {11: "hmac"}
+_OPENBAO_TYPES: Final = dict(
+    enumerate((*_COMMON_TYPES, "hmac", "xchacha20-poly1305", "mldsa-44", "mldsa-65", "mldsa-87"))
+)
+_CURVES: Final = {"ecdsa-p256": ec.SECP256R1(), "ecdsa-p384": ec.SECP384R1(), "ecdsa-p521": ec.SECP521R1()}
+_FROM_SEED: Final[dict[str, Callable[[bytes], PrivateKey]]] = {
+    "ed25519": lambda key: ed25519.Ed25519PrivateKey.from_private_bytes(key[:32]),  # The public key follows.
+    "mldsa-44": mldsa.MLDSA44PrivateKey.from_seed_bytes,
+    "mldsa-65": mldsa.MLDSA65PrivateKey.from_seed_bytes,
+    "mldsa-87": mldsa.MLDSA87PrivateKey.from_seed_bytes,
+}
+_COUNTER_KDF, _HKDF = 0, 1
+_CONVERGENT_VERSION: Final = 3
+_RSA_BITS_MAX: Final = 4096
+_FRACTION: Final = re.compile(r"\.(\d{1,9})")
+_Count: TypeAlias = Annotated[int, Meta(ge=0, lt=10**9)]
+
+
+class _Rsa(Struct, rename="pascal"):
+    n: int
+    e: int
+    d: int = 0
+    primes: list[int] = []
+
+
+class _Version(Struct):
+    key: bytes | None = None
+    hmac_key: bytes | None = None
+    time: str = ""
+    creation_time: int = 0
+    ec_x: int | None = None
+    ec_y: int | None = None
+    ec_d: int | None = None
+    rsa_key: _Rsa | None = None
+    rsa_public_key: _Rsa | None = None
+    public_key: str = ""
+    convergent_version: int = 0
+    certificate_chain: list[bytes] | None = None
+
+
+class _Policy(Struct):
+    name: str
+    type: int
+    keys: dict[_Count, Raw]
+    latest_version: _Count
+    min_decryption_version: _Count = 1
+    min_encryption_version: _Count = 0
+    min_available_version: _Count = 0
+    archive_min_version: _Count = 0  # the version at the start of the archive
+    derived: bool = False
+    kdf: int = _COUNTER_KDF
+    convergent_encryption: bool = False
+    convergent_version: int = 0  # for versions that state none
+    exportable: bool = False
+    allow_plaintext_backup: bool = False
+    deletion_allowed: bool = False
+    soft_deleted: bool | None = None  # only OpenBao writes it
+    auto_rotate_period: Annotated[int, Meta(ge=0, le=2**63 - 1)] = 0  # nanoseconds
+    version_template: str = ""
+    is_imported: bool = field(default=False, name="Imported")
+    allows_imported_rotation: bool = field(default=False, name="AllowImportedKeyRotation")
+
+
+class _Archive(Struct):
+    keys: list[Raw] | None = None
+
+
+class _Backup(Struct):
+    policy: _Policy
+    archived_keys: _Archive | None = None
+
+
+def convert(document: bytes, random: Callable[[int], bytes]) -> Key:
+    """Return the key in a backup. Slow: only for threads.
+
+    Raises:
+        InvalidRequest: it is damaged, or its key is not supported.
+    """
+    if document.count(b",") > VALUES_MAX:
+        raise InvalidRequest(f"a key has at most {VERSIONS_MAX} versions; trim it first")
+    try:
+        backup = msgspec.json.decode(document, type=_Backup)
+        policy, kind = backup.policy, _kind(backup.policy)
+        given = _versions(backup)
+        _check_supported(policy, given)
+        versions = {number: _converted(kind, each, random) for number, each in given.items()}
+    except (ValueError, OverflowError, RecursionError, msgspec.MsgspecError):  # Their texts could quote a key.
+        raise InvalidRequest("the backup is damaged") from None
+    return Key(
+        policy.name,
+        kind.name,
+        versions,
+        latest_version=policy.latest_version,
+        min_decryption_version=max(1, policy.min_decryption_version),
+        min_encryption_version=policy.min_encryption_version,
+        min_available_version=policy.min_available_version,
+        is_derived=policy.derived,
+        is_convergent=policy.convergent_encryption,
+        is_exportable=policy.exportable,
+        allows_plaintext_backup=policy.allow_plaintext_backup,
+        allows_deletion=policy.deletion_allowed,
+        is_soft_deleted=bool(policy.soft_deleted),
+        auto_rotate_period_seconds=policy.auto_rotate_period // NANOSECONDS,
+        key_size=len(versions[policy.latest_version].key) if kind.name == "hmac" else 0,
+        is_imported=policy.is_imported,
+        allows_rotation=not policy.is_imported or policy.allows_imported_rotation,
+        derives_like_vault=policy.derived,
+        has_counter_kdf=policy.derived and policy.kdf == _COUNTER_KDF,
+    )
+
+
+def _kind(policy: _Policy) -> KeyType:
+    name = (_VAULT_TYPES if policy.soft_deleted is None else _OPENBAO_TYPES).get(policy.type)
+    if name is None:
+        raise InvalidRequest(f"the backup has a key of type {policy.type}, such as a managed key; it is not supported")
+    return KEY_TYPES[name]
+
+
+def _versions(backup: _Backup) -> dict[int, _Version]:
+    """Return all versions. The policy's copy of one is newer than the archive's."""
+    policy, archived = backup.policy, (backup.archived_keys or _Archive()).keys or []
+    everything = dict(enumerate(archived, policy.archive_min_version)) | policy.keys
+    numbers = sorted(
+        each for each in everything if max(1, policy.min_available_version) <= each <= policy.latest_version
+    )
+    if len(numbers) > VERSIONS_MAX:
+        raise InvalidRequest(f"a key has at most {VERSIONS_MAX} versions; trim it first")
+    if policy.latest_version not in numbers or any(len(everything[each]) > VERSION_BYTES_MAX for each in numbers):
+        raise ValueError("the latest version is missing, or one is too large")
+    return {each: msgspec.json.decode(everything[each], type=_Version) for each in numbers}
+
+
+def _check_supported(policy: _Policy, versions: dict[int, _Version]) -> None:
+    if policy.version_template:
+        raise InvalidRequest("the backup has a version_template, which is not supported")
+    if policy.derived and policy.kdf not in (_COUNTER_KDF, _HKDF):
+        raise InvalidRequest("the backup has an unknown key derivation function")
+    if not policy.convergent_encryption:
+        return
+    schemes = {number: each.convergent_version or policy.convergent_version for number, each in versions.items()}
+    if min(schemes.values()) < 2:  # Its ciphertexts do not contain their nonces.
+        raise InvalidRequest("the backup has the first scheme of convergent encryption; rewrap its data to a new key")
+    if schemes[policy.latest_version] != _CONVERGENT_VERSION or policy.kdf != _HKDF:
+        raise InvalidRequest(
+            "the backup has an unsafe scheme of convergent encryption; rotate the key before its backup"
+        )
+
+
+def _converted(kind: KeyType, given: _Version, random: Callable[[int], bytes]) -> KeyVersion:
+    created_ns, key = _created_ns(given), given.key or b""
+    hmac_key = (
+        key if kind.name == "hmac" else given.hmac_key or random(HMAC_KEY_BYTES)
+    )  # The oldest versions have none.
+    if kind.is_symmetric:
+        return KeyVersion(created_ns, key, hmac_key)
+    private = _private_key(kind, given)
+    public = private.public_key() if private else _public_key(kind, given)
+    chain = (pem.enclosed("CERTIFICATE", primitives.encode_base64(each)) for each in given.certificate_chain or [])
+    stored = primitives.private_bytes(private) if private else b""
+    return KeyVersion(created_ns, stored, hmac_key, primitives.public_text(public), "\n".join(chain))
+
+
+def _created_ns(given: _Version) -> int:
+    seconds = int(datetime.fromisoformat(_FRACTION.sub("", given.time)).timestamp()) if given.time else 0
+    fraction = _FRACTION.search(given.time)
+    if seconds <= 0:
+        seconds, fraction = given.creation_time, None
+    if not 0 <= seconds < 2**33:
+        raise ValueError("the time of creation is out of range")
+    return seconds * NANOSECONDS + (int(fraction[1].ljust(9, "0")) if fraction else 0)
+
+
+def _private_key(kind: KeyType, given: _Version) -> PrivateKey | None:
+    if kind.name in _FROM_SEED:
+        return _FROM_SEED[kind.name](given.key) if given.key else None
+    if kind.name in _CURVES:
+        return ec.EllipticCurvePrivateNumbers(given.ec_d, _point(kind, given)).private_key() if given.ec_d else None
+    if given.rsa_key is None:
+        return None
+    public, d, (p, q) = _modulus(given.rsa_key), given.rsa_key.d, given.rsa_key.primes
+    if not all(2 < each < public.n for each in (d, p, q)):
+        raise ValueError("the numbers of the RSA key are out of range")
+    numbers = rsa.RSAPrivateNumbers(p, q, d, d % (p - 1), d % (q - 1), pow(q, -1, p), public)
+    return numbers.private_key(unsafe_skip_rsa_key_validation=True)
+
+
+def _public_key(kind: KeyType, given: _Version) -> PublicKey:
+    if kind.name in _CURVES:
+        return _point(kind, given).public_key()
+    return (
+        _modulus(given.rsa_public_key).public_key()
+        if given.rsa_public_key
+        else primitives.load_public(given.public_key)
+    )
+
+
+def _point(kind: KeyType, given: _Version) -> ec.EllipticCurvePublicNumbers:
+    return ec.EllipticCurvePublicNumbers(given.ec_x or 0, given.ec_y or 0, _CURVES[kind.name])
+
+
+def _modulus(given: _Rsa) -> rsa.RSAPublicNumbers:
+    if given.n.bit_length() > _RSA_BITS_MAX or not 2 < given.e < given.n:
+        raise ValueError("the numbers of the RSA key are out of range")
+    return rsa.RSAPublicNumbers(given.e, given.n)

@@ -1,0 +1,135 @@
+"""Durations in Go's form ("768h0m0s", "1.5s", "300ms"), as in Vault's API.
+
+Pure. A number without a unit, as text or as a number, means seconds; "d" (24 hours) is Vault's addition to Go's units.
+Source: the documentation of Go's `time.ParseDuration` and `Duration.String`; Vault's page "Duration format strings".
+"""
+
+import re
+from typing import Annotated, Final, TypeAlias
+
+from msgspec import Meta
+
+from conclave.formats.text import clean_value
+
+NANOSECONDS: Final = 1_000_000_000
+"""Nanoseconds per second."""
+DURATION_NS_MAX: Final = 2**63 - 1
+"""Go's longest duration, about 292 years."""
+
+SECONDS_KIND: Final = "seconds"
+Seconds: TypeAlias = Annotated[int, Meta(extra={"kind": SECONDS_KIND})]
+"""A field for whole seconds, at least 0; accepts "1h", "3600" and 3600."""
+SIGNED_SECONDS_KIND: Final = "signed seconds"
+SignedSeconds: TypeAlias = Annotated[int, Meta(extra={"kind": SIGNED_SECONDS_KIND})]
+"""The same for fields where negative values have a meaning."""
+
+_UNITS_NS: Final = {
+    "ns": 1,
+    "us": 1_000,
+    "µs": 1_000,  # U+00B5, the micro sign
+    "μs": 1_000,
+    "ms": 1_000_000,
+    "s": NANOSECONDS,
+    "m": 60 * NANOSECONDS,
+    "h": 3600 * NANOSECONDS,
+    "d": 86_400 * NANOSECONDS,
+}
+_PART = re.compile(r"(\d*)(?:\.(\d*))?([^\d.]*)", re.ASCII)
+_USUAL = re.compile(r"(\d{1,5})([smh])", re.ASCII)
+_NUMBER = re.compile(r"[+-]?\d{1,18}", re.ASCII)
+
+
+def parse_duration_ns(text: str) -> int:
+    """Return the nanoseconds of "1h30m", "-1.5s", "90" (seconds) or "" (0).
+
+    Raises:
+        ValueError: the text is invalid; the message is Go's.
+    """
+    if usual := _USUAL.fullmatch(text):
+        return int(usual[1]) * _UNITS_NS[usual[2]]
+    text = clean_value(text)
+    if not text:
+        return 0
+    if _NUMBER.fullmatch(text):
+        total = int(text) * NANOSECONDS
+    else:
+        unsigned = text.removeprefix("-").removeprefix("+") if text[0] in "+-" else text
+        total = _sum_parts(unsigned, text) * (-1 if text[0] == "-" else 1)
+    if abs(total) > DURATION_NS_MAX:
+        raise ValueError(f'time: invalid duration "{text}"')
+    return total
+
+
+def _sum_parts(unsigned: str, text: str) -> int:
+    total = position = 0
+    if not unsigned:
+        raise ValueError(f'time: invalid duration "{text}"')
+    while position < len(unsigned):
+        part = _PART.match(unsigned, position)
+        assert part is not None, "every part of the pattern is optional"
+        whole, fraction, unit = part.groups()
+        if not whole and not fraction:
+            raise ValueError(f'time: invalid duration "{text}"')
+        if not unit:
+            raise ValueError(f'time: missing unit in duration "{text}"')
+        if unit not in _UNITS_NS:
+            raise ValueError(f'time: unknown unit "{unit}" in duration "{text}"')
+        if len(whole) > 18:
+            raise ValueError(f'time: invalid duration "{text}"')
+        total += int(whole or 0) * _UNITS_NS[unit]
+        if fraction:
+            digits = fraction[:18]
+            total += int(digits) * _UNITS_NS[unit] // 10 ** len(digits)
+        position = part.end()
+    return total
+
+
+def parse_seconds(value: str | float) -> int:
+    """Return the whole seconds of a duration, given as text or as a number of seconds.
+
+    Fractions are dropped, but less than a second counts as one, because 0 usually means "unlimited" or "the system's
+    default".
+
+    Raises:
+        ValueError: the value is invalid; the message is Go's.
+    """
+    if isinstance(value, str):
+        nanoseconds = parse_duration_ns(value)
+        seconds, is_negative = abs(nanoseconds) // NANOSECONDS, nanoseconds < 0
+        return (seconds or int(nanoseconds != 0)) * (-1 if is_negative else 1)
+    if not abs(value) <= DURATION_NS_MAX // NANOSECONDS:  # also rejects NaN
+        raise ValueError(f'time: invalid duration "{value}"')
+    return int(value) or (value > 0) - (value < 0)
+
+
+def format_duration(seconds: float) -> str:
+    """Return a duration as Go's `Duration.String` does: "768h0m0s", "1.5s", "300ms", "0s"."""
+    nanoseconds = round(seconds * NANOSECONDS) if isinstance(seconds, float) else seconds * NANOSECONDS
+    sign = "-" if nanoseconds < 0 else ""
+    nanoseconds = abs(nanoseconds)
+    if nanoseconds == 0:
+        return "0s"
+    if nanoseconds < NANOSECONDS:
+        unit = next(unit for unit in ("ms", "µs", "ns") if nanoseconds >= _UNITS_NS[unit])
+        return f"{sign}{_decimal(nanoseconds, _UNITS_NS[unit])}{unit}"
+    minutes, rest = divmod(nanoseconds, 60 * NANOSECONDS)
+    hours, minutes = divmod(minutes, 60)
+    text = f"{_decimal(rest, NANOSECONDS)}s"
+    if hours:
+        return f"{sign}{hours}h{minutes}m{text}"
+    return f"{sign}{minutes}m{text}" if minutes else sign + text
+
+
+def format_short(seconds: float) -> str:
+    """Return a duration without trailing zero units: "768h", "1m30s"."""
+    text = format_duration(seconds)
+    if text.endswith("m0s"):
+        text = text[:-2]
+    return text[:-2] if text.endswith("h0m") else text
+
+
+def _decimal(value: int, unit: int) -> str:
+    whole, rest = divmod(value, unit)
+    digits = len(str(unit)) - 1
+    fraction = f"{rest:0{digits}d}".rstrip("0") if rest else ""
+    return f"{whole}.{fraction}" if fraction else str(whole)

@@ -1,0 +1,251 @@
+"""`printf`: Go's verbs, flags, widths and precisions, and the output for values of the wrong type.
+
+    %v %+v %#v %T   %d %b %o %O %x %X %c %q %U   %e %E %f %F %g %G   %s %q %x %X   %t   %%
+
+Not supported: `%p`.
+"""
+
+import re
+from collections.abc import Iterator, Sequence
+from typing import Any, Final
+
+from msgspec import Struct
+
+from conclave.formats.gotemplate.budget import reserve, spend
+from conclave.formats.gotemplate.values import MISSING, Record, bytes_of, float_text, joined, printed, type_name
+
+WIDTH_MAX: Final = 100_000
+"""A larger width or precision is an error, as in Go, where the limit is a million."""
+_VERB: Final = re.compile(
+    r"%([-+# 0]*)(?:\[(\d+)\])?(\*|\d+)?(?:(\.)(?:\[(\d+)\])?(\*|\d+)?)?(?:\[(\d+)\])?(.)?", re.DOTALL
+)
+_CHARACTERS_PER_STEP: Final = 8
+_BASES: Final = {"b": "b", "o": "o", "O": "o", "d": "d", "x": "x", "X": "X"}
+_PREFIXES: Final = {"b": "0b", "o": "0", "x": "0x", "X": "0X"}
+
+
+class _Form(Struct, frozen=True):
+    """The format of one value; a precision of -1 means none."""
+
+    verb: str
+    flags: str
+    width: int = 0
+    precision: int = -1
+
+
+def sprintf(template: str, arguments: Sequence[Any]) -> str:
+    """Return the text that Go's `fmt.Sprintf` makes."""
+    return joined("", _pieces(template, arguments))
+
+
+def _pieces(template: str, arguments: Sequence[Any]) -> Iterator[str]:
+    at = 0
+    used = 0
+    is_reordered = False
+
+    def star(position: str | None, size: str | None) -> int | None:
+        nonlocal used, is_reordered
+        if position:
+            used, is_reordered = int(position) - 1, True
+        if size != "*":
+            return int(size) if size else None
+        value = arguments[used] if 0 <= used < len(arguments) else None
+        used += 1
+        return value if isinstance(value, int) and abs(value) <= WIDTH_MAX else None
+
+    for found in _VERB.finditer(template):
+        yield template[at : found.start()]
+        at = found.end()
+        flags, position, size, dot, position2, size2, position3, verb = found.groups()
+        if verb is None:
+            yield "%!(NOVERB)"
+            continue
+        width = star(position, size) or 0
+        precision = -1 if dot is None else star(position2, size2) or 0
+        if position3:
+            used, is_reordered = int(position3) - 1, True
+        if verb == "%":
+            yield "%"
+            continue
+        if max(abs(width), precision) > WIDTH_MAX:
+            yield "%!(BADWIDTH)"
+            width, precision = 0, -1
+        if width < 0:
+            flags, width = flags + "-", -width
+        if not 0 <= used < len(arguments):
+            yield f"%!{verb}({'BADINDEX' if is_reordered else 'MISSING'})"
+            continue
+        reserve(width)
+        yield _formatted(arguments[used], _Form(verb, flags, width, precision))
+        used += 1
+    yield template[at:]
+    if not is_reordered and used < len(arguments):
+        extra = joined(
+            ", ", ("<nil>" if each is None else f"{type_name(each)}={printed(each)}" for each in arguments[used:])
+        )
+        yield f"%!(EXTRA {extra})"
+
+
+def sprint(arguments: Sequence[Any]) -> str:
+    """Return the text of `print`: a space only between two values neither of which is a text."""
+    return joined("", _spaced(arguments))
+
+
+def _spaced(arguments: Sequence[Any]) -> Iterator[str]:
+    for index, value in enumerate(arguments):
+        if index and not isinstance(value, str) and not isinstance(arguments[index - 1], str):
+            yield " "
+        yield printed(value)
+
+
+def _formatted(value: Any, form: _Form) -> str:
+    if form.verb == "T":
+        return _padded(type_name(value), form)
+    if value is None or value is MISSING:
+        return _padded("<nil>", form) if form.verb == "v" else f"%!{form.verb}(<nil>)"
+    if form.verb == "v":
+        return _general(value, form)
+    if isinstance(value, bool):
+        text = printed(value) if form.verb == "t" else None
+        return _wrong(value, form) if text is None else _padded(text, form)
+    if isinstance(value, int):
+        return _integer(value, form)
+    if isinstance(value, float):
+        return _float(value, form)
+    if isinstance(value, (str, bytes)) and form.verb in "sqxX":
+        return _text(value, form)
+    return _collection(value, form)
+
+
+def _element(value: Any, form: _Form) -> str:
+    return "<nil>" if value is None else _formatted(value, form)
+
+
+def _collection(value: Any, form: _Form) -> str:
+    """Write each element with the verb, in Go's brackets."""
+    if isinstance(value, Record):
+        return "{" + joined(" ", (_element(each, form) for each in value.values())) + "}"
+    if isinstance(value, dict):
+        pairs = (f"{_element(key, form)}:{_element(value[key], form)}" for key in sorted(value))
+        return "map[" + joined(" ", pairs) + "]"
+    if isinstance(value, (list, tuple, bytes)):
+        return "[" + joined(" ", (_element(each, form) for each in value)) + "]"
+    return _padded(str(value), form) if form.verb == "v" else _wrong(value, form)
+
+
+def _wrong(value: Any, form: _Form) -> str:
+    return f"%!{form.verb}({type_name(value)}={_general(value, form)})"
+
+
+def _padded(text: str, form: _Form) -> str:
+    if "-" in form.flags:
+        return text.ljust(form.width)
+    return text.rjust(form.width, "0" if "0" in form.flags else " ")
+
+
+def _signed(text: str, form: _Form) -> str:
+    """Pad a number; zeros go after its sign."""
+    if not text.startswith(("-", "+")):
+        text = ("+" if "+" in form.flags else " " if " " in form.flags else "") + text
+    if "0" in form.flags and "-" not in form.flags:
+        sign = text[0] if text[:1] in {"-", "+", " "} else ""
+        return sign + text[len(sign) :].rjust(form.width - len(sign), "0")
+    return _padded(text, form)
+
+
+def _integer(value: int, form: _Form) -> str:
+    if form.verb in _BASES:
+        digits = format(abs(value), _BASES[form.verb]).rjust(max(form.precision, 0), "0")
+        if form.precision == 0 and value == 0:
+            return " " * form.width
+        prefix = "0o" if form.verb == "O" else _PREFIXES.get(form.verb, "") if "#" in form.flags else ""
+        flags = form.flags if form.precision < 0 else form.flags.replace("0", "")
+        return _signed(("-" if value < 0 else "") + prefix + digits, _Form(form.verb, flags, form.width))
+    if form.verb in "cqU":
+        is_character = 0 <= value <= 0x10FFFF and not 0xD800 <= value < 0xE000
+        character = chr(value) if is_character else "\ufffd"
+        if form.verb == "U":
+            return _padded(f"U+{value:04X}" + (f" '{character}'" if "#" in form.flags else ""), form)
+        return _padded(character if form.verb == "c" else _quoted(character, "'"), form)
+    return _wrong(value, form)
+
+
+def _float(value: float, form: _Form) -> str:
+    if form.verb not in "eEfFgGxX":
+        return _wrong(value, form)
+    if value != value or value in {float("inf"), float("-inf")}:  # noqa: PLR0124  # NaN alone is not itself
+        return _signed(float_text(value), _Form("g", form.flags.replace("0", ""), form.width))
+    if form.verb in "xX":
+        mantissa, _, exponent = value.hex().partition("p")
+        text = f"{mantissa.rstrip('0').rstrip('.')}p{int(exponent):+03d}"
+        return _signed(text.upper() if form.verb == "X" else text, form)
+    if form.verb in "gG" and form.precision < 0:
+        text = float_text(value)
+        return _signed(text.upper() if form.verb == "G" else text, form)
+    precision = 6 if form.precision < 0 else form.precision
+    return _signed(format(value, f".{precision}{form.verb}"), form)
+
+
+def _text(value: str | bytes, form: _Form) -> str:
+    if form.verb in "xX":
+        data = bytes_of(value) if isinstance(value, str) else value
+        data = data if form.precision < 0 else data[: form.precision]
+        separator = " " if " " in form.flags else ""
+        prefix = "0x" if "#" in form.flags and data else ""
+        text = prefix + (data.hex(" ").replace(" ", " " + prefix) if separator else data.hex())
+        return _padded(text.upper() if form.verb == "X" else text, form)
+    text = value if isinstance(value, str) else value.decode(errors="replace")
+    text = text if form.precision < 0 else text[: form.precision]
+    if form.verb == "q":
+        text = f"`{text}`" if "#" in form.flags and "`" not in text and text.isprintable() else _quoted(text, '"')
+    return _padded(text, form)
+
+
+def _quoted(text: str, quote: str) -> str:
+    """Return a Go literal of a text."""
+    spend(len(text) // _CHARACTERS_PER_STEP)
+    escapes = {"\\": "\\\\", quote: "\\" + quote, "\a": "\\a", "\b": "\\b", "\f": "\\f", "\n": "\\n", "\r": "\\r"}
+    escapes |= {"\t": "\\t", "\v": "\\v"}
+    written = [quote]
+    for character in text:
+        code = ord(character)
+        if character in escapes:
+            written.append(escapes[character])
+        elif character.isprintable():
+            written.append(character)
+        else:
+            written.append(
+                f"\\x{code:02x}" if code < 0x80 else f"\\u{code:04x}" if code < 0x10000 else f"\\U{code:08x}"
+            )
+    return "".join(written) + quote
+
+
+def _general(value: Any, form: _Form) -> str:
+    if isinstance(value, bool) or not isinstance(value, (int, float)):
+        if "#" in form.flags:
+            return _padded(_source(value), form)
+        if "+" in form.flags and isinstance(value, Record):
+            return _padded("{" + " ".join(f"{name}:{printed(each)}" for name, each in value.items()) + "}", form)
+        if isinstance(value, (str, bool)):
+            text = printed(value)
+            return _padded(text if form.precision < 0 or isinstance(value, bool) else text[: form.precision], form)
+        return _collection(value, _Form("v", form.flags, form.width, form.precision))
+    return (
+        _integer(value, _Form("d", form.flags, form.width, form.precision))
+        if isinstance(value, int)
+        else _float(value, _Form("g", form.flags, form.width, form.precision))
+    )
+
+
+def _source(value: Any) -> str:
+    """Return a value as Go source, for `%#v`."""
+    if isinstance(value, str):
+        return _quoted(value, '"')
+    if value is None:
+        return "interface {}(nil)"
+    if isinstance(value, dict):
+        pairs = joined(", ", (f"{_quoted(str(key), chr(34))}:{_source(value[key])}" for key in sorted(value)))
+        return f"{type_name(value)}{{{pairs}}}"
+    if isinstance(value, (list, tuple)):
+        return f"{type_name(value)}{{{joined(', ', map(_source, value))}}}"
+    return printed(value)

@@ -1,0 +1,173 @@
+"""Values of templates: truth, equality, names of types, and output.
+
+Go's rules, for Python's types. `MISSING` is the value of a key that a map lacks, and of anything below it.
+"""
+
+import math
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, Final
+
+from conclave.formats.gotemplate.budget import reserve, spend
+
+
+class Record(dict[str, Any]):
+    """A map with fixed fields, like a Go struct: accessing an unknown field is an error, not a missing value."""
+
+
+class Number(str):
+    """A number of a JSON document, like Go's json.Number: it is printed and compared as its text."""
+
+    __slots__ = ()
+
+
+class Receiver:
+    """A value with methods, which templates call by name: `scratch.Set "a" 1`."""
+
+    def methods(self) -> Mapping[str, Callable[..., Any]]:
+        """Return the methods by name; they are declared like functions."""
+        raise NotImplementedError
+
+
+class Missing:
+    """The type of `MISSING`."""
+
+    def __repr__(self) -> str:
+        return "<no value>"
+
+
+MISSING: Final = Missing()
+_TYPES: Final[dict[type, str]] = {
+    bool: "bool",
+    int: "int",
+    float: "float64",
+    str: "string",
+    Number: "json.Number",
+    bytes: "[]uint8",
+    list: "[]interface {}",
+    tuple: "[]interface {}",
+    dict: "map[string]interface {}",
+    type(None): "<nil>",
+    Missing: "<nil>",
+}
+_EXPONENT_MIN: Final = -4
+_EXPONENT_MAX: Final = 6
+
+
+def bytes_of(text: str) -> bytes:
+    """Return the bytes of a text. Go's strings may hold any bytes; those outside UTF-8 are surrogates here."""
+    return text.encode(errors="surrogateescape")
+
+
+def text_of(data: bytes) -> str:
+    """Return any bytes as a text; the reverse of `bytes_of`."""
+    return data.decode(errors="surrogateescape")
+
+
+def type_name(value: object) -> str:
+    """Return Go's name for the type of a value."""
+    return _TYPES.get(type(value)) or next(
+        (name for kind, name in _TYPES.items() if isinstance(value, kind)), type(value).__name__
+    )
+
+
+def is_nothing(value: object) -> bool:
+    """Tell whether a value is nil or missing."""
+    return value is None or value is MISSING
+
+
+def is_true(value: object) -> bool:
+    """Tell whether `if` treats a value as true: everything but nil, false, 0 and empty values."""
+    if isinstance(value, Record):
+        return True
+    return value is not MISSING and bool(value)
+
+
+def printed(value: object) -> str:
+    """Return the output of `%v`."""
+    if value is None or value is MISSING:
+        return "<nil>"
+    if isinstance(value, str):
+        return str(value)
+    if isinstance(value, bool):
+        return "true" if value else "false"
+    if isinstance(value, float):
+        return float_text(value)
+    if isinstance(value, Record):
+        return "{" + joined(" ", map(printed, value.values())) + "}"
+    if isinstance(value, dict):
+        return "map[" + joined(" ", (f"{printed(key)}:{printed(value[key])}" for key in sorted(value))) + "]"
+    if isinstance(value, (list, tuple, bytes)):
+        return "[" + joined(" ", map(printed, value)) + "]"
+    return str(value)
+
+
+def joined(separator: str, texts: Iterable[str]) -> str:
+    """Join texts within the budget, which is checked as they are produced."""
+    parts, length = [], -len(separator)
+    for text in texts:
+        length += len(separator) + len(text)
+        spend(1)
+        reserve(length)
+        parts.append(text)
+    return separator.join(parts)
+
+
+def float_text(value: float) -> str:
+    """Return the shortest decimal text of a number, with an exponent only for very large and small ones."""
+    if math.isnan(value):
+        return "NaN"
+    if math.isinf(value):
+        return "+Inf" if value > 0 else "-Inf"
+    mantissa, _, exponent = f"{value!r}".partition("e")
+    sign = "-" if mantissa.startswith("-") else ""
+    whole, _, fraction = mantissa.removeprefix("-").partition(".")
+    digits = (whole + fraction).lstrip("0")
+    if not digits.strip("0"):
+        return sign + "0"
+    shift = int(exponent or 0) + len(whole) if whole.strip("0") else int(exponent or 0) - len(fraction) + len(digits)
+    digits = digits.rstrip("0")
+    if not _EXPONENT_MIN <= shift - 1 < _EXPONENT_MAX:
+        rest = f".{digits[1:]}" if len(digits) > 1 else ""
+        return f"{sign}{digits[0]}{rest}e{shift - 1:+03d}"
+    if shift <= 0:
+        return f"{sign}0.{'0' * -shift}{digits}"
+    if shift >= len(digits):
+        return sign + digits + "0" * (shift - len(digits))
+    return f"{sign}{digits[:shift]}.{digits[shift:]}"
+
+
+def _kind(value: object) -> str:
+    for kind in (bool, int, float, str):
+        if isinstance(value, kind):
+            return kind.__name__
+    return ""
+
+
+def is_equal(first: object, second: object) -> bool:
+    """Tell whether two values are equal.
+
+    Raises:
+        ValueError: they cannot be compared.
+    """
+    if is_nothing(first) or is_nothing(second):
+        return is_nothing(first) and is_nothing(second)
+    kind, other = _kind(first), _kind(second)
+    if kind != other:
+        raise ValueError("incompatible types for comparison")
+    if not kind:
+        raise ValueError(f"non-comparable type {printed(first)}: {type_name(first)}")
+    return first == second
+
+
+def is_less(first: Any, second: Any) -> bool:
+    """Tell whether a number or text comes before another.
+
+    Raises:
+        ValueError: they cannot be compared.
+    """
+    kind, other = _kind(first), _kind(second)
+    if not kind or not other or kind == other == "bool":
+        raise ValueError("invalid type for comparison")
+    if kind != other:
+        raise ValueError("incompatible types for comparison")
+    return bool(first < second)

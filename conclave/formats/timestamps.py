@@ -1,0 +1,29 @@
+"""Times in the form of Vault's API: RFC 3339 in UTC, with nanoseconds without trailing zeros."""
+
+import time
+from functools import lru_cache
+from typing import Final
+
+from conclave.formats.durations import NANOSECONDS
+
+SECONDS_OF_A_DAY: Final = 86_400
+_TWO_DIGITS: Final = tuple(f"{number:02d}" for number in range(60))
+
+
+def rfc3339(time_ns: int) -> str:
+    """Return nanoseconds since 1970 as "2026-11-24T00:06:01.34493101Z".
+
+    Only dates are cached. For random reads of 100,000 secrets, a cache of 4,096 complete texts would cost 5 of 87 µs per
+    read; for 1,000 secrets, it would save 0.3 of 74 µs.
+    """
+    seconds, nanoseconds = divmod(time_ns, NANOSECONDS)
+    days, seconds = divmod(seconds, SECONDS_OF_A_DAY)
+    minutes, seconds = divmod(seconds, 60)
+    hours, minutes = divmod(minutes, 60)
+    fraction = f".{nanoseconds:09d}".rstrip("0") if nanoseconds else ""
+    return f"{_date(days)}T{_TWO_DIGITS[hours]}:{_TWO_DIGITS[minutes]}:{_TWO_DIGITS[seconds]}{fraction}Z"
+
+
+@lru_cache(maxsize=4096)  # eleven years: among many secrets, one that is read was written on any day, in any second
+def _date(days: int) -> str:
+    return time.strftime("%Y-%m-%d", time.gmtime(days * SECONDS_OF_A_DAY))

@@ -1,0 +1,292 @@
+"""Rewrites certificates and signing requests that are not strict DER into a form that `cryptography` reads. Pure.
+
+Devices and older authorities spell out default values, leave sets unsorted, and put Latin-1 into names. Go's parser, and so
+Vault, accepts that. Lengths must still be definite and minimal, as there. The result is for reading: its signature covers
+the original bytes. `reader.py` is the interface. Every function raises `ValueError` for input beyond repair.
+
+Sources: RFC 5280, section 4; RFC 2986; X.690, sections 10 and 11 (the rules of DER).
+"""
+
+import re
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from datetime import UTC
+from typing import Final, NamedTuple
+
+from asn1crypto import core, parser
+
+BYTES_MAX: Final = 16 << 10
+"""The largest input; usual ones have 2 KiB."""
+ELEMENTS_MAX: Final = 512
+"""Members of one sequence or set."""
+FIELDS_MAX: Final = 16
+"""Members of a structure, attributes of a request, and attributes in one part of a name."""
+NAME_PARTS_MAX: Final = 32
+EXTENSIONS_MAX: Final = 64
+"""Each one is parsed separately; usual certificates have ten."""
+BOOLEAN, INTEGER, BITS, OCTETS, OID, UTF8, PRINTABLE, T61, TIME = 0x01, 0x02, 0x03, 0x04, 0x06, 0x0C, 0x13, 0x14, 0x18
+SEQUENCE, SET, FIRST = 0x30, 0x31, 0xA0  # FIRST: the constructed field [0]
+_EXTENSIONS, _X400_ADDRESS, _DIRECTORY_NAME, _EDI_NAME, _ADDRESS = 0xA3, 0xA3, 0xA4, 0xA5, 0x87
+_TRUE, _FALSE, _ZERO = b"\x01\x01\xff", b"\x01\x01\x00", b"\x02\x01\x00"
+_TEXTS: Final = (UTF8, 0x12, PRINTABLE, T61, 0x16, 0x1A, 0x1C, 0x1E)
+_PSS: Final = bytes.fromhex("06092a864886f70d01010a")
+_DEFAULT_TRAILER: Final = bytes.fromhex("a303020101")
+_EXTENSION_REQUESTS: Final = (bytes.fromhex("06092a864886f70d01090e"), bytes.fromhex("060a2b06010401823702010e"))
+"""PKCS #9's attribute, and Microsoft's older one."""
+_NEARLY_PRINTABLE: Final = re.compile(rb"[A-Za-z0-9 '()+,./:=?*&-]*")
+
+
+class Element(NamedTuple):
+    """An ASN.1 value."""
+
+    tag: int  # its first byte
+    content: bytes
+    encoded: bytes
+
+    def members(self, tag: int = SEQUENCE, most: int = ELEMENTS_MAX) -> list["Element"]:
+        """Return the values in it; it must have this tag."""
+        if self.tag != tag:
+            raise ValueError("an ASN.1 value has the wrong type")
+        found: list[Element] = []
+        rest = self.content
+        while rest:
+            if len(found) == most:
+                raise ValueError(f"an ASN.1 list has more than {most} members")
+            found.append(_first(rest))
+            rest = rest[len(found[-1].encoded) :]
+        return found
+
+
+class Extension(NamedTuple):
+    """An extension."""
+
+    oid: bytes  # encoded
+    is_critical: bool
+    value: bytes
+
+    @property
+    def encoded(self) -> bytes:
+        """Its strict form."""
+        return encode(SEQUENCE, self.oid, _TRUE * self.is_critical, encode(OCTETS, self.value))
+
+    def repaired(self) -> "Extension | None":
+        """Return it with a strict value, if its kind has a repair; None if it is an empty list."""
+        repair = _REPAIRS.get(self.oid)
+        value = repair(read(self.value)) if repair else self.value
+        return self._replace(value=value) if value or not repair else None
+
+
+class Parts(NamedTuple):
+    """A certificate or signing request, taken apart."""
+
+    signed: bytes  # the original bytes that the signature covers
+    subject: bytes  # likewise original
+    issuer: bytes  # likewise; empty for a request
+    extensions: list[Extension]
+    assemble: Callable[[Iterable[Extension]], bytes]  # returns its strict form with these extensions
+
+
+def read(der: bytes) -> Element:
+    """Return the only value in these bytes."""
+    element = _first(der)
+    if len(element.encoded) != len(der):
+        raise ValueError("there is data after the end of an ASN.1 value")
+    return element
+
+
+def encode(tag: int, *parts: bytes) -> bytes:
+    """Return a value with this first byte and content."""
+    return bytes(parser.emit(tag >> 6, tag >> 5 & 1, tag & 0x1F, b"".join(parts)))
+
+
+def certificate_parts(der: bytes) -> Parts:
+    """Take a certificate apart."""
+    signed, algorithm, signature = _signed(der)
+    fields = signed.members()
+    version = fields.pop(0).content if fields and fields[0].tag == FIRST else _ZERO
+    if len(fields) < 6 or fields[1] != algorithm:
+        raise ValueError("the certificate is incomplete, or names two signature algorithms")
+    serial, _, issuer, validity, subject, key, *optional = fields
+    extensions = [each for field in optional if field.tag == _EXTENSIONS for each in _extensions(read(field.content))]
+    start = [
+        b"" if version == _ZERO else encode(FIRST, version),
+        serial.encoded,
+        _algorithm(algorithm),
+        _name(issuer),
+        encode(SEQUENCE, *map(_time, _leading(validity, 2))),
+        _name(subject),
+        key.encoded,
+    ]
+
+    def assemble(kept: Iterable[Extension]) -> bytes:
+        listed = b"".join(each.encoded for each in kept)
+        content = encode(SEQUENCE, *start, listed and encode(_EXTENSIONS, encode(SEQUENCE, listed)))
+        return encode(SEQUENCE, content, _algorithm(algorithm), signature.encoded)
+
+    return Parts(signed.encoded, subject.encoded, issuer.encoded, _distinct(extensions), assemble)
+
+
+def request_parts(der: bytes) -> Parts:
+    """Take a signing request apart. Its version, other attributes, and parts of the subject without text are ignored."""
+    signed, algorithm, signature = _signed(der)
+    _, subject, key, attributes = _leading(signed, 4)
+    requests: dict[bytes, list[Element]] = {}
+    for attribute in attributes.members(FIRST, FIELDS_MAX):
+        with suppress(ValueError):
+            oid, values = _leading(attribute, 2)
+            if oid.encoded in _EXTENSION_REQUESTS:
+                requests.setdefault(oid.encoded, []).extend(values.members(SET)[:1])
+    lists = next((requests[oid] for oid in _EXTENSION_REQUESTS if oid in requests), [])
+    extensions = _distinct([each for listed in lists for each in _extensions(listed)])
+    start, end = _ZERO + _name(subject, only_texts=True) + key.encoded, _algorithm(algorithm) + signature.encoded
+
+    def assemble(kept: Iterable[Extension]) -> bytes:
+        listed = b"".join(each.encoded for each in kept)
+        attribute = listed and encode(SEQUENCE, _EXTENSION_REQUESTS[0], encode(SET, encode(SEQUENCE, listed)))
+        return encode(SEQUENCE, encode(SEQUENCE, start, encode(FIRST, attribute)), end)
+
+    return Parts(signed.encoded, subject.encoded, b"", extensions, assemble)
+
+
+def with_fields(signed: bytes, changed: dict[int, bytes], sign: Callable[[bytes], bytes]) -> bytes:
+    """Return a certificate with other bytes at some positions of its signed part, and a new signature."""
+    old, algorithm, _ = _leading(read(signed), 3)
+    new = encode(SEQUENCE, *(changed.get(at) or each.encoded for at, each in enumerate(old.members())))
+    return encode(SEQUENCE, new, algorithm.encoded, encode(BITS, b"\0", sign(new)))
+
+
+def _signed(der: bytes) -> list[Element]:
+    if len(der) > BYTES_MAX:
+        raise ValueError(f"it is not strict DER, and has more than {BYTES_MAX >> 10} KiB")
+    return _leading(read(der), 3)
+
+
+def _first(data: bytes) -> Element:
+    kind, method, number, header, content, _ = parser.parse(data)
+    if parser.emit(kind, method, number, content) != header + content:
+        raise ValueError("an ASN.1 length is indefinite or not minimal")
+    return Element(header[0], content, header + content)
+
+
+def _leading(sequence: Element, count: int) -> list[Element]:
+    members = sequence.members(most=FIELDS_MAX)
+    if len(members) < count:
+        raise ValueError("an ASN.1 sequence is incomplete")
+    return members[:count]
+
+
+def _algorithm(algorithm: Element) -> bytes:
+    members = algorithm.members()
+    if len(members) != 2 or members[0].encoded != _PSS:
+        return algorithm.encoded
+    parameters = (each.encoded for each in members[1].members() if each.encoded != _DEFAULT_TRAILER)
+    return encode(SEQUENCE, _PSS, encode(SEQUENCE, *parameters))
+
+
+def _time(time: Element) -> bytes:
+    """Return a time with seconds, in UTC."""
+    try:
+        moment = (core.GeneralizedTime if time.tag == TIME else core.UTCTime).load(time.encoded).native
+        return encode(TIME, f"{moment.astimezone(UTC):%Y%m%d%H%M%SZ}".zfill(15).encode())
+    except OverflowError:
+        raise ValueError("a time is out of range") from None
+
+
+def _name(name: Element, *, only_texts: bool = False) -> bytes:
+    parts = name.members(most=NAME_PARTS_MAX)
+    pairs = ([_leading(attribute, 2) for attribute in each.members(SET, FIELDS_MAX)] for each in parts)
+    sets = (sorted({_attribute(*pair) for pair in each if pair[1].tag in _TEXTS or not only_texts}) for each in pairs)
+    return encode(SEQUENCE, *(encode(SET, *attributes) for attributes in sets if attributes))
+
+
+def _attribute(oid: Element, value: Element) -> bytes:
+    if value.tag != T61 and not (value.tag == PRINTABLE and _NEARLY_PRINTABLE.fullmatch(value.content)):
+        return encode(SEQUENCE, oid.encoded, value.encoded)
+    try:
+        text = value.content.decode()
+    except UnicodeDecodeError:
+        text = value.content.decode("latin-1")
+    return encode(SEQUENCE, oid.encoded, encode(UTF8, text.encode()))
+
+
+def _extensions(listed: Element) -> list[Extension]:
+    found = []
+    for extension in listed.members():
+        match [each for each in extension.members(most=FIELDS_MAX) if each.encoded != _FALSE]:
+            case [oid, flag, value] if oid.tag == OID and flag.encoded == _TRUE and value.tag == OCTETS:
+                found.append(Extension(oid.encoded, is_critical=True, value=value.content))
+            case [oid, value] if oid.tag == OID and value.tag == OCTETS:
+                found.append(Extension(oid.encoded, is_critical=False, value=value.content))
+            case _:
+                raise ValueError("an extension is malformed")
+    return found
+
+
+def _distinct(extensions: list[Extension]) -> list[Extension]:
+    if len(extensions) > EXTENSIONS_MAX:
+        raise ValueError(f"there are more than {EXTENSIONS_MAX} extensions")
+    if len({each.oid for each in extensions}) < len(extensions):
+        raise ValueError("an extension appears twice")
+    return extensions
+
+
+# -- the values of extensions; an empty result omits the extension --
+
+
+def _basic_constraints(value: Element) -> bytes:
+    """Drop a spelled-out FALSE, and a path length that has no meaning without CA."""
+    members = value.members()
+    if members and members[0].tag == BOOLEAN and members[0].encoded != _FALSE:
+        return encode(SEQUENCE, *(each.encoded for each in members[:2]))
+    return encode(SEQUENCE)
+
+
+def _key_usage(value: Element) -> bytes:
+    """Drop trailing zeros, and the two bits that have no meaning without keyAgreement."""
+    if value.tag != BITS:
+        raise ValueError("the key usage is not a bit string")
+    bits = int.from_bytes(value.content[1:3].ljust(2, b"\0"))
+    bits &= 0xFF80 if bits & 0x0800 else 0xFE00
+    content = bits.to_bytes(2).rstrip(b"\0")
+    unused = (content[-1] & -content[-1]).bit_length() - 1 if content else 0
+    return encode(BITS, bytes([unused]), content)
+
+
+def _purposes(value: Element) -> bytes:
+    return value.encoded if value.members() else b""
+
+
+def _alternative_names(value: Element) -> bytes:
+    """Drop the two kinds of names that the library does not have."""
+    names = [_general_name(each) for each in value.members() if each.tag not in (_X400_ADDRESS, _EDI_NAME)]
+    return encode(SEQUENCE, *names) if names else b""
+
+
+def _general_name(name: Element) -> bytes:
+    return encode(name.tag, _name(read(name.content))) if name.tag == _DIRECTORY_NAME else name.encoded
+
+
+def _name_constraints(value: Element) -> bytes:
+    lists = ((each.tag, each.members(each.tag)) for each in value.members())
+    return encode(SEQUENCE, *(encode(tag, *map(_subtree, subtrees)) for tag, subtrees in lists if subtrees))
+
+
+def _subtree(subtree: Element) -> bytes:
+    """Drop the unused fields for distances, and the host bits of an address range."""
+    (base,) = _leading(subtree, 1)
+    if base.tag != _ADDRESS:
+        return encode(SEQUENCE, _general_name(base))
+    address, mask = base.content[: len(base.content) // 2], base.content[len(base.content) // 2 :]
+    return encode(SEQUENCE, encode(_ADDRESS, bytes(a & m for a, m in zip(address, mask, strict=True)), mask))
+
+
+_REPAIRS: Final[dict[bytes, Callable[[Element], bytes]]] = {
+    b"\x06\x03\x55\x1d" + bytes([number]): repair  # 2.5.29.number
+    for number, repair in {
+        15: _key_usage,
+        17: _alternative_names,
+        19: _basic_constraints,
+        30: _name_constraints,
+        37: _purposes,
+    }.items()
+}

@@ -1,0 +1,189 @@
+"""The configuration of a pod's agent, from its annotations. Vault's and OpenBao's agents read it too."""
+
+import json
+import posixpath
+from typing import Final
+
+import msgspec
+
+from conclave.kubernetes.injector.annotations import PREFIX, Annotations, InvalidPod, Json, filled, invalid
+
+HOME: Final = "/home/vault"
+CACHE_FOLDER: Final = "/vault/agent-cache"
+_DEFAULT_TEMPLATES: Final = {
+    "map": "{{ range $key, $value := .Data }}{{ $key }}: {{ $value }}\n{{ end }}",
+    "json": "{{ toJSON .Data }}\n",
+    "env": (  # for a shell to source; it takes the fields out of the envelope of KV version 2
+        '{{ $fields := .Data }}{{ if and (index .Data "metadata") (index .Data "data") }}{{ $fields = .Data.data }}{{ end }}'
+        '{{ range $key, $value := $fields }}export {{ regexReplaceAll "^[0-9]|[^A-Za-z0-9_]" "_" $key }}='
+        "'{{ print $value | replaceAll `'` `'\\''` }}'\n{{ end }}"
+    ),
+}
+
+
+def agent_config(notes: Annotations, token_file: str, *, is_init: bool) -> Json:
+    """Return the configuration of the init container or of the sidecar.
+
+    Args:
+        notes: of the pod.
+        token_file: the path of its service account token; empty if it has none.
+        is_init: whether the agent ends after it has written the files.
+    """
+    sinks = [f"{HOME}/.vault-token"]
+    if notes.flag("agent-inject-token"):
+        sinks.append(f"{secrets_folder(notes)}/token")
+    config = {
+        "pid_file": f"{HOME}/.pid",
+        "vault": server_settings(notes),
+        "auto_auth": {
+            "method": _method(notes, token_file),
+            "sink": [{"type": "file", "config": {"path": path}} for path in sinks],
+        },
+        "template": _templates(notes),
+        "template_config": _template_settings(notes),
+        "telemetry": {key: _json_or_text(value) for key, value in _family(notes, "agent-telemetry-").items()},
+        "disable_idle_connections": notes.words("agent-disable-idle-connections"),
+        "disable_keep_alives": notes.words("agent-disable-keep-alives"),
+    }
+    return {"exit_after_auth": is_init} | filled(config) | _proxy(notes, token_file, is_init=is_init)
+
+
+def server_settings(notes: Annotations) -> Json:
+    """Return the `vault` block."""
+    return filled(
+        {
+            "address": notes.matching("service", r"(https?|unix)://\S+", "an address such as https://vault:8200"),
+            "ca_cert": notes.text("ca-cert"),
+            "ca_path": notes.text("ca-key"),  # the annotation has this meaning in Vault too
+            "client_cert": notes.text("client-cert"),
+            "client_key": notes.text("client-key"),
+            "tls_server_name": notes.text("tls-server-name"),
+            "tls_skip_verify": notes.flag("tls-skip-verify"),
+        }
+    )
+
+
+def secret_names(notes: Annotations) -> list[str]:
+    """Return the NAME of each file that the annotations ask for."""
+    starts = ("agent-inject-secret-", "agent-inject-template-file-")
+    names = {name for start in starts for name in notes.suffixes(start) if notes.text(start + name)}
+    inline = [name for name in notes.suffixes("agent-inject-template-") if not name.startswith("file-")]
+    return sorted(names.union(name for name in inline if notes.text(f"agent-inject-template-{name}")))
+
+
+def secrets_folder(notes: Annotations, name: str = "") -> str:
+    """Return the folder of one file, or the common one."""
+    own = f"secret-volume-path-{name}"
+    annotation = own if notes.text(own) else "secret-volume-path"
+    return posixpath.normpath(notes.matching(annotation, r"/.+", "an absolute path"))
+
+
+def shares_cache(notes: Annotations) -> bool:
+    """Tell whether the sidecar takes over the token and the leases of the init container."""
+    has_both = notes.flag("agent-pre-populate") and not notes.flag("agent-pre-populate-only")
+    return has_both and notes.flag("agent-cache-enable")
+
+
+def _method(notes: Annotations, token_file: str) -> Json:
+    kind = notes.text("auth-type")
+    config = _family(notes, "auth-config-") | filled({"role": notes.text("role")})
+    if kind == "kubernetes":
+        if not config.get("role"):
+            raise InvalidPod(f"no Vault role found: set {PREFIX}role")
+        if not config.setdefault("token_path", token_file):
+            raise InvalidPod(
+                "failed to find service account volume mount: "
+                f"turn on automountServiceAccountToken, or set {PREFIX}agent-service-account-token-volume-name"
+            )
+    return filled(
+        {
+            "type": kind,
+            "mount_path": notes.text("auth-path"),
+            "namespace": notes.text("namespace"),
+            "min_backoff": notes.duration("auth-min-backoff"),
+            "max_backoff": notes.duration("auth-max-backoff"),
+            "exit_on_err": notes.flag("agent-auto-auth-exit-on-err"),
+            "config": config,
+        }
+    )
+
+
+def _templates(notes: Annotations) -> list[Json]:
+    by_file: dict[str, Json] = {}
+    for name in secret_names(notes):
+        template = _template(notes, name)
+        if by_file.setdefault(template["destination"], template) is not template:
+            raise InvalidPod(f"two secrets would be written to {template['destination']}")
+    return list(by_file.values())
+
+
+def _template(notes: Annotations, name: str) -> Json:
+    keeps_case = notes.flag(f"preserve-secret-case-{name}", default=notes.flag("preserve-secret-case"))
+    file = notes.text(f"agent-inject-file-{name}") or (name if keeps_case else name.lower())
+    if ".." in file.split("/"):
+        raise invalid(f"agent-inject-file-{name}", "a name within the folder of secrets")
+    return filled(
+        {
+            "destination": posixpath.normpath(f"{secrets_folder(notes, name)}/{file}"),
+            "perms": notes.matching(f"agent-inject-perms-{name}", r"0?[0-7]{3,4}", "a file mode such as 0640"),
+            "command": notes.text(f"agent-inject-command-{name}"),
+            "error_on_missing_key": notes.flag(f"error-on-missing-key-{name}"),
+            **_source(notes, name),
+        }
+    )
+
+
+def _source(notes: Annotations, name: str) -> Json:
+    if contents := notes.exact(f"agent-inject-template-{name}"):
+        source = {"contents": contents}
+    elif file := notes.text(f"agent-inject-template-file-{name}"):
+        source = {"source": file}
+    else:
+        body = _DEFAULT_TEMPLATES[notes.choice("agent-inject-default-template", _DEFAULT_TEMPLATES)]
+        path = json.dumps(notes.text(f"agent-inject-secret-{name}"), ensure_ascii=False)
+        return {"contents": "{{ with secret " + path + " }}" + body + "{{ end }}"}
+    return source | {
+        f"{side}_delimiter": notes.text(f"agent-template-{side}-delim-{name}") for side in ("left", "right")
+    }
+
+
+def _template_settings(notes: Annotations) -> Json:
+    threshold = notes.matching("template-lease-renewal-threshold", r"0|0?\.\d+|1(\.0+)?", "a number from 0 to 1")
+    return {"exit_on_retry_failure": notes.flag("template-config-exit-on-retry-failure")} | filled(
+        {
+            "static_secret_render_interval": notes.duration("template-static-secret-render-interval"),
+            "max_connections_per_host": notes.number("template-max-connections-per-host"),
+            "lease_renewal_threshold": float(threshold or 0),
+        }
+    )
+
+
+def _proxy(notes: Annotations, token_file: str, *, is_init: bool) -> Json:
+    """Return the blocks for the cache and the local listener."""
+    has_cache = shares_cache(notes) if is_init else notes.flag("agent-cache-enable")
+    can_quit = not is_init and notes.flag("agent-enable-quit")
+    if not (has_cache or can_quit):
+        return {}
+    port = notes.number("agent-cache-listener-port", 65535)
+    listener: Json = {"type": "tcp", "address": f"127.0.0.1:{port}", "tls_disable": True}
+    cache: Json = {}
+    if can_quit:
+        listener["agent_api"] = {"enable_quit": True}
+    if has_cache:
+        name = "agent-cache-use-auto-auth-token"
+        cache["use_auto_auth_token"] = "force" if notes.text(name) == "force" else notes.flag(name)
+    if shares_cache(notes):
+        optional = {"service_account_token_file": token_file, "exit_on_err": notes.flag("agent-cache-exit-on-err")}
+        cache["persist"] = {"type": "kubernetes", "path": CACHE_FOLDER} | filled(optional)
+    return {"listener": [listener], "cache": cache}
+
+
+def _family(notes: Annotations, start: str) -> Json:
+    return {key.replace("-", "_"): notes.text(start + key) for key in notes.suffixes(start)}
+
+
+def _json_or_text(text: str) -> object:
+    try:
+        return msgspec.json.decode(text)
+    except (msgspec.DecodeError, RecursionError):
+        return text

@@ -1,0 +1,130 @@
+"""A pod's annotations as typed values. The pod's own value wins, then the injector's setting, then `DEFAULTS`."""
+
+import re
+from collections.abc import Collection, Mapping
+from typing import Any, Final, TypeAlias
+
+import conclave
+from conclave.formats.durations import parse_seconds
+from conclave.formats.text import clean_value
+
+Json: TypeAlias = dict[str, Any]
+
+PREFIX: Final = "vault.hashicorp.com/"
+ANNOTATIONS_MAX: Final = 1000
+NUMBER_MAX: Final = 2**31 - 1
+"""The largest user id in Kubernetes."""
+DEFAULTS: Final = {
+    "agent-cache-listener-port": "8200",
+    "agent-cache-use-auto-auth-token": "true",
+    "agent-image": f"conclave:{conclave.__version__}",
+    "agent-inject-default-template": "map",
+    "agent-limits-cpu": "500m",
+    "agent-limits-mem": "128Mi",
+    "agent-pre-populate": "true",
+    "agent-requests-cpu": "250m",
+    "agent-requests-mem": "64Mi",
+    "agent-revoke-grace": "5",
+    "agent-run-as-group": "1000",
+    "agent-run-as-user": "100",
+    "agent-set-security-context": "true",
+    "auth-path": "auth/kubernetes",
+    "auth-type": "kubernetes",
+    "log-format": "standard",
+    "log-level": "info",
+    "secret-volume-path": "/vault/secrets",
+    "template-config-exit-on-retry-failure": "true",
+}
+_BOOLEANS: Final = {"true": True, "t": True, "1": True, "false": False, "f": False, "0": False}
+_QUANTITY: Final = re.compile(r"\+?(\d{1,20}(\.\d{0,20})?|\.\d{1,20})([KMGTPE]i|[numkMGTPE]|[eE][+-]?\d{1,2})?")
+
+
+class InvalidPod(Exception):
+    """A pod asks for an agent, but cannot get one. The message tells its author why."""
+
+
+def invalid(name: str, expected: str) -> InvalidPod:
+    """Return the error for an annotation. It leaves out the value, which could be a credential."""
+    return InvalidPod(f"{PREFIX}{name} must be {expected}")
+
+
+def filled(values: Json) -> Json:
+    """Return the entries that have a value."""
+    return {key: value for key, value in values.items() if value}
+
+
+class Annotations:
+    """The annotations of one pod, by their names without `PREFIX`. Each reader raises `InvalidPod` for a bad value."""
+
+    def __init__(self, of_pod: Mapping[str, str], defaults: Mapping[str, str]) -> None:
+        self._own = {name.removeprefix(PREFIX): value for name, value in of_pod.items() if name.startswith(PREFIX)}
+        if len(self._own) > ANNOTATIONS_MAX:
+            raise InvalidPod(f"a pod can have at most {ANNOTATIONS_MAX} annotations that begin with {PREFIX}")
+        self._defaults = {**DEFAULTS, **defaults}
+        self._used: set[str] = set()
+
+    def unused(self) -> list[str]:
+        """Return the pod's annotations that were never read: typing errors, or settings of a feature that is off."""
+        return sorted(self._own.keys() - self._used)
+
+    def suffixes(self, start: str) -> list[str]:
+        """Return the rest of each name that begins with `start`."""
+        return sorted(name.removeprefix(start) for name in self._own if name.startswith(start))
+
+    def exact(self, name: str) -> str:
+        """Return a value with its white space, even if it is empty."""
+        self._used.add(name)
+        return self._own.get(name, self._defaults.get(name, ""))
+
+    def text(self, name: str) -> str:
+        """Return a value without surrounding white space; an empty one counts as not given."""
+        return clean_value(self.exact(name)) or self._defaults.get(name) or DEFAULTS.get(name, "")
+
+    def words(self, name: str) -> list[str]:
+        """Return a list that is separated by commas."""
+        return self.text(name).replace(",", " ").split()
+
+    def flag(self, name: str, *, default: bool = False) -> bool:
+        """Return a boolean."""
+        text = self.text(name).lower()
+        if text and text not in _BOOLEANS:
+            raise invalid(name, "true or false")
+        return _BOOLEANS.get(text, default)
+
+    def choice(self, name: str, choices: Collection[str]) -> str:
+        """Return one of some words."""
+        text = self.text(name).lower()
+        if text not in choices:
+            raise invalid(name, f"one of {', '.join(choices)}")
+        return text
+
+    def matching(self, name: str, pattern: str, expected: str) -> str:
+        """Return a value that is empty or matches a regular expression."""
+        text = self.text(name)
+        if text and not re.fullmatch(pattern, text, re.ASCII):
+            raise invalid(name, expected)
+        return text
+
+    def number(self, name: str, maximum: int = NUMBER_MAX) -> int:
+        """Return a whole number; 0 if there is none."""
+        expected = f"a number from 0 to {maximum}"
+        number = int(self.matching(name, r"\d{1,10}", expected) or 0)
+        if number > maximum:
+            raise invalid(name, expected)
+        return number
+
+    def duration(self, name: str) -> str:
+        """Return a duration as it is written."""
+        text = self.text(name)
+        try:
+            parse_seconds(text or 0)
+        except ValueError:
+            raise invalid(name, "a duration such as 30s") from None
+        return text
+
+    def quantity(self, name: str) -> str:
+        """Return an amount of a resource. An empty value removes the default."""
+        text = clean_value(self.exact(name))
+        if text and not _QUANTITY.fullmatch(text):
+            raise invalid(name, "a quantity such as 250m or 64Mi")
+        return text

@@ -1,0 +1,201 @@
+"""The agent's two containers. They meet the Pod Security standard "restricted"."""
+
+import base64
+import shlex
+from typing import Final
+
+import jsonpatch
+import msgspec
+from msgspec import Struct
+
+from conclave.kubernetes.injector.agent_config import HOME, agent_config, server_settings
+from conclave.kubernetes.injector.annotations import PREFIX, Annotations, InvalidPod, Json, filled, invalid
+
+INIT: Final = "vault-agent-init"
+SIDECAR: Final = "vault-agent"
+CONFIG_FOLDER: Final = "/vault/configs"
+INIT_HOME: Final = "/vault/init-home"
+"""Where the sidecar finds the init container's token, to revoke it. Earlier, the leases in the first files would end."""
+CONFIG_BYTES_MAX: Final = 90 * 1024
+"""Linux limits a variable to 128 KiB, and base64 adds a third."""
+PATCH_OPERATIONS_MAX: Final = 64
+CONTAINER_BYTES_MAX: Final = 256 * 1024
+"""Each `copy` in a user's patch can double the container."""
+_POD_FIELDS: Final = {"NAMESPACE": "metadata.namespace", "HOST_IP": "status.hostIP", "POD_IP": "status.podIP"}
+_RESOURCES: Final = {"cpu": "cpu", "memory": "mem", "ephemeral-storage": "ephemeral"}
+_SERVER_VARIABLES: Final = {
+    "address": "VAULT_ADDR",
+    "ca_cert": "VAULT_CACERT",
+    "ca_path": "VAULT_CAPATH",
+    "client_cert": "VAULT_CLIENT_CERT",
+    "client_key": "VAULT_CLIENT_KEY",
+    "tls_server_name": "VAULT_TLS_SERVER_NAME",
+    "tls_skip_verify": "VAULT_SKIP_VERIFY",
+}
+
+
+class Agent(Struct, frozen=True):
+    """The inputs of both containers.
+
+    Attributes:
+        notes: the pod's annotations.
+        spec: the pod's, without agents.
+        mounts: all of the agent's but its home.
+        token_file: the path of the service account token; empty if there is none.
+        authority_pem: the server's CA certificate; may be empty.
+    """
+
+    notes: Annotations
+    spec: Json
+    mounts: list[Json]
+    token_file: str
+    authority_pem: str
+
+
+def init_container(agent: Agent) -> Json:
+    """Return the container that writes the files before the application starts."""
+    return _patched(_container(agent, is_init=True), agent.notes, "agent-init-json-patch")
+
+
+def sidecar(agent: Agent) -> Json:
+    """Return the container that keeps the files up to date."""
+    notes, container = agent.notes, _container(agent, is_init=False)
+    if notes.flag("agent-native-sidecar"):
+        container["restartPolicy"] = "Always"
+    if _revokes_init_token(notes):
+        container["volumeMounts"].append({"name": "home-init", "mountPath": INIT_HOME, "readOnly": True})
+    if notes.flag("agent-revoke-on-shutdown") and not _revokes_after_agent(notes):
+        script = f"/bin/sleep {notes.number('agent-revoke-grace')} && {_revocation(notes)}"
+        container["lifecycle"] = {"preStop": {"exec": {"command": ["/bin/sh", "-c", script]}}}
+    return _patched(container, notes, "agent-json-patch")
+
+
+def _revokes_after_agent(notes: Annotations) -> bool:
+    """A native sidecar outlives its preStop hook, and would log in again. It gets SIGTERM after the application has ended."""
+    return notes.flag("agent-revoke-on-shutdown") and notes.flag("agent-native-sidecar")
+
+
+def _revokes_init_token(notes: Annotations) -> bool:
+    return notes.flag("agent-revoke-on-shutdown") and notes.flag("agent-pre-populate")
+
+
+def _revocation(notes: Annotations) -> str:
+    """Return a command that revokes the pod's tokens. It succeeds also if one is missing, expired or already revoked."""
+    settings = server_settings(notes) | filled({"namespace": notes.text("namespace")})
+    flags = shlex.join(f"-{key.replace('_', '-')}={value}" for key, value in settings.items())
+    homes = f"{HOME} {INIT_HOME}" if _revokes_init_token(notes) else HOME
+    revoke = f"HOME=$home /bin/vault token revoke {flags} -self"
+    return f"for home in {homes}; do [ ! -s $home/.vault-token ] || {revoke} || true; done"
+
+
+def _agent_script(notes: Annotations, file: str, *, is_init: bool) -> str:
+    if is_init or not _revokes_after_agent(notes):
+        return f"exec vault agent -config={file}"
+    stop = f"kill $! || true; wait; {_revocation(notes)}; exit 0"
+    return f"vault agent -config={file} & trap {shlex.quote(stop)} TERM; wait $!"
+
+
+def _container(agent: Agent, *, is_init: bool) -> Json:
+    notes = agent.notes
+    if notes.text("agent-configmap"):
+        script = _agent_script(notes, f"{CONFIG_FOLDER}/{'config-init' if is_init else 'config'}.hcl", is_init=is_init)
+        variables = {_SERVER_VARIABLES[key]: str(value) for key, value in server_settings(notes).items()}
+        variables["VAULT_NAMESPACE"] = notes.text("namespace")
+    else:
+        file = f"{HOME}/config.json"
+        script = f'echo "$VAULT_CONFIG" | base64 -d >{file}; {_agent_script(notes, file, is_init=is_init)}'
+        variables = {"VAULT_CONFIG": _encoded(agent_config(notes, agent.token_file, is_init=is_init))}
+    resources = {
+        kind: filled({name: notes.quantity(f"agent-{kind}-{short}") for name, short in _RESOURCES.items()})
+        for kind in ("requests", "limits")
+    }
+    return filled(
+        {
+            "name": INIT if is_init else SIDECAR,
+            "image": notes.text("agent-image"),
+            "command": ["/bin/sh", "-ec"],
+            "args": [script],
+            "env": _environment(agent, variables),
+            "volumeMounts": [{"name": "home-init" if is_init else "home-sidecar", "mountPath": HOME}, *agent.mounts],
+            "resources": filled(resources),
+            "securityContext": _security(agent) if notes.flag("agent-set-security-context") else {},
+        }
+    )
+
+
+def _encoded(config: Json) -> str:
+    content = msgspec.json.encode(config)
+    if len(content) > CONFIG_BYTES_MAX:
+        raise InvalidPod(f"the configuration is longer than {CONFIG_BYTES_MAX} bytes: use {PREFIX}agent-configmap")
+    return base64.b64encode(content).decode()
+
+
+def _environment(agent: Agent, variables: dict[str, str]) -> list[Json]:
+    notes = agent.notes
+    texts = {
+        "HOME": HOME,
+        "VAULT_LOG_LEVEL": notes.choice("log-level", ("trace", "debug", "info", "warn", "warning", "err", "error")),
+        "VAULT_LOG_FORMAT": notes.choice("log-format", ("standard", "json")),
+        "VAULT_CACERT_BYTES": "" if notes.text("ca-cert") or notes.text("ca-key") else agent.authority_pem,
+        "VAULT_CLIENT_TIMEOUT": notes.duration("client-timeout"),
+        "VAULT_MAX_RETRIES": notes.matching("client-max-retries", r"\d{1,9}", "a number"),
+        "HTTPS_PROXY": notes.text("proxy-address"),
+        "GOMAXPROCS": notes.text("go-max-procs"),  # for an agent-image of Vault or OpenBao
+        **variables,
+    }
+    found: list[Json] = [
+        {"name": name, "valueFrom": {"fieldRef": {"fieldPath": path}}} for name, path in _POD_FIELDS.items()
+    ]
+    found += [{"name": name, "value": value} for name, value in filled(texts).items()]
+    if notes.text("auth-type") == "aws":  # EKS has put the role's settings into the application's containers only
+        inherited = {each["name"]: each for app in agent.spec["containers"] for each in app.get("env", ())}
+        found += [each for name, each in inherited.items() if name.startswith("AWS_")]
+    return found
+
+
+def _security(agent: Agent) -> Json:
+    notes, of_pod = agent.notes, agent.spec.get("securityContext", {})
+    group = notes.number("agent-run-as-group")
+    if notes.flag("agent-run-as-same-user"):
+        user = (of_pod | agent.spec["containers"][0].get("securityContext", {})).get("runAsUser")
+        if not user:
+            raise InvalidPod(f"{PREFIX}agent-run-as-same-user needs a runAsUser other than 0 for the first container")
+    else:
+        user = notes.number("agent-run-as-user")
+    return {
+        "runAsUser": user,
+        "runAsGroup": group,
+        "runAsNonRoot": bool(user and group),
+        "readOnlyRootFilesystem": True,
+        "allowPrivilegeEscalation": False,
+        "capabilities": {"drop": ["ALL"]},
+        "seccompProfile": of_pod.get("seccompProfile", {"type": "RuntimeDefault"}),
+    }
+
+
+def _patched(container: Json, notes: Annotations, name: str) -> Json:
+    """Apply the user's patch (RFC 6902)."""
+    if not notes.text(name):
+        return container
+    patched = msgspec.json.decode(msgspec.json.encode(container))  # a copy, because the containers share parts
+    try:
+        operations = msgspec.json.decode(notes.text(name), type=list[Json])
+        if len(operations) > PATCH_OPERATIONS_MAX:
+            raise invalid(name, f"a patch of at most {PATCH_OPERATIONS_MAX} operations")
+        for operation in operations:
+            patched = jsonpatch.apply_patch(patched, [operation], in_place=True)
+            if len(msgspec.json.encode(patched)) > CONTAINER_BYTES_MAX:
+                raise invalid(name, f"a patch that keeps the container below {CONTAINER_BYTES_MAX} bytes")
+        return msgspec.convert(patched, Json)
+    except (msgspec.MsgspecError, *_PATCH_ERRORS):
+        raise invalid(name, "a JSON patch that fits the agent's container") from None
+
+
+_PATCH_ERRORS: Final = (
+    jsonpatch.JsonPatchException,
+    jsonpatch.JsonPointerException,
+    LookupError,  # the library passes these on for operations with values of the wrong type
+    TypeError,
+    ValueError,
+    RecursionError,
+)

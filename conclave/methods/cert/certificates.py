@@ -1,0 +1,64 @@
+"""Reads X.509 certificates and their parts, also those that are not strict DER. Pure.
+
+Source: RFC 5280, section 4.
+"""
+
+from functools import lru_cache
+from typing import Final, TypeVar
+
+from cryptography import x509
+from cryptography.x509.oid import ExtendedKeyUsageOID
+
+from conclave.formats.x509.reader import LIBRARY_ERRORS, Certificate, read_certificates
+
+E = TypeVar("E", bound=x509.ExtensionType)
+
+UNREADABLE: Final = LIBRARY_ERRORS
+"""The library's errors for malformed certificates, CRLs and OCSP answers."""
+_TEXT_TAGS: Final = {0x0C: "utf-8", 0x12: "ascii", 0x13: "ascii", 0x14: "latin-1", 0x16: "ascii", 0x1E: "utf-16-be"}
+"""The encodings of ASN.1's string types, by tag."""
+
+
+@lru_cache(maxsize=1024)
+def read_bundle(text: str) -> tuple[Certificate, ...]:
+    """Return the certificates of a PEM text; none for an empty text. Raises one of `UNREADABLE`."""
+    if not text:
+        return ()
+    return tuple(map(with_key, read_certificates(text.encode(), "certificate")))
+
+
+def with_key(certificate: Certificate) -> Certificate:
+    """Parse the key, which the library reads lazily, so that later uses cannot fail. Raises one of `UNREADABLE`."""
+    certificate.public_key()
+    return certificate
+
+
+def extension(certificate: Certificate, kind: type[E]) -> E | None:
+    """Return an extension, if the certificate has it."""
+    return next((each.value for each in certificate.extensions if isinstance(each.value, kind)), None)
+
+
+def extension_bytes(certificate: Certificate, oid: str) -> bytes | None:
+    """Return the DER value of the extension with this dotted OID, if the certificate has it."""
+    return next((each.value.public_bytes() for each in certificate.extensions if each.oid.dotted_string == oid), None)
+
+
+def text_in(der: bytes) -> str:
+    """Return the text of an ASN.1 string; empty for other values."""
+    if len(der) < 2 or der[0] not in _TEXT_TAGS:
+        return ""
+    length_bytes = der[1] & 0x7F if der[1] & 0x80 else 0
+    return der[2 + length_bytes :].decode(_TEXT_TAGS[der[0]], "replace")
+
+
+def is_authority(certificate: Certificate) -> bool:
+    """Whether a certificate may issue others."""
+    constraints = extension(certificate, x509.BasicConstraints)
+    return constraints is not None and constraints.ca
+
+
+def allows_clients(certificate: Certificate) -> bool:
+    """Whether the extended key usage, if there is one, allows client authentication."""
+    usages = extension(certificate, x509.ExtendedKeyUsage)
+    wanted = {ExtendedKeyUsageOID.CLIENT_AUTH, ExtendedKeyUsageOID.ANY_EXTENDED_KEY_USAGE}
+    return usages is None or not wanted.isdisjoint(usages)

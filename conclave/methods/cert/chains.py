@@ -1,0 +1,171 @@
+"""Checks of a client's certificates against a role: the path to a trusted certificate, and the role's constraints.
+
+OpenSSL validates the path: signatures, validity periods, path lengths and name constraints. Every CA of a role is a trust
+anchor, even an intermediate one. A role with a client's certificate accepts exactly that certificate. Only CAs sign, and
+no certificate may have an unknown critical extension.
+
+Source: RFC 5280, section 6.
+"""
+
+import hashlib
+from collections.abc import Sequence
+from datetime import datetime
+from functools import lru_cache
+from typing import TYPE_CHECKING, Final
+
+from cryptography import x509
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
+from cryptography.x509.oid import NameOID
+
+from conclave.crypto.critical_extensions import unknown_critical
+from conclave.formats.globs import matches_glob
+from conclave.formats.x509.reader import Certificate
+from conclave.methods.cert.certificates import (
+    UNREADABLE,
+    allows_clients,
+    extension,
+    extension_bytes,
+    is_authority,
+    read_bundle,
+    text_in,
+    with_key,
+)
+from conclave.methods.cert.roles import Role
+from conclave.sdk.auth.patterns import any_in_turns, glob_steps
+from conclave.sdk.errors import InvalidRequest
+
+if TYPE_CHECKING:
+    from OpenSSL.crypto import X509
+
+CHAIN_MAX: Final = 10
+"""Limit of the certificates that a client presents."""
+UNPROVEN_CHARACTERS_MAX: Final = 256
+_WEAK_HASHES: Final = frozenset({"md5", "sha1"})
+
+
+def presented(encoded: Sequence[bytes], now: datetime) -> list[Certificate]:
+    """Return a client's certificates, its own first.
+
+    Raises:
+        InvalidRequest: there are none or too many, one is malformed, or the first is not valid at this time.
+    """
+    if not encoded:
+        raise InvalidRequest("no client certificate found")
+    if len(encoded) > CHAIN_MAX:
+        raise InvalidRequest(f"a client's chain has at most {CHAIN_MAX} certificates")
+    try:
+        chain = [with_key(Certificate(each)) for each in encoded]
+    except UNREADABLE:
+        raise InvalidRequest("failed to parse the client's certificate") from None
+    if not chain[0].not_valid_before_utc <= now <= chain[0].not_valid_after_utc:
+        raise InvalidRequest("failed to verify client's certificate: certificate has expired or is not yet valid")
+    return chain
+
+
+def trusted_chain(chain: Sequence[Certificate], role: Role, now: datetime) -> list[Certificate]:
+    """Return the path from a client's certificate to one that the role trusts; empty if there is none."""
+    from OpenSSL import crypto  # noqa: PLC0415  # Only nodes with a TLS listener load it.
+
+    trusted = read_bundle(role.certificate)
+    if not is_authority(trusted[0]):
+        return [chain[0]] if chain[0] == trusted[0] and not unknown_critical(chain[0].extensions) else []
+    issuers = [each.issuer for each in chain]
+    anchors = [
+        each for each in trusted if each == chain[0] or (_may_sign(each) and (each in chain or each.subject in issuers))
+    ]
+    if not anchors:
+        return []
+    store = crypto.X509Store()
+    store.set_flags(crypto.X509StoreFlags.PARTIAL_CHAIN)
+    store.set_time(now)
+    try:
+        for anchor in anchors:
+            store.add_cert(_for_openssl(anchor))
+        own, *others = map(_for_openssl, chain)
+        verified = crypto.X509StoreContext(store, own, others).get_verified_chain()
+        given = {_for_openssl(each).digest("sha256"): each for each in (*chain, *anchors)}
+        path = [given[each.digest("sha256")] for each in verified]
+        hashes = {algorithm.name for each in path[:-1] if (algorithm := each.view.signature_hash_algorithm)}
+    except (crypto.X509StoreContextError, crypto.Error, *UNREADABLE):
+        return []
+    is_sound = hashes.isdisjoint(_WEAK_HASHES) and all(map(_may_sign, path[1:]))
+    return path if is_sound and all(map(allows_clients, path)) else []
+
+
+def _may_sign(certificate: Certificate) -> bool:
+    """OpenSSL also takes a trust anchor whose key usage alone allows it. Roots of version 1 cannot have constraints."""
+    return is_authority(certificate) or certificate.view.version is x509.Version.v1
+
+
+@lru_cache(maxsize=256)
+def _for_openssl(certificate: Certificate) -> "X509":
+    from OpenSSL.crypto import FILETYPE_ASN1, load_certificate  # noqa: PLC0415  # as above
+
+    return load_certificate(FILETYPE_ASN1, certificate.der)
+
+
+async def meets_constraints(certificate: Certificate, role: Role) -> bool:
+    """Whether each list of patterns in the role matches one value, and every required extension matches."""
+    names = extension(certificate, x509.SubjectAlternativeName) or ()
+    common = [_common_name(certificate)]
+    kinds = x509.DNSName, x509.RFC822Name, x509.UniformResourceIdentifier
+    hosts, emails, uris = ([name.value for name in names if isinstance(name, kind)] for kind in kinds)
+    constraints = (
+        (role.allowed_names, common + hosts + emails),
+        (role.allowed_common_names, common),
+        (role.allowed_dns_sans, hosts),
+        (role.allowed_email_sans, emails),
+        (role.allowed_uri_sans, uris),
+        (role.allowed_organizational_units, _subject(certificate, NameOID.ORGANIZATIONAL_UNIT_NAME)),
+        (role.allowed_organizations, _subject(certificate, NameOID.ORGANIZATION_NAME)),
+    )
+    for patterns, values in constraints:
+        if patterns and not await any_in_turns(glob_steps(patterns, values)):
+            return False
+    return not await any_in_turns(not _has_extension(certificate, each) for each in role.required_extensions or ())
+
+
+def _has_extension(certificate: Certificate, required: str) -> bool:
+    oid, _, pattern = required.removeprefix("hex:").partition(":")
+    value = extension_bytes(certificate, oid)
+    if value is None:
+        return False
+    if required.startswith("hex:"):
+        return matches_glob(pattern.lower(), value.hex())
+    return matches_glob(pattern, text_in(value))
+
+
+def metadata(certificate: Certificate, role: Role) -> dict[str, str]:
+    """Return the metadata that a token gets from a certificate."""
+    subject_key = extension(certificate, x509.SubjectKeyIdentifier)
+    authority_key = extension(certificate, x509.AuthorityKeyIdentifier)
+    values = {oid: extension_bytes(certificate, oid) for oid in role.allowed_metadata_extensions or ()}
+    return {oid.replace(".", "-"): text_in(value) for oid, value in values.items() if value is not None} | {
+        "authority_key_id": (authority_key.key_identifier or b"").hex(":") if authority_key else "",
+        "common_name": _common_name(certificate),
+        "serial_number": str(certificate.serial_number),
+        "subject_key_id": subject_key.digest.hex(":") if subject_key else "",
+    }
+
+
+def unproven_metadata(der: bytes) -> dict[str, str]:
+    """Return the metadata of a refused certificate, shortened because anybody can send one; none if it is malformed."""
+    try:
+        return {key: text[:UNPROVEN_CHARACTERS_MAX] for key, text in metadata(Certificate(der), Role()).items()}
+    except UNREADABLE:
+        return {}
+
+
+def identity(certificate: Certificate) -> str:
+    """Return a hash of the key, subject and issuer. A certificate that is reissued for the same key keeps it."""
+    key = certificate.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
+    return hashlib.sha256(key + certificate.subject.public_bytes() + certificate.issuer.public_bytes()).hexdigest()
+
+
+def _common_name(certificate: Certificate) -> str:
+    """Return the most specific common name, which is the last."""
+    return next(reversed(_subject(certificate, NameOID.COMMON_NAME)), "")
+
+
+def _subject(certificate: Certificate, oid: x509.ObjectIdentifier) -> list[str]:
+    return [str(each.value) for each in certificate.subject.get_attributes_for_oid(oid)]

@@ -1,0 +1,243 @@
+"""OCSP: asks responders whether a client's certificate is revoked.
+
+An answer counts if it is about this certificate, is current, and is signed by the issuer, by a certificate in the role's
+`ocsp_ca_certificates`, or by a responder that one of these has certified for OCSP. It is cached until its `nextUpdate`.
+Addresses come from the role, or from a certificate that the role already trusts.
+
+A role that fails open admits a client only if no responder can be reached, or they do not know the certificate. An invalid
+answer is not an outage, and a revocation counts however old it is.
+
+Source: RFC 6960, sections 3.2 and 4.2.2.2, and appendix A.
+"""
+
+import asyncio
+import hashlib
+from collections import OrderedDict
+from collections.abc import Sequence
+from datetime import datetime, timedelta
+from typing import Final, Literal, NamedTuple
+
+from cryptography import x509
+from cryptography.exceptions import InvalidSignature
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding, rsa
+from cryptography.hazmat.primitives.serialization import Encoding
+from cryptography.x509 import ocsp
+from cryptography.x509.oid import AuthorityInformationAccessOID, ExtendedKeyUsageOID
+from msgspec import Struct
+
+from conclave.formats.redaction import shown_address
+from conclave.formats.x509.reader import Certificate
+from conclave.methods.cert.certificates import UNREADABLE, extension, read_bundle
+from conclave.methods.cert.roles import RESPONDERS_MAX, Role
+from conclave.sdk.connectors.http_client import CALL_SECONDS_MAX, HttpClients
+from conclave.sdk.errors import Unavailable
+
+Status = Literal["good", "revoked", "unknown"]
+
+ANSWER_BYTES_MAX: Final = 32 * 1024
+RETRY_SECONDS: Final = 0.1
+CLOCK_TOLERANCE: Final = timedelta(minutes=5)
+"""How far a responder's clock may be ahead."""
+_STATUS: Final[dict[ocsp.OCSPCertStatus, Status]] = {
+    ocsp.OCSPCertStatus.GOOD: "good",
+    ocsp.OCSPCertStatus.REVOKED: "revoked",
+    ocsp.OCSPCertStatus.UNKNOWN: "unknown",
+}
+
+
+class Unverifiable(Unavailable):
+    """There is no status, and not because of an outage: an answer is invalid, or no request can be made."""
+
+
+class CacheSettings(Struct, frozen=True):
+    """The number of cached answers."""
+
+    size: int
+
+
+class _Question(NamedTuple):
+    request: ocsp.OCSPRequest
+    signers: Sequence[Certificate]
+    role: Role
+    now: datetime
+
+
+class _Answer(NamedTuple):
+    status: Status
+    cached_until: datetime
+
+
+class Responders:
+    """Connections to responders, and their cached answers."""
+
+    def __init__(self, settings: CacheSettings) -> None:
+        self._size = settings.size
+        self._clients = HttpClients()
+        self._answers: OrderedDict[Certificate, tuple[Role, _Answer]] = OrderedDict()
+
+    def cached(self, role: Role, certificate: Certificate, now: datetime) -> Status | None:
+        """Return a status that is still current, and was obtained with the same settings."""
+        if certificate not in self._answers:
+            return None
+        asked_for, answer = self._answers[certificate]
+        return answer.status if asked_for == role and now < answer.cached_until else None
+
+    def was_revoked(self, certificate: Certificate) -> bool:
+        """Whether the last answer, current or not, calls a certificate revoked."""
+        return certificate in self._answers and self._answers[certificate][1].status == "revoked"
+
+    async def ask(self, role: Role, certificates: Sequence[Certificate], now: datetime) -> Status:
+        """Return the status of the first certificate. Its issuer is among the others, or in the role.
+
+        Raises:
+            Unverifiable: see there.
+            Unavailable: no responder can be reached.
+        """
+        own, extra = certificates[0], read_bundle(role.ocsp_ca_certificates)
+        candidates = (*read_bundle(role.certificate), *extra, *certificates)
+        issuer = next((each for each in candidates if own.is_issued_by(each)), None)
+        addresses = role.ocsp_servers_override or _addresses_in(own)
+        if issuer is None:
+            raise Unverifiable("the certificate's issuer is unknown: add it to ocsp_ca_certificates")
+        if not addresses:
+            raise Unverifiable("the certificate names no OCSP responder: set ocsp_servers_override")
+        answer = await self._decide(addresses, _Question(_request(own, issuer), (issuer, *extra), role, now))
+        if answer.status != "unknown":
+            self._answers[own] = role, answer
+            if len(self._answers) > self._size:
+                self._answers.popitem(last=False)
+        return answer.status
+
+    async def aclose(self) -> None:
+        """Close the connections."""
+        await self._clients.aclose()
+
+    async def _decide(self, addresses: Sequence[str], question: _Question) -> _Answer:
+        """Ask the responders in order. "revoked" overrides "good", then come invalid answers, then "unknown"."""
+        answers: dict[Status, _Answer] = {}
+        failures: list[Unavailable] = []
+        for address in addresses:
+            answer = await self._with_retries(address, question, CALL_SECONDS_MAX / len(addresses), failures)
+            if answer is None:
+                continue
+            if answer.status == "revoked" or (answer.status == "good" and not question.role.ocsp_query_all_servers):
+                return answer
+            answers[answer.status] = answer
+        if "good" in answers:
+            return answers["good"]
+        reasons = dict.fromkeys(map(str, failures))
+        if any(isinstance(each, Unverifiable) for each in failures):
+            raise Unverifiable(*reasons)
+        if not answers:
+            raise Unavailable(*reasons)
+        return answers["unknown"]
+
+    async def _with_retries(
+        self, address: str, question: _Question, seconds_max: float, failures: list[Unavailable]
+    ) -> _Answer | None:
+        """Return a responder's answer; without one, add the failures of all attempts."""
+        failed: list[Unavailable] = []
+        try:
+            async with asyncio.timeout(seconds_max):
+                for retry in range(question.role.ocsp_max_retries + 1):
+                    await asyncio.sleep(RETRY_SECONDS if retry else 0)
+                    try:
+                        return await self._once(address, question)
+                    except Unavailable as error:
+                        failed.append(error)
+        except TimeoutError:
+            failed.append(Unavailable(f"{shown_address(address)} does not answer in time"))
+        failures.extend(failed)
+        return None
+
+    async def _once(self, address: str, question: _Question) -> _Answer:
+        content, headers = question.request.public_bytes(Encoding.DER), {"Content-Type": "application/ocsp-request"}
+        reply = await self._clients.call("POST", address.strip(), value=content, headers=headers)
+        if not reply.is_success:
+            raise Unverifiable(f"{shown_address(address)}: {reply.status} {reply.reason}")
+        try:
+            return _verified(reply.body, question)
+        except UNREADABLE as error:
+            raise Unverifiable(f"{shown_address(address)}: invalid OCSP answer: {str(error)[:200]}") from None
+
+
+def _request(own: Certificate, issuer: Certificate) -> ocsp.OCSPRequest:
+    """Return a request with the issuer's name in its original bytes."""
+    algorithm = hashes.SHA1()  # noqa: S303  # It only names the issuer, and many responders support no other.
+    key_hash = ocsp.OCSPRequestBuilder().add_certificate(own.view, issuer.view, algorithm).build().issuer_key_hash
+    name_hash = hashlib.sha1(own.issuer_der, usedforsecurity=False).digest()
+    return ocsp.OCSPRequestBuilder().add_certificate_by_hash(name_hash, key_hash, own.serial_number, algorithm).build()
+
+
+def _addresses_in(certificate: Certificate) -> list[str]:
+    return [
+        each.access_location.value
+        for each in extension(certificate, x509.AuthorityInformationAccess) or ()
+        if each.access_method == AuthorityInformationAccessOID.OCSP
+        and isinstance(each.access_location, x509.UniformResourceIdentifier)
+    ][:RESPONDERS_MAX]
+
+
+def _verified(content: bytes, question: _Question) -> _Answer:
+    """Return a responder's answer, or raise one of `UNREADABLE` with the reason."""
+    if len(content) > ANSWER_BYTES_MAX:
+        raise ValueError(f"it has more than {ANSWER_BYTES_MAX} bytes")
+    response = ocsp.load_der_ocsp_response(content)
+    if response.response_status is not ocsp.OCSPResponseStatus.SUCCESSFUL:
+        raise ValueError(f"its status is {response.response_status.name}")
+    enclosed = [Certificate(each.public_bytes(Encoding.DER)) for each in response.certificates]
+    delegates = [each for each in enclosed if _is_delegate(each, question)]
+    if not any(_has_signed(signer, response) for signer in (*question.signers, *delegates)):
+        raise ValueError("its signer is not trusted")
+    single = next((each for each in response.responses if _subject_of(each) == _subject_of(question.request)), None)
+    if single is None:
+        raise ValueError("it is about another certificate")
+    try:
+        return _Answer(_STATUS[single.certificate_status], _current_until(single, question))
+    except ValueError:
+        if single.certificate_status is ocsp.OCSPCertStatus.REVOKED:
+            return _Answer("revoked", question.now)
+        raise
+
+
+def _current_until(single: ocsp.OCSPSingleResponse, question: _Question) -> datetime:
+    """Return how long an answer may be cached, or raise `ValueError` if it is not current."""
+    issued, expires, now = single.this_update_utc, single.next_update_utc, question.now
+    if issued > now + CLOCK_TOLERANCE or (expires is not None and expires < now):
+        raise ValueError("it is not current")
+    left_seconds = ((expires or now) - now).total_seconds()
+    if question.role.ocsp_this_update_max_age:
+        left_seconds = min(left_seconds, question.role.ocsp_this_update_max_age - (now - issued).total_seconds())
+        if left_seconds < 0:
+            raise ValueError("it is older than ocsp_this_update_max_age")
+    return now + timedelta(seconds=left_seconds)
+
+
+def _subject_of(message: ocsp.OCSPRequest | ocsp.OCSPSingleResponse) -> tuple[int, bytes, bytes]:
+    return message.serial_number, message.issuer_name_hash, message.issuer_key_hash
+
+
+def _is_delegate(certificate: Certificate, question: _Question) -> bool:
+    return (
+        ExtendedKeyUsageOID.OCSP_SIGNING in (extension(certificate, x509.ExtendedKeyUsage) or ())
+        and certificate.not_valid_before_utc <= question.now <= certificate.not_valid_after_utc
+        and any(certificate.is_issued_by(signer) for signer in question.signers)
+    )
+
+
+def _has_signed(signer: Certificate, response: ocsp.OCSPResponse) -> bool:
+    key, algorithm = signer.public_key(), response.signature_hash_algorithm
+    signed = response.signature, response.tbs_response_bytes
+    try:
+        if isinstance(key, ed25519.Ed25519PublicKey):
+            key.verify(*signed)
+        elif isinstance(key, rsa.RSAPublicKey) and algorithm is not None:
+            key.verify(*signed, padding.PKCS1v15(), algorithm)
+        elif isinstance(key, ec.EllipticCurvePublicKey) and algorithm is not None:
+            key.verify(*signed, ec.ECDSA(algorithm))
+        else:
+            return False
+    except InvalidSignature:
+        return False
+    return True

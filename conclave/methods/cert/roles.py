@@ -1,0 +1,141 @@
+"""A role of the cert method: trusted certificates, constraints on the client's certificate, and OCSP settings. Pure."""
+
+import re
+from typing import Annotated, Final
+
+from msgspec import Meta, Struct, structs
+
+from conclave.formats.durations import Seconds
+from conclave.formats.x509.reader import Certificate
+from conclave.methods.cert.certificates import UNREADABLE, allows_clients, is_authority, read_bundle
+from conclave.sdk.auth import token_fields
+from conclave.sdk.auth.checks import overwritten
+from conclave.sdk.auth.token_fields import TokenFields
+from conclave.sdk.connectors.http_client import check_address
+from conclave.sdk.engine import TokenParameters
+from conclave.sdk.errors import InvalidRequest
+
+BUNDLE_CHARACTERS_MAX: Final = 64 * 1024
+PATTERNS_MAX: Final = 256
+"""Limit of the entries of each list."""
+PATTERN_CHARACTERS_MAX: Final = 1024
+RESPONDERS_MAX: Final = 8
+RETRIES_MAX: Final = 10
+_REQUIRED_EXTENSION: Final = re.compile(r"(hex:)?\d+(\.\d+)+:")
+
+
+class Role(Struct, frozen=True, array_like=True):
+    """A stored role, with the names of the API. New fields come last, with defaults."""
+
+    certificate: str = ""
+    display_name: str = ""
+    parameters: TokenParameters = TokenParameters()
+    allowed_names: list[str] | None = None
+    allowed_common_names: list[str] | None = None
+    allowed_dns_sans: list[str] | None = None
+    allowed_email_sans: list[str] | None = None
+    allowed_uri_sans: list[str] | None = None
+    allowed_organizational_units: list[str] | None = None
+    allowed_organizations: list[str] | None = None
+    required_extensions: list[str] | None = None
+    allowed_metadata_extensions: list[str] | None = None
+    ocsp_enabled: bool = False
+    ocsp_ca_certificates: str = ""
+    ocsp_servers_override: list[str] | None = None
+    ocsp_fail_open: bool = False
+    ocsp_query_all_servers: bool = False
+    ocsp_this_update_max_age: int = 0
+    ocsp_max_retries: int = 4
+
+
+class WriteRole(TokenFields):
+    """The fields of a role; missing ones stay unchanged."""
+
+    certificate: Annotated[str | None, Meta(description="Trusted CAs, or one client's certificate, as PEM.")] = None
+    display_name: Annotated[str | None, Meta(description="Display name of tokens; by default the role's name.")] = None
+    allowed_names: Annotated[
+        list[str] | None, Meta(description="Patterns for the common name, a DNS name or an email address.")
+    ] = None
+    allowed_common_names: Annotated[list[str] | None, Meta(description="Patterns for the common name.")] = None
+    allowed_dns_sans: Annotated[list[str] | None, Meta(description="Patterns for a DNS name.")] = None
+    allowed_email_sans: Annotated[list[str] | None, Meta(description="Patterns for an email address.")] = None
+    allowed_uri_sans: Annotated[list[str] | None, Meta(description="Patterns for a URI.")] = None
+    allowed_organizational_units: Annotated[list[str] | None, Meta(description="Patterns for a unit (OU).")] = None
+    allowed_organizations: Annotated[list[str] | None, Meta(description="Patterns for an organization (O).")] = None
+    required_extensions: Annotated[
+        list[str] | None, Meta(description="Extensions that must all match: `OID:pattern`, or `hex:OID:pattern`.")
+    ] = None
+    allowed_metadata_extensions: Annotated[
+        list[str] | None, Meta(description="OIDs of extensions whose text becomes metadata.")
+    ] = None
+    ocsp_enabled: Annotated[bool | None, Meta(description="Whether logins check the certificate by OCSP.")] = None
+    ocsp_ca_certificates: Annotated[
+        str | None, Meta(description="Further certificates that may sign OCSP answers, as PEM.")
+    ] = None
+    ocsp_servers_override: Annotated[
+        list[str] | None, Meta(description="Addresses of OCSP responders, instead of those in the certificate.")
+    ] = None
+    ocsp_fail_open: Annotated[
+        bool | None, Meta(description="Whether to allow a login if no responder knows the status.")
+    ] = None
+    ocsp_query_all_servers: Annotated[
+        bool | None, Meta(description="Whether to ask all responders, and not only until one knows the status.")
+    ] = None
+    ocsp_this_update_max_age: Annotated[
+        Seconds | None, Meta(description="Maximum age of an OCSP answer; 0: no limit.")
+    ] = None
+    ocsp_max_retries: Annotated[int | None, Meta(description="Retries of a failed OCSP request; 4 by default.")] = None
+    lease: Annotated[Seconds | None, Meta(description="The oldest name of token_ttl.")] = None
+
+
+def changed(before: Role, sent: WriteRole, name: str) -> Role:
+    """Return a role after a write.
+
+    Raises:
+        InvalidRequest: a field is invalid.
+    """
+    if sent.ttl is None:
+        sent = structs.replace(sent, ttl=sent.lease)
+    role = overwritten(before, sent)
+    trusted = _bundle(role.certificate, "certificate")
+    if not trusted:
+        raise InvalidRequest("failed to parse certificate")
+    if not is_authority(trusted[0]) and not allows_clients(trusted[0]):
+        raise InvalidRequest("nonCA certificates should have TLS client authentication set as an extended key usage")
+    _check_lists(role)
+    _check_ocsp(role)
+    parameters = token_fields.merged(before.parameters, sent)
+    return structs.replace(role, display_name=role.display_name or name, parameters=parameters)
+
+
+def is_strict(role: Role) -> bool:
+    """Whether all certificates of a valid role are strict DER; older nodes can read no others."""
+    return all(each.is_strict for text in (role.certificate, role.ocsp_ca_certificates) for each in read_bundle(text))
+
+
+def _bundle(text: str, field: str) -> tuple[Certificate, ...]:
+    if len(text) > BUNDLE_CHARACTERS_MAX:
+        raise InvalidRequest(f"'{field}' has at most {BUNDLE_CHARACTERS_MAX} characters")
+    try:
+        return read_bundle(text)
+    except UNREADABLE:
+        raise InvalidRequest(f"failed to parse {field}") from None
+
+
+def _check_lists(role: Role) -> None:
+    lists = {field: value for field, value in structs.asdict(role).items() if value and isinstance(value, list)}
+    for field, entries in lists.items():
+        if len(entries) > PATTERNS_MAX or max(map(len, entries)) > PATTERN_CHARACTERS_MAX:
+            raise InvalidRequest(f"'{field}' has at most {PATTERNS_MAX} entries of {PATTERN_CHARACTERS_MAX} characters")
+    if not all(map(_REQUIRED_EXTENSION.match, role.required_extensions or ())):
+        raise InvalidRequest("each of 'required_extensions' must have the form OID:pattern or hex:OID:pattern")
+
+
+def _check_ocsp(role: Role) -> None:
+    _bundle(role.ocsp_ca_certificates, "ocsp_ca_certificates")
+    if len(role.ocsp_servers_override or ()) > RESPONDERS_MAX:
+        raise InvalidRequest(f"'ocsp_servers_override' has at most {RESPONDERS_MAX} addresses")
+    for address in role.ocsp_servers_override or ():
+        check_address(address, "ocsp_servers_override")
+    if not 0 <= role.ocsp_max_retries <= RETRIES_MAX:
+        raise InvalidRequest(f"'ocsp_max_retries' must be between 0 and {RETRIES_MAX}")

@@ -1,0 +1,234 @@
+"""Login through a browser: the authorization code flow of OpenID Connect with PKCE, or its implicit flow.
+
+A login begins with the address of the provider's login page (`page_address`). The browser returns with a code, which is
+exchanged for an ID token (`exchanged`), or with the ID token itself. The server keeps nothing in between: the `state` in the
+address is an encrypted record of the login, so any node can finish it. The method ensures that each is used once.
+
+Source: OpenID Connect Core 1.0, sections 3.1 and 3.2; RFC 7636 (PKCE).
+"""
+
+import asyncio
+import hashlib
+from base64 import b64encode, urlsafe_b64decode, urlsafe_b64encode
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any, Final
+from urllib.parse import parse_qsl, quote, urlencode
+
+import msgspec
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+from msgspec import Struct
+
+from conclave.crypto.jwt import BadToken, Leeways, audiences, check_audience, check_times
+from conclave.methods.jwt.provider import USERINFO, Provider
+from conclave.methods.jwt.roles import Role
+from conclave.methods.jwt.settings import FORM_POST, Config
+from conclave.sdk.auth import redirect_uris
+from conclave.sdk.connectors.http_client import refused
+from conclave.sdk.errors import Unavailable
+
+LOGIN_SECONDS_MAX: Final = 600
+"""Time limit for the login at the provider."""
+ADDRESS_CHARACTERS_MAX: Final = 1024
+NONCE_CHARACTERS_MAX: Final = 256
+USERINFO_SECONDS_MAX: Final = 4.0
+"""A login goes on without the userinfo endpoint after this time."""
+_NONCE_BYTES: Final = 12
+_NAMESPACE: Final = ",ns="
+"""In a `state`, the namespace follows it, for the client that sends the callback."""
+
+
+class Returned(Struct, frozen=True, array_like=True):
+    """What a browser brings back from the provider. It may be stored: new fields come last, with defaults."""
+
+    code: str = ""
+    id_token: str = ""
+    problem: str = ""
+
+
+class BegunLogin(Struct, frozen=True, array_like=True):
+    """A login in progress: the content of a `state`. New fields come last, with defaults.
+
+    Attributes:
+        secret: 32 random bytes; the nonce and the code verifier are derived from them.
+        role: the role's name.
+        redirect_uri: address to which the browser returns.
+        client_nonce: the client must send it again at the end; may be empty.
+        expires_seconds: expiration time in seconds since 1970.
+    """
+
+    secret: bytes
+    role: str
+    redirect_uri: str
+    client_nonce: str
+    expires_seconds: int
+
+    @property
+    def nonce(self) -> str:
+        """The `nonce` that the ID token must contain."""
+        return _text(hashlib.sha256(b"nonce" + self.secret).digest())
+
+    @property
+    def proof(self) -> str:
+        """The code verifier of PKCE."""
+        return _text(hashlib.sha256(b"proof" + self.secret).digest())
+
+    @property
+    def id(self) -> str:
+        """An id that reveals nothing about the login."""
+        return hashlib.sha256(b"id" + self.secret).hexdigest()
+
+    def sealed(self, key: bytes, random_bytes: bytes, namespace: str = "") -> str:
+        """Return the text of the `state`."""
+        state = _text(random_bytes + AESGCM(key).encrypt(random_bytes, msgspec.msgpack.encode(self), None))
+        return state + _NAMESPACE + namespace if namespace else state
+
+
+def opened(state: str, key: bytes, now_seconds: float) -> BegunLogin | None:
+    """Return the login in a `state`; None if that is invalid or expired."""
+    state = state.partition(_NAMESPACE)[0]
+    try:
+        sealed = urlsafe_b64decode(state + "=" * (-len(state) % 4))
+        content = AESGCM(key).decrypt(sealed[:_NONCE_BYTES], sealed[_NONCE_BYTES:], None)
+        begun = msgspec.msgpack.decode(content, type=BegunLogin)
+    except (ValueError, InvalidTag):
+        return None
+    return begun if now_seconds < begun.expires_seconds else None
+
+
+def allowed_redirect(address: str, config: Config, role: Role) -> tuple[str, str]:
+    """Return the `redirect_uri` for the provider, empty if the role does not allow it, and the namespace for the `state`."""
+    base, _, query = address.partition("?")
+    pairs = parse_qsl(query, keep_blank_values=True)
+    namespace = dict(pairs).get("namespace", "") if config.has_namespace_in_state else ""
+    others = urlencode(sorted(pair for pair in pairs if pair[0] != "namespace"))
+    shortened = f"{base}?{others}" if others else base
+    if namespace and redirect_uris.is_allowed(shortened, role.allowed_redirect_uris):
+        return shortened, namespace
+    return address if redirect_uris.is_allowed(address, role.allowed_redirect_uris) else "", ""
+
+
+def page_address(endpoint: str, config: Config, role: Role, begun: BegunLogin, state: str) -> str:
+    """Return the address of the provider's login page."""
+    query = {
+        "client_id": config.client_id,
+        "nonce": begun.nonce,
+        "redirect_uri": begun.redirect_uri,
+        "response_type": "id_token" if config.is_implicit else "code",
+        "scope": " ".join(dict.fromkeys(["openid", *role.scopes])),
+        "state": state,
+    }
+    if not config.is_implicit:
+        challenge = _text(hashlib.sha256(begun.proof.encode()).digest())
+        query |= {"code_challenge": challenge, "code_challenge_method": "S256"}
+    if config.response_mode == FORM_POST:
+        query["response_mode"] = FORM_POST
+    if role.max_age_seconds:
+        query["max_age"] = str(role.max_age_seconds)
+    return f"{endpoint}{'&' if '?' in endpoint else '?'}{urlencode(sorted(query.items()))}"
+
+
+async def exchanged(provider: Provider, config: Config, begun: BegunLogin, code: str) -> tuple[str, str]:
+    """Exchange a code for an ID token and an access token, which may be empty.
+
+    Raises:
+        InvalidRequest: the provider rejects the code.
+        Unavailable: it cannot be reached.
+    """
+    endpoints = await provider.endpoints()
+    form = {
+        "grant_type": "authorization_code",
+        "code": code,
+        "redirect_uri": begun.redirect_uri,
+        "code_verifier": begun.proof,
+    }
+    headers = {"Accept": "application/json"}
+    ways = endpoints.token_endpoint_auth_methods_supported
+    if "client_secret_post" in ways and "client_secret_basic" not in ways:
+        form |= {"client_id": config.client_id, "client_secret": config.client_secret}
+    else:
+        login = f"{quote(config.client_id, safe='')}:{quote(config.client_secret, safe='')}"
+        headers["Authorization"] = f"Basic {b64encode(login.encode()).decode()}"
+    reply = await provider.call("POST", endpoints.token_endpoint, form=form, headers=headers)
+    if not reply.is_success:
+        raise refused(reply, "the identity provider rejects the code")
+    answer = reply.read(dict[str, Any])
+    id_token, access_token = answer.get("id_token"), answer.get("access_token")
+    if not isinstance(id_token, str):
+        raise Unavailable("the identity provider's answer has no ID token")
+    return id_token, access_token if isinstance(access_token, str) else ""
+
+
+async def user_information(provider: Provider, access_token: str, subject: str) -> Mapping[str, Any]:
+    """Return the claims of the userinfo endpoint; none if there is no such endpoint, or if it fails, which is reported."""
+    address = (await provider.endpoints()).userinfo_endpoint
+    if address and access_token:
+        with suppress(Unavailable), provider.watching(USERINFO):
+            return await _user_information(provider, address, access_token, subject)
+    return {}
+
+
+async def _user_information(provider: Provider, address: str, access_token: str, subject: str) -> Mapping[str, Any]:
+    try:
+        async with asyncio.timeout(USERINFO_SECONDS_MAX):
+            reply = await provider.call("GET", address, headers={"Authorization": f"Bearer {access_token}"})
+    except TimeoutError:
+        raise Unavailable(f"no answer within {USERINFO_SECONDS_MAX:g} seconds") from None
+    if not reply.is_success:
+        raise Unavailable(f"the request for user information fails: {reply.status} {reply.reason}")
+    told = reply.read(dict[str, Any])
+    if told.get("sub") != subject:
+        raise Unavailable("the user information belongs to another user than the ID token")
+    return told
+
+
+def check_id_token(
+    claims: Mapping[str, Any], config: Config, role: Role, begun: BegunLogin, issuer: str, now_seconds: float
+) -> None:
+    """Check the claims of an ID token after its signature.
+
+    Raises:
+        BadToken: it is for another client or another login, or expired.
+    """
+    if claims.get("iss") != issuer:
+        raise BadToken("invalid issuer (iss) claim")
+    if claims.get("nonce") != begun.nonce:
+        raise BadToken("invalid nonce")
+    if not isinstance(claims.get("sub"), str) or not claims["sub"]:
+        raise BadToken("missing subject (sub) claim")
+    heard = audiences(claims)
+    if len(heard) > 1 and config.client_id not in heard:
+        raise BadToken("invalid audience (aud) claim: the client is not among the audiences")
+    check_audience(claims, role.bound_audiences or [config.client_id])
+    authorized = claims.get("azp")
+    if (len(heard) > 1 or authorized is not None or config.client_id not in heard) and authorized != config.client_id:
+        raise BadToken("invalid authorized party (azp)")
+    if not claims.get("exp"):
+        raise BadToken("missing expiration time (exp) claim")
+    check_times(claims, Leeways(), now_seconds)
+    if claims["exp"] < now_seconds:  # A token that was issued for this login needs no tolerance here.
+        raise BadToken("invalid expiration time (exp) claim: token is expired")
+    if role.max_age_seconds:
+        logged_in = claims.get("auth_time")
+        if not isinstance(logged_in, (int, float)) or isinstance(logged_in, bool):
+            raise BadToken("missing auth_time claim when max age was requested")
+        check_times({"iat": logged_in, "exp": logged_in + role.max_age_seconds}, Leeways(), now_seconds)
+
+
+def check_hashes(claims: Mapping[str, Any], algorithm: str, **values: str) -> None:
+    """Check that an ID token belongs to the values that came with it, by the names of the claims with their hashes.
+
+    Raises:
+        BadToken: a hash differs.
+    """
+    if algorithm == "EdDSA":  # The standard names no hash function for it, and providers differ.
+        return
+    for name, value in values.items():
+        digest = hashlib.new(f"sha{algorithm[2:]}", value.encode()).digest()
+        if value and claims.get(name) not in (None, "", _text(digest[: len(digest) // 2])):
+            raise BadToken(f"invalid hash ({name}) claim")
+
+
+def _text(content: bytes) -> str:
+    return urlsafe_b64encode(content).decode().rstrip("=")

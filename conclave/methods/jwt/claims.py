@@ -1,0 +1,180 @@
+"""Checks of claims against a role, and the values that a role takes from them.
+
+A name with a leading slash is a JSON pointer (RFC 6901), such as `/org/unit/0`. A null claim counts as missing.
+
+Source: Vault's API page "JWT/OIDC auth method"; RFC 7519, section 4.1; texts measured on a real server.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Final
+
+from conclave.crypto.jwt import Claims
+from conclave.sdk.auth.patterns import any_in_turns, glob_steps
+from conclave.sdk.errors import InvalidRequest
+
+HELD_VALUES_MAX: Final = 32 * 1024
+"""Limit of the values of a claim that a role reads. No signed token has room for more, but a provider's answer has."""
+
+
+def claim(claims: Claims, name: str) -> Any:
+    """Return a claim by its name or JSON pointer; None if it is missing."""
+    return pointed(claims, name) if name.startswith("/") else claims.get(name)
+
+
+def pointed(claims: Claims, pointer: str) -> Any:
+    """Return the value at a JSON pointer; None if there is none."""
+    value: Any = claims
+    for part in pointer[1:].split("/"):
+        key = _key(part)
+        if isinstance(value, Mapping):
+            value = value.get(key)
+        elif isinstance(value, list) and key.isdecimal() and len(key) < 10 and int(key) < len(value):
+            value = value[int(key)]
+        else:
+            return None
+    return value
+
+
+def with_claim(claims: Claims, name: str, value: Any) -> Claims:
+    """Return a copy of the claims in which a name or JSON pointer has this value."""
+    *way, last = map(_key, name[1:].split("/")) if name.startswith("/") else [name]
+    inner = copy = dict(claims)
+    for key in way:
+        inner[key] = dict(inner[key]) if isinstance(inner.get(key), Mapping) else {}
+        inner = inner[key]
+    inner[last] = value
+    return copy
+
+
+def _key(part: str) -> str:
+    return part.replace("~1", "/").replace("~0", "~")
+
+
+# -- what a role binds --
+
+
+def check_bound(bound: Mapping[str, Any], claims: Claims, *, are_globs: bool) -> None:
+    """Check that each bound claim has an accepted value.
+
+    Args:
+        bound: the accepted value, or a list of them, by the claim's name.
+        claims: of the token; for a list, one matching item is enough.
+        are_globs: whether `*` is a wildcard.
+
+    Raises:
+        InvalidRequest: a claim is missing or has another value.
+    """
+    for name, allowed in sorted(bound.items()):
+        if not any(_steps(name, allowed, claims, are_globs=are_globs)):
+            raise _mismatch(name)
+
+
+async def check_bound_in_turns(bound: Mapping[str, Any], claims: Claims, *, are_globs: bool) -> None:
+    """Do what `check_bound` does, and let other requests run in between."""
+    for name, allowed in sorted(bound.items()):
+        if not await any_in_turns(_steps(name, allowed, claims, are_globs=are_globs)):
+            raise _mismatch(name)
+
+
+def _steps(name: str, allowed: Any, claims: Claims, *, are_globs: bool) -> Iterator[bool]:
+    held = claim(claims, name)
+    if held is None:
+        raise InvalidRequest(f'error validating claims: claim "{name}" is missing')
+    if isinstance(held, Mapping):
+        raise InvalidRequest(f'error validating claims: claim "{name}" is not a string, bool, int or list')
+    values = _held_values(name, held)
+    if are_globs:
+        yield from glob_steps(_as_list(allowed), (each for each in values if isinstance(each, str)))
+    else:
+        yield not _comparable(values).isdisjoint(_comparable(_as_list(allowed)))
+
+
+def _comparable(values: Sequence[Any]) -> set[tuple[bool, object]]:
+    """Return the plain values, in a form in which `true` is not 1."""
+    return {(isinstance(each, bool), each) for each in values if not isinstance(each, (dict, list))}
+
+
+def _mismatch(name: str) -> InvalidRequest:
+    return InvalidRequest(f'error validating claims: claim "{name}" does not match any associated bound claim values')
+
+
+def bound_values(bound: Mapping[str, Any]) -> list[Any]:
+    """Return the accepted values of all claims."""
+    return [value for allowed in bound.values() for value in _as_list(allowed)]
+
+
+def check_bindable(bound: Mapping[str, Any], *, are_globs: bool) -> None:
+    """Check the accepted values in a role.
+
+    Raises:
+        InvalidRequest: no claim can match a value.
+    """
+    for name, allowed in bound.items():
+        for value in _as_list(allowed):
+            if are_globs and not isinstance(value, str):
+                raise InvalidRequest(f"claim is not a string: {value}")
+            if not isinstance(value, (str, bool, int, float)) or (isinstance(value, int) and abs(value) >= 1 << 63):
+                raise InvalidRequest(f'the bound claim "{name}" must be a string, bool, int or list of these')
+
+
+def _as_list(value: Any) -> Sequence[Any]:
+    return value if isinstance(value, list) else [value]
+
+
+def _held_values(name: str, value: Any) -> Sequence[Any]:
+    if len(_as_list(value)) > HELD_VALUES_MAX:
+        raise InvalidRequest(f'the claim "{name}" has more than {HELD_VALUES_MAX} values')
+    return _as_list(value)
+
+
+# -- what a role takes --
+
+
+def user_name(claims: Claims, name: str, *, is_pointer: bool) -> str:
+    """Return the name of the user.
+
+    Raises:
+        InvalidRequest: the claim is missing, empty or not a string.
+    """
+    value = claim(claims, name) if is_pointer else claims.get(name)
+    if value is None:
+        raise InvalidRequest(f'claim "{name}" not found in token')
+    if not isinstance(value, str):
+        raise InvalidRequest(f'claim "{name}" could not be converted to string')
+    if not value:
+        raise InvalidRequest(f'claim "{name}" is empty: there is no name for an alias')
+    return value
+
+
+def mapped(claims: Claims, mappings: Mapping[str, str]) -> dict[str, str]:
+    """Return metadata from claims, without missing ones.
+
+    Raises:
+        InvalidRequest: a claim is not a string.
+    """
+    metadata = {}
+    for name, target in mappings.items():
+        value = claim(claims, name)
+        if value is None:
+            continue
+        if not isinstance(value, str):
+            raise InvalidRequest(f"error converting claim '{name}' to string")
+        metadata[target] = value
+    return metadata
+
+
+def group_names(claims: Claims, name: str) -> list[str]:
+    """Return the names of groups in a claim.
+
+    Raises:
+        InvalidRequest: the claim is missing, or has other values than strings.
+    """
+    value = claim(claims, name)
+    if value is None:
+        raise InvalidRequest(f'failed to fetch groups: "{name}" claim not found in token')
+    if isinstance(value, Mapping):
+        raise InvalidRequest(f'"{name}" claim could not be converted to string list')
+    for each in _held_values(name, value):
+        if not isinstance(each, str):
+            raise InvalidRequest(f"value {each} in groups claim could not be parsed as string")
+    return [each for each in _as_list(value) if each]

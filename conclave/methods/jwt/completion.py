@@ -1,0 +1,91 @@
+"""Completes verified claims with the groups and fields that `provider_config` asks for.
+
+Fetched groups become the value of the role's `groups_claim`, and custom schemas become claims, so that `bound_claims` and
+`claim_mappings` see them. If a fetch fails, so does the login: it would take the user out of every external group.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import Final
+
+from msgspec import Struct
+
+from conclave.crypto.jwt import Claims
+from conclave.methods.jwt import entra
+from conclave.methods.jwt.claims import claim, user_name, with_claim
+from conclave.methods.jwt.gsuite import Workspace
+from conclave.methods.jwt.key_sources import health, providers_of
+from conclave.methods.jwt.provider_config import AZURE, GROUP_SEPARATORS, GSUITE
+from conclave.methods.jwt.roles import Role
+from conclave.methods.jwt.settings import Config
+from conclave.sdk.connectors.http_client import CALL_SECONDS_MAX, HttpClients
+from conclave.sdk.engine import MountContext
+from conclave.sdk.errors import InvalidRequest, Unavailable
+
+DIRECTORY: Final = "directory API"
+"""Its name in reports of a provider's health."""
+
+
+class _GraphSettings(Struct, frozen=True):
+    authorities_pem: str
+
+
+def needs_directory(config: Config, role: Role, claims: Claims) -> bool:
+    """Whether a login has to ask the provider's directory."""
+    custom = config.custom
+    if custom.fetches_schemas or (role.groups_claim and custom.fetch_groups):
+        return True
+    return custom.provider == AZURE and bool(role.groups_claim) and claim(claims, role.groups_claim) is None
+
+
+def with_split_groups(config: Config, role: Role, claims: Claims) -> Claims:
+    """Return the claims with a list of groups, if the provider sends them as one text."""
+    separator = GROUP_SEPARATORS.get(config.custom.provider)
+    groups = claim(claims, role.groups_claim) if separator and role.groups_claim else None
+    return with_claim(claims, role.groups_claim, groups.split(separator)) if isinstance(groups, str) else claims
+
+
+async def from_directory(ctx: MountContext, config: Config, role: Role, claims: Claims, access_token: str) -> Claims:
+    """Return the completed claims of a login that `needs_directory`.
+
+    Raises:
+        InvalidRequest: the directory refuses, or cannot be reached.
+    """
+    custom = config.custom
+    if custom.provider != GSUITE:
+        async with _fetching(ctx, "groups"):
+            return with_claim(claims, role.groups_claim, await _entra_groups(ctx, config, role, claims, access_token))
+    user = user_name(claims, role.user_claim, is_pointer=role.is_user_claim_pointer)
+    workspace = ctx.resource("workspace", custom, Workspace)
+    if custom.fetches_schemas:
+        async with _fetching(ctx, "user info"):
+            claims = {**claims, **await workspace.custom_schemas(ctx, user)}
+    if custom.fetch_groups and role.groups_claim:
+        async with _fetching(ctx, "groups"):
+            claims = with_claim(claims, role.groups_claim, await workspace.groups(ctx, user))
+    return claims
+
+
+async def _entra_groups(ctx: MountContext, config: Config, role: Role, claims: Claims, access_token: str) -> list[str]:
+    if config.custom.fetch_groups:
+        host = (await providers_of(ctx, config)[0].endpoints()).msgraph_host if config.address else ""
+        address = entra.own_groups_address(host)
+    else:
+        address = entra.source_address(claims, role.groups_claim)
+    # Graph has a public certificate. As in Vault, the provider's authorities replace those of the system.
+    clients = ctx.resource("graph", _GraphSettings(config.authorities_pem), lambda it: HttpClients(it.authorities_pem))
+    return await entra.member_groups(clients, address, access_token)
+
+
+@asynccontextmanager
+async def _fetching(ctx: MountContext, what: str) -> AsyncIterator[None]:
+    try:
+        with health(ctx).watching(DIRECTORY):
+            try:
+                async with asyncio.timeout(CALL_SECONDS_MAX):
+                    yield
+            except TimeoutError:
+                raise Unavailable(f"the directory does not answer within {CALL_SECONDS_MAX:g} seconds") from None
+    except (InvalidRequest, Unavailable) as error:
+        raise InvalidRequest(f"failed to fetch {what}: {', '.join(error.messages)}") from None

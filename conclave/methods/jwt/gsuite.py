@@ -1,0 +1,99 @@
+"""Groups and custom schemas of a user from the Directory API of Google Workspace, for the provider `gsuite`.
+
+Source: Google's reference "Admin SDK: Directory API", `groups.list` and `users.get`.
+"""
+
+import asyncio
+from http import HTTPStatus
+from typing import Any, Final, TypeVar
+from urllib.parse import quote, urlencode
+
+from msgspec import Struct
+
+from conclave.methods.jwt.google_credentials import AccessTokens
+from conclave.methods.jwt.provider_config import ProviderConfig
+from conclave.sdk.connectors.http_client import HttpClients, refused
+from conclave.sdk.engine import MountContext
+from conclave.sdk.errors import InvalidRequest, Unavailable
+
+T = TypeVar("T")
+
+DIRECTORY_ADDRESS: Final = "https://admin.googleapis.com/admin/directory/v1"
+GROUPS_MAX: Final = 1000
+"""Limit of a user's groups, the same as for an entity."""
+PAGE_GROUPS: Final = 200
+"""The largest page that Google gives."""
+PAGES_MAX: Final = 50
+CALLS_AT_ONCE: Final = 16
+
+
+class _Group(Struct):
+    email: str
+
+
+class _Page(Struct, rename="camel"):
+    groups: list[_Group] = []
+    next_page_token: str = ""
+
+
+class _User(Struct, rename="camel"):
+    custom_schemas: dict[str, dict[str, Any]] = {}
+
+
+class Workspace:
+    """The directory of one mount.
+
+    Its methods raise `InvalidRequest` for a user whom it does not know, and `Unavailable` for its own failures.
+    """
+
+    def __init__(self, config: ProviderConfig) -> None:
+        self._config = config
+        self._clients = HttpClients()
+        self._tokens = AccessTokens(config, self._clients)
+
+    async def groups(self, ctx: MountContext, user: str) -> list[str]:
+        """Return the addresses of a user's groups, and of the groups above them up to the configured depth."""
+        found: set[str] = set()
+        members = [user]
+        for _ in range(self._config.groups_recurse_max_depth + 1):
+            known = set(found)
+            for start in range(0, len(members), CALLS_AT_ONCE):
+                calls = [self._add_groups(ctx, member, found) for member in members[start : start + CALLS_AT_ONCE]]
+                for failure in filter(None, await asyncio.gather(*calls, return_exceptions=True)):
+                    raise failure
+            members = sorted(found - known)
+            if not members:
+                break
+        return sorted(found)
+
+    async def custom_schemas(self, ctx: MountContext, user: str) -> dict[str, dict[str, Any]]:
+        """Return the fields of a user in the configured schemas, by the schema's name."""
+        mask = ",".join(name.strip() for name in self._config.user_custom_schemas.split(","))
+        query = {"projection": "custom", "customFieldMask": mask, "fields": "customSchemas"}
+        return (await self._get(ctx, f"users/{quote(user, safe='')}", query, _User)).custom_schemas
+
+    async def aclose(self) -> None:
+        """Close the connections."""
+        await self._clients.aclose()
+
+    async def _add_groups(self, ctx: MountContext, member: str, found: set[str]) -> None:
+        query = {"userKey": member, "maxResults": str(PAGE_GROUPS), "fields": "nextPageToken,groups(email)"}
+        if self._config.domain:
+            query["domain"] = self._config.domain
+        for _ in range(PAGES_MAX):
+            page = await self._get(ctx, "groups", query, _Page)
+            found.update(group.email for group in page.groups)
+            if len(found) > GROUPS_MAX:
+                raise InvalidRequest(f"a login can have at most {GROUPS_MAX} groups")
+            if not page.next_page_token:
+                return
+            query["pageToken"] = page.next_page_token
+        raise Unavailable(f"Google's directory sends more than {PAGES_MAX} pages of groups")
+
+    async def _get(self, ctx: MountContext, path: str, query: dict[str, str], as_type: type[T]) -> T:
+        headers = {"Authorization": f"Bearer {await self._tokens.current(ctx)}"}
+        reply = await self._clients.call("GET", f"{DIRECTORY_ADDRESS}/{path}?{urlencode(query)}", headers=headers)
+        if reply.is_success:
+            return reply.read(as_type)
+        error = refused(reply, "Google's directory refuses the request")
+        raise error if reply.status in (HTTPStatus.BAD_REQUEST, HTTPStatus.NOT_FOUND) else Unavailable(*error.messages)

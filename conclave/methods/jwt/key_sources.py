@@ -1,0 +1,94 @@
+"""The sources of a mount's keys: static keys, one provider, or several key sets. Any of their keys may sign a token."""
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import suppress
+
+from conclave.crypto.jwt import BadToken, Claims, PublicKey, SignedToken, read_public_key, verified_claims
+from conclave.methods.jwt.provider import Provider, ProviderSettings
+from conclave.methods.jwt.settings import Config
+from conclave.sdk.auth.provider_health import ProviderHealth, health_of
+from conclave.sdk.engine import MountContext
+from conclave.sdk.errors import Unavailable
+
+
+def health(ctx: MountContext) -> ProviderHealth:
+    """Return the health of a mount's providers. It has one name for both types of the method."""
+    return health_of(ctx, "jwt")
+
+
+def providers_of(ctx: MountContext, config: Config) -> list[Provider]:
+    """Return the open providers; none with static keys."""
+    return [
+        ctx.resource(f"provider {each.number}", each, lambda settings: Provider(settings, health(ctx)))
+        for each in config.providers
+    ]
+
+
+def proven_by_known_key(
+    config: Config, providers: Sequence[Provider], token: SignedToken, algorithms: Sequence[str]
+) -> Claims:
+    """Return the claims of a token that is signed with a static or cached key, or raise `BadToken`."""
+    keys = [*map(read_public_key, config.public_keys), *(key for provider in providers for key in provider.keys)]
+    return verified_claims(token, _fitting(token, keys), algorithms)
+
+
+async def proven_by_new_key(providers: Sequence[Provider], token: SignedToken, algorithms: Sequence[str]) -> Claims:
+    """Fetch the current keys, and return the claims of a token that is signed with one of them.
+
+    A provider that does not answer delays no token of another.
+
+    Raises:
+        BadToken: it is signed with none of them.
+        Unavailable: the same, but a provider has not answered.
+    """
+    fetches = [asyncio.ensure_future(provider.newest_keys()) for provider in providers]
+    failure: BadToken | Unavailable | None = None
+    try:
+        for fetch in asyncio.as_completed(fetches):
+            try:
+                return verified_claims(token, _fitting(token, await fetch), algorithms)
+            except BadToken as error:
+                failure = failure or error
+            except Unavailable as error:
+                failure = error
+    finally:
+        for each in fetches:
+            each.cancel()  # The provider goes on with its fetch.
+        await asyncio.gather(*fetches, return_exceptions=True)
+    assert failure is not None, "there is a provider"
+    raise failure
+
+
+async def status_of(providers: Sequence[Provider]) -> str:
+    """Return "valid", or the error of a provider's last fetch. Providers without keys are asked first."""
+
+    async def fill(provider: Provider) -> None:
+        with suppress(Unavailable):
+            await provider.newest_keys()
+
+    await asyncio.gather(*(fill(provider) for provider in providers if not provider.keys))
+    return next((provider.status for provider in providers if provider.status != "valid"), "valid")
+
+
+async def problem_of(config: Config) -> str:
+    """Fetch all keys over new connections; return the first error, or an empty text."""
+    problems = await asyncio.gather(*map(_problem, config.providers))
+    return next(filter(None, problems), "")
+
+
+async def _problem(settings: ProviderSettings) -> str:
+    provider = Provider(settings)
+    try:
+        await provider.newest_keys()
+    except Unavailable as error:
+        what = "oidc discovery" if settings.is_discovered else "jwks"
+        return f"error checking {what} URL: {', '.join(error.messages)}"
+    finally:
+        await provider.aclose()
+    return ""
+
+
+def _fitting(token: SignedToken, keys: Sequence[PublicKey]) -> list[PublicKey]:
+    """Return the candidates for a token's signature: keys with its key id, or without any."""
+    return [key for key in keys if not (key.id and token.header.kid) or key.id == token.header.kid]

@@ -1,0 +1,209 @@
+"""From a token to a login: the checks of its signature and claims, for logins with a token and through a browser."""
+
+import json
+import logging
+import re
+from collections.abc import Sequence
+from typing import Any, Final, NamedTuple
+
+from conclave.crypto.jwt import (
+    ALGORITHMS,
+    BadToken,
+    Claims,
+    SignedToken,
+    audiences,
+    check_audience,
+    check_times,
+    read_token,
+)
+from conclave.formats.durations import NANOSECONDS
+from conclave.methods.jwt import browser
+from conclave.methods.jwt.browser import BegunLogin, Returned
+from conclave.methods.jwt.claims import check_bound, check_bound_in_turns, group_names, mapped, user_name
+from conclave.methods.jwt.completion import from_directory, needs_directory, with_split_groups
+from conclave.methods.jwt.key_sources import proven_by_known_key, proven_by_new_key, providers_of
+from conclave.methods.jwt.provider import LOGIN_ENDPOINTS, Provider
+from conclave.methods.jwt.roles import Role
+from conclave.methods.jwt.settings import Config
+from conclave.sdk.auth.checks import check_unchanged
+from conclave.sdk.auth.named_roles import role_path
+from conclave.sdk.engine import Later, Login, MountContext, Response, Storage
+from conclave.sdk.errors import InvalidRequest, Unavailable
+
+log = logging.getLogger(__name__)
+
+GLOB_WORK_MAX: Final = 50_000
+"""Wildcards times bytes of claims that are compared without a pause: a few milliseconds at worst."""
+LOGGED_CHARACTERS_MAX: Final = 16 * 1024
+_CONFIDENTIAL: Final = re.compile(r"token|secret|passw|credential|jwt|nonce|_hash|^sid$|key$", re.IGNORECASE)
+"""Names of claims whose values are not logged."""
+
+
+class Attempt(NamedTuple):
+    """A login in progress, with the configuration and the role that it has read."""
+
+    ctx: MountContext
+    config: Config
+    name: str
+    role: Role
+
+
+# -- with a token --
+
+
+def token_login(attempt: Attempt, text: str, access_token: str) -> Response | Later:
+    """Log in with a signed token. If its key is known and its claims are complete, nothing waits.
+
+    Raises:
+        InvalidRequest: the token is invalid, or the role does not admit it.
+    """
+    ctx, config, _, role = attempt
+    try:
+        token = read_token(text)
+    except BadToken as error:
+        raise _unproven(error) from None
+    providers, algorithms = providers_of(ctx, config), config.algorithms or ALGORITHMS
+    try:
+        claims = proven_by_known_key(config, providers, token, algorithms)
+    except BadToken as error:
+        if not providers or token.header.alg not in algorithms:
+            raise _unproven(error) from None
+        return _login_with_new_key(attempt, providers, token, access_token)
+    _check_token(attempt, claims)
+    if needs_directory(config, role, claims) or role.glob_count * len(token.payload) > GLOB_WORK_MAX:
+        return _login_later(attempt, claims, access_token)
+    claims = with_split_groups(config, role, claims)
+    login = _login(attempt, claims)
+    check_bound(role.bound_claims, claims, are_globs=role.has_globs)
+    return Response(login=login)
+
+
+async def _login_with_new_key(
+    attempt: Attempt, providers: Sequence[Provider], token: SignedToken, access_token: str
+) -> Response:
+    try:
+        claims = await proven_by_new_key(providers, token, attempt.config.algorithms or ALGORITHMS)
+    except BadToken as error:
+        raise _unproven(error) from None
+    except Unavailable as error:
+        raise _unproven(f"fetching keys: {', '.join(error.messages)}") from None
+    _check_token(attempt, claims)
+    return await _login_later(attempt, claims, access_token)
+
+
+def _check_token(attempt: Attempt, claims: Claims) -> None:
+    try:
+        _check_claims(claims, attempt.config, attempt.role, attempt.ctx.now_ns / NANOSECONDS)
+    except BadToken as error:
+        raise _refused(error) from None
+
+
+def _check_claims(claims: Claims, config: Config, role: Role, now_seconds: float) -> None:
+    if config.bound_issuer and claims.get("iss") != config.bound_issuer:
+        raise BadToken("invalid issuer (iss) claim")
+    if role.bound_subject and claims.get("sub") != role.bound_subject:
+        raise BadToken("invalid subject (sub) claim")
+    if role.bound_audiences:
+        check_audience(claims, role.bound_audiences)
+    check_times(claims, role.leeways, now_seconds)
+    if not role.bound_audiences and audiences(claims):
+        raise InvalidRequest("audience claim found in JWT but no audiences bound to the role")
+
+
+def _refused(reason: object) -> InvalidRequest:
+    return InvalidRequest(f"error validating token: {reason}")
+
+
+def _unproven(reason: object) -> InvalidRequest:
+    return _refused(f"error verifying token signature: {reason}")
+
+
+# -- through a browser --
+
+
+async def browser_login(attempt: Attempt, begun: BegunLogin, returned: Returned) -> Response:
+    """Log in with the code or the ID token that a browser has brought back.
+
+    Raises:
+        InvalidRequest: it is invalid, or the role does not admit the user.
+        Unavailable: the provider cannot be reached.
+    """
+    ctx, config, name, role = attempt
+    (provider,) = providers_of(ctx, config)
+    id_token, access_token = returned.id_token, ""
+    if returned.code:
+        with provider.watching(LOGIN_ENDPOINTS):
+            id_token, access_token = await browser.exchanged(provider, config, begun, returned.code)
+    issuer = (await provider.endpoints()).issuer
+    if issuer != (config.bound_issuer or issuer):
+        raise InvalidRequest("the identity provider is not the bound issuer")
+    try:
+        algorithm, claims = await proven_id_token(ctx, config, id_token)
+        browser.check_id_token(claims, config, role, begun, issuer, ctx.now_ns / NANOSECONDS)
+        browser.check_hashes(claims, algorithm, at_hash=access_token, c_hash=returned.code)
+    except BadToken as error:
+        raise InvalidRequest(f"id_token failed verification: {error}") from None
+    if role.bound_subject and claims["sub"] != role.bound_subject:
+        raise InvalidRequest("sub claim does not match bound subject")
+    claims = {**claims, **await browser.user_information(provider, access_token, claims["sub"])}
+    if role.logs_claims:
+        text = json.dumps(_loggable(claims))[
+            :LOGGED_CHARACTERS_MAX
+        ]  # Its spaces end addresses for the log's redaction.
+        log.debug("claims of an OIDC login", extra={"mount": ctx.mount.path, "role": name, "claims": text})
+    return await _login_later(attempt, claims, access_token)
+
+
+async def proven_id_token(ctx: MountContext, config: Config, text: str) -> tuple[str, Claims]:
+    """Check the signature of an ID token, and return its algorithm and its claims.
+
+    Raises:
+        BadToken: the provider has not signed it.
+        Unavailable: its keys cannot be fetched.
+    """
+    token, providers, algorithms = read_token(text), providers_of(ctx, config), config.algorithms or ["RS256"]
+    try:
+        return token.header.alg, proven_by_known_key(config, providers, token, algorithms)
+    except BadToken:
+        return token.header.alg, await proven_by_new_key(providers, token, algorithms)
+
+
+def _loggable(value: Any, depth: int = 8) -> Any:
+    """Return claims without the values that may be credentials, such as the access token of a claim source."""
+    if isinstance(value, dict) and depth:
+        return {key: "***" if _CONFIDENTIAL.search(key) else _loggable(each, depth - 1) for key, each in value.items()}
+    if isinstance(value, list) and depth:
+        return [_loggable(each, depth - 1) for each in value]
+    return "***" if isinstance(value, (dict, list)) or (isinstance(value, str) and value.startswith("eyJ")) else value
+
+
+# -- both --
+
+
+async def _login_later(attempt: Attempt, claims: Claims, access_token: str) -> Response:
+    ctx, config, _, role = attempt
+    if needs_directory(config, role, claims):
+        claims = await from_directory(ctx, config, role, claims, access_token)
+    claims = with_split_groups(config, role, claims)
+    login = _login(attempt, claims)
+    await check_bound_in_turns(role.bound_claims, claims, are_globs=role.has_globs)
+    return Response(login=login)
+
+
+def _login(attempt: Attempt, claims: Claims) -> Login:
+    """Return the login for verified claims; the caller still has to check the bound ones.
+
+    Raises:
+        InvalidRequest: a claim is missing or of the wrong type.
+    """
+    ctx, config, name, role = attempt
+    user = user_name(claims, role.user_claim, is_pointer=role.is_user_claim_pointer)
+    metadata = mapped(claims, role.claim_mappings) | {"role": name}
+    groups = group_names(claims, role.groups_claim) if role.groups_claim else None
+
+    def confirm(storage: Storage) -> None:  # Any login may wait: for the provider, or for a second factor.
+        if storage is not ctx.storage:  # otherwise, this is the transaction that has read both
+            check_unchanged(storage, "config", config)
+            check_unchanged(storage, role_path(name), role)
+
+    return Login(user, user, role.parameters, metadata, confirm=confirm, groups=groups, role=name)

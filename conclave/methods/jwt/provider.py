@@ -1,0 +1,195 @@
+"""An identity provider: its endpoints and its public keys.
+
+Keys are cached, so logins with a known key work while the provider is slow or down. If no cached key fits a signature, the
+keys are fetched again. That happens at most once every `PAUSE_SECONDS`, and all waiting logins share the result. Keys that
+the provider no longer publishes are dropped. Old keys are refreshed in the background.
+
+Source: OpenID Connect Discovery 1.0, section 4; RFC 7517 (key sets).
+"""
+
+import asyncio
+import hashlib
+from contextlib import AbstractContextManager, nullcontext
+from typing import Any, Final, TypeVar
+
+import msgspec
+from msgspec import Struct
+
+from conclave.crypto.jwt import PublicKey, read_key_set
+from conclave.formats.redaction import shown_address
+from conclave.sdk.auth.provider_health import ProviderHealth
+from conclave.sdk.connectors.http_client import HttpClients, Reply
+from conclave.sdk.connectors.resources import Copyable
+from conclave.sdk.errors import RequestError, Unavailable
+
+T = TypeVar("T")
+
+PAUSE_SECONDS: Final = 2.0
+KEYS_SECONDS_MAX: Final = 600.0
+"""Age at which keys are refreshed."""
+PUBLISHED_KEYS_MAX: Final = 256
+"""Further entries of a key set are ignored, so that a huge one cannot block the event loop."""
+DISCOVERY_PATH: Final = "/.well-known/openid-configuration"
+KEY_SET: Final = "key set"
+LOGIN_ENDPOINTS: Final = "login endpoints"
+USERINFO: Final = "userinfo endpoint"
+"""The parts of a provider in reports of its health."""
+
+
+class ProviderSettings(Struct, frozen=True):
+    """Where the keys of a provider are.
+
+    Attributes:
+        address: of the provider, or of its key set.
+        authorities_pem: CA certificates for the provider; empty for those of the system.
+        is_discovered: whether the address is the provider's, whose discovery document has the address of the key set.
+        tolerated_extensions: OIDs of unknown critical extensions that its certificates may have.
+        number: its position among several key sets, from 1; otherwise 0.
+    """
+
+    address: str
+    authorities_pem: str = ""
+    is_discovered: bool = False
+    tolerated_extensions: tuple[str, ...] = ()
+    number: int = 0
+
+    @property
+    def key_set(self) -> str:
+        """The name of its key set in reports of its health."""
+        return f"{KEY_SET} {self.number}" if self.number else KEY_SET
+
+
+class Discovered(Struct, frozen=True):
+    """The discovery document."""
+
+    issuer: str
+    jwks_uri: str
+    authorization_endpoint: str = ""
+    token_endpoint: str = ""
+    userinfo_endpoint: str = ""
+    token_endpoint_auth_methods_supported: list[str] = []
+    msgraph_host: str = ""  # Entra ID names the Microsoft Graph of its cloud.
+
+
+class _KeySet(Struct):
+    keys: list[dict[str, Any]]
+
+
+class PublishedKeys:
+    """One version of a provider's keys; in a worker, the substitute for the provider."""
+
+    def __init__(self, entries: list[dict[str, Any]]) -> None:
+        self.keys = read_key_set(entries)
+        self.version = hashlib.sha256(msgspec.json.encode(entries)).digest()
+        self._entries = entries
+
+    def __reduce__(self) -> tuple[type, tuple[object]]:
+        return PublishedKeys, (self._entries,)
+
+
+class Provider(Copyable):
+    """Connections to a provider, with its cached keys. All methods run on the event loop."""
+
+    def __init__(self, settings: ProviderSettings, health: ProviderHealth | None = None) -> None:
+        self._health = health
+        self._settings = settings
+        self._clients = HttpClients(settings.authorities_pem, settings.tolerated_extensions)
+        self._discovered: Discovered | None = None
+        self._published = PublishedKeys([])
+        self._asked_seconds = float("-inf")
+        self._asking: asyncio.Task[RequestError | None] | None = None
+        self.status = "valid"
+        """"valid", or the error of the last attempt to fetch the keys."""
+
+    @property
+    def keys(self) -> list[PublicKey]:
+        """The cached keys. Old ones are refreshed in the background."""
+        return self.copy()[1].keys
+
+    def copy(self) -> tuple[bytes, PublishedKeys]:
+        """Return the cached keys with their version."""
+        if self._published.keys and _now_seconds() - self._asked_seconds > KEYS_SECONDS_MAX:
+            self._ask()
+        return self._published.version, self._published
+
+    async def newest_keys(self) -> list[PublicKey]:
+        """Fetch the keys and return them.
+
+        Raises:
+            Unavailable: the provider cannot be reached, or its answer is invalid.
+        """
+        asking = self._ask()
+        await asyncio.wait([asking])
+        if asking.cancelled():
+            raise Unavailable("the settings of the identity provider have just been changed; try again")
+        error = asking.result()
+        if error is not None:
+            raise Unavailable(*error.messages)
+        return self._published.keys
+
+    async def endpoints(self) -> Discovered:
+        """Return the discovery document, which is fetched once.
+
+        Raises:
+            Unavailable: as for `newest_keys`.
+        """
+        if self._discovered is None:
+            address = self._settings.address
+            found = await self._document(address.rstrip("/") + DISCOVERY_PATH, Discovered)
+            if found.issuer.rstrip("/") != address.rstrip("/"):
+                raise Unavailable(
+                    f'issuer did not match: expected "{shown_address(address)}", got "{found.issuer[:200]}"'
+                )
+            self._discovered = found
+        return self._discovered
+
+    async def login_page(self) -> str:
+        """Return the address of the authorization endpoint; errors as for `newest_keys`."""
+        with self.watching(LOGIN_ENDPOINTS) if self._discovered is None else nullcontext():
+            return (await self.endpoints()).authorization_endpoint
+
+    async def call(self, method: str, address: str, **more: Any) -> Reply:
+        """Send a request to one of the provider's endpoints; arguments as for `HttpClient.call`."""
+        return await self._clients.call(method, address, **more)
+
+    def watching(self, part: str) -> AbstractContextManager[None]:
+        """Record a call in the mount's health; the trial of a new configuration has none."""
+        return nullcontext() if self._health is None else self._health.watching(part)
+
+    async def aclose(self) -> None:
+        """Close the connections."""
+        if self._asking is not None:
+            self._asking.cancel()
+        await self._clients.aclose()
+
+    def _ask(self) -> "asyncio.Task[RequestError | None]":
+        if self._asking is None:
+            self._asking = asyncio.get_running_loop().create_task(self._fetch())
+        return self._asking
+
+    async def _fetch(self) -> RequestError | None:
+        """Fetch the keys; return the error, or None."""
+        try:
+            await asyncio.sleep(self._asked_seconds + PAUSE_SECONDS - _now_seconds())
+            self._asked_seconds = _now_seconds()
+            with self.watching(self._settings.key_set):
+                address = (await self.endpoints()).jwks_uri if self._settings.is_discovered else self._settings.address
+                self._published = PublishedKeys((await self._document(address, _KeySet)).keys[:PUBLISHED_KEYS_MAX])
+        except RequestError as error:
+            self._discovered = None
+            self.status = ", ".join(error.messages)
+            return error
+        finally:
+            self._asking = None
+        self.status = "valid"
+        return None
+
+    async def _document(self, address: str, as_type: type[T]) -> T:
+        reply = await self.call("GET", address)
+        if not reply.is_success:
+            raise Unavailable(f"{shown_address(address)}: {reply.status} {reply.reason}")
+        return reply.read(as_type)
+
+
+def _now_seconds() -> float:
+    return asyncio.get_running_loop().time()

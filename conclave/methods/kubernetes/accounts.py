@@ -1,0 +1,104 @@
+"""The service account in a token's claims, and the review of a token by the cluster.
+
+Both kinds of tokens are supported: bound tokens, and tokens from secrets, which do not expire.
+
+Source: Kubernetes' page "Managing service accounts"; its API reference, TokenReview.
+"""
+
+from typing import Any, Final
+from urllib.parse import quote
+
+from msgspec import Struct
+
+from conclave.crypto.jwt import BadToken, Claims, audiences
+from conclave.sdk.connectors.http_client import refused
+from conclave.sdk.connectors.kubernetes_client import ApiServer
+from conclave.sdk.errors import PermissionDenied
+
+REVIEWS: Final = "/apis/authentication.k8s.io/v1/tokenreviews"
+_LEGACY: Final = "kubernetes.io/serviceaccount/"
+
+
+class Account(Struct, frozen=True):
+    """The service account that a token claims to belong to."""
+
+    namespace: str = ""
+    name: str = ""
+    uid: str = ""
+    secret_name: str = ""
+
+    @property
+    def username(self) -> str:
+        """The user name of the account in the cluster."""
+        return f"system:serviceaccount:{self.namespace}:{self.name}"
+
+
+def account_of(claims: Claims) -> Account:
+    """Return the account in the claims; its fields are empty if there is none."""
+    bound = claims.get("kubernetes.io")
+    if isinstance(bound, dict):
+        account, secret = _part(bound, "serviceaccount"), _part(bound, "secret")
+        return Account(_text(bound, "namespace"), _text(account, "name"), _text(account, "uid"), _text(secret, "name"))
+    names = ("namespace", "service-account.name", "service-account.uid", "secret.name")
+    return Account(*(_text(claims, _LEGACY + name) for name in names))
+
+
+def _part(claims: Claims, name: str) -> Claims:
+    value = claims.get(name)
+    return value if isinstance(value, dict) else {}
+
+
+def _text(claims: Claims, name: str) -> str:
+    value = claims.get(name)
+    return value if isinstance(value, str) else ""
+
+
+class _User(Struct, frozen=True):
+    username: str = ""
+    uid: str = ""
+
+
+class _Status(Struct, frozen=True):
+    authenticated: bool = False
+    user: _User = _User()
+    audiences: list[str] = []
+
+
+class _Review(Struct, frozen=True):
+    status: _Status
+
+
+async def review(server: ApiServer, token: str, claims: Claims, audience: str) -> bool:
+    """Ask the cluster whether a token is valid, and belongs to the account in its claims.
+
+    Args:
+        server: the API server, with the reviewer's token.
+        token: the token.
+        claims: of the token.
+        audience: the required audience; empty for that of the token.
+
+    Raises:
+        PermissionDenied: the token's audience is malformed.
+        InvalidRequest: the API server refuses the request.
+        Unavailable: it cannot be reached, or its answer is invalid.
+    """
+    try:
+        heard = [audience] if audience else audiences(claims)
+    except BadToken:
+        raise PermissionDenied("permission denied") from None
+    spec: dict[str, Any] = {"token": token} | ({"audiences": heard} if heard else {})
+    reply = await server.call(
+        "POST", REVIEWS, {"apiVersion": "authentication.k8s.io/v1", "kind": "TokenReview", "spec": spec}
+    )
+    if not reply.is_success:
+        raise refused(reply, "the TokenReview request failed")
+    status, account = reply.read(_Review).status, account_of(claims)
+    is_same = (status.user.username, status.user.uid) == (account.username, account.uid)
+    return status.authenticated and is_same and (not heard or not set(heard).isdisjoint(status.audiences))
+
+
+async def annotations(server: ApiServer, account: Account) -> dict[str, str]:
+    """Return the annotations of an account; errors as for `ApiServer.metadata`."""
+    namespace, name = quote(account.namespace, safe=""), quote(account.name, safe="")
+    path = f"/api/v1/namespaces/{namespace}/serviceaccounts/{name}"
+    return (await server.metadata(path, "service account")).annotations

@@ -1,0 +1,92 @@
+"""The checks of a login or renewal that need the cluster. They tell a refusal of the client from a failure to ask."""
+
+import logging
+from collections.abc import Awaitable
+from typing import Final, TypeVar
+
+from conclave.crypto.jwt import Claims
+from conclave.methods.kubernetes.accounts import Account, account_of, annotations, review
+from conclave.methods.kubernetes.roles import Role
+from conclave.sdk.auth.provider_health import ProviderHealth
+from conclave.sdk.connectors.kubernetes_client import ApiServer
+from conclave.sdk.connectors.kubernetes_objects import stored_selector
+from conclave.sdk.engine import Context
+from conclave.sdk.errors import InvalidRequest, PermissionDenied, Unavailable
+
+T = TypeVar("T")
+
+log = logging.getLogger(__name__)
+
+ANNOTATION: Final = "vault.hashicorp.com/alias-metadata-"
+"""Prefix of annotations that are copied into the metadata of aliases."""
+DENIED: Final = "permission denied"
+OTHER_NAMESPACE: Final = "namespace not authorized"
+_REVIEWS: Final = "API server (TokenReview)"
+_OBJECTS: Final = "API server (namespaces and service accounts)"
+PROVIDERS: Final = (_REVIEWS, _OBJECTS)
+
+
+class Reviewer:
+    """Asks the API server about one client.
+
+    Its methods raise `PermissionDenied` if the client is refused, and `Unavailable` if the cluster cannot be asked.
+
+    Args:
+        ctx: of the request.
+        server: the API server.
+        health: records the results.
+        has_own_token: whether `server` has the method's token, and not the client's.
+    """
+
+    def __init__(self, ctx: Context, server: ApiServer, health: ProviderHealth, *, has_own_token: bool) -> None:
+        self._ctx, self._server, self._health, self._has_own_token = ctx, server, health, has_own_token
+
+    async def check(self, role: Role, token: str, claims: Claims) -> None:
+        """Let the cluster review a token, and check the labels of its namespace if the role does not name it."""
+        try:
+            is_valid = await self._watched(_REVIEWS, review(self._server, token, claims, role.audience))
+        except InvalidRequest as refusal:
+            if self._has_own_token:  # this says nothing about the client's token
+                raise Unavailable(*refusal.messages) from None
+            log.info("a client's token may not ask for its own review", extra={"reason": str(refusal)})
+            is_valid = False
+        if not is_valid:
+            raise PermissionDenied(DENIED)
+        namespace = account_of(claims).namespace
+        if not role.allows_namespace(namespace):
+            await self._check_labels(role, namespace)
+
+    async def alias_metadata(self, account: Account) -> dict[str, str]:
+        """Return the metadata in the annotations of an account."""
+        try:
+            found = await self._watched(_OBJECTS, annotations(self._server, account))
+        except InvalidRequest as refusal:
+            raise PermissionDenied(f"{DENIED}: {refusal}") from None
+        return {name.removeprefix(ANNOTATION): value for name, value in found.items() if name.startswith(ANNOTATION)}
+
+    async def _check_labels(self, role: Role, namespace: str) -> None:
+        try:
+            selector = role.selector or await stored_selector(self._ctx, role.namespace_selector)
+            labels = await self._watched(_OBJECTS, self._server.namespace_labels(namespace))
+        except InvalidRequest as refusal:
+            raise PermissionDenied(f"{OTHER_NAMESPACE}: {refusal}") from None
+        if not selector.matches(labels):
+            raise PermissionDenied(OTHER_NAMESPACE)
+
+    async def _watched(self, provider: str, call: Awaitable[T]) -> T:
+        """Return the result of a call, and record the provider's health.
+
+        A refusal counts as a failure only for the method's own token: any client can send a token without rights.
+        """
+        refusal = None
+        try:
+            with self._health.watching(provider):
+                try:
+                    return await call
+                except InvalidRequest as error:
+                    if not self._has_own_token:
+                        raise
+                    refusal = error
+                    raise Unavailable(*error.messages) from None
+        except Unavailable as failure:
+            raise refusal or failure from None

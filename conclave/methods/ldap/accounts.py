@@ -1,0 +1,185 @@
+"""The steps of a login at a directory: find the user's entry, bind as the user, and find the groups.
+
+    with `binddn` or `discoverdn`   search for the user, then bind as the one entry that was found
+    with `upndomain` only           bind as name@domain, then search as that user
+    otherwise                       bind as userattr=name,userdn, then read that entry
+
+`userfilter` applies in all three cases. Source: Vault's page "LDAP auth method"; RFC 4513; [MS-ADTS] for `tokenGroups`.
+"""
+
+import re
+from typing import Final, NamedTuple
+
+from msgspec import structs
+
+from conclave.methods.ldap.connection import Connection
+from conclave.methods.ldap.messages import Search
+from conclave.methods.ldap.settings import USER_FILTER, Config
+from conclave.sdk.connectors.ldap_client import REASON_CHARACTERS_MAX, DirectoryRefusal, Entry, dn_value, hidden
+from conclave.sdk.errors import Unavailable
+
+GROUPS_MAX: Final = 1000
+"""Limit of a user's groups, the same as for an entity."""
+SIDS_PER_SEARCH: Final = 32
+"""A filter of this size is encoded within a few milliseconds."""
+_REJECTIONS: Final = frozenset({19, 32, 34, 48, 49, 50, 53})
+"""Result codes of a bind for a wrong password, and for an unknown, locked or disabled account."""
+_INVISIBLE: Final = frozenset({32, 50})
+"""Result codes of a search whose base is missing or hidden."""
+_NAME_PART: Final = re.compile(r"(?:^|[,+])\s*(\w+)=((?:\\.|[^\\,+])*)")
+_ESCAPE: Final = re.compile(rb"\\(?:([0-9a-fA-F]{2})|(.))")
+
+
+class Misconfigured(Unavailable):
+    """The directory refuses the method's own account, or one of its searches."""
+
+
+class Account(NamedTuple):
+    """A user whose password is right; `name` is the value of `userattr`."""
+
+    name: str
+    groups: list[str]
+
+
+async def log_in(connection: Connection, config: Config, name: str, password: str, now_ns: int) -> Account | None:
+    """Return a user's account; None if there is no such user, or the directory rejects the password.
+
+    Raises:
+        Unavailable: the directory fails, or does not fit the configuration.
+    """
+    assert password, "a bind without a password always succeeds"
+    secrets = password, *config.reader_passwords(now_ns)
+    try:
+        if config.has_reader:
+            config = await _bind_as_reader(connection, config, now_ns)
+        find = _search_then_bind if config.has_reader or config.discoverdn else _bind_then_search
+        user = await find(connection, config, name, password)
+        if user is None:
+            return None
+        groups = await _groups(connection, config, name, user.dn)
+    except DirectoryRefusal as refusal:
+        reason = hidden(str(refusal), secrets)[:REASON_CHARACTERS_MAX]
+        raise Misconfigured(f"{connection.url}: {reason}") from None
+    names = _texts(user)
+    if not names and not config.username_as_alias:
+        raise Misconfigured(f"the entry of a user has no readable {config.userattr!r} for the alias")
+    if len(names) > 1 and not config.username_as_alias:  # Any of them may be the name of another user's entity.
+        raise Misconfigured(
+            f"the entry of a user has several values of {config.userattr!r} for the alias: "
+            "choose another 'userattr', or set 'username_as_alias'"
+        )
+    if len(groups) > GROUPS_MAX:
+        raise Misconfigured(f"a user has more than {GROUPS_MAX} groups")
+    return Account(names[0] if names else name, sorted(groups - {""}))
+
+
+async def _bind_as_reader(connection: Connection, config: Config, now_ns: int) -> Config:
+    """Log in with the method's own account, and return the configuration with the password that was accepted."""
+    *earlier, last = config.reader_passwords(now_ns)
+    for password in earlier:
+        try:
+            await connection.bind_as_reader(config.binddn, password)
+        except DirectoryRefusal as refusal:
+            if refusal.code not in _REJECTIONS:
+                raise
+        else:
+            return structs.replace(config, bindpass=password)
+    await connection.bind_as_reader(config.binddn, last)
+    return structs.replace(config, bindpass=last)
+
+
+async def _search_then_bind(connection: Connection, config: Config, name: str, password: str) -> Entry | None:
+    user = await _find_user(connection, config, name)
+    return user if user is not None and await _accepts(connection, user.dn, password) else None
+
+
+async def _bind_then_search(connection: Connection, config: Config, name: str, password: str) -> Entry | None:
+    if config.upndomain:
+        is_accepted = await _accepts(connection, f"{name}@{config.upndomain}", password)
+        return await _find_user(connection, config, name) if is_accepted else None
+    dn = f"{config.userattr}={dn_value(name)},{config.userdn}"
+    if not await _accepts(connection, dn, password):
+        return None
+    found = await _visible(connection, Search(dn, config.user_filter(name), config.userattr, is_base=True))
+    if found:
+        return found[0]
+    # Some directories hide a user's own entry. The bind is enough then, unless the filter has further conditions.
+    return Entry(dn, {config.userattr: [name.encode()]}) if config.userfilter in ("", USER_FILTER) else None
+
+
+async def _find_user(connection: Connection, config: Config, name: str) -> Entry | None:
+    search = Search(config.userdn, config.user_filter(name), config.userattr, config.dereference_aliases)
+    found = await connection.search(search)
+    return found[0] if len(found) == 1 and found[0].dn else None
+
+
+async def _accepts(connection: Connection, user: str, password: str) -> bool:
+    try:
+        await connection.bind(user, password)
+    except DirectoryRefusal as refusal:
+        if refusal.code in _REJECTIONS:
+            return False
+        raise
+    return True
+
+
+async def _visible(connection: Connection, search: Search) -> list[Entry]:
+    try:
+        return await connection.search(search)
+    except DirectoryRefusal as refusal:
+        if refusal.code in _INVISIBLE:
+            return []
+        raise
+
+
+async def _groups(connection: Connection, config: Config, name: str, dn: str) -> set[str]:
+    if not (config.use_token_groups or (config.groupdn and config.groupfilter)):
+        return set()
+    if config.anonymous_group_search:
+        await connection.bind_as_reader("", "")
+    elif config.has_reader:
+        await connection.bind_as_reader(config.binddn, config.bindpass)
+    if config.use_token_groups:
+        return await _token_groups(connection, dn)
+    page_size = min(max(config.max_page_size, 0), GROUPS_MAX)
+    search = Search(
+        config.groupdn, config.group_filter(name, dn), config.groupattr, config.dereference_aliases, page_size
+    )
+    # A group without the attribute is named by its DN. A user without `memberOf` is not a group.
+    return {
+        common_name(text, needs_capitals=config.use_pre111_group_cn_behavior)
+        for entry in await connection.search(search)
+        for text in _texts(entry) or ([] if entry.dn.lower() == dn.lower() else [entry.dn])
+    }
+
+
+async def _token_groups(connection: Connection, dn: str) -> set[str]:
+    """Return the groups of the user's domain whose security identifiers are in the user's `tokenGroups`."""
+    found = await connection.search(Search(dn, "(objectClass=*)", "tokenGroups", is_base=True))
+    sids = [sid for entry in found for values in entry.attributes.values() for sid in values]
+    domain = ",".join(f"{kind}={value}" for kind, value in _NAME_PART.findall(dn) if kind.lower() == "dc")
+    terms = ["(objectSid=\\" + sid.hex("\\") + ")" for sid in sids if sid]
+    groups: set[str] = set()
+    for start in range(0, len(terms), SIDS_PER_SEARCH):
+        search = Search(domain, f"(|{''.join(terms[start : start + SIDS_PER_SEARCH])})", "cn")
+        groups.update(common_name(entry.dn) for entry in await connection.search(search))
+    return groups
+
+
+def common_name(text: str, *, needs_capitals: bool = False) -> str:
+    """Return the first CN of a DN without its escapes (RFC 4514); any other text unchanged.
+
+    With `needs_capitals`, `cn=` does not count, as in Vault before 1.1.1.
+    """
+    parts = _NAME_PART.findall(text) if _NAME_PART.match(text) else []
+    value = next((value for kind, value in parts if (kind if needs_capitals else kind.upper()) == "CN"), None)
+    if value is None:
+        return text
+    return _ESCAPE.sub(lambda found: found[2] or bytes([int(found[1], 16)]), value.encode()).decode(errors="replace")
+
+
+def _texts(entry: Entry) -> list[str]:
+    """Return the values of the one attribute that was asked for; directories may answer with another of its names."""
+    return [
+        value.decode(errors="backslashreplace") for values in entry.attributes.values() for value in values if value
+    ]

@@ -1,0 +1,206 @@
+"""Connections to a directory on the event loop, one for each login.
+
+Hundreds of logins may wait for a slow directory at once. With the blocking client of `sdk/connectors/ldap_client.py`,
+each would need a thread, and these would compete with the event loop. The rules are the same: a time limit for
+everything, addresses in order, checked certificates, and no referrals.
+
+Source: RFC 4511, sections 4.14 (StartTLS) and 5.1 (framing).
+"""
+
+import asyncio
+import ssl
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Final, TypeVar
+from urllib.parse import urlsplit
+
+from conclave.methods.ldap.messages import Codec, Kind, Message, Search
+from conclave.sdk.connectors.http_client import cause_of
+from conclave.sdk.connectors.ldap_client import (
+    CALL_SECONDS_MAX,
+    REASON_CHARACTERS_MAX,
+    DirectoryRefusal,
+    DirectorySettings,
+    Entry,
+    tls_context,
+)
+from conclave.sdk.errors import Unavailable
+
+T = TypeVar("T")
+
+CONNECTIONS_MAX: Final = 256
+"""Limit of the simultaneous logins of a mount; further ones wait."""
+REQUESTS_PER_TURN: Final = 8
+RECEIVED_BYTES_MAX: Final = 1 << 20
+"""Limit of all answers of one login."""
+INLINE_BYTES_MAX: Final = 8192
+"""Larger messages are decoded in a thread."""
+_TOO_MUCH: Final = f"it sends more than {RECEIVED_BYTES_MAX} bytes"
+_SEQUENCE: Final = 0x30
+_BUSY: Final = frozenset({51, 52})
+
+
+class Connector:
+    """Opens the connections of one mount.
+
+    Attributes:
+        turn: held for one turn of the event loop by each request, whose encoding takes up to a millisecond. So a burst of
+            logins does not delay other work.
+    """
+
+    def __init__(self, settings: DirectorySettings) -> None:
+        self.settings = settings
+        self.turn = asyncio.Semaphore(REQUESTS_PER_TURN)
+        self._loading = asyncio.Lock()
+        self._places = asyncio.Semaphore(CONNECTIONS_MAX)
+        self._loaded: tuple[Codec, ssl.SSLContext | None] | None = None
+
+    async def run(self, work: Callable[["Connection"], Awaitable[T]]) -> T:
+        """Run `work` on a new connection; if that fails, on a connection to the next address.
+
+        Raises:
+            Unavailable: no address gives valid answers in time.
+        """
+        async with self._loading:
+            if self._loaded is None:
+                self._loaded = await asyncio.to_thread(self._load)
+        failures = []
+        try:
+            async with asyncio.timeout(CALL_SECONDS_MAX), self._places:
+                for url in self.settings.urls:
+                    connection = Connection(self, url, *self._loaded)
+                    try:
+                        await connection.open()
+                        return await work(connection)
+                    except (OSError, EOFError, ValueError, DirectoryRefusal) as error:
+                        failures.append(f"{url}: {_cause(error)}")
+                    finally:
+                        connection.close()
+        except TimeoutError:
+            failures.append(f"{self.settings.urls[len(failures)]}: no answer within {CALL_SECONDS_MAX:g} seconds")
+        raise Unavailable(*failures)
+
+    async def aclose(self) -> None:
+        """End with the mount; each login closes its own connection."""
+
+    def _load(self) -> tuple[Codec, ssl.SSLContext | None]:
+        has_tls = self.settings.starts_tls or any(url.lower().startswith("ldaps:") for url in self.settings.urls)
+        return Codec(), tls_context(self.settings) if has_tls else None
+
+
+class Connection:
+    """One connection. Its methods raise `DirectoryRefusal` for a result code; `Connector.run` handles other failures."""
+
+    def __init__(self, connector: Connector, url: str, codec: Codec, tls: ssl.SSLContext | None) -> None:
+        self.url = url
+        self._settings, self._turn, self._codec, self._tls = connector.settings, connector.turn, codec, tls
+        self._share_seconds = CALL_SECONDS_MAX / len(self._settings.urls)  # A dead address leaves time for the others.
+        self._reader = asyncio.StreamReader()
+        self._transport: asyncio.Transport | None = None
+        self._last_id = 0
+
+    async def open(self) -> None:
+        """Connect, with TLS if the address or the settings ask for it."""
+        address, loop = urlsplit(self.url), asyncio.get_running_loop()
+        host, is_secure = address.hostname or "", address.scheme == "ldaps"
+        async with asyncio.timeout(min(self._settings.connect_seconds, self._share_seconds)):
+            port = address.port or (636 if is_secure else 389)
+            self._transport, _ = await loop.create_connection(partial(_Receiver, self._reader), host, port)
+            if self._settings.starts_tls and not is_secure:
+                await self._ask(self._codec.start_tls, Kind.EXTENDED)
+            if self._settings.starts_tls or is_secure:
+                assert self._tls is not None, "the connector loads it for these settings"
+                self._reader = asyncio.StreamReader()  # Bytes that arrived without TLS must not count as answers.
+                plain, self._transport = self._transport, None  # A failed handshake closes it.
+                self._transport = await loop.start_tls(plain, _Receiver(self._reader), self._tls, server_hostname=host)
+
+    async def bind(self, user: str, password: str) -> None:
+        """Log in as a user."""
+        await self._ask(partial(self._codec.bind, user=user, password=password), Kind.BIND)
+
+    async def bind_as_reader(self, user: str, password: str) -> None:
+        """Log in with the method's own account; anonymously without a user."""
+        await self._ask(partial(self._codec.own_bind, user=user, password=password), Kind.BIND)
+
+    async def search(self, search: Search) -> list[Entry]:
+        """Return the entries of all pages."""
+        entries: list[Entry] = []
+        cookie = b""
+        while True:
+            page, cookie = await self._ask(partial(self._codec.search, search=search, cookie=cookie), Kind.SEARCH)
+            entries += page
+            if not (cookie and search.page_size):
+                return entries
+
+    def close(self) -> None:
+        """Close the connection without waiting for the directory."""
+        if self._transport is not None and not self._transport.is_closing():
+            self._transport.write(self._codec.unbind(self._last_id + 1))
+            self._transport.abort()
+
+    async def _ask(self, encode: Callable[[int], bytes], expected: Kind) -> tuple[list[Entry], bytes]:
+        """Send a request; return the entries before its result, and the result's cookie."""
+        self._last_id += 1
+        async with self._turn:
+            if self._transport is None or self._transport.is_closing():
+                raise EOFError
+            self._transport.write(encode(self._last_id))
+            await asyncio.sleep(0)
+        entries = []
+        seconds_max = self._share_seconds if self._last_id == 1 else CALL_SECONDS_MAX
+        async with asyncio.timeout(min(self._settings.request_seconds, seconds_max)):
+            while (message := await self._receive()).kind in (Kind.ENTRY, Kind.REFERENCE):
+                if message.entry is not None:
+                    entries.append(message.entry)
+                await asyncio.sleep(0)  # Thousands of entries may already be in the buffer.
+        if message.kind is not expected:
+            raise ValueError("its answer is of another kind than the request")
+        if message.code in _BUSY:
+            raise ConnectionError("it is busy or shutting down")
+        if message.code:
+            raise DirectoryRefusal(f"{expected.name.lower()} request failed: {message.text}", message.code)
+        return entries, message.cookie
+
+    async def _receive(self) -> Message:
+        head = await self._reader.readexactly(2)
+        if head[0] != _SEQUENCE:
+            raise ValueError("its answer is not an LDAP message")
+        long_length = await self._reader.readexactly(head[1] - 0x80) if head[1] > 0x80 else b""
+        length = int.from_bytes(long_length or head[1:])
+        if length > RECEIVED_BYTES_MAX:
+            raise ValueError(_TOO_MUCH)
+        content = head + long_length + await self._reader.readexactly(length)
+        decode = self._codec.decode
+        message = decode(content) if length <= INLINE_BYTES_MAX else await asyncio.to_thread(decode, content)
+        if message.id != self._last_id:
+            raise ValueError("its answer belongs to another request")
+        return message
+
+
+class _Receiver(asyncio.Protocol):
+    """Passes a limited number of bytes to a reader."""
+
+    def __init__(self, reader: asyncio.StreamReader) -> None:
+        self._reader = reader
+        self._received_bytes = 0
+
+    def data_received(self, data: bytes) -> None:
+        self._received_bytes += len(data)
+        if self._received_bytes > RECEIVED_BYTES_MAX:
+            self._reader.set_exception(ValueError(_TOO_MUCH))
+        else:
+            self._reader.feed_data(data)
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        if exc is None:
+            self._reader.feed_eof()
+        else:
+            self._reader.set_exception(exc)
+
+
+def _cause(error: Exception) -> str:
+    if isinstance(error, TimeoutError):
+        return "no answer in time"
+    if isinstance(error, EOFError):
+        return "it has closed the connection"
+    return cause_of(error) if isinstance(error, OSError) else str(error)[:REASON_CHARACTERS_MAX]

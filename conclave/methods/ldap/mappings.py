@@ -1,0 +1,128 @@
+"""The policies of a directory's users and groups, at `users/` and `groups/`. A user can also get additional groups."""
+
+from collections.abc import Sequence
+from typing import Annotated, Final
+
+from msgspec import Meta, Struct
+
+from conclave.methods.ldap.settings import Config
+from conclave.sdk.auth.checks import policy_names
+from conclave.sdk.engine import Context, Engine, Later, Response, Storage, operation
+from conclave.sdk.errors import InvalidRequest, NotFound
+from conclave.sdk.listing import Page, list_names
+
+NAME_CHARACTERS_MAX: Final = 256
+SLASHES_MAX: Final = 8
+EXTRA_GROUPS_MAX: Final = 256
+
+
+class Grant(Struct, frozen=True, array_like=True):
+    """A stored user or group. New fields come last, with defaults."""
+
+    policies: list[str] = []
+    groups: list[str] = []
+
+
+class WriteGroup(Struct):
+    """The fields of a group."""
+
+    policies: Annotated[list[str], Meta(description="The policies of its members.")] = []
+
+
+class WriteUser(Struct):
+    """The fields of a user. A write replaces both."""
+
+    policies: Annotated[list[str], Meta(description="The user's own policies.")] = []
+    groups: Annotated[list[str], Meta(description="Groups in addition to those of the directory.")] = []
+
+
+class MappingOperations(Engine):
+    """The paths below `users/` and `groups/`."""
+
+    @operation("groups/{name...}", update=WriteGroup)
+    def write_group(self, ctx: Context, name: str, body: WriteGroup) -> Response:
+        """Set the policies of a group."""
+        ctx.storage.put(_place(ctx, "group", name), Grant(policy_names(body.policies)))
+        return Response()
+
+    @operation("groups/{name...}", read=True)
+    def read_group(self, ctx: Context, name: str) -> Response:
+        """Return the policies of a group."""
+        return Response({"policies": _stored(ctx, "group", name).policies})
+
+    @operation("groups/{name...}", delete=True)
+    def delete_group(self, ctx: Context, name: str) -> Response:
+        """Delete the policies of a group."""
+        ctx.storage.delete(_place(ctx, "group", name))
+        return Response()
+
+    @operation("groups", list=Page)
+    @operation("groups/{name...}", list=Page)
+    def list_groups(self, ctx: Context, body: Page, name: str = "") -> Response | Later:
+        """List the groups with policies."""
+        return list_names(ctx.storage, _place(ctx, "group", name) if name else "group", body)
+
+    @operation("users/{name...}", update=WriteUser)
+    def write_user(self, ctx: Context, name: str, body: WriteUser) -> Response:
+        """Set the policies and additional groups of a user."""
+        if len(body.groups) > EXTRA_GROUPS_MAX:
+            raise InvalidRequest(f"a user has at most {EXTRA_GROUPS_MAX} additional groups")
+        groups = sorted({_checked(ctx, group) for group in body.groups if group.strip()})
+        ctx.storage.put(_place(ctx, "user", name), Grant(policy_names(body.policies), groups))
+        return Response()
+
+    @operation("users/{name...}", read=True)
+    def read_user(self, ctx: Context, name: str) -> Response:
+        """Return the policies and additional groups of a user."""
+        user = _stored(ctx, "user", name)
+        return Response({"groups": ",".join(user.groups), "policies": user.policies})
+
+    @operation("users/{name...}", delete=True)
+    def delete_user(self, ctx: Context, name: str) -> Response:
+        """Delete the policies and additional groups of a user, who can still log in."""
+        ctx.storage.delete(_place(ctx, "user", name))
+        return Response()
+
+    @operation("users", list=Page)
+    @operation("users/{name...}", list=Page)
+    def list_users(self, ctx: Context, body: Page, name: str = "") -> Response | Later:
+        """List the users with policies or additional groups."""
+        return list_names(ctx.storage, _place(ctx, "user", name) if name else "user", body)
+
+
+def groups_and_policies(
+    storage: Storage, config: Config, name: str, directory_groups: Sequence[str]
+) -> tuple[list[str], set[str]]:
+    """Return all groups of a user, and the policies of the user and of these groups."""
+
+    def grant(kind: str, holder: str) -> Grant:
+        holder = config.canonical(holder)
+        return (storage.get(f"{kind}/{holder}", Grant) if _is_storable(holder) else None) or Grant()
+
+    user = grant("user", name)
+    groups = sorted({*user.groups, *directory_groups})
+    return groups, {*user.policies, *(policy for group in groups for policy in grant("group", group).policies)}
+
+
+def _stored(ctx: Context, kind: str, name: str) -> Grant:
+    grant = ctx.storage.get(_place(ctx, kind, name), Grant)
+    if grant is None:
+        raise NotFound
+    return grant
+
+
+def _place(ctx: Context, kind: str, name: str) -> str:
+    return f"{kind}/{_checked(ctx, name)}"
+
+
+def _checked(ctx: Context, name: str) -> str:
+    name = (ctx.storage.recall("config", Config) or Config()).canonical(name)
+    if not _is_storable(name):
+        raise InvalidRequest(
+            f"a name has 1 to {NAME_CHARACTERS_MAX} characters, and at most {SLASHES_MAX} inner slashes"
+        )
+    return name
+
+
+def _is_storable(name: str) -> bool:
+    return len(name) <= NAME_CHARACTERS_MAX and name.count("/") <= SLASHES_MAX and all(name.split("/"))

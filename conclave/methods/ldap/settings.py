@@ -1,0 +1,285 @@
+"""The configuration of the ldap method, its validation, and the filters that its templates produce."""
+
+import re
+from collections.abc import Callable
+from functools import lru_cache
+from typing import Annotated, Final, Literal
+
+from msgspec import Meta, Struct, structs
+
+from conclave.formats import pem
+from conclave.formats.durations import NANOSECONDS, Seconds
+from conclave.formats.gotemplate import Record, Template, TemplateError
+from conclave.formats.text import TextError
+from conclave.methods.ldap.messages import Codec, Search
+from conclave.sdk.auth import token_fields
+from conclave.sdk.auth.checks import overwritten, shown_fields
+from conclave.sdk.auth.token_fields import TokenFields
+from conclave.sdk.connectors.ldap_client import CALL_SECONDS_MAX, DirectorySettings, check_tls, check_urls, filter_value
+from conclave.sdk.engine import Feature, TokenParameters
+from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.fields.marks import needs
+from conclave.sdk.fields.root_rotation import RootRotation, described_rotation, refuse_schedule
+
+OLD_PASSWORD_SECONDS: Final = 600
+"""How long the former password of `binddn` is tried as well: replicas get the new one later."""
+TEXT_CHARACTERS_MAX: Final = 4096
+"""Limit of filters, names and lists of addresses."""
+USER_FILTER: Final = "({{.UserAttr}}={{.Username}})"
+GROUP_FILTER: Final = "(|(memberUid={{.Username}})(member={{.UserDN}})(uniqueMember={{.UserDN}}))"
+_PEM_FIELDS: Final = ("certificate", "client_tls_cert", "client_tls_key")
+SCHEMAS: Final = ("openldap", "ad", "racf")
+_SECRET_FIELDS: Final = ("bindpass", "client_tls_key", "next_password", "last_password", "rotated_ns")
+_UNIQUE_IN_A_DOMAIN: Final = frozenset({"samaccountname", "userprincipalname", "distinguishedname"})
+_NO_SCHEDULE: Final = Meta(description="Must be empty: `bindpass` is not changed on a schedule.")
+_ATTRIBUTE: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9;._-]*")
+
+
+class Config(Struct, frozen=True, array_like=True):
+    """The stored configuration, with the names of the API. New fields come last, with defaults."""
+
+    url: str = "ldap://127.0.0.1"
+    binddn: str = ""
+    bindpass: str = ""
+    discoverdn: bool = False
+    userdn: str = ""
+    userattr: str = "cn"
+    userfilter: str = USER_FILTER
+    upndomain: str = ""
+    enable_samaccountname_login: bool = False
+    groupdn: str = ""
+    groupattr: str = "cn"
+    groupfilter: str = GROUP_FILTER
+    use_token_groups: bool = False
+    anonymous_group_search: bool = False
+    case_sensitive_names: bool = False
+    username_as_alias: bool = False
+    deny_null_bind: bool = True
+    dereference_aliases: str = "never"
+    max_page_size: int = 0
+    connection_timeout: int = 30
+    request_timeout: int = 90
+    certificate: str = ""
+    starttls: bool = False
+    insecure_tls: bool = False
+    tls_min_version: str = "tls12"
+    tls_max_version: str = "tls12"
+    client_tls_cert: str = ""
+    client_tls_key: str = ""
+    parameters: TokenParameters = TokenParameters()
+    use_pre111_group_cn_behavior: bool = False
+    password_policy: str = ""
+    schema: str = "openldap"
+    rotation_url: str = ""
+    disable_automated_rotation: bool = False
+    next_password: str = ""  # of `binddn`, stored before the directory gets it; empty unless a rotation is in progress
+    last_password: str = ""  # the one before the last rotation
+    rotated_ns: int = 0
+
+    def __repr__(self) -> str:
+        return f"Config({self.url!r})"
+
+    @property
+    def has_reader(self) -> bool:
+        """Whether the method has an account of its own for searches."""
+        return bool(self.binddn and self.bindpass)
+
+    def reader_passwords(self, now_ns: int) -> tuple[str, ...]:
+        """Return the passwords that `binddn` may have, the most likely first."""
+        is_recent = now_ns - self.rotated_ns < OLD_PASSWORD_SECONDS * NANOSECONDS
+        return tuple(filter(None, (self.bindpass, self.next_password, self.last_password if is_recent else "")))
+
+    def without_passwords(self) -> "Config":
+        """Return the settings that a rotation does not change."""
+        return structs.replace(self, bindpass="", next_password="", last_password="", rotated_ns=0)
+
+    def canonical(self, name: str) -> str:
+        """Return the stored form of the name of a user or group."""
+        return name.strip() if self.case_sensitive_names else name.strip().lower()
+
+    def connection(self) -> DirectorySettings:
+        """Return the settings of connections."""
+        return DirectorySettings(
+            check_urls(self.url),
+            connect_seconds=self.connection_timeout or CALL_SECONDS_MAX,
+            request_seconds=self.request_timeout or CALL_SECONDS_MAX,
+            authorities_pem=_authorities(self.certificate),
+            certificate_pem=self.client_tls_cert + self.client_tls_key,
+            starts_tls=self.starttls,
+            is_insecure=self.insecure_tls,
+            tls_min_version=self.tls_min_version,
+            tls_max_version=self.tls_max_version,
+        )
+
+    def user_filter(self, name: str) -> str:
+        """Return the filter that finds a user."""
+        template = self.userfilter or USER_FILTER
+        if not self.upndomain:
+            return _rendered(template, UserAttr=self.userattr, Username=name)
+        by_principal = _rendered(template, UserAttr="userPrincipalName", Username=f"{name}@{self.upndomain}")
+        if not self.enable_samaccountname_login:
+            return by_principal
+        return f"(|{by_principal}{_rendered(template, UserAttr='sAMAccountName', Username=name)})"
+
+    def group_filter(self, name: str, dn: str) -> str:
+        """Return the filter that finds the groups of a user."""
+        return _rendered(self.groupfilter, Username=name, UserDN=dn)
+
+
+class WriteConfig(TokenFields):
+    """The fields of `config`; missing ones stay unchanged."""
+
+    url: Annotated[str | None, Meta(description="Addresses, separated by commas; they are tried in order.")] = None
+    binddn: Annotated[str | None, Meta(description="The account that searches for users and groups.")] = None
+    bindpass: Annotated[str | None, Meta(description="Its password.")] = None
+    discoverdn: Annotated[bool | None, Meta(description="Whether to search for users anonymously.")] = None
+    userdn: Annotated[str | None, Meta(description="The base of searches for users.")] = None
+    userattr: Annotated[str | None, Meta(description="The attribute with a user's name; `cn` by default.")] = None
+    userfilter: Annotated[
+        str | None, Meta(description="Template of the filter for a user, with `.UserAttr` and `.Username`.")
+    ] = None
+    upndomain: Annotated[str | None, Meta(description="Active Directory: users log in as name@domain.")] = None
+    enable_samaccountname_login: Annotated[
+        bool | None, Meta(description="With upndomain: whether users are also found by sAMAccountName.")
+    ] = None
+    groupdn: Annotated[str | None, Meta(description="The base of searches for groups.")] = None
+    groupattr: Annotated[
+        str | None, Meta(description="The attribute with the name or DN of a group; `cn` by default.")
+    ] = None
+    groupfilter: Annotated[
+        str | None, Meta(description="Template of the filter for groups, with `.UserDN` and `.Username`.")
+    ] = None
+    use_token_groups: Annotated[
+        bool | None, Meta(description="Active Directory: take groups, also nested ones, from tokenGroups.")
+    ] = None
+    anonymous_group_search: Annotated[bool | None, Meta(description="Whether to search for groups anonymously.")] = None
+    case_sensitive_names: Annotated[
+        bool | None, Meta(description="Whether the names below `users/` and `groups/` keep their case.")
+    ] = None
+    username_as_alias: Annotated[
+        bool | None, Meta(description="Whether the alias is the name of the login, and not the value of userattr.")
+    ] = None
+    deny_null_bind: Annotated[
+        bool | None, Meta(description="Empty passwords are always refused; `false` only causes a warning.")
+    ] = None
+    dereference_aliases: Annotated[
+        Literal["never", "finding", "searching", "always"] | None, Meta(description="When searches follow aliases.")
+    ] = None
+    max_page_size: Annotated[int | None, Meta(description="Page size of searches for groups; 0: no paging.")] = None
+    connection_timeout: Annotated[Seconds | None, Meta(description="Time limit for connecting to one address.")] = None
+    request_timeout: Annotated[
+        Seconds | None, Meta(description="Time limit for one answer; a login never takes more than 8 seconds.")
+    ] = None
+    certificate: Annotated[str | None, Meta(description="CA certificates for the directory, as PEM.")] = None
+    starttls: Annotated[bool | None, Meta(description="Whether ldap:// connections use StartTLS.")] = None
+    insecure_tls: Annotated[bool | None, Meta(description="Whether to accept any certificate.")] = None
+    tls_min_version: Annotated[str | None, Meta(description="The oldest version: tls10 to tls13.")] = None
+    tls_max_version: Annotated[str | None, Meta(description="The newest version; both are tls12 by default.")] = None
+    client_tls_cert: Annotated[str | None, Meta(description="A client certificate for the directory, as PEM.")] = None
+    client_tls_key: Annotated[str | None, Meta(description="Its private key, as PEM.")] = None
+    use_pre111_group_cn_behavior: Annotated[
+        bool | None,
+        Meta(description="Whether only `CN=` in capitals shortens the DN of a group to its name."),
+        needs(Feature.VAULT_FIELDS),
+    ] = None
+    password_policy: Annotated[str | None, Meta(description="The password policy for `config/rotate-root`.")] = None
+    schema: Annotated[
+        str | None, Meta(description="How `config/rotate-root` sets a password: openldap (the default), ad or racf.")
+    ] = None
+    rotation_url: Annotated[str | None, Meta(description="Addresses for `config/rotate-root`, instead of url.")] = None
+    rotation_period: Annotated[Seconds | None, _NO_SCHEDULE] = None
+    rotation_schedule: Annotated[str | None, _NO_SCHEDULE] = None
+    rotation_window: Annotated[Seconds | None, _NO_SCHEDULE] = None
+    rotation_policy: Annotated[str | None, _NO_SCHEDULE] = None
+    disable_automated_rotation: Annotated[bool | None, Meta(description="Only stored: there is no schedule.")] = None
+
+
+def changed(before: Config, sent: WriteConfig) -> Config:
+    """Return the configuration after a write. It imports the LDAP library, so it must not run on the event loop.
+
+    Raises:
+        InvalidRequest: a field is invalid, or the library is not installed.
+    """
+    refuse_schedule(overwritten(RootRotation(), sent))
+    config = overwritten(before, sent)
+    if (config.binddn, config.bindpass) != (before.binddn, before.bindpass):
+        config = structs.replace(config, next_password="", last_password="", rotated_ns=0)
+    for field, value in structs.asdict(config).items():
+        if isinstance(value, str) and field not in _PEM_FIELDS and len(value) > TEXT_CHARACTERS_MAX:
+            raise InvalidRequest(f"'{field}' has at most {TEXT_CHARACTERS_MAX} characters")
+    config = structs.replace(
+        _with_client_pair(config),
+        userattr=config.userattr.strip().lower() or "cn",
+        groupattr=config.groupattr.strip() or "cn",
+        parameters=token_fields.merged(before.parameters, sent),
+    )
+    if not (_ATTRIBUTE.fullmatch(config.userattr) and _ATTRIBUTE.fullmatch(config.groupattr)):
+        raise InvalidRequest("'userattr' and 'groupattr' must be names of attributes")
+    if config.schema.lower() not in ("", *SCHEMAS):
+        raise InvalidRequest(f"'schema' must be one of {', '.join(SCHEMAS)}")
+    if config.rotation_url:
+        check_urls(config.rotation_url)
+    check_tls(config.connection())
+    _check_filter("userfilter", lambda: config.user_filter("name"))
+    if config.groupfilter:
+        _check_filter("groupfilter", lambda: config.group_filter("name", "cn=name"))
+    return config
+
+
+def described(config: Config) -> dict[str, object]:
+    """Return the configuration for a read, without its secrets."""
+    return shown_fields(config, *_SECRET_FIELDS) | described_rotation(is_disabled=config.disable_automated_rotation)
+
+
+def warnings_about(config: Config) -> list[str]:
+    """Return warnings about valid settings that may not do what the operator expects."""
+    warnings = []
+    if not config.deny_null_bind:
+        warnings.append("'deny_null_bind' has no effect: empty passwords are always refused")
+    if config.userfilter and ".UserAttr" not in config.userfilter and not config.username_as_alias:
+        warnings.append("'userfilter' does not use {{.UserAttr}}: users with the same 'userattr' share one entity")
+    if config.upndomain and config.userattr not in _UNIQUE_IN_A_DOMAIN and not config.username_as_alias:
+        warnings.append(
+            f"with 'upndomain', users with the same {config.userattr} share one entity and its policies: "
+            "set 'userattr' to sAMAccountName or userPrincipalName, or set 'username_as_alias'"
+        )
+    return warnings
+
+
+def _check_filter(field: str, render: Callable[[], str]) -> None:
+    codec = Codec()
+    try:
+        codec.search(1, Search("", render(), "cn"))
+    except InvalidRequest as error:
+        raise InvalidRequest(f"invalid {field}: {error}") from None
+
+
+def _with_client_pair(config: Config) -> Config:
+    if bool(config.client_tls_cert) != bool(config.client_tls_key):
+        raise InvalidRequest("both client_tls_cert and client_tls_key must be set")
+    if not config.client_tls_cert:
+        return config
+    try:
+        certificate = pem.certificates(config.client_tls_cert.encode(), "client_tls_cert")
+        key = pem.private_key(config.client_tls_key.encode(), "client_tls_key")
+    except TextError as error:
+        raise InvalidRequest(f"failed to parse client X509 key pair: {error}") from None
+    return structs.replace(config, client_tls_cert=certificate, client_tls_key=key)
+
+
+@lru_cache(maxsize=64)
+def _authorities(text: str) -> str:
+    try:
+        return pem.certificates(text.encode(), "certificate") if text else ""
+    except TextError as error:
+        raise InvalidRequest(f"failed to parse server tls cert: {error.problem}") from None
+
+
+_template: Final = lru_cache(maxsize=128)(Template.parse)
+
+
+def _rendered(template: str, **values: str) -> str:
+    try:
+        return _template(template).render(Record({name: filter_value(text) for name, text in values.items()})).strip()
+    except TemplateError as error:
+        raise InvalidRequest(str(error)) from None

@@ -1,0 +1,125 @@
+"""An Access-Request to a RADIUS server, with the password in the User-Password attribute (PAP).
+
+Each request has a socket of its own and a Message-Authenticator, and is repeated until an answer arrives. Datagrams that do
+not prove the shared secret are ignored. pyrad encodes and verifies the packets; it is imported at the first login.
+
+Source: RFC 2865; RFC 3579, section 3.2 (Message-Authenticator).
+"""
+
+import asyncio
+import importlib
+from typing import Any, Final
+
+from msgspec import Struct
+
+from conclave.sdk.connectors.http_client import cause_of
+from conclave.sdk.engine import TokenParameters
+from conclave.sdk.errors import Unavailable
+
+CALL_SECONDS_MAX: Final = 9.0
+"""Below `contract.CALL_SECONDS_MAX`, so that the cause is reported."""
+RESEND_SECONDS: Final = 1.0
+REQUESTS_MAX: Final = 256
+"""Limit of simultaneous requests of a mount; further ones wait."""
+ATTRIBUTE_BYTES_MAX: Final = 253
+PASSWORD_BYTES_MAX: Final = 128
+_USER_NAME, _USER_PASSWORD, _NAS_PORT, _NAS_IDENTIFIER = 1, 2, 5, 32
+
+
+class Config(Struct, frozen=True, array_like=True):
+    """The stored configuration, with the names of the API. New fields come last, with defaults."""
+
+    host: str = ""
+    port: int = 1812
+    secret: str = ""
+    unregistered_user_policies: list[str] = []
+    dial_timeout: int = 10
+    read_timeout: int = 10
+    nas_port: int = 10
+    nas_identifier: str = ""
+    require_message_authenticator: bool = False
+    parameters: TokenParameters = TokenParameters()
+
+    def __repr__(self) -> str:
+        return f"Config({self.host!r})"
+
+
+class RadiusClient:
+    """The requests of one mount."""
+
+    def __init__(self, config: Config) -> None:
+        self._config = config
+        self._places = asyncio.Semaphore(REQUESTS_MAX)
+        self._packets: Any = None
+
+    async def accepts(self, name: str, password: str) -> bool:
+        """Return whether the server accepts the credentials. A challenge counts as a rejection.
+
+        Raises:
+            Unavailable: no valid answer arrived in time.
+        """
+        if self._packets is None:
+            self._packets = await asyncio.to_thread(importlib.import_module, "pyrad.packet")
+        config = self._config
+        receiver = _Receiver(self._request(name, password), is_strict=config.require_message_authenticator)
+        try:
+            async with asyncio.timeout(CALL_SECONDS_MAX), self._places:
+                return bool(await self._exchange(receiver) == self._packets.AccessAccept)
+        except TimeoutError:
+            cause = "its answers are invalid" if receiver.has_ignored else "no answer in time"
+            raise Unavailable(f"{config.host}:{config.port}: {cause}; check the address and the secret") from None
+        except (OSError, UnicodeError) as error:
+            raise Unavailable(f"{config.host}:{config.port}: {cause_of(error)}") from None
+
+    async def aclose(self) -> None:
+        """End with the mount; each request closes its own socket."""
+
+    def _request(self, name: str, password: str) -> Any:
+        request = self._packets.AuthPacket(secret=self._config.secret.encode())
+        request[_USER_NAME] = [name.encode()]
+        request[_USER_PASSWORD] = [request.PwCrypt(password)]
+        request[_NAS_PORT] = [self._config.nas_port.to_bytes(4)]
+        if self._config.nas_identifier:
+            request[_NAS_IDENTIFIER] = [self._config.nas_identifier.encode()]
+        request.add_message_authenticator()
+        return request
+
+    async def _exchange(self, receiver: "_Receiver") -> int:
+        """Send a request until it is answered, and return the answer's code."""
+        config, loop = self._config, asyncio.get_running_loop()
+        async with asyncio.timeout(config.dial_timeout or None):
+            transport, _ = await loop.create_datagram_endpoint(lambda: receiver, remote_addr=(config.host, config.port))
+        try:
+            async with asyncio.timeout(config.read_timeout or None):
+                while not receiver.code.done():
+                    transport.sendto(receiver.request.RequestPacket())
+                    await asyncio.wait([receiver.code], timeout=RESEND_SECONDS)
+        finally:
+            transport.close()
+        return receiver.code.result()
+
+
+class _Receiver(asyncio.DatagramProtocol):
+    """Waits for the first authentic answer to a request."""
+
+    def __init__(self, request: Any, *, is_strict: bool) -> None:
+        self.request = request
+        self.code: asyncio.Future[int] = asyncio.get_running_loop().create_future()
+        self.has_ignored = False
+        self._is_strict = is_strict
+
+    def datagram_received(self, data: bytes, addr: object) -> None:
+        del addr  # The socket is connected.
+        try:
+            reply = self.request.CreateReply(packet=data)
+            is_authentic = self.request.VerifyReply(reply, data, enforce_ma=self._is_strict)
+        except Exception:  # noqa: BLE001  # pyrad raises plain exceptions for some malformed packets.
+            is_authentic = False
+        if not is_authentic:
+            self.has_ignored = True
+        elif not self.code.done():
+            self.code.set_result(reply.code)
+
+    def error_received(self, exc: Exception) -> None:
+        if not self.code.done():
+            self.code.set_exception(exc)

@@ -1,0 +1,1 @@
+"""All that an engine or auth method imports. Start with `engine.py`."""

@@ -1,0 +1,22 @@
+"""The client behind a token: its entity, or else all tokens of a namespace with the same policies. Pure.
+
+Source: Vault's page "Client count".
+"""
+
+import base64
+import hashlib
+from collections.abc import Sequence
+from functools import lru_cache
+
+from conclave.core.routing.namespaces import ROOT_NAME
+
+
+def client_id(entity_id: str, namespace_path: str, policies: Sequence[str]) -> str:
+    """Return the id of a token's client."""
+    return entity_id or _without_entity(namespace_path, tuple(policies))
+
+
+@lru_cache(256)
+def _without_entity(namespace_path: str, policies: tuple[str, ...]) -> str:
+    text = "\x7f".join(sorted(policies)) + f"\x00{namespace_path or ROOT_NAME}"
+    return base64.b64encode(hashlib.sha256(text.encode()).digest()).decode()

@@ -1,0 +1,96 @@
+"""The health of the systems that auth methods depend on: identity providers, directories, API servers, OCSP responders.
+
+    with health_of(ctx, "ldap").watching("directory"):
+        account = await ask_the_directory()
+
+The last call decides: a provider is unhealthy if that call failed or was slow. Rejected credentials are a healthy answer.
+Only the leader calls providers, so only its `sys/health`, metrics and log report them. The state is an open resource of the
+mount, and ends with the mount or with the leadership.
+"""
+
+import logging
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Final
+
+from msgspec import Struct
+
+from conclave.sdk.engine import MountContext
+from conclave.sdk.errors import Unavailable
+
+log = logging.getLogger(__name__)
+
+SLOW_SECONDS: Final = 3.0
+"""A provider that takes longer is reported, although the login succeeds."""
+LOG_PAUSE_SECONDS: Final = 60.0
+"""Pause between the warnings about one provider, so that clients cannot flood the log."""
+
+
+class ProviderHealth:
+    """The results of one mount's calls to its providers.
+
+    Attributes:
+        method: the type of the auth method.
+        mount_path: "auth/ldap/".
+        failures: the number of failed calls since the last successful one.
+        last_call_seconds: the duration of the last call.
+    """
+
+    def __init__(self, method: str) -> None:
+        self.method = method
+        self.mount_path = ""
+        self.failures = 0
+        self.last_call_seconds = 0.0
+        self._logged_seconds: dict[str, float] = {}  # by unhealthy provider: the time of the last warning
+
+    @property
+    def is_healthy(self) -> bool:
+        """Whether each provider has answered its last call in time."""
+        return not self._logged_seconds
+
+    @contextmanager
+    def watching(self, provider: str) -> Iterator[None]:
+        """Record a call to a provider. `Unavailable` is a failure; other exceptions leave the state unchanged."""
+        began_seconds = time.monotonic()
+        try:
+            yield
+        except Unavailable as error:
+            self.failures += 1
+            self._report(provider, ", ".join(error.messages))
+            raise
+        finally:
+            self.last_call_seconds = time.monotonic() - began_seconds
+        self.failures = 0
+        if self.last_call_seconds > SLOW_SECONDS:
+            self._report(provider, f"it took {self.last_call_seconds:.1f} seconds to answer")
+        elif self._logged_seconds.pop(provider, None) is not None:
+            log.info("a login provider is healthy again", extra={"mount": self.mount_path, "provider": provider})
+
+    def forget(self, *providers: str) -> None:
+        """Drop the problems of providers whose configuration has changed."""
+        for provider in providers:
+            self._logged_seconds.pop(provider, None)
+        if self.is_healthy:
+            self.failures = 0
+
+    async def aclose(self) -> None:
+        """End with the mount; there is no connection to close."""
+
+    def _report(self, provider: str, reason: str) -> None:
+        now_seconds = time.monotonic()
+        if now_seconds - self._logged_seconds.get(provider, float("-inf")) >= LOG_PAUSE_SECONDS:
+            self._logged_seconds[provider] = now_seconds
+            fields = {"mount": self.mount_path, "provider": provider, "reason": reason}
+            log.warning("a login provider is unhealthy", extra=fields)
+
+
+class _Method(Struct, frozen=True):
+    type: str
+
+
+def health_of(ctx: MountContext, method: str) -> ProviderHealth:
+    """Return the health of a mount's providers; `method` is their name in `sys/health`."""
+    health = ctx.resource("health", _Method(method), lambda settings: ProviderHealth(settings.type))
+    health.mount_path = ctx.request.namespace + ctx.mount.path  # The mount may have moved.
+    return health

@@ -1,0 +1,163 @@
+"""The `token_*` fields, which the roles and users of every auth method have.
+
+A role's Struct is derived from `TokenFields`; `merged` combines the request with the stored fields, so that missing fields
+stay unchanged. Some fields have an older name: after a write with that name, reads return both. Source: Vault's page
+"Tokens", section on token parameters; JSON and messages recorded from a real server.
+"""
+
+from typing import Annotated, Any, Final, TypeVar
+
+from msgspec import Meta, Struct
+
+from conclave.core.identity.attributes import check_metadata
+from conclave.core.policy.policies import ROOT
+from conclave.formats.durations import Seconds
+from conclave.sdk.engine import Feature, TokenParameters
+from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.fields.cidrs import check_cidrs
+from conclave.sdk.fields.marks import needs
+
+T = TypeVar("T")
+
+POLICIES_MAX: Final = 256
+"""Limit of policies per role or user, the same as for a token."""
+TOKEN_TYPES: Final = ("", "default", "service", "batch")
+_SHOWN_TYPES: Final = {"": "default", "default-service": "service", "default-batch": "batch"}
+"""The last two cannot be written, but data of earlier versions may contain them; the displayed types mean the same."""
+_OLDER_NAMES: Final = {
+    "policies": "token_policies",
+    "ttl": "token_ttl",
+    "max_ttl": "token_max_ttl",
+    "period": "token_period",
+    "bound_cidrs": "token_bound_cidrs",
+}
+
+
+class TokenFields(Struct):
+    """The settings of tokens."""
+
+    token_policies: Annotated[list[str] | None, Meta(description="Their policies.")] = None
+    token_ttl: Annotated[Seconds | None, Meta(description="Their lifetime.")] = None
+    token_max_ttl: Annotated[Seconds | None, Meta(description="Their maximum lifetime with renewals.")] = None
+    token_explicit_max_ttl: Annotated[Seconds | None, Meta(description="Their final maximum lifetime.")] = None
+    token_period: Annotated[
+        Seconds | None, Meta(description="Their lifetime after each renewal, without a maximum.")
+    ] = None
+    token_num_uses: Annotated[int | None, Meta(description="Number of uses; 0: unlimited.")] = None
+    token_bound_cidrs: Annotated[list[str] | None, Meta(description="Networks from which they can be used.")] = None
+    token_no_default_policy: Annotated[bool | None, Meta(description="Leave out the policy `default`.")] = None
+    token_type: Annotated[str | None, Meta(description="`service`, `batch`, or `default`: the mount's setting.")] = None
+    token_strictly_bind_ip: Annotated[
+        bool | None,
+        Meta(description="Whether they can only be used from the address of the login."),
+        needs(Feature.ADDRESS_BOUND_TOKENS),
+    ] = None
+    alias_metadata: Annotated[
+        dict[str, str] | None,
+        Meta(description="The `custom_metadata` of the alias that a first login creates."),
+        needs(Feature.VAULT_FIELDS),
+    ] = None
+    policies: Annotated[list[str] | None, Meta(description="The older name of token_policies.")] = None
+    ttl: Annotated[Seconds | None, Meta(description="The older name of token_ttl.")] = None
+    max_ttl: Annotated[Seconds | None, Meta(description="The older name of token_max_ttl.")] = None
+    period: Annotated[Seconds | None, Meta(description="The older name of token_period.")] = None
+    bound_cidrs: Annotated[list[str] | None, Meta(description="The older name of token_bound_cidrs.")] = None
+
+
+def merged(before: TokenParameters, sent: TokenFields) -> TokenParameters:
+    """Return the parameters after a write.
+
+    Raises:
+        InvalidRequest: a field is invalid, or contradicts another.
+    """
+    policies = _first(sent.token_policies, sent.policies)
+    cidrs = _first(sent.token_bound_cidrs, sent.bound_cidrs)
+    parameters = TokenParameters(
+        policies=before.policies if policies is None else _clean_policies(policies),
+        ttl_seconds=_either(_first(sent.token_ttl, sent.ttl), before.ttl_seconds),
+        max_ttl_seconds=_either(_first(sent.token_max_ttl, sent.max_ttl), before.max_ttl_seconds),
+        explicit_max_ttl_seconds=_either(sent.token_explicit_max_ttl, before.explicit_max_ttl_seconds),
+        period_seconds=_either(_first(sent.token_period, sent.period), before.period_seconds),
+        num_uses=_either(sent.token_num_uses, before.num_uses),
+        bound_cidrs=before.bound_cidrs if cidrs is None else check_cidrs(cidrs),
+        no_default_policy=_either(sent.token_no_default_policy, before.no_default_policy),
+        type=_either(sent.token_type, before.type),
+        strictly_binds_ip=_either(sent.token_strictly_bind_ip, before.strictly_binds_ip),
+        older_names=_older_names(before, sent),
+        alias_metadata=_either(sent.alias_metadata, before.alias_metadata),
+    )
+    check_metadata(sent.alias_metadata)
+    if sent.token_type is not None and sent.token_type not in TOKEN_TYPES:
+        raise InvalidRequest(f"invalid 'token_type' value \"{sent.token_type}\"")
+    _check(parameters)
+    return parameters
+
+
+def describe(parameters: TokenParameters) -> dict[str, Any]:
+    """Return the fields in the form of a read."""
+    shown = {
+        "alias_metadata": parameters.alias_metadata,
+        "token_bound_cidrs": parameters.bound_cidrs,
+        "token_explicit_max_ttl": parameters.explicit_max_ttl_seconds,
+        "token_max_ttl": parameters.max_ttl_seconds,
+        "token_no_default_policy": parameters.no_default_policy,
+        "token_num_uses": parameters.num_uses,
+        "token_period": parameters.period_seconds,
+        "token_policies": parameters.policies,
+        "token_strictly_bind_ip": parameters.strictly_binds_ip,
+        "token_ttl": parameters.ttl_seconds,
+        "token_type": _SHOWN_TYPES.get(parameters.type, parameters.type),
+    }
+    return shown | {older: value for older in parameters.older_names if (value := shown[_OLDER_NAMES[older]])}
+
+
+def _first(one: T | None, other: T | None) -> T | None:
+    return other if one is None else one
+
+
+def _either(sent: T | None, before: T) -> T:
+    return before if sent is None else sent
+
+
+def _older_names(before: TokenParameters, sent: TokenFields) -> list[str]:
+    """Return the older names of fields that were last written with them."""
+    names = set(before.older_names)
+    for older, name in _OLDER_NAMES.items():
+        if getattr(sent, older) is not None:
+            names.add(older)
+        elif getattr(sent, name) is not None:
+            names.discard(older)
+    return sorted(names)
+
+
+def _clean_policies(policies: list[str]) -> list[str]:
+    names = list(dict.fromkeys(name for policy in policies if (name := policy.strip().lower())))
+    if len(names) > POLICIES_MAX:
+        raise InvalidRequest(f"a role or user has at most {POLICIES_MAX} policies")
+    return names
+
+
+def _check(parameters: TokenParameters) -> None:
+    for name, seconds in (
+        ("token_ttl", parameters.ttl_seconds),
+        ("token_max_ttl", parameters.max_ttl_seconds),
+        ("token_explicit_max_ttl", parameters.explicit_max_ttl_seconds),
+        ("token_period", parameters.period_seconds),
+    ):
+        if seconds < 0:
+            raise InvalidRequest(f"'{name}' cannot be negative")
+    if parameters.num_uses < 0:
+        raise InvalidRequest("'token_num_uses' cannot be negative")
+    if 0 < parameters.max_ttl_seconds < parameters.ttl_seconds:
+        raise InvalidRequest("'token_ttl' cannot be greater than 'token_max_ttl'")
+    if parameters.strictly_binds_ip and parameters.bound_cidrs:
+        raise InvalidRequest("'token_strictly_bind_ip' conflicts with 'token_bound_cidrs'; set only one")
+    if parameters.type == "batch":
+        for is_set, what in (
+            (parameters.period_seconds, "periodic tokens"),
+            (parameters.num_uses, "tokens with limited use count"),
+        ):
+            if is_set:
+                raise InvalidRequest(f"'token_type' cannot be 'batch' or 'default_batch' when set to generate {what}")
+    if ROOT in parameters.policies:
+        raise InvalidRequest("a login cannot have the policy 'root'")

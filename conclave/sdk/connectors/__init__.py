@@ -1,0 +1,1 @@
+"""Clients of external systems (HTTP, LDAP, Kubernetes), their pool, and the names of accounts there."""

@@ -1,0 +1,347 @@
+"""Calls to the HTTP APIs of other systems: a client that engines and auth methods keep open for as long as their mount is.
+
+    client = ctx.resource("api", HttpSettings("https://broker:15671"), HttpClient)
+    reply = await client.call("PUT", "/api/users/app", {"password": password})
+
+Rules it enforces:
+
+* A call ends after `CALL_SECONDS_MAX`, whatever the other side does, and takes at most `REPLY_BYTES_MAX`.
+* Compression is not requested. A body that is compressed anyway has the same limit while it is decompressed.
+* Certificates are checked, against the given authorities or the system's.
+* Redirects are not followed: credentials would go to an address that nobody configured.
+* Proxies of the environment are used, but not for this machine's own addresses, as Go's programs do it.
+* Messages name address and cause, and never what was sent, or the login and the query of the address.
+"""
+
+import asyncio
+import logging
+import os
+import re
+import ssl
+import zlib
+from collections.abc import Iterator, Mapping
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+import msgspec
+from msgspec import Struct, structs
+
+from conclave.crypto.critical_extensions import tolerate
+from conclave.formats.pem import as_file, authorities
+from conclave.formats.redaction import redacted, shown_address
+from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
+
+if TYPE_CHECKING:
+    import httpx  # imported at the first call: it takes half a second and 18 MB
+
+T = TypeVar("T")
+
+CALL_SECONDS_MAX: Final = 8.0
+"""Below `contract.CALL_SECONDS_MAX`, so that the client gets the cause."""
+REPLY_BYTES_MAX: Final = 4 * 1024 * 1024
+JSON_VALUES_MAX: Final = 100_000
+"""Decoded, a small value takes a hundred times its length in memory."""
+CONNECTIONS_MAX: Final = 32
+REASON_CHARACTERS_MAX: Final = 300
+ORIGINS_MAX: Final = 64
+"""Limit of the systems to which `HttpClients` keeps connections."""
+_ORIGIN: Final = re.compile(r"https?://[^/?#\s]+", re.IGNORECASE)
+_CUT_LOGIN: Final = re.compile(r"//[^\[:]*:(?!\d+\Z)[^@]*\Z")
+"""An origin that may be the start of a login, whose password has a `/`, `?` or `#`."""
+_INVALID_ADDRESS: Final = "the address is not valid; percent-encode special characters in a password"
+_COMPRESSED: Final = frozenset({"gzip", "x-gzip", "deflate"})
+_GZIP_OR_ZLIB: Final = zlib.MAX_WBITS | 32
+_LOOPBACK: Final = ("all://localhost", "all://127.0.0.1", "all://[::1]")
+
+
+class HttpSettings(Struct, frozen=True):
+    """How a system is reached.
+
+    Attributes:
+        address: "https://broker:15671", perhaps with a path.
+        authorities_pem: certificates that its own has to lead to; empty: those of the system.
+        certificate_pem: of this client, with its key; empty: none.
+        is_insecure: whether any certificate will do.
+        username: for basic authentication.
+        password: likewise.
+        server_name: the name to expect in its certificate; empty: that of the address.
+        tolerated_extensions: OIDs of unknown critical extensions that its certificates may have.
+    """
+
+    address: str
+    authorities_pem: str = ""
+    certificate_pem: str = ""
+    is_insecure: bool = False
+    username: str = ""
+    password: str = ""
+    server_name: str = ""
+    tolerated_extensions: tuple[str, ...] = ()
+
+    def __repr__(self) -> str:
+        return f"HttpSettings({shown_address(self.address)!r})"
+
+
+class Reply(Struct, frozen=True):
+    """What the other system has answered."""
+
+    status: int
+    reason: str
+    body: bytes
+
+    @property
+    def is_success(self) -> bool:
+        """Whether the status is of the 200s."""
+        return 200 <= self.status < 300
+
+    def json(self) -> Any:
+        """Return the value in the body.
+
+        Raises:
+            Unavailable: it is no JSON.
+        """
+        self._check_size()
+        try:
+            return msgspec.json.decode(self.body) if self.body else None
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+            raise Unavailable(f"the other system answered {self.status} with something that is not JSON") from None
+
+    def read(self, as_type: type[T]) -> T:
+        """Return the value in the body as a type.
+
+        Raises:
+            Unavailable: it is something else.
+        """
+        self._check_size()
+        try:
+            return msgspec.json.decode(self.body, type=as_type)
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+            raise Unavailable(f"the other system answered {self.status} with something that was not expected") from None
+
+    def _check_size(self) -> None:
+        if sum(map(self.body.count, (b",", b"[", b"{"))) > JSON_VALUES_MAX:
+            raise Unavailable(f"the other system answered {self.status} with more than {JSON_VALUES_MAX} values")
+
+
+class HttpClient:
+    """Connections to one system."""
+
+    def __init__(self, settings: HttpSettings) -> None:
+        self._settings = settings
+        self._address = settings.address.rstrip("/")
+        self._shown = shown_address(self._address)
+        self._client: httpx.AsyncClient | None = None
+        self._opening = asyncio.Lock()
+        # Calls wait here, and not in the library's pool, which goes through all waiting calls at each event.
+        self._places = asyncio.Semaphore(CONNECTIONS_MAX)
+
+    def check(self) -> None:
+        """See that the certificates can be read; nothing is sent.
+
+        Raises:
+            InvalidRequest: they cannot.
+        """
+        _tls_context(self._settings)
+
+    async def _opened(self) -> "httpx.AsyncClient":
+        async with self._opening:
+            if self._client is None:
+                self._client = await asyncio.to_thread(_new_client, self._settings)
+            return self._client
+
+    async def call(
+        self,
+        method: str,
+        path: str,
+        value: Any = None,
+        *,
+        headers: Mapping[str, str] | None = None,
+        form: Mapping[str, str] | None = None,
+    ) -> Reply:
+        """Send a request and return the answer, whatever its status is.
+
+        Args:
+            method: "GET", "PUT" …
+            path: behind the address, with a slash first and percent-encoded.
+            value: bytes are sent unchanged, other values as JSON; None for no body.
+            headers: more headers.
+            form: fields that are sent as a form instead.
+
+        Raises:
+            Unavailable: the system cannot be reached, does not answer in time, or answers too much.
+        """
+        client = await self._opened()
+        import httpx  # noqa: PLC0415
+
+        content, sent = value, dict(headers or {})
+        if value is not None and not isinstance(value, bytes):
+            content = msgspec.json.encode(value)
+            sent.setdefault("Content-Type", "application/json")
+        tls = {"sni_hostname": self._settings.server_name or None}
+        try:
+            async with (
+                asyncio.timeout(CALL_SECONDS_MAX),
+                self._places,
+                client.stream(
+                    method, self._address + path, content=content, data=form, headers=sent, extensions=tls
+                ) as reply,
+            ):
+                return Reply(reply.status_code, reply.reason_phrase, await self._body(reply))
+        except (TimeoutError, httpx.TimeoutException):
+            raise Unavailable(f"{self._shown} does not answer within {CALL_SECONDS_MAX:g} seconds") from None
+        except RuntimeError:
+            if not client.is_closed:
+                raise
+            raise Unavailable(f"the settings of {self._shown} have just been changed; try again") from None
+        except httpx.InvalidURL:  # its message quotes a part, which may be that of a password
+            raise Unavailable(f"{self._shown}: {_INVALID_ADDRESS}") from None
+        except (httpx.LocalProtocolError, UnicodeError):  # likewise
+            raise Unavailable(f"{self._shown}: {_unsendable(sent)} has characters that HTTP does not allow") from None
+        except (httpx.HTTPError, OSError, zlib.error) as error:
+            raise Unavailable(f"{self._shown}: {cause_of(error)}") from None
+
+    async def _body(self, reply: "httpx.Response") -> bytes:
+        """Read a body. The library would decompress each piece completely, whatever its size."""
+        received = bytearray()
+        async for piece in reply.aiter_raw():
+            received += piece
+            self._check_length(received)
+        coding = reply.headers.get("Content-Encoding", "").strip().lower()
+        if "," in coding:
+            raise Unavailable(f"{self._shown} answers with more than one Content-Encoding")
+        if coding not in _COMPRESSED or not received:
+            return bytes(received)
+        body = await asyncio.to_thread(zlib.decompressobj(_GZIP_OR_ZLIB).decompress, received, REPLY_BYTES_MAX + 1)
+        self._check_length(body)
+        return body
+
+    def _check_length(self, body: bytes | bytearray) -> None:
+        if len(body) > REPLY_BYTES_MAX:
+            raise Unavailable(f"{self._shown} answers more than {REPLY_BYTES_MAX} bytes")
+
+    async def aclose(self) -> None:
+        """Close the connections."""
+        if self._client is not None:
+            await self._client.aclose()
+
+
+class HttpClients:
+    """Connections to the systems behind complete addresses, such as those in a discovery document or a certificate.
+
+    Args:
+        authorities_pem: as in `HttpSettings`.
+        tolerated_extensions: likewise.
+    """
+
+    def __init__(self, authorities_pem: str = "", tolerated_extensions: tuple[str, ...] = ()) -> None:
+        self._settings = HttpSettings("", authorities_pem, tolerated_extensions=tolerated_extensions)
+        self._clients: dict[str, HttpClient] = {}
+
+    async def call(self, method: str, address: str, **more: Any) -> Reply:
+        """Send a request to an address; other arguments and errors as for `HttpClient.call`."""
+        origin = _ORIGIN.match(address)
+        if origin is None:
+            raise Unavailable(f"{shown_address(address)[:200]!r} is not an HTTP address")
+        if "@" in address[origin.end() :] and _CUT_LOGIN.search(origin[0]):
+            raise Unavailable(f"{shown_address(address)[:200]}: {_INVALID_ADDRESS}")
+        client = self._clients.pop(origin[0], None) or HttpClient(structs.replace(self._settings, address=origin[0]))
+        self._clients[origin[0]] = client  # The least recently used one comes first.
+        if len(self._clients) > ORIGINS_MAX:
+            await self._clients.pop(next(iter(self._clients))).aclose()
+        return await client.call(method, address[origin.end() :], **more)
+
+    async def aclose(self) -> None:
+        """Close the connections."""
+        for client in list(self._clients.values()):
+            await client.aclose()
+
+
+def _unsendable(headers: Mapping[str, str]) -> str:
+    """Name the part of a request that the library has refused."""
+    for name, value in headers.items():
+        if not (value.isascii() and value.isprintable()) or value != value.strip():
+            return f"the header {name}"
+    return "the address or a header"
+
+
+def _new_client(settings: HttpSettings) -> "httpx.AsyncClient":
+    """Return a client that is not connected yet. The first takes a second of a busy machine: not on the event loop."""
+    import httpx  # noqa: PLC0415
+
+    logging.getLogger("httpx").setLevel(logging.WARNING)  # it would log every request
+    return httpx.AsyncClient(
+        auth=(settings.username, settings.password) if settings.username else None,
+        verify=_tls_context(settings)
+        if settings.address.lower().startswith("https:")
+        else False,  # reading them takes long
+        timeout=httpx.Timeout(CALL_SECONDS_MAX),
+        limits=httpx.Limits(max_connections=CONNECTIONS_MAX, max_keepalive_connections=4),
+        follow_redirects=False,
+        headers={"Accept-Encoding": "identity"},
+        mounts=dict.fromkeys(_LOOPBACK),
+    )
+
+
+def check_address(address: str, name: str) -> str:
+    """Return an HTTP address without spaces and a slash at its end.
+
+    Raises:
+        InvalidRequest: it is none; the message has `name`, which the client knows the field by.
+    """
+    cleaned = address.strip().rstrip("/")
+    scheme, separator, rest = cleaned.partition("://")
+    if not separator or scheme.lower() not in {"http", "https"} or not rest or any(each.isspace() for each in rest):
+        raise InvalidRequest(f"{name} must be an address like https://host:port")
+    return cleaned
+
+
+def refused(reply: Reply, what: str) -> RequestError:
+    """Return the error for an answer that is no success: the other system's own words, shortened."""
+    try:
+        value = reply.json()
+    except Unavailable:
+        value = None
+    said = (
+        next((str(value[key]) for key in ("message", "reason", "error") if value.get(key)), "")
+        if isinstance(value, dict)
+        else ""
+    )
+    text = f"{what}: {reply.status} {reply.reason}" + (f": {redacted(said)[:REASON_CHARACTERS_MAX]}" if said else "")
+    return Unavailable(text) if reply.status >= 500 else InvalidRequest(text)
+
+
+def _tls_context(settings: HttpSettings) -> ssl.SSLContext:
+    try:
+        context = ssl.create_default_context(cadata=authorities(settings.authorities_pem) or None)
+    except (ssl.SSLError, ValueError):
+        raise InvalidRequest("the authorities' certificates cannot be read: PEM is expected") from None
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # as other clients do; many private authorities lack an extension
+    if settings.is_insecure:
+        context.check_hostname = False
+        context.verify_mode = ssl.CERT_NONE
+    if settings.certificate_pem:
+        with as_file(settings.certificate_pem) as name:
+            context.load_cert_chain(name)
+    if settings.tolerated_extensions:
+        tolerate(context, settings.tolerated_extensions)
+    return context
+
+
+def cause_of(error: BaseException) -> str:
+    """Return the deepest cause that has a text, in the words of the operating system where there are any."""
+    texts = [str(error)]
+    for each in _chain(error):
+        if isinstance(each, ssl.SSLCertVerificationError):
+            return f"the certificate is not trusted: {each.verify_message}"
+        if isinstance(each, OSError) and not isinstance(each, ssl.SSLError) and each.errno and each.errno > 0:
+            texts.append(os.strerror(each.errno).lower())
+        elif str(each):
+            texts.append(str(each))
+    return redacted(texts[-1])[:REASON_CHARACTERS_MAX]
+
+
+def _chain(error: BaseException | None) -> Iterator[BaseException]:
+    for _ in range(16):
+        if error is None:
+            return
+        yield error
+        inner = error.exceptions[0] if isinstance(error, BaseExceptionGroup) else None
+        error = inner or error.__cause__ or error.__context__

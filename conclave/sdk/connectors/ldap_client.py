@@ -1,0 +1,428 @@
+"""A client of LDAP directories for engines. The ldap auth method shares its settings, TLS and escaping.
+
+    def find() -> Entry:
+        with connected(settings) as directory:
+            return directory.find_one("ou=people,dc=example", "cn", "bob")
+
+    entry = await ctx.call(find)
+
+Its calls block, so they run in threads (`MountContext.call`). Rules it enforces:
+
+* Everything within `connected` together takes `CALL_SECONDS_MAX` at most, and nothing is sent after that.
+* Addresses are tried in their order until one answers. Of several passwords, the first that the directory accepts counts.
+* Certificates are checked, against the given authorities or the system's. If StartTLS fails, nothing is sent.
+* Referrals are not followed: credentials would go to an address that nobody configured.
+* Names are escaped where they become part of a DN (`dn_value`) or a filter (`filter_value`).
+* Messages name address and cause, and never a password.
+
+Source: RFC 4511 (the protocol), RFC 4513 (authentication), RFC 4514 (names) and RFC 4515 (filters).
+"""
+
+import importlib
+import re
+import ssl
+import time
+import warnings
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from functools import cache, lru_cache
+from typing import Any, Final, Literal, NamedTuple, TypeVar
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from conclave.formats.pem import as_file, authorities
+from conclave.formats.text import clean_value
+from conclave.sdk.errors import InvalidRequest, Unavailable
+
+CALL_SECONDS_MAX: Final = 8.0
+"""Below `contract.CALL_SECONDS_MAX`, so that the client gets the cause."""
+CONTEXTS_MAX: Final = 64
+"""How many directories' settings of TLS are kept ready."""
+ENTRIES_MAX: Final = 10_000
+"""The most entries that a search returns."""
+REASON_CHARACTERS_MAX: Final = 300
+
+TLS_VERSIONS: Final = {
+    "tls10": ssl.TLSVersion.TLSv1,
+    "tls11": ssl.TLSVersion.TLSv1_1,
+    "tls12": ssl.TLSVersion.TLSv1_2,
+    "tls13": ssl.TLSVersion.TLSv1_3,
+}
+_URL: Final = re.compile(
+    r"(?P<server>ldaps?://(?:\[[0-9a-fA-F:.]++\]|[^\s/:?@\[\]]++)(?::(?P<port>[0-9]{1,5}))?)(?P<rest>[/?].*)?\Z",
+    re.IGNORECASE,
+)
+_STARTS_TLS: Final = re.compile(r"(?:\A|\?)!?(?:x-)?(?:starttls|1\.3\.6\.1\.4\.1\.1466\.20037)\Z", re.IGNORECASE)
+"""The extension of an address with which other clients ask for TLS."""
+_INVALID_CREDENTIALS: Final = 49
+_BUSY: Final = {51, 52}
+_WORDS: Final = re.compile(r"(?<=[a-z])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])")
+_SYSTEM_ERROR: Final = re.compile(r"\[Errno -?\d+\] ([^'\"]+)")
+_CERTIFICATE_ERROR: Final = re.compile(r"certificate verify failed: (.+?)(?: \(_ssl\.c:\d+\))?\Z", re.DOTALL)
+
+T = TypeVar("T")
+Scope = Literal["base", "one", "subtree"]
+
+
+class DirectorySettings(Struct, frozen=True):
+    """How a directory is reached.
+
+    Attributes:
+        urls: "ldap://host:389" or "ldaps://host:636", in the order in which they are tried.
+        user: who logs in: a DN, or in Active Directory also user@domain. Empty for nobody.
+        passwords: of the user; the first that is valid counts.
+        starts_tls: whether a connection by ldap:// is secured before anything else is sent.
+        is_insecure: whether any certificate will do.
+        authorities_pem: certificates that the directory's own has to lead to; empty: those of the system.
+        certificate_pem: of this client, with its key; empty: none.
+        tls_min_version: a key of `TLS_VERSIONS`.
+        tls_max_version: likewise.
+        connect_seconds: how long opening one address may take.
+        request_seconds: how long the directory may take to answer.
+    """
+
+    urls: tuple[str, ...]
+    user: str = ""
+    passwords: tuple[str, ...] = ()
+    starts_tls: bool = False
+    is_insecure: bool = False
+    authorities_pem: str = ""
+    certificate_pem: str = ""
+    tls_min_version: str = "tls12"
+    tls_max_version: str = "tls13"
+    connect_seconds: float = CALL_SECONDS_MAX
+    request_seconds: float = CALL_SECONDS_MAX
+
+    def __repr__(self) -> str:
+        return f"DirectorySettings({self.urls!r})"
+
+
+class DirectoryRefusal(Exception):
+    """The directory answers that it does not do something.
+
+    Attributes:
+        code: the result code (RFC 4511, appendix A).
+        is_login: whether it does not accept the user and password of the settings.
+    """
+
+    def __init__(self, text: str, code: int, *, is_login: bool = False) -> None:
+        super().__init__(text)
+        self.code = code
+        self.is_login = is_login
+
+
+class Entry(NamedTuple):
+    """An entry that was found."""
+
+    dn: str
+    attributes: dict[str, list[bytes]]
+
+
+class ValueChange(Struct, frozen=True, array_like=True):
+    """A change of one attribute. Engines store it: new fields come last, with defaults."""
+
+    kind: Literal["add", "delete", "replace", "increment"]
+    attribute: str
+    values: list[bytes] = []
+
+
+class EntryChange(Struct, frozen=True, array_like=True):
+    """A change of one entry. Engines store it: new fields come last, with defaults.
+
+    Attributes:
+        kind: "rename" also moves an entry.
+        dn: of the entry.
+        changes: of its attributes; for "add" what it begins with.
+        new_name: the first part of its new DN.
+        keeps_old_name: whether the old name stays as a value.
+        new_parent: where it is moved; empty: it stays below its parent.
+    """
+
+    kind: Literal["add", "delete", "modify", "rename"]
+    dn: str
+    changes: list[ValueChange] = []
+    new_name: str = ""
+    keeps_old_name: bool = False
+    new_parent: str = ""
+
+
+class Directory:
+    """A connection, as long as `connected` lasts. Every method may raise `DirectoryRefusal` and `Unavailable`."""
+
+    def __init__(self, connection: Any, url: str, settings: DirectorySettings, ends: float) -> None:
+        self._connection, self._url, self._settings, self._ends = connection, url, settings, ends
+        self.password = ""
+        """The valid one of the settings' passwords."""
+
+    def search(
+        self, base: str, filter_text: str, *, scope: Scope = "subtree", attributes: Sequence[str] = ()
+    ) -> list[Entry]:
+        """Return the entries that a filter (RFC 4515) finds; without `attributes` their names only."""
+        scopes: dict[Scope, str] = {"base": "BASE", "one": "LEVEL", "subtree": "SUBTREE"}
+        wanted = list(attributes) or ["1.1"]  # RFC 4511, section 4.5.1.8: no attributes
+        self._do(lambda it: it.search(base, filter_text, scopes[scope], attributes=wanted, size_limit=ENTRIES_MAX))
+        return [
+            Entry(found["dn"], {name: list(values) for name, values in found["raw_attributes"].items()})
+            for found in self._connection.response or ()
+            if found["type"] == "searchResEntry"
+        ]
+
+    def find_one(self, base: str, attribute: str, value: str) -> str:
+        """Return the DN of the one entry below `base` whose attribute has this value."""
+        found = self.search(base, f"({attribute}={filter_value(value)})")
+        if len(found) != 1:
+            raise DirectoryRefusal(f"expected one matching entry, but received {len(found)}", 0)
+        return found[0].dn
+
+    def change(self, change: EntryChange) -> None:
+        """Add, change, rename or delete an entry."""
+        match change.kind:
+            case "add":
+                values: dict[str, list[bytes]] = {}
+                for each in change.changes:
+                    values.setdefault(each.attribute, []).extend(each.values)
+                self._do(lambda it: it.add(change.dn, attributes=values))
+            case "delete":
+                self._do(lambda it: it.delete(change.dn))
+            case "modify":
+                changes: dict[str, list[tuple[str, list[bytes]]]] = {}
+                for each in change.changes:
+                    changes.setdefault(each.attribute, []).append((f"MODIFY_{each.kind.upper()}", each.values))
+                self._do(lambda it: it.modify(change.dn, changes))
+            case "rename":
+                drops, parent = not change.keeps_old_name, change.new_parent or None
+                self._do(lambda it: it.modify_dn(change.dn, change.new_name, drops, parent))
+
+    def log_in(self) -> None:
+        """Log in as the settings say; `connected` has done it."""
+        user, passwords = self._settings.user, self._settings.passwords
+        if user and not any(passwords):
+            raise DirectoryRefusal(
+                "unable to bind due to lack of configured password", _INVALID_CREDENTIALS, is_login=True
+            )
+        for password in filter(None, dict.fromkeys(passwords)):
+            self._connection.user, self._connection.password = user, password
+            self._connection.authentication = "SIMPLE"
+            try:
+                self._do(lambda it: it.bind(read_server_info=False))
+            except DirectoryRefusal as refusal:
+                failure = refusal
+                if refusal.code != _INVALID_CREDENTIALS:
+                    break
+            else:
+                self.password = password
+                return
+        if user:
+            raise DirectoryRefusal(f"failed to bind as {user}: {failure}", failure.code, is_login=True)
+
+    def _do(self, work: Callable[[Any], object]) -> None:
+        """Send one request, and look at the result."""
+        left = self._ends - time.monotonic()
+        if left <= 0:
+            raise Unavailable(f"{self._url} does not answer within {CALL_SECONDS_MAX:g} seconds")
+        self._connection.socket.settimeout(min(left, self._settings.request_seconds))
+        try:
+            work(self._connection)
+        except library().core.exceptions.LDAPCommunicationError as error:
+            raise Unavailable(self._hidden(f"{self._url}: {_cause(error)}")) from None
+        except (library().core.exceptions.LDAPExceptionError, ValueError, TypeError) as error:
+            raise DirectoryRefusal(self._hidden(str(error)), 0) from None
+        result = self._connection.result
+        code = int(result["result"])
+        if code:
+            title = _WORDS.sub(" ", result["description"])
+            text = f'LDAP Result Code {code} "{title[:1].upper()}{title[1:]}": {result["message"] or ""}'
+            if code in _BUSY:
+                raise Unavailable(self._hidden(f"{self._url}: {text}"))
+            raise DirectoryRefusal(self._hidden(text), code)
+
+    def _hidden(self, text: str) -> str:
+        return hidden(text, self._settings.passwords)
+
+
+@contextmanager
+def connected(settings: DirectorySettings) -> Iterator[Directory]:
+    """Connect and log in, and close the connection at the end.
+
+    Raises:
+        DirectoryRefusal: the directory does not let the user in.
+        Unavailable: no address answers.
+    """
+    ends = time.monotonic() + CALL_SECONDS_MAX
+    failures = []
+    for url in settings.urls:
+        try:
+            connection = _opened(url, settings, ends)
+        except Unavailable as error:
+            failures.append(str(error))
+            continue
+        try:
+            directory = Directory(connection, url, settings, ends)
+            directory.log_in()
+            yield directory
+        finally:
+            with suppress(Exception):  # it may be broken, and nothing depends on it
+                connection.unbind()
+            if connection.socket is not None:
+                connection.socket.close()
+        return
+    raise Unavailable("; ".join(failures)[:REASON_CHARACTERS_MAX])
+
+
+def _opened(url: str, settings: DirectorySettings, ends: float) -> Any:
+    ldap3 = library()
+    seconds = min(settings.connect_seconds, ends - time.monotonic())
+    if seconds <= 0:
+        raise Unavailable(f"{url}: there was no time left to try it")
+    tls = ldap3.Tls()
+
+    def wrap(connection: Any, do_handshake: bool = False) -> None:
+        connection.socket = tls_context(settings).wrap_socket(
+            connection.socket, do_handshake_on_connect=do_handshake, server_hostname=connection.server.host
+        )
+
+    tls.wrap_socket = wrap  # the library's own takes neither our context nor the versions of TLS
+    server = ldap3.Server(url, tls=tls, get_info=ldap3.NONE, connect_timeout=seconds)
+    connection = ldap3.Connection(server, auto_referrals=False, check_names=False, return_empty_attributes=False)
+    try:
+        connection.open(read_server_info=False)
+        if settings.starts_tls and not server.ssl and not connection.start_tls(read_server_info=False):
+            raise ldap3.core.exceptions.LDAPStartTLSError("StartTLS failed")
+    except (ldap3.core.exceptions.LDAPExceptionError, OSError) as error:
+        if connection.socket is not None:  # the library leaves it open
+            connection.socket.close()
+        raise Unavailable(f"{url}: {_cause(error)}") from None
+    return connection
+
+
+def check_tls(settings: DirectorySettings) -> None:
+    """Check certificates and versions of TLS.
+
+    Raises:
+        InvalidRequest: they cannot be used.
+    """
+    tls_context(replace(settings, is_insecure=True))  # without the system's authorities, which take 50 ms to read
+
+
+@lru_cache(maxsize=CONTEXTS_MAX)
+def tls_context(settings: DirectorySettings) -> ssl.SSLContext:
+    """Return what connections are secured with."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    if settings.is_insecure:
+        context.check_hostname = False
+        context.verify_mode = ssl.CERT_NONE
+    if settings.authorities_pem:
+        try:
+            context.load_verify_locations(cadata=authorities(settings.authorities_pem))
+        except (ssl.SSLError, ValueError):
+            raise InvalidRequest("failed to parse server tls cert: PEM is expected") from None
+    elif not settings.is_insecure:
+        context.load_default_certs()
+    for name in ("tls_min_version", "tls_max_version"):
+        if getattr(settings, name) not in TLS_VERSIONS:
+            raise InvalidRequest(f"invalid '{name}' in config: it must be one of {', '.join(TLS_VERSIONS)}")
+    if settings.tls_max_version < settings.tls_min_version:
+        raise InvalidRequest("'tls_max_version' must be greater than or equal to 'tls_min_version'")
+    context.minimum_version = TLS_VERSIONS[settings.tls_min_version]
+    context.maximum_version = TLS_VERSIONS[settings.tls_max_version]
+    if settings.certificate_pem:
+        try:
+            with as_file(settings.certificate_pem) as name:
+                context.load_cert_chain(name)
+        except (ssl.SSLError, ValueError):
+            raise InvalidRequest("failed to parse client X509 key pair: certificate and key must fit, as PEM") from None
+    return context
+
+
+def check_urls(text: str) -> tuple[str, ...]:
+    """Return scheme, host and port of the addresses in a list with commas. A DN after the host is ignored (RFC 4516).
+
+    Raises:
+        InvalidRequest: one of them is none. The message does not quote it, because it may contain a password.
+    """
+    urls: list[str] = []
+    is_in_path = False
+    for part in filter(None, map(clean_value, text.split(","))):
+        found = _URL.match(part)
+        if found is not None and int(found["port"] or 1) in range(1, 65_536):
+            urls.append(found["server"])
+            is_in_path = (found["rest"] or "/") != "/"
+        elif not is_in_path or "://" in part:  # a DN has commas too
+            raise InvalidRequest(f"url must be ldap://host:port or ldaps://host:port; address {len(urls) + 1} is not")
+        if _STARTS_TLS.search(part):
+            raise InvalidRequest("url cannot ask for StartTLS; set starttls=true")
+    if not urls:
+        raise InvalidRequest("at least one url must be provided")
+    return tuple(urls)
+
+
+def has_paths(text: str) -> bool:
+    """Tell whether a list of addresses has one with a DN, which programs before `Feature.VAULT_FIELDS` refuse."""
+    return any((found := _URL.match(clean_value(part))) and (found["rest"] or "/") != "/" for part in text.split(","))
+
+
+def password_changes(schema: str, password: str, *, is_phrase: bool = False) -> list[ValueChange]:
+    """Return how an entry gets a password: in "openldap", "ad" or "racf".
+
+    Args:
+        schema: see above.
+        password: the new one.
+        is_phrase: whether it is a password phrase, which only RACF tells from a password.
+    """
+    if schema == "ad":  # [MS-ADTS] 3.1.1.3.1.5
+        return [ValueChange("replace", "unicodePwd", [f'"{password}"'.encode("utf-16-le")])]
+    if schema == "racf":
+        attribute = "racfPassPhrase" if is_phrase else "racfPassword"
+        return [
+            ValueChange("replace", attribute, [password.encode()]),
+            ValueChange("replace", "racfAttributes", [b"noexpired"]),
+        ]
+    return [ValueChange("replace", "userPassword", [password.encode()])]
+
+
+def dn_value(text: str) -> str:
+    """Return a text as it stands for a value in a DN (RFC 4514, section 2.4)."""
+    escaped = re.sub(r'[\\,+"<>;=]', lambda found: "\\" + found[0], text).replace("\0", "\\00")
+    if escaped.endswith(" "):
+        escaped = escaped[:-1] + "\\ "
+    return "\\" + escaped if escaped[:1] in {" ", "#"} else escaped
+
+
+def filter_value(text: str) -> str:
+    """Return a text as it stands for a value in a filter (RFC 4515, section 3)."""
+    return re.sub(r"[\\*()\0]", lambda found: f"\\{ord(found[0]):02x}", text)
+
+
+def hidden(text: str, secrets: Sequence[str]) -> str:
+    """Return a message without passwords that it may quote."""
+    for secret in sorted(filter(None, secrets), key=len, reverse=True):
+        text = text.replace(secret, "[password]")
+    return text
+
+
+@cache
+def library() -> Any:
+    """Import the library, at the first use: it takes a third of a second.
+
+    Raises:
+        InvalidRequest: it is not installed.
+    """
+    # ldap3 uses older names of pyasn1, and the import would fail under `python -W error`.
+    warnings.filterwarnings("ignore", "(tagMap|typeMap) is deprecated", DeprecationWarning)
+    try:
+        return importlib.import_module("ldap3")
+    except ImportError:
+        raise InvalidRequest(
+            "the library 'ldap3' is not installed on this node: install Conclave with the extra 'ldap'"
+        ) from None
+
+
+def _cause(error: BaseException) -> str:
+    """Return why a connection failed, in the words of the operating system or of OpenSSL where there are any."""
+    text = str(error)
+    if found := _CERTIFICATE_ERROR.search(text):
+        return f"the certificate is not trusted: {found[1]}"
+    if found := _SYSTEM_ERROR.search(text):
+        return found[1].strip(" )").lower()
+    return (text or type(error).__name__)[:REASON_CHARACTERS_MAX]

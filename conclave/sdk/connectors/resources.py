@@ -1,0 +1,159 @@
+"""Open resources of engines (connections to other systems), and their blocking calls, on the leader.
+
+Resources (connection pools, HTTP clients) are identified by a mount and a name. They are opened at their first use, and
+closed when their settings change, when their mount ends, and when this node loses leadership.
+
+A blocking call has a thread of its own. Threads cannot be stopped: a hanging call keeps using its mount's quota.
+"""
+
+import asyncio
+import logging
+import threading
+from abc import ABC, abstractmethod
+from collections import OrderedDict
+from collections.abc import Callable, Coroutine
+from typing import Any, Final, NamedTuple, TypeVar
+
+from msgspec import Struct
+
+from conclave.sdk.engine import Open
+
+S = TypeVar("S", bound=Struct)
+R = TypeVar("R", bound=Open)
+T = TypeVar("T")
+
+log = logging.getLogger(__name__)
+
+OPEN_MAX: Final = 1024
+"""Limit of open resources; when it is exceeded, the least recently used one is closed."""
+CALLS_MAX: Final = 16
+"""Limit of simultaneous blocking calls per mount; further ones wait."""
+
+
+class Copy(NamedTuple):
+    """A worker's substitute for a resource."""
+
+    settings: Struct
+    version: bytes
+    thing: object
+
+
+class Copyable(ABC):
+    """A resource with data that preparable handlers read (`Engine.preparable`)."""
+
+    @abstractmethod
+    def copy(self) -> tuple[bytes, object]:
+        """Return a version that changes with the data, and a picklable substitute. It is called for each write."""
+
+
+class Lasting:
+    """Marks a resource that a reload of its mount keeps, because running operations rely on it: a set of locks."""
+
+
+class _Opened(NamedTuple):
+    settings: Struct
+    thing: Open
+
+
+class OpenThings:
+    """The open resources of one node.
+
+    Args:
+        spawn: runs a coroutine as a task with an owner.
+    """
+
+    def __init__(self, spawn: Callable[[Coroutine[Any, Any, None]], object]) -> None:
+        self._spawn = spawn
+        self._opened: OrderedDict[tuple[str, str], _Opened] = OrderedDict()
+
+    def get(self, mount_uuid: str, name: str, settings: S, make: Callable[[S], R]) -> R:
+        """Return the open resource with this name and these settings, or open it."""
+        key = (mount_uuid, name)
+        opened = self._opened.get(key)
+        if opened is not None and opened.settings == settings:
+            self._opened.move_to_end(key)
+            return opened.thing  # type: ignore[return-value]  # what `make` made of the same settings
+        thing = make(settings)
+        self._opened[key] = _Opened(settings, thing)
+        self._opened.move_to_end(key)
+        if opened is not None:
+            self._close(opened)
+        elif len(self._opened) > OPEN_MAX:
+            self._close(self._opened.popitem(last=False)[1])
+        return thing
+
+    def copy_of(self, mount_uuid: str, name: str) -> Copy | None:
+        """Return the substitute for an open resource, if it has one."""
+        opened = self._opened.get((mount_uuid, name))
+        if opened is None or not isinstance(opened.thing, Copyable):
+            return None
+        self._opened.move_to_end((mount_uuid, name))
+        return Copy(opened.settings, *opened.thing.copy())
+
+    def of_type(self, kind: type[R]) -> list[R]:
+        """Return the open resources of one type, of all mounts."""
+        return [opened.thing for opened in self._opened.values() if isinstance(opened.thing, kind)]
+
+    def mounts(self) -> set[str]:
+        """Return the ids of the mounts with open resources."""
+        return {mount_uuid for mount_uuid, _ in self._opened}
+
+    def close(self, mount_uuid: str = "") -> None:
+        """Close the resources of a mount, or all of them."""
+        for key in [key for key in self._opened if mount_uuid in ("", key[0])]:
+            self._close(self._opened.pop(key))
+
+    def reopen(self, mount_uuid: str) -> None:
+        """Close the resources of a mount, except lasting ones; each is opened again at its next use."""
+        for key, opened in list(self._opened.items()):
+            if key[0] == mount_uuid and not isinstance(opened.thing, Lasting):
+                self._close(self._opened.pop(key))
+
+    def _close(self, opened: _Opened) -> None:
+        self._spawn(_closed(opened.thing))
+
+
+async def _closed(thing: Open) -> None:
+    try:
+        await thing.aclose()
+    except Exception as error:  # noqa: BLE001  # the edge of a library: it was to be closed, and nobody uses it any more
+        log.info(
+            "cannot close a resource properly", extra={"kind": type(thing).__name__, "reason": type(error).__name__}
+        )
+
+
+class BlockingCalls:
+    """Blocking calls of engines, each in a daemon thread, which does not prevent the process from ending."""
+
+    def __init__(self) -> None:
+        self._places: dict[str, asyncio.Semaphore] = {}
+
+    async def run(self, mount_uuid: str, work: Callable[[], T]) -> T:
+        """Run a call; return its result or raise its exception."""
+        places = self._places.setdefault(mount_uuid, asyncio.Semaphore(CALLS_MAX))
+        await places.acquire()
+        loop = asyncio.get_running_loop()
+        answer: asyncio.Future[T] = loop.create_future()
+
+        def settle(set_answer: Callable[[], None]) -> None:
+            places.release()
+            if not answer.done():  # the caller no longer waits
+                set_answer()
+
+        def run() -> None:
+            try:
+                result = work()
+            except BaseException as error:  # noqa: BLE001  # whatever it is, it is for the caller
+                _tell(loop, settle, lambda error=error: answer.set_exception(error))  # type: ignore[misc]
+            else:
+                _tell(loop, settle, lambda: answer.set_result(result))
+
+        threading.Thread(target=run, name="outside", daemon=True).start()
+        return await answer
+
+
+def _tell(
+    loop: asyncio.AbstractEventLoop, settle: Callable[[Callable[[], None]], None], set_answer: Callable[[], None]
+) -> None:
+    if not loop.is_closed():
+        loop.call_soon_threadsafe(settle, set_answer)

@@ -1,0 +1,138 @@
+"""The reasons for refusing a request, as exception types; only `api/protocol/envelope.py` knows their status codes.
+
+The client sees the message: it names the fault and the remedy, and never contains a secret, key or token. Credentials in
+quoted addresses and headers are removed here (`formats/redaction.py`).
+"""
+
+from collections.abc import Mapping
+
+from conclave.formats.redaction import redacted
+
+
+class RequestError(Exception):
+    """A request that cannot be answered.
+
+    Args:
+        messages: the texts for the client, one per error; may be empty (Vault's empty 404).
+
+    Attributes:
+        headers: additional headers of the answer, by name.
+        data: fields that the answer and its audit record have beside the messages.
+    """
+
+    headers: Mapping[str, str] = {}
+    data: Mapping[str, str] = {}
+
+    def __init__(self, *messages: str) -> None:
+        self.messages: tuple[str, ...] = tuple(map(redacted, messages))
+        super().__init__(*self.messages)
+
+
+def kind_of(error: RequestError) -> type[RequestError]:
+    """Return the class of this module for an error; engines may have subclasses."""
+    return next(kind for kind in type(error).__mro__ if kind.__module__ == __name__)
+
+
+def forget_frames(error: BaseException | None) -> None:
+    """Release the stack frames of an exception.
+
+    They refer to the request, which may be large. If one of them also refers to the exception, only the garbage collector
+    would free the cycle, much later.
+    """
+    while error is not None:
+        error.__traceback__ = None
+        error = error.__context__
+
+
+class InvalidRequest(RequestError):
+    """The request is invalid: its body, a parameter, or the operation in the present state."""
+
+
+class InvalidCredentials(InvalidRequest):
+    """A failed login. It counts towards the lockout of the given name."""
+
+
+class PermissionDenied(RequestError):
+    """There is no valid token, or its policies do not permit the request."""
+
+
+class NotFound(RequestError):
+    """There is no such record, mount or path."""
+
+
+class UnsupportedOperation(RequestError):
+    """The path exists, but does not support this operation."""
+
+
+class UnsupportedContent(RequestError):
+    """The operation does not accept this content type."""
+
+
+class TooLarge(RequestError):
+    """The body or the resulting value is too large."""
+
+
+class Sealed(RequestError):
+    """This node holds no keys; unseal it with `conclave operator unseal`."""
+
+
+class Unavailable(RequestError):
+    """The cluster cannot answer at the moment: no leader, no quorum, or too much in flight. The client should retry.
+
+    Args:
+        messages: as for every request error.
+        retry_after_seconds: the recommended pause.
+    """
+
+    def __init__(self, *messages: str, retry_after_seconds: int = 1) -> None:
+        super().__init__(*messages)
+        self.retry_after_seconds = retry_after_seconds
+
+
+class Redirected(RequestError):
+    """Only the leader can answer, and the client does not want the request to be forwarded.
+
+    Args:
+        location: the leader's API address and the path, for the Location header.
+    """
+
+    def __init__(self, location: str) -> None:
+        super().__init__()
+        self.location = location
+
+
+class TooManyRequests(RequestError):
+    """A quota or a limit of simultaneous work was exceeded; the client should retry later.
+
+    Args:
+        messages: as for every request error.
+        headers: the recommended pause, and the remaining quota.
+    """
+
+    def __init__(self, *messages: str, headers: Mapping[str, str] | None = None) -> None:
+        super().__init__(*messages)
+        self.headers = headers or {}
+
+
+class InternalError(RequestError):
+    """Something that the documented API answers with 500 (a failed join, an unreachable leader)."""
+
+
+def permission_denied() -> PermissionDenied:
+    """Return the refusal by a policy, in the words that clients match."""
+    return PermissionDenied("1 error occurred:\n\t* permission denied\n\n")
+
+
+def invalid_token() -> PermissionDenied:
+    """Return the refusal of a token that has ended or never existed; `vault agent` logs in again at these words."""
+    return PermissionDenied("2 errors occurred:\n\t* permission denied\n\t* invalid token\n\n")
+
+
+def unsupported_path() -> NotFound:
+    """Return the refusal of a path that the engine does not have."""
+    return NotFound("1 error occurred:\n\t* unsupported path\n\n")
+
+
+def unsupported_operation() -> UnsupportedOperation:
+    """Return the refusal of an operation that the path does not support."""
+    return UnsupportedOperation("1 error occurred:\n\t* unsupported operation\n\n")

@@ -1,0 +1,195 @@
+"""Validates the JSON text of a request once, on arrival: a single complete object, UTF-8, within limits. Nothing is decoded.
+
+Policies, the audit log and the handler then all interpret an accepted body in the same way. So anything but white space after
+the object is refused, as are bytes that are not UTF-8, and half surrogate pairs. A real server accepts these, and silently
+changes or drops a part of a secret.
+
+The number of values limits the time and memory for decoding. They are counted before that, while a large body arrives.
+Malformed text is detected by one pass of msgspec's parser, at gigabytes per second.
+
+The messages are those of Go's JSON parser where clients may match them. Source: RFC 8259; messages measured on a real server.
+"""
+
+import json
+from array import array
+from itertools import accumulate
+from typing import Final
+
+import msgspec
+
+from conclave.sdk.errors import InvalidRequest
+
+VALUES_MAX: Final = 110_000
+"""Limit of values in a body, at any depth: a group has up to 100,000 members. Decoding this many
+takes up to 40 ms, during which all other requests wait."""
+DEPTH_MAX: Final = 128
+"""Limit of nested lists and objects, because decoders are recursive; real bodies stay far below it."""
+COUNTED_BYTES_MIN: Final = 64 * 1024
+"""Smaller bodies cannot contain too many values."""
+
+_SYNTAX: Final = msgspec.json.Decoder(msgspec.Raw)
+_SPACE: Final = b" \t\r\n"
+_BYTE_ORDER_MARK: Final = b"\xef\xbb\xbf"
+_STEPS: Final = bytes.maketrans(b"[{]}", b"\x01\x01\xff\xff")
+"""Brackets as signed bytes: +1 or -1 level."""
+_NO_BRACKETS: Final = bytes(set(range(256)) - set(b"[{]}"))
+_GO_TYPES: Final = {"[": "array", '"': "string", "t": "bool", "f": "bool", "n": "null"}
+
+
+class ValueCount:
+    """Counts the values of a JSON text that arrives in pieces, and its depth."""
+
+    __slots__ = ("_depth", "_escape", "_is_in_string", "_values")
+
+    def __init__(self) -> None:
+        self._values = 0
+        self._depth = 0
+        self._is_in_string = False
+        self._escape = b""  # a backslash before the next piece
+
+    def take(self, piece: bytes) -> None:
+        """Examine the next piece.
+
+        Raises:
+            InvalidRequest: the text has too many values, or is nested too deeply.
+        """
+        structure = self._without_strings(self._escape + piece)
+        opened = structure.count(b"[") + structure.count(b"{")
+        self._values += opened + structure.count(b",")
+        if self._values > VALUES_MAX:
+            raise InvalidRequest(
+                f"refused JSON input due to high complexity: a request may have {VALUES_MAX} values; send several"
+            )
+        if opened or self._depth:
+            steps = array("b", structure.translate(_STEPS, _NO_BRACKETS))
+            if max(accumulate(steps, initial=self._depth)) > DEPTH_MAX:
+                raise too_deep()
+            self._depth += sum(steps)
+
+    def _without_strings(self, text: bytes) -> bytes:
+        self._escape = b""
+        if b"\\" in text:
+            if (len(text) - len(text.rstrip(b"\\"))) % 2:
+                self._escape, text = b"\\", text[:-1]
+            text = text.replace(rb"\\", b"").replace(rb"\"", b"")
+        parts = text.split(b'"')
+        structure = b"".join(parts[1::2] if self._is_in_string else parts[::2])
+        self._is_in_string ^= len(parts) % 2 == 0
+        return structure
+
+
+def check_body(body: bytes, *, is_counted: bool = False) -> bytes:
+    """Return the JSON object in a request's body as text; empty if there is none.
+
+    Args:
+        body: as received; a leading byte-order mark is ignored, `null` means no body.
+        is_counted: whether its values were counted on arrival.
+
+    Raises:
+        InvalidRequest: it is not a single JSON object, or exceeds a limit.
+    """
+    text = body.removeprefix(_BYTE_ORDER_MARK)
+    if not text:
+        return b""
+    if not is_counted and (len(text) > COUNTED_BYTES_MIN or may_be_too_deep(text)):
+        ValueCount().take(text)
+    try:
+        value = _SYNTAX.decode(text)
+        if not text.isascii():
+            text.decode()
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        if not text.strip(_SPACE):
+            return b""
+        raise no_json(text, error) from None
+    if text[:1] == b"{" and text[-1:] == b"}":
+        return text
+    text = bytes(value)  # without surrounding white space
+    if text == b"null":
+        return b""
+    if text[:1] != b"{":
+        raise no_object(text)
+    return text
+
+
+def may_be_too_deep(text: bytes) -> bool:
+    """Whether a text has more opening brackets than `DEPTH_MAX`."""
+    return len(text) > DEPTH_MAX and len(text) - len(text.replace(b"[", b"").replace(b"{", b"")) > DEPTH_MAX
+
+
+def too_deep() -> InvalidRequest:
+    """Return the refusal of a text that is nested too deeply."""
+    return InvalidRequest(f"failed to decode JSON input: exceeded max depth of {DEPTH_MAX}")
+
+
+def no_object(text: bytes) -> InvalidRequest:
+    """Return the refusal of JSON that is not an object."""
+    kind = _GO_TYPES.get(text.lstrip(_SPACE)[:1].decode("ascii", "replace"), "number")
+    return InvalidRequest(
+        f"failed to decode JSON input: json: cannot unmarshal {kind} into Go value of type map[string]interface {{}}"
+    )
+
+
+def no_json(text: bytes, error: Exception) -> InvalidRequest:
+    """Return the refusal of invalid JSON, with the position; in Go's words if the text is small enough to parse again."""
+    if isinstance(error, RecursionError):
+        return too_deep()
+    try:
+        as_text = text.decode()
+    except UnicodeDecodeError as wrong:
+        if text[:2] in (b"\xff\xfe", b"\xfe\xff"):
+            return InvalidRequest("failed to decode JSON input: it is UTF-16, not UTF-8")
+        return InvalidRequest(f"failed to decode JSON input: byte {wrong.start + 1} is not UTF-8")
+    problem = str(error)
+    if len(text) <= COUNTED_BYTES_MIN:
+        problem = _go_error(as_text) or problem
+    return InvalidRequest(f"failed to decode JSON input: {problem}")
+
+
+def _go_error(text: str) -> str:
+    """Translate an error of Python's JSON parser into Go's words, as far as possible."""
+    try:
+        json.loads(text, parse_constant=_refuse_constant)
+    except json.JSONDecodeError as error:
+        return _in_go_words(text, error)
+    except ValueError as error:
+        return str(error)
+    return "half a surrogate pair in a string"  # the only other invalid input that Python accepts
+
+
+def _refuse_constant(literal: str) -> None:
+    raise ValueError(f"invalid character {literal[0]!r} looking for beginning of value")
+
+
+def _in_go_words(text: str, error: json.JSONDecodeError) -> str:
+    position = error.pos
+    while position < len(text) and text[position] in " \t\r\n":
+        position += 1
+    if position >= len(text) or error.msg.startswith("Unterminated string"):
+        return "unexpected EOF"
+    found = f"invalid character {_quoted(text[position])}"
+    if error.msg == "Extra data":
+        return f"{found} after top-level value"
+    if error.msg == "Expecting ':' delimiter":
+        return f"{found} after object key"
+    if error.msg == "Expecting ',' delimiter":
+        return f"{found} after {'array element' if _is_in_array(text, position) else 'object key:value pair'}"
+    if error.msg.startswith("Expecting property name") and position > 1:
+        return f"{found} looking for beginning of object key string"
+    if error.msg.startswith("Invalid control character"):
+        return f"{found} in string literal"
+    return f"{found} looking for beginning of value"
+
+
+def _quoted(character: str) -> str:
+    return "'\\''" if character == "'" else f"'{character}'" if character.isprintable() else repr(character)
+
+
+def _is_in_array(text: str, position: int) -> bool:
+    open_brackets: list[int] = []
+    structure = ValueCount()._without_strings(text[:position].encode())  # noqa: SLF001  (of this file)
+    for bracket in structure.translate(None, _NO_BRACKETS):
+        if bracket in b"[{":
+            open_brackets.append(bracket)
+        elif open_brackets:
+            open_brackets.pop()
+    return bool(open_brackets) and open_brackets[-1] == ord("[")

@@ -1,0 +1,111 @@
+"""Address ranges that restrict the use of a token, role or secret id. Pure; IPv4 and IPv6.
+
+The API returns the original text, so that programs see no change: `10.1.2.3/8` keeps its last bytes. A list is parsed once,
+into sorted ranges without overlaps, and searched by bisection.
+"""
+
+import ipaddress
+from bisect import bisect_right
+from collections.abc import Sequence
+from functools import lru_cache
+from typing import Final, TypeAlias
+
+from conclave.formats.text import clean_value
+from conclave.sdk.errors import InvalidRequest
+
+Interface: TypeAlias = ipaddress.IPv4Interface | ipaddress.IPv6Interface
+Address: TypeAlias = ipaddress.IPv4Address | ipaddress.IPv6Address
+_Ranges: TypeAlias = tuple[list[int], list[int]]  # first and last addresses, in order
+
+CIDRS_MAX: Final = 1024
+"""Limit of ranges per list: more than the largest published address lists of cloud services."""
+LISTS_REMEMBERED_MAX: Final = 256
+"""Limit of cached parsed lists: 25 MB if all have the maximum length."""
+_MAPPED_PREFIX_LENGTH: Final = 96
+"""The start of the IPv4 address in `::ffff:10.0.0.0/104`."""
+
+
+def check_cidrs(texts: Sequence[str], *, keeps_length: bool = False) -> list[str]:
+    """Return address ranges in their stored form.
+
+    Args:
+        texts: addresses ("127.0.0.1") and ranges ("10.0.0.0/8").
+        keeps_length: whether `/32` is kept after a single address, as for secret ids but not for tokens.
+
+    Raises:
+        InvalidRequest: an entry is neither an address nor a range, or there are too many.
+    """
+    if len(texts) > CIDRS_MAX:
+        raise InvalidRequest(f"a list has at most {CIDRS_MAX} address ranges")
+    checked: list[str] = []
+    for text in texts:
+        try:
+            interface = _interface(clean_value(text))
+        except ValueError:
+            raise InvalidRequest(f'error parsing address "{text}": Unable to convert to a CIDR address') from None
+        is_single = interface.network.prefixlen == interface.max_prefixlen
+        checked.append(clean_value(text) if keeps_length else str(interface.ip) if is_single else str(interface))
+    return checked
+
+
+def contains(cidrs: Sequence[str], address: str) -> bool:
+    """Whether an address is in one of the ranges; True if there are none."""
+    if not cidrs:
+        return True
+    try:
+        ip = _unmapped(ipaddress.ip_address(address))
+    except ValueError:
+        return False
+    return _includes(_ranges(tuple(cidrs))[ip.version], int(ip), int(ip))
+
+
+def are_within(inner: Sequence[str], outer: Sequence[str]) -> bool:
+    """Whether each inner range is contained in the outer ones; True if there are no outer ones."""
+    if not outer:
+        return True
+    allowed = _ranges(tuple(outer))
+    return all(
+        _includes(allowed[version], first, last)
+        for version, (firsts, lasts) in _ranges(tuple(inner)).items()
+        for first, last in zip(firsts, lasts, strict=True)
+    )
+
+
+def _includes(ranges: _Ranges, first: int, last: int) -> bool:
+    firsts, lasts = ranges
+    place = bisect_right(firsts, first) - 1
+    return place >= 0 and last <= lasts[place]
+
+
+@lru_cache(maxsize=LISTS_REMEMBERED_MAX)
+def _ranges(cidrs: tuple[str, ...]) -> dict[int, _Ranges]:
+    """Return the addresses of a list by IP version, as ranges that neither overlap nor touch."""
+    merged: dict[int, _Ranges] = {4: ([], []), 6: ([], [])}
+    networks = (_interface(cidr).network for cidr in cidrs)
+    spans = ((network.version, int(network[0]), int(network[-1])) for network in networks)
+    for version, first, last in sorted(spans):
+        firsts, lasts = merged[version]
+        if lasts and first <= lasts[-1] + 1:
+            lasts[-1] = max(lasts[-1], last)
+        else:
+            firsts.append(first)
+            lasts.append(last)
+    return merged
+
+
+def _interface(text: str) -> Interface:
+    """Return an address with its range; IPv4-mapped IPv6 becomes IPv4.
+
+    Raises:
+        ValueError: the text is neither an address nor a range.
+    """
+    interface = ipaddress.ip_interface(text)
+    ip, length = interface.ip, interface.network.prefixlen
+    if isinstance(ip, ipaddress.IPv6Address) and ip.ipv4_mapped is not None and length >= _MAPPED_PREFIX_LENGTH:
+        return ipaddress.IPv4Interface((ip.ipv4_mapped, length - _MAPPED_PREFIX_LENGTH))
+    return interface
+
+
+def _unmapped(ip: Address) -> Address:
+    mapped = ip.ipv4_mapped if isinstance(ip, ipaddress.IPv6Address) else None
+    return ip if mapped is None else mapped

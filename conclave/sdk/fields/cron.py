@@ -1,0 +1,149 @@
+"""Schedules in cron's notation: the next time at which something is due.
+
+    minute hour day-of-month month day-of-week       "0 3 * * SAT": at 03:00 on Saturdays
+
+Each field accepts `*` or `?`, numbers, lists, ranges and steps. Months and days can have English names; Sunday is 0 or 7. If
+both kinds of day are restricted, also by a step, one match is sufficient.
+
+Times are in UTC, or in the zone of a prefix: "CRON_TZ=Europe/Berlin 0 3 * * SAT", or "TZ=…". A time that a change of the
+clocks skips is due an hour later; one that it repeats is due once. Pure, except for reading the zone.
+
+Source: crontab(5), and the documentation of robfig/cron, which Vault uses.
+"""
+
+import calendar
+import datetime as dt
+from typing import Final
+from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
+
+from msgspec import Struct
+
+from conclave.formats.text import clean_value
+from conclave.sdk.errors import InvalidRequest
+
+SCHEDULE_CHARACTERS_MAX: Final = 256
+YEARS_MAX: Final = 8
+"""How far to search for the next time: 29 February may be eight years away."""
+_ZONE_PREFIXES: Final = ("CRON_TZ=", "TZ=")
+_MONTHS: Final = {name.upper(): number for number, name in enumerate(calendar.month_abbr) if number}
+_DAYS: Final = {"SUN": 0, "MON": 1, "TUE": 2, "WED": 3, "THU": 4, "FRI": 5, "SAT": 6}
+_FIELDS: Final[tuple[tuple[str, int, int, dict[str, int]], ...]] = (
+    ("minute", 0, 59, {}),
+    ("hour", 0, 23, {}),
+    ("day of the month", 1, 31, {}),
+    ("month", 1, 12, _MONTHS),
+    ("day of the week", 0, 7, _DAYS),
+)
+
+
+class Schedule(Struct, frozen=True):
+    """The times of a schedule."""
+
+    minutes: frozenset[int]
+    hours: frozenset[int]
+    days: frozenset[int]
+    months: frozenset[int]
+    weekdays: frozenset[int]  # Sunday is 0
+    is_any_day: bool
+    is_any_weekday: bool
+    zone: dt.tzinfo = dt.UTC
+
+    def has_day(self, date: dt.date) -> bool:
+        """Tell whether a day matches."""
+        fits_day, fits_weekday = date.day in self.days, date.isoweekday() % 7 in self.weekdays
+        if self.is_any_day or self.is_any_weekday:
+            return date.month in self.months and fits_day and fits_weekday
+        return date.month in self.months and (fits_day or fits_weekday)
+
+    def next_after(self, time: dt.datetime) -> dt.datetime:
+        """Return the first matching minute after a time.
+
+        Raises:
+            InvalidRequest: there is none, as for 31 February.
+        """
+        start = time.replace(second=0, microsecond=0) + dt.timedelta(minutes=1)
+        for offset in range(YEARS_MAX * 366):
+            day = start.astimezone(self.zone).date() + dt.timedelta(days=offset)
+            if not self.has_day(day):
+                continue
+            for hour in sorted(self.hours):
+                for minute in sorted(self.minutes):
+                    found = dt.datetime.combine(day, dt.time(hour, minute), self.zone).astimezone(dt.UTC)
+                    if found >= start:
+                        return found
+        raise InvalidRequest("the schedule never matches")
+
+
+def parse_schedule(text: str) -> Schedule:
+    """Parse a schedule.
+
+    Raises:
+        InvalidRequest: it is invalid; the message names the field.
+    """
+    words = clean_value(text).split() if len(text) <= SCHEDULE_CHARACTERS_MAX else []
+    zone = _zone(words.pop(0).partition("=")[2]) if words and words[0].startswith(_ZONE_PREFIXES) else dt.UTC
+    if len(words) != len(_FIELDS):
+        raise InvalidRequest("a schedule has five fields: minute, hour, day of the month, month and day of the week")
+    minutes, hours, days, months, weekdays = (
+        _numbers(word, name, low, high, names) for word, (name, low, high, names) in zip(words, _FIELDS, strict=True)
+    )
+    return Schedule(
+        minutes,
+        hours,
+        days,
+        months,
+        frozenset(day % 7 for day in weekdays),
+        is_any_day=_is_any(words[2]),
+        is_any_weekday=_is_any(words[4]),
+        zone=zone,
+    )
+
+
+def next_ns(text: str, after_ns: int) -> int:
+    """Return the next time of a schedule, in nanoseconds since 1970.
+
+    Raises:
+        InvalidRequest: it is invalid, or never matches.
+    """
+    after = dt.datetime.fromtimestamp(after_ns // 10**9, dt.UTC)
+    return int(parse_schedule(text).next_after(after).timestamp()) * 10**9
+
+
+def is_new_form(text: str) -> bool:
+    """Tell whether programs before `Feature.VAULT_FIELDS` cannot read a schedule."""
+    words = text.split()
+    has_empty_item = any("" in word.split(",") for word in words)
+    return "=" in text or has_empty_item or "-SUN" in text.upper() or not text.isascii()
+
+
+def _zone(name: str) -> dt.tzinfo:
+    if name in {"", "UTC", "Local"}:  # the nodes of a cluster may have different zones of their own
+        return dt.UTC
+    try:
+        return ZoneInfo(name)
+    except (ZoneInfoNotFoundError, ValueError, OSError):
+        raise InvalidRequest(f"the schedule's time zone {name!r} is unknown") from None
+
+
+def _is_any(word: str) -> bool:
+    return any(part in {"*", "?", "*/1", "?/1"} for part in word.split(","))
+
+
+def _numbers(word: str, name: str, low: int, high: int, names: dict[str, int]) -> frozenset[int]:
+    found: set[int] = set()
+    for part in filter(None, word.split(",")):
+        span, slash, step_text = part.partition("/")
+        first_text, dash, last_text = span.partition("-")
+        try:
+            step = int(step_text) if slash else 1
+            if span in {"*", "?"}:
+                first, last = low, high
+            else:
+                first = int(names.get(first_text.upper(), first_text))
+                last = int(names.get(last_text.upper(), last_text)) if dash else high if slash else first
+        except ValueError:
+            raise InvalidRequest(f"the schedule's {name} {word!r} cannot be read") from None
+        if not low <= first <= last <= high or step < 1:
+            raise InvalidRequest(f"the schedule's {name} {word!r} is not between {low} and {high}")
+        found |= set(range(first, last + 1, step))
+    return frozenset(found)

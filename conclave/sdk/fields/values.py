@@ -1,0 +1,39 @@
+"""Clients' JSON values in their stored form, with an early refusal of values that are too large."""
+
+from typing import Final
+
+from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.fields.bodies import VALUE_BYTES_MAX, bounded, canonical_json, canonical_object
+
+SENT_BYTES_MAX: Final = 4 * VALUE_BYTES_MAX
+"""The longest text that is parsed at all: escapes and indentation can triple the size of a value."""
+
+
+def stored_json(sent: bytes) -> bytes:
+    """Return a JSON value in its stored form.
+
+    Raises:
+        InvalidRequest: it is not JSON, or nested too deeply.
+        TooLarge: it has more than 1 MiB.
+    """
+    _refuse_long(sent)
+    return bounded(canonical_json(sent))
+
+
+def stored_object(sent: bytes) -> bytes:
+    """Return a JSON object in its stored form.
+
+    Raises:
+        InvalidRequest: it is not an object, or has no fields.
+        TooLarge: it has more than 1 MiB.
+    """
+    _refuse_long(sent)
+    text = canonical_object(sent)
+    if text == b"{}":
+        raise InvalidRequest("missing data fields")
+    return bounded(text)
+
+
+def _refuse_long(sent: bytes) -> None:
+    if len(sent) > SENT_BYTES_MAX:
+        bounded(sent)

@@ -1,0 +1,125 @@
+"""A request, and the parts of an answer. Engines import them from `engine.py`."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from enum import StrEnum
+from typing import Any, Final, Protocol
+
+from msgspec import UNSET, Struct, UnsetType
+
+ALL_HEADERS: Final = ":all"
+"""In a set of header names, stands for every header; no real one has such a name."""
+
+
+class Operation(StrEnum):
+    """The requested operation. POST and PUT arrive as UPDATE; for policies, existence decides between create and update."""
+
+    READ = "read"
+    CREATE = "create"
+    UPDATE = "update"
+    PATCH = "patch"
+    DELETE = "delete"
+    LIST = "list"
+    SCAN = "scan"  # a recursive listing; OpenBao's method, or `?scan=true`
+
+    @property
+    def is_listing(self) -> bool:
+        """Whether it lists names: the path is a directory, with or without a trailing slash."""
+        return self is Operation.LIST or self is Operation.SCAN
+
+
+class AuditedHeader(Struct, array_like=True, frozen=True):
+    """A request header in audit records. New fields go last, with defaults."""
+
+    values: list[str]
+    is_hashed: bool
+
+
+class Request(Struct, omit_defaults=True):
+    """One request, as passed on by the API, or forwarded by a standby."""
+
+    id: str  # UUID; becomes the envelope's request_id
+    operation: Operation
+    path: str  # after /v1/, percent-decoded and clean: "secret/data/app"
+    token: str = ""
+    body: bytes = b""  # the JSON text of an object, or nothing
+    query: dict[str, str] = {}
+    remote_address: str = ""
+    content_type: str = ""
+    forwarded_by: str = ""  # node id of the standby that received it from the client
+    wrap_ttl_seconds: int = 0  # lifetime of the wrapping token; 0: no wrapping
+    remote_port: int = 0
+    is_forwarding_refused: bool = False  # X-Vault-No-Request-Forwarding: redirect to the leader instead of forwarding
+    is_for_leader: bool = False  # X-Vault-Forward: active-node: let the leader answer in any case
+    upload: AsyncIterator[bytes] | None = None  # a streamed body; only for operations about one node
+    headers: dict[str, AuditedHeader] = {}  # those in audit records, names in lower case
+    passed_headers: dict[str, list[str]] = {}  # those that the vault or the engine of some mount reads, likewise
+    client_certificates: tuple[bytes, ...] = ()  # DER; TLS has proven the key of the first, but not that it is trusted
+    namespace: str = ""  # "team/app/": that of the header; for handlers, the one that `path` is in
+    is_counted: bool = False  # this node's rate limits have admitted it
+    is_from_proxy: bool = False  # sent by Vault Proxy, according to its User-Agent
+    needs_token: bool = False  # its listener requires a token even for `Pipeline.open_paths`
+    redacted: tuple[str, ...] = ()  # fields of status answers that its listener hides from clients without a token
+
+    def parameters(self) -> dict[str, Any]:
+        """Return the fields as plain values: those of the body, where numbers keep their type, or of a read's query.
+
+        Raises:
+            InvalidRequest: the body is not a JSON object.
+        """
+        from conclave.sdk.fields.bodies import decode_object  # noqa: PLC0415  (bodies needs the types of this file)
+
+        return dict(self.query) if self.operation is Operation.READ else decode_object(self.body)
+
+
+class Lease(Struct, frozen=True):
+    """The lifetime of the secret in an answer."""
+
+    lease_id: str
+    duration_seconds: int
+    renewable: bool
+    expires_ns: int = 0  # for the engine, which may pass it to the other system
+
+    def ending(self, expires_ns: int, now_ns: int) -> Lease:
+        """Return this lease with an earlier expiry."""
+        return Lease(self.lease_id, max(0, (expires_ns - now_ns) // 10**9), self.renewable, expires_ns)
+
+
+class Auth(Struct, frozen=True, kw_only=True):
+    """A new or renewed token, with the order and names of Vault's `auth` block."""
+
+    client_token: str
+    accessor: str
+    policies: list[str] | None  # this and the next are absent while a login waits for a second factor
+    token_policies: list[str] | UnsetType = UNSET
+    identity_policies: list[str] | UnsetType = UNSET  # shown only where there are any
+    metadata: dict[str, str] | None
+    lease_duration: int
+    renewable: bool
+    entity_id: str
+    token_type: str
+    orphan: bool
+    mfa_requirement: dict[str, Any] | None = None
+    num_uses: int = 0
+
+
+class WrapInfo(Struct, frozen=True):
+    """The location of a wrapped answer, with the order and names of Vault's `wrap_info` block."""
+
+    token: str
+    accessor: str
+    ttl: int
+    creation_time: str
+    creation_path: str
+    wrapped_accessor: str = ""  # shown only if the wrapped answer has an `auth` block
+
+
+class Download(Protocol):
+    """A body that is read piece by piece. The receiver must close it."""
+
+    def __aiter__(self) -> AsyncIterator[bytes]:
+        """Yield the pieces; an empty one allows the receiver to check whether the client is still connected."""
+
+    def close(self) -> None:
+        """Release the source of the pieces, at the end or earlier."""

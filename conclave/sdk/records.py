@@ -1,0 +1,86 @@
+"""Typed records in a directory of the sealed tree: the `Storage` of engines and of the vault's own parts."""
+
+from collections.abc import Callable
+from typing import Any, Final, TypeVar, overload
+
+import msgspec
+from msgspec import Struct
+
+from conclave.storage.barrier.tree import Directory
+from conclave.storage.errors import Misfit
+
+T = TypeVar("T")
+
+_encode = msgspec.msgpack.Encoder().encode
+
+
+class _Decoders(dict[type, Callable[[bytes], Any]]):
+    """What decodes records of each type, made when it is needed first; it raises `Misfit`."""
+
+    def __missing__(self, as_type: type) -> Callable[[bytes], Any]:
+        decoder = self[as_type] = _new_decoder(as_type)
+        return decoder
+
+
+_decoders: Final = _Decoders()
+
+
+class Records:
+    """One directory, read and written as bytes or as msgpack structs."""
+
+    __slots__ = ("directory",)
+
+    def __init__(self, directory: Directory) -> None:
+        self.directory = directory
+
+    @overload
+    def get(self, path: str) -> bytes | None: ...
+    @overload
+    def get(self, path: str, as_type: type[T]) -> T | None: ...
+    def get(self, path: str, as_type: type[T] | None = None) -> bytes | T | None:
+        """Return the record at `path`, decoded if a type is given; None if it does not exist.
+
+        Raises:
+            Corrupt: the record cannot be decrypted.
+            Misfit: it cannot be decoded.
+        """
+        stored = self.directory.get(path)
+        return stored if stored is None or as_type is None else _decoders[as_type](stored)
+
+    def recall(self, path: str, as_type: type[T]) -> T | None:
+        """Return the record at `path` like `get`, but cached while it stays the same; for frequently read records.
+
+        With `bytes`, it is the raw record. The caller must not change the result or its contents. All records of a path must
+        have the same type.
+        """
+        return self.directory.derived(path, _decoders[as_type])
+
+    def exists(self, path: str) -> bool:
+        """Whether `path` has a record, without opening it."""
+        return self.directory.exists(path)
+
+    def put(self, path: str, value: bytes | Struct) -> None:
+        """Store bytes as they are, a struct as msgpack."""
+        self.directory.put(path, value if isinstance(value, bytes) else _encode(value))
+
+    def delete(self, path: str) -> bool:
+        """Remove a record; return False if it does not exist."""
+        return self.directory.delete(path)
+
+    def list(self, path: str = "", *, after: str = "", limit: int | None = None) -> list[str]:
+        """Return the sorted names in a directory; sub-directories have a trailing slash."""
+        return self.directory.list(path, after=after, limit=limit)
+
+
+def _new_decoder(as_type: type[T]) -> Callable[[bytes], T]:
+    if as_type is bytes:
+        return as_type  # the raw record
+    decode = msgspec.msgpack.Decoder(as_type).decode
+
+    def decode_record(stored: bytes) -> T:
+        try:
+            return decode(stored)
+        except msgspec.ValidationError as error:
+            raise Misfit(f"a record is not a {as_type.__name__}: {error}") from error
+
+    return decode_record

@@ -1,0 +1,91 @@
+"""Time-based one-time codes, and the URL and QR code that set up an authenticator app. Pure.
+
+Callers remember the time steps that `CodeKey.matching_step` returns, so that a code works only once.
+
+Source: RFC 6238 (TOTP), RFC 4226 (HOTP), Google Authenticator's "Key Uri Format".
+"""
+
+import base64
+import io
+from typing import Final
+from urllib.parse import quote, urlencode
+
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.twofactor.hotp import HOTP
+from msgspec import Struct
+
+from conclave.crypto.primitives import equal
+from conclave.formats.durations import NANOSECONDS
+from conclave.sdk.errors import InvalidRequest
+
+ALGORITHMS: Final[dict[str, type[hashes.SHA1 | hashes.SHA256 | hashes.SHA512]]] = {
+    "SHA1": hashes.SHA1,
+    "SHA256": hashes.SHA256,
+    "SHA512": hashes.SHA512,
+}
+DIGITS: Final = (6, 8)
+QR_PIXELS_MAX: Final = 2000
+"""The largest side of a QR code."""
+
+
+class CodeKey(Struct, frozen=True, array_like=True):
+    """The secret and settings shared with an authenticator. It is stored, so new fields go last, with defaults."""
+
+    secret: bytes
+    algorithm: str = "SHA1"  # a key of ALGORITHMS
+    digits: int = 6  # one of DIGITS
+    period_seconds: int = 30
+
+    def step_at(self, now_ns: int) -> int:
+        """Return the time step: the number of whole periods since 1970."""
+        return now_ns // (self.period_seconds * NANOSECONDS)
+
+    def code(self, step: int) -> str:
+        """Return the code of a time step."""
+        # Many services hand out secrets of 80 bits, fewer than RFC 4226 asks for.
+        generator = HOTP(self.secret, self.digits, ALGORITHMS[self.algorithm](), enforce_key_length=False)
+        return generator.generate(step).decode()
+
+    def matching_step(self, code: str, now_ns: int, skew: int) -> int | None:
+        """Return the latest time step with this code, at most `skew` steps from now; None if the code is wrong."""
+        given, now = code.encode("utf-8", "replace"), self.step_at(now_ns)
+        steps = range(max(0, now - skew), now + skew + 1)
+        return max((step for step in steps if equal(self.code(step).encode(), given)), default=None)
+
+    def url(self, issuer: str, account: str) -> str:
+        """Return the `otpauth://` URL for an authenticator app; it contains the secret."""
+        query = {
+            "algorithm": self.algorithm,
+            "digits": self.digits,
+            "issuer": issuer,
+            "period": self.period_seconds,
+            "secret": base64.b32encode(self.secret).decode().rstrip("="),
+        }
+        return (
+            f"otpauth://totp/{quote(issuer, safe='@')}:{quote(account, safe='@')}?{urlencode(query, quote_via=quote)}"
+        )
+
+
+def qr_png(text: str, pixels: int) -> bytes:
+    """Return a QR code as a square PNG image with a side of `pixels`. It takes tens of milliseconds: use a thread.
+
+    Raises:
+        InvalidRequest: the text is too long for a QR code, or the size is too small for it or above `QR_PIXELS_MAX`.
+    """
+    import segno.writers  # noqa: PLC0415  (an idle node does not need it)
+
+    try:
+        modules = segno.make_qr(text, error="M").matrix
+    except segno.DataOverflowError:
+        raise InvalidRequest("the URL is too long for a QR code") from None
+    if not len(modules) <= pixels <= QR_PIXELS_MAX:
+        raise InvalidRequest(f"qr_size must be between {len(modules)} and {QR_PIXELS_MAX} for this key")
+    # The library scales by whole factors only, so the margin is added here. Scanners want four modules on each side.
+    scale = max(1, pixels // (len(modules) + 8))
+    rows = [b"".join(bytes([dark]) * scale for dark in row).center(pixels, b"\0") for row in modules]
+    above, odd = divmod(pixels - len(modules) * scale, 2)
+    blank = [bytes(pixels)]
+    image = blank * above + [row for row in rows for _ in range(scale)] + blank * (above + odd)
+    png = io.BytesIO()
+    segno.writers.write_png(image, (pixels, pixels), png, border=0)  # type: ignore[attr-defined]  # not in its stubs
+    return png.getvalue()

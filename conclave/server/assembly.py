@@ -1,0 +1,347 @@
+"""The composition root: the one file that imports every room and puts the parts of a node together.
+
+    configuration ─▶ log (file), state (LMDB) ─▶ overlay ─▶ store ─┬─▶ node (Raft, transport) ─▶ peers
+                                                                   └─▶ vault (pipeline, lifecycle) ─▶ listeners (HTTP)
+
+It decides nothing about requests, consensus or storage: it starts the parts in the order of that picture, and stops them in
+the reverse order, each within a bound. `startup.py` runs before it and has the signals.
+
+A node that cannot start prints one line that names the cause (`StartFailed`), and ends with exit code 1.
+"""
+
+import asyncio
+import contextlib
+import logging
+import os
+import sys
+import time
+import uuid
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from typing import Final
+
+from conclave.api.listener import Listeners
+from conclave.cluster.errors import ClusterError
+from conclave.cluster.membership.records import Identity, decode_identity
+from conclave.cluster.node.node import Node, TransportFactory, tls_transport_factory
+from conclave.cluster.timing import boot_ns
+from conclave.cluster.transport.loopback import LoopbackNetwork, LoopbackTransport
+from conclave.cluster.transport.tls import Local, Transport
+from conclave.config.addresses import Addresses
+from conclave.config.cpu_count import worker_count
+from conclave.config.display import sanitized
+from conclave.config.schema import InmemStorage, RaftStorage, ServerConfig
+from conclave.core.node.vault import Vault
+from conclave.core.request.pipeline import Pipeline
+from conclave.core.state.clock import WalkingClock
+from conclave.core.state.state_machine import WHAT_TO_DO_ABOUT_DAMAGE, Store
+from conclave.core.state.view import Limits
+from conclave.engines import REGISTRY as ENGINES
+from conclave.methods import REGISTRY as METHODS
+from conclave.server.declared_audit import DeclaredAudit, check
+from conclave.server.gauges import Measuring
+from conclave.server.recover import recover_stores, use_peers_file
+from conclave.server.reloading import in_use
+from conclave.server.self_init import procedure as self_init
+from conclave.server.service_registration import PodLabels
+from conclave.server.settings import (
+    declared_devices,
+    diagnostics,
+    lockouts,
+    node_info,
+    node_settings,
+    private_folders,
+    snapshot_schedule,
+    spool_folder,
+)
+from conclave.server.sockets import (
+    allowances,
+    join_targets,
+    listener_settings,
+    require_free_addresses,
+)
+from conclave.server.startup import StartFailed
+from conclave.storage.environment import LMDB_FILE, make_folder
+from conclave.storage.errors import StorageError, is_damage
+from conclave.storage.state.memory import MemoryLog, MemoryState
+from conclave.storage.state.overlay import Overlay
+from conclave.storage.state.store import LmdbState, StateStore
+from conclave.storage.wal.file_log import FileLog
+from conclave.storage.wal.store import LmdbLog, LogStore
+from conclave.system.backup.schedule import ScheduledSnapshots, remove_unfinished
+from conclave.system.join.requests import JoinTarget
+from conclave.system.lifecycle import Lifecycle
+from conclave.system.routes import System
+from conclave.system.seals import load_seals
+from conclave.system.seals.service import SealFailed
+from conclave.telemetry import logs
+from conclave.telemetry.runtime import CollectorWatch
+from conclave.workers.pool.fork_server import Template
+from conclave.workers.pool.supervisor import Pool
+
+log = logging.getLogger(__name__)
+
+STEP_DOWN_SECONDS_MAX: Final = 5.0
+"""How long a stopping node tries to hand leadership over."""
+STOP_SECONDS_MAX: Final = 10.0
+"""How long any one part may take to stop."""
+
+
+def recover_folder(folder: Path, *, is_dry: bool) -> int:
+    """Show what a stopped node's data holds, or make that node the only member; return the process's exit code."""
+    if not (folder / "state").is_dir():
+        print(f"Error recovering: {folder} holds no node's data", file=sys.stderr)  # noqa: T201  (there is no log)
+        return 1
+    try:
+        log_store, state_store = open_storage(ServerConfig(storage=RaftStorage(path=str(folder)), listener=()))
+        with contextlib.closing(log_store), contextlib.closing(state_store):
+            print(recover_stores(log_store, state_store, is_dry=is_dry))  # noqa: T201  (as above)
+    except (StartFailed, ClusterError, StorageError, ValueError) as error:
+        print(f"Error recovering: {error}", file=sys.stderr)  # noqa: T201  (as above)
+        return 1
+    return 0
+
+
+class Server:
+    """One node, put together from its parts.
+
+    Args:
+        config: what it is.
+        where: its addresses.
+        template: forks its workers; None for a single process.
+
+    Raises:
+        StartFailed: its data cannot be opened, or a seal is misconfigured.
+    """
+
+    def __init__(self, config: ServerConfig, where: Addresses, template: Template | None = None) -> None:
+        self.config = config
+        self.where = where
+        try:
+            seals = load_seals(config.seal)
+        except SealFailed as error:
+            raise StartFailed(str(error)) from error
+        schedule = snapshot_schedule(config)
+        if schedule is not None:
+            remove_unfinished(schedule.folder)  # first: its room may be what opening the data needs
+        self._log_store, self._state_store = open_storage(config)
+        _use_peers_file(config, self._log_store, self._state_store)
+        node_id = self._node_id = _node_id(config, self._log_store)
+        overlay = Overlay(self._state_store)
+        clock = WalkingClock(time.time_ns, boot_ns, lambda: overlay.now_ns)
+        self.store = Store(overlay, wall_clock_ns=clock.now_ns, monotonic_seconds=time.monotonic)
+        self.node = Node(
+            node_id=node_id,
+            cluster_address=where.cluster,
+            log=self._log_store,
+            state=self._state_store,
+            machine=self.store,
+            connect=_transport_factory(config, where),
+            settings=node_settings(config),
+            use_threads=isinstance(config.storage, RaftStorage),
+        )
+        self.store.connect(self.node)
+        limits = Limits(int(config.default_lease_ttl_seconds), int(config.max_lease_ttl_seconds))
+        pipeline = Pipeline(
+            {name: engine() for name, engine in ENGINES.items()},
+            {name: method() for name, method in METHODS.items()},
+            limits,
+        )
+        pipeline.lockouts = lockouts(config)
+        self.vault = Vault(
+            self.store, self.node, self.node, self.node, pipeline, forbidden_folders=private_folders(config)
+        )
+        self.lifecycle = Lifecycle(self.vault, node_info(config, where, node_id), allowances(config), seals)
+        self.declared_audit = DeclaredAudit(self.vault, declared_devices(config), os.urandom)
+        self.vault.on_active = _both(self.declared_audit.settle, self.vault.on_active)
+        self.vault.on_state_replaced = _both(self.vault.on_state_replaced, self.declared_audit.settle)
+        self.system = System(self.lifecycle, sanitized(config, where), spool_folder(config), diagnostics(config))
+        pipeline.install_system(self.system)
+        self.scheduled_snapshots = ScheduledSnapshots(self.vault, self.system.snapshots, schedule) if schedule else None
+        self.metrics = pipeline.metrics
+        self._collector = CollectorWatch(self.metrics)
+        self.vault.on_active = _both(self.vault.on_active, Measuring(self.vault, self.metrics).start)
+        self._pod_labels = PodLabels(config.service_registration, os.environ, lambda: self.lifecycle.condition)
+        self.system.watch_log = logs.watch
+        self.listeners = Listeners(self.vault, listener_settings(config, node_id), self.metrics, self.vault.http_rules)
+        self._pool: Pool | None = None
+        if template is not None:
+            assert isinstance(self._state_store, LmdbState), "only LMDB can be shared"
+            self._pool = Pool(worker_count(config), template, self.vault, self.listeners, self._state_store)
+            self.node.on_lease = self._pool.feed.show_lease
+
+    async def start(self) -> None:
+        """Start every part; what cannot start stops those before it.
+
+        Raises:
+            StartFailed: an address is in use, a certificate cannot be read, the data is damaged.
+        """
+        try:
+            check(declared_devices(self.config))
+            targets = self._join_targets()
+            require_free_addresses(self.config, self.where)
+            await self.listeners.prepare()
+            if self._pool is not None:
+                await self._pool.start()
+            self.store.start()
+            await self.node.start()
+            self_init.require_complete(self.config, self.lifecycle)
+            self.lifecycle.announce()
+            self.lifecycle.start()
+            if self.scheduled_snapshots is not None:
+                self.scheduled_snapshots.start()
+            await self.listeners.start()
+            self._pod_labels.start()
+            if targets:
+                assert isinstance(self.config.storage, RaftStorage), "no other storage has anybody to join"
+                self.lifecycle.retry_join(targets, is_voter=not self.config.storage.retry_join_as_non_voter)
+        except (OSError, ValueError, StorageError, ClusterError) as error:
+            await self.stop()
+            raise StartFailed(str(error)) from error
+        except StartFailed:
+            await self.stop()
+            raise
+
+    def _join_targets(self) -> list[JoinTarget]:
+        return [each for each in join_targets(self.config) if each.leader_api_address != self.where.api]
+
+    async def initialize_itself(self) -> None:
+        """Run the `initialize` blocks, if this started node is new.
+
+        Raises:
+            StartFailed: they have failed.
+        """
+        if self.config.initialize:
+            await self_init.initialize(self.config, self.lifecycle, self._join_targets(), os.environ)
+
+    async def stop(self) -> None:
+        """Hand leadership over, answer what is in flight, stop every part; each within its bound."""
+        try:
+            await self._stop_parts()
+        finally:
+            self._collector.stop()
+        log.info("stopped")
+
+    async def _stop_parts(self) -> None:
+        if self.vault.is_active:
+            self._pod_labels.freeze()
+            await _bounded("handing leadership over", self.node.step_down(), STEP_DOWN_SECONDS_MAX)
+            await self._pod_labels.linger()
+        await self._pod_labels.stop()
+        draining = [part.stop() for part in (self.listeners, self._pool) if part is not None]
+        await _bounded("the listeners", asyncio.gather(*draining), STOP_SECONDS_MAX)
+        await _bounded("the vault", self.vault.stop(), STOP_SECONDS_MAX)
+        await _bounded("the node", self.node.stop(hand_over=False), STOP_SECONDS_MAX)
+        await _bounded("the store", self.store.stop(), STOP_SECONDS_MAX)
+        self._state_store.close()
+        self._log_store.close()
+
+    def reloads(self) -> dict[str, Callable[[ServerConfig], Awaitable[None]]]:
+        """Return what each subsystem of this server does to be reloaded (`reloading.py`)."""
+
+        async def listener(config: ServerConfig) -> None:
+            await self.listeners.reload(listener_settings(config, self._node_id))
+
+        async def audit(config: ServerConfig) -> None:
+            self.declared_audit.declare(declared_devices(config))
+            await self.vault.auditor.reopen()
+
+        async def settings(config: ServerConfig) -> None:
+            self._use_settings(config)
+
+        return {"listener": listener, "audit": audit, "settings": settings}
+
+    def _use_settings(self, config: ServerConfig) -> None:
+        """Put into effect what of a configuration is neither opened nor listened on."""
+        pipeline = self.vault.pipeline
+        pipeline.limits.default_lease_ttl_seconds = int(config.default_lease_ttl_seconds)
+        pipeline.limits.max_lease_ttl_seconds = int(config.max_lease_ttl_seconds)
+        pipeline.lockouts = lockouts(config)
+        pipeline.caches.clear()  # plans hold the effective lifetimes of their mount
+        self.vault.on_rules_changed()
+        self.lifecycle.allowances = allowances(config)
+        self.system.diagnostics = diagnostics(config)
+        self.system.sanitized_config = sanitized(in_use(self.config, config), self.where)
+
+
+# -- parts --
+
+
+def open_storage(config: ServerConfig) -> tuple[LogStore, StateStore]:
+    """Open the log and the state of a node, creating what is missing.
+
+    Raises:
+        StartFailed: they are damaged, open elsewhere, or the folder cannot be made.
+    """
+    if isinstance(config.storage, InmemStorage):
+        return MemoryLog(), MemoryState()
+    folder = Path(config.storage.path)
+    try:
+        make_folder(folder)
+        # A folder from before there was the other format goes on in its own.
+        log_store = (LmdbLog if (folder / "log" / LMDB_FILE).exists() else FileLog)(folder / "log")
+    except (OSError, StorageError) as error:
+        raise StartFailed(f"the log in {folder} cannot be opened: {error}{_advice(error)}") from error
+    try:
+        return log_store, LmdbState(folder / "state")
+    except (OSError, StorageError) as error:
+        log_store.close()
+        raise StartFailed(f"the state in {folder} cannot be opened: {error}{_advice(error)}") from error
+
+
+def _advice(error: Exception) -> str:
+    return f"; {WHAT_TO_DO_ABOUT_DAMAGE}" if is_damage(error) else ""
+
+
+def _use_peers_file(config: ServerConfig, log_store: LogStore, state_store: StateStore) -> None:
+    """Make this node the only member if a peers.json in its data folder says so."""
+    if not isinstance(config.storage, RaftStorage):
+        return
+    try:
+        if use_peers_file(Path(config.storage.path), log_store, state_store):
+            log.warning("peers.json was used: this node is the only member of its cluster now")
+    except (OSError, ValueError, StorageError, ClusterError) as error:
+        state_store.close()
+        log_store.close()
+        raise StartFailed(str(error)) from error
+
+
+def _node_id(config: ServerConfig, log_store: LogStore) -> str:
+    """Return this node's name: as its data says, or its configuration, or a new one."""
+    stored = log_store.get_identity()
+    wanted = config.storage.node_id if isinstance(config.storage, RaftStorage) else ""
+    if not stored:
+        return wanted or str(uuid.uuid4())
+    known = decode_identity(stored).node_id
+    if wanted and wanted != known:
+        raise StartFailed(f"the data folder belongs to node_id {known!r}, the configuration says {wanted!r}")
+    return known
+
+
+def _transport_factory(config: ServerConfig, where: Addresses) -> TransportFactory:
+    if isinstance(config.storage, RaftStorage):
+        return tls_transport_factory(where.cluster_listen)
+
+    def alone(identity: Identity) -> Transport:
+        local = Local(identity.cluster_id, identity.raft_id, identity.incarnation)
+        return LoopbackTransport(local, LoopbackNetwork())
+
+    return alone
+
+
+def _both(first: Callable[[], None], second: Callable[[], None]) -> Callable[[], None]:
+    def call() -> None:
+        first()
+        second()
+
+    return call
+
+
+async def _bounded(what: str, work: Awaitable[object], seconds_max: float) -> None:
+    """Wait for one step of stopping; one that hangs or fails must not keep the others from being taken."""
+    try:
+        await asyncio.wait_for(work, seconds_max)
+    except TimeoutError:
+        log.warning("did not stop in time", extra={"part": what, "seconds_max": seconds_max})
+    except (OSError, StorageError, ClusterError) as error:
+        log.warning("did not stop cleanly", extra={"part": what, "reason": str(error)})

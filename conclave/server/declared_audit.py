@@ -1,0 +1,177 @@
+"""Audit devices of the configuration: the leader keeps its table of devices in line with its `audit` blocks.
+
+A new block creates a device, a changed block changes its device, and a removed block removes its device. Devices created
+through the API are not touched; a block with the path of such a device is logged as an error. The leader does all this in the
+same turn of the event loop in which it becomes the leader, so no request bypasses a declared device.
+
+Every node should have the same blocks, because each new leader applies its own. Source: OpenBao's page "audit stanza".
+"""
+
+import asyncio
+import logging
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Final
+
+from msgspec import Struct, structs
+
+from conclave.cluster.errors import ClusterError
+from conclave.core.audit.broker import DEVICES_MAX, KEY_BYTES, AuditDevice, AuditTable
+from conclave.core.audit.options import check_options
+from conclave.core.state.state_machine import Settlement
+from conclave.core.state.view import AREA_AUDIT
+from conclave.sdk.errors import InvalidRequest, RequestError
+from conclave.storage.errors import StorageError
+
+if TYPE_CHECKING:
+    from conclave.core.node.vault import Vault
+
+log = logging.getLogger(__name__)
+
+RETRY_SECONDS: Final = 1.0
+"""Pause after a change that could not be committed."""
+
+
+class Changes(Struct, frozen=True):
+    """The changes that bring a table in line with the configuration.
+
+    Attributes:
+        removed: paths.
+        put: new devices, which have no key yet, and changed ones with their present key.
+        refused: paths of blocks whose device was made through the API.
+    """
+
+    removed: tuple[str, ...] = ()
+    put: tuple[AuditDevice, ...] = ()
+    refused: tuple[str, ...] = ()
+
+
+def changes(present: Sequence[AuditDevice], declared: Sequence[AuditDevice]) -> Changes:
+    """Return the changes from the present devices to the declared ones, which have no key."""
+    by_path = {device.path: device for device in present}
+    wanted = {device.path for device in declared}
+    put, refused = [], []
+    for device in declared:
+        before = by_path.get(device.path)
+        if before is None:
+            put.append(device)
+        elif not before.is_declared:
+            refused.append(device.path)
+        elif structs.replace(before, key=b"") != device:
+            put.append(structs.replace(device, key=before.key))
+    removed = [device.path for device in present if device.is_declared and device.path not in wanted]
+    return Changes(tuple(removed), tuple(put), tuple(refused))
+
+
+def check(declared: Sequence[AuditDevice]) -> None:
+    """Check that these devices can exist together, and warn of options without effect.
+
+    Raises:
+        ValueError: they cannot; the message names the block.
+    """
+    for number, device in enumerate(declared):
+        name = f'audit "{device.type}" "{device.path.rstrip("/")}"'
+        if device.path == "/":
+            raise ValueError(f"{name}: the path is missing")
+        try:
+            idle = check_options(device.type, device.options)
+        except InvalidRequest as error:
+            raise ValueError(f"{name}: {error}") from None
+        if idle:
+            log.warning("an audit block has options without effect", extra={"device": name, "options": ", ".join(idle)})
+        if any(device.path.startswith(other.path) or other.path.startswith(device.path) for other in declared[:number]):
+            raise ValueError(f"{name}: another audit block has this path, or one above or below it")
+    if len(declared) > DEVICES_MAX:
+        raise ValueError(f"there can be at most {DEVICES_MAX} audit blocks, not {len(declared)}")
+
+
+class DeclaredAudit:
+    """Manages the declared devices of one node.
+
+    Args:
+        vault: the vault with the table of devices.
+        declared: without keys.
+        random: returns this many random bytes.
+    """
+
+    def __init__(self, vault: "Vault", declared: Sequence[AuditDevice], random: Callable[[int], bytes]) -> None:
+        self._vault = vault
+        self._declared = declared
+        self._random = random
+
+    def declare(self, declared: Sequence[AuditDevice]) -> None:
+        """Replace the declared devices by those of a new configuration.
+
+        Raises:
+            ValueError: as for `check`; nothing has changed.
+        """
+        check(declared)
+        self._declared = declared
+        self.settle()
+
+    def settle(self) -> None:
+        """Apply the configuration, if this node leads."""
+        vault = self._vault
+        if vault.keys is None:
+            return
+        if not vault.is_active:
+            self._compare()
+            return
+        try:
+            is_begun = self._propose()
+        except (ClusterError, RequestError, StorageError) as error:
+            log.warning("cannot apply the audit devices of the configuration yet", extra={"reason": str(error)})
+            is_begun = False
+        if not is_begun:
+            self._settle_later()
+
+    def _propose(self) -> bool:
+        """Propose the changes, and use the new devices at once; return whether that succeeded."""
+        vault = self._vault
+        transaction = vault.store.writing()
+        table = AuditTable(vault.services(vault.serving_keys(), transaction).area(AREA_AUDIT))
+        wanted = changes(table.all(), self._declared)
+        for path in wanted.refused:
+            log.error(
+                "an audit block has the path of a device that was created through the API", extra={"device": path}
+            )
+        if not wanted.removed and not wanted.put:
+            return True
+        for path in wanted.removed:
+            table.remove(path)
+            log.info("removing an audit device that is no longer declared", extra={"device": path})
+        for device in wanted.put:
+            table.remove(device.path)
+            try:
+                table.put(structs.replace(device, key=device.key or self._random(KEY_BYTES)))
+            except InvalidRequest as error:
+                log.error("cannot add an audit device", extra={"device": device.path, "reason": str(error)})  # noqa: TRY400
+            else:
+                log.info("applied a declared audit device", extra={"device": device.path})
+        devices = table.all()
+        vault.store.commit(transaction, self._settled)
+        vault.auditor.use(devices)
+        vault.on_rules_changed()
+        return True
+
+    def _settled(self, settlement: Settlement) -> None:
+        if settlement not in (Settlement.COMMITTED, Settlement.NOTHING):
+            self._settle_later()
+
+    def _settle_later(self) -> None:
+        self._vault.spawn(self._retry())
+
+    async def _retry(self) -> None:
+        await asyncio.sleep(RETRY_SECONDS)
+        self.settle()
+
+    def _compare(self) -> None:
+        """Warn if this node would change the devices as the leader."""
+        vault = self._vault
+        table = AuditTable(vault.services(vault.serving_keys(), vault.store.reading()).area(AREA_AUDIT))
+        wanted = changes(table.all(), self._declared)
+        paths = [*wanted.removed, *(device.path for device in wanted.put), *wanted.refused]
+        if paths:
+            log.warning(
+                "the audit blocks of this node differ from the devices in use; the leader's blocks apply",
+                extra={"devices": ", ".join(paths)},
+            )

@@ -1,0 +1,154 @@
+"""Development mode: one initialised, unsealed node in memory, with a key/value engine at secret/.
+
+It uses the same requests as an operator, without shortcuts into the vault. For experiments on a local machine only: the root
+token is printed, and all data is lost when the process ends.
+"""
+
+import contextlib
+import os
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+from msgspec import Struct
+
+from conclave.api.handler import Handler, ask
+from conclave.config.schema import InmemStorage, Listener, ServerConfig
+from conclave.config.values import PORT_MAX
+from conclave.crypto.primitives import new_uuid
+from conclave.sdk.engine import Operation, Request, Response
+from conclave.server.dev_certificates import AUTHORITY_FILE, CERTIFICATE_FILE, KEY_FILE, certificates
+from conclave.server.startup import DEV_LISTEN_ADDRESS, DevOptions
+
+EVERYWHERE: Final = ("", "0.0.0.0", "::")  # noqa: S104  (compared with, not bound to)
+TOKEN_FILE: Final = ".vault-token"  # noqa: S105  (no password: a file's name)
+
+
+class DevVault(Struct, frozen=True):
+    """The result of the preparation."""
+
+    unseal_key: str
+    root_token: str
+
+
+class DevFailed(Exception):
+    """Development mode could not be prepared; the message says which step failed."""
+
+
+@contextlib.contextmanager
+def prepared(options: DevOptions) -> Iterator[DevOptions]:
+    """Create the certificates for development mode, if needed, and yield the options with their folder.
+
+    Raises:
+        DevFailed: they cannot be created.
+    """
+    if not options.has_tls:
+        yield options
+        return
+    host = options.listen_address.rpartition(":")[0].strip("[]")
+    names = options.tls_names if host in EVERYWHERE else (host, *options.tls_names)
+    with contextlib.ExitStack() as stack:
+        try:
+            folder = stack.enter_context(certificates(options.tls_folder, names))
+        except (OSError, ValueError) as error:
+            raise DevFailed(f"the certificates cannot be created: {error}") from error
+        yield options._replace(tls_folder=str(folder))
+
+
+def dev_config(options: DevOptions) -> ServerConfig:
+    """Return the configuration of development mode.
+
+    Raises:
+        DevFailed: the address is invalid.
+    """
+    port = options.listen_address.rpartition(":")[2]
+    if not (port.isdecimal() and int(port) <= PORT_MAX):
+        raise DevFailed(f"-dev-listen-address: {options.listen_address!r} is not an address like {DEV_LISTEN_ADDRESS}")
+    folder = Path(options.tls_folder)
+    listener = Listener(
+        address=options.listen_address,
+        tls_disable=not options.has_tls,
+        tls_cert_file=str(folder / CERTIFICATE_FILE) if options.has_tls else "",
+        tls_key_file=str(folder / KEY_FILE) if options.has_tls else "",
+    )
+    return ServerConfig(storage=InmemStorage(), listener=(listener,), unsafe_allow_api_audit_creation=True)
+
+
+async def prepare(vault: Handler, options: DevOptions) -> DevVault:
+    """Initialise and unseal a new node, and mount the usual engine.
+
+    Raises:
+        DevFailed: one of the requests was refused.
+    """
+    made = await _send(vault, "sys/init", {"secret_shares": 1, "secret_threshold": 1})
+    key, token = made["keys_base64"][0], made["root_token"]
+    await _send(vault, "sys/unseal", {"key": key})
+    if options.root_token_id:
+        wanted = {"id": options.root_token_id, "policies": ["root"], "no_parent": True, "display_name": "root"}
+        await _send(vault, "auth/token/create", wanted, token)
+        await _send(vault, "auth/token/revoke-self", {}, token)
+        token = options.root_token_id
+    if options.kv_version:
+        version = {"version": str(options.kv_version)}
+        mount = {"type": "kv", "options": version, "description": "key/value secret storage"}
+        await _send(vault, "sys/mounts/secret", mount, token)
+    return DevVault(key, token)
+
+
+def store(made: DevVault, options: DevOptions, api_address: str) -> str:
+    """Write the root token to the places where the command line and other programs look for it; return errors as a note."""
+    files = {}
+    if options.stores_token:
+        files[os.path.expanduser(f"~/{TOKEN_FILE}")] = made.root_token  # noqa: PTH111  (Path's raises for a user without a home)
+    if options.cluster_file:
+        authority = str(Path(options.tls_folder) / AUTHORITY_FILE) if options.has_tls else ""
+        cluster = {"nodes": [{"api_address": api_address}], "ca_cert_path": authority, "root_token": made.root_token}
+        files[options.cluster_file] = msgspec.json.encode(cluster).decode()
+    failed = []
+    for file, content in files.items():
+        try:
+            _write_private(file, content)
+        except OSError as error:
+            failed.append(f"The root token was not stored: {error}\n")
+    return "".join(failed)
+
+
+def _write_private(file: str, content: str) -> None:
+    descriptor = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
+    with os.fdopen(descriptor, "w") as opened:
+        os.fchmod(descriptor, 0o600)
+        opened.write(content)
+
+
+def notice(made: DevVault, options: DevOptions, api_address: str) -> str:
+    """Return the message for the start of development mode."""
+    authority = f"\n    export VAULT_CACERT='{Path(options.tls_folder) / AUTHORITY_FILE}'" if options.has_tls else ""
+    engine = f"A kv-v{options.kv_version} engine is mounted at secret/.\n" if options.kv_version else ""
+    return f"""\
+WARNING: development mode. This node is unsealed and keeps everything in memory, and its root token is on your
+screen. Never use it in production.
+
+In another shell:
+
+    export VAULT_ADDR='{api_address}'{authority}
+
+Unseal Key: {made.unseal_key}
+Root Token: {made.root_token}
+
+{engine}"""
+
+
+async def _send(vault: Handler, path: str, body: dict[str, Any], token: str = "") -> Any:
+    request = Request(
+        id=new_uuid(os.urandom),
+        operation=Operation.UPDATE,
+        path=path,
+        token=token,
+        body=msgspec.json.encode(body),
+        remote_address="127.0.0.1",
+    )
+    outcome = await ask(vault, request)
+    if not isinstance(outcome, Response):
+        raise DevFailed(f"{path}: {'; '.join(outcome.messages) or type(outcome).__name__}")
+    return outcome.data

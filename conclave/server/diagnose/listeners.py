@@ -1,0 +1,130 @@
+"""Checks of a node's addresses, and of its listeners' certificates."""
+
+import contextlib
+import stat
+from collections.abc import Iterator, Sequence
+from datetime import UTC, datetime, timedelta
+from ipaddress import ip_address
+from itertools import pairwise
+from pathlib import Path
+from typing import Final
+from urllib.parse import urlsplit
+
+from cryptography import x509
+
+from conclave.api.listener import ListenerSettings
+from conclave.api.sockets.listening import remove_socket, tcp_sockets, unix_socket
+from conclave.api.sockets.tls import TlsSettings, new_context, read_files
+from conclave.config.addresses import join, split
+from conclave.config.schema import RaftStorage, ServerConfig
+from conclave.server.diagnose.results import Result, Status
+from conclave.server.sockets import listener_settings, node_addresses
+from conclave.server.startup import StartFailed
+
+EXPIRY_NOTICE: Final = timedelta(days=30)
+_IF_RUNNING: Final = "If the server is running, use -skip=listener."
+
+
+def own_addresses(config: ServerConfig, name: str) -> Iterator[Result]:
+    """Check that the addresses for clients and peers can be determined."""
+    try:
+        where = node_addresses(config)
+    except StartFailed as error:
+        yield Result(name, Status.FAIL, str(error))
+        return
+    message = f"clients use {where.api}, other nodes {where.cluster}"
+    if {urlsplit(where.api).hostname, split(where.cluster)[0]} & {"0.0.0.0", "::"}:  # noqa: S104  (compared with)
+        yield Result(name, Status.WARN, message, "Set api_addr and cluster_addr to addresses that others can reach.")
+    else:
+        yield Result(name, Status.OK, message)
+
+
+def sockets(config: ServerConfig, name: str) -> Iterator[Result]:
+    """Listen on all addresses at once, for a moment."""
+    wanted = listener_settings(config)
+    if isinstance(config.storage, RaftStorage):
+        with contextlib.suppress(StartFailed):  # `own_addresses` reports it
+            address = join(*node_addresses(config).cluster_listen)
+            wanted.append(ListenerSettings(name=f"the cluster port at {address}", address=address))
+    with contextlib.ExitStack() as stack:
+        results = [_listen(settings, stack, name) for settings in wanted]
+    yield from results
+
+
+def _listen(settings: ListenerSettings, stack: contextlib.ExitStack, name: str) -> Result:
+    try:
+        opened = [unix_socket(settings.unix)] if settings.unix else tcp_sockets(*split(settings.address))
+        if settings.unix:
+            stack.callback(remove_socket, settings.unix.path)
+        for each in [stack.enter_context(each) for each in opened]:
+            each.listen()
+    except OSError as error:
+        reason = (error.strerror or str(error)).lower()
+        advice = _IF_RUNNING if "in use" in reason else ""
+        return Result(name, Status.FAIL, f"{settings.name}: cannot listen: {reason}", advice)
+    except ValueError as error:
+        return Result(name, Status.FAIL, f"{settings.name}: {error}")
+    return Result(name, Status.OK, settings.name)
+
+
+def tls(config: ServerConfig, name: str) -> Iterator[Result]:
+    """Check the certificates and keys of each TCP listener."""
+    listeners = [each for each in listener_settings(config) if each.unix is None]
+    api = urlsplit(config.api_addr)
+    for settings in listeners:
+        if settings.tls is None:
+            yield Result(name, Status.WARN, f"{settings.name}: TLS is disabled", "Tokens and secrets travel in clear.")
+            continue
+        is_advertised = api.scheme == "https" and api.port == split(settings.address)[1]
+        try:
+            findings = list(_findings(settings.tls, api.hostname if is_advertised else None))
+        except (ValueError, x509.DuplicateExtension) as error:
+            findings = [(Status.FAIL, str(error))]
+        yield from (Result(name, status, f"{settings.name}: {text}") for status, text in findings)
+
+
+def _findings(settings: TlsSettings, host: str | None) -> Iterator[tuple[Status, str]]:
+    files = read_files(settings)
+    new_context(settings, files)
+    chain = x509.load_pem_x509_certificates(files.certificates.encode())
+    for certificate in chain:
+        yield _validity(certificate, settings.cert_file)
+    if any(lower.issuer != upper.subject for lower, upper in pairwise(chain)):
+        yield Status.WARN, f"in {settings.cert_file}, each certificate must be followed by that of its issuer"
+    if host and not _is_for(chain[0], host):
+        yield Status.WARN, f"the certificate is not valid for {host}, the host of api_addr"
+    if Path(settings.key_file).stat().st_mode & (stat.S_IROTH | stat.S_IWOTH):
+        yield Status.WARN, f"every user has access to the private key {settings.key_file}"
+    if files.client_authorities:
+        authorities = x509.load_pem_x509_certificates(files.client_authorities.encode())
+        yield from _of_authorities([_validity(each, settings.client_ca_file) for each in authorities])
+
+
+def _of_authorities(findings: Sequence[tuple[Status, str]]) -> Iterator[tuple[Status, str]]:
+    """Yield the problems of a bundle; an expired CA is only a warning while another one works."""
+    worst = max(Status.WARN, min(status for status, _ in findings))
+    yield from ((min(status, worst), text) for status, text in findings if status is not Status.OK)
+
+
+def _validity(certificate: x509.Certificate, file: str) -> tuple[Status, str]:
+    now, start, end = datetime.now(UTC), certificate.not_valid_before_utc, certificate.not_valid_after_utc
+    named = f"the certificate {certificate.subject.rfc4514_string()!r} in {file}"
+    if end < now:
+        return Status.FAIL, f"{named} has expired on {end:%Y-%m-%d %H:%M} UTC"
+    if now < start:
+        return Status.FAIL, f"{named} is not valid before {start:%Y-%m-%d %H:%M} UTC; check the clock"
+    if end < now + EXPIRY_NOTICE:
+        return Status.WARN, f"{named} expires soon, on {end:%Y-%m-%d %H:%M} UTC"
+    return Status.OK, f"{named} is valid until {end:%Y-%m-%d}"
+
+
+def _is_for(certificate: x509.Certificate, host: str) -> bool:
+    try:
+        names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    except x509.ExtensionNotFound:
+        return False
+    try:
+        return ip_address(host) in names.get_values_for_type(x509.IPAddress)
+    except ValueError:
+        fitting = {host, "*." + host.partition(".")[2]}
+        return any(name.lower() in fitting for name in names.get_values_for_type(x509.DNSName))

@@ -1,0 +1,83 @@
+"""Checks of the machine: the limit of open files, disk space, and the files that the server writes."""
+
+import os
+import resource
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final
+
+from conclave.config.schema import RaftStorage, ServerConfig
+from conclave.server.declared_audit import check
+from conclave.server.diagnose.results import Result, Status
+from conclave.server.settings import declared_devices, private_folders
+
+OPEN_FILES_MIN: Final = 4096
+"""Each connection takes one; the usual default of 1,024 is reached by a moderate number of clients."""
+FREE_BYTES_MIN: Final = 1 << 30
+FREE_PERCENT_MIN: Final = 5
+FULL_BYTES: Final = 16 << 20
+"""With less free space, the log cannot grow."""
+_STREAMS: Final = ("stdout", "discard")
+
+
+def open_files(_config: ServerConfig, name: str) -> Iterator[Result]:
+    """Check this process's limit, which a server started in the same way would have."""
+    limit = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
+    if 0 <= limit < OPEN_FILES_MIN:
+        advice = "Raise it: LimitNOFILE=65536 for systemd, or ulimit -n 65536."
+        yield Result(name, Status.WARN, f"only {limit} files and connections can be open", advice)
+    else:
+        yield Result(name, Status.OK, f"the limit is {limit}" if limit > 0 else "there is no limit")
+
+
+def disk_usage(config: ServerConfig, name: str) -> Iterator[Result]:
+    """Check the free space for the data and the snapshots."""
+    data = config.storage.path if isinstance(config.storage, RaftStorage) else ""
+    for folder in filter(None, (data, config.snapshots.path)):
+        total, _, free = shutil.disk_usage(nearest_existing(Path(folder)))
+        message = f"{folder} has {free >> 20:,} MiB free, of {total >> 20:,} MiB"
+        if free >= FREE_BYTES_MIN and free * 100 >= total * FREE_PERCENT_MIN:
+            yield Result(name, Status.OK, message)
+        else:
+            status = Status.FAIL if free < FULL_BYTES else Status.WARN
+            yield Result(name, status, message, "A node with a full disk cannot write.")
+
+
+def output_files(config: ServerConfig, name: str) -> Iterator[Result]:
+    """Check the audit blocks, and that the server can write the files that its configuration names."""
+    check(declared_devices(config))
+    files = [("log_file", config.log_file, False), ("pid_file", config.pid_file, False)]
+    files.append(("snapshots", config.snapshots.path, True))
+    for device in config.audit:
+        path = device.options.get("file_path") or device.options.get("path", "")
+        if device.type == "file" and not path:
+            yield Result(name, Status.FAIL, f'audit "{device.path}": file_path is required')
+        elif device.type != "file" or path in _STREAMS:
+            continue
+        elif any(Path(path).resolve().is_relative_to(folder) for folder in private_folders(config)):
+            yield Result(name, Status.FAIL, f'audit "{device.path}": {path} must not lie in the data folder')
+        else:
+            files.append((f'audit "{device.path}"', path, True))
+    for key, path, creates_folders in files:
+        if path:
+            problem = write_problem(Path(path), creates_folders=creates_folders)
+            yield Result(name, Status.FAIL if problem else Status.OK, f"{key}: {problem or f'{path} is writable'}")
+
+
+def write_problem(path: Path, *, creates_folders: bool) -> str:
+    """Return why this user cannot write or create a file or folder; "" if nothing prevents it."""
+    existing = nearest_existing(path)
+    if existing != path.absolute():
+        if not existing.is_dir():
+            return f"{existing} is not a folder"
+        if not creates_folders and existing != path.absolute().parent:
+            return f"the folder {path.parent} does not exist"
+    is_allowed = os.access(existing, os.W_OK | os.X_OK if existing.is_dir() else os.W_OK)
+    return "" if is_allowed else f"this user cannot write to {existing}"
+
+
+def nearest_existing(path: Path) -> Path:
+    """Return a path, or the deepest part of it that this user can see."""
+    whole = path.absolute()
+    return next(each for each in (whole, *whole.parents) if os.access(each, os.F_OK))

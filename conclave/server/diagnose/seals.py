@@ -1,0 +1,56 @@
+"""Checks that a node's key services work, that they open its data, and that it can initialise itself with them."""
+
+import asyncio
+import os
+from collections.abc import Iterator
+
+from conclave.config.schema import ServerConfig
+from conclave.server.diagnose.results import Result, Status
+from conclave.server.diagnose.storage import known_state
+from conclave.server.self_init.procedure import checked, incomplete_marker
+from conclave.server.self_init.values import Sources
+from conclave.server.startup import StartFailed
+from conclave.storage.barrier.keyring import KEY_BYTES
+from conclave.storage.barrier.seal import SHAMIR, SealConfig
+from conclave.system.seals import load_seals
+from conclave.system.seals.service import SealFailed
+
+
+def encryption(config: ServerConfig, name: str) -> Iterator[Result]:
+    """Encrypt and decrypt a random value with the enabled seal, and decrypt the stored unseal key."""
+    yield from asyncio.run(_results(config, known_state(config).seal, name))
+
+
+def initialization(config: ServerConfig, name: str) -> Iterator[Result]:
+    """Check the `initialize` blocks of a new node, or that they have run to their end."""
+    marker = incomplete_marker(config)
+    if known_state(config).membership.members:
+        if marker is not None and marker.exists():
+            yield Result(name, Status.FAIL, "they have not run to their end", f"Wipe the data, or remove {marker}.")
+    elif config.initialize and all(seal.disabled or seal.type == SHAMIR for seal in config.seal):
+        yield Result(name, Status.WARN, "they need an automatic seal")
+    elif config.initialize:
+        try:
+            checked(config.initialize, Sources(os.environ))
+        except StartFailed as error:
+            yield Result(name, Status.FAIL, str(error))
+        else:
+            yield Result(name, Status.OK)
+
+
+async def _results(config: ServerConfig, stored: SealConfig | None, name: str) -> list[Result]:
+    results = []
+    try:
+        seals = load_seals(config.seal)
+        if seals.current is not None:
+            await seals.current.store(os.urandom(KEY_BYTES))
+            results.append(Result(name, Status.OK, f'seal "{seals.type}" encrypts and decrypts'))
+        if stored is not None and stored.is_automatic:
+            await seals.unseal_key(stored)
+            results.append(Result(name, Status.OK, f'seal "{stored.type}" decrypts the unseal key of this node'))
+    except SealFailed as error:
+        return [*results, Result(name, Status.FAIL, str(error))]
+    if stored is not None and seals.is_migration(stored):
+        message = f'the data has seal "{stored.type}", and the configuration asks for a migration to "{seals.type}"'
+        results.append(Result(name, Status.WARN, message, "Unseal with `conclave operator unseal -migrate`."))
+    return results or [Result(name, Status.SKIPPED, "this node is unsealed with key shares")]

@@ -1,0 +1,161 @@
+"""Checks of the data folder, and of the cluster that its state describes.
+
+The state is opened as a guest, as by a worker process. The log is not opened, because that would repair it.
+"""
+
+import contextlib
+import os
+import socket
+import stat
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Final, NamedTuple
+from urllib.parse import urlsplit
+
+from conclave.cluster.membership.records import MembershipRecord, decode_record
+from conclave.config.addresses import join, split
+from conclave.config.schema import RaftStorage, ServerConfig
+from conclave.core.state.state_machine import WHAT_TO_DO_ABOUT_DAMAGE
+from conclave.server.diagnose.machine import write_problem
+from conclave.server.diagnose.results import Result, Status
+from conclave.server.sockets import join_targets, node_addresses
+from conclave.server.startup import StartFailed
+from conclave.storage.barrier.seal import SEAL_CONFIG_KEY, SealConfig
+from conclave.storage.environment import LMDB_FILE
+from conclave.storage.errors import StorageError, is_damage
+from conclave.storage.state.store import LmdbState
+
+BACKEND: Final = "Create Storage Backend"
+CONNECT_SECONDS_MAX: Final = 2.0
+VOTERS_MAX: Final = 7
+"""More voters make writes slower, and hardly add safety."""
+
+
+class Stored(NamedTuple):
+    """What a state shows without keys; empty for a new node."""
+
+    membership: MembershipRecord = MembershipRecord()
+    seal: SealConfig | None = None
+
+
+def read_state(config: ServerConfig) -> Stored:
+    """Read a node's state.
+
+    Raises:
+        OSError, StorageError, ValueError: it is unreadable or damaged.
+    """
+    if not isinstance(config.storage, RaftStorage):
+        return Stored()
+    folder = Path(config.storage.path) / "state"
+    if not (folder / LMDB_FILE).exists():
+        return Stored()
+    with contextlib.closing(LmdbState(folder, is_guest=True)) as state:
+        seal = state.get(SEAL_CONFIG_KEY)
+        membership = decode_record(state.membership) if state.membership else MembershipRecord()
+        return Stored(membership, None if seal is None else SealConfig.decode(seal))
+
+
+def known_state(config: ServerConfig) -> Stored:
+    """Do the same; an unreadable state counts as empty, because `backend` reports it."""
+    try:
+        return read_state(config)
+    except (OSError, StorageError, ValueError):
+        return Stored()
+
+
+def backend(config: ServerConfig, name: str) -> Iterator[Result]:
+    """Check that the data folder can be used, and its state be read."""
+    if not isinstance(config.storage, RaftStorage):
+        yield Result(name, Status.WARN, "all data is lost when the server ends", 'Use storage "raft".')
+        return
+    folder = Path(config.storage.path)
+    problems = (write_problem(each, creates_folders=True) for each in (folder / "log", folder / "state"))
+    if problem := next(filter(None, problems), ""):
+        yield Result(name, Status.FAIL, problem, "Run this command as the server's user, who must own the folder.")
+        return
+    try:
+        membership = read_state(config).membership
+    except StorageError as error:
+        advice = f"; {WHAT_TO_DO_ABOUT_DAMAGE}" if is_damage(error) else ""
+        yield Result(name, Status.FAIL, f"the state in {folder} cannot be opened: {error}{advice}")
+        return
+    node_id = config.storage.node_id
+    if not membership.members:
+        yield Result(name, Status.OK, f"{folder} has no data of a cluster yet")
+    elif node_id and membership.named(node_id) is None:
+        members = ", ".join(member.node_id for member in membership.members)
+        advice = "Correct node_id. If this node was removed, wipe its data folder and let it join again."
+        yield Result(name, Status.FAIL, f"node_id {node_id!r} is none of the members in {folder}: {members}", advice)
+    else:
+        yield Result(name, Status.OK, f"the state in {folder} is readable")
+
+
+def permissions(config: ServerConfig, name: str) -> Iterator[Result]:
+    """Check that the data folder is private, and belongs to this user."""
+    if not isinstance(config.storage, RaftStorage) or not os.access(config.storage.path, os.F_OK):
+        yield Result(name, Status.SKIPPED, "there is no data folder")
+        return
+    folder = config.storage.path
+    found = Path(folder).stat()
+    if found.st_mode & (stat.S_IRWXO | stat.S_IWGRP):
+        yield Result(name, Status.WARN, f"{folder} has the mode {stat.filemode(found.st_mode)}", "Use chmod 700.")
+    elif found.st_uid != os.geteuid():
+        advice = "Run this command as the server's user: the results are those of the user who runs it."
+        yield Result(name, Status.WARN, f"{folder} belongs to another user ({found.st_uid})", advice)
+    else:
+        yield Result(name, Status.OK)
+
+
+def quorum(config: ServerConfig, name: str) -> Iterator[Result]:
+    """Check the number of voters, and that this node can connect to enough of them."""
+    record = known_state(config).membership
+    voters = [member for member in record.members if record.is_voter(member.raft_id)]
+    if not voters:
+        yield Result(name, Status.SKIPPED, "this node does not belong to a cluster yet")
+        return
+    if len(voters) == 1 or len(voters) % 2 == 0 or len(voters) > VOTERS_MAX:
+        yield Result(name, Status.WARN, f"the number of voters is {len(voters)}", "Use 3, 5 or 7 voters.")
+    assert isinstance(config.storage, RaftStorage), "no other storage has members"
+    own_id, own_address = config.storage.node_id, _own_addresses(config)[1]
+    others = [each for each in voters if each.node_id != own_id and each.cluster_address != own_address]
+    reasons = _connect([member.cluster_address for member in others])
+    missing = [f"{each.node_id} at {reason}" for each, reason in zip(others, reasons, strict=True) if reason]
+    reached, needed = len(voters) - len(missing), len(voters) // 2 + 1
+    message = "; ".join([f"{reached} of {len(voters)} voters are reachable, and a quorum needs {needed}", *missing])
+    if missing:
+        advice = "Start these nodes, and check that their cluster ports are open."
+        yield Result(name, Status.FAIL if reached < needed else Status.WARN, message, advice)
+    elif others:
+        yield Result(name, Status.OK, message)
+
+
+def retry_join(config: ServerConfig, name: str) -> Iterator[Result]:
+    """Check the files of the `retry_join` blocks, and that their nodes accept connections."""
+    own = _own_addresses(config)[0]
+    urls = [urlsplit(each.leader_api_address) for each in join_targets(config) if each.leader_api_address != own]
+    addresses = [join(url.hostname or "", url.port or (443 if url.scheme == "https" else 80)) for url in urls]
+    for address, reason in zip(addresses, _connect(addresses), strict=True):
+        yield Result(name, Status.WARN if reason else Status.OK, reason or f"{address} accepts connections")
+
+
+def _own_addresses(config: ServerConfig) -> tuple[str, str]:
+    try:
+        where = node_addresses(config)
+    except StartFailed:  # reported with the listeners
+        return "", ""
+    return where.api, where.cluster
+
+
+def _connect(addresses: Sequence[str]) -> list[str]:
+    """Return for each "host:port" why it accepts no connection; "" if it does."""
+
+    def attempt(address: str) -> str:
+        try:
+            socket.create_connection(split(address), CONNECT_SECONDS_MAX).close()
+        except OSError as error:
+            return f"{address}: {(error.strerror or str(error)).lower()}"
+        return ""
+
+    with ThreadPoolExecutor(VOTERS_MAX) as threads:
+        return list(threads.map(attempt, addresses))

@@ -1,0 +1,160 @@
+"""Metrics that do not come from requests: consensus, leases, records, audit devices.
+
+Most are read on demand. The leader updates two of them every second: the number of leases, and the time since the last
+contact of each member. It counts leases in the table of expiry, a few at a time. The longer a count takes, the longer the
+pause after it, so counting uses only a small part of one core.
+"""
+
+import asyncio
+import time
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final
+
+from conclave.cluster.replica import Peer, Standing
+from conclave.core.leases.jobs import Errands
+from conclave.core.state.view import TABLE_EXPIRY, area_id
+from conclave.sdk.auth.provider_health import ProviderHealth
+from conclave.storage.errors import StorageError
+from conclave.storage.timings import Timings
+from conclave.system.routes.raft import failure_tolerance
+from conclave.telemetry.metrics import Metrics
+
+if TYPE_CHECKING:
+    from conclave.core.node.vault import Vault
+
+LOOK_SECONDS: Final = 1.0
+PIECE_LEASES: Final = 500
+"""Leases counted between two requests: well under a millisecond."""
+IRREVOCABLE_MAX: Final = 10_000
+"""Limit of the counted leases whose revocation fails."""
+REST_PART: Final = 20
+"""The pause, as a multiple of the time that the count took."""
+
+
+class Measuring:
+    """Updates the metrics of one node.
+
+    Args:
+        vault: of the node.
+        metrics: its table.
+    """
+
+    def __init__(self, vault: "Vault", metrics: Metrics) -> None:
+        self._vault = vault
+        self._metrics = metrics
+        vault.auditor.metrics = metrics
+        vault.background.on_expired = metrics.lease_expiration.add
+        vault.store.on_committed = self._committed
+        vault.store.on_standing = self._counting(vault.store.on_standing)
+        self._follow_consensus()
+        self._follow_records()
+        self._follow_providers()
+
+    def _follow_consensus(self) -> None:
+        metrics, vault = self._metrics, self._vault
+        peers = vault.membership.peers
+        metrics.active.follow(lambda: vault.is_active)
+        metrics.unsealed.follow(lambda: not vault.is_sealed)
+        metrics.raft_peers.follow(lambda: len(peers()))
+        metrics.raft_applied_index.follow(lambda: vault.store.applied[0])
+        metrics.raft_commit_index.follow(lambda: vault.membership.committed_index)
+        metrics.raft_term.follow(lambda: vault.replica.term)
+        metrics.autopilot_healthy.follow(lambda: all(peer.is_healthy for peer in peers()))
+        metrics.node_healthy.follow(lambda: {peer.node_id: peer.is_healthy for peer in peers()})
+        metrics.failure_tolerance.follow(lambda: failure_tolerance(peers()))
+        metrics.follower_silence.follow(
+            lambda: {
+                peer.node_id: peer.last_contact_seconds * 1e3 for peer in self._others() if peer.last_contact_seconds
+            }
+        )
+        metrics.follower_delta.follow(
+            lambda: {
+                peer.node_id: max(0, vault.membership.committed_index - peer.last_index) for peer in self._others()
+            }
+        )
+
+    def _others(self) -> list[Peer]:
+        """Return the other members. Empty unless this node leads, because only the leader hears from all."""
+        if not self._vault.is_active:
+            return []
+        return [peer for peer in self._vault.membership.peers() if not peer.is_leader]
+
+    def _follow_records(self) -> None:
+        metrics = self._metrics
+        metrics.barrier_get.follow(lambda: self._timings().get)
+        metrics.barrier_put.follow(lambda: self._timings().put)
+        metrics.barrier_delete.follow(lambda: self._timings().delete)
+        metrics.barrier_list.follow(lambda: self._timings().list)
+
+    def _follow_providers(self) -> None:
+        def by_mount(read: Callable[[ProviderHealth], float]) -> Callable[[], dict[str, float]]:
+            return lambda: {each.mount_path: read(each) for each in self._vault.errands.resources(ProviderHealth)}
+
+        self._metrics.provider_healthy.follow(by_mount(lambda health: health.is_healthy))
+        self._metrics.provider_failures.follow(by_mount(lambda health: health.failures))
+        self._metrics.provider_last_call.follow(by_mount(lambda health: health.last_call_seconds * 1e3))
+
+    def _timings(self) -> Timings:
+        keys = self._vault.keys
+        return keys.barrier.timings if keys is not None else Timings()
+
+    def _committed(self, milliseconds: float) -> None:
+        self._metrics.raft_apply.add()
+        self._metrics.raft_commit_time.observe(milliseconds)
+
+    def _counting(self, changed: Callable[[Standing, int], None]) -> Callable[[Standing, int], None]:
+        counters = {Standing.LEADER: self._metrics.raft_leader, Standing.FOLLOWER: self._metrics.raft_follower}
+
+        def count(standing: Standing, term: int) -> None:
+            if standing in counters:
+                counters[standing].add()
+            changed(standing, term)
+
+        return count
+
+    def start(self) -> None:
+        """Start, after this node has become active. It ends with that state."""
+        self._vault.spawn(self._run(self._vault.active_since_ns))
+
+    async def _run(self, since_ns: int | None) -> None:
+        count_again_seconds = 0.0
+        while self._vault.active_since_ns == since_ns:
+            for peer in self._others():
+                if peer.last_contact_seconds:
+                    self._metrics.raft_last_contact.observe(peer.last_contact_seconds * 1e3)
+            self._count_irrevocable()
+            began_seconds = time.monotonic()
+            if began_seconds >= count_again_seconds:
+                try:
+                    self._metrics.num_leases.set(await self.count_leases())
+                except StorageError as error:
+                    self._vault.failure(error)
+                took_seconds = time.monotonic() - began_seconds
+                count_again_seconds = began_seconds + REST_PART * took_seconds
+            await asyncio.sleep(LOOK_SECONDS)
+        if self._vault.active_since_ns is None:
+            self._metrics.num_leases.set(0)
+            self._metrics.num_irrevocable_leases.set(0)
+
+    def _count_irrevocable(self) -> None:
+        keys = self._vault.keys
+        if keys is None:
+            return
+        try:
+            errands = Errands(self._vault.services(keys, self._vault.store.reading()))
+            self._metrics.num_irrevocable_leases.set(errands.count_failing(IRREVOCABLE_MAX))
+        except StorageError as error:
+            self._vault.failure(error)
+
+    async def count_leases(self) -> int:
+        """Return the number of leases; changes during the count may be missed."""
+        count, cursor = 0, b""
+        while self._vault.keys is not None:
+            table_id = area_id(self._vault.keys.barrier, TABLE_EXPIRY)
+            keys = self._vault.store.reading().keys(table_id, cursor, PIECE_LEASES)
+            count += len(keys)
+            if len(keys) < PIECE_LEASES:
+                break
+            cursor = keys[-1] + b"\0"
+            await asyncio.sleep(0)
+        return count

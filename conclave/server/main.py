@@ -1,0 +1,195 @@
+"""Running a server as a process: its log, banner, PID file and signals, and what the service manager is told.
+
+`startup.py` comes before this, and `assembly.py` has the server itself. A node that cannot start prints one line that
+names the cause, and ends with exit code 1.
+"""
+
+import asyncio
+import contextlib
+import logging
+import os
+import platform
+import resource
+import signal
+import sys
+import threading
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final
+
+import uvloop
+
+import conclave
+from conclave import revision
+from conclave.config.cpu_count import worker_count
+from conclave.config.display import banner
+from conclave.config.reader import ENVIRONMENT_PREFIXES, ConfigError, Loaded, load
+from conclave.config.schema import ServerConfig
+from conclave.server import dev, interpreter
+from conclave.server.assembly import Server
+from conclave.server.dev import DevFailed
+from conclave.server.reloading import Reloader
+from conclave.server.sockets import node_addresses
+from conclave.server.startup import Action, DevOptions, Options, Signals, StartFailed, show
+from conclave.telemetry import logs, prometheus
+from conclave.telemetry.log_files import Rotation
+from conclave.telemetry.metrics import Metrics
+from conclave.telemetry.runtime import settle_memory, share_interpreter
+from conclave.telemetry.stack_dumps import log_stacks
+from conclave.telemetry.systemd import Notifier
+from conclave.workers.pool.fork_server import Template
+
+log = logging.getLogger(__name__)
+
+END_SECONDS_MAX: Final = 1.0
+"""How long a stopped server may take to end threads. A lookup of a name that no DNS server answers takes half a minute."""
+
+
+def serve(options: Options, signals: Signals) -> int:
+    """Run a node until a signal stops it; return the exit code of its process."""
+    try:
+        with contextlib.ExitStack() as stack:
+            if options.dev is not None:
+                options = options._replace(dev=stack.enter_context(dev.prepared(options.dev)))
+            loaded = _configuration(options)
+            share_interpreter()
+            resource.setrlimit(resource.RLIMIT_CORE, (0, 0))  # a core dump would hold the keys
+            template = _template(stack) if worker_count(loaded.config) > 1 else None
+            uvloop.run(run(loaded, options, signals, template))
+    except (ConfigError, StartFailed, DevFailed) as error:
+        print(f"Error starting the server: {error}", file=sys.stderr)  # noqa: T201  (before there is a log)
+        return 1
+    return 0
+
+
+def _template(stack: contextlib.ExitStack) -> Template:
+    try:
+        return stack.enter_context(contextlib.closing(Template()))
+    except OSError as error:
+        raise StartFailed(f"workers cannot be started: {error.strerror}; set workers = 1") from error
+
+
+def _configuration(options: Options) -> Loaded:
+    if options.dev is None and not options.config_paths:
+        raise StartFailed("name a configuration with -config=FILE, or try one node in memory with -dev")
+    flags = {"LOG_LEVEL": options.log_level, "LOG_FORMAT": options.log_format}
+    environment = {
+        **os.environ,
+        **{f"{ENVIRONMENT_PREFIXES[0]}{name}": value for name, value in flags.items() if value},
+    }
+    base = None if options.dev is None else dev.dev_config(options.dev)
+    return load([Path(path) for path in options.config_paths], environment, base)
+
+
+async def run(loaded: Loaded, options: Options, signals: Signals, template: Template | None = None) -> None:
+    """Start a node, serve until SIGTERM or SIGINT, and stop it.
+
+    Raises:
+        StartFailed: it cannot start.
+        DevFailed: development mode could not be prepared.
+    """
+    config, loop, stopped = loaded.config, asyncio.get_running_loop(), asyncio.Event()
+    signals.obey(loop, {signal.SIGTERM: stopped.set, signal.SIGINT: stopped.set})
+    where = node_addresses(config)
+    try:
+        logs.configure(
+            config.log_level, config.log_format, options.log_file or config.log_file, log_rotation(config, options)
+        )
+    except OSError as error:
+        raise StartFailed(f"the log file cannot be opened: {error}") from error
+    signals.interrupt(signal.SIGUSR2, log_stacks)
+    version = f"Conclave v{conclave.__version__}, with the API of OpenBao {conclave.API_VERSION}"
+    found = revision.find()
+    commit = {} if found is None else {"Commit": f"{found.commit}, {found.date}"}
+    process = {"Version": version, "Python": platform.python_version(), "Workers": str(worker_count(config))}
+    show(banner(config, where, process | commit))
+    if template is None and config.workers not in ("1", "auto"):
+        log.warning("configuration", extra={"problem": 'several workers need storage "raft"; this node has one'})
+    for warning in loaded.warnings:
+        log.warning("configuration", extra={"problem": warning})
+    interpreter.warn_if_unoptimised()
+    server = Server(config, where, template)
+    manager = Notifier(os.environ, lambda: server.lifecycle.condition)
+    with _pid_file(config.pid_file):
+        await server.start()
+        following = loop.create_task(manager.follow(), name="service manager")
+        try:
+            if options.dev is not None:
+                await _prepare_dev(server, options.dev)
+            await server.initialize_itself()
+            show("==> Conclave server started! Log data will stream in below:\n")
+            settle_memory()
+            reloader = Reloader(config, lambda: _configuration(options).config, server.reloads())
+            server.system.reload_configuration = reloader.reload
+            reload = _reload(server, manager, reloader)
+            signals.obey(loop, {signal.SIGHUP: reload, signal.SIGUSR1: lambda: _log_metrics(server.metrics)})
+            manager.ready()
+            await stopped.wait()
+            log.info("stopping")
+            manager.stopping()
+        finally:
+            signals.ignore(signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
+            following.cancel()
+            await server.stop()
+    signals.ignore(signal.SIGUSR1, signal.SIGUSR2)  # until here, they help with a stop that hangs
+    end_within(END_SECONDS_MAX)
+
+
+def end_within(seconds: float) -> None:
+    """End this process after this time, if it has not ended by then; for when all its work is done.
+
+    Threads that look up a name cannot be cancelled, and Python waits for them.
+    """
+    timer = threading.Timer(seconds, os._exit, (0,))
+    timer.daemon = True
+    timer.start()
+
+
+def log_rotation(config: ServerConfig, options: Options) -> Rotation:
+    """Return the rotation of the log file: the flags override the configuration."""
+    size, seconds, kept = options.log_rotate_bytes, options.log_rotate_seconds, options.log_rotate_max_files
+    return Rotation(
+        config.log_rotate_bytes if size is None else max(size, 0),
+        config.log_rotate_duration_seconds if seconds is None else max(seconds, 0),
+        config.log_rotate_max_files if kept is None else max(kept, -1),
+    )
+
+
+def _reload(server: "Server", manager: Notifier, reloader: Reloader) -> Action:
+    """Return what SIGHUP does."""
+
+    async def reload() -> None:
+        manager.reloading()
+        await reloader.reload_all()
+        manager.ready()
+
+    return lambda: server.vault.spawn(reload())
+
+
+def _log_metrics(metrics: Metrics) -> None:
+    for line in prometheus.prometheus(metrics).decode().splitlines():
+        if not line.startswith("#"):
+            logs.say(log, line)
+
+
+async def _prepare_dev(server: Server, options: DevOptions) -> None:
+    made = await dev.prepare(server.vault, options)
+    address = server.where.api
+    show(dev.notice(made, options, address) + dev.store(made, options, address))
+
+
+@contextlib.contextmanager
+def _pid_file(name: str) -> Iterator[None]:
+    """Keep this process's id in a file as long as it runs."""
+    if not name:
+        yield
+        return
+    file = Path(name)
+    try:
+        file.write_text(f"{os.getpid()}\n", encoding="ascii")
+    except OSError as error:
+        raise StartFailed(f"the pid file cannot be written: {error}") from error
+    try:
+        yield
+    finally:
+        file.unlink(missing_ok=True)

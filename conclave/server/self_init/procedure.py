@@ -1,0 +1,236 @@
+"""Initialises a new node by its `initialize` blocks.
+
+Rules it enforces:
+
+* It happens once, on a node with an automatic seal that has no data and finds no cluster through `retry_join`.
+* There are no recovery keys. The root token is never shown, and is revoked at the end, also after a failure.
+* The requests are ordinary ones: policies, audit devices and limits apply.
+* A node whose requests have not all run does not start again: a file in its data folder marks that.
+"""
+
+import asyncio
+import contextlib
+import logging
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from http import HTTPStatus
+from pathlib import Path
+from typing import Any, Final
+from urllib.parse import quote, urlencode
+
+import msgspec
+
+from conclave.api.handler import Handler, ask, new_request_id
+from conclave.api.protocol import envelope, translate
+from conclave.config.schema import Initialize, RaftStorage, ServerConfig
+from conclave.sdk.engine import Request
+from conclave.sdk.errors import RequestError
+from conclave.server.self_init.values import BadValue, Sources, converted
+from conclave.server.startup import StartFailed
+from conclave.storage.environment import sync_folder
+from conclave.system.join.requests import JoinTarget, has_cluster
+from conclave.system.lifecycle import Lifecycle
+
+log = logging.getLogger(__name__)
+
+MARKER_FILE: Final = "initialize-incomplete"
+ACTIVE_SECONDS_MAX: Final = 60.0
+"""How long a new cluster of one node may take to serve."""
+_POLL_SECONDS: Final = 0.02
+
+_NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_-]*")
+_KEYS: Final = ("operation", "path", "token", "data", "headers", "allow_failure", "when")
+_METHODS: Final = {
+    "create": b"POST",
+    "update": b"POST",
+    "read": b"GET",
+    "list": b"LIST",
+    "scan": b"SCAN",
+    "patch": b"PATCH",
+    "delete": b"DELETE",
+}
+
+
+def require_complete(config: ServerConfig, lifecycle: Lifecycle) -> None:
+    """Check that no earlier initialisation has stopped halfway.
+
+    Raises:
+        StartFailed: one has.
+    """
+    marker = incomplete_marker(config)
+    if marker is None or not marker.exists():
+        return
+    if lifecycle.is_initialized:
+        raise StartFailed(
+            f"the initialize blocks have not run to their end; wipe {marker.parent} to start again, "
+            f"or remove {marker} to use the data as it is"
+        )
+    _mark(marker, is_incomplete=False)  # it stopped before it changed anything
+
+
+async def initialize(
+    config: ServerConfig, lifecycle: Lifecycle, targets: Sequence[JoinTarget], environment: Mapping[str, str]
+) -> None:
+    """Initialise a started node if it is new, and run the requests of its configuration.
+
+    Raises:
+        StartFailed: a block is invalid or the seal fails, and nothing has changed; or a request has failed.
+    """
+    if not config.initialize or lifecycle.is_initialized:
+        return
+    if lifecycle.seals.current is None:
+        log.warning("initialize blocks need an automatic seal; initialise this node with `conclave operator init`")
+        return
+    if any(await asyncio.gather(*map(has_cluster, targets))) or lifecycle.is_initialized:
+        log.info("skipping the initialize blocks, because there is a cluster to join")
+        return
+    sources, marker = Sources(environment), incomplete_marker(config)
+    blocks = await asyncio.to_thread(checked, config.initialize, sources)
+    with _failing_as("initialize"):
+        token = await _found(lifecycle, marker)
+    try:
+        await _run(blocks, sources, lifecycle.vault, token)
+    finally:
+        await _send(lifecycle.vault, {"operation": "update", "path": "auth/token/revoke-self"}, token)
+    _mark(marker, is_incomplete=False)
+    log.info("ran the initialize blocks, and revoked the root token")
+
+
+def checked(blocks: Sequence[Initialize], sources: Sources) -> list[Initialize]:
+    """Return the blocks with the content of their variables and files.
+
+    Raises:
+        StartFailed: a block cannot work; the message names it.
+    """
+    with _failing_as("initialize"):
+        _check_names([block.name for block in blocks])
+    ready = []
+    for block in blocks:
+        with _failing_as(f'initialize "{block.name}"'):
+            _check_names([name for name, _ in block.requests])
+            when = sources.early(block.when)
+        requests = []
+        for name, fields in block.requests:
+            with _failing_as(_place(block, name)):
+                requests.append((name, _checked_request(fields, sources)))
+        ready.append(Initialize(block.name, tuple(requests), when))
+    return ready
+
+
+def _check_names(names: Sequence[str]) -> None:
+    for name in names:
+        if not _NAME.fullmatch(name) or names.count(name) > 1:
+            raise BadValue(f"the name {name!r} must be unique, and consist of letters, digits, - and _")
+
+
+def _checked_request(fields: Mapping[str, Any], sources: Sources) -> dict[str, Any]:
+    if unknown := sorted(fields.keys() - _KEYS):
+        raise BadValue(f"{unknown[0]} is none of {', '.join(_KEYS)}")
+    ready: dict[str, Any] = sources.early(dict(fields))
+    if not ready.get("path"):
+        raise BadValue("path is missing")
+    if not isinstance(ready.get("operation"), dict):
+        _method(ready)
+    for name in ("data", "headers"):
+        converted(ready.get(name) or {}, "map")
+    return ready
+
+
+async def _found(lifecycle: Lifecycle, marker: Path | None) -> str:
+    """Found the cluster, and return the root token once this node serves."""
+    _mark(marker, is_incomplete=True)
+    try:
+        made = await lifecycle.initialize(0, 0)
+    except RequestError:
+        _mark(marker, is_incomplete=False)
+        raise
+    async with asyncio.timeout(ACTIVE_SECONDS_MAX):
+        while not lifecycle.vault.is_active:  # noqa: ASYNC110  (the vault's callbacks belong to its own parts)
+            await asyncio.sleep(_POLL_SECONDS)
+    return made.root_token
+
+
+async def _run(blocks: Sequence[Initialize], sources: Sources, vault: Handler, token: str) -> None:
+    for block in blocks:
+        with _failing_as(f'initialize "{block.name}"'):
+            is_wanted = converted(sources.late(block.when), "bool")
+        for name, fields in block.requests if is_wanted else ():
+            with _failing_as(_place(block, name)):
+                if not converted(sources.late(fields.get("when", True)), "bool"):
+                    continue
+                request = sources.late(dict(fields))
+                response, refusal = await _send(vault, request, token)
+                if refusal and not converted(request.get("allow_failure", False), "bool"):
+                    raise BadValue(refusal)
+            if refusal:
+                log.warning("a request failed, as allowed", extra={"request": _place(block, name), "reason": refusal})
+            sources.requests.setdefault(block.name, {})[name] = request
+            sources.responses.setdefault(block.name, {})[name] = response
+
+
+async def _send(vault: Handler, fields: Mapping[str, Any], root_token: str) -> tuple[Any, str]:
+    """Return the body of the answer, and the reason of a refusal. A read that finds nothing is no failure."""
+    request = _request(fields, root_token)
+    outcome = await ask(vault, request)
+    answer = envelope.answer(request, outcome)
+    if isinstance(outcome, RequestError):
+        is_absent = answer.status == HTTPStatus.NOT_FOUND and not outcome.messages
+        return None, "" if is_absent else f"{answer.status} {' '.join(' '.join(outcome.messages).split())}"
+    if outcome.download is not None:
+        outcome.download.close()
+    return msgspec.json.decode(answer.body) if answer.body and outcome.raw is None else None, ""
+
+
+def _request(fields: Mapping[str, Any], root_token: str) -> Request:
+    """Return a request as a listener would have read it."""
+    method, data = _method(fields), converted(fields.get("data") or {}, "map")
+    headers = {
+        name.lower().encode(): converted(value[0] if isinstance(value, list) and value else value, "string").encode()
+        for name, value in converted(fields.get("headers") or {}, "map").items()
+    }
+    headers[b"x-vault-token"] = converted(fields.get("token", root_token), "string").encode()
+    if method == b"PATCH":
+        headers[b"content-type"] = translate.MERGE_PATCH.encode()
+    has_body = method in (b"POST", b"PATCH")
+    query = "" if has_body else urlencode({name: converted(value, "string") for name, value in data.items()})
+    path = "/v1/" + quote(converted(fields["path"], "string").lstrip("/"))
+    terms, remote = translate.terms_of(headers), ("127.0.0.1", 0)
+    request = translate.request_of(
+        method, path.encode(), query.encode(), terms, request_id=new_request_id(), remote=remote
+    )
+    translate.take_body(request, msgspec.json.encode(data) if has_body else b"")
+    return request
+
+
+def _method(fields: Mapping[str, Any]) -> bytes:
+    operation = str(fields.get("operation")).lower()
+    if operation not in _METHODS:
+        raise BadValue(f"operation must be one of {', '.join(_METHODS)}")
+    return _METHODS[operation]
+
+
+def incomplete_marker(config: ServerConfig) -> Path | None:
+    """Return the file that exists while the requests run; None without a data folder."""
+    return Path(config.storage.path) / MARKER_FILE if isinstance(config.storage, RaftStorage) else None
+
+
+def _mark(marker: Path | None, *, is_incomplete: bool) -> None:
+    if marker is None:
+        return
+    if is_incomplete:
+        marker.touch(0o600)
+    else:
+        marker.unlink()
+    sync_folder(marker.parent)
+
+
+def _place(block: Initialize, name: str) -> str:
+    return f'initialize "{block.name}", request "{name}"'
+
+
+@contextlib.contextmanager
+def _failing_as(place: str) -> Iterator[None]:
+    try:
+        yield
+    except (BadValue, RequestError, OSError) as error:
+        raise StartFailed(f"{place}: {str(error) or type(error).__name__}") from None

@@ -1,0 +1,88 @@
+"""Converts the configuration to the settings of the server's parts. `sockets.py` does this for addresses and listeners."""
+
+import math
+import socket
+from pathlib import Path
+
+import conclave
+from conclave import revision
+from conclave.cluster.node.node import NodeSettings
+from conclave.config.addresses import Addresses
+from conclave.config.display import storage_name
+from conclave.config.schema import RaftStorage, ServerConfig
+from conclave.core.audit.broker import AuditDevice
+from conclave.core.login.lockout import Lockouts, LockoutSettings
+from conclave.system.backup.schedule import Schedule
+from conclave.system.lifecycle import NodeInfo
+from conclave.system.routes.inspection import Diagnostics
+
+
+def private_folders(config: ServerConfig) -> tuple[Path, ...]:
+    """Return the folders of this node's own data, where requests must not place audit logs."""
+    return (Path(config.storage.path).resolve(),) if isinstance(config.storage, RaftStorage) else ()
+
+
+def spool_folder(config: ServerConfig) -> Path | None:
+    """Return the folder for uploaded snapshots, on the disk that also has space for the state."""
+    return Path(config.storage.path) if isinstance(config.storage, RaftStorage) else None
+
+
+def node_settings(config: ServerConfig) -> NodeSettings:
+    """Return this node's settings for consensus."""
+    multiplier = config.storage.performance_multiplier if isinstance(config.storage, RaftStorage) else 0
+    return NodeSettings(performance_multiplier=float(multiplier or 1))
+
+
+def snapshot_schedule(config: ServerConfig) -> Schedule | None:
+    """Return the schedule of snapshots; None for none."""
+    wanted = config.snapshots
+    return Schedule(Path(wanted.path), wanted.interval_seconds, wanted.retain) if wanted.path else None
+
+
+def declared_devices(config: ServerConfig) -> list[AuditDevice]:
+    """Return the audit devices of a configuration, without keys."""
+    return [
+        AuditDevice(
+            path=device.path.strip("/") + "/",
+            type=device.type,
+            description=device.description,
+            options=dict(device.options),
+            key=b"",
+            is_local=device.local,
+            is_declared=True,
+        )
+        for device in config.audit
+    ]
+
+
+def node_info(config: ServerConfig, where: Addresses, node_id: str) -> NodeInfo:
+    """Return this node's data for clients and peers."""
+    found = revision.find()
+    return NodeInfo(
+        node_id=node_id,
+        api_address=where.api,
+        hostname=socket.gethostname(),
+        version=conclave.SERVED_VERSION,
+        cluster_name=config.cluster_name,
+        storage_type=storage_name(config),
+        commit_date=conclave.BUILD_DATE if found is None else found.date,
+    )
+
+
+def lockouts(config: ServerConfig) -> Lockouts:
+    """Return the counter of failed logins."""
+    configured = {
+        name: LockoutSettings(
+            threshold=each.lockout_threshold,
+            duration_seconds=math.ceil(each.lockout_duration_seconds),
+            counter_reset_seconds=math.ceil(each.lockout_counter_reset_seconds),
+            is_disabled=each.disable_lockout,
+        )
+        for name, each in config.user_lockout.items()
+    }
+    return Lockouts(configured, is_disabled=config.disable_user_lockout)
+
+
+def diagnostics(config: ServerConfig) -> Diagnostics:
+    """Return the enabled diagnostic paths."""
+    return Diagnostics(introspection=config.introspection_endpoint, raw_storage=config.raw_storage_endpoint)

@@ -1,0 +1,230 @@
+"""Scheduled snapshots: a node saves and verifies them by itself, at an interval, in a folder of its own.
+
+    due ▸ save under a temporary name ▸ sync ▸ verify as before a restore ▸ rename ▸ remove the oldest
+
+Rules it enforces:
+
+* A file with a final name is complete, durable, and can be restored by this vault: it was read to its last byte, and its seal
+  was opened. Incomplete files have other names.
+* The newest files are kept, as many as the schedule says; an old one is removed only after a new one was verified.
+* The names of the existing files determine when the next one is due, so a restart neither skips nor repeats one.
+* Nothing is saved while this node is sealed. Failures are logged, and retried soon.
+* The log and the state may share the disk, so a snapshot is written only while enough space remains for them. An incomplete
+  file is removed at once, and again at the start of the node.
+
+Each node with a schedule saves its own copies, because a copy may be lost with its disk.
+"""
+
+import asyncio
+import contextlib
+import datetime as dt
+import logging
+import os
+import shutil
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import IO, TYPE_CHECKING, Final
+
+from msgspec import Struct
+
+from conclave.cluster.errors import ClusterError
+from conclave.sdk.errors import RequestError, Unavailable
+from conclave.storage.environment import sync_folder
+from conclave.storage.errors import StorageError
+from conclave.system.backup.snapshots import DAMAGED_HERE, DISK_RESERVE_BYTES, Snapshots
+
+if TYPE_CHECKING:
+    from conclave.core.node.vault import Vault
+
+log = logging.getLogger(__name__)
+
+LOOK_SECONDS: Final = 1.0
+"""How often to check whether a snapshot is due."""
+RETRY_SECONDS: Final = 60.0
+"""Pause after a failed snapshot."""
+RESERVED_PART: Final = 0.25
+"""The reserved part of a small disk; on a large one, `DISK_RESERVE_BYTES` are reserved."""
+ROOM_CHECK_BYTES: Final = 1 << 20
+"""Number of bytes written between two checks of the free space."""
+NAME_FORMAT: Final = "conclave-%Y%m%dT%H%M%SZ.snap"
+_PATTERN: Final = "conclave-*Z.snap"
+_UNFINISHED: Final = ".unfinished.snap"
+
+
+class Schedule(Struct, frozen=True):
+    """The schedule.
+
+    Attributes:
+        retain_count: number of newest files to keep, at least 1.
+    """
+
+    folder: Path
+    interval_seconds: float
+    retain_count: int
+
+
+class NoRoom(OSError):
+    """The disk does not have enough space for another snapshot."""
+
+
+class ScheduledSnapshots:
+    """The scheduled snapshots of one node.
+
+    Args:
+        vault: the vault to save.
+        snapshots: saves and verifies.
+        schedule: the interval and the folder.
+        utc_now: the date.
+    """
+
+    def __init__(
+        self,
+        vault: "Vault",
+        snapshots: Snapshots,
+        schedule: Schedule,
+        utc_now: Callable[[], dt.datetime] = lambda: dt.datetime.now(dt.UTC),
+    ) -> None:
+        self._vault = vault
+        self._snapshots = snapshots
+        self._schedule = schedule
+        self._utc_now = utc_now
+
+    def start(self) -> None:
+        """Start; the vault ends it when it stops.
+
+        Raises:
+            OSError: the folder cannot be created.
+        """
+        folder = self._schedule.folder
+        try:
+            folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        except OSError as error:
+            raise OSError(f"the folder for snapshots, {folder}, cannot be created: {error.strerror}") from error
+        self._vault.spawn(self._run())
+
+    async def _run(self) -> None:
+        while True:
+            pause_seconds = LOOK_SECONDS
+            try:
+                is_ready = not self._vault.is_sealed and self._vault.scrubber.rounds
+                if is_ready and await self._vault.store.in_thread(self.is_due):
+                    await self.save()
+            except (RequestError, ClusterError, StorageError, OSError) as error:
+                log.error("scheduled snapshot failed", extra={"reason": str(error)})  # noqa: TRY400  (its text says it)
+                pause_seconds = RETRY_SECONDS
+            except Exception:  # the edge of the loop: one failure must not end all backups
+                log.exception("scheduled snapshot failed")
+                pause_seconds = RETRY_SECONDS
+            await asyncio.sleep(pause_seconds)
+
+    def is_due(self) -> bool:
+        """Tell whether the newest file is older than the interval, or missing."""
+        names = self._names()
+        if not names:
+            return True
+        newest = dt.datetime.strptime(names[-1], NAME_FORMAT).replace(tzinfo=dt.UTC)
+        age_seconds = (self._utc_now() - newest).total_seconds()
+        return not 0 <= age_seconds < self._schedule.interval_seconds  # a date in the future comes from a wrong clock
+
+    async def save(self) -> Path:
+        """Save a snapshot, verify it, and remove old ones; return its path.
+
+        Raises:
+            OSError: it cannot be written, or there is not enough space.
+            StorageError: the written file differs from the state, or the state cannot be read.
+            RequestError, ClusterError: as for `Snapshots.save`; also if the state is damaged, because the file would replace
+                an intact one.
+        """
+        folder, in_thread = self._schedule.folder, self._vault.store.in_thread
+        final = folder / self._utc_now().strftime(NAME_FORMAT)
+        unfinished = folder / _UNFINISHED
+        await in_thread(self._require_room_for_another)
+        saved = await self._snapshots.save()
+        opened = contextlib.ExitStack()  # cleans up even if the file is created after a cancellation
+        try:
+            file = await in_thread(lambda: opened.enter_context(_created(unfinished)))
+            unchecked_bytes = 0
+            async for piece in saved:
+                await in_thread(_writing(file, piece))
+                unchecked_bytes += len(piece)
+                if unchecked_bytes >= ROOM_CHECK_BYTES:
+                    unchecked_bytes = 0
+                    await in_thread(lambda: require_room(folder))
+            await in_thread(lambda: _sync(file))
+            count = await self._snapshots.check(file)
+            if self._vault.store.is_damaged:
+                raise Unavailable(DAMAGED_HERE)
+            size_bytes = await in_thread(lambda: self._publish(unfinished, final))
+        finally:
+            self._vault.store.in_thread_later(opened.close)
+            saved.close()
+        log.info("saved a scheduled snapshot", extra={"file": final.name, "size_bytes": size_bytes, "records": count})
+        return final
+
+    def _require_room_for_another(self) -> None:
+        """Check that there is enough space for a file like the newest one.
+
+        Raises:
+            NoRoom: there is not.
+        """
+        names = self._names()
+        require_room(self._schedule.folder, (self._schedule.folder / names[-1]).stat().st_size if names else 0)
+
+    def _names(self) -> list[str]:
+        """Return the names of the existing snapshots, oldest first; other files in the folder are ignored."""
+        return sorted(file.name for file in self._schedule.folder.glob(_PATTERN) if _is_ours(file.name))
+
+    def _publish(self, unfinished: Path, final: Path) -> int:
+        unfinished.rename(final)
+        sync_folder(final.parent)
+        for name in self._names()[: -self._schedule.retain_count]:
+            (final.parent / name).unlink(missing_ok=True)
+        return final.stat().st_size
+
+
+def _is_ours(name: str) -> bool:
+    with contextlib.suppress(ValueError):
+        dt.datetime.strptime(name, NAME_FORMAT).replace(tzinfo=dt.UTC)
+        return True
+    return False
+
+
+def require_room(folder: Path, wanted_bytes: int = 0) -> None:
+    """Check that a disk has space for this many bytes, and for the growth of the log and the state.
+
+    Raises:
+        NoRoom: it does not.
+    """
+    disk = shutil.disk_usage(folder)
+    reserved_bytes = min(DISK_RESERVE_BYTES, int(disk.total * RESERVED_PART))
+    if disk.free < wanted_bytes + reserved_bytes:
+        raise NoRoom(
+            f"the disk of {folder} has {disk.free >> 20} MiB free; {(wanted_bytes + reserved_bytes) >> 20} MiB are needed: "
+            "free some space, or keep fewer snapshots (retain)"
+        )
+
+
+def remove_unfinished(folder: Path) -> None:
+    """Remove the files of interrupted snapshots, because their space may be needed."""
+    with contextlib.suppress(FileNotFoundError, NotADirectoryError):
+        (folder / _UNFINISHED).unlink()
+
+
+@contextlib.contextmanager
+def _created(path: Path) -> Iterator[IO[bytes]]:
+    """Create a file. At the end, close it, and delete it unless it was renamed."""
+    path.unlink(missing_ok=True)
+    try:
+        with os.fdopen(os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o600), "w+b") as file:
+            yield file
+    finally:
+        path.unlink(missing_ok=True)
+
+
+def _writing(file: IO[bytes], piece: bytes) -> Callable[[], int]:
+    return lambda: file.write(piece)
+
+
+def _sync(file: IO[bytes]) -> None:
+    file.flush()
+    os.fsync(file.fileno())

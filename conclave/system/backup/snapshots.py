@@ -1,0 +1,534 @@
+"""Saving the whole state to a file, and restoring it atomically on every node.
+
+    save      read barrier ▸ flush ▸ one read transaction, streamed during further writes; on any node
+    restore   spool ▸ check everything ▸ freeze ▸ stage through the log ▸ swap; on the leader
+
+Rules it enforces:
+
+* A saved file contains every write that was acknowledged before the request.
+* Nothing changes before the uploaded file was read to its last byte, its checksums were compared, and its keys were found to
+  be those of this vault. Forcing skips the last check: a snapshot with other keys also replaces keys and shares, and this
+  node seals itself in the same step. Only the only member of a cluster accepts that.
+* Restored records reach every node as log entries, staged beside the live state. One last entry replaces the state by them,
+  so each node has either the old state or the new one, at the same index. During that time nothing else can be proposed, so
+  no acknowledged write is lost.
+* The cluster keeps its own records: its key shares with their backups, its root keys, and the secrets for joining. A
+  snapshot from before a change of the shares would otherwise need shares that nobody may have any more. Its keyring is opened
+  with the root key of its time, which the state still has.
+* Each restore adds a key term, because the records sealed after the snapshot with the old terms are no longer counted.
+* A snapshot names the cluster version that wrote it. A cluster with an older version refuses it.
+* An interrupted restore (lost leadership, full disk) changes nothing; the staged records are dropped.
+* Writing and checking a file uses at most half of one core, so that writes continue.
+* Memory and disk space are limited: one chunk in memory, a few entries in flight, one upload at a time, and a reserve on the
+  disk so that the node can continue.
+
+`storage/snapshot/archive.py` has the file format, `storage/state/overlay.py` the staging; see
+docs/adr/0009-restoring-through-the-log.md.
+"""
+
+import asyncio
+import contextlib
+import logging
+import os
+import shutil
+import tempfile
+from collections import deque
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
+from hashlib import blake2b
+from pathlib import Path
+from typing import IO, TYPE_CHECKING, Final, TypeVar
+
+from conclave.cluster.errors import NotLeader
+from conclave.cluster.features import Feature
+from conclave.core.node.forwarding import UNKNOWN_OUTCOME
+from conclave.core.seal.keys import Keys
+from conclave.core.seal.rekey_results import LAST_ANSWER
+from conclave.core.seal.unseal_public_key import UNSEAL_LOCK
+from conclave.core.seal.unsealing import JOIN_KEY
+from conclave.core.state.state_machine import RESTORING, Freeze, Settlement, Store
+from conclave.core.state.view import AREA_CLUSTER, area_id
+from conclave.sdk.errors import InternalError, InvalidRequest, TooLarge, Unavailable
+from conclave.storage.barrier.cipher import Barrier
+from conclave.storage.barrier.keyring import Keyring, unwrap_keyring, wrap_keyring
+from conclave.storage.barrier.seal import (
+    CLEAR_DIRECTORY,
+    CLEAR_KEYS,
+    KEYRING_KEY,
+    ROOT_KEY_KEY,
+    SEAL_CONFIG_KEY,
+    check_clear_records,
+)
+from conclave.storage.errors import Corrupt, SnapshotMismatch, StorageError, WrongKey
+from conclave.storage.snapshot.archive import META_VERSION, Checking, Server, new_spool, write_file
+from conclave.storage.snapshot.stream import SNAPSHOT_ID_BYTES, Pairs
+from conclave.storage.state.store import StateReader
+from conclave.storage.state.transaction import Transaction
+from conclave.storage.state.writeset import KEY_BYTES_MIN, Stage
+from conclave.system.lifecycle import AUTHORITY_KEY
+from conclave.system.unseal.pgp_keys import RECOVERY_KEYS_BACKUP, UNSEAL_KEYS_BACKUP
+from conclave.system.unseal.root_key_rotation import ROOT_KEYS, earlier_root_keys
+
+if TYPE_CHECKING:
+    from conclave.core.node.vault import Vault
+
+log = logging.getLogger(__name__)
+
+T = TypeVar("T")
+
+STAGED_BYTES: Final = 512 * 1024
+"""Size of the records in one entry, unless a single one is larger: the log can take this much between two requests."""
+IN_FLIGHT_MAX: Final = 4
+"""Entries in flight at the same time: enough to keep the disks busy."""
+RECORD_OVERHEAD_BYTES: Final = 8
+DISK_RESERVE_BYTES: Final = 256 << 20
+"""Disk space that a restore leaves free, because the log and the state continue to grow."""
+ROOM_CHECK_BYTES: Final = 16 << 20
+"""Number of uploaded bytes between two checks of the free space."""
+DOWNLOADS_MAX: Final = 4
+"""Simultaneous downloads: each prevents the reuse of its pages."""
+KEY_BYTES_MAX: Final = 511
+"""The longest key in the state."""
+
+FOREIGN: Final = (
+    "the snapshot was taken from a vault with other keys, so it cannot be read here; restore it into a node of its "
+    "own cluster, or with -force (snapshot-force) into a new one: that replaces everything, including keys and shares, and "
+    "afterwards the shares of the snapshot's vault unseal the node"
+)
+NOT_ALONE: Final = (
+    "the snapshot was taken from a vault with other keys, which the other members of this cluster could not open; "
+    "remove them first (operator raft remove-peer), restore, and let them join again with wiped data folders"
+)
+BROKEN_OFF: Final = "leadership was lost while the snapshot was being restored; nothing has changed, try again"
+DAMAGED_HERE: Final = "the state of this node is damaged: save a snapshot on another node"
+NEWER: Final = "a newer version wrote this snapshot; upgrade every node of this cluster, then restore it"
+NOT_WHOLE: Final = "the staged records differ from the snapshot; nothing has changed"
+
+OWN_RECORDS: Final = (JOIN_KEY, UNSEAL_LOCK, AUTHORITY_KEY, ROOT_KEYS, LAST_ANSWER)
+"""The cluster's own records, which a restore does not replace."""
+SHARE_BACKUPS: Final = (UNSEAL_KEYS_BACKUP, RECOVERY_KEYS_BACKUP)
+"""They stay with the shares. One that the cluster lacks was deleted on purpose, so the snapshot's is left out."""
+SEAL_LOCATION: Final = blake2b(b"snapshot sums", digest_size=32, person=b"conclave.sums").digest()
+"""The associated data of the sealed checksums, like the storage key of a record."""
+
+
+class Snapshots:
+    """Saves and restores the state of one node's vault. Every method runs on the event loop.
+
+    Args:
+        vault: the vault to save or restore.
+        spool_folder: folder for an upload while it is checked, in an unnamed file; None: that of temporary files.
+    """
+
+    def __init__(self, vault: "Vault", spool_folder: Path | None = None) -> None:
+        self._vault = vault
+        self._spool_folder = spool_folder or Path(tempfile.gettempdir())
+        self._is_receiving = False
+        self._open_files: set[SavedFile] = set()
+
+    # -- saving --
+
+    async def save(self) -> "SavedFile":
+        """Return the present state as a file, to be read piece by piece and closed.
+
+        Raises:
+            Unavailable: too many are being read, the state cannot be written, or it is damaged here but intact on other
+                nodes.
+            ClusterError: no quorum confirms that this node has every acknowledged write.
+        """
+        if len(self._open_files) >= DOWNLOADS_MAX:
+            raise Unavailable("too many snapshots are being saved; try again")
+        vault = self._vault
+        vault.serving_keys()
+        if vault.store.is_damaged and len(vault.membership.peers()) > 1:
+            raise Unavailable(DAMAGED_HERE)
+        index = await vault.replica.read_barrier()
+        try:
+            await vault.store.flush_up_to(index)
+        except StorageError as error:
+            raise Unavailable(f"this node cannot write its state: {error}") from error
+        keys = vault.serving_keys()  # again: a state with other keys may have replaced the old one in the meantime
+        reader = vault.store.overlay.open_reader()
+        try:
+            barrier = _barrier_of(reader, keys)
+        except StorageError as error:
+            reader.close()
+            raise vault.failure(error) from error
+        servers = [
+            Server(peer.node_id, peer.cluster_address, suffrage=0 if peer.is_voter else 1)
+            for peer in vault.membership.peers()
+        ]
+        log.info("saving a snapshot", extra={"index": reader.applied.index, "records": reader.count})
+        content = write_file(
+            reader,
+            os.urandom(SNAPSHOT_ID_BYTES),
+            servers=servers,
+            seal=lambda sums: barrier.seal_record(SEAL_LOCATION, sums),
+            version=_file_version(vault.membership.cluster_version()),
+        )
+        file = SavedFile(vault.store, reader, content, self._open_files.discard)
+        self._open_files.add(file)
+        return file
+
+    # -- restoring --
+
+    async def restore(self, upload: AsyncIterator[bytes], *, is_forced: bool = False) -> None:
+        """Replace this cluster's state by that of an uploaded file; on the leader.
+
+        Args:
+            upload: the file.
+            is_forced: accept a snapshot with other keys, after which this node is sealed.
+
+        Raises:
+            InvalidRequest: it is not a snapshot, it is damaged, or it has other keys and was not forced or this cluster has
+                other members; nothing has changed.
+            TooLarge: there is not enough space; nothing has changed.
+            Unavailable: another restore is in progress, or leadership was lost; the message tells the outcome.
+            NotLeader: this node does not lead; nothing has changed.
+        """
+        if self._is_receiving:
+            raise Unavailable(RESTORING)
+        self._is_receiving = True
+        store = self._vault.store
+        spool = new_spool(self._spool_folder)
+        try:
+            await self._receive(upload, spool)
+            keys = self._vault.serving_keys()
+            count, keyring = await self._verify(spool, keys, is_forced=is_forced)
+            await self._bring_in(spool, keys, keyring)
+        except (Corrupt, SnapshotMismatch) as error:
+            raise InvalidRequest(str(error)) from error
+        except WrongKey as error:
+            log.warning("refused a snapshot", extra={"reason": str(error)})
+            raise InvalidRequest(str(error) if is_forced else FOREIGN) from error
+        finally:
+            self._is_receiving = False
+            store.in_thread_later(spool.close)
+        log.info("restored a snapshot", extra={"records": count, "other_keys": keyring is None})
+
+    async def _receive(self, upload: AsyncIterator[bytes], spool: IO[bytes]) -> None:
+        """Store an upload until it can be checked completely."""
+        store = self._vault.store
+        received_bytes = unchecked_bytes = 0
+        async for piece in upload:
+            received_bytes += len(piece)
+            unchecked_bytes += len(piece)
+            if unchecked_bytes >= ROOM_CHECK_BYTES:
+                unchecked_bytes = 0
+                self._require_room(received_bytes)
+            try:
+                await store.in_thread(_writing(spool, piece))
+            except OSError as error:
+                raise TooLarge(f"the snapshot cannot be stored: {error.strerror}") from error
+        self._require_room(received_bytes)
+
+    def _require_room(self, received_bytes: int) -> None:
+        """Check that there is space for two more copies, in the log and beside the live state."""
+        if shutil.disk_usage(self._spool_folder).free < DISK_RESERVE_BYTES + 2 * received_bytes:
+            raise TooLarge("there is no room on this node's disk for the snapshot")
+
+    async def check(self, file: IO[bytes]) -> int:
+        """Verify a file as before a restore, and return its number of records.
+
+        Raises:
+            Corrupt, SnapshotMismatch: it is damaged, or contains invalid records.
+            WrongKey: its keys are not those of this vault.
+        """
+        count, _ = await self._verify(file, self._vault.serving_keys())
+        return count
+
+    async def _verify(self, spool: IO[bytes], keys: Keys, *, is_forced: bool = False) -> tuple[int, Keyring | None]:
+        """Verify a spooled file; return its number of records, and the keyring that opens them.
+
+        The keyring is None if the file was forced and has another vault's keys.
+
+        Raises:
+            Corrupt, SnapshotMismatch: it is damaged, or contains invalid records.
+            WrongKey: its keys are not those of this vault, or its seal does not match them.
+        """
+        store = self._vault.store
+        earlier = earlier_root_keys(self._vault.services(keys, store.reading()))
+        key_check = _KeyCheck(keys, earlier, takes_other_keys=is_forced)
+        checking = Checking(spool, key_check.open_seal)
+        await store.in_thread(lambda: spool.seek(0))
+        async for _, pairs in _paced(store, checking.records()):
+            key_check.look(pairs)
+        meta, manifest = checking.result()
+        if meta.version > _file_version(self._vault.membership.cluster_version()):
+            raise SnapshotMismatch(NEWER)
+        return manifest.count, key_check.keyring()
+
+    async def _records(self, spool: IO[bytes], checking: Checking) -> AsyncIterator[Pairs]:
+        """Yield a spooled file's records, chunk by chunk, without pauses, because writers wait for it."""
+        store = self._vault.store
+        await store.in_thread(lambda: spool.seek(0))
+        records = checking.records()
+        while (found := await store.in_thread(lambda: next(records, None))) is not None:
+            yield found[1]
+
+    async def _bring_in(self, spool: IO[bytes], keys: Keys, keyring: Keyring | None) -> None:
+        """Stage a verified file on every node, then swap. Without a keyring, use the file's own keys, and seal this node."""
+        vault = self._vault
+        freeze = vault.store.freeze(changes_keys=keyring is None)
+        staging = _Staging(vault.store, freeze)
+        try:
+            if vault.serving_keys() is not keys:  # the results of the check may be outdated
+                raise Unavailable(RESTORING)
+            if keyring is None:
+                self._require_alone()
+                own: dict[bytes, bytes | None] = {}
+                staging.before_swap = self._require_alone
+            else:
+                own = own_records(vault.store.writing(), keys, keyring, vault.store.now_ns())
+            await staging.run(_entries(self._records(spool, Checking(spool)), own))
+            if keyring is None:
+                await self._keep_now()
+        except NotLeader as error:
+            raise Unavailable(BROKEN_OFF) from error
+        finally:
+            vault.store.thaw(freeze)
+            if vault.is_active:
+                vault.background.start()  # it was stopped during the restore; it also cleans up after a failure
+
+    def _require_alone(self) -> None:
+        """Check that this node is the only member of its cluster, and that none is joining; the freeze keeps it so."""
+        if self._vault.admitting or len(self._vault.membership.peers()) != 1:
+            raise InvalidRequest(NOT_ALONE)
+
+    async def _keep_now(self) -> None:
+        """Flush, so that a restart does not start with the old state and its shares; the log has the new one in any case."""
+        store = self._vault.store
+        try:
+            await store.flush_up_to(store.overlay.swapped_at)
+        except (StorageError, Unavailable) as error:
+            log.warning("the restored state is not on disk yet, only in the log", extra={"reason": str(error)})
+
+
+def _barrier_of(reader: StateReader, keys: Keys) -> Barrier:
+    """Return a barrier with the keyring of a state, because this node's own one may be newer than the file.
+
+    Raises:
+        StorageError: the state has no keyring that opens.
+    """
+    wrapped = next((value for key, value in reader.pairs(after=CLEAR_DIRECTORY) if key == KEYRING_KEY), b"")
+    return Barrier(keys.open_keyring(wrapped)[1])
+
+
+class SavedFile:
+    """A snapshot file during its download (`Download`)."""
+
+    def __init__(
+        self, store: Store, reader: StateReader, content: Iterator[bytes], closed: "Callable[[SavedFile], None]"
+    ) -> None:
+        self._store = store
+        self._reader = reader
+        self._content = content
+        self._closed = closed
+
+    async def __aiter__(self) -> AsyncIterator[bytes]:
+        """Yield the file's bytes, in pieces of about a chunk; empty ones while the state is measured.
+
+        Raises:
+            InternalError: the state cannot be read.
+        """
+        try:
+            async for piece in _paced(self._store, self._content):
+                yield piece
+        except StorageError as error:
+            raise InternalError(f"the snapshot cannot be read: {error}") from error
+
+    def close(self) -> None:
+        """Release the state, after the current read."""
+        self._closed(self)
+        self._store.in_thread_later(self._reader.close)
+
+
+async def _paced(store: Store, pieces: Iterator[T]) -> AsyncIterator[T]:
+    """Iterate in the thread for reading, and pause after each piece for as long as it took: half of one core at most."""
+    loop = asyncio.get_running_loop()
+    while True:
+        began = loop.time()
+        piece = await store.in_thread(lambda: next(pieces, None))
+        if piece is None:
+            return
+        seconds = loop.time() - began
+        yield piece
+        await asyncio.sleep(seconds)
+
+
+class _KeyCheck:
+    """Checks whether this node can open a snapshot's records.
+
+    The snapshot contains its own keyring, wrapped by the root key. Its terms may differ from those of this vault.
+
+    Args:
+        keys: of this vault.
+        earlier: its previous root keys.
+        takes_other_keys: whether to accept another vault's keyring, whose seal cannot be checked.
+    """
+
+    def __init__(self, keys: Keys, earlier: Sequence[bytes], *, takes_other_keys: bool) -> None:
+        self._keys = keys
+        self._root_keys = (keys.root_key, *reversed(earlier))
+        self._takes_other_keys = takes_other_keys
+        self._clear: dict[bytes, bytes] = {}
+
+    def look(self, pairs: Pairs) -> None:
+        """Check the length of each record's key, and collect the records for unsealing."""
+        for key, value in pairs:
+            if not KEY_BYTES_MIN <= len(key) <= KEY_BYTES_MAX:
+                raise Corrupt("snapshot: a record has a key of a wrong length")
+            if key in CLEAR_KEYS:
+                self._clear[key] = value
+
+    def open_seal(self, sealed: bytes) -> bytes | None:
+        """Open the sealed checksums with the snapshot's own keyring; None if that belongs to another vault."""
+        keyring = self.keyring()
+        if keyring is None:
+            return None
+        try:
+            return Barrier(keyring).open_record(SEAL_LOCATION, sealed)
+        except Corrupt as error:
+            raise WrongKey("the snapshot's seal does not open") from error
+
+    def keyring(self) -> Keyring | None:
+        """Return the snapshot's keyring; None for an accepted one of another vault.
+
+        Raises:
+            WrongKey: it does not belong to this vault.
+            Corrupt: it belongs to another vault, and no shares could unseal the state.
+        """
+        wrapped = self._clear.get(KEYRING_KEY)
+        if not wrapped:
+            raise WrongKey("the snapshot has no keyring")
+        keyring = self._opened(wrapped)
+        if keyring is None:
+            if not self._takes_other_keys:
+                raise WrongKey("the snapshot's keyring belongs to another root key than those of this vault")
+            check_clear_records(self._clear)
+            return None
+        if keyring.name_key != self._keys.barrier.keyring.name_key:
+            raise WrongKey("the snapshot's keyring has another name key")
+        return keyring
+
+    def _opened(self, wrapped: bytes) -> Keyring | None:
+        for root_key in self._root_keys:
+            with contextlib.suppress(WrongKey):
+                return unwrap_keyring(root_key, wrapped)
+        return None
+
+
+class _Staging:
+    """Writes records to the log, a few entries at a time.
+
+    Args:
+        store: where to propose the entries.
+        freeze: the exclusive right to propose.
+
+    Attributes:
+        before_swap: called after the last staged record; an exception ends the restore.
+    """
+
+    def __init__(self, store: Store, freeze: Freeze) -> None:
+        self._store = store
+        self._freeze = freeze
+        self.before_swap: Callable[[], None] = lambda: None
+        self._in_flight: deque[asyncio.Future[Settlement]] = deque()
+        self._count = 0
+
+    async def run(self, portions: AsyncIterator[Pairs]) -> None:
+        """Stage portions of records, one per entry, then replace the state by them.
+
+        Raises:
+            NotLeader: leadership was lost; nothing has changed.
+            Unavailable: an entry did not finish in time; the message tells the consequence.
+            InternalError: some records are missing; nothing has changed.
+        """
+        self._stage(Stage.BEGIN, [])
+        async for puts in portions:
+            await self._wait(IN_FLIGHT_MAX - 1)
+            self._stage(Stage.PUTS, puts)
+        await self._wait(0)
+        self.before_swap()
+        await self._swap()
+
+    def _stage(self, stage: Stage, puts: Pairs) -> None:
+        future: asyncio.Future[Settlement] = asyncio.get_running_loop().create_future()
+        self._store.stage(self._freeze, stage, puts, _setter(future))
+        self._in_flight.append(future)
+        self._count += len(puts)
+
+    async def _wait(self, left_count: int) -> None:
+        """Wait until at most this many entries are in flight."""
+        while len(self._in_flight) > left_count:
+            settlement = await self._in_flight.popleft()
+            if settlement is Settlement.UNKNOWN:
+                raise Unavailable("the cluster did not take the snapshot in time; nothing has changed, try again")
+            if settlement is not Settlement.COMMITTED:
+                raise NotLeader("leadership was lost during the restore")
+
+    async def _swap(self) -> None:
+        future: asyncio.Future[Settlement] = asyncio.get_running_loop().create_future()
+        index = self._store.swap(self._freeze, self._count, _setter(future))
+        settlement = await future
+        if settlement is Settlement.UNKNOWN:
+            raise Unavailable(UNKNOWN_OUTCOME)
+        if settlement is not Settlement.COMMITTED:
+            raise NotLeader("leadership was lost before the swap")
+        if self._store.overlay.swapped_at != index:
+            raise InternalError(NOT_WHOLE)
+
+
+def _file_version(cluster_version: int) -> int:
+    """Return the version of a cluster's snapshots. Programs without this feature restore `META_VERSION` only."""
+    return cluster_version if cluster_version >= Feature.VERSIONED_SNAPSHOTS.version else META_VERSION
+
+
+def own_records(view: Transaction, keys: Keys, keyring: Keyring, now_ns: int) -> dict[bytes, bytes | None]:
+    """Return the records that a restore keeps, by storage key; None for those that stay absent.
+
+    Args:
+        view: the present state.
+        keys: of the present state.
+        keyring: the snapshot's; key terms of the state may be missing in it.
+        now_ns: the start of the new key term.
+    """
+    present, keyring = keys.barrier, keyring.rotate(now_ns, after=keys.barrier.keyring.active)
+    restored = Barrier(keyring)
+    own: dict[bytes, bytes | None] = {
+        key: value for key in (SEAL_CONFIG_KEY, ROOT_KEY_KEY) if (value := view.get(key)) is not None
+    }
+    own[KEYRING_KEY] = wrap_keyring(keys.root_key, keyring)
+    for name in (*OWN_RECORDS, *SHARE_BACKUPS):
+        key = present.child_key(area_id(present, AREA_CLUSTER), name.encode())
+        stored = view.get(key)
+        if stored is not None:
+            own[key] = restored.seal_record(key, present.open_record(key, stored))
+        elif name in SHARE_BACKUPS:
+            own[key] = None
+    return own
+
+
+async def _entries(records: AsyncIterator[Pairs], own: Mapping[bytes, bytes | None]) -> AsyncIterator[Pairs]:
+    """Yield records in portions for one entry each; those of `own` come first, and replace the snapshot's."""
+    portion: Pairs = [(key, value) for key, value in own.items() if value is not None]
+    size_bytes = sum(len(key) + len(value) + RECORD_OVERHEAD_BYTES for key, value in portion)
+    async for pairs in records:
+        for key, value in pairs:
+            if key in own:
+                continue
+            record_bytes = len(key) + len(value) + RECORD_OVERHEAD_BYTES
+            if portion and size_bytes + record_bytes > STAGED_BYTES:
+                yield portion
+                portion, size_bytes = [], 0
+            portion.append((key, value))
+            size_bytes += record_bytes
+    if portion:
+        yield portion
+
+
+def _setter(future: "asyncio.Future[Settlement]") -> Callable[[Settlement], None]:
+    return lambda settlement: None if future.done() else future.set_result(settlement)
+
+
+def _writing(spool: IO[bytes], piece: bytes) -> Callable[[], object]:
+    return lambda: spool.write(piece)

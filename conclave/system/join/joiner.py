@@ -1,0 +1,184 @@
+"""The new node's side of joining: contact a cluster, then prove to it that this node holds the unseal key.
+
+First, this node asks the cluster how many shares unseal it; that changes nothing on either side. Once enough shares were
+entered, it fetches a new challenge (the first may have expired) and opens it with the unseal key. The answer makes this node
+a member. With several nodes in `retry_join`, the first one that answers is used. With an automatic seal, the challenge
+comes with the encrypted unseal key, and the node's key service replaces the shares.
+
+`system/join/requests.py` has the HTTP requests; `core/seal/unsealing.py` verifies the proof.
+"""
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Callable, Coroutine, Sequence
+from typing import Any, Final
+
+from msgspec import Struct
+
+from conclave.cluster.replica import JoinTicket, Membership
+from conclave.core.seal import unsealing
+from conclave.sdk.errors import InternalError, InvalidRequest
+from conclave.storage.barrier.seal import SealConfig
+from conclave.system.join import requests
+from conclave.system.join.requests import REASON_CHARACTERS_MAX, JoinFailed, JoinTarget
+
+log = logging.getLogger(__name__)
+
+MEET_AGAIN_SECONDS_MAX: Final = 3.0
+"""How long entering a share waits for the cluster's present number of shares."""
+RETRY_SECONDS: Final = 2.0
+"""Pause before the nodes of `retry_join` are contacted again."""
+WRONG_KEY: Final = (
+    "unable to retrieve stored keys: invalid key: failed to decrypt keys from storage: "
+    "cipher: message authentication failed"
+)
+OTHER_SEAL: Final = "mismatching seal types between raft leader ({leader}) and follower ({own})"
+NO_CHALLENGE: Final = "failed to join raft cluster: failed to get raft challenge"
+
+
+class Met(Struct, frozen=True):
+    """A cluster that has answered, and that this node will ask for its admission."""
+
+    targets: tuple[JoinTarget, ...]  # the one that answered first, then the others
+    seal_config: SealConfig
+    is_voter: bool
+
+
+class Joiner:
+    """Brings one node into a cluster.
+
+    Args:
+        node_id: its name in the cluster.
+        membership: makes it a member.
+        may_join: whether this node neither belongs to a cluster nor is founding one.
+        spawn: runs a task that the caller owns.
+        seal_type: of this node's configuration; the cluster must have the same.
+
+    Attributes:
+        on_met: called when a cluster has answered and this node should keep trying to join it.
+    """
+
+    def __init__(
+        self,
+        node_id: str,
+        membership: Membership,
+        may_join: Callable[[], bool],
+        spawn: Callable[[Coroutine[Any, Any, None]], asyncio.Task[None]],
+        seal_type: str,
+    ) -> None:
+        self.met: Met | None = None
+        self.on_met: Callable[[], None] = lambda: None
+        self._seal_type = seal_type
+        self._retried: tuple[Sequence[JoinTarget], bool] | None = None
+        self._node_id = node_id
+        self._membership = membership
+        self._may_join = may_join
+        self._spawn = spawn
+        self._retrying: asyncio.Task[None] | None = None
+
+    async def begin(self, target: JoinTarget, *, is_voter: bool, keep_trying: bool) -> None:
+        """Contact a cluster; see `Lifecycle.begin_join`."""
+        try:
+            await self._meet([target], is_voter=is_voter)
+        except JoinFailed as error:
+            log.warning("cannot join yet", extra={"reason": str(error)})
+            if not keep_trying:
+                raise InternalError(f"{NO_CHALLENGE}: {str(error)[:REASON_CHARACTERS_MAX]}") from error
+            self.retry([target], is_voter=is_voter)
+        if keep_trying:
+            self.on_met()
+
+    def forget(self) -> None:
+        """Give up on the cluster that has answered, and return to the nodes of `retry`, if there are any."""
+        self.met = None
+        if self._retried is not None:
+            targets, is_voter = self._retried
+            self.retry(targets, is_voter=is_voter)
+
+    def retry(self, targets: Sequence[JoinTarget], *, is_voter: bool) -> None:
+        """Contact these nodes in turn until one of them answers or this node belongs to a cluster."""
+        if self._retrying is not None:
+            self._retrying.cancel()
+        self._retried = targets, is_voter
+        self._retrying = self._spawn(self._keep_meeting(targets, is_voter=is_voter))
+
+    async def _keep_meeting(self, targets: Sequence[JoinTarget], *, is_voter: bool) -> None:
+        while self.met is None and self._may_join():
+            try:
+                await self._meet(targets, is_voter=is_voter)
+            except JoinFailed as error:
+                log.info("cannot join yet", extra={"reason": str(error)})
+                await asyncio.sleep(RETRY_SECONDS)
+        self.on_met()
+
+    async def _meet(self, targets: Sequence[JoinTarget], *, is_voter: bool) -> None:
+        """Contact these nodes until one answers.
+
+        Raises:
+            JoinFailed: none did; with the reason of each.
+        """
+        reasons = []
+        for target in targets:
+            try:
+                challenge = await requests.ask_challenge(target, self._node_id)
+            except JoinFailed as error:
+                is_named = not target.leader_api_address or target.leader_api_address in str(error)
+                reasons.append(str(error) if is_named else f"{target.leader_api_address}: {error}")
+                continue
+            if challenge.seal_config.type != self._seal_type:
+                reasons.append(OTHER_SEAL.format(leader=challenge.seal_config.type, own=self._seal_type))
+                continue
+            if self._may_join():
+                if self.met is None:
+                    log.info(
+                        "will join a cluster when unsealed", extra={"leader_api_address": target.leader_api_address}
+                    )
+                others = (other for other in targets if other != target)
+                self.met = Met((target, *others), challenge.seal_config, is_voter)
+            return
+        raise JoinFailed("; ".join(reasons) or "there is no node to contact")
+
+    async def meet_again(self) -> None:
+        """Ask the cluster again for its number of shares, which may have changed; without an answer, keep the old one."""
+        met = self.met
+        assert met is not None, "a detached node that is initialized has met a cluster"
+        with contextlib.suppress(JoinFailed, TimeoutError):
+            async with asyncio.timeout(MEET_AGAIN_SECONDS_MAX):
+                await self._meet(met.targets, is_voter=met.is_voter)
+
+    async def prove(self, unseal_key: bytes) -> None:
+        """Prove to the cluster that this node holds the unseal key, and become a member.
+
+        Raises:
+            InvalidRequest: the key is wrong, or the cluster refuses this node; the message says why.
+            InternalError: none of its nodes could be reached.
+        """
+        met = self.met
+        assert met is not None, "a detached node that is initialized has met a cluster"
+        failed = JoinFailed("there is no node to contact")
+        for target in met.targets:
+            try:
+                private_key_pem, ticket = await self._ask_to_be_admitted(target, unseal_key, is_voter=met.is_voter)
+            except JoinFailed as error:
+                failed = error
+                if error.is_refusal:
+                    break
+                continue
+            await self._membership.join(ticket, private_key_pem)
+            log.info("joined", extra={"cluster_id": ticket.cluster_id})
+            return
+        refused = InvalidRequest if failed.is_refusal else InternalError
+        raise refused(f"failed to join raft cluster: {failed}") from failed
+
+    async def _ask_to_be_admitted(
+        self, target: JoinTarget, unseal_key: bytes, *, is_voter: bool
+    ) -> tuple[bytes, JoinTicket]:
+        challenge = await requests.ask_challenge(target, self._node_id)
+        answer = unsealing.open_challenge(unsealing.join_key(unseal_key), self._node_id, challenge.challenge)
+        if answer is None:
+            raise InvalidRequest(WRONG_KEY)
+        request = self._membership.join_request()
+        petition = unsealing.Petition(request.cluster_address, request.request_pem, request.incarnation, is_voter)
+        proof = unsealing.prove(answer, petition)
+        return request.private_key_pem, await requests.hand_in(target, request, proof, is_voter=is_voter)

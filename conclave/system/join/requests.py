@@ -1,0 +1,231 @@
+"""Requests to another node's API: to join its cluster, or to exchange addresses.
+
+`ask_challenge` fetches a challenge that only a holder of the unseal key can open. `hand_in` sends the proof and the node's
+certificate request, and returns its membership. `meet` is for members that have both moved. Requests are plain HTTP/1.1 in a
+thread, with limits for every wait and size, and TLS as in `retry_join` and `operator raft join`.
+`core/seal/unsealing.py` verifies proofs; `cluster/node/discovery.py` defines the exchange of addresses.
+
+Source: Vault's pages "Integrated storage" and "sys/storage/raft".
+"""
+
+import asyncio
+import base64
+import http.client
+import ssl
+from typing import Any, Final
+from urllib.parse import urlsplit
+
+import msgspec
+from msgspec import Struct
+
+from conclave.cluster.errors import StatementRefused
+from conclave.cluster.replica import Finding, JoinRequest, JoinTicket
+from conclave.formats.pem import as_file
+from conclave.storage.barrier.seal import SealConfig
+from conclave.storage.errors import Corrupt
+
+MEET_SECONDS_MAX: Final = 3.0
+"""The same for an exchange of addresses, which writes nothing."""
+ASK_SECONDS_MAX: Final = 15.0
+"""Time limit of one answer; longer than a leader needs to admit a member."""
+ANSWER_BYTES_MAX: Final = 1 << 20
+"""The largest accepted answer; the membership of many nodes takes a few kilobytes."""
+REASON_CHARACTERS_MAX: Final = 500
+"""Limit of the reason of a failure, which may contain another node's answer."""
+NOT_TRUSTED: Final = (
+    "the certificate of {address} is not trusted ({reason}); name the authority that signed it: "
+    "-leader-ca-cert, leader_ca_cert, or leader_ca_cert_file in retry_join"
+)
+WRONG_NAME: Final = (
+    "the certificate of {address} is not valid for this name or address: add it to the certificate (subjectAltName), "
+    "or set leader_tls_servername to a name that is in it"
+)
+_WRONG_NAME_CODES: Final = frozenset({62, 64})
+"""OpenSSL's codes for a host name and an address that are not in the certificate."""
+CHALLENGE_PATH: Final = "/v1/sys/storage/raft/bootstrap/challenge"
+INIT_PATH: Final = "/v1/sys/init"
+ANSWER_PATH: Final = "/v1/sys/storage/raft/bootstrap/answer"
+ADDRESS_PATH: Final = "/v1/sys/storage/raft/bootstrap/address"
+
+
+class JoinTarget(Struct, frozen=True):
+    """A node of the cluster to join, and its TLS settings. PEM texts are empty if not given."""
+
+    leader_api_address: str
+    authority_pem: str = ""
+    client_certificate_pem: str = ""
+    client_key_pem: str = ""
+    server_name: str = ""
+
+
+class Challenge(Struct, frozen=True):
+    """The cluster's challenge for a joining node, and the configuration of its key shares."""
+
+    challenge: bytes
+    seal_config: SealConfig
+
+
+class JoinFailed(Exception):
+    """The cluster could not be reached, or refused; the message says why.
+
+    Args:
+        text: what went wrong.
+        is_refusal: whether the cluster answered, so that repeating the request is useless.
+    """
+
+    def __init__(self, text: str, *, is_refusal: bool = False) -> None:
+        super().__init__(text)
+        self.is_refusal = is_refusal
+
+
+async def has_cluster(target: JoinTarget) -> bool:
+    """Tell whether a node says that it belongs to a cluster. It does so even if it is sealed, or has no leader."""
+    try:
+        _, answer = await asyncio.to_thread(_send, target, "GET", INIT_PATH, None, ASK_SECONDS_MAX)
+        decoded = msgspec.json.decode(answer)
+    except (OSError, http.client.HTTPException, ValueError):
+        return False
+    return isinstance(decoded, dict) and decoded.get("initialized") is True
+
+
+async def ask_challenge(target: JoinTarget, node_id: str) -> Challenge:
+    """Fetch a challenge for this node.
+
+    Raises:
+        JoinFailed: the cluster returned none.
+    """
+    data = await _ask(target, CHALLENGE_PATH, {"server_id": node_id})
+    try:
+        return Challenge(base64.b64decode(data["challenge"], validate=True), _seal_config(data))
+    except (KeyError, TypeError, ValueError, Corrupt) as error:
+        raise JoinFailed(f"{target.leader_api_address} returned an invalid challenge") from error
+
+
+def _seal_config(data: dict[str, Any]) -> SealConfig:
+    if "automatic_seal" not in data:
+        return SealConfig(int(data["seal_config"]["secret_shares"]), int(data["seal_config"]["secret_threshold"]))
+    config = SealConfig.decode(base64.b64decode(data["automatic_seal"], validate=True))
+    if config.stored_key is None:
+        raise ValueError("an automatic seal needs a stored key")
+    return config
+
+
+async def hand_in(target: JoinTarget, request: JoinRequest, proof: bytes, *, is_voter: bool) -> JoinTicket:
+    """Send the proof, and return the ticket that makes this node a member.
+
+    Raises:
+        JoinFailed: it was refused, or there was no answer.
+    """
+    fields = {
+        "server_id": request.node_id,
+        "answer": base64.b64encode(proof).decode(),
+        "cluster_addr": request.cluster_address,
+        "non_voter": not is_voter,
+        "certificate_request": request.request_pem.decode(),
+        "incarnation": base64.b64encode(request.incarnation).decode(),
+        "protocol": request.protocol,
+    }
+    data = await _ask(target, ANSWER_PATH, fields)
+    try:
+        return JoinTicket(
+            cluster_id=data["cluster_id"],
+            raft_id=int(data["raft_id"]),
+            certificate_pem=data["certificate"].encode(),
+            authority_pem=data["authority"].encode(),
+            membership=base64.b64decode(data["membership"], validate=True),
+        )
+    except (KeyError, TypeError, ValueError, AttributeError) as error:
+        raise JoinFailed(f"{target.leader_api_address} returned an invalid membership") from error
+
+
+async def meet(target: JoinTarget, finding: Finding) -> None:
+    """Exchange addresses with another node.
+
+    Raises:
+        JoinFailed: that failed.
+    """
+    try:
+        asked = await _ask(target, ADDRESS_PATH, {}, seconds_max=MEET_SECONDS_MAX)
+        signed, draw = finding.ask(base64.b64decode(asked["challenge"], validate=True))
+        fields = {"statement": base64.b64encode(signed).decode()}
+        answer = await _ask(target, ADDRESS_PATH, fields, seconds_max=MEET_SECONDS_MAX)
+        finding.answered(base64.b64decode(answer["statement"], validate=True), draw)
+    except (KeyError, TypeError, ValueError) as error:
+        raise JoinFailed(f"{target.leader_api_address} returned an invalid answer") from error
+    except StatementRefused as error:
+        raise JoinFailed(f"the answer of {target.leader_api_address} was rejected: {error}") from error
+
+
+async def _ask(
+    target: JoinTarget, path: str, fields: dict[str, Any], *, seconds_max: float = ASK_SECONDS_MAX
+) -> dict[str, Any]:
+    """Return the `data` of the answer to a request."""
+    body = msgspec.json.encode(fields)
+    try:
+        status, answer = await asyncio.to_thread(_send, target, "POST", path, body, seconds_max)
+    except ssl.SSLCertVerificationError as error:
+        reason = error.verify_message or error.reason
+        text = WRONG_NAME if error.verify_code in _WRONG_NAME_CODES else NOT_TRUSTED
+        raise JoinFailed(text.format(address=target.leader_api_address, reason=reason)) from error
+    except (OSError, http.client.HTTPException, ValueError) as error:
+        raise JoinFailed(f"cannot reach {target.leader_api_address or 'the leader'}: {error}") from error
+    try:
+        decoded = msgspec.json.decode(answer)
+    except ValueError as error:  # msgspec's own error, or text that is not UTF-8
+        raise JoinFailed(f"{target.leader_api_address} returned no JSON") from error
+    if status != http.client.OK or not isinstance(decoded, dict) or not isinstance(decoded.get("data"), dict):
+        errors = decoded.get("errors") if isinstance(decoded, dict) else None
+        text = "; ".join(str(each) for each in errors) if errors else f"status {status}"
+        raise JoinFailed(text, is_refusal=400 <= status < 500)
+    data: dict[str, Any] = decoded["data"]
+    return data
+
+
+def _send(target: JoinTarget, method: str, path: str, body: bytes | None, seconds_max: float) -> tuple[int, bytes]:
+    """Send one request, and return status and body. For a thread."""
+    connection = _connect(target, seconds_max)
+    try:
+        connection.request(method, path, body, {"Content-Type": "application/json", "X-Vault-Request": "true"})
+        response = connection.getresponse()
+        return response.status, response.read(ANSWER_BYTES_MAX)
+    finally:
+        connection.close()
+
+
+def _connect(target: JoinTarget, seconds_max: float) -> http.client.HTTPConnection:
+    address = urlsplit(target.leader_api_address)
+    if address.scheme not in ("http", "https") or not address.hostname:
+        raise ValueError(f"{target.leader_api_address!r} is not an address in the form https://host:port")
+    if address.scheme == "http":
+        return http.client.HTTPConnection(address.hostname, address.port or 80, timeout=seconds_max)
+    return _NamedConnection(
+        address.hostname,
+        address.port or 443,
+        server_name=target.server_name,
+        context=_tls_context(target),
+        seconds_max=seconds_max,
+    )
+
+
+class _NamedConnection(http.client.HTTPSConnection):
+    """A TLS connection whose certificate is checked against a configured name instead of the host."""
+
+    def __init__(self, host: str, port: int, *, server_name: str, context: ssl.SSLContext, seconds_max: float) -> None:
+        super().__init__(host, port, timeout=seconds_max, context=context)
+        self._tls = context
+        self._server_name = server_name
+
+    def connect(self) -> None:
+        """Connect, and verify the server's certificate."""
+        http.client.HTTPConnection.connect(self)
+        self.sock = self._tls.wrap_socket(self.sock, server_hostname=self._server_name or self.host)
+
+
+def _tls_context(target: JoinTarget) -> ssl.SSLContext:
+    context = ssl.create_default_context(cadata=target.authority_pem or None)
+    context.minimum_version = ssl.TLSVersion.TLSv1_2
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # like other clients; many private authorities lack an extension
+    if target.client_certificate_pem:
+        with as_file(f"{target.client_key_pem}\n{target.client_certificate_pem}") as name:
+            context.load_cert_chain(name)
+    return context

@@ -1,0 +1,584 @@
+"""The lifecycle of a node: founding or joining a cluster, unsealing and sealing.
+
+    initialize   create the keys, found a cluster of one node, write the first records; key shares leave the node sealed
+    begin_join   ask a cluster for its number of shares; with these, this node later proves that it may join
+    unseal       get the unseal key (`unseal/unsealer.py`); open the root key with it, and the keyring with the root key
+    seal         hand leadership over, then drop every key
+
+The unseal key exists in memory only while it is created, split, restored or used; only an automatic seal stores it,
+encrypted. A sealed node can only read the three records of `storage/barrier/seal.py`. Messages and JSON recorded from a real
+server; source: Vault's pages "Seal/Unseal" and "Integrated storage".
+"""
+
+import asyncio
+import contextlib
+import logging
+import os
+import uuid
+from collections.abc import Callable, Sequence
+from typing import Any, Final
+
+from msgspec import Struct, structs
+
+import conclave
+from conclave.cluster.errors import ClusterError, JoinRefused, NoQuorum, NotAlone, NotLeader
+from conclave.cluster.replica import AutopilotRules, JoinTicket, Standing
+from conclave.core.node.vault import REMOVED, Vault
+from conclave.core.policy.policies import PolicyStore
+from conclave.core.routing.mounts import MountTable
+from conclave.core.seal import unsealing
+from conclave.core.seal.rotation import rotate
+from conclave.core.seal.unseal_public_key import present_lock
+from conclave.core.seal.unsealing import JOIN_KEY
+from conclave.core.state.state_machine import RESTORING, Settlement, settlement_of
+from conclave.core.state.view import AREA_CLUSTER, AREA_MOUNTS, AREA_POLICIES, Services, area_id
+from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, Unavailable
+from conclave.storage.barrier.cipher import Barrier
+from conclave.storage.barrier.keyring import KEY_BYTES, Keyring, wrap_keyring
+from conclave.storage.barrier.seal import (
+    CLEAR_DIRECTORY,
+    KEYRING_KEY,
+    ROOT_KEY_KEY,
+    SEAL_CONFIG_KEY,
+    SHAMIR,
+    SealConfig,
+    lock_root_key,
+)
+from conclave.storage.errors import InvalidSealConfig, StorageError
+from conclave.system.autopilot import read_rules
+from conclave.system.join.discovery import Finder
+from conclave.system.join.joiner import Joiner
+from conclave.system.join.requests import JoinTarget
+from conclave.system.seals.choice import Seals
+from conclave.system.unseal.ceremonies import (
+    NewToken,
+    Rekey,
+    RootGeneration,
+    create_root_token,
+    new_shares,
+    new_token_text,
+)
+from conclave.system.unseal.migration import Resealing, new_seal, put_seal
+from conclave.system.unseal.opening import Opening
+from conclave.system.unseal.pgp_keys import encrypt_shares, encrypt_token
+from conclave.system.unseal.recovery_keys import Recovery
+from conclave.system.unseal.root_key_rotation import Succession
+from conclave.system.unseal.unsealer import Unsealer
+
+log = logging.getLogger(__name__)
+
+AUTHORITY_RETRY_SECONDS: Final = 1.0
+"""Pause after a new authority could not be stored."""
+AUTHORITY_SECONDS_MAX: Final = 3.0
+"""How long a joining node waits until the leader has checked that it has its own authority's key."""
+NOT_INITIALIZED: Final = "Vault is not initialized"
+ALREADY_INITIALIZED: Final = "Vault is already initialized"
+
+AUTHORITY_KEY: Final = "authority-key"
+NO_LOCK: Final = (
+    "the root key cannot be replaced separately yet: "
+    "seal the active node and unseal it with the present key shares, or create new ones"
+)
+_INFO: Final = "info"
+
+REKEY_PATHS: Final = frozenset(
+    f"sys/{target}/{step}" for target in ("rekey", "rekey-recovery-key") for step in ("init", "update", "verify")
+)
+ROOT_GENERATION_PATHS: Final = frozenset({"sys/generate-root", "sys/generate-root/attempt", "sys/generate-root/update"})
+"""The paths that a configuration can open to clients without a token."""
+
+
+class ClusterInfo(Struct, array_like=True, frozen=True):
+    """The name and id of a cluster. New fields go last, with defaults."""
+
+    name: str
+    id: str
+
+
+class Initialized(Struct, frozen=True):
+    """The result of an initialisation, returned only once: the key shares or recovery keys, and the first token.
+
+    Each is encrypted if it has a PGP key.
+    """
+
+    shares: list[bytes]
+    root_token: str
+
+    @property
+    def shares_hex(self) -> list[str]:
+        """The shares in hex."""
+        return [share.hex() for share in self.shares]
+
+    @property
+    def shares_base64(self) -> list[str]:
+        """The shares in base64."""
+        return [unsealing.encode_share(share) for share in self.shares]
+
+
+class NodeInfo(Struct, frozen=True):
+    """This node's data for clients and peers."""
+
+    node_id: str
+    api_address: str  # "https://127.0.0.1:8200"
+    hostname: str = ""
+    version: str = conclave.SERVED_VERSION
+    cluster_name: str = ""  # of a cluster that this node founds; empty: generated
+    storage_type: str = "raft"
+    commit_date: str = conclave.BUILD_DATE  # of the program
+
+
+class Allowances(Struct, frozen=True):
+    """Operations that a node's configuration allows, although they can be dangerous."""
+
+    unauthed_rekey: bool = False  # new shares without a token
+    unauthed_root_generation: bool = False  # a root token without one
+    audit_creation: bool = False  # audit devices, which write to files of the server's host, through the API
+
+    @property
+    def open_paths(self) -> frozenset[str]:
+        """The paths that need no token."""
+        return frozenset().union(
+            REKEY_PATHS if self.unauthed_rekey else (), ROOT_GENERATION_PATHS if self.unauthed_root_generation else ()
+        )
+
+
+class Lifecycle:
+    """The lifecycle of one node's vault.
+
+    Args:
+        vault: persists through all states.
+        node: this node's data for clients and peers.
+        allowances: the additional operations that the configuration allows.
+        seals: the automatic seals of the configuration.
+    """
+
+    def __init__(
+        self,
+        vault: Vault,
+        node: NodeInfo,
+        allowances: Allowances | None = None,
+        seals: Seals | None = None,
+    ) -> None:
+        self.vault = vault
+        self.node = node
+        self.autopilot = AutopilotRules()
+        self._unsubscribe_rules: Callable[[], None] = lambda: None
+        self.allowances = allowances or Allowances()
+        self.seals = seals or Seals()
+        self.rekey = Rekey()
+        self.recovery_rekey = Rekey()
+        self.root_generation = RootGeneration()
+        self._joiner = Joiner(node.node_id, vault.membership, self._may_join, vault.spawn, self.seals.type)
+        self._finder = Finder(vault.membership, vault.spawn)
+        self.succession = Succession(vault, node.node_id)
+        self._opening = Opening(vault, self.succession.stop_following)
+        self.resealing = Resealing(vault, self.seals, self.succession, self._cancel_ceremonies, self._is_own_cluster)
+        self._unsealer = Unsealer(vault, self.seals, self._joiner, self._opening, self.resealing)
+        self._joiner.on_met = self._unsealer.automatic.wake
+        vault.on_unknown_keyring = self.succession.follow
+        self._is_initializing = False
+        self._authorizing: asyncio.Task[None] | None = None
+        vault.on_sealed_changed = self._sealed_changed
+        vault.store.on_damage = self.announce
+        vault.membership.lend_authority(self._authority_key)
+        vault.on_state_replaced = self._state_replaced
+        vault.on_active = self._became_active
+        vault.on_standby = self._became_standby
+        vault.store.overlay.subscribe(CLEAR_DIRECTORY, self._clear_record_changed)
+
+    def start(self) -> None:
+        """Start the background work of automatic seals; it ends with the vault."""
+        self.vault.spawn(self._unsealer.automatic.run())
+        self.vault.spawn(self.resealing.upkeep.run())
+        for service in filter(None, (self.seals.current, self.seals.disabled)):
+            self.vault.spawn(service.maintain())
+
+    @property
+    def allowances(self) -> Allowances:
+        """The additional operations that the configuration allows."""
+        return self._allowances
+
+    @allowances.setter
+    def allowances(self, allowances: Allowances) -> None:
+        self._allowances = allowances
+        self.vault.pipeline.open_paths = allowances.open_paths
+
+    # -- the state of this node --
+
+    @property
+    def is_initialized(self) -> bool:
+        """Whether this node belongs to a cluster or is about to join one."""
+        return self.vault.replica.standing is not Standing.DETACHED or self._joiner.met is not None
+
+    @property
+    def condition(self) -> str:
+        """The condition of this node, for `sys/health`."""
+        if self.vault.replica.standing is Standing.REMOVED:
+            return "removed"
+        if not self.is_initialized:
+            return "uninitialized"
+        if self.vault.is_sealed:
+            return "sealed"
+        if self.fault:
+            return "unhealthy"
+        return "active" if self.vault.active_since_ns is not None else "standby"
+
+    @property
+    def fault(self) -> str:
+        """Why this node does not work properly; empty if nothing is wrong."""
+        return self.vault.membership.fault or self.vault.store.fault or ""
+
+    def seal_config(self) -> SealConfig | None:
+        """Return the configuration of the key shares; None while this node does not know it."""
+        return self._unsealer.seal_config()
+
+    def cluster_info(self) -> ClusterInfo | None:
+        """Return the cluster's name and id; None while this node is sealed."""
+        services = self._reading()
+        return None if services is None else services.area(AREA_CLUSTER).recall(_INFO, ClusterInfo)
+
+    def _is_own_cluster(self, cluster_id: str) -> bool:
+        info = self.cluster_info()
+        return info is not None and info.id == cluster_id
+
+    def seal_status(self) -> dict[str, Any]:
+        """Return `sys/seal-status`, in Vault's order of keys."""
+        config = self.seal_config()
+        is_migrating = config is not None and self._unsealer.is_migrating(config)
+        seal_type = self.seals.type if config is None or is_migrating else config.type
+        status: dict[str, Any] = {
+            "type": seal_type,
+            "initialized": self.is_initialized,
+            "sealed": self.vault.is_sealed,
+            "t": config.secret_threshold if config else 0,
+            "n": config.secret_shares if config else 0,
+            "progress": self._unsealer.progress.count,
+            "nonce": self._unsealer.progress.nonce,
+            "recovery_seal": seal_type != SHAMIR,
+            **({} if seal_type == SHAMIR else {"recovery_seal_type": SHAMIR}),
+            "version": self.node.version,
+            "build_date": self.node.commit_date,
+            "commit_date": self.node.commit_date,
+            "migration": is_migrating,
+        }
+        info = self.cluster_info()
+        if info is not None:
+            status |= {"cluster_name": info.name, "cluster_id": info.id}
+        warning = self._unsealer.warning
+        status |= {"storage_type": self.node.storage_type, "removed_from_cluster": self.condition == "removed"}
+        return status | ({"warnings": [warning]} if warning else {})
+
+    def announce(self) -> None:
+        """Send this node's data to the peers."""
+        self.vault.peers.announce(
+            is_sealed=self.vault.is_sealed,
+            api_address=self.node.api_address,
+            version=self.node.version,
+            hostname=self.node.hostname,
+            is_damaged=self.vault.store.is_in_need,
+        )
+
+    def _reading(self) -> Services | None:
+        keys = self.vault.keys
+        if keys is None:
+            return None
+        store = self.vault.store
+        return self.vault.pipeline.services(store.reading(), keys.barrier, store.now_ns())
+
+    # -- founding --
+
+    async def initialize(
+        self, secret_shares: int, secret_threshold: int, pgp_keys: Sequence[str] = (), root_token_pgp_key: str = ""
+    ) -> Initialized:
+        """Found a cluster with this node as its only member. It stays sealed, unless its seal is automatic.
+
+        Args:
+            secret_shares: number of shares of the unseal key, 1 to 255; or of the recovery key, 0 to 255.
+            secret_threshold: number of shares required to restore that key.
+            pgp_keys: a public key for each share, or none.
+            root_token_pgp_key: a public key for the root token.
+
+        Raises:
+            InvalidRequest: the numbers or the public keys are invalid, or there is a cluster already.
+            SealFailed: the key service does not work; nothing has changed.
+        """
+        config = SealConfig(secret_shares, secret_threshold, self.seals.type)
+        try:
+            config.validate()
+        except InvalidSealConfig as error:
+            raise InvalidRequest(str(error)) from error
+        if self.is_initialized or self._is_initializing:
+            raise InvalidRequest(ALREADY_INITIALIZED)
+        self._is_initializing = True
+        try:
+            made = await self._create(config, pgp_keys, root_token_pgp_key)
+        finally:
+            self._is_initializing = False
+        log.info("initialized", extra={"secret_shares": secret_shares, "secret_threshold": secret_threshold})
+        return made
+
+    async def _create(self, numbers: SealConfig, pgp_keys: Sequence[str], root_token_pgp_key: str) -> Initialized:
+        made = new_shares(numbers, os.urandom)
+        field = "recovery_pgp_keys" if numbers.is_automatic else "pgp_keys"
+        made = structs.replace(made, encrypted=await encrypt_shares(field, pgp_keys, made.shares))
+        shown = token = new_token_text(os.urandom)
+        if root_token_pgp_key:
+            shown = NewToken.for_pgp(
+                token, await encrypt_token("root_token_pgp_key", root_token_pgp_key, token)
+            ).encoded
+        if self.seals.current is None:
+            await self._found(numbers, made.key, token)
+        else:
+            config, unseal_key = await new_seal(self.seals.current, Recovery.of(made.key, numbers))
+            await self._found(config, unseal_key, token)
+            await self._opening.open_when_there(unseal_key)
+        return Initialized(made.shown, shown)
+
+    async def _found(self, config: SealConfig, unseal_key: bytes, root_token: str) -> None:
+        """Write the first records."""
+        store = self.vault.store
+        cluster_id = str(uuid.uuid4())
+        secrets = await self.vault.membership.bootstrap(cluster_id)
+        root_key = os.urandom(KEY_BYTES)
+        keyring = Keyring.generate(store.now_ns())
+        transaction = store.writing()
+        transaction.put(KEYRING_KEY, wrap_keyring(root_key, keyring))
+        services = self.vault.pipeline.services(transaction, Barrier(keyring), store.now_ns())
+        cluster = services.area(AREA_CLUSTER)
+        cluster.put(_INFO, ClusterInfo(self.node.cluster_name or f"vault-cluster-{os.urandom(4).hex()}", cluster_id))
+        cluster.put(AUTHORITY_KEY, secrets["authority_key"])
+        put_seal(services, config, unseal_key, root_key)
+        MountTable(services.area(AREA_MOUNTS)).create_defaults(services.random, services.now_ns)
+        PolicyStore(services.area(AREA_POLICIES)).create_defaults(services.now_ns)
+        create_root_token(services, root_token)
+        if await settlement_of(lambda done: store.commit(transaction, done)) is not Settlement.COMMITTED:
+            raise InternalError("the first records could not be committed; wipe the data directory and try again")
+        await store.flush_up_to(store.overlay.applied_index)
+
+    # -- unsealing --
+
+    def reset_progress(self) -> None:
+        """Discard the entered shares, and a complete key that still waits for this node's state."""
+        self._unsealer.progress.reset()
+        self._opening.stop()
+
+    async def unseal(self, key: str, *, is_migration: bool = False) -> None:
+        """Enter one share, in hex or base64; the last required one unseals this node.
+
+        A joining node first proves with the key that it may join, and becomes a member. If its state arrives after this
+        returns, unsealing continues by itself. With `is_migration`, this node migrates the seal once it is active.
+
+        Raises:
+            InvalidRequest: the share is malformed, the combined shares are wrong, or there is nothing to unseal.
+            SealFailed: the shares are recovery keys, and the key service does not work.
+        """
+        if not self.is_initialized:
+            raise InvalidRequest(NOT_INITIALIZED)
+        if self.vault.replica.standing is Standing.REMOVED:
+            raise Unavailable(REMOVED)
+        await self._unsealer.enter(key, is_migration=is_migration)
+
+    def _clear_record_changed(self, _index: int, key: bytes) -> None:
+        """Handle changes of the feed: a state that arrives, and a keyring that another node has rotated."""
+        self._opening.state_changed()
+        self._unsealer.automatic.wake()
+        if key == SEAL_CONFIG_KEY:
+            self._unsealer.seal_config_changed()
+        keys = self.vault.keys
+        if key == KEYRING_KEY and keys is not None and not keys.refresh(self.vault.store):
+            self.vault.on_unknown_keyring()
+
+    def _state_replaced(self) -> None:
+        self.announce()
+        self._unsealer.automatic.wake()
+        self._cancel_ceremonies()
+        self._opening.state_changed()
+        self._use_rules()
+
+    # -- data of the unsealed state for this node's part in the cluster --
+
+    def _sealed_changed(self) -> None:
+        self.announce()
+        self._unsealer.automatic.wake()
+        self._unsubscribe_rules()
+        self._unsubscribe_rules = lambda: None
+        keys = self.vault.keys
+        if keys is not None:
+            prefix = area_id(keys.barrier, AREA_CLUSTER)
+            self._unsubscribe_rules = self.vault.store.overlay.subscribe(prefix, lambda _index, _key: self._use_rules())
+            self._use_rules()
+
+    def _use_rules(self) -> None:
+        """Apply the stored rules of autopilot."""
+        services = self._reading()
+        if services is None:
+            return
+        try:
+            rules = read_rules(services)
+        except StorageError as error:  # called by the feed, which must not be blocked; the old rules remain
+            self.vault.failure(error)
+            return
+        if rules != self.autopilot:
+            self.autopilot = rules
+            self.vault.membership.judge_by(rules)
+
+    def _authority_key(self) -> bytes | None:
+        services = self._reading()
+        return None if services is None else services.area(AREA_CLUSTER).get(AUTHORITY_KEY)
+
+    def _became_active(self) -> None:
+        self.resealing.upkeep.wake()
+        if self._authorizing is not None:
+            self._authorizing.cancel()
+        self._authorizing = self.vault.spawn(self._keep_authority())
+
+    async def _keep_authority(self) -> None:
+        """Ensure that the state holds the key of this node's own authority.
+
+        After restoring a snapshot of another cluster, it holds that cluster's key. This node then creates a new authority,
+        and stores it first for itself, then in the state. If it is interrupted in between, the two still differ, and it tries
+        again. The keyring also gets a new key term, because the number of records that the other cluster has sealed with the
+        old ones is unknown.
+        """
+        while self.vault.is_active:
+            try:
+                if await self._has_own_authority():
+                    return
+            except NotAlone as error:
+                log.error("no node can join, and no certificate can be renewed", extra={"reason": str(error)})  # noqa: TRY400
+                return
+            except (ClusterError, RequestError, StorageError) as error:
+                log.warning("cannot store the cluster's authority yet", extra={"reason": str(error)})
+            await asyncio.sleep(AUTHORITY_RETRY_SECONDS)
+
+    async def _has_own_authority(self) -> bool:
+        vault = self.vault
+        stored = self._authority_key()
+        if stored is None:
+            return False
+        own = await vault.membership.own_authority(stored)
+        if own == stored:
+            return True
+        keys, transaction = vault.serving_keys(), vault.store.writing()
+        services = vault.services(keys, transaction)
+        services.area(AREA_CLUSTER).put(AUTHORITY_KEY, own)
+        rotate(services, keys)
+        return await settlement_of(lambda done: vault.store.commit(transaction, done)) is Settlement.COMMITTED
+
+    # -- ceremonies --
+
+    def lock_root_key(self, services: Services, root_key: bytes) -> None:
+        """Replace the root key, and keep the unseal key (a `succession.RootKeyWriter`).
+
+        Raises:
+            InvalidRequest: the present key shares were never entered at an active node.
+        """
+        lock = present_lock(services, self.vault.serving_keys().lock)
+        if lock is None:
+            raise InvalidRequest(NO_LOCK)
+        services.transaction.put(ROOT_KEY_KEY, lock_root_key(lock, root_key))
+
+    def _became_standby(self) -> None:
+        """Discard ceremonies and changes that were only proposed: both belong to the leader."""
+        self._cancel_ceremonies()
+        self.succession.take_newest()
+
+    def _cancel_ceremonies(self) -> None:
+        self.rekey.cancel()
+        self.recovery_rekey.cancel()
+        self.root_generation.cancel()
+
+    # -- sealing --
+
+    async def seal(self) -> None:
+        """Hand over leadership if this node leads, then discard its keys."""
+        if self.vault.replica.standing is Standing.LEADER:
+            with contextlib.suppress(ClusterError):  # without a successor, the node is sealed all the same
+                await self.vault.membership.step_down()
+        self._unsealer.hold()
+        self.reset_progress()
+        self.succession.stop_following()
+        self.vault.seal()
+
+    # -- joining: the new node --
+
+    async def begin_join(self, target: JoinTarget, *, is_voter: bool = True, keep_trying: bool = False) -> None:
+        """Contact a cluster in order to join it. A member that misses others exchanges addresses; else nothing happens.
+
+        Raises:
+            InternalError: the cluster did not answer, and no further attempts were requested.
+            RequestError: likewise, if a node with an automatic seal could not become a member.
+        """
+        if self.vault.replica.standing is Standing.DETACHED:
+            await self._joiner.begin(target, is_voter=is_voter, keep_trying=keep_trying)
+            if not keep_trying:
+                await self._unsealer.join_now()
+        else:
+            await self._finder.begin(target, keep_trying=keep_trying)
+
+    def retry_join(self, targets: Sequence[JoinTarget], *, is_voter: bool = True) -> None:
+        """Contact these nodes repeatedly: to join, until one answers; as a member, whenever it misses others."""
+        self._joiner.retry(targets, is_voter=is_voter)
+        self._finder.look(targets)
+
+    def _may_join(self) -> bool:
+        return self.vault.replica.standing is Standing.DETACHED and not self._is_initializing
+
+    # -- joining: the cluster --
+
+    def make_challenge(self, node_id: str, now_ns: int) -> bytes:
+        """Return a challenge that only a holder of the unseal key can open; on the leader."""
+        return unsealing.make_challenge(
+            self._secret(JOIN_KEY), node_id, now_seconds=now_ns // 1_000_000_000, random=os.urandom
+        )
+
+    async def admit(
+        self,
+        *,
+        node_id: str,
+        proof: bytes,
+        cluster_address: str,
+        request_pem: bytes,
+        incarnation: bytes,
+        is_voter: bool,
+        protocol: int,
+        now_ns: int,
+    ) -> JoinTicket:
+        """Admit a node that has opened its challenge; on the leader.
+
+        Raises:
+            InvalidRequest: the proof is wrong, or the node cannot be a member; the message says why.
+        """
+        petition = unsealing.Petition(cluster_address, request_pem, incarnation, is_voter)
+        now_seconds = now_ns // 1_000_000_000
+        if not unsealing.is_proof(self._secret(JOIN_KEY), node_id, proof, petition, now_seconds=now_seconds):
+            raise InvalidRequest("invalid answer given: this node does not hold the cluster's unseal key")
+        if self._authorizing is not None:
+            await asyncio.wait([self._authorizing], timeout=AUTHORITY_SECONDS_MAX)
+        if self.vault.store.is_changing_keys:
+            raise Unavailable(RESTORING)
+        self.vault.admitting += 1
+        try:
+            return await self.vault.membership.admit(
+                node_id=node_id,
+                cluster_address=cluster_address,
+                request_pem=request_pem,
+                incarnation=incarnation,
+                is_voter=is_voter,
+                protocol=protocol,
+                authority_key_pem=self._secret(AUTHORITY_KEY),
+            )
+        except JoinRefused as error:
+            raise InvalidRequest(str(error)) from error
+        except NoQuorum as error:
+            raise Unavailable(str(error)) from error
+        finally:
+            self.vault.admitting -= 1
+
+    def _secret(self, name: str) -> bytes:
+        services = self._reading()
+        if services is None:
+            raise NotLeader
+        secret = services.area(AREA_CLUSTER).get(name)
+        assert secret is not None, "written when the cluster was founded"
+        return secret

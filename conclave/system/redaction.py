@@ -1,0 +1,36 @@
+"""Hides fields of the answers that need no token, for listeners with `redact_…`. A client with a valid token sees them.
+
+Source: Vault's page "TCP listener"; answers measured on a real server.
+"""
+
+from typing import Any, Final
+
+from conclave.core.context.system_context import find_token
+from conclave.core.node.vault import Vault
+from conclave.sdk.engine import Request
+from conclave.storage.errors import StorageError
+
+ADDRESSES: Final = ("leader_address", "leader_cluster_address")
+CLUSTER_NAME: Final = ("cluster_name",)
+VERSION: Final = ("version", "build_date", "commit_date")
+
+
+def redacted(data: dict[str, Any], request: Request, vault: Vault) -> dict[str, Any]:
+    """Return an answer for the request's client: hidden fields are empty, and the cluster's name is left out."""
+    hidden = request.redacted
+    if not hidden or _has_valid_token(request, vault):
+        return data
+    return {
+        name: "" if name in hidden else value
+        for name, value in data.items()
+        if not (name in hidden and name in CLUSTER_NAME)
+    }
+
+
+def _has_valid_token(request: Request, vault: Vault) -> bool:
+    if vault.keys is None or not request.token:
+        return False
+    try:
+        return find_token(vault.services(vault.keys, vault.store.reading()), request.token) is not None
+    except StorageError:  # these paths must answer on a damaged node, too
+        return False

@@ -1,0 +1,111 @@
+"""The `sys/` backend: one engine, combined from one file per topic.
+
+    seal        init, seal-status, unseal, seal          raft      leader, ha-status, step-down, storage/raft
+    health      health, host-info, state/sanitized       keyring   key-status, rotate
+    mounts      mounts, auth, remount, internal/ui       policies  policies, capabilities
+    leases      leases                                   tools     wrapping, tools, loggers
+    audit       audit, audit-hash                        usage     version-history, locked-users
+    ceremonies  generate-root                            telemetry  metrics
+    rekeying    rotate/root, rotate/recovery, rekey
+    snapshots   storage/raft/snapshot                passwords  policies/password
+    quotas      quotas                                  configuration  config/cors, reload, headers
+    inspection  internal/inspect, raw                monitor   monitor, in-flight-req
+    mfa         mfa/validate                            namespaces, namespace_seals  namespaces
+    plugins     plugins                              absent    replication, experiments, well-known …
+    activity    internal/counters/activity           billing   billing
+
+For a new topic, add a file with a class of operations, and a line in the bases of `System`.
+"""
+
+from collections.abc import Awaitable, Callable, Mapping
+from pathlib import Path
+from typing import Any
+
+from conclave.system.backup.snapshots import Snapshots
+from conclave.system.lifecycle import Lifecycle
+from conclave.system.routes.absent import AbsentOperations
+from conclave.system.routes.activity import ActivityOperations
+from conclave.system.routes.audit import AuditOperations
+from conclave.system.routes.billing import BillingOperations
+from conclave.system.routes.ceremonies import CeremonyOperations
+from conclave.system.routes.configuration import ConfigurationOperations, no_configuration
+from conclave.system.routes.explanations import ExplainOperations
+from conclave.system.routes.health import HealthOperations
+from conclave.system.routes.inspection import Diagnostics, InspectionOperations
+from conclave.system.routes.keyring import KeyringOperations
+from conclave.system.routes.leases import LeaseOperations
+from conclave.system.routes.mfa import MfaOperations
+from conclave.system.routes.monitor import MonitorOperations, Watch, no_log
+from conclave.system.routes.mounts import MountOperations
+from conclave.system.routes.namespace_seals import NamespaceSealOperations
+from conclave.system.routes.namespaces import NamespaceLockOperations, NamespaceOperations
+from conclave.system.routes.passwords import PasswordOperations
+from conclave.system.routes.plugins import PluginOperations
+from conclave.system.routes.policies import PolicyOperations
+from conclave.system.routes.quotas import QuotaOperations
+from conclave.system.routes.raft import RaftOperations
+from conclave.system.routes.rekeying import RekeyOperations
+from conclave.system.routes.seal import SealOperations
+from conclave.system.routes.snapshots import SnapshotOperations
+from conclave.system.routes.specs import SpecOperations
+from conclave.system.routes.telemetry import TelemetryOperations
+from conclave.system.routes.tools import ToolOperations
+from conclave.system.routes.usage import UsageOperations
+
+
+class System(
+    SealOperations,
+    RaftOperations,
+    HealthOperations,
+    KeyringOperations,
+    MountOperations,
+    ExplainOperations,  # before the policies, whose paths take any name
+    PolicyOperations,
+    LeaseOperations,
+    ToolOperations,
+    SpecOperations,
+    AuditOperations,
+    CeremonyOperations,
+    RekeyOperations,
+    UsageOperations,
+    TelemetryOperations,
+    SnapshotOperations,
+    PasswordOperations,
+    QuotaOperations,
+    ConfigurationOperations,
+    InspectionOperations,
+    MonitorOperations,
+    MfaOperations,
+    PluginOperations,
+    AbsentOperations,
+    ActivityOperations,
+    BillingOperations,
+    NamespaceOperations,  # its paths take any name, and the paths of later classes are tried first
+    NamespaceSealOperations,
+    NamespaceLockOperations,
+):
+    """The engine of `sys/`.
+
+    Args:
+        lifecycle: of this node.
+        sanitized_config: this node's configuration without its secrets, for config/state/sanitized.
+        spool_folder: folder for uploaded snapshots while they are checked; None: that of temporary files.
+        diagnostics: the enabled diagnostic paths.
+    """
+
+    type = "system"
+
+    def __init__(
+        self,
+        lifecycle: Lifecycle,
+        sanitized_config: Mapping[str, Any] | None = None,
+        spool_folder: Path | None = None,
+        diagnostics: Diagnostics | None = None,
+    ) -> None:
+        self.lifecycle = lifecycle
+        self.sanitized_config = sanitized_config or {}
+        self.diagnostics = diagnostics or Diagnostics()
+        self.watch_log: Watch = no_log
+        self.watchers = 0
+        self.reload_configuration: Callable[[str], Awaitable[None]] = no_configuration
+        self.snapshots = Snapshots(lifecycle.vault, spool_folder)

@@ -1,0 +1,57 @@
+"""The status of Vault's features that this server does not have. Clients ask for it before they use one.
+
+Each answer is that of a Vault on which the feature is off or empty; none can be turned on. Recorded from a real server.
+"""
+
+from conclave.sdk.engine import Context, Engine, Response, operation
+from conclave.sdk.errors import NotFound
+
+
+class AbsentOperations(Engine):
+    """The part of `sys/` about absent features; mixed into `System`."""
+
+    type = "system-absent"
+
+    @operation("replication/status", read=True, authenticated=False)
+    def replication_status(self, ctx: Context) -> Response:
+        """Show that there is no replication between clusters."""
+        del ctx
+        return Response({"mode": "disabled"})
+
+    @operation("experiments", read=True)
+    def list_experiments(self, ctx: Context) -> Response:
+        """List the experimental features: there are none."""
+        del ctx
+        return Response({"available": [], "enabled": []})
+
+    @operation("activation-flags", read=True)
+    def list_activation_flags(self, ctx: Context) -> Response:
+        """List the features that an operator has activated: none needs that."""
+        del ctx
+        return Response({"activated": []})
+
+    @operation("well-known", read=True)
+    def read_redirects(self, ctx: Context) -> Response:
+        """Show the redirects below `/.well-known/`: no engine has one."""
+        del ctx
+        return Response({})
+
+    @operation("well-known", list=True)
+    @operation("well-known/{label...}", read=True)
+    def find_redirect(self, ctx: Context, label: str = "") -> Response:
+        """Refuse: there is no such redirect."""
+        del ctx, label
+        raise NotFound
+
+    @operation("internal/ui/feature-flags", read=True, authenticated=False)
+    def list_feature_flags(self, ctx: Context) -> Response:
+        """List the feature flags for a user interface: there are none."""
+        del ctx
+        return Response({"feature_flags": None}, is_bare=True)
+
+    @operation("internal/ui/authenticated-messages", read=True, authenticated=False)
+    @operation("internal/ui/unauthenticated-messages", read=True, authenticated=False)
+    def list_messages(self, ctx: Context) -> Response:
+        """List the messages for a user interface: there are none."""
+        del ctx
+        return Response({})

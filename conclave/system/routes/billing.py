@@ -1,0 +1,107 @@
+"""sys/billing/overview: the present number of secrets, roles and keys in all namespaces, in the form of Vault's report.
+
+Nothing is billed, and nothing is stored: each request counts, through the engines' own listings. So the report has the
+present month only, and lacks Vault's figures about calls and certificates. JSON recorded from a real server.
+"""
+
+import re
+from collections import Counter
+from itertools import chain
+from typing import Annotated, Any, Final, NamedTuple
+
+from msgspec import Meta, Struct
+
+from conclave.core.background.job_context import ErrandContext
+from conclave.core.context.system_context import VaultContext
+from conclave.core.request.activity import month_name, month_of
+from conclave.core.request.namespace_routing import open_namespaces
+from conclave.formats.timestamps import rfc3339
+from conclave.sdk.cooperative import in_turns
+from conclave.sdk.engine import Engine, Operation, Response, operation
+from conclave.sdk.errors import InvalidRequest, NotFound
+from conclave.sdk.fields.ignored import idle
+from conclave.sdk.listing import MERGED_AT_ONCE
+from conclave.system.lifecycle import Lifecycle
+
+AT_ONCE: Final = 8
+"""Mounts or namespaces counted before other requests get a turn."""
+_MONTH: Final = re.compile(r"\d{4}-(0[1-9]|1[0-2])", re.ASCII)
+
+
+class _Listing(NamedTuple):
+    metric: str
+    type: str
+    path: str
+    operation: Operation = Operation.LIST
+
+
+_LISTINGS: Final = {
+    "kv": [_Listing("static_secrets", "kv", "", Operation.SCAN)],
+    "kv-v2": [_Listing("static_secrets", "kv", "metadata", Operation.SCAN)],
+    "database": [
+        _Listing("dynamic_roles", "database_dynamic", "roles"),
+        _Listing("auto_rotated_roles", "database_static", "static-roles"),
+    ],
+    "kubernetes": [_Listing("dynamic_roles", "kubernetes_dynamic", "roles")],
+    "ldap": [
+        _Listing("dynamic_roles", "ldap_dynamic", "role"),
+        _Listing("auto_rotated_roles", "ldap_static", "static-role"),
+    ],
+    "rabbitmq": [_Listing("dynamic_roles", "rabbitmq_dynamic", "roles")],
+    "totp": [_Listing("managed_keys", "totp", "keys")],
+}
+"""What counts, by `Mount.engine_key`."""
+
+
+class Months(Struct):
+    """The months of a report."""
+
+    start_month: Annotated[str, Meta(description="The first one, as `2026-12`.")] = ""
+    end_month: Annotated[str, Meta(description="The last one.")] = ""
+    refresh_data: Annotated[bool, idle("each report is counted when it is read")] = False
+
+
+class BillingOperations(Engine):
+    """The billing part of `sys/`; mixed into `System`, which provides the lifecycle."""
+
+    type = "system-billing"
+    lifecycle: Lifecycle
+
+    @operation("billing/overview", read=Months, writes=True)
+    async def billing_overview(self, ctx: VaultContext, body: Months) -> Response:
+        """Count the secrets, roles and TOTP keys of all unsealed namespaces."""
+        if not all(_MONTH.fullmatch(given) for given in (body.start_month, body.end_month) if given):
+            raise InvalidRequest("start_month and end_month have the form YYYY-MM")
+        month = month_name(month_of(ctx.now_ns))
+        if not body.start_month <= month <= (body.end_month or month):
+            return Response({"months": []})
+        counts: dict[str, Counter[str]] = {}
+        for listing in chain.from_iterable(_LISTINGS.values()):
+            counts.setdefault(listing.metric, Counter())[listing.type] = 0
+        async for services in in_turns(open_namespaces(ctx.services), AT_ONCE):
+            async for mount in in_turns(services.router.mounts, AT_ONCE):
+                for listing in () if mount.is_auth else _LISTINGS.get(mount.engine_key, ()):
+                    context = self.lifecycle.vault.errands.context(mount, services)
+                    counts[listing.metric][listing.type] += await _count(context, listing, listing.path)
+        metrics = [_describe(name, by_type) for name, by_type in counts.items()]
+        return Response({"months": [{"month": month, "updated_at": rfc3339(ctx.now_ns), "usage_metrics": metrics}]})
+
+
+async def _count(context: ErrandContext, listing: _Listing, path: str) -> int:
+    """Count the names that an engine lists at a path and below it."""
+    match = context.engine.match(path, listing.operation)
+    assert match is not None, "the engine has this listing"
+    fields = {} if match.declaration.fields is None else {"body": match.declaration.fields()}
+    try:
+        answer = getattr(context.engine, match.declaration.handler_name)(context, **match.arguments, **fields)
+        names = (answer if isinstance(answer, Response) else await answer).data.get("keys", [])
+    except NotFound:
+        return 0
+    folders = [name async for name in in_turns(names, MERGED_AT_ONCE) if name.endswith("/")]
+    below = [await _count(context, listing, f"{path}/{name[:-1]}") async for name in in_turns(folders, AT_ONCE)]
+    return len(names) - len(folders) + sum(below)
+
+
+def _describe(name: str, by_type: Counter[str]) -> dict[str, Any]:
+    details = [{"count": count, "type": kind} for kind, count in by_type.items()]
+    return {"metric_name": name, "metric_data": {"metric_details": details, "total": by_type.total()}}

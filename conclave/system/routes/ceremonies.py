@@ -1,0 +1,213 @@
+"""sys/generate-root-token and sys/generate-root, and the parts that they share with `rekeying.py`.
+
+Each ceremony has two families of paths. OpenBao's answer with the envelope. Vault's answer without it, and are the ones that
+the leader's configuration can open to clients without a token (`Allowances`).
+"""
+
+from collections.abc import Callable, Coroutine
+from typing import Annotated, Any, TypeAlias
+
+from msgspec import Meta, Struct
+
+from conclave.core.context.system_context import VaultContext
+from conclave.formats.text import clean_value, one_word
+from conclave.sdk.engine import Engine, Response, Step, operation
+from conclave.sdk.errors import InvalidRequest
+from conclave.storage.barrier.seal import SealConfig
+from conclave.system.lifecycle import Lifecycle
+from conclave.system.unseal.ceremonies import (
+    OTP_CHARACTERS,
+    NewToken,
+    RootGeneration,
+    create_root_token,
+    new_token_text,
+)
+from conclave.system.unseal.pgp_keys import encrypt_token
+from conclave.system.unseal.recovery_keys import NO_RECOVERY_KEYS
+
+Started: TypeAlias = Response | Coroutine[Any, Any, Response | Step]
+"""The answer to the start of a ceremony; it waits if there are PGP keys."""
+
+
+class GiveShare(Struct):
+    """One share."""
+
+    key: Annotated[str, Meta(description="The share, in hex or base64.")] = ""
+    nonce: Annotated[str, Meta(description="Nonce of the ceremony.")] = ""
+
+
+class StartGeneration(Struct):
+    """The new root token."""
+
+    otp: Annotated[str, Meta(description="A one-time password; by default, the server generates it.")] = ""
+    pgp_key: Annotated[
+        str, Meta(description="A PGP public key that encrypts the token instead, Base64 or armored.")
+    ] = ""
+
+
+class QuorumOperations(Engine):
+    """The common parts of all ceremonies."""
+
+    type = "system-quorum"
+    lifecycle: Lifecycle
+
+    @property
+    def _seal_config(self) -> SealConfig:
+        config = self.lifecycle.seal_config()
+        assert config is not None, "an unsealed node knows it"
+        return config
+
+    @property
+    def _required(self) -> int:
+        return self._seal_config.secret_threshold
+
+    def _require_shares(self) -> None:
+        if not self._required:
+            raise InvalidRequest(NO_RECOVERY_KEYS)
+
+    @staticmethod
+    def _check_share(body: GiveShare) -> str:
+        """Check that there is a share, and return the nonce without surrounding white space."""
+        if not clean_value(body.key):
+            raise InvalidRequest("'key' must be specified in request body as JSON")
+        return one_word(body.nonce)
+
+
+class CeremonyOperations(QuorumOperations):
+    """The generation of root tokens in `sys/`; mixed into `System`."""
+
+    type = "system-ceremonies"
+
+    # -- OpenBao's paths --
+
+    @operation("generate-root-token/attempt", read=True, writes=True)
+    def read_root_token_attempt(self, ctx: VaultContext) -> Response:
+        """Show the progress of generating a root token."""
+        del ctx
+        return Response(self._generation_status(""))
+
+    @operation("generate-root-token/attempt", update=StartGeneration)
+    def start_root_token_attempt(self, ctx: VaultContext, body: StartGeneration) -> Started:
+        """Start the generation of a root token."""
+        return self._start_generation(ctx, body, lambda otp: Response(self._generation_status(otp)))
+
+    @operation("generate-root-token/attempt", delete=True)
+    def cancel_root_token_attempt(self, ctx: VaultContext) -> Response:
+        """Cancel the generation of a root token."""
+        del ctx
+        self._generation.cancel()
+        return Response()
+
+    @operation("generate-root-token/update", update=GiveShare)
+    def update_root_token_attempt(self, ctx: VaultContext, body: GiveShare) -> Response:
+        """Enter one key share."""
+        fingerprint = self._generation.fingerprint
+        encoded = self._give_for_root(ctx, body)
+        is_complete = bool(encoded)
+        data = {
+            "complete": is_complete,
+            "encoded_token": encoded,
+            "nonce": body.nonce,
+            "pgp_fingerprint": fingerprint,
+            "progress": self._required if is_complete else self._generation.progress,
+            "required": self._required,
+            "started": True,
+        }
+        return Response(data)
+
+    # -- Vault's paths --
+
+    @operation("generate-root", read=True, writes=True)
+    @operation("generate-root/attempt", read=True, writes=True)
+    def read_root_generation(self, ctx: VaultContext) -> Response:
+        """Show the progress of generating a root token."""
+        del ctx
+        return Response(self._bare_generation_status(), is_bare=True)
+
+    @operation("generate-root", update=StartGeneration)
+    @operation("generate-root/attempt", update=StartGeneration)
+    def start_root_generation(self, ctx: VaultContext, body: StartGeneration) -> Started:
+        """Start the generation of a root token."""
+        return self._start_generation(
+            ctx, body, lambda otp: Response(self._bare_generation_status(otp=otp), is_bare=True)
+        )
+
+    @operation("generate-root", delete=True)
+    @operation("generate-root/attempt", delete=True)
+    def cancel_root_generation(self, ctx: VaultContext) -> Response:
+        """Cancel the generation of a root token."""
+        del ctx
+        self._generation.cancel()
+        return Response()
+
+    @operation("generate-root/update", update=GiveShare)
+    def update_root_generation(self, ctx: VaultContext, body: GiveShare) -> Response:
+        """Enter one key share."""
+        fingerprint = self._generation.fingerprint
+        data = self._bare_generation_status(nonce=body.nonce, encoded=self._give_for_root(ctx, body))
+        return Response(data | {"pgp_fingerprint": fingerprint, "otp_length": 0}, is_bare=True)
+
+    # -- common parts --
+
+    @property
+    def _generation(self) -> RootGeneration:
+        return self.lifecycle.root_generation
+
+    def _start_generation(self, ctx: VaultContext, body: StartGeneration, answer: Callable[[str], Response]) -> Started:
+        """Start, and return the `answer` for the generated one-time password."""
+        self._require_shares()
+        self._generation.check()
+        otp = clean_value(body.otp)
+        if not body.pgp_key:
+            return answer(self._generation.start(otp, ctx.random))
+        if otp:
+            raise InvalidRequest("give either otp or pgp_key, not both")
+        return self._start_for_pgp(ctx, body.pgp_key, answer)
+
+    async def _start_for_pgp(self, ctx: VaultContext, key: str, answer: Callable[[str], Response]) -> Step:
+        text = new_token_text(ctx.random)
+        token = NewToken.for_pgp(text, await encrypt_token("pgp_key", key, text))
+
+        def start(_: object) -> Response:
+            self._generation.start_for(token, ctx.random)
+            return answer("")
+
+        return start
+
+    def _give_for_root(self, ctx: VaultContext, body: GiveShare) -> str:
+        """Return the encrypted root token after the last share; empty before."""
+        nonce = self._check_share(body)
+        token = self._generation.give(body.key, nonce, self._required, self.lifecycle.resealing.verify)
+        if token is None:
+            return ""
+        create_root_token(ctx.services, token.text)
+        return token.encoded
+
+    def _generation_status(self, otp: str) -> dict[str, Any]:
+        generation = self._generation
+        status: dict[str, Any] = {
+            "complete": False,
+            "otp": otp,
+            "otp_length": OTP_CHARACTERS,
+            "progress": generation.progress,
+            "required": self._required,
+            "started": generation.is_started,
+        }
+        return status | (
+            {"nonce": generation.nonce, "pgp_fingerprint": generation.fingerprint} if generation.is_started else {}
+        )
+
+    def _bare_generation_status(self, *, nonce: str = "", encoded: str = "", otp: str = "") -> dict[str, Any]:
+        generation = self._generation
+        return {
+            "nonce": nonce or generation.nonce,
+            "started": generation.is_started or bool(encoded),
+            "progress": self._required if encoded else generation.progress,
+            "required": self._required,
+            "complete": bool(encoded),
+            "encoded_token": encoded,
+            "encoded_root_token": encoded,
+            "pgp_fingerprint": generation.fingerprint,
+            "otp": otp,
+            "otp_length": OTP_CHARACTERS,
+        }

@@ -1,0 +1,205 @@
+"""sys/config: CORS, headers of the user interface, audited request headers, and reloading a node.
+
+`core/state/cluster_settings.py` has the settings. Source: Vault's API pages "sys/config/cors", "sys/config/ui" and
+"sys/config/auditing"; messages recorded from a real server.
+"""
+
+import re
+from collections.abc import Awaitable, Callable
+from typing import Annotated, Any, Final
+
+from msgspec import Meta, Struct
+
+from conclave.core.context.system_context import VaultContext
+from conclave.core.state.cluster_settings import CORS_HEADERS, Cors, HeaderNames, Settings, UiHeaders
+from conclave.core.state.view import AREA_SETTINGS
+from conclave.sdk.engine import Context, Engine, Response, operation
+from conclave.sdk.errors import InvalidRequest, NotFound
+
+_HEADER_NAME: Final = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]{1,256}")
+"""A token of RFC 9110, section 5.6.2."""
+_HEADER_VALUE: Final = re.compile(r"[\t\x20-\x7e\x80-\xff]{0,4096}")
+
+
+async def no_configuration(_subsystem: str) -> None:
+    """Refuse a reload: a vault without a server has no configuration."""
+    raise InvalidRequest("this server has no configuration to reload")
+
+
+class CorsFields(Struct):
+    """The web pages that may send requests."""
+
+    enable: Annotated[bool, Meta(description="Whether to allow cross-origin requests.")] = True
+    allowed_origins: Annotated[list[str], Meta(description='Origins such as "https://a.example", or "*" alone.')] = []
+    allowed_headers: Annotated[
+        list[str], Meta(description="Request headers to allow in addition to the usual ones.")
+    ] = []
+    allow_credentials: Annotated[bool, Meta(description="Whether browsers may send cookies and certificates.")] = False
+
+
+class AuditedHeader(Struct):
+    """How a request header is audited."""
+
+    hmac: Annotated[bool, Meta(description="Whether its value is hashed.")] = False
+
+
+class HeaderValues(Struct):
+    """Values of a header."""
+
+    values: Annotated[list[str], Meta(description="The values.")] = []
+    multivalue: Annotated[bool, Meta(description="No effect: all values are always stored.")] = False
+
+
+class HeaderQuery(Struct):
+    """Options for reading a header."""
+
+    multivalue: Annotated[bool, Meta(description="Show all values instead of the first.")] = False
+
+
+class ConfigurationOperations(Engine):
+    """The part of `sys/` with settings of the whole server; mixed into `System`."""
+
+    type = "system-configuration"
+    reload_configuration: Callable[[str], Awaitable[None]]
+
+    @operation("config/reload/{subsystem}", update=True, sudo=True, is_local=True)
+    async def reload(self, ctx: Context, subsystem: str) -> Response:
+        """Reload a part of this node's configuration."""
+        del ctx
+        await self.reload_configuration(subsystem)
+        return Response()
+
+    # web pages
+
+    @operation("config/cors", read=True, sudo=True)
+    def read_cors(self, ctx: VaultContext) -> Response:
+        """Show the settings for cross-origin requests."""
+        cors = _settings(ctx).cors
+        if not cors.allowed_origins:
+            return Response({"enabled": False}, is_doubled=True)
+        shown = {
+            "allow_credentials": cors.allow_credentials,
+            "allowed_headers": [*CORS_HEADERS, *cors.allowed_headers],
+            "allowed_origins": cors.allowed_origins,
+            "enabled": True,
+        }
+        return Response(shown, is_doubled=True)
+
+    @operation("config/cors", update=CorsFields, sudo=True)
+    def write_cors(self, ctx: VaultContext, body: CorsFields) -> Response:
+        """Allow cross-origin requests."""
+        if not body.enable:
+            _settings(ctx).cors = Cors()
+            return Response()
+        if not body.allowed_origins:
+            raise InvalidRequest(_failed("at least one origin or the wildcard must be provided"))
+        if "*" in body.allowed_origins and len(body.allowed_origins) > 1:
+            raise InvalidRequest(_failed("to allow all origins the '*' must be the only value for allowed_origins"))
+        for origin in body.allowed_origins:
+            _check_value("allowed_origins", origin)
+        for name in body.allowed_headers:
+            _check_name(name)
+        _settings(ctx).cors = Cors(body.allowed_origins, body.allowed_headers, body.allow_credentials)
+        return Response()
+
+    @operation("config/cors", delete=True, sudo=True)
+    def delete_cors(self, ctx: VaultContext) -> Response:
+        """Refuse all cross-origin requests."""
+        _settings(ctx).cors = Cors()
+        return Response()
+
+    # headers in audit records
+
+    @operation("config/auditing/request-headers", read=True, sudo=True)
+    def list_audited_headers(self, ctx: VaultContext) -> Response:
+        """List the request headers in audit records."""
+        hashed = _settings(ctx).audited_headers.hashed
+        return Response({"headers": {name: {"hmac": hashed[name]} for name in sorted(hashed)}}, is_doubled=True)
+
+    @operation("config/auditing/request-headers/{header}", read=True, sudo=True)
+    def read_audited_header(self, ctx: VaultContext, header: str) -> Response:
+        """Show how a request header is audited."""
+        hashed = _settings(ctx).audited_headers.hashed.get(header.lower())
+        if hashed is None:
+            raise InvalidRequest("Could not find header in config")
+        return Response({header: {"hmac": hashed}}, is_doubled=True)
+
+    @operation("config/auditing/request-headers/{header}", update=AuditedHeader, sudo=True)
+    def write_audited_header(self, ctx: VaultContext, header: str, body: AuditedHeader) -> Response:
+        """Include a request header in audit records."""
+        _check_name(header)
+        settings = _settings(ctx)
+        settings.audited_headers = HeaderNames(settings.audited_headers.hashed | {header.lower(): body.hmac})
+        return Response()
+
+    @operation("config/auditing/request-headers/{header}", delete=True, sudo=True)
+    def delete_audited_header(self, ctx: VaultContext, header: str) -> Response:
+        """Remove a request header from audit records."""
+        settings = _settings(ctx)
+        left = {name: value for name, value in settings.audited_headers.hashed.items() if name != header.lower()}
+        settings.audited_headers = HeaderNames(left)
+        return Response()
+
+    # headers of the interface
+
+    @operation("config/ui/headers", list=True, sudo=True)
+    def list_ui_headers(self, ctx: VaultContext) -> Response:
+        """List the headers of answers below /ui/."""
+        names = sorted(_settings(ctx).ui_headers.values)
+        if not names:
+            raise NotFound
+        return Response({"keys": names})
+
+    @operation("config/ui/headers/{header}", read=HeaderQuery, sudo=True)
+    def read_ui_header(self, ctx: VaultContext, header: str, body: HeaderQuery) -> Response:
+        """Show a header of answers below /ui/."""
+        values = _settings(ctx).ui_headers.values.get(_canonical(header))
+        if not values:
+            raise NotFound
+        shown: dict[str, Any] = {"values": values} if body.multivalue else {"value": values[0]}
+        return Response(shown)
+
+    @operation("config/ui/headers/{header}", update=HeaderValues, sudo=True)
+    def write_ui_header(self, ctx: VaultContext, header: str, body: HeaderValues) -> Response:
+        """Set a header of answers below /ui/."""
+        if not body.values:
+            raise InvalidRequest("header and values must be specified")
+        _check_name(header)
+        if header.lower().startswith("x-vault-"):
+            raise InvalidRequest("X-Vault headers cannot be set")
+        for value in body.values:
+            _check_value(header, value)
+        settings = _settings(ctx)
+        settings.ui_headers = UiHeaders(settings.ui_headers.values | {_canonical(header): body.values})
+        return Response()
+
+    @operation("config/ui/headers/{header}", delete=True, sudo=True)
+    def delete_ui_header(self, ctx: VaultContext, header: str) -> Response:
+        """Remove a header of answers below /ui/."""
+        settings = _settings(ctx)
+        left = {name: values for name, values in settings.ui_headers.values.items() if name != _canonical(header)}
+        settings.ui_headers = UiHeaders(left)
+        return Response()
+
+
+def _settings(ctx: VaultContext) -> Settings:
+    return Settings(ctx.services.area(AREA_SETTINGS))
+
+
+def _failed(text: str) -> str:
+    return f"1 error occurred:\n\t* {text}\n\n"
+
+
+def _canonical(name: str) -> str:
+    """Return a header's name in Go's canonical form: X-Frame-Options."""
+    return "-".join(part.capitalize() for part in name.split("-"))
+
+
+def _check_name(name: str) -> None:
+    if not _HEADER_NAME.fullmatch(name):
+        raise InvalidRequest(f"{name!r} is not a valid header name")
+
+
+def _check_value(name: str, value: str) -> None:
+    if not value or not _HEADER_VALUE.fullmatch(value):
+        raise InvalidRequest(f"a value of {name!r} is empty, too long or contains invalid characters")

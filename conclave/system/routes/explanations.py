@@ -1,0 +1,159 @@
+"""sys/policies/explain: why a request is allowed or refused. It exists in no other vault.
+
+`core/policy/explain.py` has the reasoning; this module finds the policies of a token, an entity, or a list of names.
+"""
+
+from functools import partial
+from typing import Annotated, Any, Final
+
+import msgspec
+from msgspec import Meta, Struct
+
+from conclave.core.context.system_context import (
+    Grounds,
+    VaultContext,
+    find_token,
+    grounds_of,
+    is_known_to_caller,
+    policies_of,
+    rights_of,
+)
+from conclave.core.leases.revocation import tokens_of
+from conclave.core.policy.explain import Explanation, Question, explain
+from conclave.core.policy.policies import parse_policy
+from conclave.core.routing.namespaces import Namespace
+from conclave.core.state.view import AREA_TOKENS
+from conclave.core.tokens.store import TokenRecord
+from conclave.sdk.engine import Engine, Later, Operation, Request, Response, operation
+from conclave.sdk.errors import InvalidRequest
+from conclave.system.lifecycle import Lifecycle
+
+OPERATIONS: Final = {"get": "read", "put": "update", "post": "update", "write": "update"}
+"""Other names that clients have for operations."""
+POLICIES_MAX: Final = 256
+RULES_AT_ONCE_MAX: Final = 200
+"""More rules are explained in a thread, because an explanation compiles them up to three times."""
+
+
+class Explain(Struct):
+    """A request, and who makes it: one of `token`, `accessor`, `entity_id` and `policies`; by default the client itself."""
+
+    path: Annotated[str, Meta(description="The path of the request.")] = ""
+    operation: Annotated[str, Meta(description="read, create, update, patch, delete, list or scan.")] = "read"
+    token: Annotated[str, Meta(description="A token.")] = ""
+    accessor: Annotated[str, Meta(description="The accessor of a token.")] = ""
+    entity_id: Annotated[str, Meta(description="An entity: only the policies of its identity count.")] = ""
+    policies: Annotated[list[str] | None, Meta(description="Names of policies.")] = None
+    document: Annotated[str, Meta(description="A policy that is not written yet, and counts besides `policies`.")] = ""
+    parameters: Annotated[
+        dict[str, Any] | None, Meta(description="The fields of the request, where rules restrict them.")
+    ] = None
+
+
+class ExplainOperations(Engine):
+    """The explanations' part of `sys/`; mixed into `System`."""
+
+    type = "system-explanations"
+    lifecycle: Lifecycle
+
+    @operation("policies/explain", update=Explain, writes=False)
+    def explain_access(self, ctx: VaultContext, body: Explain) -> Response | Later:
+        """Tell whether a request is allowed, which rule decides, and which rule would grant access."""
+        path = body.path.strip().removeprefix("/").removeprefix("v1/")
+        if not path:
+            raise InvalidRequest("missing path")
+        asked = _operation(body.operation)
+        grounds, home = _grounds(ctx, body)
+        whole_path = ctx.services.namespace.path + path
+        filled = dict(zip((path for each in grounds.policies for path in each.templates), grounds.filled, strict=True))
+        question = Question(
+            grounds.policies,
+            whole_path.removeprefix(home.path),
+            asked,
+            filled.get,
+            ctx.now_ns,
+            self._needs_sudo(ctx, path, asked),
+            body.parameters or {},
+        )
+        if not whole_path.startswith(home.path):
+            reason = f"the token belongs to the namespace {home.path!r}, and works only there and below"
+            return _answer(question, path, Explanation(is_allowed=False, reason=reason, deciding=[], outranked=[]))
+        if sum(len(policy.rules) for policy in grounds.policies) > RULES_AT_ONCE_MAX:
+            return _answer_later(ctx, question, path)
+        return _answer(question, path, explain(question))
+
+    def _needs_sudo(self, ctx: VaultContext, path: str, asked: Operation) -> bool:
+        usual = Operation.UPDATE if asked is Operation.CREATE else asked
+        request = Request("", usual, path, namespace=ctx.services.namespace.path)
+        plan, _, _ = self.lifecycle.vault.pipeline.route(request, ctx.services.root)
+        return plan.declaration is not None and plan.declaration.sudo
+
+
+async def _answer_later(ctx: VaultContext, question: Question, path: str) -> Response:
+    return _answer(question, path, await ctx.in_thread(partial(explain, question)))
+
+
+def _answer(question: Question, path: str, found: Explanation) -> Response:
+    return Response(
+        {
+            "allowed": found.is_allowed,
+            "deciding_rules": msgspec.to_builtins(found.deciding),
+            "grant": found.grant,
+            "operation": question.operation.value,
+            "outranked_rules": msgspec.to_builtins(found.outranked),
+            "path": path,
+            "policies": [policy.name for policy in question.policies],
+            "reason": found.reason,
+        }
+    )
+
+
+def _operation(name: str) -> Operation:
+    cleaned = name.strip().lower()
+    try:
+        return Operation(OPERATIONS.get(cleaned, cleaned))
+    except ValueError:
+        raise InvalidRequest(f"unknown operation {name!r}; there are {', '.join(Operation)}") from None
+
+
+def _grounds(ctx: VaultContext, body: Explain) -> tuple[Grounds, Namespace]:
+    """Return the policies that apply to the caller in question, and their namespace."""
+    given = [name for name in ("token", "accessor", "entity_id") if getattr(body, name)]
+    given += ["policies"] if body.policies is not None or body.document else []
+    if len(given) > 1:
+        raise InvalidRequest(f"only one of {' and '.join(given)} can be asked about at once")
+    if given == ["policies"]:
+        names = tuple(dict.fromkeys(name.lower() for name in body.policies or ()))
+        if len(names) > POLICIES_MAX:
+            raise InvalidRequest(f"at most {POLICIES_MAX} policies can be asked about at once")
+        grounds = grounds_of(ctx.services, names, "")
+        return _with_document(grounds, body.document) if body.document else grounds, ctx.services.namespace
+    if body.entity_id:
+        rights = rights_of(ctx.services, body.entity_id)
+        if not rights.is_good:
+            raise InvalidRequest("there is no such entity, or it is disabled")
+        return grounds_of(ctx.services, tuple(rights.policies), body.entity_id), ctx.services.namespace
+    record = _token(ctx, body)
+    home = ctx.services.above(record.namespace_id)
+    rights = rights_of(home, record.entity_id)
+    if not rights.is_good:
+        raise InvalidRequest("the token's entity is disabled or gone: every request is refused")
+    names = policies_of(record, rights)
+    return grounds_of(home, names, record.entity_id), home.namespace
+
+
+def _with_document(grounds: Grounds, text: str) -> Grounds:
+    parsed = parse_policy("document", text)
+    filled = (*grounds.filled, *(None for _ in parsed.templates))
+    return Grounds((*grounds.policies, parsed), filled)
+
+
+def _token(ctx: VaultContext, body: Explain) -> TokenRecord:
+    tokens, storage = tokens_of(ctx.services), ctx.services.area(AREA_TOKENS)
+    if body.accessor:
+        record = tokens.lookup_accessor(storage, body.accessor, ctx.now_ns)
+    else:
+        record = find_token(ctx.services, body.token or ctx.request.token)
+    if record is None or not is_known_to_caller(ctx, record):
+        raise InvalidRequest("the token is unknown, or it has ended")
+    return record

@@ -1,0 +1,162 @@
+"""sys/health, leader, host-info, config/state/sanitized: the state of this node.
+
+`health` works in every state of the node, and answers without the envelope; `system/health_codes.py` selects the status code.
+JSON recorded from a real server; source: Vault's API pages "sys/health" and "sys/host-info".
+"""
+
+import os
+import platform
+from collections.abc import Mapping
+from typing import Any, Final
+
+from msgspec import Struct
+
+from conclave.formats.durations import NANOSECONDS
+from conclave.formats.timestamps import rfc3339
+from conclave.sdk.auth.provider_health import ProviderHealth
+from conclave.sdk.engine import Context, Engine, Response, operation
+from conclave.storage.errors import Corrupt
+from conclave.system.health_codes import status_of
+from conclave.system.lifecycle import Lifecycle
+from conclave.system.redaction import redacted
+
+_NEVER: Final = "0001-01-01T00:00:00Z"
+"""Go's zero time, which Vault's standbys show."""
+_KIBIBYTE: Final = 1024
+_MEMORY_NAMES: Final = {"total": "MemTotal", "free": "MemFree", "available": "MemAvailable", "cached": "Cached"}
+
+
+class HealthParameters(Struct):
+    """The status codes for each state."""
+
+    standbyok: str = ""
+    perfstandbyok: str = ""
+    activecode: str = ""
+    standbycode: str = ""
+    drsecondarycode: str = ""
+    performancestandbycode: str = ""
+    sealedcode: str = ""
+    uninitcode: str = ""
+    removedcode: str = ""
+    haunhealthycode: str = ""
+
+
+class HealthOperations(Engine):
+    """The part of `sys/` for this node; mixed into `System`, which provides the lifecycle."""
+
+    type = "system-health"
+    lifecycle: Lifecycle
+    sanitized_config: Mapping[str, Any]
+
+    @operation("health", read=HealthParameters, authenticated=False, while_sealed=True)
+    def health(self, ctx: Context, body: HealthParameters) -> Response:
+        """Show the health of this node."""
+        del body
+        lifecycle = self.lifecycle
+        try:
+            info = lifecycle.cluster_info()
+        except Corrupt as error:  # this path must report damage, not fail by it
+            lifecycle.vault.store.note_damage(error)
+            info = None
+        condition = lifecycle.condition
+        status = status_of(condition, ctx.request.query)
+        has_cluster = condition in ("active", "standby") and lifecycle.vault.replica.leader is not None
+        data: dict[str, Any] = {
+            "initialized": lifecycle.is_initialized,
+            "sealed": lifecycle.vault.is_sealed,
+            "standby": condition != "active",
+            "performance_standby": False,
+            "replication_performance_mode": "disabled" if has_cluster else "unknown",
+            "replication_dr_mode": "disabled" if has_cluster else "unknown",
+            "server_time_utc": ctx.now_ns // NANOSECONDS,
+            "version": lifecycle.node.version,
+            "enterprise": False,
+            # Vault measures these between clusters and on performance standbys; without those, it reports 0, too.
+            "echo_duration_ms": 0,
+            "clock_skew_ms": 0,
+            "replication_primary_canary_age_ms": 0,
+            "removed_from_cluster": condition == "removed",
+        }
+        if condition == "standby":
+            data |= self._contact_with_leader()
+        if info is not None:
+            data |= {"cluster_name": info.name, "cluster_id": info.id}
+        if lifecycle.fault:
+            data["fault"] = lifecycle.fault
+        # This path needs no token, so it names types of auth methods, and neither mounts nor addresses.
+        if unhealthy := {
+            each.method for each in lifecycle.vault.errands.resources(ProviderHealth) if not each.is_healthy
+        }:
+            data["unhealthy_login_providers"] = sorted(unhealthy)
+        return Response(redacted(data, ctx.request, lifecycle.vault), is_bare=True, status=status)
+
+    def _contact_with_leader(self) -> dict[str, Any]:
+        leader = self.lifecycle.vault.replica.leader
+        contact: dict[str, Any] = {"ha_connection_healthy": leader is not None}
+        if leader is not None and leader.last_contact_seconds is not None:
+            contact["last_request_forwarding_heartbeat_ms"] = round(leader.last_contact_seconds * 1000)
+        return contact
+
+    @operation("leader", read=True, authenticated=False, is_local=True)
+    def leader(self, ctx: Context) -> Response:
+        """Show the active node."""
+        vault = self.lifecycle.vault
+        leader = vault.replica.leader
+        data = {
+            "ha_enabled": True,
+            "is_self": vault.is_active,
+            "active_time": _NEVER if vault.active_since_ns is None else rfc3339(vault.active_since_ns),
+            "leader_address": leader.api_address if leader else "",
+            "leader_cluster_address": f"https://{leader.cluster_address}" if leader else "",
+            "performance_standby": False,
+            "performance_standby_last_remote_wal": 0,
+            "raft_committed_index": vault.membership.committed_index,
+            "raft_applied_index": vault.store.applied[0],
+        }
+        return Response(redacted(data, ctx.request, vault), is_bare=True)
+
+    @operation("host-info", read=True, is_local=True)
+    def host_info(self, ctx: Context) -> Response:
+        """Describe the machine that this node runs on."""
+        return Response(
+            {
+                "timestamp": rfc3339(ctx.now_ns),
+                "cpu": [{"cpu": number, "cores": 1} for number in range(os.cpu_count() or 1)],
+                "cpu_times": _cpu_times(),
+                "disk": [_disk("/")],
+                "host": {
+                    "hostname": platform.node(),
+                    "os": platform.system().lower(),
+                    "kernelVersion": platform.release(),
+                    "kernelArch": platform.machine(),
+                },
+                "memory": _memory(),
+            }
+        )
+
+    @operation("config/state/sanitized", read=True, is_local=True)
+    def sanitized(self, ctx: Context) -> Response:
+        """Return this node's configuration without secrets."""
+        del ctx
+        return Response(dict(self.sanitized_config))
+
+
+def _cpu_times() -> list[dict[str, Any]]:
+    times = os.times()
+    return [{"cpu": "process", "user": times.user, "system": times.system}]
+
+
+def _disk(path: str) -> dict[str, Any]:
+    found = os.statvfs(path)
+    total, free = found.f_blocks * found.f_frsize, found.f_bavail * found.f_frsize
+    return {"path": path, "total": total, "free": free, "used": total - found.f_bfree * found.f_frsize}
+
+
+def _memory() -> dict[str, int]:
+    """Return the machine's memory in bytes, according to Linux; empty on other systems."""
+    try:
+        with open("/proc/meminfo", encoding="ascii") as file:  # noqa: PTH123  (a kernel file, 50 lines, never slow)
+            lines = dict(line.split(":", 1) for line in file)
+    except OSError:
+        return {}
+    return {ours: int(lines[name].split()[0]) * _KIBIBYTE for ours, name in _MEMORY_NAMES.items() if name in lines}

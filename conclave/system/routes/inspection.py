@@ -1,0 +1,215 @@
+"""sys/internal/inspect and sys/raw: how this server routes and understands requests, and its records as they are stored.
+
+They are for finding faults, and off unless the configuration has `introspection_endpoint` or `raw_storage_endpoint`. Records
+lie in areas ("mounts", "policies", "logical/<uuid of a mount>", …); keys by which nodes join and sign are never shown.
+
+Source: Vault's API pages "sys/internal/inspect/router" and "sys/raw"; shapes recorded from a real server.
+"""
+
+import base64
+import binascii
+from typing import Annotated, Any, Final
+
+from msgspec import Meta, Struct
+
+from conclave.core.context.system_context import VaultContext
+from conclave.core.identity.groups import GENERATION
+from conclave.core.routing.mounts import Mount, MountTable
+from conclave.core.state.view import (
+    AREA_AUDIT,
+    AREA_CLUSTER,
+    AREA_DOOMED,
+    AREA_IDENTITY,
+    AREA_LEASE_QUOTAS,
+    AREA_LEASES,
+    AREA_LOGICAL,
+    AREA_MOUNTS,
+    AREA_POLICIES,
+    AREA_QUOTAS,
+    AREA_SETTINGS,
+    AREA_TOKENS,
+)
+from conclave.sdk.engine import Engine, Response, operation
+from conclave.sdk.errors import InvalidRequest, NotFound, unsupported_path
+from conclave.sdk.listing import Page, list_page
+from conclave.sdk.records import Records
+
+AREAS: Final = frozenset(
+    {
+        AREA_AUDIT,
+        AREA_CLUSTER,
+        AREA_DOOMED,
+        AREA_IDENTITY,
+        AREA_LEASE_QUOTAS,
+        AREA_LEASES,
+        AREA_MOUNTS,
+        AREA_POLICIES,
+        AREA_QUOTAS,
+        AREA_SETTINGS,
+        AREA_TOKENS,
+    }
+)
+"""Directories of the vault's own records; `logical/<uuid>` has those of a mount."""
+PROTECTED: Final = frozenset({f"{AREA_CLUSTER}/join-key", f"{AREA_CLUSTER}/authority-key"})
+"""Keys by which nodes become members and sign certificates."""
+_TAGS: Final = frozenset({"root", "accessor", "uuid", "storage"})
+_ENCODINGS: Final = frozenset({"", "base64"})
+
+
+class Diagnostics(Struct, frozen=True):
+    """Which of these paths this server has."""
+
+    introspection: bool = False
+    raw_storage: bool = False
+
+
+class RawRead(Struct):
+    """How a record is shown."""
+
+    encoding: Annotated[str, Meta(description="`base64`, which most records need, or nothing for text.")] = ""
+
+
+class RawWrite(Struct):
+    """A record."""
+
+    value: Annotated[str, Meta(description="What it holds.")] = ""
+    encoding: Annotated[str, Meta(description="`base64` if the value is encoded like that.")] = ""
+
+
+class InspectionOperations(Engine):
+    """The part of `sys/` for finding faults; mixed into `System`."""
+
+    type = "system-inspection"
+    diagnostics: Diagnostics
+
+    @operation("internal/inspect/router/{tag}", read=True, sudo=True)
+    def inspect_router(self, ctx: VaultContext, tag: str) -> Response:
+        """List where requests are routed: all mounts, by `root`, `accessor`, `uuid` or `storage`."""
+        if not self.diagnostics.introspection or tag not in _TAGS:
+            raise unsupported_path()
+        return Response({tag: [_routed(mount, tag) for mount in _mounts(ctx)]})
+
+    @operation("internal/inspect/request", read=True, sudo=True)
+    def inspect_request(self, ctx: VaultContext) -> Response:
+        """Show how this very request is understood; its token is shown by its accessor."""
+        if not self.diagnostics.introspection:
+            raise unsupported_path()
+        request, record = ctx.request, ctx.token_record
+        assert record is not None, "this path takes a token"
+        shown = {
+            "client_token_accessor": record.accessor,
+            "client_token_remaining_uses": max(0, record.num_uses),
+            "connection": {"remote_addr": request.remote_address, "remote_port": request.remote_port},
+            "display_name": record.display_name,
+            "entity_id": record.entity_id,
+            "forwarded_by": request.forwarded_by,
+            "id": request.id,
+            "mount_point": ctx.mount.path,
+            "mount_type": "system",
+            "operation": request.operation,
+            "path": ctx.location.relative_path,
+            "wrap_ttl": request.wrap_ttl_seconds,
+        }
+        return Response({"data": request.query, "req": shown})
+
+    @operation("raw/{path...}", read=RawRead, sudo=True)
+    def read_raw(self, ctx: VaultContext, path: str, body: RawRead) -> Response:
+        """Show a record as it is stored, decrypted."""
+        records, name = self._located(ctx, path)
+        if body.encoding not in _ENCODINGS:
+            raise InvalidRequest(f"invalid encoding {body.encoding!r}: use 'base64' or nothing")
+        value = records.get(name)
+        if value is None:
+            raise NotFound
+        if body.encoding:
+            return Response({"value": base64.b64encode(value).decode()})
+        try:
+            return Response({"value": value.decode()})
+        except UnicodeDecodeError:
+            raise InvalidRequest("this record is no text: ask for it with encoding=base64") from None
+
+    @operation("raw/{path...}", update=RawWrite, sudo=True)
+    def write_raw(self, ctx: VaultContext, path: str, body: RawWrite) -> Response:
+        """Replace a record; a wrong one can make the vault unusable."""
+        records, name = self._located(ctx, path)
+        if body.encoding not in _ENCODINGS:
+            raise InvalidRequest(f"invalid encoding {body.encoding!r}: use 'base64' or nothing")
+        try:
+            value = base64.b64decode(body.value, validate=True) if body.encoding else body.value.encode()
+        except (binascii.Error, ValueError):
+            raise InvalidRequest("'value' is no base64") from None
+        records.put(name, value)
+        _invalidate_caches(ctx, path)
+        return Response()
+
+    @operation("raw/{path...}", delete=True, sudo=True)
+    def delete_raw(self, ctx: VaultContext, path: str) -> Response:
+        """Delete a record; a wrong one can make the vault unusable."""
+        records, name = self._located(ctx, path)
+        records.delete(name)
+        _invalidate_caches(ctx, path)
+        return Response()
+
+    @operation("raw", list=True, sudo=True)
+    def list_areas(self, ctx: VaultContext) -> Response:
+        """List the areas of records."""
+        del ctx
+        if not self.diagnostics.raw_storage:
+            raise unsupported_path()
+        return Response({"keys": sorted(f"{area}/" for area in (*AREAS, AREA_LOGICAL))})
+
+    @operation("raw/{path...}", list=Page, sudo=True)
+    def list_raw(self, ctx: VaultContext, path: str, body: Page) -> Response:
+        """List the names of records in a directory."""
+        if not self.diagnostics.raw_storage:
+            raise unsupported_path()
+        if path.strip("/") == AREA_LOGICAL:
+            return Response({"keys": sorted(f"{mount.uuid}/" for mount in _mounts(ctx))})
+        records, name = _in_area(ctx, path.strip("/"))
+        return list_page(records, name, body)
+
+    def _located(self, ctx: VaultContext, path: str) -> tuple[Records, str]:
+        """Return the directory that a path leads to, and the name in it."""
+        if not self.diagnostics.raw_storage:
+            raise unsupported_path()
+        if path in PROTECTED:
+            raise InvalidRequest(f"'{path}' is protected: it can neither be read nor changed")
+        records, name = _in_area(ctx, path)
+        if not name or name.endswith("/"):
+            raise InvalidRequest(f"'{path}' is a directory: name a record in it")
+        return records, name
+
+
+def _invalidate_caches(ctx: VaultContext, path: str) -> None:
+    """Cached rights and logins follow a single record, which must change with every identity."""
+    area, _, name = path.partition("/")
+    if area == AREA_IDENTITY and name != GENERATION:
+        ctx.services.area(area).put(GENERATION, ctx.random(8))
+
+
+def _mounts(ctx: VaultContext) -> list[Mount]:
+    return MountTable(ctx.services.area(AREA_MOUNTS)).all()
+
+
+def _in_area(ctx: VaultContext, path: str) -> tuple[Records, str]:
+    area, _, name = path.partition("/")
+    if area == AREA_LOGICAL:
+        uuid, _, name = name.partition("/")
+        if any(mount.uuid == uuid for mount in _mounts(ctx)):
+            return ctx.services.mount_storage(uuid), name
+    elif area in AREAS:
+        return ctx.services.area(area), name
+    raise NotFound
+
+
+def _routed(mount: Mount, tag: str) -> dict[str, Any]:
+    shown: dict[str, Any] = {
+        "accessor": mount.accessor,
+        "mount_namespace": "",
+        "mount_path": mount.table_path,
+        "mount_type": mount.type,
+        "uuid": mount.uuid,
+    }
+    if tag in ("root", "storage"):
+        shown |= {"storage_prefix": f"{AREA_LOGICAL}/{mount.uuid}/", "tainted": False}
+    return shown

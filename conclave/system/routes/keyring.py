@@ -1,0 +1,94 @@
+"""sys/key-status, rotate, rotate/keyring: the encryption keys of the barrier.
+
+`core/seal/rotation.py` rotates them. JSON recorded from a real server; source: Vault's API pages "sys/key-status",
+"sys/rotate" and "sys/rotate/config".
+"""
+
+from typing import Annotated, Any
+
+import msgspec
+from msgspec import Meta, Struct
+
+from conclave.core.context.system_context import VaultContext
+from conclave.core.seal import rotation
+from conclave.core.seal.keys import Keys
+from conclave.formats.durations import Seconds
+from conclave.formats.timestamps import rfc3339
+from conclave.sdk.engine import Engine, Response, operation
+from conclave.sdk.errors import InvalidRequest
+from conclave.system.lifecycle import Lifecycle
+
+
+class Rotation(Struct):
+    """The settings of automatic rotation."""
+
+    enabled: Annotated[bool | None, Meta(description="Whether to rotate automatically.")] = None
+    interval: Annotated[Seconds | None, Meta(description="Maximum age of a key; 0: unlimited.")] = None
+    max_operations: Annotated[int | None, Meta(description="Maximum number of records encrypted with one key.")] = None
+
+
+class KeyringOperations(Engine):
+    """The keyring's part of `sys/`; mixed into `System`, which provides the lifecycle."""
+
+    type = "system-keyring"
+    lifecycle: Lifecycle
+
+    @operation("key-status", read=True, writes=True)
+    def key_status(self, ctx: VaultContext) -> Response:
+        """Show the term of the encryption key, its time of installation, and the number of encryptions."""
+        del ctx
+        barrier = self._keys().barrier
+        active = barrier.keyring.active
+        data: dict[str, Any] = {
+            "term": active,
+            "install_time": rfc3339(barrier.keyring.terms[active].install_time_ns),
+            "encryptions": barrier.encryption_count,
+        }
+        return Response(data, is_doubled=True)
+
+    @operation("rotate", update=True, sudo=True)
+    @operation("rotate/keyring", update=True, sudo=True)
+    def rotate(self, ctx: VaultContext) -> Response:
+        """Rotate the encryption key; existing data keeps its old key."""
+        rotation.rotate(ctx.services, self._keys())
+        return Response()
+
+    @operation("rotate/config", read=True, sudo=True)
+    @operation("rotate/keyring/config", read=True, sudo=True)
+    def read_rotation_config(self, ctx: VaultContext) -> Response:
+        """Show the configuration of automatic key rotation."""
+        config = rotation.read_config(ctx.services)
+        return Response(
+            {
+                "enabled": config.enabled,
+                "interval": config.interval_seconds,
+                "max_operations": config.max_operations,
+            }
+        )
+
+    @operation("rotate/config", update=Rotation, sudo=True)
+    @operation("rotate/keyring/config", update=Rotation, sudo=True)
+    def write_rotation_config(self, ctx: VaultContext, body: Rotation) -> Response:
+        """Configure the automatic rotation of the encryption key."""
+        given = {
+            "enabled": body.enabled,
+            "interval_seconds": body.interval,
+            "max_operations": body.max_operations,
+        }
+        if body.max_operations is not None:
+            _check_operations(body.max_operations)
+        if body.interval and body.interval < rotation.INTERVAL_SECONDS_MIN:
+            raise InvalidRequest("interval must be at least 24 hours, or 0")
+        set_fields = {name: value for name, value in given.items() if value is not None}
+        rotation.write_config(ctx.services, msgspec.structs.replace(rotation.read_config(ctx.services), **set_fields))
+        return Response()
+
+    def _keys(self) -> Keys:
+        keys = self.lifecycle.vault.keys
+        assert keys is not None, "only unsealed nodes get here"
+        return keys
+
+
+def _check_operations(count: int) -> None:
+    if not rotation.OPERATIONS_MIN <= count <= rotation.OPERATIONS_MAX:
+        raise InvalidRequest(f"max_operations must be between {rotation.OPERATIONS_MIN} and {rotation.OPERATIONS_MAX}")

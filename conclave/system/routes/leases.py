@@ -1,0 +1,279 @@
+"""sys/leases: look at leases, list them, prolong them, end them.
+
+Leases of tokens end here, and are renewed through `auth/token/`. Those of secrets are an engine's business: it prolongs
+them and undoes what they stand for (`core/leases/secret_leases.py`). With `sync`, which is the default, a revocation is
+answered when that is done or has failed; what has failed is tried again without another call.
+
+Revoking by prefix holds for tokens at once, however many leases lie below. Renewal and revocation also have their older
+paths, without `leases/`.
+
+Source: Vault's API page "sys/leases"; texts and shapes recorded from a real server.
+"""
+
+import asyncio
+import contextlib
+from collections import Counter
+from typing import Annotated, Any, Final
+
+from msgspec import Meta, Struct
+
+from conclave.core.background.job_runner import NOT_WRITTEN
+from conclave.core.context.system_context import VaultContext
+from conclave.core.leases import secret_leases
+from conclave.core.leases.jobs import Errand, Errands
+from conclave.core.leases.revocation import lookup_lease, revoke_lease, revoke_prefix
+from conclave.core.leases.store import LeaseKind, LeaseRecord, leases_of
+from conclave.core.request.pipeline import NO_ANSWER
+from conclave.core.state.view import AREA_LEASES
+from conclave.formats.durations import Seconds
+from conclave.formats.redaction import redacted
+from conclave.formats.text import clean_value
+from conclave.formats.timestamps import rfc3339
+from conclave.sdk.engine import CALL_SECONDS_MAX, Engine, Later, Response, Step, operation
+from conclave.sdk.errors import InvalidRequest, NotFound, Unavailable, unsupported_path
+from conclave.sdk.listing import Page, list_names
+from conclave.system.lifecycle import Lifecycle
+
+IRREVOCABLE_MAX: Final = 10_000
+"""How many leases that could not be ended are listed and counted."""
+FORCE_SECONDS_MAX: Final = 5
+"""How long a forced revocation tries to revoke the secrets before it forgets their leases."""
+
+
+class WhichLease(Struct):
+    """A lease."""
+
+    lease_id: Annotated[str, Meta(description="Its id.")] = ""
+
+
+class RevokeLease(WhichLease):
+    """A lease to end."""
+
+    sync: Annotated[bool, Meta(description="Whether to answer only when what it stands for is undone.")] = True
+
+
+class RenewLease(WhichLease):
+    """A lease, and for how long."""
+
+    increment: Annotated[Seconds, Meta(description="How long from now it shall be good for.")] = 0
+
+
+class RevokePrefix(Struct):
+    """How to end leases."""
+
+    sync: Annotated[bool, Meta(description="Whether to answer only when what they stand for is undone.")] = True
+
+
+class Count(Struct):
+    """Which leases to count."""
+
+    type: Annotated[str, Meta(description="`irrevocable`: those that could not be ended.")] = ""
+
+
+class LeaseOperations(Engine):
+    """The leases' part of `sys/`; mixed into `System`, which provides the lifecycle."""
+
+    type = "system-leases"
+    lifecycle: Lifecycle
+
+    @operation("leases/lookup", update=WhichLease, writes=False)
+    def lookup_lease(self, ctx: VaultContext, body: WhichLease) -> Response:
+        """Describe a lease."""
+        lease = lookup_lease(ctx.services, _required(body.lease_id))
+        if lease is None:
+            raise InvalidRequest("invalid lease")
+        return Response(_describe(ctx, lease))
+
+    @operation("leases/lookup", list=Page, sudo=True)
+    @operation("leases/lookup/{prefix...}", list=Page, sudo=True)
+    def list_leases(self, ctx: VaultContext, body: Page, prefix: str = "") -> Response | Later:
+        """List what lies directly below a prefix."""
+        return list_names(ctx.services.area(AREA_LEASES), prefix, body)
+
+    @operation("leases/renew", update=RenewLease)
+    @operation("renew", update=RenewLease)
+    async def renew_lease(self, ctx: VaultContext, body: RenewLease) -> Step:
+        """Renew a lease."""
+        return await self._renew(ctx, _required(body.lease_id), body.increment)
+
+    @operation("leases/renew/{url_lease_id...}", update=RenewLease)
+    @operation("renew/{url_lease_id...}", update=RenewLease)
+    async def renew_named_lease(self, ctx: VaultContext, url_lease_id: str, body: RenewLease) -> Step:
+        """Renew the lease in the path."""
+        return await self._renew(ctx, _required(body.lease_id or url_lease_id), body.increment)
+
+    async def _renew(self, ctx: VaultContext, lease_id: str, increment_seconds: int) -> Step:
+        lease = _renewable(ctx, lease_id)
+        context = self.lifecycle.vault.errands.context_of(lease.mount_uuid, ctx.services)
+        held = secret_leases.as_held(lease, increment_seconds)
+        try:
+            async with asyncio.timeout(CALL_SECONDS_MAX):
+                renewed = await context.engine.extend_lease(context, held)
+        except (TimeoutError, OSError) as error:
+            raise Unavailable(str(error) or NO_ANSWER) from None
+
+        def keep(step: VaultContext) -> Response:
+            leases_of(step.services).renew(_renewable(step, lease_id), renewed.expires_ns, step.now_ns)
+            return Response(lease=renewed, warnings=context.warnings)
+
+        return keep  # type: ignore[return-value]  # the vault's own engines are handed more
+
+    @operation("leases/revoke", update=RevokeLease)
+    @operation("revoke", update=RevokeLease)
+    def revoke_lease(self, ctx: VaultContext, body: RevokeLease) -> Response | Later:
+        """Revoke a lease."""
+        return self._revoke(ctx, _required(body.lease_id), is_awaited=body.sync)
+
+    @operation("leases/revoke/{url_lease_id...}", update=RevokeLease)
+    @operation("revoke/{url_lease_id...}", update=RevokeLease)
+    def revoke_named_lease(self, ctx: VaultContext, url_lease_id: str, body: RevokeLease) -> Response | Later:
+        """Revoke the lease in the path."""
+        return self._revoke(ctx, _required(body.lease_id or url_lease_id), is_awaited=body.sync)
+
+    def _revoke(self, ctx: VaultContext, lease_id: str, *, is_awaited: bool) -> Response | Later:
+        lease = lookup_lease(ctx.services, lease_id)
+        if lease is None:
+            return Response()
+        if lease.kind is LeaseKind.SECRET and is_awaited:
+            return self._revoke_now(ctx, lease)
+        revoke_lease(ctx.services, lease)
+        return Response(status=202 if lease.kind is LeaseKind.SECRET else 0)
+
+    async def _revoke_now(self, ctx: VaultContext, lease: LeaseRecord) -> Response:
+        def end(step: VaultContext) -> Response:
+            revoke_lease(step.services, lookup_lease(step.services, lease.id) or lease)
+            return Response()
+
+        await ctx.atomically(end)  # type: ignore[arg-type]  # as above
+        error = await self.lifecycle.vault.errands.finish(secret_leases.errand_of(lease))
+        if error == NOT_WRITTEN:
+            raise Unavailable(error)
+        if error:
+            raise InvalidRequest(f"failed to revoke entry: {error}")
+        return Response()
+
+    @operation("leases/revoke-prefix/{prefix...}", update=RevokePrefix, sudo=True)
+    @operation("revoke-prefix/{prefix...}", update=RevokePrefix, sudo=True)
+    def revoke_prefix(self, ctx: VaultContext, prefix: str, body: RevokePrefix) -> Response | Later:
+        """Revoke all leases below a prefix."""
+        if not prefix.strip("/"):
+            raise unsupported_path()
+        if not leases_of(ctx.services).secrets(prefix, ctx.now_ns, 1):
+            revoke_prefix(ctx.services, prefix)
+            return Response()
+        if body.sync:
+            return self._revoke_all_now(ctx, prefix, CALL_SECONDS_MAX)
+        revoke_prefix(ctx.services, prefix)
+        return Response(status=202)
+
+    async def _revoke_all_now(self, ctx: VaultContext, prefix: str, seconds: float) -> Response:
+        def end(step: VaultContext) -> Response:
+            revoke_prefix(step.services, prefix)
+            return Response()
+
+        await ctx.atomically(end)  # type: ignore[arg-type]  # as above
+        try:
+            async with asyncio.timeout(seconds):
+                failed, count = await self.lifecycle.vault.errands.finish_below(
+                    ctx.services.namespace.id, prefix, ctx.now_ns
+                )
+        except TimeoutError:
+            return Response(status=202, warnings=["There are many leases; their revocation goes on."])
+        if failed:
+            lease_id, error = failed[0]
+            raise InvalidRequest(
+                f'failed to revoke "{lease_id}" ({len(failed)} / {count}): failed to revoke entry: {error}'
+            )
+        return Response()
+
+    @operation("leases/revoke-force/{prefix...}", update=RevokePrefix, sudo=True)
+    @operation("revoke-force/{prefix...}", update=RevokePrefix, sudo=True)
+    def force_revocation(self, ctx: VaultContext, prefix: str, body: RevokePrefix) -> Response | Later:
+        """Revoke all leases below a prefix, even if their engines cannot undo them."""
+        del body
+        if not prefix.strip("/"):
+            raise unsupported_path()
+        if leases_of(ctx.services).secrets(prefix, ctx.now_ns, 1):
+            return self._try_then_force(ctx, prefix)
+        return _force(ctx, prefix)
+
+    async def _try_then_force(self, ctx: VaultContext, prefix: str) -> Response:
+        with contextlib.suppress(InvalidRequest):
+            await self._revoke_all_now(ctx, prefix, FORCE_SECONDS_MAX)
+        return await ctx.atomically(lambda step: _force(step, prefix))  # type: ignore[arg-type]  # as above
+
+    @operation("leases/count", read=Count)
+    def count_leases(self, ctx: VaultContext, body: Count) -> Response:
+        """Count the leases that could not be ended, by their mounts."""
+        failing = _irrevocable(ctx, body)
+        mounts = self.lifecycle.vault.errands.mounts(ctx.services)
+        accessors = [mounts[errand.mount_uuid].accessor for errand in failing if errand.mount_uuid in mounts]
+        return Response({"counts": dict(Counter(accessors)), "lease_count": len(failing)})
+
+    @operation("leases", read=Count, sudo=True)
+    def irrevocable_leases(self, ctx: VaultContext, body: Count) -> Response:
+        """List the leases that could not be ended, and why. They are tried again all the time."""
+        failing = _irrevocable(ctx, body)
+        leases = [{"lease_id": errand.name, "error": redacted(errand.error)} for errand in failing]
+        return Response({"lease_count": len(leases), "leases": sorted(leases, key=lambda each: each["lease_id"])})
+
+    @operation("leases/tidy", update=True, writes=False)
+    def tidy(self, ctx: VaultContext) -> Response:
+        """Do nothing: the server tidies by itself."""
+        del ctx
+        return Response(status=202, warnings=["Leases that are over are cleared all the time; nothing was left."])
+
+
+def _force(ctx: VaultContext, prefix: str) -> Response:
+    revoke_prefix(ctx.services, prefix, is_forced=True)
+    return Response()
+
+
+def _required(given: str) -> str:
+    lease_id = clean_value(given)
+    if not lease_id:
+        raise InvalidRequest("lease_id must be specified")
+    return lease_id
+
+
+def _irrevocable(ctx: VaultContext, body: Count) -> list[Errand]:
+    """Return the leases that have often failed to end; no other kind can be counted, as in Vault."""
+    if body.type != "irrevocable":
+        raise NotFound
+    return Errands(ctx.services).failing(IRREVOCABLE_MAX)
+
+
+def _describe(ctx: VaultContext, lease: LeaseRecord) -> dict[str, Any]:
+    described = {
+        "expire_time": rfc3339(lease.expires_ns) if lease.expires_ns else None,
+        "id": lease.id,
+        "issue_time": rfc3339(lease.issued_ns),
+        "last_renewal": rfc3339(lease.renewed_ns) if lease.renewed_ns else None,
+        "path": lease.path,
+        "renewable": lease.is_renewable and not lease.is_ending,
+        "ttl": lease.ttl_left_seconds(ctx.now_ns),
+    }
+    if ctx.services.namespace.id:
+        described["namespace_path"] = ctx.services.namespace.path
+    errand = Errands(ctx.services).at(secret_leases.errand_of(lease).path) if lease.is_ending else None
+    if errand is not None and errand.error:
+        described["revoke_error"] = redacted(errand.error)
+    return described
+
+
+def _renewable(ctx: VaultContext, lease_id: str) -> LeaseRecord:
+    """Return the lease of a secret that can be prolonged.
+
+    Raises:
+        InvalidRequest: it cannot.
+    """
+    lease = lookup_lease(ctx.services, lease_id)
+    if lease is None:
+        raise InvalidRequest("lease not found")
+    if lease.kind is LeaseKind.TOKEN:
+        raise InvalidRequest("tokens cannot be renewed through this endpoint")
+    if lease.is_ending or lease.expires_ns <= ctx.now_ns:
+        raise InvalidRequest("lease expired")
+    if not lease.is_renewable:
+        raise InvalidRequest("lease is not renewable")
+    return lease

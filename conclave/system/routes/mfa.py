@@ -1,0 +1,53 @@
+"""sys/mfa/validate: the second request of a login with a second factor (`core/login/mfa.py`)."""
+
+from typing import Annotated, Any
+
+from msgspec import Meta, Struct
+
+from conclave.core.context.system_context import VaultContext
+from conclave.core.login.mfa import Codes, parse_codes
+from conclave.formats.text import clean_value
+from conclave.sdk.engine import Engine, Response, operation
+from conclave.sdk.errors import InvalidRequest
+from conclave.system.lifecycle import Lifecycle
+
+
+class Validate(Struct):
+    """The codes of an unfinished login."""
+
+    mfa_request_id: Annotated[str, Meta(description="From the answer to the login.")] = ""
+    mfa_payload: Annotated[
+        Any, Meta(description="A list with the code, by each method's id or name; or the text `METHOD:CODE`.")
+    ] = None
+
+
+class MfaOperations(Engine):
+    """The operation that finishes a login."""
+
+    lifecycle: Lifecycle
+
+    @operation("mfa/validate", update=Validate, authenticated=False)
+    def validate_login(self, ctx: VaultContext, body: Validate) -> Response:
+        """Finish a login with its one-time codes, and return the token."""
+        if not body.mfa_request_id:
+            raise InvalidRequest("missing request ID")
+        if not body.mfa_payload:
+            raise InvalidRequest("missing mfa payload")
+        pipeline, codes = self.lifecycle.vault.pipeline, _codes(body.mfa_payload)
+        mount, begun = pipeline.second_factors.finish(ctx.services, clean_value(body.mfa_request_id), codes)
+        info = mount.info(pipeline.limits.default_lease_ttl_seconds, pipeline.limits.max_lease_ttl_seconds)
+        auth, warnings = pipeline.issue_token(ctx.services, mount, info, begun.login, begun.path, begun.remote_address)
+        return Response(auth=auth, warnings=warnings)
+
+
+def _codes(payload: object) -> Codes:
+    if isinstance(payload, dict):
+        return [(clean_value(method), code) for method, given in payload.items() for code in _texts(given)]
+    return parse_codes(_texts(payload))
+
+
+def _texts(value: Any) -> list[str]:
+    texts = value if isinstance(value, list) else [value]
+    if not all(isinstance(each, str) for each in texts):
+        raise InvalidRequest('invalid mfa payload: it has the form {"METHOD": ["CODE"]}, or METHOD:CODE')
+    return texts

@@ -1,0 +1,151 @@
+"""sys/monitor and sys/in-flight-req: this node's current log, and its requests in progress.
+
+The log is a stream of lines at any level, even one that the node itself does not log. It ends when the client disconnects. A
+slow client loses lines instead of using up the server's memory, and gets their number.
+
+Source: Vault's API pages "sys/monitor" and "sys/in-flight-req"; messages recorded from a real server.
+"""
+
+import asyncio
+from collections import deque
+from collections.abc import AsyncIterator, Callable
+from typing import Annotated, Final
+
+from msgspec import Meta, Struct
+
+from conclave.crypto.primitives import hash_text
+from conclave.formats.durations import NANOSECONDS
+from conclave.formats.timestamps import rfc3339
+from conclave.sdk.engine import Context, Engine, Request, Response, operation
+from conclave.sdk.errors import InvalidRequest
+from conclave.system.lifecycle import Lifecycle
+
+LINES_MAX: Final = 4096
+"""Lines that may wait for one client; further ones are dropped."""
+WATCHERS_MAX: Final = 16
+"""Limit of simultaneous clients, because each line is formatted for each of them."""
+QUIET_SECONDS: Final = 1.0
+"""How often a stream without lines checks that its client is still connected."""
+_LEVELS: Final = {"trace": "trace", "debug": "debug", "info": "info", "notice": "info", "warn": "warn"} | {
+    "warning": "warn",
+    "err": "error",
+    "error": "error",
+}
+_FORMATS: Final = frozenset({"standard", "json"})
+
+Watch = Callable[[str, str, Callable[[str], object]], Callable[[], None]]
+"""Takes a level, a format and a callback for lines, which runs in the logging thread; returns a function that ends it."""
+
+
+class MonitorFields(Struct):
+    """The selected lines."""
+
+    log_level: Annotated[str, Meta(description="`trace`, `debug`, `info`, `warn` or `error`.")] = "info"
+    log_format: Annotated[str, Meta(description="`standard` or `json`.")] = "standard"
+
+
+class LogStream:
+    """New lines of the log, until it is closed.
+
+    Args:
+        watch: starts to deliver lines.
+        level, form: the selected lines and their format.
+        closed: called once at the end.
+    """
+
+    def __init__(self, watch: Watch, level: str, form: str, closed: Callable[[], None]) -> None:
+        self._lines: deque[str] = deque()
+        self._dropped = 0
+        self._closed: Callable[[], None] | None = closed
+        self._arrived = asyncio.Event()
+        self._loop = asyncio.get_running_loop()
+        self._end = watch(level, form, lambda line: self._loop.call_soon_threadsafe(self._take, line))
+
+    def _take(self, line: str) -> None:
+        if len(self._lines) < LINES_MAX:
+            self._lines.append(line)
+        else:
+            self._dropped += 1
+        self._arrived.set()
+
+    async def __aiter__(self) -> AsyncIterator[bytes]:
+        """Yield new lines; without any, yield an empty piece once a second."""
+        while self._closed is not None:
+            self._arrived.clear()
+            if not self._lines:
+                await self._wait()
+            lines, dropped = list(self._lines), self._dropped
+            self._lines.clear()
+            self._dropped = 0
+            if dropped:
+                lines.append(f"({dropped} lines were dropped: this client is too slow)")
+            yield "".join(f"{line}\n" for line in lines).encode("utf-8", "replace")
+
+    async def _wait(self) -> None:
+        try:
+            async with asyncio.timeout(QUIET_SECONDS):
+                await self._arrived.wait()
+        except TimeoutError:
+            return
+
+    def close(self) -> None:
+        """Stop receiving lines."""
+        if self._closed is not None:
+            self._end()
+            self._closed()
+            self._closed = None
+
+
+def no_log(_level: str, _form: str, _take: Callable[[str], object]) -> Callable[[], None]:
+    """Refuse: a vault without a server has no log."""
+    raise InvalidRequest("this server has no log")
+
+
+def _address(request: Request) -> str:
+    host = f"[{request.remote_address}]" if ":" in request.remote_address else request.remote_address
+    return f"{host}:{request.remote_port}"
+
+
+class MonitorOperations(Engine):
+    """The part of `sys/` that shows the log; mixed into `System`."""
+
+    type = "system-monitor"
+    lifecycle: Lifecycle
+    watch_log: Watch
+    watchers: int
+
+    @operation("in-flight-req", read=True, is_local=True)
+    async def in_flight_requests(self, ctx: Context) -> Response:
+        """List this node's requests in progress; clients are identified by a hash."""
+        rules = self.lifecycle.vault.http_rules
+        if rules.ask_workers is not None:
+            await rules.ask_workers()
+        shown = {
+            each.request.id: {
+                "client_id": hash_text(each.request.token, "conclave-client") if each.request.token else "",
+                "client_remote_address": _address(each.request),
+                "request_method": each.method,
+                "request_path": f"/v1/{each.request.namespace}{each.request.path}",
+                "start_time": rfc3339(ctx.now_ns - int(each.seconds * NANOSECONDS)),
+            }
+            for each in rules.in_flight()
+        }
+        return Response(shown, is_bare=True)
+
+    @operation("monitor", read=MonitorFields, is_local=True)
+    def monitor(self, ctx: Context, body: MonitorFields) -> Response:
+        """Stream this node's log."""
+        del ctx
+        level = _LEVELS.get(body.log_level.lower())
+        if level is None:
+            raise InvalidRequest("unknown log level")
+        if body.log_format not in _FORMATS:
+            raise InvalidRequest("unknown log format")
+        if self.watchers >= WATCHERS_MAX:
+            raise InvalidRequest(f"{WATCHERS_MAX} clients are already monitoring this node's log")
+        stream = LogStream(self.watch_log, level, body.log_format, self._left)
+        self.watchers += 1
+        return Response(download=stream, content_type="text/plain; charset=utf-8")
+
+    def _left(self) -> None:
+        self.watchers -= 1

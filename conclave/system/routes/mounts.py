@@ -1,0 +1,564 @@
+"""sys/mounts, sys/auth, sys/remount and what user interfaces ask about mounts.
+
+What a mount is and which paths can be had: `core/routing/mounts.py`. Here are the shapes of requests and answers, the
+check of lifetimes, and what goes with a mount that is removed or moved: its leases end, and if it is removed, its data
+is emptied in the background. Both are one small step in effect, whatever hangs on the mount.
+
+Source: Vault's API pages "sys/mounts", "sys/auth", "sys/remount", "sys/internal/ui/mounts"; recorded from a real server.
+"""
+
+from collections.abc import Callable, Collection, Iterable, Mapping
+from typing import Annotated, Any, Final
+
+import msgspec
+from msgspec import Meta, Struct
+
+from conclave.core.background.job_runner import ErrandRunner
+from conclave.core.context.system_context import VaultContext, acl_of_caller
+from conclave.core.leases.revocation import doom_aliases, end_mount, is_clearing, revoke_moved
+from conclave.core.leases.store import leases_of
+from conclave.core.login.lockout import LockoutFields, tuned
+from conclave.core.quotas.rate_limits import RateLimitTable
+from conclave.core.request import namespace_routing
+from conclave.core.routing.mounts import (
+    BUILT_IN_TYPES,
+    CUBBYHOLE_PATH,
+    FIXED_PATHS,
+    GENERIC,
+    IDENTITY_PATH,
+    OLDER_TYPES,
+    RUNNING_VERSION,
+    SYSTEM_PATH,
+    TOKEN_PATH,
+    Mount,
+    MountTable,
+    is_auth_path,
+    new_mount,
+    normalize,
+    table_path_of,
+)
+from conclave.core.routing.namespaces import HEADERS_MAX
+from conclave.core.state.mount_index import set_home
+from conclave.core.state.view import AREA_MOUNTS, AREA_QUOTAS, Limits, Services
+from conclave.crypto.primitives import new_uuid
+from conclave.formats.durations import parse_seconds
+from conclave.sdk.cooperative import in_turns
+from conclave.sdk.engine import Engine, Feature, Later, Response, operation
+from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, Unavailable, unsupported_path
+from conclave.sdk.fields.bodies import convert_fields
+from conclave.sdk.fields.ignored import idle, idle_warnings
+from conclave.sdk.fields.marks import needed_features, needs
+from conclave.system.lifecycle import Lifecycle
+
+DESCRIBED_AT_ONCE: Final = 128
+"""How many mounts are described before others have a turn: about 2 ms."""
+MIGRATIONS_MAX: Final = 32
+"""How many moves of mounts are remembered for `sys/remount/status`."""
+_MIGRATIONS: Final = "migrations"
+_VISIBILITIES: Final = frozenset({"", "hidden", "unauth"})
+_TOKEN_TYPES: Final = frozenset({"", "default-service", "default-batch", "service", "batch"})
+_RELEASED_ENGINES: Final = frozenset({"approle", "kv", "kv-v2", "transit", "userpass"})
+"""The engines and methods that nodes of release 0.1.0 can serve."""
+_KV_VERSIONS: Final = frozenset({"1", "2"})
+_UNTUNABLE_PATHS: Final = frozenset({SYSTEM_PATH, CUBBYHOLE_PATH, IDENTITY_PATH})
+_NEW: Final = needs(Feature.VAULT_FIELDS)
+_VERSION: Final = "Only the running version: engines come with the server."
+
+# -- fields --
+
+
+class Settings(Struct):
+    """What can be set for a mount when it is made, and tuned later; None leaves a setting as it is."""
+
+    default_lease_ttl: Annotated[str | None, Meta(description="Lifetime of leases; `system` for the system's.")] = None
+    max_lease_ttl: Annotated[str | None, Meta(description="The longest lifetime; `system` for the system's.")] = None
+    listing_visibility: Annotated[str | None, Meta(description="`unauth` shows the mount without a token.")] = None
+    token_type: Annotated[str | None, Meta(description="Auth methods: which kind of token logins give.")] = None
+    audit_non_hmac_request_keys: Annotated[list[str] | None, Meta(description="Fields audited in clear.")] = None
+    audit_non_hmac_response_keys: Annotated[list[str] | None, Meta(description="Likewise, in answers.")] = None
+    passthrough_request_headers: Annotated[
+        list[str] | None, Meta(description="Headers of requests that reach the engine.")
+    ] = None
+    allowed_response_headers: Annotated[list[str] | None, Meta(description="Headers that the engine can set.")] = None
+    user_lockout_config: Annotated[
+        dict[str, Any] | None, Meta(description="Auth methods: when a name that fails to log in is locked.")
+    ] = None
+    trim_request_trailing_slashes: Annotated[
+        bool | None, Meta(description="Whether a write to `a/` goes to `a`."), _NEW
+    ] = None
+    identity_token_key: Annotated[str | None, Meta(description="A key of `identity/oidc`; only stored."), _NEW] = None
+    allowed_managed_keys: Annotated[list[str] | None, Meta(description="Only stored."), _NEW] = None
+    delegated_auth_accessors: Annotated[list[str] | None, Meta(description="Only stored."), _NEW] = None
+    plugin_version: Annotated[str | None, Meta(description=_VERSION)] = None
+
+
+class NewSettings(Settings):
+    """The `config` of a new mount."""
+
+    force_no_cache: Annotated[bool, idle("caches are never stale")] = False
+    plugin_name: Annotated[str, Meta(description="The older place of the mount's `plugin_name`.")] = ""
+
+
+class Enable(Struct):
+    """The mount to make."""
+
+    type: Annotated[str, Meta(description='Which engine: "kv", "kv-v2", "approle" …')] = ""
+    description: Annotated[str, Meta(description="For people.")] = ""
+    config: Annotated[dict[str, Any], Meta(description="Lifetimes and visibility.")] = {}
+    options: Annotated[dict[str, str] | None, Meta(description="The engine's own, such as `version` of kv.")] = None
+    local: Annotated[bool, idle("there is no replication between clusters")] = False
+    seal_wrap: Annotated[bool, idle("everything is encrypted alike")] = False
+    external_entropy_access: Annotated[bool, idle("randomness comes from the system alone")] = False
+    plugin_name: Annotated[str, Meta(description="The engine, where `type` is `plugin`.")] = ""
+    plugin_version: Annotated[str, Meta(description=_VERSION)] = ""
+
+
+class Tune(Settings):
+    """What to change of a mount."""
+
+    description: Annotated[str | None, Meta(description="For people.")] = None
+    options: Annotated[dict[str, str] | None, Meta(description="The engine's own; others stay as they are.")] = None
+
+
+class Remount(Struct):
+    """From where to where."""
+
+    from_: Annotated[str, Meta(description="The mount's path.")] = msgspec.field(default="", name="from")
+    to: Annotated[str, Meta(description="Where it is to be.")] = ""
+
+
+class Migration(Struct, array_like=True, frozen=True):
+    """A move that was made. New fields come last, with defaults."""
+
+    id: str
+    source: str
+    target: str
+
+
+class Migrations(Struct, array_like=True, frozen=True):
+    """The last moves, oldest first."""
+
+    moves: list[Migration] = []
+
+
+# -- operations --
+
+
+class MountOperations(Engine):
+    """The mount tables' part of `sys/`; mixed into `System`, which provides the lifecycle."""
+
+    type = "system-mounts"
+    lifecycle: Lifecycle
+
+    @operation("mounts", read=True)
+    def list_mounts(self, ctx: VaultContext) -> Response | Later:
+        """List the secrets engines."""
+        return _describe_all(ctx, is_auth=False)
+
+    @operation("mounts/{path...}/tune", read=True)
+    def read_mount_tuning(self, ctx: VaultContext, path: str) -> Response:
+        """Show the settings of a secrets engine."""
+        return _describe_tuning(ctx, normalize(path, is_auth=False))
+
+    @operation("mounts/{path...}/tune", update=Tune)
+    def tune_mount(self, ctx: VaultContext, path: str, body: Tune) -> Response:
+        """Change settings of a secrets engine."""
+        return _tune(ctx, self.lifecycle.vault.errands, normalize(path, is_auth=False), body)
+
+    @operation("mounts/{path...}", read=True)
+    def read_mount(self, ctx: VaultContext, path: str) -> Response:
+        """Describe a secrets engine."""
+        return _describe(ctx, _named(path, is_auth=False), "No secret engine mount at")
+
+    @operation("mounts/{path...}", update=Enable)
+    def enable_mount(self, ctx: VaultContext, path: str, body: Enable) -> Response:
+        """Enable a secrets engine at a path."""
+        full_path = _named(path, is_auth=False)
+        if is_auth_path(full_path):
+            raise InvalidRequest(f'cannot mount "{full_path}"')
+        return _enable(ctx, full_path, body, ctx.services.engines)
+
+    @operation("mounts/{path...}", delete=True)
+    def disable_mount(self, ctx: VaultContext, path: str) -> Response:
+        """Disable a secrets engine: its leases end, its data is deleted."""
+        full_path = _named(path, is_auth=False)
+        if is_auth_path(full_path) and _table(ctx).at(full_path) is not None:  # only sys/auth asks for sudo
+            raise InvalidRequest(f'cannot unmount "{full_path}"')
+        return _disable(ctx, full_path)
+
+    @operation("auth", read=True)
+    def list_methods(self, ctx: VaultContext) -> Response | Later:
+        """List the auth methods."""
+        return _describe_all(ctx, is_auth=True)
+
+    @operation("auth/{path...}/tune", read=True, sudo=True)
+    def read_method_tuning(self, ctx: VaultContext, path: str) -> Response:
+        """Show the settings of an auth method."""
+        return _describe_tuning(ctx, normalize(path, is_auth=True))
+
+    @operation("auth/{path...}/tune", update=Tune, sudo=True)
+    def tune_method(self, ctx: VaultContext, path: str, body: Tune) -> Response:
+        """Change settings of an auth method."""
+        return _tune(ctx, self.lifecycle.vault.errands, normalize(path, is_auth=True), body)
+
+    @operation("auth/{path...}", read=True, sudo=True)
+    def read_method(self, ctx: VaultContext, path: str) -> Response:
+        """Describe an auth method."""
+        return _describe(ctx, _named(path, is_auth=True), "No auth engine at")
+
+    @operation("auth/{path...}", update=Enable, sudo=True)
+    def enable_method(self, ctx: VaultContext, path: str, body: Enable) -> Response:
+        """Enable an auth method at a path."""
+        return _enable(ctx, _named(path, is_auth=True), body, ctx.services.methods)
+
+    @operation("auth/{path...}", delete=True, sudo=True)
+    def disable_method(self, ctx: VaultContext, path: str) -> Response:
+        """Disable an auth method: the tokens that it gave end, its data is deleted."""
+        return _disable(ctx, _named(path, is_auth=True))
+
+    @operation("remount", update=Remount, sudo=True)
+    def remount(self, ctx: VaultContext, body: Remount) -> Response:
+        """Move a mount to another path, also into or out of a namespace below; its leases end."""
+        source, target = body.from_.strip("/"), body.to.strip("/")
+        if not source or not target:
+            raise InvalidRequest("both 'from' and 'to' path must be specified as a string")
+        _move(ctx, f"{source}/", f"{target}/")
+        move = Migration(new_uuid(ctx.random), f"{source}/", f"{target}/")
+        before = ctx.storage.get(_MIGRATIONS, Migrations) or Migrations()
+        ctx.storage.put(_MIGRATIONS, Migrations([*before.moves, move][-MIGRATIONS_MAX:]))
+        return Response(
+            {"migration_id": move.id},
+            is_doubled=True,
+            warnings=["The mount has been moved, and its leases have ended; their records are being cleared."],
+        )
+
+    @operation("remount/status/{migration_id}", read=True)
+    def remount_status(self, ctx: VaultContext, migration_id: str) -> Response:
+        """Show the status of a move; it is over when the leases of the old path have been cleared."""
+        moves = (ctx.storage.get(_MIGRATIONS, Migrations) or Migrations()).moves
+        move = next((move for move in moves if move.id == migration_id), None)
+        if move is None:
+            raise NotFound
+        status = "in-progress" if is_clearing(*namespace_routing.descend(ctx.services, move.source)) else "success"
+        info = {"source_mount": move.source, "target_mount": move.target, "status": status}
+        return Response({"migration_id": move.id, "migration_info": info})
+
+    # for user interfaces
+
+    @operation("internal/ui/mounts", read=True, authenticated=False)
+    def visible_mounts(self, ctx: VaultContext) -> Response | Later:
+        """List the mounts that the caller may know of: by its token, or because they are shown to everybody."""
+        acl = acl_of_caller(ctx)
+        tables: dict[str, dict[str, Any]] = {"auth": {}, "secret": {}}
+
+        def show(mount: Mount) -> None:
+            table = tables["auth" if mount.is_auth else "secret"]
+            if acl is not None and acl.reaches(mount.path):
+                table[mount.table_path] = mount.describe()
+            elif mount.listing_visibility == "unauth":
+                table[mount.table_path] = {
+                    "description": mount.description,
+                    "options": mount.options,
+                    "type": mount.type,
+                }
+
+        return _after_each(ctx.services.router.mounts, show, Response(tables))
+
+    @operation("internal/ui/mounts/{path...}", read=True, authenticated=False)
+    def preflight(self, ctx: VaultContext, path: str) -> Response:
+        """Describe the mount that a path belongs to, if the caller's token reaches anything in it."""
+        services, within = namespace_routing.descend(ctx.services, path.strip("/"))
+        acl = acl_of_caller(ctx, services)
+        if acl is None:
+            raise PermissionDenied("permission denied")
+        mount = services.router.locate(within).mount
+        if mount is None or not acl.reaches(mount.path):
+            raise PermissionDenied(
+                "preflight capability check returned 403, please ensure client's policies grant access to path "
+                f'"{path.strip("/")}/"'
+            )
+        below = services.namespace.path.removeprefix(ctx.services.namespace.path)
+        return Response(mount.describe() | {"path": below + mount.table_path})
+
+
+def _table(ctx: VaultContext) -> MountTable:
+    return MountTable(ctx.services.area(AREA_MOUNTS))
+
+
+def _named(path: str, *, is_auth: bool) -> str:
+    """Return the full path of the mount that a request names."""
+    if not path.strip("/"):
+        raise unsupported_path()
+    return normalize(path, is_auth=is_auth)
+
+
+# -- showing --
+
+
+def _describe_all(ctx: VaultContext, *, is_auth: bool) -> Response | Later:
+    described: dict[str, Any] = {}
+
+    def describe(mount: Mount) -> None:
+        described[mount.table_path] = mount.describe()
+
+    mounts = [mount for mount in ctx.services.router.mounts if mount.is_auth is is_auth]
+    return _after_each(mounts, describe, Response(described, is_doubled=True))
+
+
+def _after_each(mounts: Collection[Mount], work: Callable[[Mount], None], answer: Response) -> Response | Later:
+    """Do something for each mount, with turns for others where there are many; then answer."""
+    if len(mounts) > DESCRIBED_AT_ONCE:
+        return _after_each_later(mounts, work, answer)
+    for mount in mounts:
+        work(mount)
+    return answer
+
+
+async def _after_each_later(mounts: Iterable[Mount], work: Callable[[Mount], None], answer: Response) -> Response:
+    async for mount in in_turns(mounts, DESCRIBED_AT_ONCE):
+        work(mount)
+    return answer
+
+
+def _describe(ctx: VaultContext, path: str, absent: str) -> Response:
+    mount = _table(ctx).at(path)
+    if mount is None:
+        raise InvalidRequest(f"{absent} {table_path_of(path)}")
+    return Response(mount.describe(), is_doubled=True)
+
+
+def _describe_tuning(ctx: VaultContext, path: str) -> Response:
+    mount = _table(ctx).at(path)
+    if mount is None:
+        raise InvalidRequest(f'cannot fetch sysview for path "{path}"')
+    limits = ctx.services.limits
+    tuning = mount.describe_tuning(limits.default_lease_ttl_seconds, limits.max_lease_ttl_seconds)
+    return Response(tuning, is_doubled=True)
+
+
+# -- making and removing --
+
+
+def _enable(ctx: VaultContext, path: str, body: Enable, known: Mapping[str, Engine]) -> Response:
+    settings = convert_fields(NewSettings, body.config)
+    kind = (body.plugin_name or settings.plugin_name) if body.type == "plugin" else body.type
+    _check_type(kind, known, is_auth=is_auth_path(path))
+    settings.plugin_version = body.plugin_version or settings.plugin_version
+    mount = new_mount(path, kind, ctx.random, ctx.now_ns, body.options)
+    _check_kv_version(mount)
+    if body.options is None and "options" in ctx.request.parameters() and not mount.options:
+        mount = msgspec.structs.replace(mount, options=None)  # an explicit null is shown as one
+    for name, feature in needed_features(settings):
+        ctx.require(feature, f"'{name}'")
+    if kind in OLDER_TYPES and mount.engine_key != "kv":
+        ctx.require(Feature.VAULT_FIELDS, f"an engine of type {kind}")
+    for text in idle_warnings(settings):
+        ctx.warn(text)
+    mount = msgspec.structs.replace(
+        mount,
+        description=body.description,
+        force_no_cache=settings.force_no_cache,
+        local=body.local,
+        seal_wrap=body.seal_wrap,
+        external_entropy_access=body.external_entropy_access,
+        default_lease_ttl_seconds=_new_lifetime("default", settings.default_lease_ttl),
+        max_lease_ttl_seconds=_new_lifetime("max", settings.max_lease_ttl),
+    )
+    mount = _with_settings(ctx, mount, settings)
+    _check_new_lifetimes(mount, ctx.services.limits)
+    if mount.engine_key not in _RELEASED_ENGINES and not ctx.supports(Feature.MORE_ENGINES):
+        raise Unavailable(f"an engine of type {kind} can be enabled once every node of the cluster is upgraded")
+    child = ctx.services.namespaces.child(ctx.services.namespace, path.partition("/")[0])
+    if child is not None:
+        raise InvalidRequest(f"existing mount at {child.name}/")
+    _table(ctx).enable(mount)
+    _set_home(ctx, ctx.services, mount)
+    return Response()
+
+
+def _set_home(ctx: VaultContext, services: Services, mount: Mount) -> None:
+    set_home(services, mount)
+    if services.namespaces.needs_all_headers(mount.uuid):
+        ctx.require(Feature.VAULT_FIELDS, f"passing on more than {HEADERS_MAX} different headers in namespaces")
+
+
+def _check_type(kind: str, known: Mapping[str, Engine], *, is_auth: bool) -> None:
+    if not kind:
+        raise InvalidRequest("backend type must be specified as a string")
+    if kind == "token" and kind in known:
+        raise InvalidRequest("token credential backend cannot be instantiated")
+    if kind in BUILT_IN_TYPES:
+        raise InvalidRequest(f'mount type of "{kind}" is not mountable')
+    present = kind if is_auth else "kv" if kind == "kv-v1" else OLDER_TYPES.get(kind, kind)
+    if present not in known:
+        raise InvalidRequest(f"plugin not found in the catalog: {kind}")
+
+
+def _check_kv_version(mount: Mount) -> None:
+    version = (mount.options or {}).get("version", "1")
+    if mount.type == "kv" and version not in _KV_VERSIONS:
+        raise InvalidRequest(f"invalid version provided: {version}")
+
+
+def _new_lifetime(name: str, given: str | None) -> int:
+    try:
+        return _lifetime(given, 0)
+    except ValueError as error:
+        raise InvalidRequest(f"unable to parse {name} TTL of {given}: {error}") from None
+
+
+def _check_new_lifetimes(mount: Mount, limits: Limits) -> None:
+    default, longest = mount.default_lease_ttl_seconds, mount.max_lease_ttl_seconds
+    if longest and default > longest:
+        raise InvalidRequest("given default lease TTL greater than given max lease TTL")
+    if not longest and default > limits.max_lease_ttl_seconds:
+        raise InvalidRequest(
+            f"given default lease TTL greater than system max lease TTL of {limits.max_lease_ttl_seconds}"
+        )
+
+
+def _disable(ctx: VaultContext, path: str) -> Response:
+    mount = _table(ctx).remove(path)
+    if mount is not None:
+        end_mount(ctx.services, mount)
+        RateLimitTable(ctx.services.root.area(AREA_QUOTAS)).remove_mount(ctx.services.namespace.path + path)
+        leases_of(ctx.services).quotas.remove_mount(ctx.services.namespace.path + path)
+        if mount.is_auth:
+            doom_aliases(ctx.services, mount.accessor)
+    return Response()
+
+
+def _move(ctx: VaultContext, source: str, target: str) -> None:
+    services = ctx.services
+    old, old_path = namespace_routing.descend(services, source)
+    new, new_path = namespace_routing.descend(services, target)
+    if not old_path:
+        raise InvalidRequest(f'"{source}" is a namespace; only mounts can move')
+    if old.namespace.seal_ids != new.namespace.seal_ids:
+        raise InvalidRequest("a mount cannot move between namespaces with different keys")
+    mount = MountTable(old.area(AREA_MOUNTS)).move(old_path, new_path, MountTable(new.area(AREA_MOUNTS)))
+    revoke_moved(old, mount)
+    _set_home(ctx, new, mount)
+    if mount.is_auth and old.namespace.id != new.namespace.id:
+        doom_aliases(old, mount.accessor)
+    here = services.namespace.path
+    RateLimitTable(services.root.area(AREA_QUOTAS)).move_mount(here + source, here + target)
+    leases_of(services).quotas.move_mount(here + source, here + target)
+
+
+# -- tuning --
+
+
+def _tune(ctx: VaultContext, errands: ErrandRunner, path: str, body: Tune) -> Response:
+    mount = _table(ctx).at(path)
+    if mount is None:
+        raise InvalidRequest(f'tune of path "{path}" failed: no mount entry found')
+    if path in _UNTUNABLE_PATHS:
+        for name in ("default_lease_ttl", "max_lease_ttl", "description", "options"):
+            if getattr(body, name) is not None:
+                raise InvalidRequest(f"cannot tune parameter {name} of {path}")
+    if body.token_type is not None and not mount.is_auth:
+        raise InvalidRequest("'token_type' can only be modified on auth mounts")
+    if body.token_type is not None and path == TOKEN_PATH:
+        raise InvalidRequest("'token_type' cannot be set for 'token' or 'ns_token' auth mounts")
+    changed = _with_settings(ctx, _with_lifetimes(mount, body, ctx.services.limits), body)
+    if body.description is not None:
+        changed = msgspec.structs.replace(changed, description=body.description)
+    if body.options:
+        changed = _with_options(changed, body.options)
+    _table(ctx).put(changed)
+    _set_home(ctx, ctx.services, changed)
+    if changed.engine_key != mount.engine_key:
+        if mount.type == GENERIC or ctx.services.mount_storage(mount.uuid).directory.count(limit=1):
+            ctx.require(Feature.KV_UPGRADE)
+        context = errands.context(changed, ctx.services)
+        context.engine.take_over(context)
+    return Response()
+
+
+def _with_lifetimes(mount: Mount, body: Settings, limits: Limits) -> Mount:
+    try:
+        default = _lifetime(body.default_lease_ttl, mount.default_lease_ttl_seconds)
+        longest = _lifetime(body.max_lease_ttl, mount.max_lease_ttl_seconds)
+    except ValueError as error:
+        raise InvalidRequest(str(error)) from None
+    if default > (longest or limits.max_lease_ttl_seconds):
+        whose = "backend" if longest else "system"
+        raise InvalidRequest(
+            f"{whose} max lease TTL of {longest or limits.max_lease_ttl_seconds} "
+            f"would be less than backend default lease TTL of {default}"
+        )
+    return msgspec.structs.replace(mount, default_lease_ttl_seconds=default, max_lease_ttl_seconds=longest)
+
+
+def _lifetime(given: str | None, before: int) -> int:
+    """Return a lifetime in seconds: nothing given leaves it as it was, `system` is 0.
+
+    Raises:
+        ValueError: it is no duration, or a negative one.
+    """
+    if not given:
+        return before
+    seconds = 0 if given == "system" else parse_seconds(given)
+    if seconds < 0:
+        raise ValueError(f"cannot provide negative value '{given}'")
+    return seconds
+
+
+def _with_settings(ctx: VaultContext, mount: Mount, body: Settings) -> Mount:
+    """Return a mount with all settings but its lifetimes changed as wanted."""
+    _check_settings(ctx, mount, body)
+    given = {
+        "listing_visibility": body.listing_visibility,
+        "token_type": body.token_type if mount.is_auth else None,
+        "audit_non_hmac_request_keys": body.audit_non_hmac_request_keys,
+        "audit_non_hmac_response_keys": body.audit_non_hmac_response_keys,
+        "passthrough_request_headers": body.passthrough_request_headers,
+        "allowed_response_headers": body.allowed_response_headers,
+        "trim_request_trailing_slashes": body.trim_request_trailing_slashes,
+        "identity_token_key": body.identity_token_key,
+        "allowed_managed_keys": body.allowed_managed_keys,
+        "delegated_auth_accessors": body.delegated_auth_accessors,
+        "plugin_version": body.plugin_version,
+    }
+    if body.user_lockout_config is not None:
+        method = ctx.services.methods.get(mount.engine_key) if mount.is_auth else None
+        if method is None or not method.has_lockout:
+            raise InvalidRequest(f'tuning of user lockout configuration for auth type "{mount.type}" not allowed')
+        sent = convert_fields(LockoutFields, body.user_lockout_config)
+        mount = msgspec.structs.replace(mount, lockout=tuned(mount.lockout, sent))
+    return msgspec.structs.replace(mount, **{name: value for name, value in given.items() if value is not None})
+
+
+def _check_settings(ctx: VaultContext, mount: Mount, body: Settings) -> None:
+    if body.listing_visibility is not None and body.listing_visibility not in _VISIBILITIES:
+        raise InvalidRequest(f"invalid listing_visibility {body.listing_visibility}")
+    if body.token_type is not None and body.token_type not in _TOKEN_TYPES:
+        raise InvalidRequest("invalid value for 'token_type'")
+    if body.plugin_version and body.plugin_version != RUNNING_VERSION:
+        raise InvalidRequest(f"no version {body.plugin_version} of {mount.type}: engines come with the server")
+    if body.trim_request_trailing_slashes and mount.path in FIXED_PATHS:  # some of their paths choose a namespace
+        raise InvalidRequest(f"cannot tune parameter trim_request_trailing_slashes of {mount.path}")
+    if body.identity_token_key and not _has_signing_key(ctx, body.identity_token_key):
+        raise InvalidRequest(f'key "{body.identity_token_key}" does not exist')
+
+
+def _has_signing_key(ctx: VaultContext, name: str) -> bool:
+    identity = _table(ctx).at(IDENTITY_PATH)
+    assert identity is not None, "identity/ is always mounted"
+    return name == "default" or (
+        "/" not in name and ctx.services.mount_storage(identity.uuid).exists(f"oidc/key/{name}")
+    )
+
+
+def _with_options(mount: Mount, given: dict[str, str]) -> Mount:
+    """Return a mount with some options changed; a kv mount may go from version 1 to 2."""
+    changed = msgspec.structs.replace(mount, options=(mount.options or {}) | given)
+    if mount.type not in ("kv", GENERIC) or "version" not in given:
+        return changed
+    version = given["version"]
+    if version not in _KV_VERSIONS:
+        raise InvalidRequest(f"invalid version provided: {version}")
+    if mount.engine_key == "kv-v2" and version == "1":
+        raise InvalidRequest("cannot downgrade mount from version 2")
+    return msgspec.structs.replace(changed, is_versioned=mount.type == GENERIC and version == "2")

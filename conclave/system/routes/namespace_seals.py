@@ -1,0 +1,186 @@
+"""sys/namespaces/NAME/seal, unseal, seal-status and delete-sealed: namespaces with their own key.
+
+The leader collects the shares; `core/node/namespace_keys.py` shares the key with the other nodes.
+Source: OpenBao's API page "sys/namespaces"; messages and JSON recorded from a real server.
+"""
+
+from typing import Annotated, Final, cast
+
+from msgspec import Meta, Struct
+
+from conclave.core.background import namespace_lifecycle
+from conclave.core.context.system_context import VaultContext
+from conclave.core.node.namespace_keys import fingerprint
+from conclave.core.routing.namespaces import Namespace, NamespaceSeal
+from conclave.core.seal.unsealing import Progress, parse_share
+from conclave.core.state.view import AREA_UNSEALED
+from conclave.crypto.primitives import Random
+from conclave.formats import hcl
+from conclave.sdk.engine import Context, Engine, Later, Response, operation
+from conclave.sdk.errors import InvalidRequest
+from conclave.storage.barrier import shamir
+from conclave.storage.barrier.keyring import KEY_BYTES, unwrap, wrap
+from conclave.storage.barrier.seal import SealConfig
+from conclave.storage.errors import InvalidSealConfig, WrongKey
+from conclave.system.lifecycle import Lifecycle
+
+ABSENT: Final = "requested namespace does not exist"
+IN_PROGRESS: Final = "in-progress"
+SHARES_MAX: Final = 32
+"""Splitting a key takes time proportional to the square of this number, on the event loop."""
+TEXT_CHARACTERS_MAX: Final = 1024
+"""The longest seal configuration, and the longest share."""
+
+_PURPOSE: Final = b"conclave namespace key under unseal key"
+_FORM: Final = 'seal must have the form: seal "shamir" { shares = 5 threshold = 3 }'
+
+
+class NamespaceShare(Struct):
+    """One share of a namespace's unseal key."""
+
+    key: Annotated[str, Meta(description="The share, in hex or base64.")] = ""
+    reset: Annotated[bool, Meta(description="Discard the entered shares.")] = False
+
+
+class DeleteSealed(Struct):
+    """The extent of a deletion."""
+
+    force: Annotated[bool, Meta(description="Also delete the namespaces below it.")] = False
+
+
+class NamespaceSealOperations(Engine):
+    """The seals of namespaces; mixed into `System`, which provides the lifecycle."""
+
+    type = "system-namespace-seals"
+    lifecycle: Lifecycle
+
+    @operation("namespaces/{name}/seal-status", read=True, writes=True)
+    def namespace_seal_status(self, ctx: VaultContext, name: str) -> Response:
+        """Show whether a child namespace is sealed, and the progress of its unsealing."""
+        namespace, seal = _sealable(ctx, name)
+        progress = self.lifecycle.vault.namespace_keys.progress.get(namespace.id) or Progress()
+        return _status(seal, progress, is_sealed=ctx.services.within(namespace).is_sealed)
+
+    @operation("namespaces/{name}/seal", update=True)
+    def seal_namespace(self, ctx: VaultContext, name: str) -> Response:
+        """Seal a child namespace: all nodes discard its key."""
+        namespace, _ = _sealable(ctx, name)
+        ctx.services.root.area(AREA_UNSEALED).delete(namespace.id)
+        return Response()
+
+    @operation("namespaces/{name}/unseal", update=NamespaceShare)
+    def unseal_namespace(self, ctx: VaultContext, name: str, body: NamespaceShare) -> Response | Later:
+        """Enter one share of a child namespace's unseal key; the last one unseals it on all nodes."""
+        namespace, seal = _sealable(ctx, name)
+        entered = self.lifecycle.vault.namespace_keys.progress
+        if body.reset:
+            entered.pop(namespace.id, None)
+        elif not 0 < len(body.key) <= TEXT_CHARACTERS_MAX:
+            raise InvalidRequest("'key' must be a key share, or 'reset' must be true")
+        elif ctx.services.within(namespace).is_sealed:
+            unseal_key = entered.setdefault(namespace.id, Progress()).add(
+                parse_share(body.key), threshold=seal.threshold
+            )
+            if unseal_key is not None:
+                del entered[namespace.id]
+                return self._open_namespace(ctx, namespace, seal, _opened(seal, unseal_key))
+        return self.namespace_seal_status(ctx, name)
+
+    async def _open_namespace(
+        self, ctx: VaultContext, namespace: Namespace, seal: NamespaceSeal, key: bytes
+    ) -> Response:
+        def mark(step: Context) -> Response:
+            inner = cast("VaultContext", step)  # all contexts of sys/ have this type
+            if _sealable(inner, namespace.name)[1] != seal:
+                raise InvalidRequest(ABSENT)
+            inner.services.root.area(AREA_UNSEALED).put(namespace.id, fingerprint(key))
+            return Response()
+
+        await ctx.atomically(mark)
+        await self.lifecycle.vault.namespace_keys.share(namespace.id, key)
+        return _status(seal, Progress(), is_sealed=False)
+
+    @operation("namespaces/{name}/delete-sealed", delete=DeleteSealed, sudo=True)
+    def delete_sealed_namespace(self, ctx: VaultContext, name: str, body: DeleteSealed) -> Response:
+        """Delete a sealed child namespace without its key; its accounts in other systems remain."""
+        namespace = child_named(ctx, name)
+        if namespace is None:
+            return Response(warnings=[ABSENT])
+        services = ctx.services.within(namespace)
+        if not services.is_sealed:
+            raise InvalidRequest("namespace is not sealed")
+        if services.namespaces.has_children(namespace) and not (body.force or namespace.is_abandoned):
+            raise InvalidRequest("unable to delete namespace containing child namespaces without force")
+        namespace_lifecycle.abandon(services)
+        self.lifecycle.vault.namespace_keys.progress.pop(namespace.id, None)
+        return Response({"status": IN_PROGRESS})
+
+
+def child_named(ctx: VaultContext, path: str) -> Namespace | None:
+    """Return the child namespace in a request's path; None if it does not exist.
+
+    Raises:
+        InvalidRequest: the path does not have exactly one segment.
+    """
+    name = path.strip("/")
+    if not name or "/" in name:
+        raise InvalidRequest("namespace name cannot contain /" if name else "namespace name must be specified")
+    return ctx.services.namespaces.child(ctx.services.namespace, name)
+
+
+def new_seal(text: str, random: Random) -> tuple[NamespaceSeal, bytes, list[str]]:
+    """Return the seal for a configuration in HCL or JSON, the namespace's key, and the shares in hex.
+
+    Raises:
+        InvalidRequest: the configuration is invalid.
+    """
+    try:
+        total, threshold = _numbers(text)
+        SealConfig(total, threshold).validate()
+    except (hcl.HclError, InvalidSealConfig) as error:
+        raise InvalidRequest(f"{error}; {_FORM}") from None
+    if total > SHARES_MAX:
+        raise InvalidRequest(f"a namespace has at most {SHARES_MAX} key shares")
+    unseal_key, key = random(KEY_BYTES), random(KEY_BYTES)
+    shares = shamir.split(unseal_key, total=total, threshold=threshold, random=random)
+    return NamespaceSeal(total, threshold, wrap(unseal_key, _PURPOSE, key)), key, [share.hex() for share in shares]
+
+
+def _numbers(text: str) -> tuple[int, int]:
+    blocks = hcl.parse(text).body.blocks("seal") if len(text) <= TEXT_CHARACTERS_MAX else []
+    if [block.labels for block in blocks] != [("shamir",)]:
+        raise InvalidRequest(_FORM)
+    given = {item.key: str(item.value) for item in blocks[0].value.items}
+    if given.keys() != {"shares", "threshold"} or not all(number.isdecimal() for number in given.values()):
+        raise InvalidRequest(_FORM)
+    return int(given["shares"]), int(given["threshold"])
+
+
+def _sealable(ctx: VaultContext, name: str) -> tuple[Namespace, NamespaceSeal]:
+    namespace = child_named(ctx, name)
+    if namespace is None or namespace.is_abandoned:
+        raise InvalidRequest(ABSENT)
+    if namespace.seal is None:
+        raise InvalidRequest("namespace is not sealable")
+    return namespace, namespace.seal
+
+
+def _opened(seal: NamespaceSeal, unseal_key: bytes) -> bytes:
+    try:
+        return unwrap(unseal_key, _PURPOSE, seal.wrapped_key)
+    except WrongKey:
+        raise InvalidRequest("invalid key: these shares do not unseal the namespace; enter all of them again") from None
+
+
+def _status(seal: NamespaceSeal, progress: Progress, *, is_sealed: bool) -> Response:
+    return Response(
+        {
+            "initialized": True,
+            "n": seal.shares,
+            "nonce": progress.nonce,
+            "progress": progress.count,
+            "sealed": is_sealed,
+            "t": seal.threshold,
+            "type": "shamir",
+        }
+    )

@@ -1,0 +1,236 @@
+"""sys/namespaces: create, list, change, lock and delete the namespaces below that of the request.
+
+Source: OpenBao's API page "sys/namespaces"; messages and JSON recorded from a real server.
+"""
+
+import hmac
+from collections.abc import Callable, Coroutine, Iterable, Mapping
+from operator import attrgetter
+from typing import Annotated, Any, Final, cast
+
+from msgspec import Meta, Struct, structs
+
+from conclave.core.background import namespace_lifecycle
+from conclave.core.context.system_context import VaultContext, has_sudo
+from conclave.core.request.namespace_routing import NOT_FOUND
+from conclave.core.routing.namespaces import PIECE_NAMES, Namespace
+from conclave.core.state.namespace_view import NAMESPACE_SEALED
+from conclave.crypto.primitives import hash_text, new_base62
+from conclave.formats.text import clean_value
+from conclave.sdk.cooperative import in_turns
+from conclave.sdk.engine import Engine, Feature, Later, Response, Step, operation
+from conclave.sdk.errors import InvalidRequest, NotFound, Sealed, Unavailable
+from conclave.system.routes.namespace_seals import ABSENT, IN_PROGRESS, child_named, new_seal
+from conclave.system.unseal.pgp_keys import encrypt_shares
+
+METADATA_ENTRIES_MAX: Final = 64
+METADATA_NAME_CHARACTERS_MAX: Final = 128
+METADATA_VALUE_CHARACTERS_MAX: Final = 512
+UNLOCK_KEY_CHARACTERS: Final = 24
+SEAL_AT_CREATION: Final = "a seal can only be set when a namespace is created"
+
+
+class NamespaceWrite(Struct):
+    """A namespace to create, or its new metadata."""
+
+    custom_metadata: Annotated[dict[str, Any] | None, Meta(description="Free text by name; replaces all of it.")] = None
+    seal: Annotated[
+        str, Meta(description='Gives a new namespace its own key: `seal "shamir" { shares = 5 threshold = 3 }`.')
+    ] = ""
+    pgp_keys: Annotated[list[str] | None, Meta(description="A PGP public key for each share of the seal.")] = None
+
+
+class NamespacePatch(Struct):
+    """Changes of a namespace's metadata."""
+
+    custom_metadata: Annotated[dict[str, Any] | None, Meta(description="Entries to set; null removes one.")] = None
+    seal: Annotated[str, Meta(description="Must be empty: only a new namespace can get a seal.")] = ""
+    pgp_keys: Annotated[list[str] | None, Meta(description="Must be empty, like `seal`.")] = None
+
+
+class Lock(Struct):
+    """The namespace to lock."""
+
+    path: Annotated[str, Meta(description="A namespace below that of the request; by default, that one itself.")] = ""
+
+
+class Unlock(Lock):
+    """The namespace to unlock, and its key."""
+
+    unlock_key: Annotated[str, Meta(description="From the lock; a token from above with sudo needs none.")] = ""
+
+
+class NamespaceOperations(Engine):
+    """The namespaces' part of `sys/`; mixed into `System`."""
+
+    type = "system-namespaces"
+
+    @operation("namespaces", list=True)
+    def list_namespaces(self, ctx: VaultContext) -> Later:
+        """List the child namespaces."""
+        return _listed(ctx, ctx.services.namespaces.children(ctx.services.namespace), attrgetter("path"))
+
+    @operation("namespaces", scan=True)
+    def scan_namespaces(self, ctx: VaultContext) -> Later:
+        """List the namespaces at all levels below, oldest first."""
+        return _listed(
+            ctx, ctx.services.namespaces.descendants(ctx.services.namespace), attrgetter("created_ns", "path")
+        )
+
+    @operation("internal/ui/namespaces", read=True)
+    def visible_namespaces(self, ctx: VaultContext) -> Later:
+        """List the child namespaces in which the client's token has any permission."""
+        return _visible(ctx)
+
+    @operation("namespaces/{path...}", read=True)
+    def read_namespace(self, ctx: VaultContext, path: str) -> Response:
+        """Describe a child namespace."""
+        namespace = child_named(ctx, path)
+        if namespace is None:
+            raise NotFound
+        return Response(namespace.describe())
+
+    @operation("namespaces/{path...}", update=NamespaceWrite)
+    def write_namespace(
+        self, ctx: VaultContext, path: str, body: NamespaceWrite
+    ) -> Response | Coroutine[Any, Any, Step]:
+        """Create a child namespace, or replace its metadata."""
+        if body.pgp_keys and not body.seal:
+            raise InvalidRequest("pgp_keys needs a seal")
+        namespace, metadata = child_named(ctx, path), _checked(body.custom_metadata or {})
+        if namespace is not None and body.seal:
+            raise InvalidRequest(SEAL_AT_CREATION)
+        if namespace is not None:
+            return _with_metadata(ctx, namespace, metadata)
+        if not (ctx.supports(Feature.NAMESPACES) or ctx.services.namespaces.has_children(ctx.services.root.namespace)):
+            raise Unavailable("namespaces can be created once every node of the cluster is upgraded")
+        if not body.seal:
+            return Response(namespace_lifecycle.create(ctx.services, path.strip("/"), metadata).describe())
+        seal, key, shares = new_seal(body.seal, ctx.random)
+
+        def create(step: VaultContext, shown: list[str]) -> Response:
+            if child_named(step, path) is not None:
+                raise InvalidRequest(SEAL_AT_CREATION)
+            created = namespace_lifecycle.create(step.services, path.strip("/"), metadata, seal, key)
+            step.keep_answer_out_of_log()
+            return Response(created.describe() | {"key_shares": shown, "key_threshold": seal.threshold})
+
+        async def create_with_pgp(keys: list[str]) -> Step:
+            encrypted = await encrypt_shares("pgp_keys", keys, [bytes.fromhex(share) for share in shares])
+            return lambda step: create(cast("VaultContext", step), [each.message.hex() for each in encrypted])
+
+        return create_with_pgp(body.pgp_keys) if body.pgp_keys else create(ctx, shares)
+
+    @operation("namespaces/{path...}", patch=NamespacePatch)
+    def patch_namespace(self, ctx: VaultContext, path: str, body: NamespacePatch) -> Response:
+        """Change entries of a child namespace's metadata."""
+        namespace = child_named(ctx, path)
+        if namespace is None:
+            raise InvalidRequest(NOT_FOUND)
+        if body.seal or body.pgp_keys:
+            raise InvalidRequest("seal and pgp_keys can only be given when a namespace is created")
+        merged = namespace.metadata | (body.custom_metadata or {})
+        return _with_metadata(
+            ctx, namespace, _checked({name: text for name, text in merged.items() if text is not None})
+        )
+
+    @operation("namespaces/{path...}", delete=True)
+    def delete_namespace(self, ctx: VaultContext, path: str) -> Response:
+        """Delete a child namespace: its tokens end at once, its accounts and data in the background."""
+        namespace = child_named(ctx, path)
+        if namespace is None:
+            return Response(warnings=[ABSENT])
+        services = ctx.services.within(namespace)
+        if services.is_sealed and not namespace.is_abandoned:
+            raise Sealed(NAMESPACE_SEALED)
+        if not namespace.is_deleting:
+            if services.namespaces.has_children(namespace):
+                raise InvalidRequest("unable to delete namespace containing child namespaces")
+            namespace_lifecycle.begin_deletion(services)
+        return Response({"status": IN_PROGRESS})
+
+
+class NamespaceLockOperations(Engine):
+    """The locks of namespaces; mixed into `System`."""
+
+    type = "system-namespace-locks"
+
+    @operation("namespaces/api-lock/lock", update=Lock)
+    @operation("namespaces/api-lock/lock/{path...}", update=Lock)
+    def lock_namespace(self, ctx: VaultContext, body: Lock, path: str = "") -> Response:
+        """Refuse all requests to a namespace and those below it, and return the key that unlocks it."""
+        namespace = _lockable(ctx, path or body.path)
+        if namespace.lock:
+            raise InvalidRequest(f'cannot lock namespace "{namespace.path}": is already locked')
+        key = new_base62(ctx.random, UNLOCK_KEY_CHARACTERS)
+        ctx.services.namespaces.put(structs.replace(namespace, lock=_lock_of(key)))
+        return Response({"unlock_key": key})
+
+    @operation("namespaces/api-lock/unlock", update=Unlock)
+    @operation("namespaces/api-lock/unlock/{path...}", update=Unlock)
+    def unlock_namespace(self, ctx: VaultContext, body: Unlock, path: str = "") -> Response:
+        """Unlock a namespace."""
+        namespace, key = _lockable(ctx, path or body.path), clean_value(body.unlock_key)
+        if not namespace.lock:
+            raise InvalidRequest(f'namespace "{namespace.path}" is not locked')
+        if key and not hmac.compare_digest(_lock_of(key), namespace.lock):
+            raise InvalidRequest("incorrect unlock key")
+        # Otherwise, the administrators of a namespace could lift a lock that is meant for them.
+        is_above = ctx.token_record is not None and ctx.token_record.namespace_id != namespace.id
+        if not key and not (is_above and has_sudo(ctx)):
+            raise InvalidRequest("unlock_key is required, except for a token with sudo from a namespace above")
+        ctx.services.namespaces.put(structs.replace(namespace, lock=""))
+        return Response(warnings=[] if key else ["Namespace unlocked using sudo capabilities"])
+
+
+async def _listed(ctx: VaultContext, namespaces: Iterable[Namespace], order: Callable[[Namespace], Any]) -> Response:
+    here = ctx.services.namespace.path
+    ordered = sorted([each async for each in in_turns(namespaces, PIECE_NAMES)], key=order)
+    found = {each.path.removeprefix(here): each.describe() async for each in in_turns(ordered, PIECE_NAMES)}
+    if not found:
+        raise NotFound
+    return Response({"key_info": found, "keys": list(found)})
+
+
+async def _visible(ctx: VaultContext) -> Response:
+    acl, children = ctx.acl, ctx.services.namespaces.children(ctx.services.namespace)
+    assert acl is not None, "this operation is authenticated"
+    names = [f"{each.name}/" async for each in in_turns(children, PIECE_NAMES) if acl.reaches(f"{each.name}/")]
+    return Response({"keys": sorted(names)} if names else {})
+
+
+def _checked(metadata: Mapping[str, Any]) -> dict[str, str]:
+    if len(metadata) > METADATA_ENTRIES_MAX:
+        raise InvalidRequest(f"custom_metadata has at most {METADATA_ENTRIES_MAX} entries")
+    for name, text in metadata.items():
+        if not isinstance(text, str):
+            raise InvalidRequest("custom_metadata values must be strings")
+        if len(name) > METADATA_NAME_CHARACTERS_MAX or len(text) > METADATA_VALUE_CHARACTERS_MAX:
+            raise InvalidRequest(
+                f"names in custom_metadata have at most {METADATA_NAME_CHARACTERS_MAX} characters, "
+                f"and values {METADATA_VALUE_CHARACTERS_MAX}"
+            )
+    return dict(metadata)
+
+
+def _with_metadata(ctx: VaultContext, namespace: Namespace, metadata: dict[str, str]) -> Response:
+    if namespace.is_deleting:
+        raise InvalidRequest(f'namespace "{namespace.path}" is being deleted; try again when it is gone')
+    changed = structs.replace(namespace, metadata=metadata)
+    ctx.services.namespaces.put(changed)
+    return Response(changed.describe())
+
+
+def _lockable(ctx: VaultContext, path: str) -> Namespace:
+    namespace, unknown = ctx.services.namespaces.descend(ctx.services.namespace, path.strip("/") + "/")
+    if unknown.strip("/") or namespace.is_deleting:
+        raise InvalidRequest(ABSENT)
+    if not namespace.id:
+        raise InvalidRequest("root namespace cannot be locked/unlocked")
+    if ctx.services.namespace.lock and namespace.id != ctx.services.namespace.id:
+        raise InvalidRequest(f'namespace "{ctx.services.namespace.path}" must be unlocked first')
+    return namespace
+
+
+def _lock_of(key: str) -> str:
+    return hash_text(key, "conclave-ns-lock")

@@ -1,0 +1,228 @@
+"""sys/plugins: the catalog of built-in engines, auth methods and database plugins, and their reload.
+
+Nothing can be added to the catalog, so there are no runtimes and no pinned versions. Engines read their settings from storage
+for each request; a reload closes the connections and fetched keys that the leader holds for a mount.
+
+Source: Vault's API pages "sys/plugins/catalog", "…/reload", "…/pins" and "…/runtimes/catalog"; recorded from a real server.
+"""
+
+from typing import Annotated, Any, Final, cast
+
+from msgspec import Meta, Struct
+
+from conclave.core.context.system_context import VaultContext
+from conclave.core.request.namespace_routing import open_namespaces
+from conclave.core.routing.mounts import BUILT_IN_TYPES, GENERIC, OLDER_TYPES, RUNNING_VERSION, Mount, mount_path_in
+from conclave.core.state.view import Services
+from conclave.crypto.primitives import new_uuid
+from conclave.sdk.cooperative import in_turns
+from conclave.sdk.engine import Engine, MountContext, Response, Step, operation
+from conclave.sdk.errors import InvalidRequest, NotFound, unsupported_path
+from conclave.system.lifecycle import Lifecycle
+
+KINDS: Final = ("auth", "database", "secret")
+ANY_KIND: Final = "unknown"
+"""Vault's name for a kind that the client has not given."""
+MOUNTS_MAX: Final = 1024
+"""Limit of the mounts that one reload names."""
+AT_ONCE: Final = 64
+"""Mounts or namespaces examined before other requests get a turn."""
+_BUILT_IN_ONLY: Final = "engines, auth methods and database plugins come with the server"
+
+
+class WhichVersion(Struct):
+    """A version of a plugin."""
+
+    version: Annotated[str, Meta(description="Only the running version exists.")] = ""
+
+
+class WhichRuntimes(Struct):
+    """The selected runtimes."""
+
+    type: Annotated[str, Meta(description="Only `container`.")] = ""
+
+
+class Scope(Struct):
+    """The nodes of a reload."""
+
+    scope: Annotated[str, Meta(description="Empty or `global`; only the leader holds connections.")] = ""
+
+
+class Reload(Scope):
+    """What to reload: a plugin, or some mounts."""
+
+    plugin: Annotated[str, Meta(description="Its name in the catalog.")] = ""
+    mounts: Annotated[list[str], Meta(description="Their paths; those of auth methods start with `auth/`.")] = []
+
+
+class PluginOperations(Engine):
+    """The plugins' part of `sys/`; mixed into `System`, which provides the lifecycle."""
+
+    type = "system-plugins"
+    lifecycle: Lifecycle
+
+    # the catalog
+
+    @operation("plugins/catalog", read=True)
+    def read_catalog(self, ctx: VaultContext) -> Response:
+        """List all engines, auth methods and database plugins."""
+        kinds = {kind: _built_in(ctx.services, kind) for kind in KINDS}
+        detailed = [_describe(name) | {"type": kind} for kind, names in kinds.items() for name in names]
+        return Response({**kinds, "detailed": detailed})
+
+    @operation("plugins/catalog/{kind}", list=True, sudo=True)
+    def list_catalog(self, ctx: VaultContext, kind: str) -> Response:
+        """List the plugins of a kind: `secret`, `auth` or `database`."""
+        names = _built_in(ctx.services, kind)
+        if not names:
+            raise NotFound
+        return Response({"keys": names})
+
+    @operation("plugins/catalog/{kind}/{name}", read=WhichVersion, sudo=True)
+    def read_plugin(self, ctx: VaultContext, kind: str, name: str, body: WhichVersion) -> Response:
+        """Describe a plugin."""
+        if name not in _built_in(ctx.services, kind) or body.version not in ("", RUNNING_VERSION):
+            raise NotFound
+        external = {"args": None, "command": "", "declarative": False, "oci": False, "sha256": ""}
+        return Response(_describe(name) | external)
+
+    @operation("plugins/catalog/{kind}/{name}", update=True, writes=False, sudo=True)
+    @operation("plugins/runtimes/catalog/{kind}/{name}", update=True, writes=False, sudo=True)
+    def register(self, ctx: VaultContext, kind: str, name: str) -> Response:
+        """Refuse: nothing can be registered."""
+        del ctx, kind
+        raise InvalidRequest(f'cannot register "{name}": {_BUILT_IN_ONLY}')
+
+    @operation("plugins/catalog/{kind}/{name}", delete=True, writes=False, sudo=True)
+    def deregister(self, ctx: VaultContext, kind: str, name: str) -> Response:
+        """Refuse to remove a built-in plugin; there are no others."""
+        if name in _built_in(ctx.services, kind):
+            raise InvalidRequest(f'cannot deregister "{name}": {_BUILT_IN_ONLY}')
+        return Response()
+
+    @operation("plugins/runtimes/catalog", read=WhichRuntimes, list=WhichRuntimes, sudo=True)
+    def list_runtimes(self, ctx: VaultContext, body: WhichRuntimes) -> Response:
+        """List the runtimes of plugins: there are none."""
+        del ctx
+        if body.type not in ("", "container"):
+            raise InvalidRequest(f'"{body.type}" is not a supported plugin runtime type')
+        return Response({"runtimes": []})
+
+    @operation("plugins/runtimes/catalog/{kind}/{name}", read=True, delete=True, writes=False, sudo=True)
+    def find_runtime(self, ctx: VaultContext, kind: str, name: str) -> Response:
+        """Refuse: there is no such runtime."""
+        del ctx, kind, name
+        raise NotFound
+
+    @operation("plugins/pins", read=True)
+    def list_pins(self, ctx: VaultContext) -> Response:
+        """List the pinned versions: there are none."""
+        del ctx
+        return Response({"pinned_versions": []})
+
+    @operation("plugins/pins/{kind}/{name}", read=True)
+    def read_pin(self, ctx: VaultContext, kind: str, name: str) -> Response:
+        """Refuse: no version is pinned."""
+        del ctx, kind, name
+        raise NotFound("1 error occurred:\n\t* no pinned version for this plugin\n\n")
+
+    @operation("plugins/pins/{kind}/{name}", update=WhichVersion, writes=False)
+    def pin(self, ctx: VaultContext, kind: str, name: str, body: WhichVersion) -> Response:
+        """Refuse: the version of a plugin changes with that of the server."""
+        del ctx
+        if not body.version:
+            raise InvalidRequest("missing plugin version")
+        raise InvalidRequest(f'cannot pin version {body.version} of {kind} plugin "{name}": {_BUILT_IN_ONLY}')
+
+    @operation("plugins/pins/{kind}/{name}", delete=True, writes=False)
+    def unpin(self, ctx: VaultContext, kind: str, name: str) -> Response:
+        """Succeed: no version is pinned."""
+        del ctx, kind, name
+        return Response()
+
+    # reloading
+
+    @operation("plugins/reload/backend", update=Reload)
+    async def reload_backend(self, ctx: VaultContext, body: Reload) -> Response:
+        """Reopen the connections of some mounts, or of all mounts of a plugin, in this namespace."""
+        _check_scope(body)
+        if body.plugin and body.mounts:
+            raise InvalidRequest("plugin and mounts cannot be set at the same time")
+        if body.plugin:
+            return _reloaded(ctx, await self._reload_plugin(ctx, ctx.services, ANY_KIND, body.plugin))
+        if not 0 < len(body.mounts) <= MOUNTS_MAX:
+            raise InvalidRequest(
+                f"at most {MOUNTS_MAX} mounts can be named" if body.mounts else "plugin or mounts must be provided"
+            )
+        mounts = {_mount_at(ctx.services, path).uuid for path in body.mounts}
+        async for mount_uuid in in_turns(mounts, AT_ONCE):
+            self.lifecycle.vault.errands.reopen(mount_uuid)
+        return _reloaded(ctx, len(mounts))
+
+    @operation("plugins/reload/{kind}/{name}", update=Scope)
+    async def reload_everywhere(self, ctx: VaultContext, kind: str, name: str, body: Scope) -> Response:
+        """Reopen the connections of all mounts of a plugin, in all namespaces."""
+        if kind not in (*KINDS, ANY_KIND):
+            raise unsupported_path()
+        _check_scope(body)
+        count = 0
+        async for services in in_turns(open_namespaces(ctx.services), AT_ONCE):
+            count += await self._reload_plugin(ctx, services, kind, name)
+        return _reloaded(ctx, count)
+
+    async def _reload_plugin(self, ctx: VaultContext, services: Services, kind: str, name: str) -> int:
+        """Reload a plugin in one namespace, and return the number of its mounts or connections."""
+        vault, count = self.lifecycle.vault, 0
+        async for mount in in_turns(services.router.mounts, AT_ONCE):
+            engine = vault.pipeline.engine_of(mount)
+            if kind in (ANY_KIND, "auth" if mount.is_auth else "secret") and _present(mount.type) == _present(name):
+                vault.errands.reopen(mount.uuid)
+                count += 1
+            elif kind in (ANY_KIND, "database") and engine is not None and name in engine.plugins:
+                count += (await ctx.atomically(self._reconnecting(services.namespace.id, mount, name))).data["count"]
+        return count
+
+    def _reconnecting(self, namespace_id: str, mount: Mount, plugin: str) -> Step:
+        def step(ctx: MountContext) -> Response:
+            services = cast("VaultContext", ctx).services.of(namespace_id)
+            if services is None or mount.uuid not in services.router.by_uuid:
+                return Response({"count": 0})
+            context = self.lifecycle.vault.errands.context(mount, services)
+            return Response({"count": context.engine.reload_plugin(context, plugin)})
+
+        return step
+
+
+def _built_in(services: Services, kind: str) -> list[str]:
+    """Return the names of a kind, sorted; empty for an unknown kind."""
+    names: dict[str, set[str]] = {
+        "auth": set(services.methods),
+        "database": {name for engine in services.engines.values() for name in engine.plugins},
+        "secret": {*services.engines, *OLDER_TYPES} - {"kv-v2", GENERIC},
+    }
+    return sorted(names.get(kind, set()) - BUILT_IN_TYPES)
+
+
+def _describe(name: str) -> dict[str, Any]:
+    return {"builtin": True, "deprecation_status": "supported", "name": name, "version": RUNNING_VERSION}
+
+
+def _present(name: str) -> str:
+    return OLDER_TYPES.get(name, name)
+
+
+def _check_scope(body: Scope) -> None:
+    if body.scope not in ("", "global"):
+        raise InvalidRequest("reload scope must be omitted or 'global'")
+
+
+def _mount_at(services: Services, given: str) -> Mount:
+    path = given.strip("/") + "/"
+    mount = services.router.locate(mount_path_in(path)).mount
+    if mount is None:
+        raise InvalidRequest(f'cannot fetch mount entry on "{path}"')
+    return mount
+
+
+def _reloaded(ctx: VaultContext, count: int) -> Response:
+    return Response({"reload_id": new_uuid(ctx.random)}, warnings=[] if count else ["no plugins were reloaded"])

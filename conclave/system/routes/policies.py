@@ -1,0 +1,353 @@
+"""sys/policies/acl, the older sys/policy, sys/capabilities, and the permissions of a token.
+
+`core/policy/policies.py` has the language and the storage, `core/policy/acl.py` the evaluation of rules; this module
+has the requests and answers. Source: Vault's API pages "sys/policies", "sys/policy", "sys/capabilities"; recorded from
+a real server.
+"""
+
+from collections.abc import AsyncIterator, Callable, Iterable
+from functools import partial
+from typing import Annotated, Any, Final
+
+from msgspec import Meta, Struct
+
+from conclave.core.context.system_context import VaultContext, acl_of, find_token, is_known_to_caller, rights_of
+from conclave.core.leases.revocation import tokens_of
+from conclave.core.policy.acl import Acl
+from conclave.core.policy.lint import warnings_for
+from conclave.core.policy.policies import (
+    ROOT,
+    PolicyStore,
+    StoredPolicy,
+    is_read_by_earlier_versions,
+    needs_vault_policies,
+    parse_time_ns,
+)
+from conclave.core.routing.router import Router
+from conclave.core.state.view import AREA_POLICIES, AREA_TOKENS, Services
+from conclave.core.tokens.store import TokenRecord
+from conclave.formats.durations import NANOSECONDS, Seconds
+from conclave.formats.timestamps import rfc3339
+from conclave.sdk.cooperative import in_turns
+from conclave.sdk.engine import Engine, Feature, Later, Response, operation
+from conclave.sdk.errors import InvalidRequest, NotFound
+
+EXPIRATION: Final = "When the policy ends: RFC 3339, or seconds since 1970."
+NOT_UPGRADED: Final = "some nodes may run a version that cannot read this policy; upgrade them first, or write {}"
+PLAINER: Final = "it without unusual spaces, last commas and expirations"
+PATHS_MAX: Final = 10_000
+"""Limit of paths in one request; user interfaces ask for a few dozen."""
+PIECE: Final = 256
+"""Policies or paths processed before other requests get a turn."""
+PATHS_AT_ONCE: Final = 16
+"""Paths processed between two turns; each may be compared with thousands of rules."""
+
+
+class PolicyRead(Struct):
+    """Checks of a policy."""
+
+    check: Annotated[
+        str, Meta(description="`all`: list rules that cannot match in `findings`; `paths`: ignore missing mounts.")
+    ] = ""
+
+
+class PolicyWrite(Struct):
+    """A policy's document."""
+
+    policy: Annotated[str, Meta(description="The document: HCL or JSON, possibly in base64.")] = ""
+    cas: Annotated[int | None, Meta(description="The version to replace; -1: the policy must not exist.")] = None
+    cas_required: Annotated[bool | None, Meta(description="Whether later writes need `cas`.")] = None
+    ttl: Annotated[Seconds | None, Meta(description="Lifetime of the policy; unlimited by default.")] = None
+    expiration: Annotated[str, Meta(description=EXPIRATION)] = ""
+
+
+class PolicyPatch(Struct):
+    """The changes of a policy; missing fields stay unchanged."""
+
+    policy: Annotated[str | None, Meta(description="The document: HCL or JSON, possibly in base64.")] = None
+    cas: Annotated[int | None, Meta(description="The version to replace.")] = None
+    cas_required: Annotated[bool | None, Meta(description="Whether later writes need `cas`.")] = None
+    ttl: Annotated[Seconds | None, Meta(description="New lifetime of the policy, from now on.")] = None
+    expiration: Annotated[str, Meta(description=EXPIRATION)] = ""
+
+
+class LegacyPolicyWrite(PolicyWrite):
+    """A policy's document, also accepted under its old name."""
+
+    rules: Annotated[str, Meta(description="The old name of `policy`.")] = ""
+
+
+class Paths(Struct):
+    """Paths for the capabilities of the client's own token."""
+
+    paths: Annotated[list[str], Meta(description="The paths.")] = []
+    path: Annotated[list[str], Meta(description="The old name of `paths`.")] = []
+    token: Annotated[str, Meta(description="Ignored: the token of the request is used.")] = ""
+
+
+class TokenPaths(Struct):
+    """Paths for the capabilities of a token."""
+
+    token: Annotated[str, Meta(description="The token.")] = ""
+    paths: Annotated[list[str], Meta(description="The paths.")] = []
+    path: Annotated[list[str], Meta(description="The old name of `paths`.")] = []
+
+
+class AccessorPaths(Struct):
+    """Paths for the capabilities of a token, by its accessor."""
+
+    accessor: Annotated[str, Meta(description="The token's accessor.")] = ""
+    paths: Annotated[list[str], Meta(description="The paths.")] = []
+    path: Annotated[list[str], Meta(description="The old name of `paths`.")] = []
+
+
+class PolicyOperations(Engine):
+    """The policies' part of `sys/`; mixed into `System`."""
+
+    type = "system-policies"
+
+    @operation("policies/acl", list=True)
+    def list_policies(self, ctx: VaultContext) -> Later:
+        """List the names of all policies."""
+        return _list(ctx, "", lambda names: Response({"keys": names}))
+
+    @operation("policies/acl/{name...}", list=True)
+    def list_policies_below(self, ctx: VaultContext, name: str) -> Later:
+        """List the names of all policies that start with this name and a slash."""
+        return _list(ctx, name, lambda names: Response({"keys": names}))
+
+    @operation("policies/detailed/acl", list=True)
+    def list_policies_in_detail(self, ctx: VaultContext) -> Later:
+        """List all policies with their documents."""
+        return _list_in_detail(ctx, "")
+
+    @operation("policies/detailed/acl/{name...}", list=True)
+    def list_policies_below_in_detail(self, ctx: VaultContext, name: str) -> Later:
+        """List the policies that start with this name and a slash, and `root`, with their documents."""
+        return _list_in_detail(ctx, name)
+
+    @operation("policies/acl/{name...}", read=PolicyRead)
+    def read_policy(self, ctx: VaultContext, name: str, body: PolicyRead) -> Response:
+        """Show a policy."""
+        if body.check not in ("", "all", "paths"):
+            raise InvalidRequest('check must be "all" or "paths"')
+        stored = _read(ctx, name)
+        described = _describe(stored, "policy")
+        if body.check:  # not part of a write, for which clients expect status 204
+            described["findings"] = warnings_for(
+                stored.parsed, ctx.services.router, partial(_below, ctx.services), needs_mounts=body.check == "all"
+            )
+        return Response(described)
+
+    @operation("policies/acl/{name...}", update=PolicyWrite)
+    def write_policy(self, ctx: VaultContext, name: str, body: PolicyWrite) -> Response:
+        """Create or replace a policy."""
+        self._write(ctx, name, body.policy, body, _end_of(ctx, body))
+        return Response()
+
+    @operation("policies/acl/{name...}", patch=PolicyPatch)
+    def patch_policy(self, ctx: VaultContext, name: str, body: PolicyPatch) -> Response:
+        """Change some fields of a policy."""
+        before = _store(ctx).read(name)
+        if before is None:
+            raise InvalidRequest("policy not found")
+        text = before.text if body.policy is None else body.policy
+        if body.cas is None and not before.cas_required:
+            body.cas = before.version
+        self._write(ctx, name, text, body, _end_of(ctx, body) or before.ends_ns)
+        return Response()
+
+    @operation("policies/acl/{name...}", delete=True)
+    def delete_policy(self, ctx: VaultContext, name: str) -> Response:
+        """Remove a policy."""
+        _store(ctx).delete(name)
+        return Response()
+
+    @staticmethod
+    def _write(ctx: VaultContext, name: str, text: str, body: PolicyWrite | PolicyPatch, ends_ns: int) -> None:
+        """Create or replace a policy, if every member of the cluster can read it."""
+        written = _store(ctx).write(
+            name, text, ctx.now_ns, cas=body.cas, cas_required=body.cas_required, ends_ns=ends_ns
+        )
+        if (ends_ns or not is_read_by_earlier_versions(written.parsed, written.text)) and not ctx.supports(
+            Feature.POLICY_EXTENSIONS
+        ):
+            raise InvalidRequest(NOT_UPGRADED.format("one without an expiration" if ends_ns else PLAINER))
+        if needs_vault_policies(written.parsed, written.text):
+            ctx.require(Feature.VAULT_POLICIES)
+
+    # the older paths
+
+    @operation("policy", read=True, list=True)
+    def list_legacy(self, ctx: VaultContext) -> Later:
+        """List the names of all policies."""
+        return _list(ctx, "", lambda names: Response({"keys": names, "policies": names}, is_doubled=True))
+
+    @operation("policy/{name...}", list=True)
+    def list_legacy_below(self, ctx: VaultContext, name: str) -> Later:
+        """List the names of all policies that start with this name and a slash."""
+        return _list(ctx, name, lambda names: Response({"keys": names, "policies": names}, is_doubled=True))
+
+    @operation("policy/{name...}", read=True)
+    def read_legacy(self, ctx: VaultContext, name: str) -> Response:
+        """Show a policy; its document is in the field `rules`."""
+        return Response(_describe(_read(ctx, name), "rules"), is_doubled=True)
+
+    @operation("policy/{name...}", update=LegacyPolicyWrite)
+    def write_legacy(self, ctx: VaultContext, name: str, body: LegacyPolicyWrite) -> Response:
+        """Create or replace a policy."""
+        text = body.policy or body.rules
+        self._write(ctx, name, text, body, _end_of(ctx, body))
+        return Response(warnings=[] if body.policy else ["'rules' is deprecated, please use 'policy' instead"])
+
+    @operation("policy/{name...}", delete=True)
+    def delete_legacy(self, ctx: VaultContext, name: str) -> Response:
+        """Remove a policy."""
+        _store(ctx).delete(name)
+        return Response()
+
+    # permissions of a token
+
+    @operation("capabilities-self", update=Paths, writes=False)
+    def own_capabilities(self, ctx: VaultContext, body: Paths) -> Response | Later:
+        """Show the capabilities of the client's own token at some paths."""
+        assert ctx.acl is not None, "this operation is authenticated"
+        return _capabilities(ctx.acl, body.paths or body.path)
+
+    @operation("capabilities", update=TokenPaths, writes=False)
+    def token_capabilities(self, ctx: VaultContext, body: TokenPaths) -> Response | Later:
+        """Show the capabilities of a token at some paths."""
+        if not body.token:
+            raise InvalidRequest("1 error occurred:\n\t* no token found\n\n")
+        record = find_token(ctx.services, body.token)
+        return _capabilities(_acl_of_good(ctx, record), body.paths or body.path)
+
+    @operation("capabilities-accessor", update=AccessorPaths, writes=False)
+    def accessor_capabilities(self, ctx: VaultContext, body: AccessorPaths) -> Response | Later:
+        """Show the capabilities of a token at some paths, by its accessor."""
+        if not body.accessor:
+            raise InvalidRequest("missing accessor")
+        record = tokens_of(ctx.services).lookup_accessor(ctx.services.area(AREA_TOKENS), body.accessor, ctx.now_ns)
+        if record is None:
+            raise InvalidRequest("1 error occurred:\n\t* invalid accessor\n\n")
+        return _capabilities(_acl_of_good(ctx, record), body.paths or body.path)
+
+    @operation("internal/ui/resultant-acl", read=True)
+    def resultant_acl(self, ctx: VaultContext) -> Response:
+        """Show all permissions of the client's token, for user interfaces; rules with `+` cannot be shown in this form."""
+        assert ctx.acl is not None, "this operation is authenticated"
+        if ctx.acl.is_root:
+            return Response({"chroot_namespace": "", "root": True})
+        exact, prefixes = ctx.acl.described()
+        paths = {"exact_paths": _capability_map(exact), "glob_paths": _capability_map(prefixes)}
+        return Response({"chroot_namespace": "", **paths, "root": False})
+
+
+def _below(services: Services, start: str, *, is_open: bool) -> tuple[Router, str] | None:
+    """Find the namespace of a rule; see `policy_warnings.Below`."""
+    namespace, rest = services.namespaces.descend(services.namespace, start)
+    if is_open and "/" not in rest and services.namespaces.has_children(namespace):
+        return None
+    return services.within(namespace).router, rest
+
+
+def _store(ctx: VaultContext) -> PolicyStore:
+    return PolicyStore(ctx.services.area(AREA_POLICIES), ctx.now_ns)
+
+
+def _read(ctx: VaultContext, name: str) -> StoredPolicy:
+    stored = _store(ctx).read(name)
+    if stored is None:
+        raise NotFound
+    return stored
+
+
+async def _existing(ctx: VaultContext, prefix: str) -> AsyncIterator[StoredPolicy]:
+    """Yield the policies with this prefix, with regular turns for other requests."""
+    store = _store(ctx)
+    start = f"{prefix.strip('/').lower()}/" if prefix else ""
+    found = (store.read(name) if name.startswith(start) else None for name in store.names())
+    async for stored in in_turns(found, PIECE):
+        if stored is not None:
+            yield stored
+
+
+async def _list(ctx: VaultContext, prefix: str, show: Callable[[list[str]], Response]) -> Response:
+    names = [stored.name async for stored in _existing(ctx, prefix)]
+    if not names:
+        raise NotFound
+    return show(names)
+
+
+async def _list_in_detail(ctx: VaultContext, prefix: str) -> Response:
+    found = {stored.name: _describe(stored, "policy") async for stored in _existing(ctx, prefix)}
+    if not ctx.services.namespace.id:
+        found |= {ROOT: _describe(_read(ctx, ROOT), "policy")}  # as measured, regardless of the prefix
+    return Response({"keys": list(found), "key_info": found})
+
+
+def _end_of(ctx: VaultContext, body: PolicyWrite | PolicyPatch) -> int:
+    """Return the expiration of a policy; 0 if there is none.
+
+    Raises:
+        InvalidRequest: there are two expirations, or an invalid one.
+    """
+    if body.ttl is not None and body.expiration:
+        raise InvalidRequest("cannot supply both 'expiration' and 'ttl' for policies")
+    if body.ttl is not None:
+        return ctx.now_ns + body.ttl * NANOSECONDS
+    try:
+        return parse_time_ns(body.expiration) if body.expiration else 0
+    except ValueError as error:
+        raise InvalidRequest(f'error converting input for field "expiration": {error}') from None
+
+
+def _describe(stored: StoredPolicy, text_key: str) -> dict[str, Any]:
+    described = {
+        "allow_slashes_in_identity_templates": False,
+        "allow_wildcards_in_identity_templates": False,
+        "cas_required": stored.cas_required,
+        "name": stored.name,
+        text_key: stored.text,
+        "version": stored.version,
+    }
+    if stored.ends_ns:
+        described["expiration"] = rfc3339(stored.ends_ns)
+    if stored.modified_ns:
+        described["modified"] = rfc3339(stored.modified_ns)
+    return described
+
+
+def _acl_of_good(ctx: VaultContext, record: TokenRecord | None) -> Acl:
+    """Return the permissions of a token.
+
+    Raises:
+        InvalidRequest: it is not usable: it has expired, or its entity is disabled or removed.
+    """
+    rights = rights_of(ctx.services.above(record.namespace_id), record.entity_id) if record is not None else None
+    if record is None or rights is None or not rights.is_good or not is_known_to_caller(ctx, record):
+        raise InvalidRequest("1 error occurred:\n\t* invalid token\n\n")
+    return acl_of(ctx.services, record, rights)
+
+
+def _capabilities(acl: Acl, paths: list[str]) -> Response | Later:
+    if not paths:
+        raise InvalidRequest("paths must be supplied")
+    if len(paths) > PATHS_MAX:
+        raise InvalidRequest(f"at most {PATHS_MAX} paths can be asked for at once, not {len(paths)}")
+    found = ((path, acl.capabilities(path.removeprefix("/"))) for path in paths)
+    return _capable(dict(found), paths) if len(paths) <= PATHS_AT_ONCE else _capable_later(found, paths)
+
+
+async def _capable_later(found: Iterable[tuple[str, list[str]]], paths: list[str]) -> Response:
+    return _capable({path: capabilities async for path, capabilities in in_turns(found, PIECE)}, paths)
+
+
+def _capable(found: dict[str, list[str]], paths: list[str]) -> Response:
+    if len(found) == 1:
+        found["capabilities"] = found[paths[0]]
+    return Response(found, is_doubled=True)
+
+
+def _capability_map(rules: dict[str, list[str]]) -> dict[str, dict[str, list[str]]]:
+    return {path: {"capabilities": capabilities} for path, capabilities in rules.items()}

@@ -1,0 +1,291 @@
+"""sys/quotas: rate limits, their common settings, and lease-count quotas.
+
+How they work: `core/quotas/rate_limits.py` and `core/quotas/lease_counts.py`. Source: Vault's API pages
+"sys/quotas/rate-limit", "sys/quotas/config" and "sys/quotas/lease-count"; the first two recorded from a real server.
+"""
+
+import math
+from typing import Annotated, Any, Final
+
+from msgspec import Meta, Struct, structs
+
+from conclave.core.context.system_context import VaultContext
+from conclave.core.leases.store import leases_of
+from conclave.core.quotas.lease_counts import LeaseQuota
+from conclave.core.quotas.rate_limits import RateLimit, RateLimitTable
+from conclave.core.quotas.scopes import is_inheritable
+from conclave.core.routing.locations import Location
+from conclave.core.state.cluster_settings import QuotaSettings, Settings
+from conclave.core.state.view import AREA_QUOTAS, AREA_SETTINGS
+from conclave.formats.durations import parse_seconds
+from conclave.formats.text import clean_value
+from conclave.sdk.engine import Engine, Feature, Response, operation
+from conclave.sdk.errors import InvalidRequest, NotFound, Unavailable
+from conclave.sdk.fields.marks import needs
+
+RATE_MAX: Final = 1e9
+"""More requests in an interval than anybody can make."""
+INTERVAL_SECONDS_MAX: Final = 366 * 24 * 3600
+LEASES_MAX: Final = 2**53
+TEXT_BYTES_MAX: Final = 1024
+"""Limit of the name, the path and the role of a lease-count quota, because all such quotas share one record."""
+_OTHER_GROUPINGS: Final = frozenset({"none", "entity_then_ip", "entity_then_none"})
+_PATH: Final = Meta(
+    description="A namespace, a mount, a path in one, or a prefix that ends in `*`; nothing: all requests."
+)
+_INHERITABLE: Final = Meta(
+    description="Whether a namespace's quota also applies below it; by default only without a path."
+)
+_ROLE: Final = Meta(description="A role of the auth method at `path`: only its logins count.")
+
+
+class QuotaConfig(Struct):
+    """Settings of all rate limits; a field that is not sent gets its default."""
+
+    enable_rate_limit_audit_logging: Annotated[bool, Meta(description="Whether refused requests are audited.")] = False
+    enable_rate_limit_response_headers: Annotated[
+        bool, Meta(description="Whether answers tell how many requests are left.")
+    ] = False
+    rate_limit_exempt_paths: Annotated[
+        list[str], Meta(description="Paths without a limit; all below one that ends in `/` or `*`.")
+    ] = []
+    absolute_rate_limit_exempt_paths: Annotated[
+        list[str] | None,
+        Meta(description="The same, but from the root namespace instead of within each namespace."),
+        needs(Feature.VAULT_FIELDS),
+    ] = None
+
+
+class RateLimitWrite(Struct):
+    """A limit to make or change."""
+
+    rate: Annotated[float, Meta(description="How many requests an address may make within the interval.")] = 0.0
+    path: Annotated[str, _PATH] = ""
+    interval: Annotated[str, Meta(description="The interval, a second by default.")] = ""
+    block_interval: Annotated[str, Meta(description="How long a client is refused after exceeding the rate.")] = ""
+    type: Annotated[str, Meta(description="Always `rate-limit`.")] = ""
+    role: Annotated[str, _ROLE] = ""
+    inheritable: Annotated[bool | None, _INHERITABLE] = None
+    group_by: Annotated[str, Meta(description="Only `ip`: requests are counted by client address.")] = ""
+    secondary_rate: Annotated[float, Meta(description="Refused unless 0: it needs counting by entity.")] = 0.0
+
+
+class LeaseQuotaWrite(Struct):
+    """A lease-count quota to create or change."""
+
+    max_leases: Annotated[int, Meta(description="The highest number of live leases.")] = 0
+    path: Annotated[str, _PATH] = ""
+    role: Annotated[str, _ROLE] = ""
+    type: Annotated[str, Meta(description="Always `lease-count`.")] = ""
+    inheritable: Annotated[bool | None, _INHERITABLE] = None
+
+
+class QuotaOperations(Engine):
+    """The quotas' part of `sys/`; mixed into `System`."""
+
+    type = "system-quotas"
+
+    @operation("quotas/config", read=True)
+    def read_quota_config(self, ctx: VaultContext) -> Response:
+        """Show the configuration of all rate limits."""
+        settings = Settings(ctx.services.area(AREA_SETTINGS)).quotas
+        return Response(
+            {
+                "absolute_rate_limit_exempt_paths": settings.absolute_exempt_paths or None,
+                "enable_rate_limit_audit_logging": settings.is_refusal_audited,
+                "enable_rate_limit_response_headers": settings.has_response_headers,
+                "rate_limit_exempt_paths": settings.exempt_paths,
+            }
+        )
+
+    @operation("quotas/config", update=QuotaConfig)
+    def write_quota_config(self, ctx: VaultContext, body: QuotaConfig) -> Response:
+        """Configure all rate limits."""
+        Settings(ctx.services.area(AREA_SETTINGS)).quotas = QuotaSettings(
+            body.enable_rate_limit_audit_logging,
+            body.enable_rate_limit_response_headers,
+            _exempt_paths("rate_limit_exempt_paths", body.rate_limit_exempt_paths),
+            _exempt_paths("absolute_rate_limit_exempt_paths", body.absolute_rate_limit_exempt_paths or []),
+        )
+        return Response()
+
+    @operation("quotas/rate-limit", list=True)
+    def list_rate_limits(self, ctx: VaultContext) -> Response:
+        """List the names of all limits."""
+        names = _table(ctx).names()
+        if not names:
+            raise NotFound
+        return Response({"keys": names})
+
+    @operation("quotas/rate-limit/{name}", read=True)
+    def read_rate_limit(self, ctx: VaultContext, name: str) -> Response:
+        """Show a limit."""
+        limit = _table(ctx).at(name)
+        if limit is None:
+            raise NotFound
+        described = _describe(limit)
+        is_of_namespace = limit.path and not ctx.services.namespaces.descend(ctx.services.namespace, limit.path)[1]
+        if (
+            is_of_namespace and not limit.group_by
+        ):  # only OpenBao has such limits, and Terraform's state of them lacks it
+            del described["group_by"]
+        return Response(described)
+
+    @operation("quotas/rate-limit/{name}", update=RateLimitWrite)
+    def write_rate_limit(self, ctx: VaultContext, name: str, body: RateLimitWrite) -> Response:
+        """Create or change a limit; its count starts again."""
+        if not 0 < body.rate <= RATE_MAX or not math.isfinite(body.rate):
+            raise InvalidRequest("'rate' is invalid")
+        if body.type not in ("", "rate-limit"):
+            raise InvalidRequest(f'quota type "{body.type}" is not rate-limit')
+        _check_grouping(body)
+        if body.role:
+            _check_upgraded(ctx, "rate limits of roles")
+        path = _checked_path(ctx, body)
+        interval_seconds = _interval("interval", body.interval)
+        limit = RateLimit(
+            name,
+            path,
+            body.rate,
+            interval_seconds or 1,
+            _interval("block_interval", body.block_interval),
+            _checked_role(ctx, path, body.role),
+            body.inheritable,
+            group_by=body.group_by,
+        )
+        _table(ctx).put(limit)
+        return Response()
+
+    @operation("quotas/rate-limit/{name}", delete=True)
+    def delete_rate_limit(self, ctx: VaultContext, name: str) -> Response:
+        """Remove a limit."""
+        _table(ctx).remove(name)
+        return Response()
+
+    @operation("quotas/lease-count", list=True)
+    def list_lease_quotas(self, ctx: VaultContext) -> Response:
+        """List the names of all lease-count quotas."""
+        names = [quota.name for quota in leases_of(ctx.services).quotas.all()]
+        if not names:
+            raise NotFound
+        return Response({"keys": names})
+
+    @operation("quotas/lease-count/{name}", read=True)
+    def read_lease_quota(self, ctx: VaultContext, name: str) -> Response:
+        """Show a lease-count quota; `counter` is the number of its leases."""
+        quotas = leases_of(ctx.services).quotas
+        quota = quotas.at(name)
+        if quota is None:
+            raise NotFound
+        if quotas.cursor is not None:
+            ctx.warn("Existing leases are still being counted; the counter may be too low.")
+        more = {"counter": quotas.count(quota), "inheritable": is_inheritable(quota), "type": "lease-count"}
+        return Response(structs.asdict(quota) | more)
+
+    @operation("quotas/lease-count/{name}", update=LeaseQuotaWrite)
+    def write_lease_quota(self, ctx: VaultContext, name: str, body: LeaseQuotaWrite) -> Response:
+        """Create or replace a lease-count quota; existing leases count."""
+        if not 0 < body.max_leases <= LEASES_MAX:
+            raise InvalidRequest("'max_leases' is invalid")
+        if body.type not in ("", "lease-count"):
+            raise InvalidRequest(f'quota type "{body.type}" is not lease-count')
+        if any(len(text.encode()) > TEXT_BYTES_MAX for text in (name, body.path, body.role)):
+            raise InvalidRequest(f"the name, path and role of a quota can have {TEXT_BYTES_MAX} bytes each")
+        _check_upgraded(ctx, "lease-count quotas")
+        path = _checked_path(ctx, body)
+        leases = leases_of(ctx.services)
+        leases.quotas.put(
+            LeaseQuota(name, path, _checked_role(ctx, path, body.role), body.max_leases, body.inheritable)
+        )
+        leases.count_step()
+        return Response()
+
+    @operation("quotas/lease-count/{name}", delete=True)
+    def delete_lease_quota(self, ctx: VaultContext, name: str) -> Response:
+        """Remove a lease-count quota."""
+        leases = leases_of(ctx.services)
+        leases.quotas.remove(name)
+        leases.count_step()
+        return Response()
+
+
+def _exempt_paths(name: str, given: list[str]) -> list[str]:
+    paths = [path.lstrip("/") for path in given]
+    if not all(paths):
+        raise InvalidRequest(f"'{name}' has an entry without a path")
+    return paths
+
+
+def _check_grouping(body: RateLimitWrite) -> None:
+    if body.group_by in _OTHER_GROUPINGS:
+        raise InvalidRequest(f'grouping mode "{body.group_by}" is not supported: requests are counted by "ip" only')
+    if body.group_by not in ("", "ip"):
+        raise InvalidRequest(f'invalid grouping mode "{body.group_by}"')
+    if body.secondary_rate:
+        raise InvalidRequest("secondary rate is only valid when using entity-based grouping")
+
+
+def _check_upgraded(ctx: VaultContext, feature: str) -> None:
+    if not ctx.supports(Feature.ROLE_AND_LEASE_QUOTAS):
+        raise Unavailable(f"{feature} can be set once every node of the cluster is upgraded")
+
+
+def _checked_role(ctx: VaultContext, path: str, role: str) -> str:
+    role = clean_value(role).lower()
+    if not role:
+        return ""
+    location = _locate(ctx, path)
+    mount = location.mount
+    method = ctx.services.methods.get(mount.engine_key) if mount is not None and mount.is_auth else None
+    if mount is None or method is None or not method.has_roles:
+        raise InvalidRequest(f'Mount path "{path}" does not support use with role-based quotas')
+    if location.path != mount.path:
+        raise InvalidRequest("a quota cannot have both a role and a path within the mount")
+    return role
+
+
+def _table(ctx: VaultContext) -> RateLimitTable:
+    return RateLimitTable(ctx.services.area(AREA_QUOTAS))
+
+
+def _locate(ctx: VaultContext, path: str) -> Location:
+    namespace, within = ctx.services.namespaces.descend(ctx.services.namespace, path)
+    return ctx.services.within(namespace).router.locate(within, namespace)
+
+
+def _checked_path(ctx: VaultContext, body: RateLimitWrite | LeaseQuotaWrite) -> str:
+    path = body.path.lstrip("/")
+    namespace, within = ctx.services.namespaces.descend(ctx.services.namespace, path.removesuffix("/") + "/")
+    if not path or not within:
+        return namespace.path
+    mount = _locate(ctx, path.rstrip("*")).mount
+    if mount is None:
+        raise InvalidRequest(f'invalid mount path "{path}"')
+    if body.inheritable:
+        ctx.warn("'inheritable' has no effect: only the quota of a namespace is inherited")
+    return namespace.path + within if within == mount.path else path
+
+
+def _interval(name: str, given: str) -> int:
+    try:
+        seconds = parse_seconds(given) if given else 0
+    except ValueError as error:
+        raise InvalidRequest(str(error)) from None
+    if not 0 <= seconds <= INTERVAL_SECONDS_MAX:
+        raise InvalidRequest(f"'{name}' is invalid")
+    return seconds
+
+
+def _describe(limit: RateLimit) -> dict[str, Any]:
+    return {
+        "block_interval": limit.block_interval_seconds,
+        "group_by": "ip",
+        "inheritable": is_inheritable(limit),
+        "interval": limit.interval_seconds,
+        "name": limit.name,
+        "path": limit.path,
+        "rate": int(limit.rate) if limit.rate == int(limit.rate) else limit.rate,
+        "role": limit.role,
+        "secondary_rate": 0,
+        "type": "rate-limit",
+    }

@@ -1,0 +1,391 @@
+"""sys/rotate/root, rotate/recovery, rekey and rekey-recovery-key: a new root key, new key shares, new recovery keys.
+
+`sys/rotate/root` itself needs no quorum: it keeps the present shares. With an automatic seal, the recovery keys form the
+quorum, and the ceremony for the root key returns no shares. `ceremonies.py` explains the two families of paths.
+"""
+
+from collections.abc import Callable
+from typing import Annotated, Any
+
+from msgspec import Meta, Struct, field, structs
+
+from conclave.core.context.system_context import VaultContext
+from conclave.core.seal.rekey_results import answer_again, keep_answer
+from conclave.core.seal.unsealing import encode_share, parse_share
+from conclave.formats.text import one_word
+from conclave.sdk.engine import Feature, Later, Response, Step, operation
+from conclave.sdk.errors import InvalidRequest, NotFound
+from conclave.storage.barrier.seal import SealConfig
+from conclave.system.routes.ceremonies import GiveShare, QuorumOperations, Started
+from conclave.system.unseal.ceremonies import NOT_STARTED, NewShares, Rekey, new_shares
+from conclave.system.unseal.migration import put_seal
+from conclave.system.unseal.pgp_keys import Backup, Backups, encrypt_shares, require_one_each
+from conclave.system.unseal.recovery_keys import NO_KEY, Recovery
+from conclave.system.unseal.root_key_rotation import RootKeyWriter
+
+
+class StartRekey(Struct):
+    """The new shares."""
+
+    secret_shares: Annotated[int, Meta(description="Number of shares of the new key.")] = 0
+    secret_threshold: Annotated[int, Meta(description="Number of shares required to unseal a node.")] = 0
+    require_verification: Annotated[
+        bool, Meta(description="Require the verification of the new shares before they take effect.")
+    ] = False
+    pgp_keys: Annotated[list[str], Meta(description="A PGP public key for each new share, Base64 or armored.")] = []
+    backup: Annotated[bool, Meta(description="Also store the encrypted shares; needs pgp_keys.")] = False
+    capital_backup: Annotated[bool, Meta(description="The same, as Vault's client spells it.")] = field(
+        default=False, name="Backup"
+    )
+
+
+class RekeyOperations(QuorumOperations):
+    """The changes of keys and shares in `sys/`; mixed into `System`."""
+
+    type = "system-rekeying"
+
+    @operation("rotate/root", update=True, sudo=True)
+    async def rotate_root_key(self, ctx: VaultContext) -> Response:
+        """Replace the root key and the encryption key; the key shares stay as they are."""
+        lifecycle = self.lifecycle
+        lifecycle.resealing.require_no_migration()
+        write = await lifecycle.resealing.prepare() if self._seal_config.is_automatic else lifecycle.lock_root_key
+
+        def step(inner: VaultContext, root_key: bytes) -> Response:
+            write(inner.services, root_key)
+            return Response()
+
+        await lifecycle.succession.change(ctx, step)
+        return Response()
+
+    # -- OpenBao's paths --
+
+    @operation("rotate/root/init", read=True, writes=True)
+    @operation("rotate/recovery/init", read=True, writes=True)
+    def read_rotation(self, ctx: VaultContext) -> Response:
+        """Show the progress of a change of the shares."""
+        rekey = self._rekey(ctx)
+        if not rekey.is_started:
+            return Response({"n": 0, "required": self._required, "started": False, "t": 0})
+        return Response(self._rotation_status(ctx))
+
+    @operation("rotate/root/init", update=StartRekey)
+    @operation("rotate/recovery/init", update=StartRekey)
+    def start_rotation(self, ctx: VaultContext, body: StartRekey) -> Started:
+        """Start a change of the shares. A vault without recovery keys returns its first ones at once."""
+        if _is_recovery(ctx) and not self._required:
+            return self._first_recovery_keys(ctx, body)
+        return self._start_rekey(ctx, body, lambda: Response(self._rotation_status(ctx)))
+
+    @operation("rotate/root/init", delete=True)
+    @operation("rotate/recovery/init", delete=True)
+    def cancel_rotation(self, ctx: VaultContext) -> Response:
+        """Cancel a change of the shares."""
+        self._rekey(ctx).cancel()
+        return Response()
+
+    @operation("rotate/root/update", update=GiveShare)
+    @operation("rotate/recovery/update", update=GiveShare)
+    def update_rotation(self, ctx: VaultContext, body: GiveShare) -> Response | Later:
+        """Enter one of the present shares; the answer to the last one has the new shares, also when it is repeated."""
+        return self._give_share(ctx, body, self._rotation_status, is_bare=False)
+
+    @operation("rotate/root/verify", read=True, writes=True)
+    @operation("rotate/recovery/verify", read=True, writes=True)
+    def read_rotation_verification(self, ctx: VaultContext) -> Response:
+        """Show the progress of verifying the new shares."""
+        return Response(self._verification_status(ctx))
+
+    @operation("rotate/root/verify", update=GiveShare)
+    @operation("rotate/recovery/verify", update=GiveShare)
+    def verify_rotation(self, ctx: VaultContext, body: GiveShare) -> Response | Later:
+        """Enter one of the new shares; the last one puts them in force."""
+        return self._verify(ctx, body, is_bare=False)
+
+    @operation("rotate/root/verify", delete=True)
+    @operation("rotate/recovery/verify", delete=True)
+    def restart_rotation_verification(self, ctx: VaultContext) -> Response:
+        """Restart the verification of the new shares."""
+        self._rekey(ctx).restart_verification(ctx.random)
+        return Response(self._verification_status(ctx))
+
+    # -- Vault's paths --
+
+    @operation("rekey/init", read=True, writes=True)
+    @operation("rekey-recovery-key/init", read=True, writes=True)
+    def read_rekey(self, ctx: VaultContext) -> Response:
+        """Show the progress of a rekeying."""
+        return Response(self._rekey_status(ctx), is_bare=True)
+
+    @operation("rekey/init", update=StartRekey)
+    @operation("rekey-recovery-key/init", update=StartRekey)
+    def start_rekey(self, ctx: VaultContext, body: StartRekey) -> Started:
+        """Start a change of the shares."""
+        return self._start_rekey(ctx, body, lambda: Response(self._rekey_status(ctx), is_bare=True))
+
+    @operation("rekey/init", delete=True)
+    @operation("rekey-recovery-key/init", delete=True)
+    def cancel_rekey(self, ctx: VaultContext) -> Response:
+        """Cancel a rekeying; with a `nonce` in the body, only that one."""
+        rekey, nonce = self._rekey(ctx), ctx.request.parameters().get("nonce")
+        if rekey.is_started and nonce and one_word(str(nonce)) != rekey.nonce:
+            raise InvalidRequest("failed to cancel rekey: the nonce belongs to another rekey operation")
+        rekey.cancel()
+        return Response()
+
+    @operation("rekey/update", update=GiveShare)
+    @operation("rekey-recovery-key/update", update=GiveShare)
+    def update_rekey(self, ctx: VaultContext, body: GiveShare) -> Response | Later:
+        """Enter one of the present shares; the answer to the last one has the new shares, also when it is repeated."""
+        return self._give_share(ctx, body, self._rekey_status, is_bare=True)
+
+    @operation("rekey/verify", read=True, writes=True)
+    @operation("rekey-recovery-key/verify", read=True, writes=True)
+    def read_rekey_verification(self, ctx: VaultContext) -> Response:
+        """Show the progress of verifying the new shares."""
+        return Response(self._verification_status(ctx), is_bare=True)
+
+    @operation("rekey/verify", update=GiveShare)
+    @operation("rekey-recovery-key/verify", update=GiveShare)
+    def verify_rekey(self, ctx: VaultContext, body: GiveShare) -> Response | Later:
+        """Enter one of the new shares; the last one puts them in force."""
+        return self._verify(ctx, body, is_bare=True)
+
+    @operation("rekey/verify", delete=True)
+    @operation("rekey-recovery-key/verify", delete=True)
+    def restart_rekey_verification(self, ctx: VaultContext) -> Response:
+        """Restart the verification of the new shares."""
+        self._rekey(ctx).restart_verification(ctx.random)
+        return Response(self._verification_status(ctx), is_bare=True)
+
+    # -- backups of encrypted shares --
+
+    @operation("rotate/root/backup", read=True, writes=True)
+    @operation("rotate/recovery/backup", read=True, writes=True)
+    @operation("rekey/backup", read=True, writes=True)
+    @operation("rekey/recovery-key-backup", read=True, writes=True)
+    def read_backup(self, ctx: VaultContext) -> Response:
+        """Return the backup of the encrypted shares, by the fingerprints of their PGP keys."""
+        # Shares that wait for verification may be cancelled, so they replace the stored ones only when they take effect.
+        rekey = self._rekey_of_path(ctx)
+        waiting = rekey.unverified if rekey.has_backup else None
+        backup = _backups(ctx).get() if waiting is None else Backup(rekey.nonce, waiting.encrypted)
+        if backup is None:
+            raise InvalidRequest("no backed-up keys found")
+        return Response(backup.describe(), is_doubled=True)
+
+    @operation("rotate/root/backup", delete=True)
+    @operation("rotate/recovery/backup", delete=True)
+    @operation("rekey/backup", delete=True)
+    @operation("rekey/recovery-key-backup", delete=True)
+    def delete_backup(self, ctx: VaultContext) -> Response:
+        """Delete the backup of the encrypted shares."""
+        rekey = self._rekey_of_path(ctx)
+        if rekey.unverified is not None:
+            rekey.has_backup = False
+        _backups(ctx).delete()
+        return Response()
+
+    # -- common parts --
+
+    def _rekey(self, ctx: VaultContext) -> Rekey:
+        """Return the ceremony that the request's path names, if the seal has it."""
+        if _is_recovery(ctx) and not self._seal_config.is_automatic:
+            raise InvalidRequest(f"recovery {'rekeying' if 'rekey' in ctx.request.path else 'keys'} not supported")
+        return self._rekey_of_path(ctx)
+
+    def _rekey_of_path(self, ctx: VaultContext) -> Rekey:
+        return self.lifecycle.recovery_rekey if _is_recovery(ctx) else self.lifecycle.rekey
+
+    def _start_rekey(self, ctx: VaultContext, body: StartRekey, answer: Callable[[], Response]) -> Started:
+        self._require_shares()
+        numbers = self._checked_numbers(ctx, body)
+
+        def start(prepared: NewShares | None) -> Response:
+            self._start_now(ctx, body, prepared)
+            return answer()
+
+        async def start_with_pgp() -> Step:
+            prepared = await _prepared(ctx, body, numbers)
+            return lambda _: start(prepared)
+
+        return start_with_pgp() if body.pgp_keys else start(None)
+
+    def _start_now(self, ctx: VaultContext, body: StartRekey, prepared: NewShares | None) -> None:
+        self._rekey(ctx).start(
+            self._checked_numbers(ctx, body),
+            ctx.random,
+            needs_verification=body.require_verification,
+            prepared=prepared,
+            has_backup=body.backup or body.capital_backup,
+        )
+
+    def _checked_numbers(self, ctx: VaultContext, body: StartRekey) -> SealConfig:
+        """Return the numbers of the new shares, if this rekeying can start."""
+        if body.backup or body.capital_backup:
+            if not body.pgp_keys:
+                raise InvalidRequest(
+                    "cannot request a backup of the new keys without providing PGP keys for encryption"
+                )
+            ctx.require(Feature.PGP_KEYS)
+        self.lifecycle.succession.require_followers()
+        self.lifecycle.resealing.require_no_migration()
+        numbers = SealConfig(body.secret_shares, body.secret_threshold)
+        if self._seal_config.is_automatic and not _is_recovery(ctx):
+            if body.require_verification or body.pgp_keys:
+                what = "PGP key encryption" if body.pgp_keys else "requiring verification"
+                raise InvalidRequest(f"{what} not supported when rotating the barrier key with recovery keys")
+            numbers = SealConfig(0, 0, self._seal_config.type)
+        self._rekey(ctx).check(numbers)
+        require_one_each("pgp_keys", body.pgp_keys, numbers.secret_shares)
+        return numbers
+
+    async def _first_recovery_keys(self, ctx: VaultContext, body: StartRekey) -> Response:
+        prepared = await _prepared(ctx, body, self._checked_numbers(ctx, body))
+        self.lifecycle.resealing.verify(NO_KEY)  # the number of shares is stored in clear, and proves nothing
+        self._start_now(ctx, body, prepared)
+        rekey = self._rekey(ctx)
+        nonce, made = rekey.nonce, rekey.create(ctx.random)
+        complete = Response(self._rekeyed(ctx, made, nonce) | {"n": body.secret_shares, "t": body.secret_threshold})
+        if rekey.needs_verification:
+            return complete
+        try:
+            return await self._put_in_force(ctx, made, "", nonce, complete)
+        finally:
+            rekey.finish(nonce)
+
+    def _give_share(
+        self, ctx: VaultContext, body: GiveShare, status: Callable[[VaultContext], dict[str, Any]], *, is_bare: bool
+    ) -> Response | Later:
+        nonce = self._check_share(body)
+        answer = _answer_again(ctx, body.key, nonce)
+        if answer is not None:
+            return Response(answer, is_bare=is_bare)
+        made = self._rekey(ctx).give(body.key, nonce, self._required, self.lifecycle.resealing.verify, ctx.random)
+        if made is None:
+            return Response(status(ctx), is_bare=is_bare)
+        complete = Response(self._rekeyed(ctx, made, nonce), is_bare=is_bare)
+        return (
+            complete
+            if self._rekey(ctx).unverified is made
+            else self._put_in_force(ctx, made, body.key, nonce, complete)
+        )
+
+    def _verify(self, ctx: VaultContext, body: GiveShare, *, is_bare: bool) -> Response | Later:
+        nonce = self._check_share(body)
+        answer = _answer_again(ctx, body.key, nonce)
+        if answer is not None:
+            return Response(answer, is_bare=is_bare)
+        made = self._rekey(ctx).verify(body.key, nonce, ctx.random)
+        if made is None:
+            return Response(self._verification_status(ctx), is_bare=is_bare)
+        complete = Response({"complete": True, "nonce": nonce}, is_bare=is_bare)
+        return self._put_in_force(ctx, made, body.key, nonce, complete)
+
+    async def _put_in_force(
+        self, ctx: VaultContext, made: NewShares, key: str, nonce: str, complete: Response
+    ) -> Response:
+        """Put the new shares into effect, and store the answer for the client that entered the last share."""
+        ceremony = self._rekey(ctx).nonce
+        write = await self._writer(made)
+
+        def step(inner: VaultContext, root_key: bytes) -> Response:
+            if self._rekey(ctx).nonce != ceremony:  # cancelled in the meantime
+                raise InvalidRequest(NOT_STARTED)
+            write(inner.services, root_key)
+            if self._rekey(ctx).has_backup:
+                _backups(inner).put(Backup(ceremony, made.encrypted))
+            if _is_recovery(ctx):
+                self.lifecycle.rekey.cancel()  # the old recovery keys may have authorised it
+            if key:
+                keep_answer(inner.services, nonce, parse_share(key), complete.data)
+            return complete
+
+        response = await self.lifecycle.succession.change(ctx, step)
+        self._rekey(ctx).finish(ceremony)
+        return response
+
+    async def _writer(self, made: NewShares) -> RootKeyWriter:
+        if self._seal_config.is_automatic:
+            return await self.lifecycle.resealing.prepare(Recovery.of(made.key, made.config) if made.shares else None)
+        return lambda services, root_key: put_seal(services, made.config, made.key, root_key)
+
+    def _rotation_status(self, ctx: VaultContext) -> dict[str, Any]:
+        rekey = self._rekey(ctx)
+        config = rekey.config
+        pgp = {"pgp_fingerprints": rekey.fingerprints, "backup": rekey.has_backup} if rekey.fingerprints else {}
+        return pgp | {
+            "n": config.secret_shares if config else 0,
+            "nonce": rekey.nonce,
+            "progress": rekey.progress,
+            "required": self._required,
+            "started": rekey.is_started,
+            "t": config.secret_threshold if config else 0,
+            "verification_nonce": rekey.verification_nonce,
+            "verification_required": rekey.needs_verification,
+        }
+
+    def _rekey_status(self, ctx: VaultContext) -> dict[str, Any]:
+        rekey = self._rekey(ctx)
+        config = rekey.config
+        status: dict[str, Any] = {
+            "nonce": rekey.nonce,
+            "started": rekey.is_started,
+            "t": config.secret_threshold if config else 0,
+            "n": config.secret_shares if config else 0,
+            "progress": rekey.progress,
+            "required": self._required,
+            "pgp_fingerprints": rekey.fingerprints or None,
+            "backup": rekey.has_backup,
+            "verification_required": rekey.needs_verification,
+        }
+        return status | ({"verification_nonce": rekey.verification_nonce} if rekey.verification_nonce else {})
+
+    def _rekeyed(self, ctx: VaultContext, made: NewShares, nonce: str) -> dict[str, Any]:
+        """Return the new shares, which are shown only once."""
+        return {
+            "backup": self._rekey(ctx).has_backup,
+            "complete": True,
+            "keys": [share.hex() for share in made.shown],
+            "keys_base64": [encode_share(share) for share in made.shown],
+            "nonce": nonce,
+            "pgp_fingerprints": self._rekey(ctx).fingerprints or None,
+            "verification_nonce": self._rekey(ctx).verification_nonce,
+            "verification_required": self._rekey(ctx).unverified is not None,
+        }
+
+    def _verification_status(self, ctx: VaultContext) -> dict[str, Any]:
+        rekey = self._rekey(ctx)
+        if rekey.unverified is None:
+            raise NotFound("no rekey verification in progress")
+        return {
+            "n": rekey.unverified.config.secret_shares,
+            "nonce": rekey.verification_nonce,
+            "progress": rekey.verification_progress,
+            "started": True,
+            "t": rekey.unverified.config.secret_threshold,
+        }
+
+
+def _is_recovery(ctx: VaultContext) -> bool:
+    return "recovery" in ctx.request.path
+
+
+def _backups(ctx: VaultContext) -> Backups:
+    return Backups(ctx.services, is_recovery=_is_recovery(ctx))
+
+
+async def _prepared(ctx: VaultContext, body: StartRekey, numbers: SealConfig) -> NewShares | None:
+    """Return new shares for the request's PGP keys; None if it has none."""
+    if not body.pgp_keys:
+        return None
+    made = new_shares(numbers, ctx.random)
+    return structs.replace(made, encrypted=await encrypt_shares("pgp_keys", body.pgp_keys, made.shares))
+
+
+def _answer_again(ctx: VaultContext, key: str, nonce: str) -> dict[str, Any] | None:
+    """Return the stored answer of a finished ceremony, if this is its last share again."""
+    try:
+        return answer_again(ctx.services, nonce, parse_share(key))
+    except InvalidRequest:  # not a share: the current ceremony will report that
+        return None

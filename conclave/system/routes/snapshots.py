@@ -1,0 +1,60 @@
+"""sys/storage/raft/snapshot: saving the whole state to a file, and restoring it.
+
+The bodies are streams of any length: `api/app.py` passes an upload to the handler, and sends a download piece by piece.
+`system/backup/snapshots.py` does the work; this module applies permissions, audit records and refusals, as for any
+other operation.
+
+* Every node can save its own state, once that includes every acknowledged write.
+* Only the leader restores. Other nodes forward the upload to it, piece by piece. They do not redirect, because clients that
+  stream their body mistake a redirect for success (observed with `bao`).
+* `snapshot-force` also accepts a state with other keys, if the node is the only member. The node is sealed before the answer
+  is sent; afterwards, the shares of the restored state unseal it.
+
+Source: Vault's API page "sys/storage/raft"; recorded from a real server, which answers invalid files with 500 instead of 400.
+"""
+
+from conclave.core.node.forwarding import NO_LEADER
+from conclave.sdk.engine import Context, Engine, Response, operation
+from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
+from conclave.system.backup.snapshots import Snapshots
+from conclave.system.lifecycle import Lifecycle
+
+
+class SnapshotOperations(Engine):
+    """The part of `sys/` about snapshot files; mixed into `System`."""
+
+    type = "system-snapshots"
+    lifecycle: Lifecycle
+    snapshots: Snapshots
+
+    @operation("storage/raft/snapshot", read=True, is_local=True)
+    async def save_snapshot(self, ctx: Context) -> Response:
+        """Save the state of the whole vault, sealed, to a file."""
+        del ctx
+        return Response(download=await self.snapshots.save())
+
+    @operation("storage/raft/snapshot", update=True, is_local=True)
+    async def restore_snapshot(self, ctx: Context) -> Response:
+        """Restore the state of the whole vault from a file that was saved by this cluster."""
+        return await self._restore(ctx, is_forced=False)
+
+    @operation("storage/raft/snapshot-force", update=True, is_local=True)
+    async def force_snapshot(self, ctx: Context) -> Response:
+        """Restore the state of the whole vault from a file, even of a vault with other keys."""
+        return await self._restore(ctx, is_forced=True)
+
+    async def _restore(self, ctx: Context, *, is_forced: bool) -> Response:
+        vault, request = self.lifecycle.vault, ctx.request
+        if request.upload is None:
+            raise InvalidRequest("the request's body must be a snapshot")
+        if vault.is_active:
+            await self.snapshots.restore(request.upload, is_forced=is_forced)
+            return Response()
+        if request.forwarded_by:
+            raise Unavailable(NO_LEADER)  # the client has to find the leader again
+        if request.is_forwarding_refused:
+            raise vault.redirect(request)
+        outcome = await vault.uploads.send(request)
+        if isinstance(outcome, RequestError):
+            raise outcome
+        return outcome

@@ -1,0 +1,93 @@
+"""sys/internal/specs/openapi, and help on any path: what can be asked of this server, made from the declarations.
+
+Both show a caller the mounts that its token may use, and those that are shown to everybody. Help is asked for as
+`GET <path>?help=1`; the API hands that over as `sys/internal/help/<path>`.
+"""
+
+from collections.abc import Iterable
+from typing import Annotated, Final
+
+import msgspec
+from msgspec import Meta, Struct
+
+import conclave
+from conclave.core.context.system_context import VaultContext, acl_of_caller
+from conclave.core.policy.acl import Acl
+from conclave.core.request import namespace_routing
+from conclave.core.routing.mounts import Mount
+from conclave.core.routing.router import no_handler
+from conclave.sdk.cooperative import in_turns
+from conclave.sdk.engine import Engine, Later, Response, operation
+from conclave.sdk.errors import NotFound, PermissionDenied, unsupported_path
+from conclave.sdk.fields.ignored import idle
+from conclave.system import openapi
+
+PIECE: Final = 128
+"""How many mounts are described before others have a turn: about 2 ms."""
+JSON: Final = "application/json"
+
+
+class SpecFields(Struct):
+    """Which document."""
+
+    generic_mount_paths: Annotated[
+        bool, Meta(description="Name mounts by parameters: `/{secret_mount_path}/data/{path}`.")
+    ] = False
+    context: Annotated[str, idle("there is one document")] = ""
+
+
+class SpecOperations(Engine):
+    """The describing part of `sys/`; mixed into `System`."""
+
+    type = "system-specs"
+
+    @operation("internal/specs/openapi", read=SpecFields, authenticated=False)
+    @operation("internal/specs/openapi", update=SpecFields, writes=False, authenticated=False)
+    def describe_api(self, ctx: VaultContext, body: SpecFields) -> Response | Later:
+        """Describe all paths that the caller may know of, as OpenAPI."""
+        acl = acl_of_caller(ctx)
+        mounts = sorted(ctx.services.router.mounts, key=lambda mount: mount.path)
+        described = (_described(ctx, acl, mount, is_generic=body.generic_mount_paths) for mount in mounts)
+        version = "" if acl is None and "version" in ctx.request.redacted else conclave.SERVED_VERSION
+        return _document(described, version) if len(mounts) <= PIECE else _document_later(described, version)
+
+    @operation("internal/help/{path...}", read=True, authenticated=False)
+    def help_on_path(self, ctx: VaultContext, path: str) -> Response:
+        """Describe one path."""
+        services, within = namespace_routing.descend(ctx.services, path)
+        if acl_of_caller(ctx, services) is None:
+            raise PermissionDenied("permission denied")
+        location = services.router.locate(within)
+        if location.mount is None:
+            raise no_handler(path)
+        engine = _engine_of(ctx, location.mount)
+        if engine is None:
+            raise NotFound
+        help_text = openapi.help_text(type(engine), location.relative_path)
+        if help_text is None:
+            raise unsupported_path()
+        paths = openapi.mount_paths(location.mount.path, type(engine))
+        document = msgspec.json.decode(openapi.openapi([paths], conclave.SERVED_VERSION))
+        return Response({"help": help_text, "see_also": None, "openapi": document}, is_bare=True)
+
+
+def _described(ctx: VaultContext, acl: Acl | None, mount: Mount, *, is_generic: bool) -> bytes:
+    """Return the paths of a mount; nothing if the caller may not know of it."""
+    is_shown = (acl is not None and acl.reaches(mount.path)) or mount.listing_visibility == "unauth"
+    engine = _engine_of(ctx, mount)
+    return (
+        openapi.mount_paths(mount.path, type(engine), is_generic=is_generic) if is_shown and engine is not None else b""
+    )
+
+
+def _document(mounts: Iterable[bytes], version: str) -> Response:
+    return Response(raw=openapi.openapi(filter(None, mounts), version), content_type=JSON)
+
+
+async def _document_later(mounts: Iterable[bytes], version: str) -> Response:
+    return _document([described async for described in in_turns(mounts, PIECE)], version)
+
+
+def _engine_of(ctx: VaultContext, mount: Mount) -> Engine | None:
+    registry = ctx.services.methods if mount.is_auth else ctx.services.engines
+    return registry.get(mount.engine_key)

@@ -1,0 +1,29 @@
+"""sys/metrics: the permission to read this node's metrics. `telemetry/prometheus.py` creates the answer.
+
+The listener's configuration determines the format, and whether a token is needed at all. This operation exists so that the
+permission is checked like any other. Source: Vault's API page "sys/metrics".
+"""
+
+from typing import Annotated
+
+from msgspec import Meta, Struct
+
+from conclave.sdk.engine import Context, Engine, Response, operation
+
+
+class MetricsParameters(Struct):
+    """The format of the metrics; only the API uses it."""
+
+    format: Annotated[str, Meta(description='"prometheus" for its text format, else JSON.')] = ""
+
+
+class TelemetryOperations(Engine):
+    """The metrics part of `sys/`; mixed into `System`."""
+
+    type = "system-telemetry"
+
+    @operation("metrics", read=MetricsParameters, is_local=True)
+    def metrics(self, ctx: Context, body: MetricsParameters) -> Response:
+        """Return this node's metrics."""
+        del ctx, body
+        return Response()

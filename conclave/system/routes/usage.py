@@ -1,0 +1,110 @@
+"""sys/version-history, sys/locked-users, sys/internal/counters: versions of the cluster, locked users, and counters.
+
+JSON recorded from a real server; source: Vault's API pages "sys/version-history", "sys/locked-users" and
+"sys/internal/counters".
+"""
+
+import asyncio
+from collections.abc import Callable
+from functools import partial
+from typing import Annotated, Any, Final
+
+from msgspec import Meta, Struct
+
+from conclave.core.context.system_context import VaultContext
+from conclave.core.state import versions
+from conclave.core.state.view import AREA_IDENTITY, AREA_TOKENS
+from conclave.core.tokens.store import ACCESSOR_DIRECTORIES, is_listed_accessor
+from conclave.formats.timestamps import rfc3339
+from conclave.sdk.engine import Engine, Response, operation
+from conclave.sdk.errors import NotFound
+from conclave.system.lifecycle import Lifecycle
+
+COUNTED_MAX: Final = 1000
+"""Names counted before other requests get a turn."""
+
+
+class WhichLocked(Struct):
+    """The selected users."""
+
+    mount_accessor: Annotated[str, Meta(description="Only users of this auth mount.")] = ""
+
+
+class UsageOperations(Engine):
+    """The usage part of `sys/`; mixed into `System`, which provides the lifecycle."""
+
+    type = "system-usage"
+    lifecycle: Lifecycle
+
+    @operation("version-history", list=True)
+    def version_history(self, ctx: VaultContext) -> Response:
+        """List the versions that have led this cluster."""
+        found = versions.history(ctx.services.root)
+        if not found:
+            raise NotFound
+        shown = {
+            each.version: {
+                "build_date": "",
+                "previous_version": each.previous or None,
+                "timestamp_installed": rfc3339(each.installed_ns),
+            }
+            for each in found
+        }
+        return Response({"key_info": shown, "keys": list(shown)})
+
+    @operation("locked-users", read=WhichLocked, writes=True)
+    def locked_users(self, ctx: VaultContext, body: WhichLocked) -> Response:
+        """List the locked users."""
+        locked = self.lifecycle.vault.pipeline.locked_names(ctx.services)
+        accessors: list[dict[str, Any]] = [
+            {"mount_accessor": accessor, "counts": len(names), "alias_identifiers": names}
+            for accessor, names in locked.items()
+            if body.mount_accessor in ("", accessor)
+        ]
+        total = sum(entry["counts"] for entry in accessors)
+        here = ctx.services.namespace
+        namespace = {
+            "namespace_id": here.shown_id,
+            "namespace_path": here.path,
+            "counts": total,
+            "mount_accessors": accessors,
+        }
+        return Response({"by_namespace": [namespace] if total else [], "total": total})
+
+    @operation("locked-users/{mount_accessor}/unlock/{alias_identifier...}", update=True)
+    def unlock(self, ctx: VaultContext, mount_accessor: str, alias_identifier: str) -> Response:
+        """Unlock a user."""
+        if mount_accessor in ctx.services.router.auth_mounts:
+            self.lifecycle.vault.pipeline.lockouts.succeeded(mount_accessor, alias_identifier)
+        return Response()
+
+    @operation("internal/counters/tokens", read=True, writes=True)
+    async def count_tokens(self, ctx: VaultContext) -> Response:
+        """Count the service tokens."""
+        select = partial(is_listed_accessor, ctx.services.area(AREA_TOKENS))
+        total = sum([await _count(ctx, AREA_TOKENS, path, select) for path in ACCESSOR_DIRECTORIES])
+        return Response({"counters": {"service_tokens": {"total": total}}})
+
+    @operation("internal/counters/entities", read=True, writes=True)
+    async def count_entities(self, ctx: VaultContext) -> Response:
+        """Count the entities."""
+        total = await _count(ctx, AREA_IDENTITY, "entity")
+        return Response({"counters": {"entities": {"total": total}}})
+
+    @operation("internal/counters/requests", read=True)
+    def count_requests(self, ctx: VaultContext) -> Response:
+        """Refuse: requests are not counted here; see sys/metrics."""
+        del ctx
+        raise NotFound("The functionality has been removed on this path")
+
+
+async def _count(ctx: VaultContext, area: str, path: str, select: Callable[[str], bool] = bool) -> int:
+    """Count the selected names in a directory, in steps."""
+    directory = ctx.services.area(area).directory
+    total, cursor = 0, b""
+    while True:
+        names, cursor = directory.list_piece(path, cursor, limit=COUNTED_MAX)
+        total += sum(map(select, names))
+        if not cursor:
+            return total
+        await asyncio.sleep(0)

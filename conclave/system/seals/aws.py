@@ -1,0 +1,51 @@
+"""`seal "awskms"`: a symmetric key in AWS KMS, through botocore, the core of AWS's library."""
+
+import contextlib
+from typing import Any, Final
+
+import botocore.config
+import botocore.session
+
+from conclave.config.seals import AwsSeal
+from conclave.storage.barrier.seal import StoredKey
+from conclave.system.seals.service import NETWORK_SECONDS_MAX, BlockingService, SealFailed, secret_header, silence
+
+DEFAULT_REGION: Final = "us-east-1"
+
+
+class AwsKms(BlockingService):
+    """One KMS key. Its ARN is the key id; AWS does not show the versions of a key."""
+
+    def __init__(self, block: AwsSeal) -> None:
+        super().__init__(block, block.region, block.endpoint, block.kms_key_id)
+        if bool(block.access_key) != bool(block.secret_key):
+            raise SealFailed("set both access_key and secret_key, or neither")
+        silence("botocore", "urllib3")
+        self._block = block
+        self._session = botocore.session.Session(profile=block.shared_creds_profile or None)
+        if block.shared_creds_filename:
+            self._session.set_config_variable("credentials_file", block.shared_creds_filename)
+
+    def _encrypt_blocking(self, plaintext: bytes) -> tuple[str, bytes]:
+        with contextlib.closing(self._client()) as client:
+            answer = client.encrypt(KeyId=self._block.kms_key_id, Plaintext=plaintext)
+        return answer["KeyId"], answer["CiphertextBlob"]
+
+    def _decrypt_blocking(self, stored: StoredKey) -> bytes:
+        # The ciphertext names its key. So it still opens after an alias has moved, and in another region of the key.
+        with contextlib.closing(self._client()) as client:
+            return bytes(client.decrypt(CiphertextBlob=stored.ciphertext)["Plaintext"])
+
+    def _client(self) -> Any:
+        block = self._block
+        return self._session.create_client(
+            "kms",
+            region_name=block.region or self._session.get_config_variable("region") or DEFAULT_REGION,
+            endpoint_url=block.endpoint or None,
+            aws_access_key_id=secret_header(block.access_key, "access_key") or None,
+            aws_secret_access_key=secret_header(block.secret_key, "secret_key") or None,
+            aws_session_token=secret_header(block.session_token, "session_token") or None,
+            config=botocore.config.Config(
+                connect_timeout=NETWORK_SECONDS_MAX, read_timeout=NETWORK_SECONDS_MAX, retries={"total_max_attempts": 1}
+            ),
+        )

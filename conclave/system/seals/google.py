@@ -1,0 +1,58 @@
+"""`seal "gcpckms"`: a symmetric key in Google Cloud KMS, through Google's library and its REST transport."""
+
+import json
+from typing import Any
+
+from google.cloud import kms_v1
+
+from conclave.config.seals import GoogleSeal
+from conclave.formats.text import TextError
+from conclave.storage.barrier.seal import StoredKey
+from conclave.system.seals.service import NETWORK_SECONDS_MAX, BlockingService, SealFailed, secret_text, silence
+
+
+class GoogleKms(BlockingService):
+    """One crypto key. The name of its primary version is the key id."""
+
+    def __init__(self, block: GoogleSeal) -> None:
+        self._block = block
+        self._name = kms_v1.KeyManagementServiceClient.crypto_key_path(
+            block.project, block.region, block.key_ring, block.crypto_key
+        )
+        super().__init__(block, self._name)
+        silence("google", "urllib3")
+
+    def _encrypt_blocking(self, plaintext: bytes) -> tuple[str, bytes]:
+        with self._client() as client:
+            answer = client.encrypt(name=self._name, plaintext=plaintext, retry=None, timeout=NETWORK_SECONDS_MAX)
+        return answer.name, answer.ciphertext
+
+    def _decrypt_blocking(self, stored: StoredKey) -> bytes:
+        with self._client() as client:
+            answer = client.decrypt(
+                name=self._name, ciphertext=stored.ciphertext, retry=None, timeout=NETWORK_SECONDS_MAX
+            )
+        return bytes(answer.plaintext)
+
+    def _client(self) -> Any:
+        kind, options = kms_v1.KeyManagementServiceClient, {"api_endpoint": self._block.endpoint or None}
+        if not self._block.credentials:
+            return kind(transport="rest", client_options=options)
+        return kind.from_service_account_info(
+            _account(self._block.credentials), transport="rest", client_options=options
+        )
+
+
+def _account(credentials: str) -> dict[str, Any]:
+    """Read a service account's key. Other tools also accept the JSON itself in GOOGLE_CREDENTIALS."""
+    is_path = not credentials.startswith(("{", "file://", "env://"))
+    try:
+        account = json.loads(secret_text(f"file://{credentials}" if is_path else credentials, "credentials"))
+    except (TextError, ValueError):  # the message would quote the value, which may be a mangled key
+        account = None
+    if not isinstance(account, dict) or account.get("type") != "service_account":
+        raise SealFailed(
+            "credentials must be a readable file with the JSON key of a service account; "
+            "for other kinds, set GOOGLE_APPLICATION_CREDENTIALS"
+        )
+    return account

@@ -1,0 +1,190 @@
+"""The interface of a key service, which encrypts and decrypts one small value: the unseal key.
+
+Rules it enforces:
+
+* Every call has a time limit, and none blocks the event loop.
+* Every failure is a `SealFailed` with one line that names the seal and the cause.
+* A sealed node answers anyone, so it shows only the kind of a failure. The service's address and words go to the log.
+* A ciphertext is used only after the service has decrypted it again. Otherwise, a missing permission would lose the vault.
+"""
+
+import asyncio
+import logging
+import os
+import re
+from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable
+from concurrent.futures import ThreadPoolExecutor
+from hashlib import blake2b
+from pathlib import Path
+from typing import Final, TypeVar
+
+from conclave.config.seals import Seal
+from conclave.formats.redaction import redacted
+from conclave.formats.text import clean_value, decode_text, read_file
+from conclave.sdk.errors import Unavailable
+from conclave.storage.barrier.seal import StoredKey
+
+T = TypeVar("T")
+
+CALL_SECONDS_MAX: Final = 20.0
+"""Limit of one encryption or decryption, including the login."""
+NETWORK_SECONDS_MAX: Final = 8
+"""Limit of one step of a library, so that its own message usually comes first."""
+REASON_CHARACTERS_MAX: Final = 500
+SECRET_BYTES_MAX: Final = 64 * 1024
+"""Limit of a file with a key, a token or a PIN."""
+_KINDS: Final = {
+    "the certificate is not trusted": "certificate",
+    "no answer in time": "within|timed? ?out|deadline",
+    "connection refused": "connection refused",
+    "the service is unreachable": "connect|resolve|name or service|unreachable",
+    "the token refused the PIN": r"\bpin\b",
+    "permission denied": r"answered 40[13]|denied|forbidden|unauthori|unauthenti|credential|authenticat",
+    "the key was not found": "not ?found|no such|no suitable|answered 404",
+    "the service is unavailable": r"answered 5\d\d|unavailable|sealed",
+}
+"""The kinds of failure, with the words by which the first one that fits is chosen."""
+
+
+class SealFailed(Unavailable):
+    """An automatic seal does not work; the message says why."""
+
+
+class SealFailedInPublic(SealFailed):
+    """A failure for clients without a token: `messages` has its kind, and `str` its cause, for the log."""
+
+    def __init__(self, kind: str, cause: str) -> None:
+        super().__init__(kind)
+        self._cause = cause
+
+    def __str__(self) -> str:
+        return self._cause
+
+
+class KeyService(ABC):
+    """One key in another system.
+
+    Args:
+        block: its configuration.
+        location: the settings that identify the key; no secrets.
+
+    Attributes:
+        fingerprint: tells two seals of one type apart during a migration.
+    """
+
+    def __init__(self, block: Seal, *location: str) -> None:
+        self.type = block.type
+        self.fingerprint = blake2b("\0".join((block.type, *location)).encode(), digest_size=16).digest()
+
+    async def store(self, unseal_key: bytes) -> StoredKey:
+        """Encrypt an unseal key, and check that the service decrypts it.
+
+        Raises:
+            SealFailed: one of the two failed.
+        """
+        key_id, ciphertext = await self._bounded("encrypt", self._encrypt(unseal_key))
+        stored = StoredKey(ciphertext, key_id, self.fingerprint)
+        if await self.fetch(stored) != unseal_key:
+            raise SealFailed(f'seal "{self.type}" decrypts its own ciphertext to a different value')
+        return stored
+
+    async def fetch(self, stored: StoredKey) -> bytes:
+        """Decrypt an unseal key.
+
+        Raises:
+            SealFailed: the service cannot be reached, or refuses.
+        """
+        return await self._bounded("decrypt", self._decrypt(stored))
+
+    def in_public(self, error: SealFailed) -> SealFailed:
+        """Return a failure of `fetch` without the addresses, accounts and names of keys that it may quote."""
+        kinds = (kind for kind, words in _KINDS.items() if re.search(words, str(error), re.IGNORECASE))
+        kind = next(kinds, "the service fails")
+        return SealFailedInPublic(f'seal "{self.type}" cannot decrypt: {kind}; the log has the details', str(error))
+
+    async def maintain(self) -> None:  # noqa: B027  # most services need nothing
+        """Keep the credentials valid while the node runs."""
+
+    async def cluster_id(self) -> str:
+        """Return the id of the service's cluster; empty if it is no vault, or does not show it."""
+        return ""
+
+    @abstractmethod
+    async def _encrypt(self, plaintext: bytes) -> tuple[str, bytes]:
+        """Return the id of the key's newest version, and the ciphertext."""
+
+    @abstractmethod
+    async def _decrypt(self, stored: StoredKey) -> bytes:
+        """Return the plaintext."""
+
+    async def _bounded(self, action: str, work: Awaitable[T]) -> T:
+        try:
+            async with asyncio.timeout(CALL_SECONDS_MAX):
+                return await work
+        except TimeoutError:
+            reason = f"no answer within {CALL_SECONDS_MAX:g} seconds"
+        except Exception as error:  # noqa: BLE001  # the edge of vendors' libraries, whose errors have no common base
+            reason = " ".join(redacted(str(error)).split())[:REASON_CHARACTERS_MAX] or type(error).__name__
+        raise SealFailed(f'seal "{self.type}" cannot {action}: {reason}')
+
+
+class BlockingService(KeyService):
+    """A service with a blocking library. It has one thread, so that calls that hang cannot use up the node's threads."""
+
+    def __init__(self, block: Seal, *location: str) -> None:
+        super().__init__(block, *location)
+        self._thread = ThreadPoolExecutor(1, thread_name_prefix="seal")
+
+    @abstractmethod
+    def _encrypt_blocking(self, plaintext: bytes) -> tuple[str, bytes]:
+        """See `KeyService._encrypt`."""
+
+    @abstractmethod
+    def _decrypt_blocking(self, stored: StoredKey) -> bytes:
+        """See `KeyService._decrypt`."""
+
+    async def _encrypt(self, plaintext: bytes) -> tuple[str, bytes]:
+        return await self._in_thread(lambda: self._encrypt_blocking(plaintext))
+
+    async def _decrypt(self, stored: StoredKey) -> bytes:
+        return await self._in_thread(lambda: self._decrypt_blocking(stored))
+
+    async def _in_thread(self, work: Callable[[], T]) -> T:
+        return await asyncio.get_running_loop().run_in_executor(self._thread, work)
+
+
+def silence(*loggers: str) -> None:
+    """Keep libraries out of the log: at debug level, they print requests with the unseal key."""
+    for name in loggers:
+        logging.getLogger(name).setLevel(logging.CRITICAL)
+
+
+def secret_bytes(value: str) -> bytes:
+    """Return a configured secret: the content of `file://PATH` or `env://NAME`, or else the value itself.
+
+    Raises:
+        TextError: the file cannot be read.
+        SealFailed: the variable is not set.
+    """
+    if value.startswith("file://"):
+        return read_file(Path(value.removeprefix("file://")), SECRET_BYTES_MAX)
+    if value.startswith("env://"):
+        name = value.removeprefix("env://")
+        if name not in os.environ:
+            raise SealFailed(f"the variable {name} is not set")
+        return os.fsencode(os.environ[name])
+    return os.fsencode(value)
+
+
+def secret_text(value: str, key: str) -> str:
+    """Return `secret_bytes` as a text without surrounding white space; `key` names it in errors."""
+    return clean_value(decode_text(secret_bytes(value), key))
+
+
+def secret_header(value: str, key: str) -> str:
+    """Return `secret_text` for an HTTP header. Libraries would quote an invalid value in their message."""
+    text = secret_text(value, key)
+    if not (text.isascii() and text.isprintable()):
+        raise SealFailed(f"{key} must be one line of ASCII characters")
+    return text

@@ -1,0 +1,75 @@
+"""`seal "static"`: AES-256-GCM with a key from the configuration. Key files are read again at each use."""
+
+import base64
+import contextlib
+import re
+from typing import Final
+
+from conclave.config.seals import StaticSeal
+from conclave.formats.text import TextError, decode_text, one_word
+from conclave.storage.barrier.keyring import KEY_BYTES, unwrap, wrap
+from conclave.storage.barrier.seal import StoredKey
+from conclave.storage.errors import WrongKey
+from conclave.system.seals.service import BlockingService, SealFailed, secret_bytes
+
+PURPOSE: Final = b"conclave unseal key under static key"
+_MISTYPED_SOURCE: Final = re.compile(r"[.~]*/[a-z0-9_.-]{3,}/[\w./-]+|(file|env):(?!//).*|\$(\{\w+\}|[A-Z0-9_]+)")
+"""A path or a variable. With 32 or 43 characters, it would pass as a key that anyone can guess."""
+
+
+class StaticKey(BlockingService):
+    """The current key, and during a rotation the previous one."""
+
+    def __init__(self, block: StaticSeal) -> None:
+        super().__init__(block, block.current_key_id)
+        self._block = block
+        if bool(block.previous_key) != bool(block.previous_key_id):
+            raise SealFailed("set both previous_key and previous_key_id, or neither")
+        # Encryption uses the key that the node started with. A file that changes under its old id must not become the key.
+        self._current = _read(block.current_key, "current_key")
+        if block.previous_key:
+            is_same_key = _read(block.previous_key, "previous_key") == self._current
+            if is_same_key != (block.previous_key_id == block.current_key_id):
+                raise SealFailed("different keys need different ids, and the same key needs the same id")
+
+    def in_public(self, error: SealFailed) -> SealFailed:
+        """Return the failure itself: it quotes no other system, only the id that the operator chose."""
+        return error
+
+    def _encrypt_blocking(self, plaintext: bytes) -> tuple[str, bytes]:
+        return self._block.current_key_id, wrap(self._current, PURPOSE, plaintext)
+
+    def _decrypt_blocking(self, stored: StoredKey) -> bytes:
+        block = self._block
+        is_current = stored.key_id == block.current_key_id
+        if not is_current and stored.key_id != block.previous_key_id:
+            raise SealFailed(f"the data needs the key with the id {stored.key_id!r}; set it as current or previous key")
+        key = _read(block.current_key, "current_key") if is_current else _read(block.previous_key, "previous_key")
+        try:
+            plaintext = unwrap(key, PURPOSE, stored.ciphertext)
+        except WrongKey:
+            raise SealFailed(f"the key with the id {stored.key_id!r} is not the one that encrypted the data") from None
+        if is_current:
+            self._current = key  # the file may have been corrected since the start
+        return plaintext
+
+
+def _read(value: str, name: str) -> bytes:
+    if _MISTYPED_SOURCE.fullmatch(value):
+        raise SealFailed(f"{name} looks like a path or a variable; write file://PATH or env://NAME")
+    content = secret_bytes(value)
+    if len(content) == KEY_BYTES:
+        return content
+    with contextlib.suppress(ValueError, TextError):
+        key = _decode(one_word(decode_text(content, name)))
+        if len(key) == KEY_BYTES:
+            return key
+    raise SealFailed(f"{name} must be {KEY_BYTES} bytes: raw, in hex or in base64 (openssl rand -hex {KEY_BYTES})")
+
+
+def _decode(word: str) -> bytes:
+    if len(word) == KEY_BYTES:
+        return word.encode()
+    if len(word) == 2 * KEY_BYTES:
+        return bytes.fromhex(word)
+    return base64.b64decode(word.replace("-", "+").replace("_", "/").rstrip("=") + "=", validate=True)

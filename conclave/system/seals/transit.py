@@ -1,0 +1,142 @@
+"""`seal "transit"`: a key in the transit engine of another server.
+
+Calls are rare. Each reads the token and the certificates again, so that replaced files need no restart.
+"""
+
+import asyncio
+import base64
+import contextlib
+import logging
+from pathlib import Path
+from typing import Final
+from urllib.parse import quote
+
+from msgspec import Struct
+
+from conclave.config.seals import TransitSeal
+from conclave.formats.pem import certificates, private_key
+from conclave.formats.text import TextError, read_file
+from conclave.sdk.connectors.http_client import HttpClient, HttpSettings, Reply, check_address
+from conclave.storage.barrier.seal import StoredKey
+from conclave.system.seals.service import KeyService, SealFailed, secret_header, silence
+
+log = logging.getLogger(__name__)
+
+RENEW_SECONDS_MIN: Final = 0.5
+RENEW_SECONDS_MAX: Final = 600.0
+"""The longest pause between renewals: the token's file may get a token with a shorter life."""
+
+
+class _Data(Struct, frozen=True):
+    ciphertext: str = ""
+    plaintext: bytes = b""
+
+
+class _Auth(Struct, frozen=True):
+    lease_duration: int = 0
+
+
+class _Answer(Struct, frozen=True):
+    data: _Data | None = None
+    auth: _Auth | None = None
+    errors: tuple[str, ...] = ()
+    cluster_id: str = ""
+
+
+class _BadRequest(SealFailed):
+    """The server answered 400."""
+
+
+class Transit(KeyService):
+    """One transit key."""
+
+    def __init__(self, block: TransitSeal) -> None:
+        self._block = block
+        self._address = check_address(block.url, "address")
+        self._mount = block.mount_path.strip("/")
+        super().__init__(block, self._address, block.namespace.strip("/"), self._mount, block.key_name)
+        silence("httpx", "httpcore")
+
+    async def _encrypt(self, plaintext: bytes) -> tuple[str, bytes]:
+        data = await self._use_key("encrypt", {"plaintext": base64.b64encode(plaintext).decode()})
+        version = data.ciphertext.partition(":")[2].partition(":")[0]  # vault:v1:…
+        return self._block.key_id_prefix + version, data.ciphertext.encode()
+
+    async def _decrypt(self, stored: StoredKey) -> bytes:
+        return (await self._use_key("decrypt", {"ciphertext": stored.ciphertext.decode()})).plaintext
+
+    async def cluster_id(self) -> str:
+        """Return the id in the server's seal status. A proxy may hide that path."""
+        reply = await self._bounded("read the server's status", self._call("GET", "sys/seal-status"))
+        return reply.read(_Answer).cluster_id if reply.is_success else ""
+
+    async def maintain(self) -> None:
+        """Renew the token after each third of its lifetime."""
+        retry_seconds = RENEW_SECONDS_MIN
+        lifetime_seconds = 0
+        while self._block.token and not self._block.disable_renewal:
+            try:
+                lifetime_seconds = await self._bounded("renew its token", self._renew())
+            except SealFailed as error:
+                log.warning("cannot renew the seal's token", extra={"reason": str(error)})
+                pause_seconds = retry_seconds = min(2 * retry_seconds, (lifetime_seconds or RENEW_SECONDS_MAX) / 10)
+            else:
+                pause_seconds, retry_seconds = lifetime_seconds / 3 or RENEW_SECONDS_MAX, RENEW_SECONDS_MIN
+            await asyncio.sleep(min(max(pause_seconds, RENEW_SECONDS_MIN), RENEW_SECONDS_MAX))
+
+    async def _renew(self) -> int:
+        """Return the token's new lifetime in seconds; 0 if it is not renewable."""
+        try:
+            auth = (await self._post("auth/token/renew-self", {})).auth
+        except _BadRequest:
+            return 0
+        return auth.lease_duration if auth else 0
+
+    async def _use_key(self, action: str, fields: dict[str, str]) -> _Data:
+        data = (await self._post(f"{self._mount}/{action}/{self._block.key_name}", fields)).data
+        if data is None:
+            raise SealFailed(f"{self._address} has no transit engine at {self._mount}/")
+        return data
+
+    async def _call(self, method: str, path: str, fields: dict[str, str] | None = None) -> Reply:
+        settings, headers = await asyncio.to_thread(lambda: (self._settings(), self._headers()))
+        async with contextlib.aclosing(HttpClient(settings)) as client:
+            return await client.call(method, f"/v1/{quote(path)}", fields, headers=headers)
+
+    async def _post(self, path: str, fields: dict[str, str]) -> _Answer:
+        reply = await self._call("PUT", path, fields)
+        answer = reply.read(_Answer) if reply.body else _Answer()
+        if not reply.is_success:
+            failure = _BadRequest if reply.status == 400 else SealFailed
+            raise failure(f"{self._address} answered {reply.status}: {'; '.join(answer.errors) or reply.reason}")
+        return answer
+
+    def _headers(self) -> dict[str, str]:
+        token = secret_header(self._block.token, "token")
+        headers = {"X-Vault-Token": token, "X-Vault-Namespace": self._block.namespace, "X-Vault-Request": "true"}
+        return {name: value for name, value in headers.items() if value}
+
+    def _settings(self) -> HttpSettings:
+        block = self._block
+        authorities = own = ""
+        if block.tls_ca_cert:
+            authorities = certificates(_pem(block.tls_ca_cert), "tls_ca_cert")
+        if block.tls_client_cert:
+            key = _client_key(block.tls_client_key or block.tls_client_cert)
+            own = f"{key}\n{certificates(_pem(block.tls_client_cert), 'tls_client_cert')}"
+        return HttpSettings(
+            self._address, authorities, own, is_insecure=bool(block.tls_skip_verify), server_name=block.tls_server_name
+        )
+
+
+def _client_key(value: str) -> str:
+    try:
+        content = _pem(value)
+    except TextError:  # the message would quote the value, which may be an encoded key
+        raise SealFailed("tls_client_key must be a readable file, or PEM text") from None
+    return private_key(content, "tls_client_key")
+
+
+def _pem(value: str) -> bytes:
+    """Return a file's content. PEM text stands for itself: as a missing file, a key would appear in the message."""
+    return value.encode() if "-----BEGIN" in value else read_file(Path(value))

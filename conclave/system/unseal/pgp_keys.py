@@ -1,0 +1,99 @@
+"""New key shares and root tokens, encrypted with their holders' PGP keys; and the backup of such shares.
+
+They are created and encrypted before anything changes, so an unusable key cannot leave a vault that nobody can open. As in
+Vault, a share is encrypted in hex, and the same key may get several shares.
+"""
+
+import asyncio
+import base64
+from collections.abc import Sequence
+from typing import Any, Final
+
+from msgspec import Struct
+
+from conclave.core.state.view import AREA_CLUSTER, Services
+from conclave.crypto.pgp.encryption import Encrypted, encrypt
+from conclave.crypto.pgp.keys import PgpError
+from conclave.sdk.errors import InternalError, InvalidRequest
+
+MESSAGES_BYTES_MAX: Final = 160 << 10
+"""The encrypted shares of one request together, so that their answer fits into a log entry. One takes 200 to 620 bytes."""
+UNSEAL_KEYS_BACKUP: Final = "unseal-keys-backup"
+RECOVERY_KEYS_BACKUP: Final = "recovery-keys-backup"
+
+
+class Backup(Struct, array_like=True, frozen=True):
+    """The encrypted shares of a rekeying. Stored: new fields go last, with defaults."""
+
+    nonce: str
+    shares: tuple[Encrypted, ...]
+
+    def describe(self) -> dict[str, Any]:
+        """Return the shares by fingerprint, in hex and in Base64."""
+        messages: dict[str, list[bytes]] = {}
+        for share in self.shares:
+            messages.setdefault(share.fingerprint, []).append(share.message)
+        return {
+            "nonce": self.nonce,
+            "keys": {name: [each.hex() for each in found] for name, found in messages.items()},
+            "keys_base64": {
+                name: [base64.b64encode(each).decode() for each in found] for name, found in messages.items()
+            },
+        }
+
+
+class Backups:
+    """The stored backup of either the unseal key's shares or the recovery keys."""
+
+    def __init__(self, services: Services, *, is_recovery: bool) -> None:
+        self._area = services.area(AREA_CLUSTER)
+        self._name = RECOVERY_KEYS_BACKUP if is_recovery else UNSEAL_KEYS_BACKUP
+
+    def get(self) -> Backup | None:
+        """Return it; None if there is none."""
+        return self._area.get(self._name, Backup)
+
+    def put(self, backup: Backup) -> None:
+        """Replace it."""
+        self._area.put(self._name, backup)
+
+    def delete(self) -> None:
+        """Remove it, if there is one."""
+        self._area.delete(self._name)
+
+
+def require_one_each(field: str, keys: Sequence[str], share_count: int) -> None:
+    """Check that there is a key for each share, or no key at all.
+
+    Raises:
+        InvalidRequest: the numbers differ.
+    """
+    if keys and len(keys) != share_count:
+        raise InvalidRequest(f"incorrect number of PGP keys: {field} has {len(keys)}, for {share_count} shares")
+
+
+async def encrypt_shares(field: str, keys: Sequence[str], shares: Sequence[bytes]) -> tuple[Encrypted, ...]:
+    """Encrypt each share with the key at its position; return nothing if there are no keys.
+
+    Raises:
+        InvalidRequest: the numbers differ, or a key cannot be used; the message names the request's `field`.
+    """
+    require_one_each(field, keys, len(shares))
+    return await _encrypted(field, keys, [share.hex() for share in shares]) if keys else ()
+
+
+async def encrypt_token(field: str, key: str, token: str) -> Encrypted:
+    """Encrypt a token; errors as for `encrypt_shares`."""
+    return (await _encrypted(field, [key], [token]))[0]
+
+
+async def _encrypted(field: str, keys: Sequence[str], texts: Sequence[str]) -> tuple[Encrypted, ...]:
+    try:
+        found = await asyncio.to_thread(encrypt, keys, texts)
+    except PgpError as error:
+        raise InvalidRequest(f"error parsing PGP key in {field}: {error}") from None
+    except OSError as error:
+        raise InternalError(f"cannot encrypt with PGP: {error}") from None
+    if sum(len(each.message) for each in found) > MESSAGES_BYTES_MAX:
+        raise InvalidRequest(f"the keys in {field} have too many subkeys for encryption")
+    return tuple(found)

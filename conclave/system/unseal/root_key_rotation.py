@@ -1,0 +1,429 @@
+"""Succession: how a new root key takes effect, and how every unsealed member gets it.
+
+    hand over   the leader creates a root key, and sends it to the unsealed members over the cluster's connections
+    commit      one entry: a keyring with a new key term, wrapped by the new root key, and the record that opens this key
+    follow      a member that applies the entry without the key seals itself, asks the others for it, and unseals again
+
+Rules it enforces:
+
+* Neither the log nor the state contains the new root key in a form that earlier keys open. Between members it is also wrapped
+  by the present root key, so that a sealed member learns nothing.
+* The entry and everything after it, including the answer within the entry, are sealed with the new key term.
+* The entry is proposed only after another unsealed member has received the key, if any answers: otherwise the key could be
+  lost with the leader.
+* A member that asks for the key later must prove that it has an earlier one, and that it has been unsealed without
+  interruption since before the replacement. Otherwise, only the present key shares unseal it.
+* Earlier root keys remain in the state, sealed, to open earlier snapshots of this vault.
+* The root key cannot be changed while a member runs a version without this protocol.
+
+Source: Vault's pages "Key rotation" and "sys/rotate/root". See docs/storage.md and docs/adr/0014-a-new-root-key.md.
+"""
+
+import asyncio
+import contextlib
+import logging
+import os
+from collections.abc import AsyncIterator, Callable, Iterable
+from enum import IntEnum
+from hashlib import blake2b
+from typing import TYPE_CHECKING, Final, TypeAlias, cast
+
+import msgspec
+from msgspec import Struct
+
+from conclave.cluster.errors import ClusterError, NotLeader
+from conclave.cluster.replica import Peer, Standing
+from conclave.core.context.system_context import VaultContext
+from conclave.core.node.namespace_keys import MESSAGE_PREFIX
+from conclave.core.seal import rotation
+from conclave.core.seal.keys import Keys
+from conclave.core.state.state_machine import Settlement, settlement_of
+from conclave.core.state.view import AREA_CLUSTER, Services
+from conclave.sdk.engine import Response
+from conclave.sdk.errors import InvalidRequest, Unavailable
+from conclave.storage.barrier.cipher import Barrier
+from conclave.storage.barrier.keyring import KEY_BYTES, unwrap, wrap
+from conclave.storage.barrier.seal import KEYRING_KEY, SEAL_CONFIG_KEY, SealConfig
+from conclave.storage.errors import StorageError, WrongKey
+
+if TYPE_CHECKING:
+    from conclave.core.node.vault import Vault
+
+log = logging.getLogger(__name__)
+
+ROOT_KEYS: Final = "root-keys"
+EARLIER_MAX: Final = 1000
+"""Number of earlier root keys to keep, 34 bytes each. Older snapshots can only be restored with force."""
+CHANGES_MAX: Final = 16
+"""Number of changes for which the unsealed members are remembered. After more changes, a member needs the present key
+shares."""
+HAND_OVER_SECONDS_MAX: Final = 3.0
+"""How long a member may take to accept a root key; a slower one asks for it later."""
+FOLLOW_SECONDS_MAX: Final = 30.0
+"""How long a member asks the others for the root key. The sender of the entry is connected, so seconds are enough."""
+FOLLOW_RETRY_SECONDS: Final = 0.1
+
+OFFER_PURPOSE: Final = b"conclave root key for a member"
+ANSWER_PURPOSE: Final = b"conclave root keys for a member that asked"
+
+CHANGING: Final = "the root key is being changed at this moment; try again"
+NOT_TAKEN: Final = "no other unsealed node has accepted the new root key in time; nothing has changed, try again"
+OUTDATED: Final = (
+    "the root key cannot be changed while members run a version that does not support it; upgrade these first: {names}"
+)
+
+
+Heirs: TypeAlias = tuple[tuple[int, int], ...]
+"""Raft id and `Peer.unsealing` of the members that were unsealed at a certain time."""
+
+
+class RootKeys(Struct, array_like=True, frozen=True):
+    """The stored root keys, sealed. New fields go last, with defaults.
+
+    Attributes:
+        earlier: the previous ones, oldest first.
+        heirs: the members that were unsealed at the last change.
+        heirs_before: the same for the earlier changes, newest last.
+    """
+
+    earlier: tuple[bytes, ...] = ()
+    heirs: Heirs = ()
+    heirs_before: tuple[Heirs, ...] = ()
+
+    def replaced(self, root_key: bytes, heirs: Heirs) -> "RootKeys":
+        """Return a copy with one more replaced root key, and the members unsealed at that time."""
+        before = (*self.heirs_before, self.heirs)[1 - CHANGES_MAX :]
+        return RootKeys((*self.earlier, root_key)[-EARLIER_MAX:], heirs, before)
+
+    def heirs_of(self, at: int) -> Heirs:
+        """Return the members unsealed when the root key at this index of `earlier` was replaced; empty for old changes."""
+        changes = (*self.heirs_before, self.heirs)
+        ago = len(self.earlier) - at
+        return changes[-ago] if ago <= len(changes) else ()
+
+
+class Kind(IntEnum):
+    """The kind of a member's message to another."""
+
+    TAKE = 0  # "this is the next root key"
+    TELL = 1  # "send me the root keys after this one"
+
+
+class Note(Struct, array_like=True, frozen=True):
+    """A message from member to member. New fields go last, with defaults.
+
+    Attributes:
+        sealed: for TAKE: the next root key, wrapped by the present one.
+        name: for TELL: the name of the requester's root key.
+        unsealing: for TELL: the requester's last unsealing, as in `Peer.unsealing`.
+    """
+
+    version: int
+    kind: Kind
+    sealed: bytes = b""
+    name: bytes = b""
+    unsealing: int = 0
+
+
+class Verdict(IntEnum):
+    """The other member's decision."""
+
+    DONE = 0
+    NOT_NOW = 1  # it is sealed, or has not applied the change itself
+    REFUSED = 2  # the requester was sealed when its root key was replaced, or later
+
+
+class Reply(Struct, array_like=True, frozen=True):
+    """The answer.
+
+    Attributes:
+        sealed: for TELL: all later root keys, wrapped by the requester's.
+    """
+
+    version: int
+    verdict: Verdict
+    sealed: bytes = b""
+
+
+VERSION: Final = 1
+_note = msgspec.msgpack.Decoder(Note)
+_reply = msgspec.msgpack.Decoder(Reply)
+_root_keys = msgspec.msgpack.Decoder(tuple[bytes, ...])
+
+RootKeyWriter = Callable[[Services, bytes], None]
+"""Writes the record that opens the new root key, in the same entry as the change."""
+RootKeyStep = Callable[[VaultContext, bytes], Response]
+"""The same within a request; returns the answer."""
+
+
+def earlier_root_keys(services: Services) -> tuple[bytes, ...]:
+    """Return the previous root keys, oldest first."""
+    return _known(services).earlier
+
+
+def _known(services: Services) -> RootKeys:
+    return services.area(AREA_CLUSTER).get(ROOT_KEYS, RootKeys) or RootKeys()
+
+
+class Succession:
+    """One node's part in the succession: as the leader, as a member that receives a key, and as one that lacks it.
+
+    Args:
+        vault: the owner of the root key.
+        node_id: this node.
+    """
+
+    def __init__(self, vault: "Vault", node_id: str) -> None:
+        self._vault = vault
+        self._node_id = node_id
+        self._is_changing = False
+        self._following: asyncio.Task[None] | None = None
+        vault.peers.serve_members(self._serve)
+
+    def _others(self) -> list[Peer]:
+        return [peer for peer in self._vault.membership.peers() if peer.node_id != self._node_id]
+
+    # -- the leader --
+
+    def require_followers(self) -> None:
+        """Check that every member supports a new root key, as far as this node knows.
+
+        Raises:
+            InvalidRequest: some do not; the message names them.
+        """
+        outdated = [peer.node_id for peer in self._others() if peer.protocol == 0]
+        if outdated:
+            raise InvalidRequest(OUTDATED.format(names=", ".join(outdated)))
+
+    async def change(self, ctx: VaultContext, step: RootKeyStep) -> Response:
+        """Put a new root key and a new key term into effect; return the answer of `step` after the commit.
+
+        The entry also contains the answer, for the node that has forwarded the request.
+
+        Raises:
+            InvalidRequest: a member does not support it.
+            Unavailable: another change is in progress, or no other unsealed member accepted the key; nothing has changed.
+            RequestError, NotLeader: as for `VaultContext.conclude`.
+        """
+        async with self._changing() as root_key:
+
+            def replace(inner: VaultContext) -> Response:
+                self._replace(inner.services, root_key)
+                return step(inner, root_key)
+
+            return await ctx.conclude(lambda inner: replace(cast("VaultContext", inner)))
+
+    async def change_in_background(self, write: RootKeyWriter) -> None:
+        """Do the same as `change`, without a request.
+
+        Raises:
+            RequestError, ClusterError: the change was not committed, or its outcome is unknown.
+        """
+        vault = self._vault
+        async with self._changing() as root_key:
+            if not vault.is_active:
+                raise NotLeader("leadership was lost before the change of the root key")
+            services = vault.services(vault.serving_keys(), vault.store.writing())
+            self._replace(services, root_key)
+            write(services, root_key)
+            settlement = await settlement_of(lambda done: vault.store.commit(services.transaction, done))
+            if settlement is not Settlement.COMMITTED:
+                raise NotLeader("leadership was lost during the change of the root key")
+
+    @contextlib.asynccontextmanager
+    async def _changing(self) -> AsyncIterator[bytes]:
+        """Yield a new root key that the other members have received; the caller commits it."""
+        self.require_followers()
+        if self._is_changing:
+            raise Unavailable(CHANGING)
+        self._is_changing = True
+        keys, root_key = self._vault.serving_keys(), os.urandom(KEY_BYTES)
+        key_term, count = keys.barrier.keyring.active, keys.barrier.encryption_count
+        try:
+            await self._hand_over(keys, root_key)
+            yield root_key
+            log.info("the root key was changed", extra={"key_term": keys.barrier.keyring.active})
+        finally:
+            # If nothing was proposed, the new key term must not seal anything, because no state contains it. This runs in the
+            # same turn of the event loop.
+            self.take_newest()
+            if keys.barrier.keyring.active == key_term:
+                keys.barrier.encryption_count = max(keys.barrier.encryption_count, count)
+            self._is_changing = False
+
+    def take_newest(self) -> None:
+        """Use the newest proposed or committed keyring, after the leader's own proposals have failed."""
+        if self._vault.keys is not None:
+            self._vault.keys.refresh(self._vault.store)
+
+    async def _hand_over(self, keys: Keys, root_key: bytes) -> None:
+        """Send the next root key to every other unsealed member.
+
+        Raises:
+            Unavailable: there are some, but none has accepted it.
+        """
+        note = Note(VERSION, Kind.TAKE, wrap(keys.root_key, OFFER_PURPOSE, root_key))
+        unsealed = [peer for peer in self._others() if peer.is_sealed is False]
+        replies = await asyncio.gather(*(self._ask(peer, note) for peer in unsealed))
+        late = [
+            peer
+            for peer, reply in zip(unsealed, replies, strict=True)
+            if peer.is_healthy and (reply is None or reply.verdict is not Verdict.DONE)
+        ]
+        if late:
+            log.warning(
+                "members have not accepted the new root key in time",
+                extra={"node_ids": [peer.node_id for peer in late]},
+            )
+        if late and not any(reply is not None and reply.verdict is Verdict.DONE for reply in replies):
+            raise Unavailable(NOT_TAKEN)
+
+    def _replace(self, services: Services, root_key: bytes) -> None:
+        keys = self._vault.serving_keys()
+        known = _known(services)
+        before = rotation.rotate(services, keys, root_key)
+        heirs = tuple(
+            (peer.raft_id, peer.unsealing) for peer in self._vault.membership.peers() if peer.is_sealed is False
+        )
+        services.area(AREA_CLUSTER).put(ROOT_KEYS, known.replaced(before, heirs))
+
+    async def _ask(self, peer: Peer, note: Note) -> Reply | None:
+        """Return a member's reply; None if there is none."""
+        try:
+            body = msgspec.msgpack.encode(note)
+            return _reply.decode(
+                await self._vault.peers.ask_member(peer.node_id, body, timeout_seconds=HAND_OVER_SECONDS_MAX)
+            )
+        except (ClusterError, msgspec.MsgspecError) as error:
+            log.info(
+                "cannot reach a member, or it did not answer", extra={"node_id": peer.node_id, "reason": str(error)}
+            )
+            return None
+
+    # -- receiving messages --
+
+    async def _serve(self, body: bytes, asker: str) -> bytes:
+        if body.startswith(MESSAGE_PREFIX):
+            return await self._vault.namespace_keys.serve(body)
+        try:
+            note = _note.decode(body)
+        except msgspec.MsgspecError as error:
+            raise NotLeader(f"a message of {asker} has an unknown kind") from error
+        keys = self._vault.keys
+        reply = Reply(VERSION, Verdict.NOT_NOW)
+        if keys is not None:
+            reply = self._take(keys, note) if note.kind is Kind.TAKE else self._tell(keys, note, asker)
+        return msgspec.msgpack.encode(reply)
+
+    @staticmethod
+    def _take(keys: Keys, note: Note) -> Reply:
+        """Store a root key that is about to take effect. It has no meaning unless it later opens the keyring."""
+        for root_key in keys.root_keys:
+            try:
+                keys.offer(unwrap(root_key, OFFER_PURPOSE, note.sealed))
+            except WrongKey:
+                continue
+            return Reply(VERSION, Verdict.DONE)
+        return Reply(VERSION, Verdict.NOT_NOW)
+
+    def _tell(self, keys: Keys, note: Note, asker: str) -> Reply:
+        """Return the root keys after the requester's."""
+        vault = self._vault
+        try:
+            known = _known(vault.services(keys, vault.store.reading()))
+        except StorageError as error:
+            vault.failure(error)
+            return Reply(VERSION, Verdict.NOT_NOW)
+        chain = (*known.earlier, keys.root_key)
+        behind = next((at for at, root_key in enumerate(chain[:-1]) if _name(root_key) == note.name), None)
+        if behind is None:
+            return Reply(VERSION, Verdict.NOT_NOW)
+        heirs = known.heirs_of(behind)
+        if not any((peer.raft_id, note.unsealing) in heirs for peer in self._others() if peer.node_id == asker):
+            log.warning(
+                "refused the root key to a member that has been sealed after the last change", extra={"node_id": asker}
+            )
+            return Reply(VERSION, Verdict.REFUSED)
+        later = msgspec.msgpack.encode(chain[behind + 1 :])
+        return Reply(VERSION, Verdict.DONE, wrap(chain[behind], ANSWER_PURPOSE, later))
+
+    # -- a member without the key --
+
+    def follow(self) -> None:
+        """Seal this node, whose keys do not open the keyring of the state, and unseal it again with the help of a member."""
+        vault = self._vault
+        keys = vault.keys
+        assert keys is not None, "only unsealed nodes need a newer root key"
+        log.warning("the root key was changed and this node does not have the new one; sealing this node")
+        vault.seal()
+        self.stop_following()
+        if self._others():
+            self._following = vault.spawn(self._ask_others(keys))
+
+    def stop_following(self) -> None:
+        """Stop asking: this node is unsealed by key shares, or must stay sealed."""
+        if self._following is not None:
+            self._following.cancel()
+            self._following = None
+
+    async def _ask_others(self, keys: Keys) -> None:
+        vault, loop = self._vault, asyncio.get_running_loop()
+        deadline = loop.time() + FOLLOW_SECONDS_MAX
+        while loop.time() < deadline and vault.is_sealed and vault.replica.standing is not Standing.REMOVED:
+            verdicts = await asyncio.gather(*(self._ask_for_later(peer, keys) for peer in self._others()))
+            if self._opens(keys):
+                log.info("received the root key from another member")
+                return
+            if Verdict.REFUSED in verdicts:
+                break
+            await asyncio.sleep(FOLLOW_RETRY_SECONDS)
+        config = vault.store.overlay.get(SEAL_CONFIG_KEY, uncommitted=False)
+        if config is None or not SealConfig.decode(config).is_automatic:  # otherwise, the key service unseals it
+            log.error("cannot get the new root key from any member; unseal this node with the present key shares")
+
+    async def _ask_for_later(self, peer: Peer, keys: Keys) -> Verdict:
+        own = next((each for each in self._vault.membership.peers() if each.node_id == self._node_id), None)
+        unsealing = own.unsealing if own is not None else 0
+        for root_key in keys.root_keys:
+            reply = await self._ask(peer, Note(VERSION, Kind.TELL, name=_name(root_key), unsealing=unsealing))
+            if reply is None:
+                return Verdict.NOT_NOW
+            if reply.verdict is Verdict.REFUSED:
+                return reply.verdict
+            if reply.verdict is Verdict.DONE:
+                _offer_all(keys, _opened(root_key, reply.sealed))
+                return reply.verdict
+        return Verdict.NOT_NOW
+
+    def _opens(self, keys: Keys) -> bool:
+        """Unseal this node if these keys open the present keyring of the state."""
+        vault = self._vault
+        wrapped = vault.store.overlay.get(KEYRING_KEY, uncommitted=False)
+        try:
+            root_key, keyring = keys.open_keyring(wrapped or b"")
+        except StorageError:
+            return False
+        if not vault.is_sealed or keyring.name_key != keys.barrier.keyring.name_key:
+            return False
+        opened = Keys(root_key, Barrier(keyring), keys.lock)
+        _offer_all(opened, keys.root_keys)
+        vault.unseal_with(opened)
+        return True
+
+
+def _name(root_key: bytes) -> bytes:
+    """Return an identifier of a root key that does not reveal it."""
+    return blake2b(root_key, digest_size=16, person=b"conclave.rootkey").digest()
+
+
+def _opened(root_key: bytes, sealed: bytes) -> tuple[bytes, ...]:
+    try:
+        return _root_keys.decode(unwrap(root_key, ANSWER_PURPOSE, sealed))
+    except (WrongKey, msgspec.MsgspecError) as error:
+        log.warning("cannot open a member's answer with the root key", extra={"reason": str(error)})
+        return ()
+
+
+def _offer_all(keys: Keys, root_keys: Iterable[bytes]) -> None:
+    for root_key in root_keys:
+        keys.offer(root_key)

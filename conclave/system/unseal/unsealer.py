@@ -1,0 +1,211 @@
+"""Gets the unseal key of a sealed node: from key shares, or from the key service of an automatic seal.
+
+Rules it enforces:
+
+* A node with an automatic seal joins and unseals by itself, and retries for as long as the key service fails.
+* A node that an operator has sealed stays sealed until it gets the recovery keys, or restarts.
+* If the configuration asks for a migration, only shares that are entered with `migrate` unseal the node.
+* A seal that does not match the state never stops the process. The state may be outdated, and a sealed node still catches up.
+
+`opening.py` uses the key. Source: Vault's page "Seal/Unseal"; messages measured on a real server.
+"""
+
+import asyncio
+import logging
+from typing import Final
+
+from conclave.cluster.replica import Standing
+from conclave.core.node.vault import Vault
+from conclave.core.seal import unsealing
+from conclave.sdk.errors import InvalidRequest, RequestError
+from conclave.storage.barrier.seal import SEAL_CONFIG_KEY, SealConfig
+from conclave.system.join.joiner import Joiner
+from conclave.system.seals.choice import Seals
+from conclave.system.seals.service import SealFailed
+from conclave.system.unseal.migration import Resealing
+from conclave.system.unseal.opening import Opening
+from conclave.system.unseal.recovery_keys import NO_RECOVERY_KEYS, Recovery
+from conclave.system.unseal.retrying import Retrying
+
+log = logging.getLogger(__name__)
+
+HALF_INITIALIZED: Final = (
+    "this node has an identity but no keys: its initialization was interrupted, or its state has not arrived yet; "
+    "if it founded its cluster, wipe its data directory and initialize again"
+)
+NO_MIGRATION: Final = "can't perform a seal migration, no migration seal found"
+MIGRATION_PENDING: Final = "migrate option not provided and seal migration is pending"
+AWAITS_MIGRATION: Final = (
+    "the configuration asks for a seal migration; enter the shares with `operator unseal -migrate`"
+)
+SEAL_UNHEALTHY: Final = "this node cannot check or change its seal; its log has the reason"
+
+
+class Unsealer:
+    """Unseals one node.
+
+    Attributes:
+        progress: the entered shares.
+        automatic: the attempts that need no operator.
+    """
+
+    def __init__(self, vault: Vault, seals: Seals, joiner: Joiner, opening: Opening, resealing: Resealing) -> None:
+        self.progress = unsealing.Progress()
+        self.automatic = Retrying(self._attempt, "cannot unseal automatically; will retry")
+        self._vault = vault
+        self._seals = seals
+        self._joiner = joiner
+        self._opening = opening
+        self._resealing = resealing
+        self._is_held = False
+        self._entered_for = ""  # the seal's type when the last share was entered
+        self._turn = asyncio.Lock()  # a request to join makes its own attempt
+
+    def seal_config(self) -> SealConfig | None:
+        """Return the seal configuration of the state, or of the cluster to join; None without both."""
+        stored = self._vault.store.overlay.get(SEAL_CONFIG_KEY, uncommitted=False)
+        if stored is not None:
+            return SealConfig.decode(stored)
+        return self._joiner.met.seal_config if self._joiner.met is not None else None
+
+    def is_migrating(self, config: SealConfig) -> bool:
+        """Tell whether this node waits for the shares of a migration, or for its completion."""
+        return self._seals.is_migration(config) and (self._vault.is_sealed or self._resealing.migration_key is not None)
+
+    @property
+    def warning(self) -> str:
+        """The present problem of the seal, for the status; empty without one."""
+        if self._vault.is_sealed:
+            return self.automatic.fault
+        return SEAL_UNHEALTHY if self._resealing.upkeep.fault else ""
+
+    def hold(self) -> None:
+        """Keep this node sealed until an operator unseals it."""
+        self._is_held = True
+        self._resealing.migration_key = None
+
+    def seal_config_changed(self) -> None:
+        """Discard the entered shares, which belong to an old key. A migration keeps the shares valid."""
+        if self.progress.count and not self._opening.is_behind and self._known_config().type == self._entered_for:
+            self.progress.reset()
+
+    # -- with shares --
+
+    async def enter(self, text: str, *, is_migration: bool) -> None:
+        """Enter one key share or recovery key; see `Lifecycle.unseal`."""
+        if is_migration and self._seals == Seals():
+            raise InvalidRequest(NO_MIGRATION)
+        if not self._vault.is_sealed:
+            return
+        share = unsealing.parse_share(text)
+        if not await self._is_sealed_and_up_to_date():
+            return
+        config = self._known_config()
+        self._check_entry(config, is_migration=is_migration)
+        self._entered_for = config.type
+        key = self.progress.add(share, threshold=config.secret_threshold)
+        if key is None:
+            return
+        await self._open(await self._unseal_key_for(key))
+        self._is_held = False
+        if is_migration:
+            self._resealing.migration_key = key
+            self._resealing.upkeep.wake()
+        self.automatic.wake()
+
+    def _check_entry(self, config: SealConfig, *, is_migration: bool) -> None:
+        is_pending = self._seals.is_migration(config)
+        if is_pending and not is_migration:
+            raise InvalidRequest(MIGRATION_PENDING)
+        # Otherwise `migrate` is harmless: another node may have just completed the migration.
+        if is_migration and not is_pending and self._is_held and self._seals.disabled is None:
+            raise InvalidRequest(NO_MIGRATION)
+        if config.is_automatic:
+            self._seals.service_for(config)
+            if not config.secret_shares:
+                raise InvalidRequest(NO_RECOVERY_KEYS)
+
+    async def _unseal_key_for(self, entered: bytes) -> bytes:
+        """Return the unseal key: the entered key itself, or the service's if the entered key is the recovery key."""
+        while (config := self._known_config()).is_automatic:
+            try:
+                unseal_key = await self._seals.unseal_key(config)
+            except SealFailed as error:  # the client gets only the kind of failure
+                log.warning("cannot unseal with recovery keys", extra={"reason": str(error)})
+                raise
+            if config == self.seal_config():  # the seal may change during the call
+                Recovery.read(config, unsealing.join_key(unseal_key)).verify(entered)
+                return unseal_key
+        return entered
+
+    # -- without an operator --
+
+    async def join_now(self) -> None:
+        """Join the cluster that has just answered, if it has an automatic seal.
+
+        Raises:
+            RequestError: that failed; this node is uninitialised again.
+        """
+        try:
+            await self._attempt()
+        except RequestError:
+            if self._vault.replica.standing is Standing.DETACHED:
+                self._joiner.forget()
+                raise
+
+    async def _attempt(self) -> None:
+        async with self._turn:
+            await self._finish_migration()
+            if self._needed_config() is None or not await self._is_sealed_and_up_to_date():
+                return
+            while (config := self._needed_config()) is not None:
+                unseal_key = await self._seals.unseal_key(config)
+                if config == self._needed_config():
+                    await self._open(unseal_key)
+                    return
+
+    def _needed_config(self) -> SealConfig | None:
+        """Return the seal configuration if this node should unseal itself now.
+
+        Raises:
+            InvalidRequest: it waits for the shares of a migration.
+        """
+        if not self._vault.is_sealed or self._is_held or self._vault.replica.standing is Standing.REMOVED:
+            return None
+        config = self.seal_config()
+        if config is not None and self._seals.is_migration(config):
+            raise InvalidRequest(AWAITS_MIGRATION)
+        return config if config is not None and config.is_automatic else None
+
+    async def _finish_migration(self) -> None:
+        """Drop the key of a completed migration. If this node has missed the new root key, use the key once more."""
+        key, config = self._resealing.migration_key, self.seal_config()
+        if key is None or config is None or self._seals.is_migration(config):
+            return
+        self._resealing.migration_key = None
+        if not config.is_automatic:
+            await self._open(key)
+
+    # -- common parts --
+
+    def _known_config(self) -> SealConfig:
+        config = self.seal_config()
+        if config is None:
+            raise InvalidRequest(HALF_INITIALIZED)
+        return config
+
+    async def _is_sealed_and_up_to_date(self) -> bool:
+        """Wait briefly for the present seal configuration; return whether this node is still sealed."""
+        if self._vault.replica.standing is Standing.DETACHED:
+            await self._joiner.meet_again()
+        else:
+            await self._opening.catch_up()
+        return self._vault.is_sealed
+
+    async def _open(self, unseal_key: bytes) -> None:
+        self.progress.reset()
+        if self._vault.replica.standing is Standing.DETACHED:
+            await self._joiner.prove(unseal_key)
+            await self._opening.open_when_there(unseal_key)
+        elif self._vault.is_sealed and self._vault.replica.standing is not Standing.REMOVED:
+            await self._opening.open(unseal_key)

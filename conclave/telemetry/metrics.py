@@ -1,0 +1,377 @@
+"""The metrics of a node, in one typed table. `telemetry/prometheus.py` formats them for Prometheus and as JSON.
+
+Counters only grow, gauges are set or read on demand, summaries have a count, a sum, and the latest samples for quantiles. An
+increment takes well under a microsecond, without allocations. The names are Vault's, with dots: "core.handle_request" becomes
+`vault_core_handle_request` in Prometheus.
+"""
+
+import re
+from array import array
+from bisect import bisect_left
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import Final, NamedTuple, Protocol, TypeAlias
+
+from conclave.storage.timings import Timing
+
+SAMPLES: Final = 512
+"""Number of samples in a summary; a power of two."""
+QUANTILES: Final = (0.5, 0.9, 0.99)
+ROUTE_SAMPLES: Final = 64
+"""The same for each route, because there may be many."""
+SERIES_MAX: Final = 400
+"""Limit of label combinations, and of routes. The event loop is blocked while a page with all of them is written, for about
+20 ms."""
+OTHER: Final = "other"
+"""The label for all further ones."""
+
+
+class Counter:
+    """A number that only grows during the life of the process."""
+
+    __slots__ = ("help", "name", "value")
+
+    def __init__(self, name: str, help_text: str) -> None:
+        self.name = name
+        self.help = help_text
+        self.value = 0
+
+    def add(self, amount: int = 1) -> None:
+        """Add one or more events."""
+        self.value += amount
+
+
+class LabelledCounter:
+    """A counter for each combination of label values that has occurred.
+
+    Args:
+        name, help_text: for display.
+        labels: their names, in the order in which `add` takes the values.
+    """
+
+    __slots__ = ("help", "labels", "name", "values")
+
+    def __init__(self, name: str, help_text: str, *labels: str) -> None:
+        self.name = name
+        self.help = help_text
+        self.labels = labels
+        self.values: dict[tuple[str, ...], int] = {}
+
+    def add(self, *values: str) -> None:
+        """Add one event."""
+        if values not in self.values and len(self.values) >= SERIES_MAX:
+            values = (OTHER,) * len(values)
+        self.values[values] = self.values.get(values, 0) + 1
+
+
+class Gauge:
+    """A current number: set, changed, or read on demand.
+
+    Args:
+        name, help_text: for display.
+    """
+
+    __slots__ = ("_read", "_value", "help", "name")
+
+    def __init__(self, name: str, help_text: str) -> None:
+        self.name = name
+        self.help = help_text
+        self._value = 0.0
+        self._read: Callable[[], float] | None = None
+
+    def add(self, amount: float) -> None:
+        """Change it by an amount."""
+        self._value += amount
+
+    def set(self, value: float) -> None:
+        """Give it a value."""
+        self._value = value
+
+    def follow(self, read: Callable[[], float]) -> None:
+        """Read it with a function from now on."""
+        self._read = read
+
+    @property
+    def value(self) -> float:
+        """The current number."""
+        return self._value if self._read is None else self._read()
+
+
+class LabelledGauge:
+    """A current number for each of several objects, read on demand.
+
+    Args:
+        name, help_text: for display.
+        label: the label that distinguishes the objects.
+    """
+
+    __slots__ = ("_read", "help", "label", "name")
+
+    def __init__(self, name: str, help_text: str, label: str) -> None:
+        self.name = name
+        self.help = help_text
+        self.label = label
+        self._read: Callable[[], Mapping[str, float]] = dict
+
+    def follow(self, read: Callable[[], Mapping[str, float]]) -> None:
+        """Read the numbers with a function from now on: label value → number."""
+        self._read = read
+
+    @property
+    def values(self) -> Mapping[str, float]:
+        """The current numbers."""
+        return self._read()
+
+
+class Samples(NamedTuple):
+    """The content of a worker's summary."""
+
+    name: str
+    help: str
+    observed: int
+    total: float
+    latest: list[float]
+
+
+class Summary:
+    """Durations: their number, their sum, and quantiles of the latest.
+
+    Args:
+        name, help_text: for display.
+        unit: of the samples.
+        samples: number of latest samples to keep; a power of two.
+    """
+
+    __slots__ = ("_latest", "_mask", "count", "help", "name", "total", "unit")
+
+    def __init__(self, name: str, help_text: str, unit: str = "milliseconds", samples: int = SAMPLES) -> None:
+        self.name = name
+        self.help = help_text
+        self.unit = unit
+        self.count = 0
+        self.total = 0.0
+        self._latest = array("d", bytes(8 * samples))
+        self._mask = samples - 1
+
+    def observe(self, duration: float) -> None:
+        """Add one sample."""
+        self._latest[self.count & self._mask] = duration
+        self.count += 1
+        self.total += duration
+
+    def take(self) -> Samples:
+        """Return the samples, and start again without any."""
+        samples = Samples(self.name, self.help, self.count, self.total, self._latest[: self.count].tolist())
+        self.count, self.total = 0, 0.0
+        return samples
+
+    def add(self, samples: Samples) -> None:
+        """Add the samples of another process."""
+        self.count += samples.observed
+        self.total += samples.total
+        for number, duration in enumerate(samples.latest, self.count - len(samples.latest)):
+            self._latest[number & self._mask] = duration
+
+    def latest(self) -> list[float]:
+        """Return the latest samples, sorted."""
+        return sorted(self._latest[: min(self.count, self._mask + 1)])
+
+    def quantiles(self) -> Iterator[tuple[float, float]]:
+        """Yield each of `QUANTILES` with its value among the latest samples; nothing if there are none."""
+        latest = self.latest()
+        if latest:
+            for quantile in QUANTILES:
+                yield quantile, latest[min(len(latest) - 1, int(quantile * len(latest)))]
+
+
+class FollowedSummary(Summary):
+    """A summary of durations that are measured elsewhere, read on demand."""
+
+    __slots__ = ("_read",)
+
+    def __init__(self, name: str, help_text: str) -> None:
+        super().__init__(name, help_text)
+        self._read: Callable[[], Timing] = Timing
+
+    def follow(self, read: Callable[[], Timing]) -> None:
+        """Read it with a function from now on."""
+        self._read = read
+
+    def refresh(self) -> None:
+        """Update it with the current numbers."""
+        timing = self._read()
+        self.count, self.total = timing.count, timing.total_seconds * 1e3
+
+    def latest(self) -> list[float]:
+        """Return the latest samples, sorted."""
+        return sorted(seconds * 1e3 for seconds in self._read().latest_seconds)
+
+
+class Times(Protocol):
+    """Receives durations."""
+
+    def observe(self, duration: float) -> None:
+        """Add one sample."""
+
+
+class LoginTimes:
+    """Receives the durations of one login route: they count for the route, and for all logins."""
+
+    __slots__ = ("_all", "_route")
+
+    def __init__(self, route: Summary, all_logins: Summary) -> None:
+        self._route = route
+        self._all = all_logins
+
+    def observe(self, duration: float) -> None:
+        """See `Times`."""
+        self._route.observe(duration)
+        self._all.observe(duration)
+
+
+class Routes:
+    """A summary for each combination of operation and mount that has occurred: "route.read.secret-".
+
+    Args:
+        logins: all logins.
+    """
+
+    def __init__(self, logins: Summary) -> None:
+        self.name = "route"
+        self._logins = logins
+        self._found: dict[str, Summary] = {}
+
+    def to(self, operation: str, mount_path: str, *, is_login: bool = False) -> Times:
+        """Return the receiver of the durations for one operation ("read") on a mount ("auth/userpass/")."""
+        name = f"route.{operation}.{mount_path.replace('/', '-')}"
+        route = self.named(name, f"Duration of {operation} requests below {mount_path}.")
+        return LoginTimes(route, self._logins) if is_login else route
+
+    def named(self, name: str, help_text: str) -> Summary:
+        """Return the summary with this name; create it if it is missing."""
+        if name not in self._found and len(self._found) >= SERIES_MAX:
+            name = f"route.{OTHER}"
+        if name not in self._found:
+            self._found[name] = Summary(name, help_text, samples=ROUTE_SAMPLES)
+        return self._found[name]
+
+    def __iter__(self) -> Iterator[Summary]:
+        """Yield the summaries of all routes in use."""
+        return (summary for summary in self._found.values() if summary.count)
+
+
+Metric: TypeAlias = Counter | LabelledCounter | Gauge | LabelledGauge | Summary
+
+
+class Metrics:
+    """The table of one node. Each attribute is a metric; a new one is a line here."""
+
+    def __init__(self) -> None:
+        self.handle_request = Summary("core.handle_request", "Time from a request's last byte to its answer.")
+        self.handle_login_request = Summary("core.handle_login_request", "Duration of a login.")
+        self.routes = Routes(self.handle_login_request)
+        self.in_flight = Gauge("core.in_flight_requests", "Requests in progress.")
+        self.active = Gauge("core.active", "1 on the active node.")
+        self.unsealed = Gauge("core.unsealed", "1 while this node is unsealed.")
+        self.lease_expiration = Counter("expire.lease_expiration", "Leases that have expired.")
+        self.num_leases = Gauge(
+            "expire.num_leases", "Number of leases, including those of tokens; counted by the leader."
+        )
+        self.num_irrevocable_leases = Gauge(
+            "expire.num_irrevocable_leases", "Leases whose revocation fails repeatedly."
+        )
+        self.token_creation = LabelledCounter(
+            "token.creation",
+            "Tokens that were created.",
+            "auth_method",
+            "creation_ttl",
+            "mount_point",
+            "namespace",
+            "token_type",
+        )
+        self.provider_healthy = LabelledGauge(
+            "auth.provider.healthy",
+            "0 if the last call of an auth method to its provider failed or was slow; only on the leader.",
+            "mount_point",
+        )
+        self.provider_failures = LabelledGauge(
+            "auth.provider.consecutive_failures", "Failed calls to a provider since its last answer.", "mount_point"
+        )
+        self.provider_last_call = LabelledGauge(
+            "auth.provider.last_call_ms", "Duration of the last call to a provider.", "mount_point"
+        )
+        self.audit_request = Summary("audit.log_request", "Time for recording a request on all devices.")
+        self.audit_response = Summary("audit.log_response", "Time for recording an answer on all devices.")
+        self.audit_request_failure = Counter("audit.log_request_failure", "Requests that a device failed to record.")
+        self.audit_response_failure = Counter("audit.log_response_failure", "Answers that a device failed to record.")
+        self.raft_last_contact = Summary(
+            "raft.leader.lastContact", "Time since the leader's last contact with each member; measured every second."
+        )
+        self.barrier_get = FollowedSummary("barrier.get", "Reads of sealed records; one in 64 is timed.")
+        self.barrier_put = FollowedSummary("barrier.put", "Writes of sealed records; one in 64 is timed.")
+        self.barrier_delete = FollowedSummary("barrier.delete", "Deletions of sealed records; one in 64 is timed.")
+        self.barrier_list = FollowedSummary("barrier.list", "Listings of sealed records; one in 64 is timed.")
+        self.raft_leader = Counter("raft.state.leader", "Times that this node has become the leader.")
+        self.raft_follower = Counter("raft.state.follower", "Times that this node has begun to follow a leader.")
+        self.follower_silence = LabelledGauge(
+            "raft_storage.follower.last_heartbeat_ms",
+            "Time since the leader's last contact with each other member.",
+            "peer_id",
+        )
+        self.follower_delta = LabelledGauge(
+            "raft_storage.follower.applied_index_delta",
+            "Number of log entries that each other member lags behind the leader.",
+            "peer_id",
+        )
+        self.raft_peers = Gauge("raft.peers", "Members of the cluster, this node included.")
+        self.raft_apply = Counter("raft.apply", "Entries that this node has proposed.")
+        self.raft_commit_time = Summary("raft.commitTime", "Time from a proposal to its commit on the leader.")
+        self.raft_applied_index = Gauge("raft_storage.stats.applied_index", "Index of the last entry applied.")
+        self.raft_commit_index = Gauge("raft_storage.stats.commit_index", "Index of the last entry committed.")
+        self.raft_term = Gauge("raft_storage.stats.term", "The current term.")
+        self.autopilot_healthy = Gauge("autopilot.healthy", "1 while every member is healthy; only on the leader.")
+        self.node_healthy = LabelledGauge("autopilot.node.healthy", "1 for each healthy member.", "node_id")
+        self.alloc_bytes = Gauge("runtime.alloc_bytes", "Memory in use by this process.")
+        self.sys_bytes = Gauge("runtime.sys_bytes", "Memory reserved for this process, in use or not.")
+        self.num_tasks = Gauge("runtime.num_goroutines", "Tasks of the event loop, and threads.")
+        self.workers = Gauge("runtime.workers", "Processes that take connections of clients.")
+        self.workers.set(1)
+        self.worker_restarts = Counter("runtime.worker_restarts", "Worker processes that have ended and were replaced.")
+        self.gc_runs = Gauge("runtime.total_gc_runs", "Garbage collections since the start of the process.")
+        self.gc_total_pause_ns = Gauge("runtime.total_gc_pause_ns", "Total duration of all garbage collections.")
+        self.gc_pause_ns = Summary(
+            "runtime.gc_pause_ns", "Duration of a collection; it stops all requests.", "nanoseconds"
+        )
+        self.failure_tolerance = Gauge("autopilot.failure_tolerance", "Voters that may fail without losing quorum.")
+
+    def take_requests(self) -> list[Samples]:
+        """Return the durations of a worker's requests since the last call."""
+        return [each.take() for each in (self.handle_request, self.handle_login_request, *self.routes) if each.count]
+
+    def add_requests(self, taken: Iterable[Samples]) -> None:
+        """Add the result of a worker's `take_requests`."""
+        overall = {each.name: each for each in (self.handle_request, self.handle_login_request)}
+        for samples in taken:
+            (overall.get(samples.name) or self.routes.named(samples.name, samples.help)).add(samples)
+
+    def __iter__(self) -> Iterator[Metric]:
+        """Yield every metric, sorted by name."""
+        found: list[Metric] = []
+        for each in vars(self).values():
+            if isinstance(each, FollowedSummary):
+                each.refresh()
+            found.extend(each if isinstance(each, Routes) else (each,))
+        return iter(sorted(found, key=lambda metric: metric.name))
+
+
+_TTL_STEPS: Final = (60, 600, 1200, 3600, 7200, 86_400, 172_800, 604_800, 2_592_000)
+_TTL_LABELS: Final = ("1m", "10m", "20m", "1h", "2h", "1d", "2d", "7d", "30d", "+Inf")
+
+
+def ttl_label(ttl_seconds: int) -> str:
+    """Return the label of a token's lifetime: the next of Vault's steps; 0 is unlimited."""
+    return _TTL_LABELS[bisect_left(_TTL_STEPS, ttl_seconds)] if ttl_seconds > 0 else "+Inf"
+
+
+def prometheus_name(name: str) -> str:
+    """Return a metric's name in Prometheus' form."""
+    return "vault_" + re.sub(r"[^a-zA-Z0-9_]", "_", name)

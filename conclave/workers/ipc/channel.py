@@ -1,0 +1,116 @@
+"""Questions and replies between two processes, over a private socket pair.
+
+The messages of one turn of the event loop leave as one frame: length (8 bytes) + a msgpack list of numbers with messages. A
+reply has the number of its question. Each connection has one open request at most, so the limit of connections bounds the
+queue.
+"""
+
+import asyncio
+import logging
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Any, Final, TypeAlias, cast
+
+import msgspec
+
+from conclave.core.request import outcomes
+from conclave.sdk.errors import InternalError, RequestError, Unavailable
+from conclave.workers.ipc.messages import Message, Reply, Verdict
+
+log = logging.getLogger(__name__)
+
+Replied: TypeAlias = Callable[[Reply], None]
+
+LENGTH_BYTES: Final = 8
+_encode = msgspec.msgpack.Encoder().encode
+_decode = msgspec.msgpack.Decoder(list[tuple[int, Message]]).decode
+
+
+def refusal(error: RequestError) -> Reply:
+    """Return the reply that passes an error to the client."""
+    return Reply(Verdict.REFUSED, outcomes.encode(error))
+
+
+GONE: Final = refusal(Unavailable("a process of this node has ended; read before you repeat a write"))
+
+
+class Channel(asyncio.Protocol):
+    """One end.
+
+    Attributes:
+        handlers: by the type of a message; each gets the message, and a function for its reply.
+        closed: set when the other end is gone.
+    """
+
+    handlers: Mapping[type[Message], Callable[[Any, Replied], object]]
+    _transport: asyncio.Transport
+
+    def __init__(self) -> None:
+        self.closed = asyncio.Event()
+        self._loop = asyncio.get_running_loop()
+        self._outgoing: list[tuple[int, Message]] = []
+        self._received = bytearray()
+        self._waiting: dict[int, Replied] = {}
+        self._number = 0
+
+    def ask(self, message: Message, replied: Replied) -> None:
+        """Send a question; `replied` is called exactly once, with `GONE` if the other end cannot reply."""
+        if self.closed.is_set():
+            replied(GONE)
+            return
+        self._number += 1
+        self._waiting[self._number] = replied
+        self._send(self._number, message)
+
+    def call(self, message: Message) -> "asyncio.Future[Reply]":
+        """Send a question, and return its future reply."""
+        future: asyncio.Future[Reply] = self._loop.create_future()
+        self.ask(message, lambda reply: None if future.done() else future.set_result(reply))
+        return future
+
+    def tell(self, message: Message) -> None:
+        """Send a message that has no reply."""
+        self._send(0, message)
+
+    def _send(self, number: int, message: Message) -> None:
+        if not self._outgoing:
+            self._loop.call_soon(self._flush)
+        self._outgoing.append((number, message))
+
+    def _flush(self) -> None:
+        messages, self._outgoing = self._outgoing, []
+        if not self._transport.is_closing():
+            frame = _encode(messages)
+            self._transport.write(len(frame).to_bytes(LENGTH_BYTES) + frame)
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Start."""
+        self._transport = cast("asyncio.Transport", transport)
+
+    def data_received(self, data: bytes) -> None:
+        """Handle the complete frames."""
+        received = self._received
+        received += data
+        while len(received) >= (end := LENGTH_BYTES + int.from_bytes(received[:LENGTH_BYTES])):
+            messages = _decode(memoryview(received)[LENGTH_BYTES:end])
+            del received[:end]
+            for number, message in messages:
+                self._handle(number, message)
+
+    def _handle(self, number: int, message: Message) -> None:
+        try:
+            if not isinstance(message, Reply):
+                self.handlers[type(message)](message, partial(self._send, number))
+            elif number in self._waiting:
+                self._waiting.pop(number)(message)
+        except Exception:  # the edge of a request: the others in this frame must get their answers
+            log.exception("a message between processes failed")
+            if not isinstance(message, Reply):
+                self._send(number, refusal(InternalError("internal error")))
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        """End every open question."""
+        del exc
+        self.closed.set()
+        for number in list(self._waiting):
+            self._handle(number, GONE)

@@ -1,0 +1,103 @@
+"""Briefings: the keys and settings that a worker needs, complete each time.
+
+They have a private socket of their own. The main process sends one before it shows its generation in the lease page. A worker
+that finds a newer generation there waits for it before it reads a request. So a seal, a new certificate or a new audit device
+takes effect in all processes at the same moment.
+
+Workers get the keyring, but neither the root key nor the unseal key.
+"""
+
+import pickle
+import socket
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import TypeVar
+
+from msgspec import Struct
+
+from conclave.api.listener import ListenerState
+from conclave.core.audit.broker import AuditDevice
+from conclave.core.node.vault import Vault
+from conclave.core.quotas.rate_limits import RateLimit
+from conclave.core.state.cluster_settings import QuotaSettings
+from conclave.core.state.http_settings import HttpSettings
+from conclave.storage.barrier.keyring import Keyring
+from conclave.workers.ipc.channel import LENGTH_BYTES
+
+T = TypeVar("T")
+
+
+class VaultRules(Struct, frozen=True):
+    """The part of a briefing that comes from the vault."""
+
+    keyring: Keyring | None  # None: relay every request
+    namespace_keys: Mapping[str, bytes]
+    audit_devices: Sequence[AuditDevice]
+    rate_limits: Sequence[RateLimit]
+    quota_settings: QuotaSettings
+    http: HttpSettings
+    default_lease_ttl_seconds: int
+    max_lease_ttl_seconds: int
+
+    def __repr__(self) -> str:
+        return "VaultRules()"
+
+
+class Briefing(Struct, frozen=True):
+    """Everything that a worker must know besides the state."""
+
+    rules: VaultRules
+    listeners: Sequence[ListenerState]
+    state_folder: Path
+    log_level: int
+
+    def __repr__(self) -> str:
+        return "Briefing()"
+
+
+def rules_of(vault: Vault) -> VaultRules:
+    """Return a vault's present keys and settings."""
+    devices, pipeline = vault.auditor.devices, vault.pipeline
+    return VaultRules(
+        None if vault.keys is None or devices is None else vault.keys.barrier.keyring,
+        dict(pipeline.namespace_keys),
+        devices or (),
+        vault.rate_limiter.limits,
+        vault.rate_limiter.settings,
+        vault.http_rules.settings,
+        pipeline.limits.default_lease_ttl_seconds,
+        pipeline.limits.max_lease_ttl_seconds,
+    )
+
+
+def encode(generation: int, briefing: Briefing) -> bytes:
+    """Return the frame of a briefing."""
+    data = pickle.dumps(briefing)
+    return generation.to_bytes(LENGTH_BYTES) + len(data).to_bytes(LENGTH_BYTES) + data
+
+
+def receive(source: socket.socket) -> tuple[int, Briefing]:
+    """Wait for the next briefing, and return it with its generation.
+
+    Raises:
+        ConnectionError: the main process has ended.
+    """
+    generation, length = (int.from_bytes(_exactly(source, LENGTH_BYTES)) for _ in range(2))
+    return generation, from_main(_exactly(source, length), Briefing)
+
+
+def from_main(data: bytes | bytearray, kind: type[T]) -> T:
+    """Return an object that the main process has pickled. The main process itself unpickles nothing."""
+    found = pickle.loads(data)  # noqa: S301  (from the parent, over a socket without a name)
+    assert isinstance(found, kind), "both processes run the same program"
+    return found
+
+
+def _exactly(source: socket.socket, length: int) -> bytearray:
+    data = bytearray()
+    while len(data) < length:
+        piece = source.recv(length - len(data))
+        if not piece:
+            raise ConnectionError("the main process has ended")
+        data += piece
+    return data

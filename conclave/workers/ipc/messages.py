@@ -1,0 +1,125 @@
+"""The messages between a worker and the main process. Both run the same program, so these types have no versions."""
+
+from enum import IntEnum
+from typing import Final, TypeAlias
+
+from msgspec import Struct
+
+from conclave.sdk.engine import Request
+from conclave.workers.ipc.read_set import Premises
+
+Lines: TypeAlias = dict[str, bytes]
+"""An audit record in the format of each device, by the device's path."""
+
+
+class _Message(Struct, array_like=True, tag=True, gc=False):
+    """Encoded with its class name."""
+
+
+class Verdict(IntEnum):
+    """The kind of a reply."""
+
+    DONE = 0
+    REFUSED = 1  # the data is an encoded error for the client
+    REDO = 2  # nothing has happened; relay the request
+
+
+class Reply(_Message):
+    """The answer to any question."""
+
+    verdict: Verdict
+    data: bytes = b""
+    stream: int = 0  # more data can be pulled under this number
+
+
+DONE: Final = Reply(Verdict.DONE)
+REDO: Final = Reply(Verdict.REDO)
+
+# -- to the main process --
+
+
+class Relay(_Message):
+    """Answer this request. The reply has its outcome."""
+
+    request: Request
+    upload: int = 0  # the number of a stream
+
+
+class Count(_Message):
+    """Count this request for the rate limits. The reply has an outcome with the headers for the client."""
+
+    request: Request
+
+
+class Barrier(_Message):
+    """Reply once the ring has every write that was acknowledged before."""
+
+
+class Record(_Message):
+    """Write the audit records of a read."""
+
+    generation: int
+    request: Lines
+    response: Lines
+
+
+class Commit(_Message):
+    """Commit a prepared write if its premises hold."""
+
+    generation: int
+    time_ns: int
+    premises: Premises
+    puts: list[tuple[bytes, bytes]]
+    deletes: list[bytes]
+    encryptions: int
+    login: tuple[str, str] | None  # the mount's accessor and the user's name, if failed logins lock that name
+    borrowed: list[tuple[str, str, bytes]]  # the mount's id, name and version of each copied resource
+    tokens: list[tuple[str, ...]]  # labels of created tokens, for the metrics
+    record: Record | None
+
+
+class Borrow(_Message):
+    """Send a copy of an engine's resource."""
+
+    mount_uuid: str
+    name: str
+
+
+class Render(_Message):
+    """Send the node's page of metrics."""
+
+    is_prometheus: bool
+
+
+class Log(_Message):
+    """Write a log line. No reply."""
+
+    logger: str
+    level: int
+    text: str
+    fields: dict[str, str | int | float | bool | None]
+
+
+# -- to a worker --
+
+
+class Poll(_Message):
+    """Send a `reports.Report`."""
+
+
+# -- in both directions --
+
+
+class Pull(_Message):
+    """Send the next piece of a stream. The reply has no stream number at the end."""
+
+    stream: int
+
+
+class Drop(_Message):
+    """Close a stream. No reply."""
+
+    stream: int
+
+
+Message: TypeAlias = Reply | Relay | Count | Barrier | Record | Commit | Borrow | Render | Log | Poll | Pull | Drop

@@ -1,0 +1,129 @@
+"""The premises of a prepared write: everything that its handler has read.
+
+A worker collects them on the committed state. If they still hold on the leader's newest state, the handler would have done
+the same there. Source: Kung and Robinson, "On optimistic methods for concurrency control", 1981.
+"""
+
+from collections.abc import Callable, Collection
+from collections.abc import Set as AbstractSet
+from typing import Final
+
+from msgspec import Struct
+
+from conclave.storage.state.overlay import Overlay
+
+TAG_BYTES: Final = 16
+"""A sealed record ends with its authentication tag, which differs for each version."""
+AREAS_MAX: Final = 4096
+"""Limit of the areas whose last change is remembered."""
+
+
+class Premises(Struct, array_like=True):
+    """The reads of one transaction, with their results."""
+
+    index: int  # of the state
+    tags: dict[bytes, bytes | None] = {}  # by storage key; None: there was no record
+    listings: list[tuple[bytes, bytes, int | None, list[bytes]]] = []  # see `Overlay.keys`
+    occupancies: list[tuple[bytes, list[bytes], bool]] = []  # see `Overlay.has_records`
+    markers: list[bytes] = []  # these must still exist; see `WatchedOverlay.has_marker`
+    areas: set[bytes] = set()  # read through a cache, so that any change counts
+
+
+class WatchedOverlay(Overlay):
+    """A worker's overlay. It has no proposals; reads that would include them are recorded instead.
+
+    Attributes:
+        premises: receives these reads.
+        busy_area: an area that changes too often to be a premise as a whole, so writes must bypass its cache.
+    """
+
+    premises: Premises
+    busy_area = b""
+
+    def get(self, key: bytes, *, uncommitted: bool) -> bytes | None:
+        """See `Overlay`."""
+        value = Overlay.get(self, key, uncommitted=False)
+        if uncommitted:
+            self.premises.tags[key] = value and value[-TAG_BYTES:]
+        return value
+
+    def keys(self, prefix: bytes, *, uncommitted: bool, start: bytes = b"", limit: int | None = None) -> list[bytes]:
+        """See `Overlay`."""
+        found = super().keys(prefix, uncommitted=False, start=start, limit=limit)
+        if uncommitted:
+            self.premises.listings.append((prefix, start, limit, list(found)))
+        return found
+
+    def has_records(self, prefix: bytes, *, uncommitted: bool, without: Collection[bytes] = ()) -> bool:
+        """See `Overlay`."""
+        found = super().has_records(prefix, uncommitted=False, without=without)
+        if uncommitted:
+            self.premises.occupancies.append((prefix, list(without), found))
+        return found
+
+    def has_marker(self, key: bytes) -> bool:
+        """See `Overlay`. The caller puts a missing marker, which is right even if another write has put it meanwhile.
+
+        So the first writes to a new directory do not conflict.
+        """
+        is_there = Overlay.get(self, key, uncommitted=False) is not None
+        if is_there:
+            self.premises.markers.append(key)
+        return is_there
+
+    def proposes_under(self, prefix: bytes) -> bool:
+        """See `Overlay`; caches ask this before they answer a writing transaction."""
+        if prefix == self.busy_area:
+            return True
+        self.premises.areas.add(prefix)
+        return False
+
+    def proposed_keys(self, prefix: bytes) -> AbstractSet[bytes]:
+        """See `proposes_under`."""
+        self.premises.areas.add(prefix)
+        return frozenset()
+
+
+class PremiseCheck:
+    """Checks premises against the main process's overlay, proposals included."""
+
+    def __init__(self, overlay: Overlay) -> None:
+        self._overlay = overlay
+        self._changed_at: dict[bytes, int] = {}  # by area: it has not changed after this index
+        self._unsubscribe: list[Callable[[], None]] = []
+
+    def holds(self, premises: Premises) -> bool:
+        """Tell whether every read would have the same result now."""
+        overlay = self._overlay
+        if premises.index < overlay.swapped_at:
+            return False
+        for area in premises.areas:
+            if overlay.proposes_under(area) or self._last_change(area) > premises.index:
+                return False
+        for key, tag in premises.tags.items():
+            value = overlay.get(key, uncommitted=True)
+            if (value and value[-TAG_BYTES:]) != tag:
+                return False
+        for prefix, start, limit, found in premises.listings:
+            if overlay.keys(prefix, uncommitted=True, start=start, limit=limit) != found:
+                return False
+        for prefix, without, was_occupied in premises.occupancies:
+            if overlay.has_records(prefix, uncommitted=True, without=set(without)) != was_occupied:
+                return False
+        return all(map(overlay.has_marker, premises.markers))
+
+    def forget(self) -> None:
+        """Assume that every area has just changed."""
+        while self._unsubscribe:
+            self._unsubscribe.pop()()
+        self._changed_at.clear()
+
+    def _last_change(self, area: bytes) -> int:
+        if area not in self._changed_at:
+            if len(self._changed_at) >= AREAS_MAX:
+                self.forget()
+            self._changed_at[area] = self._overlay.applied_index
+            self._unsubscribe.append(
+                self._overlay.subscribe(area, lambda index, _key: self._changed_at.update({area: index}))
+            )
+        return self._changed_at[area]

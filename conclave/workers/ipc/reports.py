@@ -1,0 +1,64 @@
+"""A worker's metrics and log lines. The main process adds them to its own, so a node has one table and one log."""
+
+import asyncio
+import logging
+import traceback
+
+from msgspec import Struct, structs
+
+from conclave.core.state.http_settings import HttpRules, InFlight
+from conclave.storage.timings import Timings
+from conclave.telemetry import logs
+from conclave.telemetry.metrics import Metrics, Samples
+from conclave.workers.ipc.channel import Channel
+from conclave.workers.ipc.messages import Log
+
+
+class Report(Struct, array_like=True):
+    """A worker's activity since its last report."""
+
+    samples: list[Samples]
+    record_counts: dict[str, int]  # by the attribute of `Timings`
+    in_flight: list[InFlight]
+
+
+def take_report(metrics: Metrics, timings: Timings, rules: HttpRules) -> Report:
+    """Return a worker's report, and start counting again."""
+    counts = {}
+    for name in Timings.__slots__:
+        timing = getattr(timings, name)
+        counts[name], timing.count = timing.count, 0
+    in_flight = [structs.replace(each, request=structs.replace(each.request, body=b"")) for each in rules.in_flight()]
+    return Report(metrics.take_requests(), counts, in_flight)
+
+
+def add_report(report: Report, metrics: Metrics, timings: Timings) -> None:
+    """Add a worker's report to the metrics of the main process."""
+    metrics.add_requests(report.samples)
+    for name, count in report.record_counts.items():
+        getattr(timings, name).count += count
+
+
+class LogSender(logging.Handler):
+    """Sends a worker's log lines to the main process, from any thread."""
+
+    def __init__(self, channel: Channel) -> None:
+        super().__init__()
+        self._channel = channel
+        self._loop = asyncio.get_running_loop()
+
+    def emit(self, record: logging.LogRecord) -> None:
+        """Send one line."""
+        fields = {
+            name: value if isinstance(value, int | float | None) else _encodable(str(value))
+            for name, value in logs.fields_of(record).items()
+        }
+        if record.exc_info:
+            fields["error"] = _encodable("".join(traceback.format_exception(*record.exc_info)))
+        line = Log(record.name, record.levelno, _encodable(record.getMessage()), {**fields, "worker": record.process})
+        if not self._loop.is_closed():
+            self._loop.call_soon_threadsafe(self._channel.tell, line)
+
+
+def _encodable(text: str) -> str:
+    return text.encode(errors="backslashreplace").decode()

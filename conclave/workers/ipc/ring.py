@@ -1,0 +1,51 @@
+"""A ring of records in shared memory, after the lease page. The records are log entries, encrypted as on the disk.
+
+The writer never waits for readers: it overwrites the oldest records. A position counts all bytes ever written. Each record
+contains its position and a checksum, so a reader detects that it was overtaken.
+"""
+
+import struct
+from typing import Final
+
+from conclave.storage.checksums import checksum
+from conclave.workers.ipc.lease_page import PAGE_BYTES, Memory
+
+MEMORY_BYTES: Final = 32 << 20
+"""Twice the unflushed changes at which a flush is due."""
+_HEADER: Final = struct.Struct("=qII")
+
+
+class Ring:
+    """One process's view of the ring.
+
+    Attributes:
+        end: the position of the next record; only the writer knows it.
+    """
+
+    def __init__(self, memory: Memory) -> None:
+        self.end = 0
+        self.size_bytes = len(memory) - PAGE_BYTES
+        self._memory = memory
+
+    def append(self, record: bytes) -> None:
+        """Add a record. One that is larger than the ring cannot be read."""
+        data = _HEADER.pack(self.end, len(record), checksum(record)) + record
+        if len(data) <= self.size_bytes:
+            offset = PAGE_BYTES + self.end % self.size_bytes
+            head, tail = data[: len(self._memory) - offset], data[len(self._memory) - offset :]
+            self._memory[offset : offset + len(head)] = head
+            self._memory[PAGE_BYTES : PAGE_BYTES + len(tail)] = tail
+        self.end += len(data)
+
+    def read(self, position: int) -> tuple[bytes, int] | None:
+        """Return the record at a position, and the position of the next; None if it was overwritten."""
+        written_at, length, expected = _HEADER.unpack(self._copy(position, _HEADER.size))
+        if written_at != position or not 0 < length <= self.size_bytes:
+            return None
+        record = self._copy(position + _HEADER.size, length)
+        return (record, position + _HEADER.size + length) if checksum(record) == expected else None
+
+    def _copy(self, position: int, length: int) -> bytes:
+        offset = PAGE_BYTES + position % self.size_bytes
+        head = bytes(self._memory[offset : offset + length])
+        return head + self._memory[PAGE_BYTES : PAGE_BYTES + length - len(head)] if len(head) < length else head

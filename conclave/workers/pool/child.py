@@ -1,0 +1,90 @@
+"""One worker process, as the main process sees it: its sockets, its start and its end."""
+
+import asyncio
+import contextlib
+import os
+import signal
+import socket
+from typing import Final
+
+from conclave.core.state.http_settings import InFlight
+from conclave.workers.ipc.channel import Channel
+from conclave.workers.pool.fork_server import Template
+from conclave.workers.worker.process import Descriptors
+
+START_SECONDS_MAX: Final = 20.0
+"""A new template has to import the whole program."""
+END_POLL_SECONDS: Final = 0.005
+
+
+class Child:
+    """A worker.
+
+    Attributes:
+        pid: 0 before its start and after its end.
+        is_ready: whether it gets new connections.
+        in_flight: its open requests, as of its last report.
+    """
+
+    briefings: asyncio.WriteTransport
+    _connections: socket.socket
+
+    def __init__(self) -> None:
+        self.channel = Channel()
+        self.pid = 0
+        self.is_ready = False
+        self.in_flight: list[InFlight] = []
+        self._open = contextlib.ExitStack()
+
+    async def start(self, template: Template, memory: int) -> None:
+        """Have the process forked; it then waits for its first briefing. Call `end` in any case.
+
+        Raises:
+            OSError: it was not started.
+        """
+        loop = asyncio.get_running_loop()
+        ours, theirs = [], []
+        with contextlib.ExitStack() as passed:
+            for kind in (socket.SOCK_STREAM, socket.SOCK_STREAM, socket.SOCK_SEQPACKET):
+                one, other = socket.socketpair(type=kind)
+                ours.append(self._open.enter_context(one))
+                theirs.append(passed.enter_context(other).fileno())
+            template.order(Descriptors._make([*theirs, memory]))
+        channel, briefings, self._connections = ours
+        self._connections.setblocking(False)
+        async with asyncio.timeout(START_SECONDS_MAX):
+            self.pid = int(await loop.sock_recv(self._connections, 16) or 0)
+        if not self.pid:
+            raise ChildProcessError("the process could not be forked")
+        transport, _ = await loop.connect_accepted_socket(lambda: self.channel, channel)
+        self._open.callback(transport.abort)
+        self.briefings, _ = await loop.connect_accepted_socket(asyncio.Protocol, briefings)
+        self._open.callback(self.briefings.abort)
+
+    def take(self, listener: int, descriptor: int) -> bool:
+        """Pass an accepted connection to the worker; return False if it cannot take one at the moment."""
+        if not self.is_ready:
+            return False
+        try:
+            socket.send_fds(self._connections, [b"%d" % listener], [descriptor])
+        except OSError:
+            return False
+        return True
+
+    def stop(self) -> None:
+        """Tell the worker that no more connections come; it finishes its requests and ends."""
+        self._connections.shutdown(socket.SHUT_WR)
+
+    async def end(self) -> int:
+        """Kill the process if it still runs; return its exit code, or minus the signal that ended it."""
+        self.is_ready, status = False, 0
+        if self.pid:
+            os.kill(self.pid, signal.SIGKILL)  # the id cannot be reused before the process is reaped below
+        self._open.close()
+        while self.pid:
+            ended, status = os.waitpid(self.pid, os.WNOHANG)  # noqa: ASYNC222  (it does not wait)
+            if ended:
+                self.pid = 0
+            else:
+                await asyncio.sleep(END_POLL_SECONDS)
+        return os.waitstatus_to_exitcode(status)

@@ -1,0 +1,93 @@
+"""Publishes the applied entries and the leader's lease in shared memory. The cost does not depend on the number of workers.
+
+The driver reports lease and commit index before any frame or answer that depends on them leaves this process
+(`Driver.on_lease`). So a worker that has applied the page's commit index, while the page's lease holds, has the newest state.
+Without a lease, workers ask before each read, so entries are collected until then.
+"""
+
+from collections import deque
+from collections.abc import Callable
+from typing import Final
+
+import msgspec
+
+from conclave.storage.state.overlay import Overlay
+from conclave.workers.ipc.lease_page import Memory, Page, Status
+from conclave.workers.ipc.ring import Ring
+
+RECORD_ENTRIES_MAX: Final = 64
+"""A worker applies one record of the ring without a pause."""
+COLLECTED_BYTES_MAX: Final = 256 << 10
+"""Entries of this size are published even without a lease, so that no step takes long."""
+
+_encode = msgspec.msgpack.Encoder().encode
+
+
+class Feed:
+    """The writer of page and ring.
+
+    Args:
+        memory: shared with the workers.
+        overlay: the main process's state, without unflushed entries so far.
+        clock_offset_ns: returns the vault's time minus the boot clock.
+
+    Attributes:
+        generation: of the newest briefing; shown by the next `publish`.
+    """
+
+    def __init__(self, memory: Memory, overlay: Overlay, clock_offset_ns: Callable[[], int]) -> None:
+        self.generation = 0
+        self._page = Page(memory)
+        self._ring = Ring(memory)
+        self._overlay = overlay
+        self._clock_offset_ns = clock_offset_ns
+        self._entries: list[tuple[int, bytes]] = []
+        self._records: deque[tuple[int, int]] = deque()  # last index and position of each that LMDB lacks
+        self._epoch = self._collected_bytes = 0
+        self._shown = (0.0, 0, 0)  # lease, commit index, durable index
+        self.publish()
+
+    def applied(self, index: int, data: bytes) -> None:
+        """Add an applied entry; one that changes no records is empty."""
+        self._entries.append((index, data))
+        self._collected_bytes += len(data)
+
+    def reloaded(self) -> None:
+        """Make workers open the state again, after a snapshot has replaced it."""
+        self._entries.clear()
+        self._records.clear()
+        self._epoch += 1
+        self.publish()
+
+    def show_lease(self, until_seconds: float, commit_index: int) -> None:
+        """Publish the lease and the new entries, if workers need them."""
+        shown = (until_seconds, commit_index, self._overlay.durable_index)
+        before, self._shown = self._shown, shown
+        if until_seconds or before[0]:
+            is_due = bool(self._entries) or shown != before
+        else:
+            is_full = len(self._entries) >= RECORD_ENTRIES_MAX or self._collected_bytes >= COLLECTED_BYTES_MAX
+            is_due = is_full or shown[2] != before[2]
+        if is_due:
+            self.publish()
+
+    def publish(self) -> None:
+        """Write the new entries, then the page."""
+        ring, records, durable_index = self._ring, self._records, self._overlay.durable_index
+        for first in range(0, len(self._entries), RECORD_ENTRIES_MAX):
+            entries = self._entries[first : first + RECORD_ENTRIES_MAX]
+            records.append((entries[-1][0], ring.end))
+            ring.append(_encode(entries))
+        self._entries.clear()
+        self._collected_bytes = 0
+        # The newest record stays even if it is unreadable: an empty ring would mean that LMDB lacks nothing.
+        while len(records) > 1 and records[0][1] < ring.end - ring.size_bytes:
+            records.popleft()
+        while records and records[0][0] <= durable_index:
+            records.popleft()
+        start = records[0][1] if records else ring.end
+        until_seconds, commit_index, _ = self._shown
+        offset_ns = self._clock_offset_ns()
+        self._page.write(
+            Status(until_seconds, commit_index, durable_index, start, ring.end, self._epoch, self.generation, offset_ns)
+        )

@@ -1,0 +1,145 @@
+"""The template: an idle process from which workers are forked.
+
+It is forked from the main process after the imports, and before there are threads, open data files or unsealed keys. So
+workers share the memory of the program, start within milliseconds, and inherit nothing that a seal would have to remove.
+
+A worker is forked twice, and the main process adopts it. It then ends with the main process, but not with the template. A
+lost template is replaced by a new interpreter. Source: prctl(2).
+"""
+
+import contextlib
+import ctypes
+import os
+import signal
+import socket
+import sys
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final, NoReturn
+
+import uvloop
+
+import conclave
+from conclave import revision
+from conclave.telemetry.runtime import settle_memory, share_interpreter
+from conclave.workers.worker import process
+from conclave.workers.worker.process import Descriptors
+
+ADOPTION_POLL_SECONDS: Final = 0.001
+_PR_SET_PDEATHSIG: Final = 1
+_PR_SET_NAME: Final = 15
+_PR_SET_CHILD_SUBREAPER: Final = 36
+_FOR_MAIN: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2)
+"""Terminals and service managers send these to all processes of a node."""
+
+
+class Template:
+    """The main process's handle. It must be created while that process has a single thread."""
+
+    def __init__(self) -> None:
+        _prctl(_PR_SET_CHILD_SUBREAPER, 1)
+        settle_memory()  # a collection would write to the shared pages
+        self._build = _build()
+        self._orders, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
+        self._pid: int | None = os.fork()
+        if self._pid == 0:
+            self._orders.close()
+            _exit_after(lambda: _serve(theirs))
+        theirs.close()
+
+    def order(self, descriptors: Descriptors) -> None:
+        """Have a worker forked. Its process id arrives as the first message on `connections`.
+
+        Raises:
+            OSError: there is no template, and none can be started.
+        """
+        if self._pid is not None and os.waitpid(self._pid, os.WNOHANG)[0]:
+            self._pid = None
+        if self._pid is None:
+            self._start()
+        self._orders.setblocking(False)
+        socket.send_fds(self._orders, [b"."], descriptors)
+
+    def _start(self) -> None:
+        self._orders.close()
+        self._orders, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
+        with theirs:
+            command = [sys.executable, "-P", "-m", __name__, self._build]
+            as_input = (os.POSIX_SPAWN_DUP2, theirs.fileno(), 0)
+            self._pid = os.posix_spawn(sys.executable, command, os.environ, file_actions=[as_input])
+
+    def close(self) -> None:
+        """End the template; the next order starts another."""
+        self._orders.close()
+        if self._pid is not None:
+            os.kill(self._pid, signal.SIGKILL)
+            os.waitpid(self._pid, 0)
+            self._pid = None
+
+
+def _build() -> str:
+    found = revision.find()
+    return conclave.__version__ + ("" if found is None else f"+{found.commit}")
+
+
+def _serve(orders: socket.socket) -> None:
+    _become(b"conclave-fork")
+    for number in _FOR_MAIN:
+        signal.signal(number, signal.SIG_IGN)
+    while received := socket.recv_fds(orders, 1, len(Descriptors._fields))[1]:
+        with contextlib.suppress(OSError):  # the main process sees the closed sockets, and tries again
+            _fork_worker(orders, Descriptors(*received))
+        for descriptor in received:
+            os.close(descriptor)
+
+
+def _fork_worker(orders: socket.socket, descriptors: Descriptors) -> None:
+    def fork_again() -> None:
+        middle = os.getpid()
+        if os.fork():
+            return
+        with Path(os.devnull).open("rb") as nothing:
+            os.dup2(nothing.fileno(), orders.fileno())  # it may be standard input, which must stay open
+        while os.getppid() == middle:  # the kernel has no event for an adoption
+            time.sleep(ADOPTION_POLL_SECONDS)
+        os.write(descriptors.connections, b"%d" % os.getpid())
+        _become(b"conclave-worker")
+        uvloop.run(process.run(descriptors))
+
+    if pid := os.fork():
+        os.waitpid(pid, 0)
+    else:
+        _exit_after(fork_again)
+
+
+def _become(name: bytes) -> None:
+    """Name this process for `ps`, and let it end with its parent."""
+    _prctl(_PR_SET_NAME, name)
+    _prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
+
+
+def _exit_after(work: Callable[[], None]) -> NoReturn:
+    """Run a forked process's work. It must never return into the code of its parent."""
+    code = 1
+    try:
+        work()
+        code = 0
+    except Exception as error:  # noqa: BLE001  # the edge of a process
+        os.write(2, f"A worker has failed: {type(error).__name__}: {error}\n".encode(errors="replace"))
+    finally:
+        os._exit(code)
+
+
+def _prctl(option: int, value: int | bytes) -> None:
+    if ctypes.CDLL(None, use_errno=True).prctl(option, value, 0, 0, 0) != 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+
+
+if __name__ == "__main__":
+    if sys.argv[1:] != [_build()]:
+        sys.exit("Another version of Conclave was installed; restart this node to get its workers back.")
+    os.closerange(3, os.sysconf("SC_OPEN_MAX"))  # LMDB leaves its data file open across exec
+    share_interpreter()
+    settle_memory()
+    _exit_after(lambda: _serve(socket.socket(fileno=0)))

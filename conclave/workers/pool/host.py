@@ -1,0 +1,104 @@
+"""The main process's answers to the messages of one worker."""
+
+import logging
+import pickle
+
+from conclave.api.listener_context import MetricsPage
+from conclave.cluster.errors import ClusterError
+from conclave.core.node.forwarding import NO_LEADER
+from conclave.core.node.vault import Vault
+from conclave.core.request import outcomes
+from conclave.core.request.outcomes import Outcome
+from conclave.sdk.engine import Response
+from conclave.sdk.errors import RequestError, Unavailable
+from conclave.storage.errors import StorageError
+from conclave.workers.ipc import messages
+from conclave.workers.ipc.channel import Channel, Replied, refusal
+from conclave.workers.ipc.messages import DONE, REDO, Reply, Verdict
+from conclave.workers.ipc.streams import Offers, Pulled
+from conclave.workers.pool.feed import Feed
+from conclave.workers.pool.validation import Validation
+
+
+class Host:
+    """Serves one channel.
+
+    Attributes:
+        downloads: the streamed answers of relayed requests; to be closed with the channel.
+    """
+
+    def __init__(
+        self, vault: Vault, feed: Feed, validation: Validation, channel: Channel, metrics_page: MetricsPage
+    ) -> None:
+        self.downloads = Offers()
+        self._vault = vault
+        self._feed = feed
+        self._channel = channel
+        self._metrics_page = metrics_page
+        channel.handlers = {
+            messages.Relay: self._relay,
+            messages.Commit: validation.commit,
+            messages.Count: self._count,
+            messages.Barrier: self._barrier,
+            messages.Record: self._record,
+            messages.Borrow: self._lend,
+            messages.Render: lambda message, reply: vault.spawn(self._render(message, reply)),
+            messages.Pull: lambda message, reply: self.downloads.pull(message.stream, reply),
+            messages.Drop: lambda message, _: self.downloads.drop(message.stream),
+            messages.Log: lambda line, _: logging.getLogger(line.logger).log(line.level, line.text, extra=line.fields),
+        }
+
+    def _relay(self, message: messages.Relay, reply: Replied) -> None:
+        def done(outcome: Outcome) -> None:
+            stream = 0
+            if isinstance(outcome, Response) and outcome.download is not None:
+                stream = self.downloads.add(outcome.download, outcome.download.close)
+                if self._channel.closed.is_set():
+                    self.downloads.close()
+            reply(Reply(Verdict.DONE, outcomes.encode(outcome), stream))
+
+        if message.upload:
+            message.request.upload = aiter(Pulled(self._channel, message.upload))
+        self._vault.handle(message.request, done)
+
+    def _count(self, message: messages.Count, reply: Replied) -> None:
+        try:
+            reply(Reply(Verdict.DONE, outcomes.encode(Response(headers=self._vault.count(message.request)))))
+        except RequestError as error:
+            reply(refusal(error))
+        except StorageError as error:
+            reply(refusal(self._vault.failure(error)))
+
+    def _barrier(self, _message: messages.Barrier, reply: Replied) -> None:
+        if self._vault.replica.has_lease():
+            reply(DONE)
+        else:
+            self._vault.spawn(self._pass_barrier(reply))
+
+    async def _pass_barrier(self, reply: Replied) -> None:
+        try:
+            await self._vault.replica.read_barrier()
+        except ClusterError:
+            reply(refusal(Unavailable(NO_LEADER)))
+        else:
+            self._feed.publish()  # a follower's page lacks the newest entries, and its clock may be old
+            reply(DONE)
+
+    def _record(self, record: messages.Record, reply: Replied) -> None:
+        if record.generation != self._feed.generation:
+            reply(REDO)
+            return
+        try:
+            self._vault.auditor.request_lines(record.request)
+            self._vault.auditor.answer_lines(record.response)
+        except RequestError as error:
+            reply(refusal(error))
+        else:
+            reply(DONE)
+
+    def _lend(self, message: messages.Borrow, reply: Replied) -> None:
+        copy = self._vault.errands.copy_of(message.mount_uuid, message.name)
+        reply(REDO if copy is None else Reply(Verdict.DONE, pickle.dumps(copy)))
+
+    async def _render(self, message: messages.Render, reply: Replied) -> None:
+        reply(Reply(Verdict.DONE, await self._metrics_page(is_prometheus=message.is_prometheus)))

@@ -1,0 +1,214 @@
+"""The workers of a node, in the main process: starts, briefs, watches and replaces them, and gives them connections.
+
+The main process accepts every connection and passes it on in turn. If no worker can take it, it serves it itself. So a node
+works while its workers start, hang or fail.
+"""
+
+import asyncio
+import logging
+import mmap
+import os
+from typing import Final
+
+import msgspec
+
+from conclave.api.listener import DRAIN_SECONDS_MAX, Listeners
+from conclave.api.listener_context import render_metrics
+from conclave.cluster.timing import boot_ns
+from conclave.core.node.vault import Vault
+from conclave.formats.pem import memory_file
+from conclave.storage.state.store import LmdbState
+from conclave.storage.timings import Timings
+from conclave.workers.ipc import config_sync
+from conclave.workers.ipc.messages import Poll, Reply, Verdict
+from conclave.workers.ipc.reports import Report, add_report
+from conclave.workers.ipc.ring import MEMORY_BYTES
+from conclave.workers.pool.child import Child
+from conclave.workers.pool.feed import Feed
+from conclave.workers.pool.fork_server import Template
+from conclave.workers.pool.host import Host
+from conclave.workers.pool.validation import Validation
+
+log = logging.getLogger(__name__)
+
+SHARING_WORKERS_MAX: Final = 3
+"""Up to this number, the main process is one of the workers. With more, consensus gets a process of its own."""
+POLL_SECONDS: Final = 0.5
+"""A worker that does not report within this time gets no new connections."""
+MISSED_POLLS_MAX: Final = 20
+"""Then it is killed: its clients wait, and its view keeps LMDB from reusing pages."""
+RESTART_SECONDS_MIN: Final = 0.05
+RESTART_SECONDS_MAX: Final = 5.0
+"""The pause doubles while workers fail before their first report."""
+
+
+class Pool:
+    """The workers of a node.
+
+    Args:
+        count: the number of processes that serve clients; at least 2.
+        template: forks them.
+        vault, listeners, state: the node's parts, before they start.
+
+    Attributes:
+        feed: needs the driver's reports of the lease.
+    """
+
+    def __init__(self, count: int, template: Template, vault: Vault, listeners: Listeners, state: LmdbState) -> None:
+        self._is_sharing = count <= SHARING_WORKERS_MAX
+        self._child_count = count - self._is_sharing
+        self._template = template
+        self._vault = vault
+        self._listeners = listeners
+        self._state = state
+        self._children: list[Child] = []
+        self._keepers: list[asyncio.Task[None]] = []
+        self._briefing: config_sync.Briefing | None = None
+        self._turn = 0
+        self._is_stopping = False
+        self._memory = memory_file("conclave-feed")
+        os.ftruncate(self._memory, MEMORY_BYTES)
+        self.feed = Feed(mmap.mmap(self._memory, 0), vault.store.overlay, lambda: vault.store.now_ns() - boot_ns())
+        self._validation = Validation(vault, self.feed)
+        vault.store.on_applied = self.feed.applied
+        vault.store.on_reloaded = self._state_reloaded
+        vault.on_rules_changed = self.brief
+        vault.http_rules.listeners.append(lambda: (each for child in self._children for each in child.in_flight))
+        vault.http_rules.ask_workers = self._gather
+        vault.pipeline.metrics.workers.follow(lambda: self._is_sharing + sum(each.is_ready for each in self._children))
+        listeners.share(self)
+
+    async def start(self) -> None:
+        """Start the workers, after the listeners are prepared. Wait briefly, so that they get the first connections."""
+        self.brief()
+        ready = [asyncio.Event() for _ in range(self._child_count)]
+        self._keepers = [asyncio.create_task(self._keep(each), name="worker") for each in ready]
+        await _until_set(ready, 4 * POLL_SECONDS)
+
+    async def stop(self) -> None:
+        """Let the workers finish their requests, and end them."""
+        self._is_stopping = True
+        for child in self._children:
+            child.stop()
+        await _until_set([child.channel.closed for child in self._children], DRAIN_SECONDS_MAX + 1)
+        for keeper in self._keepers:
+            keeper.cancel()
+        await asyncio.gather(*self._keepers, return_exceptions=True)
+        os.close(self._memory)
+
+    def brief(self) -> None:
+        """Send keys and settings to all workers, if they have changed."""
+        rules, level = config_sync.rules_of(self._vault), logging.getLogger().level
+        present = config_sync.Briefing(rules, self._listeners.states(), self._state.folder, level)
+        if present != self._briefing:
+            self._briefing = present
+            self.feed.generation += 1
+            self._send_briefing(self._children)
+            self.feed.publish()
+
+    def _send_briefing(self, children: list[Child]) -> None:
+        assert self._briefing is not None, "brief() comes first"
+        frame = config_sync.encode(self.feed.generation, self._briefing)
+        for child in children:
+            if not child.briefings.is_closing():
+                child.briefings.write(frame)
+
+    def _state_reloaded(self) -> None:
+        self._validation.premises.forget()
+        self.feed.reloaded()
+
+    # -- for the listeners (`api.shared.Workers`) --
+
+    def hand_over(self, listener: int, descriptor: int, *, is_idle: bool) -> bool:
+        """Pass a new connection to the next worker; return False if the main process keeps it."""
+        if self._is_stopping or (self._is_sharing and is_idle):  # a single client is fastest without messages
+            return False
+        places = len(self._children) + self._is_sharing
+        for _ in range(places):
+            self._turn = (self._turn + 1) % places
+            if self._turn == len(self._children):
+                return False
+            if self._children[self._turn].take(listener, descriptor):
+                return True
+        return False
+
+    async def metrics_page(self, *, is_prometheus: bool) -> bytes:
+        """Return the metrics of all processes."""
+        await self._gather()
+        return await render_metrics(self._vault.pipeline.metrics, is_prometheus=is_prometheus)
+
+    # -- watching --
+
+    async def _keep(self, ready: asyncio.Event) -> None:
+        """Keep one worker running."""
+        pause_seconds = RESTART_SECONDS_MIN
+        while not self._is_stopping:
+            child = Child()
+            try:
+                await child.start(self._template, self._memory)
+                await self._host(child, ready)
+            except OSError as error:
+                # The reason is enough for an operator; log.exception would add a traceback.
+                log.error("cannot start a worker", extra={"reason": str(error) or "timeout"})  # noqa: TRY400
+                if isinstance(error, TimeoutError):  # the template hangs
+                    self._template.close()
+            finally:
+                pid, code = child.pid, await child.end()
+            self._state.forget_dead_readers()
+            if pid and not self._is_stopping:
+                log.warning("a worker has ended and is replaced", extra={"worker": pid, "exit_code": code})
+                self._vault.pipeline.metrics.worker_restarts.add()
+            pause_seconds = RESTART_SECONDS_MIN if ready.is_set() else min(2 * pause_seconds, RESTART_SECONDS_MAX)
+            ready.clear()
+            await asyncio.sleep(pause_seconds)
+
+    async def _host(self, child: Child, ready: asyncio.Event) -> None:
+        """Serve a worker until it ends or hangs."""
+        host = Host(self._vault, self.feed, self._validation, child.channel, self.metrics_page)
+        self._children.append(child)
+        try:
+            self._send_briefing([child])
+            while await self._is_alive(child):
+                child.is_ready = True
+                ready.set()
+                await _until_set([child.channel.closed], POLL_SECONDS)
+                self.brief()  # the log level has no callback
+        finally:
+            self._children.remove(child)
+            host.downloads.close()
+
+    async def _is_alive(self, child: Child) -> bool:
+        reported = self._poll(child)
+        for _ in range(MISSED_POLLS_MAX):  # counted, not timed: this process may have been stopped, too
+            await _until_set([reported], POLL_SECONDS)
+            if reported.is_set():
+                return not child.channel.closed.is_set()
+            child.is_ready = False
+        log.error("a worker does not answer", extra={"worker": child.pid})
+        return False
+
+    async def _gather(self) -> None:
+        await _until_set([self._poll(child) for child in self._children if child.is_ready], 2 * POLL_SECONDS)
+
+    def _poll(self, child: Child) -> asyncio.Event:
+        reported = asyncio.Event()
+
+        def replied(reply: Reply) -> None:
+            reported.set()
+            if reply.verdict is Verdict.DONE:
+                report, keys = msgspec.msgpack.decode(reply.data, type=Report), self._vault.keys
+                add_report(report, self._vault.pipeline.metrics, Timings() if keys is None else keys.barrier.timings)
+                child.in_flight = report.in_flight
+
+        child.channel.ask(Poll(), replied)
+        return reported
+
+
+async def _until_set(events: list[asyncio.Event], seconds_max: float) -> None:
+    """Wait for all events, or until the time is over."""
+    try:
+        async with asyncio.timeout(seconds_max):
+            for event in events:
+                await event.wait()
+    except TimeoutError:
+        return

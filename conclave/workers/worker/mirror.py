@@ -1,0 +1,150 @@
+"""A worker's copy of the committed state: the main process's LMDB environment, and above it the entries of the ring.
+
+* Between two calls, an open mirror shows exactly the state at one log index.
+* A mirror that cannot follow closes itself: the ring has overtaken it, or a snapshot has replaced the state. It starts again
+  from LMDB.
+* A closed mirror costs nothing, and holds no LMDB pages.
+"""
+
+from collections.abc import Callable
+from typing import Final
+
+import msgspec
+
+from conclave.storage.errors import StorageError
+from conclave.storage.state.memory import MemoryState
+from conclave.storage.state.overlay import FLUSH_BYTES, FlushJob
+from conclave.storage.state.store import StateStore
+from conclave.workers.ipc.lease_page import Memory, Page, Status
+from conclave.workers.ipc.read_set import WatchedOverlay
+from conclave.workers.ipc.ring import Ring
+
+STEP_ENTRIES: Final = 512
+"""Entries applied without a pause: a few milliseconds."""
+PENDING_BYTES_MAX: Final = 4 * FLUSH_BYTES
+"""Limit of the entries in memory, for a main process that cannot flush."""
+JOB_SHARE: Final = 0.8
+"""Entries are set aside for the next flush at this share of the last one. Later entries stay for another flush."""
+LARGE_FLUSH_ENTRIES: Final = 256
+"""After a smaller flush, entries are set aside at once, because their memory does not matter."""
+
+_decode = msgspec.msgpack.Decoder(list[tuple[int, bytes]]).decode
+
+
+class Mirror:
+    """The reader of page and ring.
+
+    Args:
+        memory: shared with the main process.
+        open_state: opens the main process's state for reading.
+
+    Attributes:
+        resets: counts the times that the state has changed other than by a write set.
+        on_reset: called each time; cached records are invalid.
+    """
+
+    def __init__(self, memory: Memory, open_state: Callable[[], StateStore]) -> None:
+        self.page = Page(memory)
+        self.overlay = WatchedOverlay(MemoryState(), keeps_outcomes=False)
+        self.resets = 0
+        self.on_reset: Callable[[], None] = lambda: None
+        self._ring = Ring(memory)
+        self._open_state = open_state
+        self._state: StateStore | None = None
+        self._epoch = self._position = -1
+        self._job: FlushJob | None = None
+        self._flushes = (0, 0)  # the last two durable indexes
+        self._failed_at: tuple[int, int] | None = None  # epoch and durable index
+
+    @property
+    def is_open(self) -> bool:
+        """Whether it has a state."""
+        return self._state is not None
+
+    def has_lease(self, status: Status, now_seconds: float) -> bool:
+        """Tell whether this state is the newest of the cluster. The clock must be read after the page."""
+        return now_seconds < status.lease_until_seconds and self.overlay.applied_index >= status.commit_index
+
+    def follow(self, status: Status) -> bool:
+        """Apply a limited number of entries; return whether all those of `status` are applied."""
+        if status.end == self._position and status.epoch == self._epoch:
+            return True
+        if self._failed_at == (status.epoch, status.durable_index):
+            return False  # another attempt needs the next flush
+        is_opening = status.epoch != self._epoch
+        try:
+            if is_opening:
+                self._open(status)
+            self._apply(status.end)
+        except (StorageError, OSError):
+            if is_opening:  # otherwise LMDB may have the missed entries already
+                self._failed_at = (status.epoch, status.durable_index)
+            self.close()
+        return self._position >= status.end
+
+    def _open(self, status: Status) -> None:
+        self.close()
+        self._state = self._open_state()
+        self.overlay.reload(self._state)
+        self._epoch, self._position = status.epoch, status.start
+
+    def _apply(self, end: int) -> None:
+        overlay = self.overlay
+        last_index, swapped_at = overlay.applied_index + STEP_ENTRIES, overlay.swapped_at
+        while self._position < end and overlay.applied_index < last_index:
+            found = self._ring.read(self._position)
+            if found is None:
+                raise StorageError("the entries were overwritten")
+            record, self._position = found
+            for index, data in _decode(record):
+                if index > overlay.applied_index + 1:
+                    raise StorageError("entries are missing between LMDB and the ring")
+                if index > overlay.applied_index:
+                    overlay.apply(index, 0, data)
+        if overlay.swapped_at != swapped_at:
+            self._reset()
+
+    def trim(self, status: Status) -> None:
+        """Drop the entries that the main process has flushed, and release old LMDB pages; after a complete `follow`."""
+        if status.durable_index != self._flushes[1]:
+            self._flushes = (self._flushes[1], status.durable_index)
+        if self._job is None and not self._is_early():
+            self._job = self.overlay.begin_flush()
+        if self._job is not None and self._job.applied.index <= status.durable_index:
+            if not self._advance_state(self._job):
+                self.close()
+        elif self.overlay.pending_bytes > PENDING_BYTES_MAX:
+            self.close()
+
+    def _is_early(self) -> bool:
+        """Tell whether the next flush will probably include many more entries, so that a job should wait for them."""
+        before, last = self._flushes
+        has_missed_a_flush = self.overlay.durable_index < before
+        unflushed, flushed = self.overlay.applied_index - last, last - before
+        return not has_missed_a_flush and flushed >= LARGE_FLUSH_ENTRIES and 0 < unflushed < JOB_SHARE * flushed
+
+    def _advance_state(self, job: FlushJob) -> bool:
+        """Show the newest flush. It may be ahead of the overlay, which must then reach it before the next read."""
+        self._job = None
+        try:
+            self.overlay.finish_flush(job)
+        except StorageError:
+            return False
+        status = self.page.read()
+        if status is not None:
+            self.follow(status)
+        # An environment that a snapshot has replaced lacks the job. The page may show the new index before the new epoch.
+        return self._state is not None and job.applied.index <= self._state.applied[0] <= self.overlay.applied_index
+
+    def close(self) -> None:
+        """Release the state; the next `follow` opens it again."""
+        if self._state is not None:
+            self.overlay.reload(MemoryState())
+            self._state.close()
+            self._state = self._job = None
+            self._epoch = self._position = -1
+            self._reset()
+
+    def _reset(self) -> None:
+        self.resets += 1
+        self.on_reset()

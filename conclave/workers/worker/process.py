@@ -1,0 +1,141 @@
+"""The process of a worker: it serves the connections that the main process hands over.
+
+It ignores SIGTERM. Service managers send that to all processes, and a node must serve until it has handed leadership over.
+"""
+
+import asyncio
+import contextlib
+import logging
+import mmap
+import os
+import select
+import signal
+import socket
+from typing import NamedTuple
+
+import msgspec
+
+from conclave.api.listener import Listeners
+from conclave.cluster.timing import boot_ns
+from conclave.core.request.pipeline import Pipeline
+from conclave.engines import REGISTRY as ENGINES
+from conclave.methods import REGISTRY as METHODS
+from conclave.storage.state.store import LmdbState
+from conclave.storage.timings import Timings
+from conclave.system.routes.policies import PolicyOperations
+from conclave.telemetry.stack_dumps import log_stacks
+from conclave.workers.ipc import config_sync, messages
+from conclave.workers.ipc.channel import Channel, Replied
+from conclave.workers.ipc.reports import LogSender, take_report
+from conclave.workers.worker.mirror import Mirror
+from conclave.workers.worker.serving import Serving
+from conclave.workers.worker.view import View
+
+log = logging.getLogger(__name__)
+
+
+class Descriptors(NamedTuple):
+    """A worker's ends of three socket pairs, and the shared memory. None of them has a name in the file system."""
+
+    channel: int
+    briefings: int
+    connections: int  # a message has the number of a listener, and the descriptor of an accepted connection
+    memory: int
+
+
+async def run(descriptors: Descriptors) -> None:
+    """Be a worker."""
+    await Worker(descriptors).run()
+
+
+class Worker:
+    """The parts of one worker."""
+
+    def __init__(self, descriptors: Descriptors) -> None:
+        self._socket = socket.socket(fileno=descriptors.channel)
+        self._briefings = socket.socket(fileno=descriptors.briefings)
+        self._connections = socket.socket(fileno=descriptors.connections)
+        self._connections.setblocking(False)
+        generation, first = config_sync.receive(self._briefings)
+        folder = first.state_folder
+        mirror = Mirror(mmap.mmap(descriptors.memory, 0, prot=mmap.PROT_READ), lambda: LmdbState(folder, is_guest=True))
+        pipeline = Pipeline(
+            {name: engine() for name, engine in ENGINES.items()}, {name: method() for name, method in METHODS.items()}
+        )
+        pipeline.install_system(PolicyOperations())
+        self._view = View(mirror, pipeline, boot_ns, self._await_briefing)
+        self._channel = Channel()
+        serving = Serving(self._view, self._channel)
+        self._channel.handlers = {
+            messages.Poll: self._report,
+            messages.Pull: lambda message, reply: serving.uploads.pull(message.stream, reply),
+        }
+        settings = [each.settings for each in first.listeners]
+        self._listeners = Listeners(serving, settings, pipeline.metrics, self._view.http_rules)
+        self._use(generation, first)
+
+    async def run(self) -> None:
+        """Serve until the main process stops this worker, or ends; then finish the open requests."""
+        loop, stopping = asyncio.get_running_loop(), asyncio.Event()
+        signal.signal(signal.SIGUSR2, lambda _number, frame: log_stacks(frame))
+        transport, _ = await loop.connect_accepted_socket(lambda: self._channel, self._socket)
+        logging.getLogger().handlers = [LogSender(self._channel)]
+        self._listeners.start_as_worker(self._view.status, self._metrics_page)
+        loop.add_reader(self._briefings.fileno(), self._briefing_arrived)
+        loop.add_reader(self._connections.fileno(), self._adopt, stopping)
+        tasks = [
+            loop.create_task(each) for each in (self._view.keep_up(), stopping.wait(), self._channel.closed.wait())
+        ]
+        await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        loop.remove_reader(self._connections.fileno())
+        self._connections.close()
+        await self._listeners.stop()
+        loop.remove_reader(self._briefings.fileno())
+        self._briefings.close()
+        transport.close()
+        for task in tasks:
+            task.cancel()
+            with contextlib.suppress(asyncio.CancelledError):
+                await task
+
+    def _adopt(self, stopping: asyncio.Event) -> None:
+        try:
+            number, received, _, _ = socket.recv_fds(self._connections, 8, 1, socket.MSG_CMSG_CLOEXEC)
+        except BlockingIOError:
+            return
+        self._view.status()  # the handshake needs the newest certificates
+        for descriptor in received:
+            self._listeners.adopt(int(number), socket.socket(fileno=descriptor))
+        if not number:
+            stopping.set()
+        elif not received:
+            log.warning("cannot accept a connection", extra={"reason": "too many open files"})
+
+    def _briefing_arrived(self) -> None:
+        """Adopt a briefing without a request, so that an idle worker drops its keys at a seal."""
+        readable = select.poll()
+        readable.register(self._briefings, select.POLLIN)
+        if readable.poll(0):  # a request of this turn may have taken it
+            self._await_briefing(self._view.generation + 1)
+
+    def _await_briefing(self, generation: int) -> None:
+        try:
+            while self._view.generation < generation:
+                self._use(*config_sync.receive(self._briefings))
+        except (OSError, ValueError):
+            os._exit(1)  # no request may be answered under outdated rules
+
+    def _use(self, generation: int, given: config_sync.Briefing) -> None:
+        self._view.use(generation, given.rules)
+        self._listeners.use(given.listeners)
+        logging.getLogger().setLevel(given.log_level)
+
+    def _report(self, _message: messages.Poll, reply: Replied) -> None:
+        view = self._view
+        timings = Timings() if view.barrier is None else view.barrier.timings
+        report = take_report(view.pipeline.metrics, timings, view.http_rules)
+        reply(messages.Reply(messages.Verdict.DONE, msgspec.msgpack.encode(report)))
+
+    async def _metrics_page(self, *, is_prometheus: bool) -> bytes:
+        reply = await self._channel.call(messages.Render(is_prometheus))
+        return reply.data if reply.verdict is messages.Verdict.DONE else b""

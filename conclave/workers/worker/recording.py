@@ -1,0 +1,42 @@
+"""Formats the audit records of a worker's requests. The main process writes them, so each device has a single writer.
+
+Both records of a request travel together. Before they are written, the request has had no effect and no answer has left.
+"""
+
+from collections.abc import Sequence
+
+from conclave.core.audit.broker import AuditDevice
+from conclave.core.audit.hashing import LARGE_BODY_BYTES, is_large_answer
+from conclave.core.audit.records import Subject, request_record, response_record
+from conclave.core.request.authorization import NeedsLeader
+from conclave.core.request.outcomes import Outcome
+from conclave.sdk.engine import Request, Response
+from conclave.workers.ipc.messages import Record
+
+
+class Recorder:
+    """The audit devices of one briefing."""
+
+    def __init__(self, generation: int, devices: Sequence[AuditDevice]) -> None:
+        self._generation = generation
+        self._styles = {device.path: device.style() for device in devices}
+
+    @staticmethod
+    def is_too_large(request: Request) -> bool:
+        """Tell whether a request is left to the main process, which hashes it in a thread."""
+        return len(request.body) > LARGE_BODY_BYTES
+
+    def record(self, subject: Subject, outcome: Outcome, began_ns: int, ended_ns: int) -> Record:
+        """Return the records of an admitted request.
+
+        Raises:
+            NeedsLeader: the answer is too large to hash on the event loop.
+        """
+        if isinstance(outcome, Response) and is_large_answer(outcome):
+            raise NeedsLeader
+        styles = self._styles.items()
+        return Record(
+            self._generation,
+            {path: style.line(request_record(subject, began_ns, style)) for path, style in styles},
+            {path: style.line(response_record(subject, ended_ns, style, outcome)) for path, style in styles},
+        )

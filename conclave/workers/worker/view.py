@@ -1,0 +1,134 @@
+"""A worker's view of the vault: the mirror, with the keys and settings of the newest briefing."""
+
+import asyncio
+from collections.abc import Callable
+from typing import Final
+
+from conclave.core.quotas.rate_limits import RateLimiter
+from conclave.core.request.authorization import NeedsLeader
+from conclave.core.request.pipeline import Pipeline
+from conclave.core.state.http_settings import HttpRules
+from conclave.core.state.view import AREA_TOKENS, Limits, Services, area_id
+from conclave.storage.barrier.cipher import Barrier
+from conclave.storage.barrier.keyring import Keyring
+from conclave.storage.state.transaction import Transaction
+from conclave.workers.ipc.config_sync import VaultRules
+from conclave.workers.ipc.lease_page import Status
+from conclave.workers.worker.mirror import Mirror
+from conclave.workers.worker.recording import Recorder
+
+FOLLOW_SECONDS: Final = 0.05
+"""Between requests, the mirror is updated this often."""
+UNUSED_ENTRIES_MAX: Final = 4096
+"""After this number of entries without a request, following costs more than starting again."""
+
+
+class View:
+    """The state and the rules for one worker's requests.
+
+    Args:
+        mirror: the state.
+        pipeline: engines and caches.
+        boot_ns: the clock of the lease page.
+        await_briefing: blocks until `use` has been called with this generation or a later one.
+
+    Attributes:
+        has_lease: whether the state was the cluster's newest at the last call of `services`.
+        is_leading: whether this node had the lease then, even if it had not applied every committed entry.
+        rate_limits: only tells which requests are counted; the main process counts them.
+    """
+
+    def __init__(
+        self, mirror: Mirror, pipeline: Pipeline, boot_ns: Callable[[], int], await_briefing: Callable[[int], None]
+    ) -> None:
+        self.mirror = mirror
+        self.pipeline = pipeline
+        self.generation = 0
+        self.barrier: Barrier | None = None
+        self.recorder: Recorder | None = None
+        self.http_rules = HttpRules()
+        self.rate_limits = RateLimiter()
+        self.has_lease = self.is_leading = False
+        self._boot_ns = boot_ns
+        self._await_briefing = await_briefing
+        self._now_ns = self._offset_ns = self._used_index = 0
+        mirror.on_reset = pipeline.caches.clear
+
+    def status(self) -> Status | None:
+        """Read the lease page, and adopt the briefing that it announces."""
+        status = self.mirror.page.read()
+        if status is not None and status.generation > self.generation:
+            self._await_briefing(status.generation)
+        return status
+
+    def services(self, *, is_writing: bool = False) -> Services:
+        """Return the records as the main process has applied them.
+
+        Raises:
+            NeedsLeader: this node is sealed, or the mirror is too far behind.
+        """
+        status, mirror = self.status(), self.mirror
+        if status is None or self.barrier is None:
+            raise NeedsLeader
+        self._used_index = status.commit_index
+        if not mirror.follow(status):
+            raise NeedsLeader
+        boot_ns, self._offset_ns = self._boot_ns(), status.clock_offset_ns
+        self.has_lease = mirror.has_lease(status, boot_ns / 1e9)
+        self.is_leading = boot_ns / 1e9 < status.lease_until_seconds
+        self._now_ns = max(self._now_ns, boot_ns + status.clock_offset_ns, mirror.overlay.now_ns)
+        return self.pipeline.services(Transaction(mirror.overlay, uncommitted=is_writing), self.barrier, self._now_ns)
+
+    def catch_up(self) -> bool:
+        """Apply new entries; return whether the state is the cluster's newest."""
+        try:
+            self.services()
+        except NeedsLeader:
+            return False
+        return self.has_lease
+
+    def now_ns(self) -> int:
+        """Return the vault's time."""
+        return max(self._now_ns, self._boot_ns() + self._offset_ns)
+
+    def use(self, generation: int, rules: VaultRules) -> None:
+        """Adopt the keys and settings of a briefing."""
+        self.generation = generation
+        self._use_keyring(rules.keyring)
+        pipeline = self.pipeline
+        if self.barrier is not None and pipeline.namespace_keys.keys() - rules.namespace_keys.keys():
+            self.barrier.forget_derived()
+        pipeline.namespace_keys.clear()
+        pipeline.namespace_keys.update(rules.namespace_keys)
+        lifetimes = (rules.default_lease_ttl_seconds, rules.max_lease_ttl_seconds)
+        if lifetimes != (pipeline.limits.default_lease_ttl_seconds, pipeline.limits.max_lease_ttl_seconds):
+            pipeline.limits = Limits(*lifetimes)
+            pipeline.caches.clear()  # plans hold the effective lifetimes of their mount
+        self.recorder = Recorder(generation, rules.audit_devices) if rules.audit_devices else None
+        self.rate_limits.use(rules.rate_limits)
+        self.rate_limits.configure(rules.quota_settings)
+        self.http_rules.settings = rules.http
+
+    def _use_keyring(self, keyring: Keyring | None) -> None:
+        if self.barrier is not None and self.barrier.keyring == keyring:
+            return
+        self.mirror.close()
+        self.pipeline.caches.detach(self.mirror.overlay)
+        self.barrier = None if keyring is None else Barrier(keyring)
+        if self.barrier is not None:
+            self.pipeline.caches.attach(self.mirror.overlay, self.barrier)
+            self.mirror.overlay.busy_area = area_id(self.barrier, AREA_TOKENS)
+
+    async def keep_up(self) -> None:
+        """Update the mirror between requests, until cancelled."""
+        mirror = self.mirror
+        while True:
+            status, pause_seconds = self.status(), FOLLOW_SECONDS
+            if status is not None and mirror.is_open:
+                if status.commit_index - self._used_index > UNUSED_ENTRIES_MAX:
+                    mirror.close()
+                elif mirror.follow(status):
+                    mirror.trim(status)
+                else:
+                    pause_seconds = 0
+            await asyncio.sleep(pause_seconds)

@@ -1,0 +1,215 @@
+"""The barrier: encrypts every record and hashes every name before they reach the log or the disk.
+
+* A record is encrypted with AES-256-GCM under the active key term. The nonce is random (96 bits). The record's storage key
+  is the associated data, so a record that was moved does not open. NIST SP 800-38D, section 8.3, allows 2**32 random
+  nonces per key; after that many records, a key term refuses to seal more.
+* A name becomes a keyed BLAKE2b hash (RFC 7693), with a personalisation for each purpose. Without the name key, nobody can
+  read a name or confirm a guess.
+
+The barrier stores nothing and knows no paths; `tree` and `tables` do. Sealing the node drops the barrier with its caches.
+Layout: docs/storage.md.
+"""
+
+import os
+from functools import lru_cache, partial
+from hashlib import blake2b
+from typing import Final
+
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+
+from conclave.storage.barrier.keyring import NONCE_BYTES, Keyring
+from conclave.storage.errors import Corrupt, KeyExhausted
+from conclave.storage.timings import Timings
+
+RECORD_VERSION: Final = 1
+RECORDS_PER_KEY_MAX: Final = 1 << 32
+ID_BYTES: Final = 16
+"""Length of a directory's id, and of a name's hash: 128 bits, so that no two of 2**50 names ever meet."""
+HEADER_BYTES: Final = 1 + 4 + NONCE_BYTES
+RECORD_OVERHEAD_BYTES: Final = HEADER_BYTES + 16
+DIRECTORIES_CACHED_MAX: Final = 65_536
+MARKERS_CACHED_MAX: Final = 16_384
+"""How many directory ids, and how many storage keys of markers, are cached."""
+LOCATIONS_CACHED_MAX: Final = 4_096
+"""How many storage keys of frequently read records are cached."""
+CACHED_PATH_CHARACTERS_MAX: Final = 256
+"""Longer paths are not cached, to bound the memory of the caches."""
+NAMES_CACHED_MAX: Final = 32_768
+"""How many names are cached; when the cache is full, it is emptied."""
+DERIVED_CACHED_MAX: Final = 8_192
+"""How many decoded records are cached; when the cache is full, it is emptied."""
+DERIVED_BYTES_CACHED_MAX: Final = 32 * 1024 * 1024
+"""The most bytes of sealed records whose decoded form is cached. Decoded, they take several times that much memory."""
+NO_RECORD_PATH: Final = "a record's path must not be empty nor end in a slash"
+_PERSON_CHILD: Final = b"conclave.child"
+_PERSON_DIRECTORY: Final = b"conclave.dir"
+_PERSON_ROW: Final = b"conclave.row"
+
+
+class Barrier:
+    """Seals and opens records, and hashes names, with one keyring."""
+
+    def __init__(self, keyring: Keyring, encryption_count: int = 0) -> None:
+        """Hold a keyring.
+
+        Args:
+            keyring: may be replaced by `replace_keyring`.
+            encryption_count: how many records the active key term is known to have sealed.
+        """
+        self._use(keyring, encryption_count)
+        # Most operations use a directory of an earlier one; a hit saves one hash per level.
+        # The caches must not refer to this object: the cycle would keep the keys in memory until a garbage collection.
+        self._descend = lru_cache(DIRECTORIES_CACHED_MAX)(partial(_descend, keyring.name_key))
+        self._marker_key = lru_cache(MARKERS_CACHED_MAX)(partial(_location, keyring.name_key))
+        self._recalled = lru_cache(LOCATIONS_CACHED_MAX)(partial(_record_location, keyring.name_key))
+        self._child_hash = blake2b(digest_size=ID_BYTES, key=keyring.name_key, person=_PERSON_CHILD)
+        self._names: dict[bytes, str] = {}
+        self._derived: dict[bytes, tuple[bytes, object]] = {}
+        self._derived_bytes = 0
+        self.timings = Timings()
+
+    def _use(self, keyring: Keyring, encryption_count: int) -> None:
+        self.keyring = keyring
+        self.encryption_count = encryption_count
+        self._name_key = keyring.name_key
+        self._ciphers = {_prefix_of(key_term): AESGCM(data_key.key) for key_term, data_key in keyring.terms.items()}
+        self._prefix = _prefix_of(keyring.active)
+        self._active = self._ciphers[self._prefix]
+
+    def replace_keyring(self, keyring: Keyring) -> None:
+        """Use a rotated keyring; the count of encryptions restarts if the active term is new."""
+        assert keyring.name_key == self._name_key, "the name key never rotates"
+        count = self.encryption_count if keyring.active == self.keyring.active else 0
+        self._use(keyring, count)
+
+    def seal_record(self, location: bytes, plaintext: bytes) -> bytes:
+        """Encrypt one record so that it opens only at `location`.
+
+        Args:
+            location: the storage key; bound in as associated data, not stored.
+            plaintext: 0 to 1 MiB.
+
+        Returns:
+            version (1 byte) + key term (4, big endian) + nonce (12, random) + ciphertext + tag (16): 33 bytes longer
+            than `plaintext`.
+
+        Raises:
+            KeyExhausted: this key term has sealed 2**32 records; rotate first.
+        """
+        if self.encryption_count >= RECORDS_PER_KEY_MAX:
+            raise KeyExhausted(f"key term {self.keyring.active} has sealed all it may; rotate the keyring")
+        self.encryption_count += 1
+        nonce = os.urandom(NONCE_BYTES)
+        return self._prefix + nonce + self._active.encrypt(nonce, plaintext, location)
+
+    def open_record(self, location: bytes, record: bytes) -> bytes:
+        """Return the plaintext that `seal_record` sealed for this location.
+
+        Raises:
+            Corrupt: the record was changed, moved, cut short, or sealed under a key this keyring lacks.
+        """
+        if len(record) < RECORD_OVERHEAD_BYTES or record[0] != RECORD_VERSION:
+            raise Corrupt("a record is cut short or of an unknown version")
+        cipher = self._ciphers.get(record[:5])
+        if cipher is None:
+            raise Corrupt("a record is sealed under a key term that the keyring lacks")
+        try:
+            return cipher.decrypt(record[5:HEADER_BYTES], record[HEADER_BYTES:], location)
+        except InvalidTag as error:
+            raise Corrupt("a record was changed or moved") from error
+
+    def child_key(self, directory_id: bytes, name: bytes) -> bytes:
+        """Return the storage key of a directory's child: the directory's id and a keyed hash of the name; 32 bytes."""
+        hashed = self._child_hash.copy()  # faster than a new one
+        hashed.update(directory_id + name)
+        return directory_id + hashed.digest()
+
+    def directory_id(self, parent_id: bytes, name: bytes) -> bytes:
+        """Return the 16-byte id of a sub-directory, derived from its parent's id and its name (which ends in "/")."""
+        return _hash(self._name_key, parent_id, name, _PERSON_DIRECTORY)
+
+    def name_at(self, child_key: bytes) -> str | None:
+        """Return the cached name behind a child's storage key, if there is one."""
+        return self._names.get(child_key)
+
+    def note_name(self, child_key: bytes, name: str) -> None:
+        """Cache the name of a record, so that listings need not decrypt the record again."""
+        if len(name) <= CACHED_PATH_CHARACTERS_MAX:
+            if len(self._names) >= NAMES_CACHED_MAX:
+                self._names.clear()
+            self._names[child_key] = name
+
+    def derived_at(self, location: bytes, record: bytes) -> object | None:
+        """Return the cached decoded form of a sealed record, if the record is unchanged (nonces make each one unique)."""
+        noted = self._derived.get(location)
+        return noted[1] if noted is not None and noted[0] == record else None
+
+    def note_derived(self, location: bytes, record: bytes, derived: object) -> None:
+        """Cache the decoded form of a sealed record."""
+        earlier = self._derived.pop(location, None)
+        if earlier is not None:
+            self._derived_bytes -= len(earlier[0])
+        if len(self._derived) >= DERIVED_CACHED_MAX or self._derived_bytes + len(record) > DERIVED_BYTES_CACHED_MAX:
+            self.forget_derived()
+        self._derived[location] = (record, derived)
+        self._derived_bytes += len(record)
+
+    def forget_derived(self) -> None:
+        """Empty the cache of decoded records."""
+        self._derived.clear()
+        self._derived_bytes = 0
+
+    def descend(self, directory_id: bytes, path: str) -> bytes:
+        """Return the id of the directory at `path` below another; `path` is "" or ends in a slash."""
+        if not path:
+            return directory_id
+        if len(path) > CACHED_PATH_CHARACTERS_MAX:
+            return _descend(self._name_key, directory_id, path)
+        return self._descend(directory_id, path)
+
+    def marker_key(self, directory_id: bytes, path: str) -> bytes:
+        """Return the storage key of the marker of the directory at `path`, which ends in a slash, below another."""
+        if len(path) > CACHED_PATH_CHARACTERS_MAX:
+            return _location(self._name_key, directory_id, path)
+        return self._marker_key(directory_id, path)
+
+    def recalled_key(self, directory_id: bytes, path: str) -> bytes:
+        """Return the storage key of the record at `path` below a directory; cached, for frequently read records.
+
+        Raises:
+            ValueError: the path is empty or ends in a slash.
+        """
+        if len(path) > CACHED_PATH_CHARACTERS_MAX:
+            return _record_location(self._name_key, directory_id, path)
+        return self._recalled(directory_id, path)
+
+    def row_key(self, table_id: bytes, time_ns: int, ident: bytes) -> bytes:
+        """Return the storage key of a table's row: table id (16), time (8, big endian), keyed hash of `ident` (16)."""
+        return table_id + time_ns.to_bytes(8, "big") + _hash(self._name_key, table_id, ident, _PERSON_ROW)
+
+
+def _prefix_of(key_term: int) -> bytes:
+    return bytes([RECORD_VERSION]) + key_term.to_bytes(4, "big")
+
+
+def _descend(name_key: bytes, directory_id: bytes, path: str) -> bytes:
+    for name in path.encode().split(b"/")[:-1]:
+        directory_id = _hash(name_key, directory_id, name + b"/", _PERSON_DIRECTORY)
+    return directory_id
+
+
+def _location(name_key: bytes, directory_id: bytes, path: str) -> bytes:
+    cut = path.rfind("/", 0, len(path) - 1) + 1
+    parent_id = _descend(name_key, directory_id, path[:cut])
+    return parent_id + _hash(name_key, parent_id, path[cut:].encode(), _PERSON_CHILD)
+
+
+def _record_location(name_key: bytes, directory_id: bytes, path: str) -> bytes:
+    if not path or path.endswith("/"):
+        raise ValueError(NO_RECORD_PATH)
+    return _location(name_key, directory_id, path)
+
+
+def _hash(name_key: bytes, parent_id: bytes, name: bytes, person: bytes) -> bytes:
+    return blake2b(parent_id + name, digest_size=ID_BYTES, key=name_key, person=person).digest()

@@ -1,0 +1,216 @@
+"""The seal: its configuration, the wrapped root key, and the records that a sealed node can read.
+
+A sealed node must know how many shares to ask for, and must be able to check the unseal key that they restore. These
+records have fixed keys in a directory of their own, and are replicated like all others. The configuration is in clear; the
+other two are wrapped keys. They reveal only that this is a Conclave node and how many shares it has. With an automatic
+seal, the configuration also holds the unseal key, encrypted by a key service.
+
+The root key is wrapped in one of two ways. A new unseal key wraps it directly. When only the root key is replaced, the
+unseal key is not available; then the unseal key's *lock* wraps it. The lock is the public half of an X25519 key pair (RFC
+7748) that is derived from the unseal key: anyone can encrypt with it, and only the unseal key decrypts.
+"""
+
+from collections.abc import Mapping
+from hashlib import blake2b
+from typing import Final
+
+import msgspec
+from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey, X25519PublicKey
+from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.kdf.hkdf import HKDF
+
+from conclave.storage.barrier.keyring import KEY_BYTES, WRAP_OVERHEAD_BYTES, WRAP_VERSION, unwrap, wrap
+from conclave.storage.barrier.shamir import SHARES_MAX
+from conclave.storage.errors import Corrupt, InvalidSealConfig, WrongKey
+
+VERSION: Final = 1
+SHAMIR: Final = "shamir"
+ROOT_KEY_PURPOSE: Final = b"conclave root key under unseal key"
+LOCKED_VERSION: Final = 2
+"""The version byte of a root key that is wrapped by the lock."""
+LOCK_BYTES: Final = 32
+_LOCKED_BYTES: Final = 1 + LOCK_BYTES + WRAP_OVERHEAD_BYTES + KEY_BYTES
+
+
+def _clear_key(name: bytes) -> bytes:
+    return CLEAR_DIRECTORY + blake2b(name, digest_size=16, person=b"conclave.clear").digest()
+
+
+CLEAR_DIRECTORY: Final = blake2b(b"clear records", digest_size=16, person=b"conclave.clear").digest()
+"""Id of the directory of records that a sealed node can read (16 bytes, the same in every cluster)."""
+SEAL_CONFIG_KEY: Final = _clear_key(b"seal configuration")
+ROOT_KEY_KEY: Final = _clear_key(b"root key")
+KEYRING_KEY: Final = _clear_key(b"keyring")
+CLEAR_KEYS: Final = frozenset({SEAL_CONFIG_KEY, ROOT_KEY_KEY, KEYRING_KEY})
+"""All records of a state that its keyring does not encrypt."""
+
+
+class StoredKey(msgspec.Struct, frozen=True, array_like=True):
+    """The unseal key, encrypted by a key service. New fields go last, with defaults.
+
+    Attributes:
+        ciphertext: in the service's own format.
+        key_id: names the service's key and its version.
+        fingerprint: a hash of the settings that locate that key (16 bytes).
+    """
+
+    ciphertext: bytes
+    key_id: str
+    fingerprint: bytes
+
+    @property
+    def service_key(self) -> tuple[str, bytes]:
+        """The key id and the fingerprint, which together identify the service's key."""
+        return self.key_id, self.fingerprint
+
+
+class SealConfig(msgspec.Struct, frozen=True, array_like=True):
+    """How the unseal key is protected. With an automatic seal, the shares are those of the recovery key.
+
+    Attributes:
+        secret_shares: 1 to 255; 0 for an automatic seal without recovery keys.
+        secret_threshold: how many shares restore the key; at least 2 if there are several.
+        type: "shamir", or the type of an automatic seal.
+        nonce: identifies a rekey operation; empty outside of one.
+        stored_key: only for automatic seals.
+        recovery_hash: only for automatic seals; see `system/unseal/recovery_keys.py`.
+        retired_key: the `StoredKey.service_key` that another configuration has last replaced.
+    """
+
+    secret_shares: int
+    secret_threshold: int
+    type: str = SHAMIR
+    nonce: str = ""
+    stored_key: StoredKey | None = None
+    recovery_hash: bytes = b""
+    retired_key: tuple[str, bytes] | None = None
+
+    @property
+    def is_automatic(self) -> bool:
+        """Whether a key service protects the unseal key."""
+        return self.type != SHAMIR
+
+    @property
+    def key_id(self) -> str:
+        """The id of the key service's key; empty for key shares."""
+        return self.stored_key.key_id if self.stored_key else ""
+
+    def validate(self) -> None:
+        """Check the numbers.
+
+        Raises:
+            InvalidSealConfig: with the message of Vault's API.
+        """
+        problem = self._problem()
+        if problem:
+            raise InvalidSealConfig(f"invalid {'recovery' if self.is_automatic else 'seal'} configuration: {problem}")
+
+    def _problem(self) -> str:
+        if self.is_automatic and self.secret_shares == self.secret_threshold == 0:
+            return ""
+        if self.secret_shares < 1:
+            return "shares must be at least one"
+        if self.secret_threshold < 1:
+            return "threshold must be at least one"
+        if self.secret_shares > 1 and self.secret_threshold == 1:
+            return "threshold must be greater than one for multiple shares"
+        if self.secret_shares > SHARES_MAX:
+            return "shares must be less than 256"
+        if self.secret_threshold > SHARES_MAX:
+            return "threshold must be less than 256"
+        if self.secret_threshold > self.secret_shares:
+            return "threshold cannot be larger than shares"
+        return ""
+
+    def encode(self) -> bytes:
+        """Return a version byte and a msgpack array; for key shares, only its first four fields."""
+        fields = msgspec.structs.astuple(self)
+        return bytes([VERSION]) + msgspec.msgpack.encode(fields if self.is_automatic else fields[:4])
+
+    @staticmethod
+    def decode(encoded: bytes) -> "SealConfig":
+        """Return the configuration that `encode` wrote.
+
+        Raises:
+            Corrupt: the bytes are no configuration of a version this program knows.
+        """
+        if encoded[:1] != bytes([VERSION]):
+            raise Corrupt(f"a seal configuration of version {encoded[:1].hex() or 'none'} is not known")
+        try:
+            return msgspec.msgpack.decode(memoryview(encoded)[1:], type=SealConfig)
+        except msgspec.DecodeError as error:
+            raise Corrupt("the seal configuration does not decode") from error
+
+
+def check_clear_records(records: Mapping[bytes, bytes]) -> None:
+    """Check, without the shares, that they will be able to unseal a state with these records.
+
+    Raises:
+        Corrupt: one of the three records is missing or unknown.
+    """
+    config, root_key, keyring = (records.get(key, b"") for key in (SEAL_CONFIG_KEY, ROOT_KEY_KEY, KEYRING_KEY))
+    seal_config = SealConfig.decode(config)
+    try:
+        seal_config.validate()
+    except InvalidSealConfig as error:
+        raise Corrupt(f"a state cannot be unsealed: {error}") from error
+    if seal_config.is_automatic and seal_config.stored_key is None:
+        raise Corrupt(f"a seal of type {seal_config.type!r} is not known, or lacks its stored key")
+    root_key_bytes = {WRAP_VERSION: KEY_BYTES + WRAP_OVERHEAD_BYTES, LOCKED_VERSION: _LOCKED_BYTES}
+    if not root_key or root_key[0] not in root_key_bytes or keyring[:1] != bytes([WRAP_VERSION]):
+        raise Corrupt("a wrapped key is missing, or of a version that is not known")
+    if len(root_key) != root_key_bytes[root_key[0]] or len(keyring) <= KEY_BYTES + WRAP_OVERHEAD_BYTES:
+        raise Corrupt("a wrapped key has a wrong length")
+
+
+def wrap_root_key(unseal_key: bytes, root_key: bytes) -> bytes:
+    """Return the root key sealed by the unseal key (32 bytes each)."""
+    return wrap(unseal_key, ROOT_KEY_PURPOSE, root_key)
+
+
+def unwrap_root_key(unseal_key: bytes, wrapped: bytes) -> bytes:
+    """Return the root key that `wrap_root_key` or `lock_root_key` sealed.
+
+    Raises:
+        WrongKey: this is not the unseal key that wrapped it.
+    """
+    if wrapped[:1] != bytes([LOCKED_VERSION]):
+        return unwrap(unseal_key, ROOT_KEY_PURPOSE, wrapped)
+    if len(unseal_key) != KEY_BYTES or len(wrapped) != _LOCKED_BYTES:
+        raise WrongKey("the key or the wrapped key has a wrong length")
+    opening = _opening(unseal_key)
+    public, sealed = wrapped[1 : 1 + LOCK_BYTES], wrapped[1 + LOCK_BYTES :]
+    try:
+        shared = opening.exchange(X25519PublicKey.from_public_bytes(public))
+    except ValueError as error:  # a point with which every key exchange gives zero
+        raise WrongKey("the wrapped root key was changed") from error
+    return unwrap(_once(shared, public, opening.public_key().public_bytes_raw()), ROOT_KEY_PURPOSE, sealed)
+
+
+def lock_of(unseal_key: bytes) -> bytes:
+    """Return the lock of an unseal key (32 bytes each)."""
+    return _opening(unseal_key).public_key().public_bytes_raw()
+
+
+def lock_root_key(lock: bytes, root_key: bytes) -> bytes:
+    """Return the root key encrypted for the unseal key that this lock belongs to.
+
+    Returns:
+        version (1 byte) + public half of an ephemeral key pair (32) + the root key wrapped by `wrap` (61).
+    """
+    pair = X25519PrivateKey.generate()
+    public = pair.public_key().public_bytes_raw()
+    shared = pair.exchange(X25519PublicKey.from_public_bytes(lock))
+    return bytes([LOCKED_VERSION]) + public + wrap(_once(shared, public, lock), ROOT_KEY_PURPOSE, root_key)
+
+
+def _opening(unseal_key: bytes) -> X25519PrivateKey:
+    """Derive the private half from the unseal key. It is never stored."""
+    derived = HKDF(algorithm=SHA256(), length=LOCK_BYTES, salt=None, info=b"conclave unseal lock v1").derive(unseal_key)
+    return X25519PrivateKey.from_private_bytes(derived)
+
+
+def _once(shared: bytes, public: bytes, lock: bytes) -> bytes:
+    """Return the key that wraps one root key; both public halves are bound in (RFC 7748, section 6.1)."""
+    info = b"conclave locked root key v1" + public + lock
+    return HKDF(algorithm=SHA256(), length=KEY_BYTES, salt=None, info=info).derive(shared)

@@ -1,0 +1,311 @@
+"""The sealed tree: directories of records with encrypted names and values.
+
+A directory has a 16-byte id. The storage key of a child is this id and a keyed hash of the child's name, so a lookup takes
+one get at any depth. The sealed record contains the name before the value, so that listings can read it. A sub-directory's
+id is derived from its parent's id and its name. "a" (a record) and "a/" (a directory) are different names.
+
+Invariant: if a directory has children, its parent contains a marker record under its name ("a/", empty value), and so on up
+to the root. An empty directory has no marker. `put` and `delete` maintain this.
+
+Listings cache names by storage key, so they decrypt each record only once. Damage to a record shows when it is read.
+
+The tree works on a `View` (a transaction, or a dictionary in tests), which the caller commits.
+Layout: docs/storage.md; why: docs/adr/0005-sealed-tree.md.
+"""
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from time import perf_counter
+from typing import Final, Protocol, TypeAlias, TypeVar
+
+from conclave.storage.barrier.cipher import NO_RECORD_PATH, Barrier
+from conclave.storage.errors import Corrupt, LimitExceeded
+from conclave.storage.timings import TIMED_MASK
+
+NAME_BYTES_MAX: Final = 4096
+"""The longest name of one record or directory."""
+DEPTH_MAX: Final = 128
+"""The deepest path of a record. Its first record writes a marker in each directory, so the depth bounds the work of a step.
+Real paths are much shorter."""
+PIECE_RECORDS: Final = 512
+"""Records per step of an operation that takes several."""
+_LENGTH_BYTES: Final = 2
+
+_Names: TypeAlias = list[str]
+T = TypeVar("T")
+
+
+class View(Protocol):
+    """Sealed records by storage key, as one operation sees them."""
+
+    def get(self, key: bytes) -> bytes | None:
+        """Return a sealed record."""
+
+    def keys(self, prefix: bytes, start: bytes = b"", limit: int | None = None) -> Sequence[bytes]:
+        """Return the keys of records under a 16-byte prefix in order, from `start` on."""
+
+    def has_records(self, prefix: bytes) -> bool:
+        """Whether there is any record under a 16-byte prefix."""
+
+    def has_marker(self, key: bytes) -> bool:
+        """Whether a directory's marker exists. If it does not, the caller must put it."""
+
+    def put(self, key: bytes, value: bytes) -> None:
+        """Set a sealed record."""
+
+    def delete(self, key: bytes) -> None:
+        """Remove a record, if it is there."""
+
+
+class Directory:
+    """One directory with everything below it. Paths are relative to it, without a leading slash."""
+
+    __slots__ = ("_barrier", "_last_location", "_last_path", "_view", "id")
+
+    def __init__(self, view: View, barrier: Barrier, directory_id: bytes) -> None:
+        """Open the directory with this id (16 bytes); it may be empty."""
+        assert len(directory_id) == 16, "a directory's id has 16 bytes"
+        self._view = view
+        self._barrier = barrier
+        self._last_path: str | None = None  # A write often follows a read of the same record.
+        self._last_location = (b"", b"")
+        self.id = directory_id
+
+    def directory(self, path: str) -> "Directory":
+        """Return the directory at `path` ("a/b/") below this one."""
+        return Directory(self._view, self._barrier, self._barrier.descend(self.id, _as_directory(path)))
+
+    def get(self, path: str) -> bytes | None:
+        """Return the value of the record at `path`, or None.
+
+        Raises:
+            Corrupt: the record does not open.
+            ValueError: the path is empty or ends in a slash.
+        """
+        timing = self._barrier.timings.get
+        timing.count += 1
+        began = perf_counter() if timing.count & TIMED_MASK == 1 else 0.0
+        key, name = self._locate(path)
+        sealed = self._view.get(key)
+        value = None if sealed is None else self._open(key, sealed, name)
+        if began:
+            timing.took(perf_counter() - began)
+        return value
+
+    def derived(self, path: str, derive: Callable[[bytes], T]) -> T | None:
+        """Return the result of `derive` for the record at `path`, or None if there is no record.
+
+        The result is cached with the record's bytes, so a changed record is derived again.
+
+        Args:
+            path: as for `get`.
+            derive: a pure function, always the same one for a path. All callers share its result.
+
+        Raises:
+            Corrupt, ValueError: as `get`.
+        """
+        key = self._barrier.recalled_key(self.id, path)
+        sealed = self._view.get(key)
+        if sealed is None:
+            return None
+        known = self._barrier.derived_at(key, sealed)
+        if known is None:
+            known = derive(self._open(key, sealed, path[path.rfind("/") + 1 :].encode()))
+            self._barrier.note_derived(key, sealed, known)
+        return known  # type: ignore[return-value]  # what `derive` made
+
+    def exists(self, path: str) -> bool:
+        """Whether there is a record at `path`, or with a slash at its end, a directory that has children.
+
+        Raises:
+            ValueError: the path is empty.
+        """
+        key, _ = self._locate_marker(path) if path.endswith("/") else self._locate(path)
+        return self._view.get(key) is not None
+
+    def put(self, path: str, value: bytes) -> None:
+        """Set the record at `path`, and add markers for the directories that were empty.
+
+        Raises:
+            LimitExceeded: a name is over 4096 bytes, or the path leads too deep.
+            ValueError: the path is empty or ends in a slash.
+        """
+        if path.count("/") > DEPTH_MAX:
+            raise LimitExceeded(f"a path leads through {path.count('/')} directories; the most is {DEPTH_MAX}")
+        timing = self._barrier.timings.put
+        timing.count += 1
+        began = perf_counter() if timing.count & TIMED_MASK == 1 else 0.0
+        key, name = self._locate(path)
+        self._view.put(key, self._seal(key, name, value))
+        parent = path[: path.rfind("/") + 1]
+        if parent and not self._view.has_marker(self._barrier.marker_key(self.id, parent)):
+            self._mark(parent)
+        if began:
+            timing.took(perf_counter() - began)
+
+    def delete(self, path: str) -> bool:
+        """Remove the record at `path`, and the markers of directories that become empty. Return False if there was none.
+
+        Raises:
+            ValueError: the path is empty or ends in a slash.
+        """
+        timing = self._barrier.timings.delete
+        timing.count += 1
+        began = perf_counter() if timing.count & TIMED_MASK == 1 else 0.0
+        key, _ = self._locate(path)
+        is_there = self._view.get(key) is not None
+        if is_there:
+            self._view.delete(key)
+            self._unmark_empty(path)
+        if began:
+            timing.took(perf_counter() - began)
+        return is_there
+
+    def walk_delete(self, path: str = "", *, limit: int) -> bool:
+        """Delete up to `limit` records of the directory at `path`; return True once it is empty.
+
+        For large directories, repeat the call in later transactions until it returns True.
+        """
+        path = _as_directory(path)
+        left = limit
+        walk: list[tuple[bytes, bytes | None]] = [(self._barrier.descend(self.id, path), None)]
+        while walk:
+            directory_id, marker = walk[-1]
+            keys = self._view.keys(directory_id, limit=min(max(left, 1), PIECE_RECORDS))
+            if not keys:
+                walk.pop()
+                if marker is not None:
+                    self._view.delete(marker)
+                    left -= 1
+            elif left <= 0:
+                return False
+            for key, name in zip(keys, self._names(keys), strict=True):
+                if name.endswith("/"):
+                    walk.append((self._barrier.directory_id(directory_id, name.encode()), key))
+                else:
+                    self._view.delete(key)
+                    left -= 1
+        if path:
+            self._unmark_empty(path)
+        return True
+
+    def list_piece(self, path: str = "", cursor: bytes = b"", *, limit: int) -> tuple[_Names, bytes]:
+        """Return some names of the directory at `path`, unordered, and a cursor for the next call.
+
+        For directories that are too large to list in one step.
+
+        Args:
+            path: "" or a directory below this one.
+            cursor: empty, or the cursor that the last call returned.
+            limit: how many names at most; at least 1.
+
+        Returns:
+            names (sub-directories end in "/") and the next cursor, empty at the end.
+        """
+        directory_id = self._barrier.descend(self.id, _as_directory(path))
+        keys = self._view.keys(directory_id, cursor, limit)
+        return self._names(keys), keys[-1] + b"\0" if len(keys) == limit else b""
+
+    def count(self, path: str = "", *, limit: int) -> int:
+        """Return the number of names in the directory at `path`, at most `limit`, without decrypting them."""
+        return len(self._view.keys(self._barrier.descend(self.id, _as_directory(path)), limit=limit))
+
+    def list(self, path: str = "", after: str = "", limit: int | None = None) -> _Names:
+        """Return the names in the directory at `path`, sorted; sub-directories end in "/".
+
+        Args:
+            path: "" or a directory below this one, with or without a slash at its end.
+            after: return only names that sort after this one.
+            limit: the most names to return.
+        """
+        timing = self._barrier.timings.list
+        timing.count += 1
+        began = perf_counter() if timing.count & TIMED_MASK == 1 else 0.0
+        directory_id = self._barrier.descend(self.id, _as_directory(path))
+        names = self._names(self._view.keys(directory_id))
+        found = sorted(names if not after else (name for name in names if name > after))[:limit]
+        if began:
+            timing.took(perf_counter() - began)
+        return found
+
+    def name_under(self, key: bytes) -> str | None:
+        """Return the name of this directory's record with a storage key, as the feed tells it; None if there is none."""
+        return None if self._view.get(key) is None else self._names((key,))[0]
+
+    def _names(self, keys: Iterable[bytes]) -> _Names:
+        name_at = self._barrier.name_at
+        return [name_at(key) or self._read_name(key) for key in keys]
+
+    def _mark(self, path: str) -> None:
+        """Add the missing markers of a directory and of those above it."""
+        for directory_path in _ancestors(path):
+            marker, name = self._locate_marker(directory_path)
+            if self._view.has_marker(marker):
+                return  # and so are all above it
+            self._view.put(marker, self._seal(marker, name, b""))
+
+    def _unmark_empty(self, path: str) -> None:
+        """Remove the markers of empty directories on the way to `path`, from the deepest up."""
+        for directory_path in _ancestors(path):
+            if self._view.has_records(self._barrier.descend(self.id, directory_path)):
+                return
+            self._view.delete(self._barrier.marker_key(self.id, directory_path))
+
+    def _locate(self, path: str) -> tuple[bytes, bytes]:
+        """Return storage key and name of a record ("a/b")."""
+        if path != self._last_path:
+            parent, slash, last = path.rpartition("/")
+            if not last:
+                raise ValueError(NO_RECORD_PATH)
+            parent_id = self._barrier.descend(self.id, parent + slash) if slash else self.id
+            name = last.encode()
+            self._last_path, self._last_location = path, (self._barrier.child_key(parent_id, name), name)
+        return self._last_location
+
+    def _locate_marker(self, path: str) -> tuple[bytes, bytes]:
+        """Return storage key and name of a directory's marker ("a/b/")."""
+        cut = path.rfind("/", 0, len(path) - 1) + 1
+        name = path[cut:].encode()
+        return self._barrier.child_key(self._barrier.descend(self.id, path[:cut]), name), name
+
+    def _seal(self, key: bytes, name: bytes, value: bytes) -> bytes:
+        if len(name) > NAME_BYTES_MAX:
+            raise LimitExceeded(f"a name has {len(name)} bytes; the most is {NAME_BYTES_MAX}")
+        return self._barrier.seal_record(key, len(name).to_bytes(_LENGTH_BYTES, "big") + name + value)
+
+    def _open(self, key: bytes, sealed: bytes, name: bytes) -> bytes:
+        plaintext = self._barrier.open_record(key, sealed)
+        end = _LENGTH_BYTES + len(name)
+        if plaintext[:end] != len(name).to_bytes(_LENGTH_BYTES, "big") + name:
+            raise Corrupt("the name in a record does not match its storage key")
+        return plaintext[end:]
+
+    def _read_name(self, key: bytes) -> str:
+        plaintext = self._barrier.open_record(key, sealed_at(self._view, key))
+        end = _LENGTH_BYTES + int.from_bytes(plaintext[:_LENGTH_BYTES], "big")
+        name = plaintext[_LENGTH_BYTES:end].decode()
+        self._barrier.note_name(key, name)
+        return name
+
+
+def sealed_at(view: View, key: bytes) -> bytes:
+    """Return the sealed record at a key that the view has listed.
+
+    Raises:
+        Corrupt: the record is missing.
+    """
+    sealed = view.get(key)
+    if sealed is None:
+        raise Corrupt("a key has no record")
+    return sealed
+
+
+def _as_directory(path: str) -> str:
+    return path if not path or path.endswith("/") else path + "/"
+
+
+def _ancestors(path: str) -> Iterator[str]:
+    """Yield the directories on the way to `path`, deepest first: "a/b/" and "a/" for "a/b/c" as for "a/b/"."""
+    end = path.rfind("/")
+    while end >= 0:
+        yield path[: end + 1]
+        end = path.rfind("/", 0, end)

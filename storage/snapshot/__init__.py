@@ -1,0 +1,1 @@
+"""Snapshots of the state: as a stream for followers, and as a file for operators. Start with `stream.py`."""

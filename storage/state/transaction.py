@@ -1,0 +1,118 @@
+"""One operation's view of the state: its own changes above the overlay, which become one write set.
+
+A read-only transaction sees committed data. Any other also sees proposed changes, which are not yet committed; everything it
+saw is committed once `overlay.last_proposed_index`, as of its end, has been applied. A transaction lives for one atomic step
+on the event loop, so its view cannot change.
+"""
+
+from collections.abc import Set as AbstractSet
+from typing import Final
+
+from conclave.storage.errors import NotWritable
+from conclave.storage.state.overlay import PREFIX_BYTES, Overlay, merged
+from conclave.storage.state.writeset import WriteSet
+
+_NONE: Final[AbstractSet[bytes]] = frozenset()
+
+
+class Transaction:
+    """A `View` of the overlay that collects changes.
+
+    Attributes:
+        is_writable: whether `put` and `delete` are allowed, and proposed changes are seen.
+    """
+
+    __slots__ = ("_changes", "_last_put", "_overlay", "_swapped_at", "is_writable")
+
+    def __init__(self, overlay: Overlay, *, uncommitted: bool) -> None:
+        """Begin. With `uncommitted`, the transaction sees proposed changes and may write; otherwise neither."""
+        self._overlay = overlay
+        self.is_writable = uncommitted
+        self._swapped_at = overlay.swapped_at
+        self._changes: dict[bytes, dict[bytes, bytes | None]] = {}  # by prefix; None: deleted
+        self._last_put = b""
+
+    @property
+    def is_outdated(self) -> bool:
+        """Whether a restored state has replaced the one that this transaction saw."""
+        return self._swapped_at != self._overlay.swapped_at
+
+    @property
+    def has_changes(self) -> bool:
+        """Whether anything was put or deleted."""
+        return bool(self._changes)
+
+    def get(self, key: bytes) -> bytes | None:
+        """Return a key's value as this transaction sees it."""
+        if self._changes:
+            own = self._changes.get(key[:PREFIX_BYTES])
+            if own is not None and key in own:
+                return own[key]
+        return self._overlay.get(key, uncommitted=self.is_writable)
+
+    def keys(self, prefix: bytes, start: bytes = b"", limit: int | None = None) -> list[bytes]:
+        """Return the keys under a 16-byte prefix from `start` on, in order, as this transaction sees them."""
+        own = self._changes.get(prefix)
+        if own is None:
+            return self._overlay.keys(prefix, uncommitted=self.is_writable, start=start, limit=limit)
+        # Each deletion of this transaction may hide one record, so ask for that many more.
+        wanted = None if limit is None else limit + sum(value is None for value in own.values())
+        below = self._overlay.keys(prefix, uncommitted=self.is_writable, start=start, limit=wanted)
+        return merged(below, own, start, limit)
+
+    def has_records(self, prefix: bytes) -> bool:
+        """Whether there is any record under a 16-byte prefix, as this transaction sees it."""
+        own = self._changes.get(prefix, {})
+        if own.get(self._last_put) is not None:  # what writes a record often deletes others beside it
+            return True
+        return self._overlay.has_records(prefix, uncommitted=self.is_writable, without=own) or any(
+            value is not None for value in own.values()
+        )
+
+    def has_marker(self, key: bytes) -> bool:
+        """Whether a directory's marker exists, for a transaction that puts it otherwise."""
+        own = self._changes.get(key[:PREFIX_BYTES])
+        return own[key] is not None if own is not None and key in own else self._overlay.has_marker(key)
+
+    def unsettled_keys(self, prefix: bytes) -> AbstractSet[bytes]:
+        """Return the keys under a 16-byte prefix at which this transaction may see something that is not committed."""
+        if not self.is_writable:
+            return _NONE
+        proposed, own = self._overlay.proposed_keys(prefix), self._changes.get(prefix)
+        return proposed if own is None else own.keys() | proposed
+
+    def put(self, key: bytes, value: bytes) -> None:
+        """Set a key's (sealed) value.
+
+        Raises:
+            NotWritable: this transaction reads only.
+        """
+        self._set(key, value)
+        self._last_put = key
+
+    def delete(self, key: bytes) -> None:
+        """Remove a key, if it is there.
+
+        Raises:
+            NotWritable: this transaction reads only.
+        """
+        self._set(key, None)
+
+    def write_set(self, time_ns: int, *, request_id: bytes = b"", answer: bytes = b"") -> WriteSet | None:
+        """Return everything that was changed, to be proposed as one entry; None if nothing was."""
+        if not self._changes:
+            return None
+        puts: list[tuple[bytes, bytes]] = []
+        deletes: list[bytes] = []
+        for own in self._changes.values():
+            for key, value in own.items():
+                if value is None:
+                    deletes.append(key)
+                else:
+                    puts.append((key, value))
+        return WriteSet(time_ns, puts, deletes, request_id, answer)
+
+    def _set(self, key: bytes, value: bytes | None) -> None:
+        if not self.is_writable:
+            raise NotWritable("a read-only transaction was asked to change something")
+        self._changes.setdefault(key[:PREFIX_BYTES], {})[key] = value

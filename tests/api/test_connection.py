@@ -1,0 +1,272 @@
+"""The limits of a connection, its headers, and what its listener knows of it."""
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+import pytest
+
+from conclave.api.connection import LINGER_QUIET_SECONDS_MAX, Connection
+from conclave.api.protocol.body import Body
+from conclave.sdk.engine import AuditedHeader, Response
+from conclave.sdk.errors import InvalidRequest, TooManyRequests
+
+READ = b"GET /v1/kv/a HTTP/1.1\r\nHost: a\r\n\r\n"
+LARGE = b"POST /v1/kv/a HTTP/1.1\r\nHost: a\r\nContent-Length: 1000000\r\n\r\n"
+
+
+async def connection_of(served: Any) -> Connection:
+    """Return the server's side of the only connection."""
+    shared = served.listeners._listeners[0]._shared
+    await served.until(lambda: shared.connections)
+    (connection,) = shared.connections
+    assert isinstance(connection, Connection)
+    return connection
+
+
+def _has_grown(body: Body, before: int) -> bool:
+    return body.taken_bytes > before
+
+
+def test_a_client_that_drips_a_byte_now_and_then_is_cut_off(serve: Callable[..., Any]) -> None:
+    async def scenario(served: Any) -> bytes:
+        async with served.connect() as client:
+            client.send(LARGE)
+            connection = await connection_of(served)
+            await served.until(lambda: connection._body)
+            body = connection._body
+            assert body is not None
+            for second in range(31):
+                if second % 9 == 0:
+                    before = body.taken_bytes
+                    client.send(b"x")
+                    await served.until(partial(_has_grown, body, before))
+                connection.sweep()
+            return bytes(await client.rest())
+
+    answer = serve(scenario)
+
+    assert answer.startswith(b"HTTP/1.1 408 ")
+    assert b"the body arrives too slowly: 4 bytes in 30 seconds" in answer
+
+
+def test_a_client_that_keeps_the_pace_is_waited_for(serve: Callable[..., Any]) -> None:
+    async def scenario(served: Any) -> bytes:
+        async with served.connect() as client:
+            client.send(LARGE + b" " * 999_999)
+            connection = await connection_of(served)
+            await served.until(lambda: connection._body is not None and connection._body.taken_bytes == 999_999)
+            for _ in range(900):
+                connection.sweep()
+            client.send(b" ")
+            return bytes(await client.receive())
+
+    assert serve(scenario).startswith(b"HTTP/1.1 200 ")
+
+
+def test_unfinished_bodies_have_a_bound_together(serve: Callable[..., Any]) -> None:
+    async def scenario(served: Any) -> tuple[bytes, int, bytes]:
+        unfinished = served.listeners._listeners[0]._shared.unfinished
+        unfinished.bytes_max = 100_000
+        async with served.connect() as one, served.connect() as other, served.connect() as small:
+            one.send(LARGE + b"x" * 60_000)
+            await served.until(lambda: unfinished.bytes == 60_000)
+            other.send(LARGE + b"x" * 60_000)
+            refusal = await other.rest()
+            small.send(READ)
+            return refusal, unfinished.bytes, await small.receive()
+
+    refusal, held, answer = serve(scenario)
+
+    assert refusal.startswith(b"HTTP/1.1 503 ")
+    assert b"unfinished requests take more than" in refusal
+    assert held == 60_000
+    assert answer.startswith(b"HTTP/1.1 200 ")
+
+
+def test_a_client_that_goes_leaves_nothing_unfinished(serve: Callable[..., Any]) -> None:
+    async def scenario(served: Any) -> None:
+        unfinished = served.listeners._listeners[0]._shared.unfinished
+        async with served.connect() as client:
+            client.send(LARGE + b"x" * 60_000)
+            await served.until(lambda: unfinished.bytes == 60_000)
+            client.reset()
+        await served.until(lambda: unfinished.bytes == 0)
+
+    serve(scenario)
+
+
+def test_who_is_refused_while_sending_still_gets_the_refusal(serve: Callable[..., Any]) -> None:
+    async def scenario(served: Any) -> bytes:
+        async with served.connect() as client:
+            client.send(LARGE)
+            for _ in range(100):
+                client.send(b"x" * 10_000)
+                await client.writer.drain()
+            return bytes(await client.receive())
+
+    answer = serve(scenario, max_request_size=100_000)
+
+    assert answer.startswith(b"HTTP/1.1 413 ")
+
+
+def test_a_refused_client_that_does_not_close_is_cut_off(serve: Callable[..., Any]) -> None:
+    async def scenario(served: Any) -> None:
+        async with served.connect() as client:
+            client.send(b"GET /v1/kv/a HTTP/2.0\r\n\r\n")
+            connection = await connection_of(served)
+            await served.until(connection.is_closing)
+            for _ in range(LINGER_QUIET_SECONDS_MAX + 1):
+                connection.sweep()
+            await served.until(lambda: not served.listeners._listeners[0]._shared.connections)
+
+    serve(scenario)
+
+
+@pytest.mark.parametrize("size", [9, 100_000])
+def test_a_body_is_asked_for_by_who_waits_for_that(serve: Callable[..., Any], size: int) -> None:
+    async def scenario(served: Any) -> tuple[bytes, bytes]:
+        async with served.connect() as client:
+            client.send(
+                b"POST /v1/kv/a HTTP/1.1\r\nHost: a\r\nExpect: 100-continue\r\nContent-Length: %d\r\n\r\n" % size
+            )
+            interim = await client.receive()
+            client.send(b" " * size)
+            return interim, await client.receive()
+
+    interim, answer = serve(scenario)
+
+    assert interim == b"HTTP/1.1 100 Continue\r\n\r\n"
+    assert answer.startswith(b"HTTP/1.1 200 ")
+
+
+def test_a_body_that_is_too_large_is_not_asked_for(serve: Callable[..., Any]) -> None:
+    async def scenario(served: Any) -> bytes:
+        async with served.connect() as client:
+            client.send(LARGE.replace(b"Host: a", b"Host: a\r\nExpect: 100-continue"))
+            return bytes(await client.receive())
+
+    assert serve(scenario, max_request_size=100).startswith(b"HTTP/1.1 413 ")
+
+
+@pytest.mark.parametrize(("token", "status"), [(b"", b"413"), (b"X-Vault-Token: t\r\n", b"200")])
+@pytest.mark.parametrize(
+    "framing", [b"Content-Length: 3000000\r\n\r\n", b"Transfer-Encoding: chunked\r\n\r\n2DC6C0\r\n"]
+)
+def test_only_requests_with_a_token_may_be_long(
+    serve: Callable[..., Any], token: bytes, status: bytes, framing: bytes
+) -> None:
+    async def scenario(served: Any) -> bytes:
+        async with served.connect() as client:
+            client.send(b"POST /v1/kv/a HTTP/1.1\r\nHost: a\r\n" + token + framing)
+            client.send(b'{"a":"%b"}' % (b"x" * 2_999_992) + b"\r\n0\r\n\r\n" * (b"chunked" in framing))
+            return bytes(await client.receive())
+
+    answer = serve(scenario)
+
+    assert answer.startswith(b"HTTP/1.1 " + status)
+    assert (b"a request without a token has at most 2 MiB" in answer) is (status == b"413")
+
+
+def test_the_requests_under_way_can_be_listed(serve: Callable[..., Any]) -> None:
+    async def scenario(served: Any) -> list[tuple[str, str]]:
+        served.vault.holds = True
+        async with served.connect() as client:
+            client.send(READ)
+            await served.until(lambda: served.vault.waiting)
+            rules = served.listeners._listeners[0]._shared.rules
+            return [(each.method, each.request.path) for each in rules.in_flight()]
+
+    assert serve(scenario) == [("GET", "kv/a")]
+
+
+def test_headers_that_are_audited_come_with_the_request(serve: Callable[..., Any]) -> None:
+    async def scenario(served: Any) -> dict[str, AuditedHeader]:
+        served.listeners._listeners[0]._shared.rules.audited_headers = {"x-a": True, "x-b": False}
+        async with served.connect() as client:
+            client.send(READ.replace(b"Host: a", b"Host: a\r\nX-A: 1\r\nx-a: 2\r\nX-C: 3"))
+            await client.receive()
+            return dict(served.vault.requests[0].headers)
+
+    assert serve(scenario) == {"x-a": AuditedHeader(["1", "2"], is_hashed=True)}
+
+
+def test_headers_that_a_mount_lets_through_come_with_the_request(serve: Callable[..., Any]) -> None:
+    async def scenario(served: Any) -> dict[str, list[str]]:
+        served.listeners._listeners[0]._shared.rules.passed_headers = {"x-a", "x-b"}
+        async with served.connect() as client:
+            client.send(READ.replace(b"Host: a", b"Host: a\r\nX-A: 1\r\nx-a: 2\r\nX-C: 3"))
+            await client.receive()
+            return dict(served.vault.requests[0].passed_headers)
+
+    assert serve(scenario) == {"x-a": ["1", "2"]}
+
+
+def test_configured_headers_replace_those_of_the_same_name(serve: Callable[..., Any]) -> None:
+    async def scenario(served: Any) -> list[bytes]:
+        shared = served.listeners._listeners[0]._shared
+        shared.response_headers = lambda status: [(b"cache-control", b"private"), (b"x-status", b"%d" % status)]
+        answers = []
+        for path in (b"/v1/kv/a", b"/v1/sys/metrics"):
+            async with served.connect() as client:
+                client.send(READ.replace(b"/v1/kv/a", path))
+                answers.append(await client.receive())
+        return answers
+
+    for answer in serve(scenario):
+        assert answer.count(b"cache-control") == 1
+        assert b"cache-control: private\r\n" in answer
+        assert b"x-status: 200\r\n" in answer
+
+
+def test_a_proxys_word_for_the_client_counts_where_it_is_looked_at(serve: Callable[..., Any]) -> None:
+    def client_of(address: tuple[str, int], forwarded: list[bytes]) -> tuple[str, int]:
+        if not forwarded:
+            raise InvalidRequest("missing x-forwarded-for header")
+        return forwarded[-1].decode(), address[1]
+
+    async def scenario(served: Any) -> tuple[str, bytes]:
+        served.listeners._listeners[0]._shared.client_of = client_of
+        async with served.connect() as client:
+            client.send(READ.replace(b"Host: a", b"Host: a\r\nX-Forwarded-For: 10.0.0.1\r\nx-forwarded-for: 10.0.0.2"))
+            await client.receive()
+            client.send(READ)
+            return served.vault.requests[0].remote_address, await client.receive()
+
+    address, refusal = serve(scenario)
+
+    assert address == "10.0.0.2"
+    assert refusal.startswith(b"HTTP/1.1 400 ")
+
+
+def test_headers_of_an_outcome_are_sent(serve: Callable[..., Any]) -> None:
+    async def scenario(served: Any) -> list[bytes]:
+        answers = []
+        for outcome in (Response({}, headers={"X-Left": "3"}), TooManyRequests("no", headers={"X-Left": "3"})):
+            served.vault.answer = lambda _, outcome=outcome: outcome
+            async with served.connect() as client:
+                client.send(READ)
+                answers.append(await client.receive())
+        return answers
+
+    assert all(b"x-left: 3\r\n" in answer for answer in serve(scenario))
+
+
+@pytest.mark.parametrize(
+    ("accepted", "content_type"),
+    [
+        (b"application/openmetrics-text;version=1.0.0;q=0.5,text/plain;version=0.0.4;q=0.4,*/*;q=0.1", b"text/plain"),
+        (b"text/plain;version=0.0.4;q=1,*/*;q=0.1", b"text/plain"),
+        (b"*/*", b"application/json"),
+        (b"text/plain", b"application/json"),
+    ],
+)
+def test_prometheus_gets_its_format_by_its_own_header(
+    serve: Callable[..., Any], accepted: bytes, content_type: bytes
+) -> None:
+    async def scenario(served: Any) -> bytes:
+        async with served.connect() as client:
+            client.send(b"GET /v1/sys/metrics HTTP/1.1\r\nHost: a\r\nAccept: " + accepted + b"\r\n\r\n")
+            return bytes(await client.receive())
+
+    assert b"content-type: " + content_type in serve(scenario)

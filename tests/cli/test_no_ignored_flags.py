@@ -1,0 +1,95 @@
+"""Every flag of every command is looked at when it is given: none is taken and ignored."""
+
+from typing import Any
+
+import pytest
+
+from conclave.cli import REGISTRY
+from conclave.cli.flags import Flag, Kind, Values
+from conclave.cli.main import load
+from tests.cli.conftest import FakeServer, Shell
+
+MOUNT = {"path": "secret/", "type": "kv", "options": {"version": "2"}}
+ANSWER = {
+    "data": {**MOUNT, "keys": ["a"], "policy": "x", "nonce": "n", "started": True},
+    "auth": {"client_token": "t", "accessor": "a", "policies": []},
+    "recovery_seal": True,
+    "t": 1,
+    "n": 1,
+}
+VALUES = {
+    Kind.TEXT: "1",
+    Kind.BOOLEAN: "true",
+    Kind.INTEGER: "1",
+    Kind.COUNT: "1",
+    Kind.DURATION: "1s",
+    Kind.TEXTS: "1",
+    Kind.PAIRS: "a=b",
+}
+WORDS = {
+    "kv destroy": [["-versions=1", "p/x"]],
+    "kv rollback": [["-version=1", "p/x"]],
+    "kv undelete": [["-versions=1", "p/x"]],
+    "login": [["hvs.x"], ["-method=userpass", "username=a", "password=b"]],
+    "operator generate-root": [["-init"], ["x"]],
+    "operator raft join": [["provider=x"]],
+    "operator rekey": [["-init"], ["x"]],
+    "operator rotate-keys": [["-init"], ["x"]],
+    "plugin info": [["auth", "x"]],
+    "patch": [["p/x"], ["p/x", "a=b"]],
+    "write": [["p/x"], ["p/x", "a=b"]],
+}
+"""Words behind the flag that let each flag of a command matter; for others, as many arguments as it takes, two at most."""
+NOT_HERE = {
+    "agent": "runs until it is stopped: tests/agent/",
+    "proxy": "runs until it is stopped: tests/agent/",
+    "debug": "takes its time: tests/cli/test_debug.py",
+    "server": "starts one: tests/cli/test_server.py",
+    "ssh": "looks up a host and runs ssh: tests/cli/test_ssh.py",
+    "operator raft recover": "works on a node's data: tests/server/test_recover.py",
+}
+
+
+class AnyAnswer(dict[str, Any]):
+    """What a server says to everything."""
+
+    def get(self, key: str, default: Any = None) -> Any:
+        del default
+        return [(200, {"data": {"file/": {"type": "file"}}} if key.endswith("sys/audit") else ANSWER, {})]
+
+
+def cases() -> list[Any]:
+    return [
+        pytest.param(name, flag, id=f"{name} -{flag.name}")
+        for name in REGISTRY
+        if name not in NOT_HERE
+        for flag in load(name).flags
+    ]
+
+
+@pytest.mark.parametrize(("name", "flag"), cases())
+def test_a_flag_that_is_given_is_looked_at(
+    shell: Shell, server: FakeServer, monkeypatch: pytest.MonkeyPatch, name: str, flag: Flag
+) -> None:
+    asked: set[str] = set()
+
+    def watched(method: str) -> Any:
+        real = getattr(Values, method)
+
+        def ask(self: Values, name: str) -> Any:
+            asked.add(name)
+            return real(self, name)
+
+        return ask
+
+    for method in ("is_given", "text", "boolean", "integer", "texts", "pairs"):
+        monkeypatch.setattr(Values, method, watched(method))
+    server.answers = AnyAnswer()
+    declared = load(name)
+    count = max(declared.arguments[0], min(declared.arguments[1], 2))
+
+    value = "json" if flag.name == "format" else VALUES[flag.kind]
+    for words in WORDS.get(name, [["p/x", "a=b", "c=d"][:count]]):
+        shell(*name.split(), f"-{flag.name}={value}", *words, stdin="x\n")
+
+    assert flag.name in asked

@@ -1,0 +1,73 @@
+"""The commands of docs/own-ca.md with real OpenSSL, certbot and nginx, and the numbers of docs/acme.md."""
+
+import getpass
+import re
+import ssl
+from pathlib import Path
+
+from conclave.engines.pki.acme import limits, validation
+from tests.e2e.acme.hosts import Hosts, conclave_with
+from tests.e2e.acme.programs import running, shell
+from tests.e2e.processes.nodes import environment, free_ports, wait_until
+
+DOCS = Path(__file__).resolve().parents[3] / "docs"
+
+
+def nginx_in(folder: Path) -> list[str]:
+    temporary = "".join(f"{kind}_temp_path temp;" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
+    (folder / "sites").mkdir()
+    (folder / "nginx.conf").write_text(
+        f"user {getpass.getuser()}; daemon off; pid nginx.pid; error_log stderr notice; events {{}}"
+        f"http {{ access_log off; {temporary} include sites/*.conf; }}"
+    )
+    return ["/usr/sbin/nginx", "-p", str(folder), "-c", "nginx.conf"]
+
+
+def test_the_commands_give_nginx_a_certificate_and_renew_it(hosts: Hosts, tmp_path: Path) -> None:
+    api, http, https = free_ports(3)
+    variables = environment(tmp_path, VAULT_ADDR=f"http://127.0.0.1:{api}", VAULT_TOKEN="root")
+    server = conclave_with(
+        {"http": http, "https": https},
+        "server",
+        "-dev",
+        "-dev-root-token-id=root",
+        f"-dev-listen-address=127.0.0.1:{api}",
+    )
+    script = "".join(re.findall(r"^```sh\n(.*?)^```", (DOCS / "own-ca.md").read_text(), re.DOTALL | re.MULTILINE))
+    local = {
+        "\ncertbot ": '\ncertbot --config-dir le --work-dir le --logs-dir le --server "$VAULT_ADDR/v1/pki/acme/directory" ',
+        "\ncurl ": f"\ncurl --connect-to ::127.0.0.1:{https} ",
+        "config/acme ": f"config/acme dns_resolver={hosts.resolver} ",
+        "listen 80": f"listen 127.0.0.1:{http}",
+        "listen 443": f"listen 127.0.0.1:{https}",
+        "systemctl reload nginx": "sh -c 'kill -HUP $NGINX'",
+        "/etc/letsencrypt": f"{tmp_path}/le",
+        "/etc/nginx/conf.d": f"{tmp_path}/sites",
+        "/var/www": str(tmp_path),
+    }
+    for text, replacement in local.items():
+        assert text in script
+        script = script.replace(text, replacement)
+
+    with (
+        running(server, tmp_path / "conclave.log", "server started!", variables),
+        running(nginx_in(tmp_path), tmp_path / "nginx.log", "start worker process", variables) as nginx,
+    ):
+        shown = shell(script, variables | {"NGINX": str(nginx)}, stdin="a long passphrase\n")
+
+        assert "Hello over TLS" in shown
+        renewed = (tmp_path / "le/archive/www.example.internal/cert2.pem").read_text()
+        wait_until(lambda: ssl.get_server_certificate(("127.0.0.1", https)) == renewed, "nginx has the new certificate")
+
+
+def test_the_limits_are_those_of_the_code() -> None:
+    unbound, bound = limits.USAGE_MAX["unbound"], limits.USAGE_MAX["bound"]
+    rows = [
+        f"| accounts | {unbound.accounts:,} | {bound.accounts:,} |",
+        f"| names in all orders | {unbound.names:,} | {bound.names:,} |",
+        f"| names in unfinished orders | {unbound.open_names:,} | {bound.open_names:,} |",
+        f"for one account | {limits.ACCOUNT_OPEN_NAMES_MAX:,} |",
+        f"| {validation.QUEUES} queues of {validation.WAITING_MAX} |",
+    ]
+
+    assert [row for row in rows if row not in (DOCS / "acme.md").read_text()] == []

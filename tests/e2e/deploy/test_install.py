@@ -1,0 +1,81 @@
+"""When `make install` keeps a virtual environment, and when it replaces it."""
+
+import os
+import shutil
+import subprocess
+import sys
+import venv
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).parents[3]
+PYTHON = os.path.realpath(sys.executable)
+WITHOUT_PIP = f"""
+[ "$2" = venv ] || exec "{PYTHON}" "$@"
+"{PYTHON}" "$@" --without-pip && ln -s /bin/true .venv/bin/pip
+"""
+"""This interpreter, except that the pip of its environments does nothing."""
+
+
+@pytest.fixture
+def checkout(tmp_path: Path) -> Path:
+    """The files that installing reads, and an environment that counts as complete."""
+    for name in (
+        "Makefile",
+        "pyproject.toml",
+        "scripts/install",
+        "conclave/__init__.py",
+        "conclave/server/interpreter.py",
+    ):
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        shutil.copy(ROOT / name, tmp_path / name)
+    venv.create(tmp_path / ".venv", symlinks=True)
+    (tmp_path / ".venv/.installed").touch()
+    (tmp_path / ".venv/.tools").touch()
+    return tmp_path
+
+
+def make(checkout: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
+    environment = {"PATH": os.environ["PATH"]}  # without the variables of an outer make
+    return subprocess.run(
+        ["make", *arguments], cwd=checkout, env=environment, capture_output=True, text=True, check=False
+    )
+
+
+def write_interpreter(python: Path, script: str) -> None:
+    python.unlink(missing_ok=True)
+    python.write_text(f"#!/bin/sh\n{script}\n")
+    python.chmod(0o755)
+
+
+@pytest.mark.parametrize("python", ["", PYTHON, ".venv/bin/python"], ids=["none", "its base", "its own"])
+def test_an_environment_is_kept_unless_another_interpreter_is_named(checkout: Path, python: str) -> None:
+    assert make(checkout, "--question", "install", "tools", f"PYTHON={python}").returncode == 0
+
+
+def test_an_environment_of_another_interpreter_is_replaced(checkout: Path) -> None:
+    write_interpreter(checkout / ".venv/bin/python", "echo another build")
+    write_interpreter(checkout / "python", WITHOUT_PIP)
+
+    done = make(checkout, "install", "PYTHON=./python")
+
+    assert done.returncode == 0, done.stderr
+    assert "replacing .venv" in done.stdout
+    assert (checkout / ".venv/bin/python").samefile(PYTHON)
+    assert not (checkout / ".venv/.tools").exists()
+
+
+def test_an_environment_whose_interpreter_no_longer_runs_is_out_of_date(checkout: Path) -> None:
+    write_interpreter(checkout / ".venv/bin/python", "exit 127")
+
+    assert make(checkout, "--question", "tools").returncode == 1
+
+
+@pytest.mark.parametrize(("python", "cause"), [("pyhton3", "pyhton3 was not found"), ("false", "3.11 or newer")])
+def test_an_unusable_interpreter_is_refused_and_the_environment_stays(checkout: Path, python: str, cause: str) -> None:
+    done = make(checkout, "tools", f"PYTHON={python}")
+
+    assert done.returncode != 0
+    assert cause in done.stderr
+    assert (checkout / ".venv/.tools").exists()

@@ -1,0 +1,141 @@
+"""Clients that borrow accounts of a PostgreSQL through all nodes: they try them, prolong some, and give most of them back."""
+
+import asyncio
+import random
+import time
+from typing import Any, Final
+
+import asyncpg
+
+from tests.e2e.processes.ledger import Ledger, Loan
+from tests.e2e.processes.load import ANSWER_SECONDS_MAX, Connection, NotSent, Place, Unanswered
+
+MOUNT: Final = "database"
+BRIEF: Final = "brief"
+LASTING: Final = "lasting"
+TTLS: Final = {BRIEF: 5, LASTING: 3600}
+"""The roles that clients ask for, and how many seconds their leases live."""
+PAUSE_SECONDS_MAX: Final = 0.3
+LOGIN_SECONDS_MAX: Final = 10.0
+KEPT_SHARE: Final = 0.05
+"""How many of the lasting credentials nobody gives back before the run ends."""
+RENEWED_SHARE: Final = 0.4
+AWAITED_SHARE: Final = 0.5
+"""How many revocations wait until the account is gone."""
+FAILED: Final = "failed to revoke entry"
+"""What those hear if that does not work at once; it is tried again."""
+
+
+async def connected(port: int, user: str, password: str) -> Any:
+    """Open a connection to the database.
+
+    Raises:
+        asyncpg.InvalidAuthorizationSpecificationError: it does not accept this login.
+        OSError, TimeoutError, asyncpg.PostgresError, asyncpg.InterfaceError: it does not answer.
+    """
+    return await asyncpg.connect(
+        host="127.0.0.1", port=port, user=user, password=password, database="postgres", ssl=False,
+        timeout=LOGIN_SECONDS_MAX,
+    )  # fmt: skip
+
+
+class Borrower:
+    """One client: one loan after the other.
+
+    Args:
+        places: the nodes; it asks any of them.
+        token: that may do everything.
+        database_port: of the PostgreSQL.
+        ledger: hears of every loan.
+        chooser: for what the client chooses.
+    """
+
+    def __init__(
+        self, places: list[Place], token: str, database_port: int, ledger: Ledger, chooser: random.Random
+    ) -> None:
+        self._places, self._token, self._database_port = places, token, database_port
+        self._ledger, self._chooser = ledger, chooser
+        self._connection = Connection()
+
+    async def run(self, ends: asyncio.Event) -> None:
+        """Borrow until the round ends."""
+        while not ends.is_set():
+            await asyncio.sleep(self._chooser.uniform(0, PAUSE_SECONDS_MAX))
+            role = self._chooser.choice(list(TTLS))
+            lent = await self._borrow(role)
+            if lent is None:
+                continue
+            loan, password = lent
+            await self._try(loan, password)
+            if self._chooser.random() < RENEWED_SHARE:
+                await self._renew(loan, TTLS[role])
+            if role == LASTING and self._chooser.random() > KEPT_SHARE:
+                await self._give_back(loan)
+        await self._connection.close()
+
+    async def _borrow(self, role: str) -> tuple[Loan, str] | None:
+        """Ask for credentials; return them with their password."""
+        asked_at = time.time()
+        status, answer = await self._ask("borrow", "GET", f"{MOUNT}/creds/{role}")
+        if status != 200:
+            return None
+        seconds = answer["lease_duration"]
+        # The lease begins between request and answer.
+        loan = Loan(answer["lease_id"], answer["data"]["username"], asked_at + seconds, time.time() + seconds)
+        self._ledger.lent(loan)
+        return loan, answer["data"]["password"]
+
+    async def _try(self, loan: Loan, password: str) -> None:
+        """Log in at the database; if it is away, again until the lease is over or the answer known."""
+        while time.time() < loan.lives_until:
+            try:
+                connection = await connected(self._database_port, loan.username, password)
+            except asyncpg.InvalidAuthorizationSpecificationError as error:
+                if time.time() < loan.lives_until:
+                    self._ledger.complaints.append(f"the credentials of {loan.username} do not work: {error}")
+                return
+            except (OSError, TimeoutError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError):
+                await asyncio.sleep(self._chooser.uniform(0, PAUSE_SECONDS_MAX))
+            else:
+                connection.terminate()
+                self._ledger.answers["log in: works"] += 1
+                return
+        self._ledger.answers["log in: the database was away"] += 1
+
+    async def _renew(self, loan: Loan, seconds: int) -> None:
+        asked_at = time.time()
+        before, loan.ends_at = loan.ends_at, max(loan.ends_at, asked_at + ANSWER_SECONDS_MAX + seconds)
+        status, answer = await self._ask("renew", "PUT", "sys/leases/renew", {"lease_id": loan.lease_id})
+        if status == 200:
+            loan.lives_until = asked_at + answer["lease_duration"]
+            loan.ends_at = time.time() + answer["lease_duration"]
+        elif status == 400:
+            loan.ends_at = before
+            if time.time() < loan.lives_until:
+                self._ledger.complaints.append(f"the lease of {loan.username} cannot be renewed: {answer}")
+
+    async def _give_back(self, loan: Loan) -> None:
+        """Revoke a lease; whoever waits for the account to be gone hears that the database is away."""
+        lived_until, loan.lives_until = loan.lives_until, 0.0
+        fields = {"lease_id": loan.lease_id, "sync": self._chooser.random() < AWAITED_SHARE}
+        status, answer = await self._ask("revoke", "PUT", "sys/leases/revoke", fields)
+        if status in (202, 204) or (status == 400 and FAILED in str(answer)):
+            loan.ends_at = min(loan.ends_at, time.time())
+        elif status == 400 and time.time() < lived_until:
+            self._ledger.complaints.append(f"the lease of {loan.username} cannot be revoked: {answer}")
+
+    async def _ask(self, kind: str, method: str, path: str, fields: Any = None) -> tuple[int, Any]:
+        """Ask any node; status 0 means that nobody answered."""
+        await self._connection.go_to(self._chooser.choice(self._places))
+        try:
+            status, answer = await self._connection.request(method, path, fields, self._token)
+        except NotSent:
+            self._ledger.answers[f"{kind}: not sent"] += 1
+            return 0, None
+        except Unanswered:
+            self._ledger.answers[f"{kind}: unanswered"] += 1
+            return 0, None
+        self._ledger.answers[f"{kind}: {status}"] += 1
+        if status not in (200, 202, 204, 400, 503) or (kind == "borrow" and status == 400):
+            self._ledger.complaints.append(f"a request to {kind} was answered {status}: {answer}")
+        return status, answer

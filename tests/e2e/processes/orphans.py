@@ -1,0 +1,334 @@
+"""No account without a lease, and no lease without an account, whatever dies: rounds of faults on real nodes and a real
+PostgreSQL.
+
+In each round clients borrow accounts through all nodes (`borrowers.py`), while the leader is killed, frozen or cut off, and
+the database stops, crashes and starts. Then all is mended, and what the database holds is compared with the leases
+(`ledger.py`). All rounds leave some leases behind; at the end they are revoked, and no account may be left.
+
+What happens in a round depends on its seed alone: `planned` decides, `Orphans` does it.
+"""
+
+import asyncio
+import contextlib
+import random
+import signal
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator
+from enum import StrEnum
+from pathlib import Path
+from typing import Any, Final
+
+import asyncpg
+from msgspec import Struct
+
+from tests.e2e.processes.borrowers import MOUNT, TTLS, Borrower, connected
+from tests.e2e.processes.ledger import GRACE_SECONDS, OUTLIVED_SECONDS_MAX, Ledger
+from tests.e2e.processes.load import CLIENTS, places_of
+from tests.e2e.processes.nodes import Cluster, Node
+from tests.e2e.processes.wires import Wires, both_ways
+from tests.support.servers import PostgresServer, postgres_server
+
+NAMES: Final = ("a", "b", "c")
+CREATION: Final = """CREATE ROLE "{{name}}" LOGIN PASSWORD '{{password}}' VALID UNTIL '{{expiration}}';"""
+ACCOUNTS: Final = "SELECT rolname, extract(epoch FROM rolvaliduntil)::float8 FROM pg_roles WHERE rolname LIKE 'v-%'"
+LOOK_SECONDS: Final = 0.25
+"""How often the accounts are looked at."""
+HANGING_SECONDS: Final = 1.0
+"""A database that takes longer for an answer counts as away until then."""
+LONG_SECONDS: Final = 14.0
+"""Longer than anybody waits for an answer of the database."""
+LONG_ROUNDS: Final = 10
+"""In one of so many rounds the leader is frozen for that long, or the database hangs."""
+
+
+class Loss(StrEnum):
+    """How a round loses the leader."""
+
+    KILL = "kill"
+    FREEZE = "freeze"
+    CUT_OFF = "cut off"
+
+
+class Outage(StrEnum):
+    """How a round loses the database."""
+
+    NONE = "none"
+    STOP = "stop"
+    CRASH = "crash"
+    HANG = "hang"
+
+
+class Plan(Struct, frozen=True):
+    """What happens in a round; moments are seconds from its begin."""
+
+    loss: Loss
+    lost_at: float
+    found_at: float
+    outage: Outage
+    down_at: float
+    up_at: float
+
+
+class Round(Struct, frozen=True):
+    """One round: its plan, and how leases and accounts differed at its end."""
+
+    number: int
+    plan: Plan
+    differences: list[str]
+
+
+def planned(seed: int, number: int) -> Plan:
+    """Return what happens in a round. Each kind of loss comes in its turn, and so does a database that stays up."""
+    chooser = random.Random(f"{seed}/{number}")
+    loss = list(Loss)[(seed + number) % len(Loss)]
+    lost_at, down_at = chooser.uniform(0.2, 1.5), chooser.uniform(0.2, 2.5)
+    outage = chooser.choice(list(Outage))
+    away_seconds, down_seconds = chooser.uniform(0.5, 2.5), chooser.uniform(0.1, 2.0)
+    if number % LONG_ROUNDS == LONG_ROUNDS - 1:
+        if number // LONG_ROUNDS % 2:
+            loss, away_seconds = Loss.FREEZE, LONG_SECONDS
+        else:
+            outage, down_seconds = Outage.HANG, LONG_SECONDS
+    return Plan(loss, lost_at, lost_at + away_seconds, outage, down_at, down_at + down_seconds)
+
+
+class Watch:
+    """Looks at the accounts of the database again and again.
+
+    Attributes:
+        accounts: until when the database accepts the password of each.
+        up_since: the database has answered since then; infinite while it does not.
+    """
+
+    def __init__(self, server: PostgresServer, ledger: Ledger) -> None:
+        self.accounts: dict[str, float] = {}
+        self.up_since = float("inf")
+        self._server, self._ledger = server, ledger
+        self._connection: Any = None
+        self._turn = asyncio.Lock()
+
+    async def run(self) -> None:
+        """Look until cancelled."""
+        while True:
+            await self.look()
+            await asyncio.sleep(LOOK_SECONDS)
+
+    async def look(self) -> bool:
+        """Look once; False if the database does not answer."""
+        async with self._turn:
+            asked_at = time.time()
+            try:
+                if self._connection is None or self._connection.is_closed():
+                    self._connection = await connected(self._server.port, *self._server.ADMIN)
+                rows = await self._connection.fetch(ACCOUNTS)
+            except (OSError, TimeoutError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError):
+                self.up_since = float("inf")
+                self.close()
+                return False
+            has_hung = time.time() - asked_at > HANGING_SECONDS
+            self.accounts = dict(map(tuple, rows))
+            self.up_since = time.time() if has_hung else min(self.up_since, asked_at)
+            self._ledger.look(self.accounts, asked_at, self.up_since)
+            return True
+
+    def close(self) -> None:
+        """Close the connection."""
+        if self._connection is not None:
+            self._connection.terminate()
+        self._connection = None
+
+
+class Orphans:
+    """A cluster and a database under faults."""
+
+    def __init__(self, cluster: Cluster, server: PostgresServer, wires: Wires, seed: int) -> None:
+        self.ledger = Ledger()
+        self.rounds: list[Round] = []
+        self._cluster, self._server, self._wires, self._seed = cluster, server, wires, seed
+        self._watch = Watch(server, self.ledger)
+        self._places = places_of(cluster.nodes)
+
+    async def play(self, rounds: int, say: Callable[[str], None]) -> None:
+        """Play rounds, then revoke what is left; ends at the first round in which something was wrong."""
+        watching = asyncio.create_task(self._watch.run())
+        for number in range(rounds):
+            plan = planned(self._seed, number)
+            await self._play_round(number, plan)
+            self.rounds.append(Round(number, plan, await self._compared()))
+            say(
+                f"round {number}: {described(plan)}: {len(self._watch.accounts)} accounts at the end, "
+                f"outlived {self.ledger.outlived_seconds:.1f} s so far"
+            )
+            if self.complaints:
+                break
+        else:
+            await self._end()
+        watching.cancel()
+        await asyncio.wait([watching])
+        self._watch.close()
+
+    async def _play_round(self, number: int, plan: Plan) -> None:
+        ends = asyncio.Event()
+        clients = [
+            Borrower(
+                self._places, self._cluster.token, self._server.port, self.ledger,
+                random.Random(f"{self._seed}/{number}/{client}"),
+            )
+            for client in range(CLIENTS)
+        ]  # fmt: skip
+        async with asyncio.TaskGroup() as group:
+            for client in clients:
+                group.create_task(client.run(ends))
+            try:
+                await asyncio.to_thread(self._harm, plan)
+            finally:
+                ends.set()
+        await asyncio.to_thread(self._cluster.wait_whole)
+
+    @property
+    def complaints(self) -> list[str]:
+        """Everything that was wrong."""
+        return [*self.ledger.complaints, *(each for played in self.rounds for each in played.differences)]
+
+    def report(self) -> str:
+        """Return what happened, for people."""
+        answers = ", ".join(f"{count} times {answer}" for answer, count in sorted(self.ledger.answers.items()))
+        losses = Counter(each.plan.loss.value for each in self.rounds)
+        outages = Counter(each.plan.outage.value for each in self.rounds)
+        lines = [
+            f"{len(self.rounds)} rounds; leaders: {dict(losses)}; database: {dict(outages)}",
+            answers,
+            f"an account outlived its lease by {self.ledger.outlived_seconds:.1f} s at most while the database was up",
+            *(f"WRONG: {complaint}" for complaint in self.complaints),
+            f"{len(self.complaints)} complaints" if self.complaints else "no orphans",
+        ]
+        return "\n".join(lines)
+
+    # -- faults --
+
+    def _harm(self, plan: Plan) -> None:
+        """Do what is planned, each thing at its moment."""
+        leader = self._cluster.leader()
+        actions: list[tuple[float, Callable[[], None]]] = [
+            (plan.lost_at, lambda: self._lose(leader, plan.loss)),
+            (plan.found_at, lambda: self._find(leader, plan.loss)),
+        ]
+        if plan.outage is not Outage.NONE:
+            actions += [
+                (plan.down_at, lambda: self._take_down(plan.outage)),
+                (plan.up_at, lambda: self._bring_up(plan.outage)),
+            ]
+        began_at = time.monotonic()
+        for moment, action in sorted(actions, key=lambda each: each[0]):
+            time.sleep(max(0.0, began_at + moment - time.monotonic()))  # the plan says when
+            action()
+
+    def _lose(self, leader: Node, loss: Loss) -> None:
+        if loss is Loss.KILL:
+            leader.end(signal.SIGKILL)
+        elif loss is Loss.FREEZE:
+            leader.send(signal.SIGSTOP)
+        else:
+            self._wires.cut(*both_ways(leader.name, *(name for name in NAMES if name != leader.name)))
+
+    def _find(self, leader: Node, loss: Loss) -> None:
+        if loss is Loss.KILL:
+            leader.start()
+            self._cluster.unseal(leader)
+        elif loss is Loss.FREEZE:
+            leader.send(signal.SIGCONT)
+        else:
+            self._wires.heal()
+
+    def _take_down(self, outage: Outage) -> None:
+        if outage is Outage.HANG:
+            self._server.freeze()
+        else:
+            self._server.stop(signal.SIGINT if outage is Outage.STOP else signal.SIGQUIT)
+
+    def _bring_up(self, outage: Outage) -> None:
+        if outage is Outage.HANG:
+            self._server.thaw()
+        else:
+            self._server.resume()
+
+    # -- the judgement --
+
+    async def _compared(self) -> list[str]:
+        """Compare leases with accounts until they agree, and return how they differ if they do not in time."""
+        ends_at = time.time() + OUTLIVED_SECONDS_MAX + GRACE_SECONDS
+        while True:
+            now = time.time()
+            is_up = await self._watch.look()
+            leases = await asyncio.to_thread(self._leases)
+            differences = self.ledger.differences(leases, self._watch.accounts.keys(), now) if is_up else ["it is away"]
+            if not differences:
+                self.ledger.forget(leases)
+                return []
+            if time.time() > ends_at:
+                return differences
+            await asyncio.sleep(LOOK_SECONDS)
+
+    def _leases(self) -> set[str]:
+        found: set[str] = set()
+        for role in TTLS:
+            path = f"{MOUNT}/creds/{role}"
+            leader = self._cluster.leader()
+            status, answer = leader.request("GET", f"sys/leases/lookup/{path}?list=true", token=self._cluster.token)
+            assert status in (200, 404), answer
+            found |= {f"{path}/{name}" for name in answer["data"]["keys"]} if status == 200 else set()
+        return found
+
+    async def _end(self) -> None:
+        """Revoke all leases; no account may be left."""
+        for loan in self.ledger.loans.values():
+            loan.lives_until = 0.0
+        request = self._cluster.leader().request
+        path = f"sys/leases/revoke-prefix/{MOUNT}"
+        status, answer = await asyncio.to_thread(request, "PUT", path, {}, self._cluster.token, 60)
+        assert status in (202, 204), answer  # 202: the revocation of many leases continues after the answer
+        self.ledger.complaints += await self._compared()
+        self.ledger.complaints += [f"{name} is left at the end" for name in self._watch.accounts]
+
+
+def described(plan: Plan) -> str:
+    """Return a plan in words."""
+    text = f"{plan.loss} the leader from {plan.lost_at:.1f} to {plan.found_at:.1f} s"
+    if plan.outage is Outage.NONE:
+        return f"{text}; the database stays up"
+    return f"{text}; {plan.outage} the database from {plan.down_at:.1f} to {plan.up_at:.1f} s"
+
+
+@contextlib.contextmanager
+def lending(folder: Path, seed: int) -> Iterator[Orphans]:
+    """Yield a cluster that lends accounts of a PostgreSQL, and end both."""
+    with postgres_server() as server, Wires(NAMES) as wires, contextlib.ExitStack() as stack:
+        cluster = Cluster(folder)
+        cluster.nodes = [Node(folder, name, known_port=wires.ports[name]) for name in NAMES]
+        wires.connect(cluster.nodes)
+        stack.callback(cluster.stop)
+        cluster.start()
+        _configure(cluster, server)
+        yield Orphans(cluster, server, wires, seed)
+
+
+def _configure(cluster: Cluster, server: PostgresServer) -> None:
+    connection = {
+        "plugin_name": "postgresql-database-plugin",
+        "connection_url": server.url(),
+        "username": server.ADMIN[0],
+        "password": server.ADMIN[1],
+        "allowed_roles": "*",
+    }
+    settings: list[tuple[str, dict[str, Any]]] = [
+        (f"sys/mounts/{MOUNT}", {"type": "database"}),
+        (f"{MOUNT}/config/pg", connection),
+    ]
+    for role, seconds in TTLS.items():
+        fields = {"db_name": "pg", "creation_statements": CREATION, "default_ttl": seconds, "max_ttl": 24 * 3600}
+        settings.append((f"{MOUNT}/roles/{role}", fields))
+    leader = cluster.leader()
+    for path, body in settings:
+        status, answer = leader.request("POST", path, body, cluster.token)
+        assert status in (200, 204), answer

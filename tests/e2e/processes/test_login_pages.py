@@ -1,0 +1,125 @@
+"""The shell blocks of the pages about logins, typed in their order, with local providers in the place of example.com."""
+
+import re
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from urllib.parse import urlencode
+
+import pytest
+
+from tests.e2e.processes.nodes import conclave, environment, free_ports, wait_until
+from tests.support.certificates import CA, LOOPBACK, issue
+from tests.support.identity_provider import IdentityProvider
+from tests.support.kubernetes_cluster import Cluster
+from tests.support.outside import Answer, Asked, outside_server
+from tests.support.radius_server import SECRET, radius_server
+from tests.support.slapd import ADMIN, BASE, slapd_server
+
+DOCS = Path(__file__).resolve().parents[3] / "docs"
+ROOT = issue("CN=Root", None, CA)
+BROWSER = f"{sys.executable} -c 'import sys, urllib.request as web; web.urlopen(sys.argv[1]).read()' %s &"
+
+
+class Shell:
+    """An administrator's shell for a server with TLS."""
+
+    def __init__(self, folder: Path, address: str) -> None:
+        self._folder = folder
+        self._settings = {"VAULT_ADDR": f"https://{address}", "VAULT_TOKEN": "root", "VAULT_CACERT": "vault-ca.pem"}
+
+    def run(self, page: str, files: dict[str, str], replacements: dict[str, str], **variables: str) -> str:
+        """Return the output of a page's commands."""
+        script = "".join(re.findall(r"^```sh\n(.*?)^```", (DOCS / page).read_text("utf-8"), re.DOTALL | re.MULTILINE))
+        for name, text in files.items():
+            (self._folder / name).write_text(text)
+        for example, local in replacements.items():
+            assert example in script
+            script = script.replace(example, local)
+        env = environment(self._folder, **self._settings, **variables)
+        done = subprocess.run(["bash", "-euc", script], capture_output=True, check=False, cwd=self._folder, env=env)
+        assert done.returncode == 0, (done.stdout + done.stderr).decode()
+        return done.stdout.decode()
+
+
+@pytest.fixture(scope="module")
+def shell(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shell]:
+    folder, address = tmp_path_factory.mktemp("pages"), f"127.0.0.1:{free_ports(1)[0]}"
+    flags = "-dev-tls", f"-dev-tls-cert-dir={folder}", "-dev-root-token-id=root", f"-dev-listen-address={address}"
+    log = folder / "log"
+    with (
+        log.open("wb") as opened,
+        subprocess.Popen(conclave("server", *flags), stdout=opened, stderr=opened, env=environment(folder)) as server,
+    ):
+        try:
+            wait_until(lambda: "server started!" in log.read_text(), "the server has started")
+            yield Shell(folder, address)
+        finally:
+            server.terminate()
+
+
+def policies_of_logins(output: str) -> list[list[str]]:
+    return [re.findall(r"\w+", names) for names in re.findall(r"^policies +(.*)", output, re.MULTILINE)]
+
+
+def test_single_sign_on(shell: Shell) -> None:
+    provider, own = IdentityProvider(int(time.time())), issue("CN=slapd", ROOT, LOOPBACK)
+    provider.user["groups"] = ["devs"]
+
+    def answer(asked: Asked) -> Answer:
+        if asked.path != "/authorization":
+            return provider.answer(asked)
+        query = provider.visit(f"?{urlencode(asked.query)}")
+        return 302, None, {"Location": f"{asked.query['redirect_uri']}?{urlencode(query)}"}
+
+    with outside_server(answer) as web, slapd_server((own.pem, own.key_pem)) as slapd, radius_server() as radius:
+        provider.address = web.address
+        slapd.add_group("ops", slapd.add_person("alice", uid=["alice"]))
+        output = shell.run(
+            "single-sign-on.md",
+            {"token.jwt": provider.token(aud="conclave", repository="example/shop"), "directory-ca.pem": ROOT.pem},
+            {
+                "https://idp.example.com": web.address,
+                "ldap.example.com": f"127.0.0.1:{slapd.secure_port}",
+                "dc=example,dc=com": BASE,
+                "radius.example.com": f"127.0.0.1 port={radius.config['port']}",
+                "-method=oidc": "-method=oidc port=0",
+                "-method=radius": "-method=radius password=alice-0",
+            },
+            BROWSER=BROWSER,
+            CLIENT_ID="app",
+            CLIENT_SECRET="app-secret",
+            READER_DN=ADMIN[0],
+            READER_PASSWORD=ADMIN[1],
+            VAULT_LDAP_PASSWORD="alice-0",
+            RADIUS_SECRET=SECRET,
+        )
+
+    expected = [["develop", "staff"], ["deploy"], ["operate"], ["network"]]
+    assert policies_of_logins(output) == [["default", *names] for names in expected]
+
+
+def test_let_pods_log_in(shell: Shell) -> None:
+    cluster, now = Cluster(), int(time.time())
+    files = {"ca.crt": ROOT.pem, "reviewer.jwt": "reviewer\n", "token": cluster.token(iat=now, exp=now + 3600)}
+    with outside_server(cluster.answer) as api:
+        local = {
+            "https://kubernetes.example.com:6443": api.address,
+            "/var/run/secrets/kubernetes.io/serviceaccount/": "",
+        }
+
+        output = shell.run("pods.md", files, local)
+
+    assert "correct-horse" in output
+    assert policies_of_logins(output) == [["default", "shop"]]
+
+
+def test_log_in_with_a_certificate(shell: Shell) -> None:
+    web = issue("CN=web-1", ROOT)
+    files = {"clients-ca.pem": ROOT.pem, "web.pem": web.pem, "web.key": web.key_pem}
+
+    output = shell.run("certificate-logins.md", files | {"clients.crl": ROOT.revocation_list(web).decode()}, {})
+
+    assert policies_of_logins(output) == [["default", "web"]]

@@ -1,0 +1,181 @@
+"""The shell blocks of "Set up a production cluster", typed as a reader would, on three machines that are folders of this one.
+
+Only this is replaced on the page:
+
+| on the page | here |
+|---|---|
+| `/etc`, `/opt`, `/usr`, `/var` | folders of each machine's own |
+| 10.0.0.1 to 10.0.0.3; ports 8200, 8201 | 127.0.0.1 to 127.0.0.3; free ports |
+| `NODE=1` | the machine's number, as the page asks for |
+| `python3 -m venv`, `pip` | the package that is being tested; test_packages.py installs a real one |
+| `useradd`, `chown`, `scp`, `systemctl` | scripts that do for such a folder what these do for a machine |
+
+`make test-setup` follows the page on three containers with a real systemd.
+"""
+
+import contextlib
+import os
+import re
+import shutil
+import signal
+import socket
+import subprocess
+import sys
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Protocol, TypeAlias
+
+import pytest
+
+from tests.e2e.processes.nodes import environment, free_ports, wait_until
+
+ROOT = Path(__file__).resolve().parents[3]
+PAGE = ROOT / "docs" / "setup.md"
+TERMINAL = "import os, pty, sys; sys.exit(os.waitstatus_to_exitcode(pty.spawn(sys.argv[1:])))"
+PASSWORD = "correct horse"
+Typed: TypeAlias = Mapping[str, Sequence[str]]
+SYSTEMCTL = """\
+[ "$1" = enable ] || exit 0
+trap '' HUP  # the terminal may be gone before the server has a session of its own
+command=$(sed -n 's#^ExecStart=#{root}#p' {root}/etc/systemd/system/conclave.service | sed 's#=/etc#={root}/etc#')
+setsid $command </dev/null >>{root}/journal 2>&1 &
+echo $! >{root}/pid
+"""
+SCP = """\
+number=$(expr "$2" : 'root@127.0.0.\\([123]\\):')
+cp "$1" "$(echo "${{2#*:}}" | sed "s#{root}#{folder}/$number#")"
+"""
+
+
+def converse(
+    command: Sequence[str], typed: Typed, *, env: Mapping[str, str] | None = None, cwd: Path | None = None
+) -> tuple[int, str]:
+    """Run a command at a terminal, answer what it asks for, and return its exit code and what it showed.
+
+    Args:
+        typed: answers by the beginning of their question; each is given once, the last one again and again.
+    """
+    answers = {question: list(each) for question, each in typed.items()}
+    shown, answered = "", 0
+    terminal = subprocess.Popen(
+        [sys.executable, "-c", TERMINAL, *command], stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=env, cwd=cwd
+    )
+    assert terminal.stdin is not None
+    assert terminal.stdout is not None
+    with terminal:
+        while part := os.read(terminal.stdout.fileno(), 65536):
+            shown += part.decode()
+            for question, left in answers.items():
+                if re.search(rf"{question}[^\n]*: $", shown[answered:]):
+                    answered = len(shown)
+                    terminal.stdin.write((left.pop(0) if len(left) > 1 else left[0]).encode() + b"\n")
+                    terminal.stdin.flush()
+    return terminal.returncode, shown
+
+
+class Reader(Protocol):
+    """Somebody at the terminal of one machine, who types what the page says."""
+
+    def type(self, block: str, typed: Typed) -> str:
+        """Type a block, and return what was shown; see `converse`."""
+
+
+class Machine:
+    """One of three: a folder that stands for its file system, with a shell."""
+
+    def __init__(self, folder: Path, number: int, ports: list[int]) -> None:
+        self.number, self.ports = number, ports
+        self.root = folder / str(number)
+        commands = self.root / "usr" / "local" / "bin"
+        for made in ("home", "etc/systemd/system", "opt/conclave/bin", "opt/conclave/share/conclave", "usr/local/bin"):
+            (self.root / made).mkdir(parents=True)
+        for name, text in {"systemctl": SYSTEMCTL, "scp": SCP, "useradd": "", "chown": "", "python3": ""}.items():
+            self._script(commands / name, text.format(root=self.root, folder=folder))
+        self._script(self.root / "opt/conclave/bin/pip", "")
+        self._script(self.root / "opt/conclave/bin/conclave", f'exec {sys.executable} -W error -m conclave "$@"\n')
+        shutil.copy(ROOT / "deploy/systemd/conclave.service", self.root / "opt/conclave/share/conclave")
+        self._environment = environment(self.root / "home", BASH_ENV=str(self.root / "exported"))
+        self._environment["PATH"] = f"{commands}:{os.environ['PATH']}"
+
+    @staticmethod
+    def _script(file: Path, text: str) -> None:
+        file.write_text(f"#!/bin/sh\n{text}")
+        file.chmod(0o755)
+
+    def translate(self, block: str) -> str:
+        """Replace what the table above lists."""
+        block = re.sub(r"(?<![\w/.~])/(etc|opt|usr|var)/", rf"{self.root}/\1/", block)
+        block = block.replace("NODE=1", f"NODE={self.number}").replace("10.0.0.", "127.0.0.")
+        return block.replace(":8200", f":{self.ports[0]}").replace(":8201", f":{self.ports[1]}")
+
+    def type(self, block: str, typed: Typed) -> str:
+        """Run a block as it stands on the page, but for the table above."""
+        file = self.root / "block"
+        file.write_text(f"set -e\n{self.translate(block)}\nexport -p >{self.root}/exported\n")
+        code, shown = converse(["bash", str(file)], typed, env=self._environment, cwd=self.root / "home")
+        assert code == 0, f"{block}\n{shown}\n{self.journal()}"
+        if "systemctl enable" in block:  # which returns when the server serves
+            wait_until(self.is_listening, f"{self.number} serves")
+        return shown
+
+    def journal(self) -> str:
+        file = self.root / "journal"
+        return file.read_text() if file.exists() else ""
+
+    def is_listening(self) -> bool:
+        with socket.socket() as probe:
+            return probe.connect_ex((f"127.0.0.{self.number}", self.ports[0])) == 0
+
+    def stop(self) -> None:
+        pid = self.root / "pid"
+        if pid.exists():
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(int(pid.read_text()), signal.SIGKILL)
+
+
+@pytest.fixture
+def machines(tmp_path: Path) -> Iterator[list[Machine]]:
+    ports = free_ports(2)
+    made = [Machine(tmp_path, number, ports) for number in (1, 2, 3)]
+    yield made
+    for machine in made:
+        machine.stop()
+
+
+def follow(machines: Sequence[Reader]) -> None:
+    """Do what the page says, on three machines, and check what it promises."""
+    first, *others = machines
+    blocks = iter(re.findall(r"^```sh\n(.*?)^```", PAGE.read_text(encoding="utf-8"), re.DOTALL | re.MULTILINE))
+
+    def on(chosen: Sequence[Reader], **typed: list[str]) -> str:
+        block = next(blocks)
+        return "".join(machine.type(block, typed) for machine in chosen)
+
+    on(machines)  # install
+    on([first])  # certificates
+    on(machines)  # the machine's number
+    on(machines)  # configuration
+    on(machines)  # start
+    on(machines)  # the client's settings
+    made = on([first])  # init
+    shares = re.findall(r"Unseal Key \d: (\S+)", made)
+    (root,) = re.findall(r"Initial Root Token: (\S+)", made)
+    on([first], Unseal=shares[:3])
+    on(others, Unseal=shares[1:4])
+    on([first], Token=[root])
+    on([first], New=[PASSWORD])
+    on([first], Password=[PASSWORD])
+    secret = on([first])
+    checked = on([first])
+
+    assert next(blocks, None) is None
+    assert "role_id" in secret
+    assert "secret_id" in secret
+    assert len(re.findall(r"^node-\d .* true\s*$", checked, re.MULTILINE)) == 3, checked
+    assert re.search(r"^Healthy: +true", checked, re.MULTILINE), checked
+    assert '"type":"response"' in checked
+    assert root not in checked
+
+
+def test_the_page_sets_up_a_cluster_as_it_stands(machines: list[Machine]) -> None:
+    follow(machines)

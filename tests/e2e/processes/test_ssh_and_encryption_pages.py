@@ -1,0 +1,98 @@
+"""The shell blocks of the pages about SSH and encrypted columns, typed in their order, with a real sshd and PostgreSQL."""
+
+import getpass
+import os
+import re
+import shutil
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.processes.nodes import Cluster, Node, environment
+from tests.support.servers import postgres_server
+
+DOCS = Path(__file__).resolve().parents[3] / "docs"
+SSHD_CONFIG = """\
+Include {home}/etc/sshd_config.d/*.conf
+HostKey {home}/etc/ssh_host_ed25519_key
+AuthorizedKeysFile none
+AuthenticationMethods publickey
+UsePAM no
+StrictModes no
+"""
+SSH_CONFIG = """\
+ProxyCommand /usr/sbin/sshd -i -e -f {home}/etc/sshd_config
+IdentityFile {home}/.ssh/id_ed25519
+IdentityAgent none
+UserKnownHostsFile {home}/.ssh/known_hosts
+StrictHostKeyChecking yes
+BatchMode yes
+"""
+"""Each connection talks to its own sshd through a pipe, whatever the name of the host."""
+
+
+@pytest.fixture
+def variables(tmp_path: Path) -> Iterator[dict[str, str]]:
+    """Yield the environment of a shell whose client asks a new node."""
+    cluster = Cluster(tmp_path)
+    node = Node(tmp_path, "a")
+    cluster.nodes = [node]
+    try:
+        node.start()
+        cluster.initialize()
+        yield environment(tmp_path, VAULT_ADDR=node.address, VAULT_TOKEN=cluster.token)
+    finally:
+        cluster.stop()
+
+
+def commands_of(page: str) -> str:
+    return "".join(
+        re.findall(r"^```sh\n(.*?)^```", (DOCS / page).read_text(encoding="utf-8"), re.DOTALL | re.MULTILINE)
+    )
+
+
+def typed(script: str, variables: dict[str, str]) -> list[str]:
+    words = ["bash", "-euo", "pipefail", "-c", script]
+    done = subprocess.run(
+        words, input="", capture_output=True, text=True, check=False, env=variables, cwd=variables["HOME"]
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout.splitlines()
+
+
+def set_up_openssh(home: Path) -> None:
+    for folder in ("etc/sshd_config.d", ".ssh", "bin"):
+        (home / folder).mkdir(parents=True)
+    for key in ("etc/ssh_host_ed25519_key", ".ssh/id_ed25519"):
+        subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", home / key], check=True)
+    (home / "etc/sshd_config").write_text(SSHD_CONFIG.format(home=home))
+    (home / ".ssh/config").write_text(SSH_CONFIG.format(home=home))
+    (home / "bin/ssh").write_text(
+        f'#!/bin/sh\nexec {shutil.which("ssh")} -F {home}/.ssh/config "$@"\n'
+    )  # ssh ignores $HOME
+    (home / "bin/ssh").chmod(0o755)
+    if os.getuid() == 0:
+        Path("/run/sshd").mkdir(mode=0o755, exist_ok=True)  # root's sshd does not start without it
+
+
+def test_the_page_about_ssh_leads_to_logins(variables: dict[str, str], tmp_path: Path) -> None:
+    set_up_openssh(tmp_path)
+    script = commands_of("ssh.md").replace("deploy", getpass.getuser()).replace("/etc/ssh/", f"{tmp_path}/etc/")
+    script = re.sub(r"(?m)^systemctl .*", "", script)
+
+    lines = typed(script, variables | {"PATH": f"{tmp_path}/bin:{variables['PATH']}"})
+
+    assert {"logged in", "logged in again", "logged in with the next issuer", "username     admin"} <= set(lines)
+
+
+def test_the_page_about_encryption_keeps_a_column_readable(variables: dict[str, str]) -> None:
+    with postgres_server() as database:
+        user, password = database.ADMIN
+        access = {"PGHOST": "127.0.0.1", "PGPORT": str(database.port), "PGUSER": user, "PGPASSWORD": password}
+
+        lines = typed(commands_of("encryption.md"), variables | access)
+
+        assert {"card: 4111 1111", "card after the rotation: 4111 1111", "found: 7", "Success!"} <= set(lines)
+        assert database.ask("SELECT left(card, 9) FROM customers") == "vault:v2:"

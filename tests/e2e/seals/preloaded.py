@@ -1,0 +1,16 @@
+"""Imported once by the process that nodes are forked from, so that no node repeats this work."""
+
+import gc
+import importlib
+
+for _name in (
+    "tests.e2e.seals.forked",
+    "conclave.server.main",
+    "conclave.cli.commands.server",
+    "httpx",
+    "httpcore",
+    "anyio._backends._asyncio",
+    *(f"conclave.system.seals.{name}" for name in ("static", "transit", "aws", "azure", "google", "hsm")),
+):
+    importlib.import_module(_name)
+gc.freeze()  # otherwise, each node's first collection copies all pages

@@ -1,0 +1,81 @@
+"""Each configuration is applied, changed and destroyed, on Vault and through a standby of Conclave. The states must agree.
+
+A case uses `var.changed` for the values of the second apply. A line `# ignore: PATTERN` names attributes that may differ.
+"""
+
+import re
+from collections.abc import Iterator
+from fnmatch import fnmatchcase
+from pathlib import Path
+
+import pytest
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
+
+from tests.agent.stand import dev_server
+from tests.e2e.processes.nodes import started
+from tests.e2e.terraform.workspace import Workspace
+from tests.support.certificates import CA, issue
+from tests.support.servers import postgres_server
+from tests.support.slapd import ADMIN, PEOPLE, Slapd
+
+CASES = sorted(Path(__file__).with_name("cases").glob("*.tf"))
+
+
+@pytest.fixture(scope="module")
+def inputs() -> Iterator[dict[str, str]]:
+    """Yield the variables that all cases have: a database, a directory and a certificate."""
+    directory, authority = Slapd(), issue("CN=Authority", None, CA)
+    try:
+        directory.fill()
+        with postgres_server() as postgres:
+            postgres.ask("CREATE ROLE reports LOGIN")
+            yield {
+                "postgres_url": postgres.url(),
+                "postgres_password": postgres.ADMIN[1],
+                "ldap_url": directory.url,
+                "ldap_admin": ADMIN[0],
+                "ldap_password": ADMIN[1],
+                "ldap_people": PEOPLE,
+                "certificate": authority.pem,
+                "private_key": authority.key_pem,
+                "ssh_public_key": authority.key.public_key()
+                .public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH)
+                .decode(),
+            }
+    finally:
+        directory.remove()
+
+
+def play(folder: Path, case: Path, variables: dict[str, str]) -> dict[str, object]:
+    """Return the attributes after both applies."""
+    (folder / "terraform").mkdir()
+    workspace = Workspace(folder / "terraform", case, variables)
+    ignored = re.findall(r"# ignore: (\S+)", case.read_text())
+    found = {
+        f"{step}: {name}": value
+        for step in ("first", "changed")
+        for name, value in workspace.apply(changed=step == "changed").items()
+        if not any(fnmatchcase(name, pattern) for pattern in ignored)
+    }
+    workspace.destroy()
+    return found
+
+
+@pytest.mark.parametrize("case", CASES, ids=lambda path: path.stem)
+def test_terraform_sees_no_difference_from_vault(
+    case: Path, inputs: dict[str, str], tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    folder = tmp_path_factory.mktemp("vault")
+    with dev_server(["vault"], folder) as vault:
+        expected = play(folder, case, inputs | {"address": vault.address, "token": "root"})
+    folder = tmp_path_factory.mktemp("conclave")
+    with started(folder) as cluster:
+        found = play(folder, case, inputs | {"address": cluster.standbys()[0].address, "token": cluster.token})
+
+    differences = [
+        f"{name}: {found.get(name)!r}, Vault has {expected.get(name)!r}"
+        for name in sorted(expected.keys() | found.keys())
+        if found.get(name) != expected.get(name)
+    ]
+    assert not differences, "\n".join(differences)
+    assert {name: value for name, value in found.items() if name.endswith(": planned")} == {}

@@ -1,0 +1,80 @@
+"""Pack a release: `python -m tests.e2e.upgrade.pack COMMIT N` writes `format-N.tar.xz` with its program, data and answers."""
+
+import io
+import shutil
+import subprocess
+import sys
+import tarfile
+import tempfile
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+
+from tests.e2e.processes.nodes import Cluster
+from tests.e2e.upgrade import contents, contents_6
+from tests.e2e.upgrade.released import HERE, PROGRAM, QUESTIONS, SNAPSHOT, Pack, ask, cluster_in, extract
+
+ROOMS: Final = ("conclave", "api", "cli", "cluster", "core", "engines", "methods", "storage", "system")
+
+
+def main(arguments: Sequence[str]) -> int:
+    """Pack the release of a commit as the one of a storage format."""
+    commit, number = arguments
+    folder = Path(tempfile.mkdtemp(prefix="conclave-pack-"))
+    try:
+        _export(commit, folder / PROGRAM)
+        cluster = cluster_in(folder)
+        try:
+            cluster.start()
+            made = _filled(cluster, commit, int(number), folder)
+        finally:
+            cluster.stop()
+        (folder / QUESTIONS).write_bytes(msgspec.json.format(msgspec.json.encode(made)))
+        with tarfile.open(HERE / f"format-{number}.tar.xz", "w:xz", preset=9) as archive:
+            for name in (PROGRAM, QUESTIONS, SNAPSHOT, *(node.data.name for node in cluster.nodes)):
+                archive.add(folder / name, name, filter=_anonymous)
+    finally:
+        shutil.rmtree(folder)
+    return 0
+
+
+def _export(commit: str, folder: Path) -> None:
+    present = subprocess.run(
+        ("git", "ls-tree", "--name-only", commit, *ROOMS), capture_output=True, text=True, check=True
+    )
+    done = subprocess.run(("git", "archive", commit, *present.stdout.split()), capture_output=True, check=True)
+    with tarfile.open(fileobj=io.BytesIO(done.stdout)) as archive:
+        extract(archive, folder)
+
+
+def _filled(cluster: Cluster, commit: str, number: int, folder: Path) -> Pack:
+    first = cluster.nodes[0]
+    tokens = {"": "", "root": cluster.token}
+
+    def do(method: str, path: str, fields: Any = None, token: str = "root", **headers: str) -> Any:
+        status, answer = ask(first, method, path, fields, tokens[token], **headers)
+        assert status in (200, 204), (method, path, status, answer)
+        return answer
+
+    questions = contents.fill(do, tokens) + (contents_6.fill(do, tokens) if number >= 6 else [])
+    for question in questions:
+        if not question.is_asked_once:
+            token = tokens[question.token]
+            question.status, question.answer = ask(first, question.method, question.path, question.fields, token)
+    status, snapshot = ask(first, "GET", "sys/storage/raft/snapshot", token=cluster.token)
+    assert status == 200, snapshot
+    (folder / SNAPSHOT).write_bytes(snapshot)
+    return Pack(commit, cluster.key, tokens, questions)
+
+
+def _anonymous(member: tarfile.TarInfo) -> tarfile.TarInfo:
+    member.uid = member.gid = 0
+    member.uname = member.gname = ""
+    member.mtime = 0
+    return member
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))

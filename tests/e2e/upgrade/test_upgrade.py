@@ -1,0 +1,146 @@
+"""What a release left behind goes on: its cluster is upgraded node by node under load, and its snapshots are restored."""
+
+import http.client
+import random
+import signal
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.processes.chaos import VERSIONS_MAX, Run, Surroundings
+from tests.e2e.processes.load import MOUNT, Load, places_of
+from tests.e2e.processes.nodes import Cluster, Node, conclave, environment, wait_until
+from tests.e2e.upgrade.released import SNAPSHOT, Pack, ask, cluster_in, differences, packs, program_of, unpacked
+
+CLIENTS = 4
+"""Enough to notice a gap; more would make a history that takes long to judge."""
+
+
+def differing(pack: Pack, node: Node, *, last: bool = False) -> list[str]:
+    """Ask a node all questions of a release and return where the answers differ; `last` asks those that can be asked once."""
+    found = []
+    for question in pack.questions:
+        if question.is_asked_once is last:
+            token = pack.tokens[question.token]
+            found += differences(question, *ask(node, question.method, question.path, question.fields, token))
+    return found
+
+
+def let_lead(cluster: Cluster, node: Node) -> None:
+    """Let leadership move until this node has it."""
+
+    def leads() -> bool:
+        leader = cluster.leader()
+        if leader is not node:
+            leader.request("PUT", "sys/step-down", token=cluster.token)
+        return cluster.leader() is node
+
+    wait_until(leads, f"{node.name} leads")
+
+
+def use_a_new_token(cluster: Cluster) -> str:
+    """Create a token, find it on every node by its text and by its accessor, and return it."""
+    auth = ask(cluster.leader(), "POST", "auth/token/create", {"ttl": "1h"}, cluster.token)[1]["auth"]
+    token, named = str(auth["client_token"]), {"accessor": auth["accessor"]}
+    for node in cluster.nodes:
+        assert ask(node, "POST", "auth/token/lookup-accessor", named, token)[0] == 200
+    assert ask(cluster.leader(), "POST", "auth/token/revoke-accessor", named, cluster.token)[0] == 204
+    return token
+
+
+def use_a_namespace(cluster: Cluster) -> None:
+    """Create a namespace with a secret through a standby, and read it on every node with the release's root token."""
+    writes = {"sys/namespaces/first": {}, "first/sys/mounts/kv": {"type": "kv"}, "first/kv/a": {"k": "v"}}
+    for path, fields in writes.items():
+        assert ask(cluster.standbys()[0], "POST", path, fields, cluster.token)[0] in (200, 204)
+    for node in cluster.nodes:
+        assert ask(node, "GET", "first/kv/a", None, cluster.token)[1]["data"] == {"k": "v"}
+
+
+def lose_a_node_and_restart_the_others(cluster: Cluster) -> None:
+    """Stop the first node. Afterwards, no running node has heard from it."""
+    for node in cluster.nodes:
+        node.end(signal.SIGTERM)
+    for node in cluster.nodes[1:]:
+        node.start()
+    for node in cluster.nodes[1:]:
+        cluster.unseal(node)
+
+
+def start_the_release(node: Node, folder: Path) -> subprocess.CompletedProcess[str]:
+    """Run the release's program on the data of a stopped node, until it ends."""
+    command, variables = conclave("server", f"-config={node.config}"), environment(folder, **program_of(folder))
+    return subprocess.run(command, env=variables, capture_output=True, text=True, timeout=60, check=False)
+
+
+@pytest.mark.parametrize("packed", packs(), ids=lambda path: path.name.partition(".")[0])
+def test_a_released_cluster_is_upgraded_node_by_node_under_load(packed: Path, tmp_path: Path) -> None:
+    pack, cluster = unpacked(packed, tmp_path), cluster_in(tmp_path)
+    cluster.key, cluster.token = pack.key, pack.tokens["root"]
+    try:
+        for node in cluster.nodes:
+            node.more_environment = program_of(tmp_path)
+            node.start()
+        for node in cluster.nodes:
+            cluster.unseal(node)
+        keep_all = {"max_versions": VERSIONS_MAX}  # of what the load writes, to be judged
+        assert cluster.leader().request("POST", f"{MOUNT}/config", keep_all, cluster.token)[0] in (200, 204)
+        load = Load(places_of(cluster.nodes), cluster.token, canary="canary-of-an-upgrade", seed=1, clients=CLIENTS)
+        with load:
+            run = Run(cluster, load, None, Surroundings({}, {}, {}), random.Random(1))
+            run.cluster.wait_whole()
+            assert differing(pack, cluster.leader()) == []
+            for node in [*cluster.standbys(), cluster.leader()]:
+                with run.fault("upgrade", node):
+                    assert node.end(signal.SIGTERM) == 0
+                    node.more_environment = {}
+                    run.restart(node)
+                    run.cluster.wait_whole()
+                let_lead(cluster, node)  # by turns an old node follows a new one, and a new one an old one
+                assert [differing(pack, each) for each in cluster.nodes] == [[], [], []]
+                token = use_a_new_token(cluster)
+            assert token.startswith("hvs.A")  # a direct token; the old nodes would have refused one
+            with run.fault("first namespace", cluster.leader()):
+                use_a_namespace(cluster)
+            verdict = run.finish()
+        assert differing(pack, cluster.leader(), last=True) == []
+        lose_a_node_and_restart_the_others(cluster)
+        assert ask(cluster.leader(), "POST", "sys/mounts/pki", {"type": "pki"}, cluster.token)[0] == 204
+        cluster.stop()
+        refusals = [start_the_release(node, tmp_path) for node in cluster.nodes]
+    finally:
+        cluster.stop()
+
+    assert [(each.returncode, "a newer version wrote it" in each.stderr) for each in refusals] == [(1, True)] * 3
+    assert verdict.complaints == []
+    assert [event.failed for event in verdict.events] == [[], [], [], []]
+
+
+def restore(node: Node, snapshot: bytes, token: str) -> tuple[int, bytes]:
+    """Let a snapshot of another vault replace everything."""
+    connection = http.client.HTTPConnection("127.0.0.1", node.api_port, timeout=20)
+    try:
+        connection.request("POST", "/v1/sys/storage/raft/snapshot-force", snapshot, {"X-Vault-Token": token})
+        answer = connection.getresponse()
+        return answer.status, answer.read()
+    finally:
+        connection.close()
+
+
+@pytest.mark.parametrize("packed", packs(), ids=lambda path: path.name.partition(".")[0])
+def test_a_released_snapshot_is_restored(packed: Path, tmp_path: Path) -> None:
+    pack, cluster = unpacked(packed, tmp_path), cluster_in(tmp_path)
+    node = cluster.nodes[0]
+    node.config.write_text(node.config.read_text().replace("data-a", "data-new"))
+    try:
+        node.start()
+        cluster.initialize()
+        status, answer = restore(node, (tmp_path / SNAPSHOT).read_bytes(), cluster.token)
+        assert status == 204, answer
+        cluster.key, cluster.token = pack.key, pack.tokens["root"]
+        cluster.unseal(node)
+
+        assert differing(pack, node) == []
+    finally:
+        cluster.stop()

@@ -1,0 +1,77 @@
+"""Every field that an operation takes is used by the code, or marked as one without effect, of which the client is warned."""
+
+import ast
+from collections.abc import Iterator
+from functools import cache
+from typing import Annotated, Any
+
+import pytest
+from msgspec import Struct, structs
+
+from conclave.engines import REGISTRY as ENGINES
+from conclave.methods import REGISTRY as METHODS
+from conclave.sdk.engine import Engine
+from conclave.sdk.fields.ignored import idle, idle_fields, idle_warnings
+from conclave.system.routes import System
+from tests.clients import client
+from tests.support.source import source_files
+
+WITHOUT_ITS_CASE = {
+    "drsecondarycode": "a status code for a kind of node that this server has not",
+    "performancestandbycode": "as above",
+    "sync": "a revocation is over when it is answered, which is what both values allow",
+}
+
+
+@cache
+def used_names() -> set[str]:
+    """Return all attributes that are read, and all texts, of the rooms that answer requests."""
+    found: set[str] = set()
+    for file in source_files("api", "core", "engines", "methods", "sdk", "system"):
+        for node in ast.walk(ast.parse(file.read_text())):
+            if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Load):
+                found.add(node.attr)
+            elif isinstance(node, ast.Constant) and isinstance(node.value, str):
+                found.add(node.value)
+    return found
+
+
+def taken_fields(engine: type[Engine]) -> Iterator[type[Struct]]:
+    return iter({declared.fields for declared in engine.declarations() if declared.fields is not None})
+
+
+@pytest.mark.parametrize(
+    "engine", dict.fromkeys([*ENGINES.values(), *METHODS.values(), System]), ids=lambda engine: engine.__name__
+)
+def test_no_field_is_taken_and_ignored(engine: type[Engine]) -> None:
+    names = used_names()
+
+    idle_here = {
+        f"{fields.__name__}.{field.name}"
+        for fields in taken_fields(engine)
+        for field in structs.fields(fields)
+        if field.name not in names | set(WITHOUT_ITS_CASE) | {marked[0] for marked in idle_fields(fields)}
+    }
+
+    assert idle_here == set()
+
+
+class Fields(Struct):
+    used: str = ""
+    other: Annotated[bool, idle("nobody looks at it")] = False
+
+
+def test_a_field_without_effect_is_named_only_if_it_is_set() -> None:
+    assert list(idle_warnings(Fields("x"))) == []
+    assert list(idle_warnings(Fields("x", other=True))) == ["'other' has no effect: nobody looks at it"]
+
+
+@pytest.mark.parametrize(
+    ("fields", "name"),
+    [({"local": True}, "local"), ({"config": {"force_no_cache": True}}, "force_no_cache")],
+)
+def test_a_mount_that_is_made_with_such_a_field_warns(fields: dict[str, Any], name: str) -> None:
+    with client() as vault:
+        outcome: Any = vault.write("sys/mounts/m", {"type": "kv"} | fields)
+
+        assert any(f"'{name}' has no effect" in warning for warning in outcome.warnings)

@@ -1,0 +1,192 @@
+"""Calls to other systems end in time, take no more than they should, and say what went wrong."""
+
+import gzip
+import threading
+import tracemalloc
+import zlib
+
+import pytest
+
+from conclave.sdk.connectors import http_client
+from conclave.sdk.connectors.http_client import (
+    HttpClient,
+    HttpClients,
+    HttpSettings,
+    Reply,
+    _tls_context,
+    check_address,
+    refused,
+)
+from conclave.sdk.errors import InvalidRequest, Unavailable
+from tests.support.certificates import CA, issue
+from tests.support.fakes import on_loop
+from tests.support.outside import Answer, Asked, outside_server
+
+
+async def call(address: str, path: str = "/x") -> Reply:
+    client = HttpClient(HttpSettings(address, username="user", password="canary"))
+    try:
+        return await client.call("POST", path, {"a": 1})
+    finally:
+        await client.aclose()
+
+
+@on_loop
+async def test_a_call_sends_json_and_returns_any_status() -> None:
+    with outside_server(lambda asked: (418, {"got": asked.body, "by": asked.basic_login})) as server:
+        reply = await call(server.address)
+
+    assert (reply.status, reply.is_success) == (418, False)
+    assert reply.json() == {"got": {"a": 1}, "by": ["user", "canary"]}
+
+
+@on_loop
+async def test_a_redirect_is_not_followed() -> None:
+    with outside_server(lambda _: (302, None, {"Location": "/y"})) as server:
+        assert (await call(server.address)).status == 302
+        assert len(server.asked) == 1
+
+
+@on_loop
+async def test_proxies_of_the_environment_are_not_used_for_this_machine(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("HTTP_PROXY", "http://127.0.0.1:1")
+    with outside_server(lambda _: (200, None)) as server:
+        assert (await call(server.address)).is_success
+
+
+@on_loop
+async def test_a_server_that_does_not_answer_is_given_up(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(http_client, "CALL_SECONDS_MAX", 0.05)
+    gate = threading.Event()
+
+    def slow(_: Asked) -> Answer:
+        gate.wait(30)
+        return 200, None
+
+    with outside_server(slow) as server:
+        with pytest.raises(Unavailable, match=r"does not answer within 0\.05 seconds"):
+            await call(server.address)
+        gate.set()
+
+
+@on_loop
+async def test_an_endless_answer_is_cut_off(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(http_client, "REPLY_BYTES_MAX", 1000)
+    with (
+        outside_server(lambda _: (200, b"x" * 2000)) as server,
+        pytest.raises(Unavailable, match="answers more than 1000 bytes"),
+    ):
+        await call(server.address)
+
+
+@on_loop
+async def test_a_failure_names_the_cause_without_credentials() -> None:
+    with pytest.raises(Unavailable, match="connection refused") as error:
+        await call("http://127.0.0.1:1")
+
+    assert "canary" not in str(error.value)
+
+
+@pytest.mark.parametrize("address", ["", "host:80", "ftp://host", "http://", "http://a b"])
+def test_an_address_has_to_be_one(address: str) -> None:
+    with pytest.raises(InvalidRequest, match="url must be an address"):
+        check_address(address, "url")
+
+
+def test_an_address_loses_spaces_and_its_last_slash() -> None:
+    assert check_address(" https://host:1/a/ ", "url") == "https://host:1/a"
+
+
+def test_a_refusal_has_the_other_systems_words() -> None:
+    assert isinstance(refused(Reply(503, "Busy", b"x"), "asking failed"), Unavailable)
+    assert (
+        str(refused(Reply(403, "Forbidden", b'{"message": "no"}'), "asking failed"))
+        == "asking failed: 403 Forbidden: no"
+    )
+
+
+def test_authorities_may_be_pasted_with_a_byte_order_mark_and_windows_line_ends() -> None:
+    pasted = "\ufeff" + issue("CN=Authority", None, CA).pem.replace("\n", "\r\n")
+
+    assert _tls_context(HttpSettings("https://x", authorities_pem=pasted)).cert_store_stats()["x509_ca"] == 1
+
+
+def test_authorities_that_cannot_be_read_are_refused() -> None:
+    with pytest.raises(InvalidRequest, match="PEM is expected"):
+        HttpClient(HttpSettings("https://x", authorities_pem="nonsense")).check()
+
+
+@pytest.mark.parametrize(
+    ("coding", "body"),
+    [("gzip", gzip.compress(b"[1]", mtime=0)), ("deflate", zlib.compress(b"[1]"))],
+    ids=["gzip", "deflate"],
+)
+@on_loop
+async def test_a_compressed_answer_is_read_although_none_was_requested(coding: str, body: bytes) -> None:
+    with outside_server(lambda _: (200, body, {"Content-Encoding": coding})) as server:
+        assert (await call(server.address)).json() == [1]
+
+    assert server.asked[0].headers["accept-encoding"] == "identity"
+
+
+@pytest.mark.parametrize(("layers", "cause"), [(1, "answers more than"), (2, "more than one Content-Encoding")])
+@on_loop
+async def test_a_compressed_answer_is_limited_while_it_is_decompressed(layers: int, cause: str) -> None:
+    body = b" " * 30_000_000
+    for _ in range(layers):
+        body = gzip.compress(body)
+
+    with outside_server(lambda _: (200, body, {"Content-Encoding": ", ".join(["gzip"] * layers)})) as server:
+        client = HttpClient(HttpSettings(server.address))
+        await client._opened()
+        tracemalloc.start()
+        with pytest.raises(Unavailable, match=cause):
+            await client.call("GET", "/")
+        _, peak_bytes = tracemalloc.get_traced_memory()
+        tracemalloc.stop()
+        await client.aclose()
+
+    assert peak_bytes < 20_000_000
+
+
+@pytest.mark.parametrize("body", [b"[" + b"[]," * 500_000 + b"1]", b"[" * 50_000, b'"\xff"'], ids=range(3))
+def test_json_that_is_costly_or_broken_is_a_failure_of_the_other_system(body: bytes) -> None:
+    with pytest.raises(Unavailable):
+        Reply(200, "OK", body).json()
+
+    assert refused(Reply(400, "Bad", body), "reading").messages == ("reading: 400 Bad",)
+
+
+@pytest.mark.parametrize(
+    "address",
+    [
+        "http://reader:canary@127.0.0.1:1/keys?key=canary",
+        "http://reader:canary/canary@127.0.0.1:1",
+        "http://reader:canary#canary@127.0.0.1:1",
+        "http://reader:canary\x01@127.0.0.1:1",
+        "ftp://reader:canary@127.0.0.1:1",
+    ],
+)
+@on_loop
+async def test_a_failure_has_no_credential_of_the_address(address: str) -> None:
+    clients = HttpClients()
+
+    with pytest.raises(Unavailable, match=r"127\.0\.0\.1:1") as first:
+        await call(address)
+    with pytest.raises(Unavailable, match=r"127\.0\.0\.1:1") as second:
+        await clients.call("GET", address)
+    await clients.aclose()
+
+    assert "canary" not in f"{first.value} {second.value} {HttpSettings(address)}"
+
+
+@pytest.mark.parametrize("value", ["canary\ncanary", "canary ", "canary\u2026"])
+@on_loop
+async def test_an_invalid_header_is_named_without_its_value(value: str) -> None:
+    clients = HttpClients()
+
+    with outside_server(lambda _: (200, None)) as server, pytest.raises(Unavailable) as error:
+        await clients.call("GET", server.address, headers={"Authorization": value})
+    await clients.aclose()
+
+    assert str(error.value) == f"{server.address}: the header Authorization has characters that HTTP does not allow"

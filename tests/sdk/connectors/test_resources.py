@@ -1,0 +1,95 @@
+"""What engines keep open, and their blocking calls."""
+
+import asyncio
+import threading
+
+import pytest
+from msgspec import Struct
+
+from conclave.sdk.connectors import resources
+from conclave.sdk.connectors.resources import BlockingCalls, OpenThings
+from tests.support.fakes import on_loop
+
+
+class Settings(Struct, frozen=True):
+    address: str
+
+
+class Thing:
+    def __init__(self, settings: Settings) -> None:
+        self.settings = settings
+        self.is_open = True
+
+    async def aclose(self) -> None:
+        self.is_open = False
+        if self.settings.address == "bad":
+            raise RuntimeError
+
+
+async def turns() -> None:
+    for _ in range(3):
+        await asyncio.sleep(0)
+
+
+@on_loop
+async def test_a_thing_stays_open_as_long_as_its_settings_are_the_same() -> None:
+    things = OpenThings(asyncio.ensure_future)
+    first = things.get("mount", "name", Settings("a"), Thing)
+    assert things.get("mount", "name", Settings("a"), Thing) is first
+    assert things.get("other", "name", Settings("a"), Thing) is not first
+
+    second = things.get("mount", "name", Settings("b"), Thing)
+    await turns()
+
+    assert (first.is_open, second.is_open) == (False, True)
+
+
+@on_loop
+async def test_what_was_not_used_for_longest_makes_room(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(resources, "OPEN_MAX", 2)
+    things = OpenThings(asyncio.ensure_future)
+    opened = [things.get("mount", name, Settings("a"), Thing) for name in "ab"]
+    things.get("mount", "a", Settings("a"), Thing)
+
+    things.get("mount", "c", Settings("a"), Thing)
+    await turns()
+
+    assert [thing.is_open for thing in opened] == [True, False]
+
+
+@on_loop
+async def test_what_does_not_close_well_keeps_nothing_else_open() -> None:
+    things = OpenThings(asyncio.ensure_future)
+    opened = [things.get("mount", address, Settings(address), Thing) for address in ("bad", "good")]
+
+    things.close()
+    await turns()
+
+    assert [thing.is_open for thing in opened] == [False, False]
+
+
+@on_loop
+async def test_a_blocking_call_returns_or_raises_what_it_does() -> None:
+    calls = BlockingCalls()
+
+    assert await calls.run("mount", lambda: 7) == 7
+    with pytest.raises(ZeroDivisionError):
+        await calls.run("mount", lambda: 1 // 0)
+
+
+@on_loop
+async def test_calls_that_hang_hold_up_their_own_mount_alone(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(resources, "CALLS_MAX", 1)
+    calls, release = BlockingCalls(), threading.Event()
+    hanging = asyncio.ensure_future(calls.run("one", release.wait))
+    await turns()
+    waiting = asyncio.ensure_future(calls.run("one", lambda: 2))
+
+    assert await calls.run("other", lambda: 1) == 1
+    assert not waiting.done()
+    hanging.cancel()  # nobody waits any more, yet its place is taken until it ends
+    await turns()
+    assert not waiting.done()
+
+    release.set()
+    assert await waiting == 2

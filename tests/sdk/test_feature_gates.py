@@ -1,0 +1,99 @@
+"""During an upgrade, only the features of the newer version wait."""
+
+from typing import Annotated
+
+import pytest
+from msgspec import Struct
+
+from conclave.cluster.features import PROTOCOL, Feature
+from conclave.sdk.engine import Context, Engine, Response, operation
+from conclave.sdk.errors import Unavailable
+from conclave.sdk.fields.marks import needs
+from tests.clients import client, refusal
+
+
+class Settings(Struct):
+    name: str = ""
+    ranges: Annotated[list[str] | None, needs(Feature.VAULT_FIELDS)] = None
+    size: Annotated[int, needs(Feature.VAULT_FIELDS)] = 100
+
+
+class Marked(Engine):
+    type = "marked"
+
+    @operation("config", update=Settings)
+    def write(self, ctx: Context, body: Settings) -> Response:
+        return Response({"name": body.name, "is_upgraded": ctx.is_upgraded})
+
+
+@pytest.fixture
+def vault():
+    with client({"marked": Marked()}) as started:
+        started.write("sys/mounts/m", {"type": "marked"})
+        yield started
+
+
+def set_version(vault, version):
+    vault.fake.replica.cluster_version = lambda: version
+
+
+def test_a_marked_field_waits_for_its_cluster_version(vault):
+    set_version(vault, Feature.VAULT_FIELDS.version - 1)
+
+    outcome = vault.write("m/config", {"ranges": ["10.0.0.0/8"]})
+
+    assert isinstance(outcome, Unavailable)
+    assert str(outcome) == "'ranges' can be used once every node of the cluster is upgraded"
+
+
+@pytest.mark.parametrize("fields", [{"name": "a"}, {"ranges": []}, {"size": 100}])
+def test_empty_and_default_values_do_not_wait(vault, fields):
+    set_version(vault, Feature.VAULT_FIELDS.version - 1)
+
+    assert vault.write("m/config", fields).data["is_upgraded"] is False
+
+
+def test_a_marked_field_is_taken_after_the_upgrade(vault):
+    assert vault.write("m/config", {"ranges": ["10.0.0.0/8"]}).data["is_upgraded"] is True
+
+
+@pytest.mark.parametrize(
+    ("path", "fields"),
+    [
+        ("sys/mounts/pki", {"type": "pki"}),
+        ("sys/mounts/database", {"type": "database"}),
+        ("sys/namespaces/team", {}),
+        ("sys/quotas/lease-count/all", {"max_leases": 10}),
+        ("auth/approle/role/bound", {"token_strictly_bind_ip": True}),
+    ],
+)
+def test_features_of_the_previous_release_work_during_an_upgrade_from_it(path, fields):
+    with client() as vault:
+        vault.write("sys/auth/approle", {"type": "approle"})
+        set_version(vault, 0)
+        assert "upgraded" in refusal(vault.write(path, fields))
+
+        set_version(vault, 3)
+
+        assert isinstance(vault.write(path, fields), Response)
+
+
+@pytest.mark.parametrize(
+    ("text", "is_new"),
+    [
+        ('path "a" { capabilities = ["read"], comment = <<1A\nx\n1A\n}', True),
+        ('{"path": {"a": {\u2028"capabilities": ["read"]}}}', True),
+        ('path "<<1" { capabilities = ["read"], comment = <<A1\nx\nA1\n}', False),
+        ('{"path": {"\\"\u2028": {"capabilities": ["read"]}}}', False),
+    ],
+)
+def test_a_policy_that_the_previous_release_cannot_parse_waits(vault, text, is_new):
+    set_version(vault, 3)
+    assert isinstance(vault.write("sys/policies/acl/p", {"policy": text}), Unavailable) is is_new
+
+    set_version(vault, PROTOCOL)
+    assert isinstance(vault.write("sys/policies/acl/p", {"policy": text}), Response)
+
+
+def test_the_protocol_is_that_of_the_newest_feature():
+    assert max(feature.version for feature in Feature) == PROTOCOL

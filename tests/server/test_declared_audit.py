@@ -1,0 +1,126 @@
+"""The table of audit devices follows the configuration, on the leader and at once."""
+
+import json
+from collections.abc import Sequence
+from pathlib import Path
+
+import pytest
+from msgspec import structs
+
+from conclave.core.audit.broker import AuditDevice
+from conclave.core.state.state_machine import settlement_of
+from conclave.sdk.engine import Operation, Response
+from conclave.sdk.errors import InvalidRequest
+from conclave.server.declared_audit import Changes, DeclaredAudit, changes, check
+from tests.support.fakes import FakeVault, data_of, on_loop, request_for, started_standby, started_vault, until
+
+
+def declared(name: str, folder: Path | str = "/log", **options: str) -> AuditDevice:
+    return AuditDevice(f"{name}/", "file", "", {"file_path": f"{folder}/{name}.log", **options}, b"", is_declared=True)
+
+
+def audit_of(fake: FakeVault, devices: Sequence[AuditDevice]) -> DeclaredAudit:
+    return DeclaredAudit(fake.vault, devices, lambda count: b"k" * count)
+
+
+def recorded(folder: Path, name: str) -> list[str]:
+    return [json.loads(line)["request"]["path"] for line in (folder / f"{name}.log").read_text().splitlines()]
+
+
+def test_new_changed_and_gone_blocks_are_told_apart_and_other_devices_left_alone() -> None:
+    present = [
+        structs.replace(declared("kept"), key=b"1"),
+        structs.replace(declared("changed"), key=b"2"),
+        structs.replace(declared("gone"), key=b"3"),
+        structs.replace(declared("api"), key=b"4", is_declared=False),
+        structs.replace(declared("taken"), key=b"5", is_declared=False),
+    ]
+
+    found = changes(
+        present, [declared("kept"), declared("changed", log_raw="true"), declared("new"), declared("taken")]
+    )
+
+    changed = structs.replace(declared("changed", log_raw="true"), key=b"2")
+    assert found == Changes(removed=("gone/",), put=(changed, declared("new")), refused=("taken/",))
+
+
+@on_loop
+async def test_the_first_request_after_the_change_is_recorded(tmp_path: Path) -> None:
+    async with started_vault() as fake:
+        audit_of(fake, [declared("file", tmp_path)]).settle()
+
+        await fake.read("sys/mounts")
+
+        assert recorded(tmp_path, "file") == ["sys/mounts", "sys/mounts"]
+        await settlement_of(fake.store.settled)
+        listed = data_of(await fake.read("sys/audit"))
+        assert listed["file/"]["options"] == {"file_path": f"{tmp_path}/file.log"}
+
+
+@on_loop
+async def test_a_device_goes_with_its_block(tmp_path: Path) -> None:
+    async with started_vault() as fake:
+        audit = audit_of(fake, [declared("one", tmp_path), declared("two", tmp_path)])
+        audit.settle()
+
+        audit.declare([declared("two", tmp_path)])
+
+        await settlement_of(fake.store.settled)
+        assert list(data_of(await fake.read("sys/audit"))) == ["two/"]
+        assert recorded(tmp_path, "one") == []
+
+
+@on_loop
+async def test_a_declared_device_cannot_be_removed_by_a_request(tmp_path: Path) -> None:
+    async with started_vault() as fake:
+        audit_of(fake, [declared("file", tmp_path)]).settle()
+
+        refused = await fake.start(request_for(Operation.DELETE, "sys/audit/file", token=fake.root))
+
+        assert isinstance(refused, InvalidRequest)
+        assert refused.messages[0].startswith(
+            "cannot disable configuration-managed audit device; remove its audit block"
+        )
+
+
+@on_loop
+async def test_a_standby_changes_nothing_and_warns_of_the_difference(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with started_vault() as leader, started_standby(leader) as standby:
+        audit_of(standby, [declared("file", tmp_path)]).settle()
+
+        assert "the audit blocks of this node differ" in caplog.text
+        assert isinstance(listed := await leader.read("sys/audit"), Response)
+        assert listed.data == {}
+
+
+@on_loop
+async def test_what_cannot_be_proposed_now_is_proposed_later(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("conclave.server.declared_audit.RETRY_SECONDS", 0.0)
+    async with started_vault() as fake:
+        freeze = fake.vault.store.freeze()
+        audit_of(fake, [declared("file", tmp_path)]).settle()
+        assert fake.vault.auditor.is_idle
+
+        fake.vault.store.thaw(freeze)
+
+        await until(lambda: not fake.vault.auditor.is_idle)
+
+
+@pytest.mark.parametrize(
+    ("blocks", "complaint"),
+    [
+        ([declared("a"), declared("a")], 'audit "file" "a": another audit block has this path'),
+        ([declared("a"), declared("a/b")], 'audit "file" "a/b": another audit block has this path'),
+        ([structs.replace(declared("a"), path="/")], 'audit "file" "": the path is missing'),
+        ([declared(f"a{number:02}") for number in range(17)], "at most 16 audit blocks, not 17"),
+        (
+            [structs.replace(declared("a"), options={"log_raw": "x"})],
+            'audit "file" "a": log_raw: \'x\' is neither true',
+        ),
+    ],
+)
+def test_blocks_that_cannot_stand_side_by_side_are_refused(blocks: list[AuditDevice], complaint: str) -> None:
+    with pytest.raises(ValueError, match=complaint):
+        check(blocks)

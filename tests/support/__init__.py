@@ -1,0 +1,1 @@
+"""What tests share: fakes, and the external systems that tests start for themselves."""

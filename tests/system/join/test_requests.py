@@ -1,0 +1,223 @@
+"""What a joining node asks over HTTP: a server on the loopback answers as a test wants, and the client copes."""
+
+import asyncio
+import base64
+import datetime as dt
+import ipaddress
+import ssl
+import threading
+from collections.abc import Callable, Iterator
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.x509.oid import NameOID
+
+from conclave.cluster.replica import JoinRequest
+from conclave.storage.barrier.seal import SealConfig
+from conclave.system.join import requests
+from conclave.system.join.requests import Challenge, JoinFailed, JoinTarget
+
+REQUEST = JoinRequest("n2", "127.0.0.1:8211", b"request", b"private key", b"i" * 16)
+
+
+class Leader:
+    """An API that gives one answer to everything, and remembers what it was asked."""
+
+    def __init__(self) -> None:
+        self.status = 200
+        self.answer: bytes = b"{}"
+        self.asked: list[tuple[str, dict[str, Any]]] = []
+        leader = self
+
+        class Handler(BaseHTTPRequestHandler):
+            def do_POST(self) -> None:
+                body = self.rfile.read(int(self.headers["Content-Length"]))
+                leader.asked.append((self.path, msgspec.json.decode(body)))
+                self.send_response(leader.status)
+                self.send_header("Content-Length", str(len(leader.answer)))
+                self.end_headers()
+                self.wfile.write(leader.answer)
+
+            def log_message(self, format: str, *args: object) -> None:  # noqa: A002  (its name there)
+                """Say nothing."""
+
+        self.server = HTTPServer(("127.0.0.1", 0), Handler)
+        self.target = JoinTarget(f"http://127.0.0.1:{self.server.server_port}")
+
+    def serve_tls(self, folder: Path) -> str:
+        """Serve TLS with a certificate of a private authority, and return that authority's; it lacks extensions."""
+        authority, key = _certificate("private authority")
+        certificate, server_key = _certificate("127.0.0.1", authority, key)
+        file = folder / "server.pem"
+        file.write_bytes(_key_pem(server_key) + certificate.public_bytes(serialization.Encoding.PEM))
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.load_cert_chain(file)
+        self.server.socket = context.wrap_socket(self.server.socket, server_side=True)
+        self.target = JoinTarget(self.target.leader_api_address.replace("http:", "https:"))
+        return authority.public_bytes(serialization.Encoding.PEM).decode()
+
+    def answers(self, data: Any) -> None:
+        self.answer = msgspec.json.encode({"data": data})
+
+
+def _certificate(
+    name: str, issuer: x509.Certificate | None = None, issuer_key: ec.EllipticCurvePrivateKey | None = None
+) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey]:
+    key = ec.generate_private_key(ec.SECP256R1())
+    subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
+    now = dt.datetime.now(dt.UTC)
+    builder = (
+        x509.CertificateBuilder(issuer.subject if issuer is not None else subject, subject, key.public_key())
+        .serial_number(x509.random_serial_number())
+        .not_valid_before(now - dt.timedelta(days=1))
+        .not_valid_after(now + dt.timedelta(days=1))
+        .add_extension(x509.BasicConstraints(ca=issuer is None, path_length=None), critical=True)
+    )
+    if issuer is not None:
+        address = x509.IPAddress(ipaddress.ip_address(name))
+        builder = builder.add_extension(x509.SubjectAlternativeName([address]), critical=False)
+    return builder.sign(issuer_key or key, hashes.SHA256()), key
+
+
+def _key_pem(key: ec.EllipticCurvePrivateKey) -> bytes:
+    return key.private_bytes(
+        serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
+    )
+
+
+@pytest.fixture
+def leader() -> Iterator[Leader]:
+    fake = Leader()
+    thread = threading.Thread(target=fake.server.serve_forever, kwargs={"poll_interval": 0.01})
+    thread.start()
+    yield fake
+    fake.server.shutdown()
+    fake.server.server_close()
+    thread.join()
+
+
+def ask(target: JoinTarget) -> Challenge:
+    return asyncio.run(requests.ask_challenge(target, "n2"))
+
+
+def refusal(act: Callable[[], object]) -> JoinFailed:
+    with pytest.raises(JoinFailed) as caught:
+        act()
+    return caught.value
+
+
+def test_a_challenge_comes_with_what_unsealing_takes(leader: Leader) -> None:
+    config = {"type": "shamir", "secret_shares": 5, "secret_threshold": 3}
+    leader.answers({"challenge": base64.b64encode(b"sealed").decode(), "seal_config": config})
+
+    assert ask(leader.target) == Challenge(b"sealed", SealConfig(5, 3))
+    assert leader.asked == [(requests.CHALLENGE_PATH, {"server_id": "n2"})]
+
+
+def test_the_proof_brings_a_membership(leader: Leader) -> None:
+    leader.answers(
+        {
+            "cluster_id": "c",
+            "raft_id": "18446744073709551615",
+            "certificate": "C",
+            "authority": "A",
+            "membership": base64.b64encode(b"m").decode(),
+        }
+    )
+
+    ticket = asyncio.run(requests.hand_in(leader.target, REQUEST, b"proof", is_voter=False))
+
+    assert (ticket.raft_id, ticket.certificate_pem, ticket.membership) == (2**64 - 1, b"C", b"m")
+    path, fields = leader.asked[0]
+    assert path == requests.ANSWER_PATH
+    assert fields["non_voter"] is True
+    assert base64.b64decode(fields["incarnation"]) == b"i" * 16
+    assert "private" not in str(fields)
+
+
+def test_a_refusal_is_told_in_the_leaders_words(leader: Leader) -> None:
+    leader.status, leader.answer = 400, b'{"errors":["node id \\"n2\\" is taken"]}'
+
+    failed = refusal(lambda: ask(leader.target))
+
+    assert str(failed) == 'node id "n2" is taken'
+    assert failed.is_refusal
+
+
+@pytest.mark.parametrize("status", [500, 503])
+def test_a_leader_that_cannot_answer_now_has_not_refused(leader: Leader, status: int) -> None:
+    leader.status, leader.answer = status, b'{"errors":["Vault is sealed"]}'
+
+    assert not refusal(lambda: ask(leader.target)).is_refusal
+
+
+@pytest.mark.parametrize(
+    "answer",
+    [
+        b"",
+        b"<html>",
+        b"[]",
+        b'{"data":null}',
+        b'{"data":{}}',
+        b'{"data":{"challenge":"?","seal_config":{"secret_shares":1,"secret_threshold":1}}}',
+        b'{"data":{"challenge":"","seal_config":[]}}',
+        b'{"data":{"x":"' + b"y" * requests.ANSWER_BYTES_MAX + b'"}}',
+    ],
+)
+def test_an_answer_that_makes_no_sense_is_a_failure(leader: Leader, answer: bytes) -> None:
+    leader.answer = answer
+
+    assert isinstance(refusal(lambda: ask(leader.target)), JoinFailed)
+
+
+@pytest.mark.parametrize("address", ["", "nonsense", "ftp://x", "http://127.0.0.1:1", "http://127.0.0.1:99999"])
+def test_an_address_that_leads_nowhere_is_a_failure(address: str) -> None:
+    assert not refusal(lambda: ask(JoinTarget(address))).is_refusal
+
+
+def test_a_plain_port_is_no_tls_server(leader: Leader) -> None:
+    target = JoinTarget(leader.target.leader_api_address.replace("http:", "https:"))
+
+    assert "cannot reach" in str(refusal(lambda: ask(target)))
+
+
+def test_an_authority_that_is_not_known_is_named_as_the_cause(leader: Leader, tmp_path: Path) -> None:
+    leader.serve_tls(tmp_path)
+
+    text = str(refusal(lambda: ask(leader.target)))
+
+    assert f"the certificate of {leader.target.leader_api_address} is not trusted" in text
+    assert "-leader-ca-cert" in text
+
+
+def test_a_name_that_is_not_in_the_certificate_is_named_as_the_cause(leader: Leader, tmp_path: Path) -> None:
+    authority = leader.serve_tls(tmp_path)
+    target = msgspec.structs.replace(leader.target, authority_pem=authority, server_name="other.example")
+
+    text = str(refusal(lambda: ask(target)))
+
+    assert "is not valid for this name or address" in text
+    assert "subjectAltName" in text
+
+
+def test_an_authority_without_the_newest_extensions_is_trusted_where_it_is_named(
+    leader: Leader, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    authority_pem = leader.serve_tls(tmp_path)
+    leader.answers({"challenge": "", "seal_config": {"secret_shares": 1, "secret_threshold": 1}})
+    make = ssl.create_default_context
+
+    def strict(**options: Any) -> ssl.SSLContext:  # as newer Pythons have it
+        context = make(**options)
+        context.verify_flags |= ssl.VERIFY_X509_STRICT
+        return context
+
+    monkeypatch.setattr(ssl, "create_default_context", strict)
+
+    assert ask(msgspec.structs.replace(leader.target, authority_pem=authority_pem)).seal_config == SealConfig(1, 1)

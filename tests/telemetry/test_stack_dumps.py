@@ -1,0 +1,48 @@
+"""Where every thread and task is, without a value."""
+
+import asyncio
+import sys
+import threading
+
+from conclave.telemetry.stack_dumps import stacks
+from tests.support.fakes import on_loop
+
+SECRET = "hvs.this-must-not-be-shown"
+
+
+async def outer(token: str, event: asyncio.Event) -> None:
+    await inner(token, event)
+
+
+async def inner(token: str, event: asyncio.Event) -> None:
+    await event.wait()
+    assert token
+
+
+@on_loop
+async def test_equal_tasks_are_shown_once_down_to_where_they_wait_and_without_values() -> None:
+    event = asyncio.Event()
+    tasks = [asyncio.create_task(outer(SECRET, event)) for _ in range(3)]
+    await asyncio.sleep(0)
+
+    shown = {who: [function for _, _, function in stack] for who, stack in stacks(sys._getframe())}
+    text = str(list(stacks(sys._getframe())))
+    event.set()
+    await asyncio.gather(*tasks)
+
+    assert shown["3 tasks"] == ["outer", "inner", "Event.wait"]
+    assert SECRET not in text
+
+
+@on_loop
+async def test_every_thread_is_shown_by_its_name() -> None:
+    end = threading.Event()
+    thread = threading.Thread(target=end.wait, name="waits")
+    thread.start()
+
+    shown = {who: [function for _, _, function in stack] for who, stack in stacks(sys._getframe())}
+    end.set()
+    thread.join()
+
+    assert shown["thread waits"][-1] == "Condition.wait"
+    assert shown[f"thread {threading.current_thread().name}"][-1].startswith("test_every_thread")

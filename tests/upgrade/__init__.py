@@ -1,6 +1,0 @@
-"""Upgrades: a cluster that a release left behind goes on with this version, node by node and under load.
-
-Each storage format has a packed file, `format-N.tar.xz`, with the program of the release that wrote it, the data folders of
-three nodes, a snapshot, and questions with the answers that the release gave. `python -m tests.upgrade.pack COMMIT N` makes
-one; `docs/storage.md` names the commits.
-"""

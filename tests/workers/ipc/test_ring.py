@@ -1,0 +1,58 @@
+"""A reader gets the record that was written at a position, or none."""
+
+from hypothesis import given
+from hypothesis.strategies import binary, integers, lists
+
+from conclave.workers.ipc.lease_page import PAGE_BYTES
+from conclave.workers.ipc.ring import Ring
+
+HEADER_BYTES = 16
+
+
+def test_an_empty_ring_has_no_record():
+    assert Ring(bytearray(PAGE_BYTES + 64)).read(0) is None
+
+
+@given(integers(20, 150), lists(binary(min_size=1, max_size=80), max_size=20))
+def test_recent_records_are_readable_and_older_ones_are_never_wrong(size, records):
+    memory = bytearray(PAGE_BYTES + size)
+    writer, reader, expected = Ring(memory), Ring(memory), {}
+
+    for record in records:
+        position = writer.end
+        writer.append(record)
+        expected[position] = (record, writer.end)
+
+    for position, found in expected.items():
+        assert reader.read(position) in ([found] if writer.end - position <= size else [found, None])
+    assert memory[:-size] == bytes(PAGE_BYTES)
+
+
+def test_a_newer_record_at_the_same_offset_is_not_taken_for_the_old_one():
+    ring = Ring(bytearray(PAGE_BYTES + HEADER_BYTES + 4))
+
+    ring.append(b"old!")
+    ring.append(b"new!")
+
+    assert ring.read(0) is None
+    assert ring.read(ring.size_bytes) == (b"new!", ring.end)
+
+
+def test_an_oversized_record_is_unreadable_but_the_next_one_is_not():
+    ring = Ring(bytearray(PAGE_BYTES + 64))
+    ring.append(bytes(64 - HEADER_BYTES + 1))
+    assert ring.read(0) is None
+
+    ring.append(b"next")
+
+    assert ring.read(65) == (b"next", ring.end)
+
+
+@given(integers(0, HEADER_BYTES + 5), integers(1, 255))
+def test_any_overwritten_byte_is_detected(place, change):
+    memory = bytearray(PAGE_BYTES + 64)
+    Ring(memory).append(b"record")
+
+    memory[PAGE_BYTES + place] ^= change
+
+    assert Ring(memory).read(0) is None

@@ -1,4 +1,4 @@
-"""`python -m bench.pages`: write docs/performance.md, and the plots on it, from the results in `bench/results/`.
+"""`python -m bench.pages`: write docs/reference/performance.md, and the plots on it, from the results in `bench/results/`.
 
 Every figure on the page comes from `peer.json`, `growth.json`, `floors.json`, `stress.json`, `workers.json` and
 `failover.json`, which is a report of `make failover`.
@@ -17,7 +17,7 @@ from bench.reporting.report import PAGE_BYTES, Table, read_results
 from bench.suite.floors import KINDS, SIZES, Floor
 from bench.suite.growth import FEWEST_BESIDE
 
-PAGE: Final = Path(__file__).parent.parent / "docs" / "performance.md"
+PAGE: Final = Path(__file__).parent.parent / "docs" / "reference/performance.md"
 SOURCES: Final = ("growth", "stress", "floors", "failover", "workers")
 _HEAD: Final = """\
 # Performance
@@ -38,7 +38,7 @@ make bench-floors    where a request's time goes
 make stress          much data
 ```
 
-These commands measure on your machine and rewrite this page; `bench/README.md` explains the method.
+These commands measure on your machine and rewrite this page; `docs/internals/benchmarks.md` explains the method.
 [Missed speed goals](speed-goals.md) has profiles, lower bounds and options.
 """
 

@@ -1,6 +1,6 @@
 """Conclave: a secrets server with Vault's API, run as a consensus-first cluster.
 
-The packages, highest first; each imports only those below it (`docs/architecture.md` has the diagram):
+The packages, highest first; each imports only those below it (`docs/internals/architecture.md` has the diagram):
 
 * `cli`: commands, flags and output
 * `server`, `agent`, `kubernetes`: the programs

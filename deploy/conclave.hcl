@@ -1,5 +1,5 @@
 # One node of a cluster. Copy this file to /etc/conclave/, and change names, addresses and certificates. The page
-# docs/configuration.md lists every key.
+# docs/reference/configuration.md lists every key.
 cluster_name = "production"
 api_addr     = "https://node-1.example:8200"
 cluster_addr = "https://node-1.example:8201"

@@ -1,6 +1,6 @@
 """Write the reference pages of docs/ from the declarations they describe, or check that they are up to date.
 
-    python scripts/reference.py            writes docs/configuration.md, api.md, cli.md and metrics.md
+    python scripts/reference.py            writes docs/reference/configuration.md, api.md, cli.md and metrics.md
     python scripts/reference.py --check    says which of them are not what it would write; exit code 1 if any is
 
 A page's introduction is written by hand and ends with a marker; what follows the marker is made here: configuration keys
@@ -31,7 +31,7 @@ from conclave.system.routes import System
 from conclave.telemetry.metrics import Metrics, Summary, prometheus_name
 from conclave.telemetry.prometheus import kind_of
 
-DOCS: Final = Path(__file__).resolve().parent.parent / "docs"
+DOCS: Final = Path(__file__).resolve().parent.parent / "docs" / "reference"
 MARKER: Final = "<!-- What follows is written by scripts/docs. Change the source it describes, and run that. -->\n"
 CONFIGURATION_BLOCKS: Final[tuple[tuple[str, type[Struct]], ...]] = (
     ("Top level", schema.ServerConfig),
@@ -50,7 +50,7 @@ CONFIGURATION_BLOCKS: Final[tuple[tuple[str, type[Struct]], ...]] = (
     ('service_registration "kubernetes"', schema.KubernetesRegistration),
 )
 """Each block of the configuration: its title and its keys."""
-EXAMPLE: Final = DOCS.parent / "deploy" / "conclave.hcl"
+EXAMPLE: Final = DOCS.parents[1] / "deploy" / "conclave.hcl"
 ABSENT: Final = ("there is no", "there are no", "there is one ", "there is the ", "no traces", "nothing is reported")
 ABSENT_HERE: Final = "there is nothing of the kind to configure"
 """How keys without a replacement are summed up; the server's warning has the reason of each."""

@@ -22,6 +22,6 @@ From the disk upwards:
 * `shamir`       Shamir's secret sharing (pure)
 * `seal`         seal configuration, root key, and the records that a sealed node can read
 
-This package imports no other package of Conclave: it knows nothing of Raft, HTTP or engines. `docs/storage.md` has every
-layout.
+This package imports no other package of Conclave: it knows nothing of Raft, HTTP or engines.
+`docs/internals/storage.md` has every layout.
 """

@@ -10,7 +10,7 @@ An `Environment` is one folder with LMDB's two files. Rules it enforces:
   2018). A full disk is not such a failure: LMDB never overwrites pages in use and writes its meta page last, so the
   transaction has no effect.
 * The map is reserved at full size, never grown. A terabyte of address space costs nothing, but growing a map requires that
-  there are no readers, and a snapshot's reader may live for minutes (docs/adr/0003-storage-layout.md).
+  there are no readers, and a snapshot's reader may live for minutes (docs/internals/adr/0003-storage-layout.md).
 
 This module does not interpret the tables' content.
 """

@@ -25,7 +25,7 @@ from bench.suite.growth import Point
 from bench.suite.operations import Idle, Measured, Pauses
 
 RESULTS: Final = Path(__file__).parents[1] / "results"
-WRITTEN: Final = ("bench/results", "docs/performance.md", "docs/plots")
+WRITTEN: Final = ("bench/results", "docs/reference/performance.md", "docs/plots")
 """Files of the repository that benchmarks write."""
 PAGE_BYTES: Final = 4096
 """Fewer bytes per request cannot come from the requests."""

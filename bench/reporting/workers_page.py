@@ -1,4 +1,4 @@
-"""The section of docs/performance.md about worker processes, from the results of `bench.workers`."""
+"""The section of docs/reference/performance.md about worker processes, from the results of `bench.workers`."""
 
 import textwrap
 from collections.abc import Mapping
@@ -18,7 +18,7 @@ def section(figures: Mapping[str, Any]) -> str:
     writes = min(1e6 / write["main_microseconds"], CORES * 1e6 / write["cpu_microseconds"])
     paragraphs = (
         "## Workers",
-        "One node with two [workers](workers.md), against two nodes with one each that run side by side:",
+        "One node with two [workers](../guides/operate/workers.md), against two nodes with one each that run side by side:",
         _pairs(figures["pairs"]),
         (
             "One node with more workers on the same cores, and 16 connections for each, 64 at least. CPU is that of all "

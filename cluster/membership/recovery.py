@@ -9,8 +9,8 @@ then decide to continue with one survivor's log. This module writes that decisio
   else may build on them. The term jumps, so that no older message can look new.
 
 The procedure can be interrupted at any point and repeated. The node must not be running. This module cannot check that the
-other members are really lost. See docs/adr/0011-recovering-through-the-log.md; source of the procedure: Vault's page "Recover
-from lost quorum".
+other members are really lost. See docs/internals/adr/0011-recovering-through-the-log.md; source of the procedure:
+Vault's page "Recover from lost quorum".
 """
 
 from collections.abc import Iterator

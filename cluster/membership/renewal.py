@@ -7,7 +7,7 @@ after one such lifetime, while a running cluster never waits for its operator. A
 member until it is removed.
 
 The authority's own certificate is renewed as well, for the same key and name, so that old and new verify the same members.
-See docs/adr/0010-certificates-that-renew-themselves.md.
+See docs/internals/adr/0010-certificates-that-renew-themselves.md.
 """
 
 import datetime as dt

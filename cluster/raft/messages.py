@@ -4,7 +4,7 @@ Rules: Every type is an immutable msgspec array, which is small on the wire and 
 last and have defaults. The numbers of an enum never change. This module has no logic.
 
 Source: the extended Raft paper, figure 2, and the message contract of etcd's Raft library. `sequence` and `RESIGNED` are
-additions (docs/adr/0001-own-raft-instead-of-raftos.md).
+additions (docs/internals/adr/0001-own-raft-instead-of-raftos.md).
 """
 
 from enum import IntEnum

@@ -1,4 +1,4 @@
-"""The agent and the proxy: HTTP clients of a server that run next to an application (`docs/agent.md`).
+"""The agent and the proxy: HTTP clients of a server that run next to an application (`docs/guides/clients/agent.md`).
 
 * `process`    connects the parts; signals, exit codes   * `config`, `config_reader`  the configuration
 * `upstream`   requests to the server                    * `leases`       times to renew and to replace

@@ -1,4 +1,4 @@
-"""The blocks and keys of the configuration; `docs/agent.md` explains each. Source: Vault's pages on Agent and Proxy."""
+"""The blocks and keys of the configuration, as the manual explains them. Source: Vault's pages on Agent and Proxy."""
 
 import signal
 from typing import Annotated, Final, Literal, NewType, TypeAlias

@@ -384,7 +384,9 @@ class ServerConfig(Struct, frozen=True):
     ] = ()
     initialize: Annotated[
         tuple[Initialize, ...],
-        Meta(description="Requests with which a new node [initialises itself](auto-unseal.md#self-initialisation)."),
+        Meta(
+            description="The requests of [self-initialisation](../guides/operate/auto-unseal.md#self-initialisation)."
+        ),
     ] = ()
 
 

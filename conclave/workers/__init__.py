@@ -1,4 +1,4 @@
-"""Worker processes: one node on several cores. See docs/adr/0020-worker-processes.md.
+"""Worker processes: one node on several cores. See docs/internals/adr/0020-worker-processes.md.
 
 The main process runs consensus and owns every decision about the node. A worker answers a request itself if it safely can,
 and relays it to the main process in every other case.

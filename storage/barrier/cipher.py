@@ -7,7 +7,7 @@
   read a name or confirm a guess.
 
 The barrier stores nothing and knows no paths; `tree` and `tables` do. Sealing the node drops the barrier with its caches.
-Layout: docs/storage.md.
+Layout: docs/internals/storage.md.
 """
 
 import os

@@ -14,7 +14,7 @@ from conclave.storage.errors import StorageError
 from conclave.storage.snapshot.archive import Checking, verify_file
 
 _DIRECTORY_BYTES: Final = 16
-"""A storage key starts with the id of its directory or table (docs/storage.md)."""
+"""A storage key starts with the id of its directory or table (docs/internals/storage.md)."""
 
 
 class DamagedSnapshot(Exception):

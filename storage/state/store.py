@@ -13,7 +13,7 @@ Rules it enforces:
 This module decrypts nothing. Values are sealed, and their authentication tags detect damage. The records that a sealed node
 can read are as opaque here as all others.
 
-Layout (docs/storage.md): tables `data` and `staged`: storage key -> value; table `meta`: `applied` -> CRC-32C (4) +
+Layout (docs/internals/storage.md): tables `data` and `staged`: storage key -> value; table `meta`: `applied` -> CRC-32C (4) +
 `Applied` as a msgpack array.
 """
 

@@ -4,8 +4,8 @@ A write set is opaque to consensus and to sealed followers. Its encoding is a ve
 last and have defaults. An entry without data is a new leader's no-op.
 
 A restored snapshot goes through the log, too. Many entries stage it beside the live state without a visible effect, and one
-entry swaps the two (docs/adr/0009-restoring-through-the-log.md). These entries have a version byte of their own, so that
-programs without support for staging refuse them.
+entry swaps the two (docs/internals/adr/0009-restoring-through-the-log.md). These entries have a version byte of their
+own, so that programs without support for staging refuse them.
 """
 
 from enum import IntEnum

@@ -1,6 +1,7 @@
 """Encoding of the append-only log's batches and segments, and the detection of torn batches.
 
-Pure: it opens no file and does not interpret bodies; `file_log` does. Layout (docs/storage.md), integers big endian:
+Pure: it opens no file and does not interpret bodies; `file_log` does. Layout (docs/internals/storage.md), integers big
+endian:
 
     file    magic (8) · number (8) · sequence of its first batch (8) · checksum before it (4) · CRC-32C of this head (4)
             · batches · zeros

@@ -15,7 +15,8 @@
   batch is also written again, because a sync after a failed one may succeed without writing anything.
 * A failed write or sync fences the log. It is never repeated, because the content of the disk is unknown.
 
-Layout of a body (docs/storage.md), integers big endian. `log_batches` has files and batches; ADR 0008 has the decision.
+Layout of a body (docs/internals/storage.md), integers big endian. `log_batches` has files and batches; ADR 0008 has the
+decision.
 
     body    kind (1), then by kind:
             BASE, first in each segment: is a reset (1) · before index, before term, last index (8 each) · hard state

@@ -10,7 +10,7 @@ entry and all later ones. Rules it enforces:
 * `append`, `compact` and `reset` are called by one thread at a time; everything else may be called by another thread
   meanwhile, and sees either the log before or the log after.
 
-Layout (docs/storage.md): table `entries`: 8-byte big-endian index -> CRC-32C (4, seeded with that of the index) +
+Layout (docs/internals/storage.md): table `entries`: 8-byte big-endian index -> CRC-32C (4, seeded with that of the index) +
 term (8) + kind (1) + data. Table `meta`: `format`, `first`, `hard_state`, `identity`.
 """
 

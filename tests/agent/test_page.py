@@ -1,4 +1,4 @@
-"""docs/agent.md: its commands work, and its reference is complete."""
+"""docs/guides/clients/agent.md: its commands work, and its reference is complete."""
 
 import os
 import re
@@ -16,7 +16,7 @@ from conclave.agent.templates.functions import FUNCTIONS
 from tests.agent.stand import Server
 from tests.e2e.processes.nodes import environment
 
-PAGE = (Path(__file__).resolve().parents[2] / "docs" / "agent.md").read_text(encoding="utf-8")
+PAGE = (Path(__file__).resolve().parents[2] / "docs" / "guides/clients/agent.md").read_text(encoding="utf-8")
 
 
 def test_the_commands_work_as_they_stand(server: Server, tmp_path: Path) -> None:

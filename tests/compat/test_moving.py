@@ -1,4 +1,4 @@
-"""The commands that docs/compatibility.md has for moving from another server, played between a real OpenBao and ours."""
+"""The commands of the manual for moving from another server, played between a real OpenBao and ours."""
 
 import re
 import signal
@@ -12,7 +12,7 @@ import pytest
 
 from tests.e2e.processes.nodes import conclave, environment, free_ports, wait_until
 
-PAGE = Path(__file__).resolve().parents[2] / "docs" / "compatibility.md"
+PAGE = Path(__file__).resolve().parents[2] / "docs" / "reference/compatibility.md"
 BAO = Path(sysconfig.get_path("scripts")) / "bao"
 
 

@@ -20,7 +20,7 @@ from tests.support.source import source_files
 ROOT = Path(__file__).resolve().parents[2]
 DOCS = ROOT / "docs"
 PAGES = sorted(DOCS.rglob("*.md"))
-EVERYWHERE = [*ROOT.glob("*.md"), *PAGES, *(ROOT / "tests").rglob("*.md"), ROOT / "bench" / "README.md"]
+EVERYWHERE = [*ROOT.glob("*.md"), *PAGES, *(ROOT / "tests").rglob("*.md")]
 FROM_OPENSSL = ("failed to verify certificate: unable to get local issuer certificate", "certificate is not valid for")
 """Messages that the command line passes on."""
 
@@ -46,7 +46,7 @@ def test_every_configuration_key_has_a_row_in_the_table_of_its_block() -> None:
         'audit "TYPE" "PATH"': AuditDevice,
         'user_lockout "NAME"': UserLockout,
     }
-    sections = (DOCS / "configuration.md").read_text(encoding="utf-8").split("\n## ")
+    sections = (DOCS / "reference/configuration.md").read_text(encoding="utf-8").split("\n## ")
     rows = {
         section.partition("\n")[0]: set(re.findall(r"^\| `([^`]+)` \|", section, re.MULTILINE)) for section in sections
     }
@@ -59,27 +59,29 @@ def test_every_configuration_key_has_a_row_in_the_table_of_its_block() -> None:
 
 
 def test_every_command_has_a_heading() -> None:
-    assert {f"conclave {name}" for name in COMMANDS} <= headings("cli.md")
+    assert {f"conclave {name}" for name in COMMANDS} <= headings("reference/cli.md")
 
 
 def test_every_example_of_a_command_is_a_block() -> None:
-    outside = re.sub(r"^```.*?^```$", "", (DOCS / "cli.md").read_text(), flags=re.MULTILINE | re.DOTALL)
+    outside = re.sub(r"^```.*?^```$", "", (DOCS / "reference/cli.md").read_text(), flags=re.MULTILINE | re.DOTALL)
 
     assert re.findall(r"^ *\$ .*$", outside, re.MULTILINE) == []
 
 
 def test_every_family_of_routes_has_a_heading() -> None:
-    assert {"sys/", *ENGINES, *(f"auth/{name}" for name in METHODS)} <= headings("api.md")
+    assert {"sys/", *ENGINES, *(f"auth/{name}" for name in METHODS)} <= headings("reference/api.md")
 
 
 def test_every_engine_and_method_has_a_row_on_the_page_of_engines() -> None:
-    rows = set(re.findall(r"^\| `(\w+)` \|", (DOCS / "engines.md").read_text(encoding="utf-8"), re.MULTILINE))
+    rows = set(
+        re.findall(r"^\| `(\w+)` \|", (DOCS / "guides/secrets/engines.md").read_text(encoding="utf-8"), re.MULTILINE)
+    )
 
     assert rows == {name.partition("-v")[0] for name in (*ENGINES, *METHODS)}
 
 
 def test_every_metric_has_a_heading() -> None:
-    assert {f"`{prometheus_name(metric.name)}`" for metric in Metrics()} <= headings("metrics.md")
+    assert {f"`{prometheus_name(metric.name)}`" for metric in Metrics()} <= headings("reference/metrics.md")
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(DOCS)))
@@ -113,7 +115,9 @@ def test_every_link_leads_to_something(page: Path) -> None:
 def test_every_decision_is_in_the_index() -> None:
     index = (ROOT / "mkdocs.yml").read_text()
 
-    assert [page.name for page in sorted((DOCS / "adr").glob("*.md")) if f"adr/{page.name}" not in index] == []
+    assert [
+        page.name for page in sorted((DOCS / "internals" / "adr").glob("*.md")) if f"adr/{page.name}" not in index
+    ] == []
 
 
 def test_the_readme_names_the_two_commands() -> None:
@@ -129,7 +133,9 @@ def test_every_message_that_troubleshooting_explains_is_one_of_ours() -> None:
         for node in ast.walk(ast.parse(file.read_text(encoding="utf-8")))
         if isinstance(node, ast.Constant) and isinstance(node.value, str | bytes)
     }
-    rows = re.findall(r"^\| `([^`]+)`", (DOCS / "troubleshooting.md").read_text(encoding="utf-8"), re.MULTILINE)
+    rows = re.findall(
+        r"^\| `([^`]+)`", (DOCS / "guides/operate/troubleshooting.md").read_text(encoding="utf-8"), re.MULTILINE
+    )
     quoted = {part.strip() for row in rows for part in row.split("…")} - {"", *FROM_OPENSSL}
 
     assert len(rows) > 25

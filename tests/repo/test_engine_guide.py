@@ -1,4 +1,4 @@
-"""The examples in docs/writing-an-engine.md work, and real engines keep to its rule on imports."""
+"""The examples in docs/internals/writing-an-engine.md work, and real engines keep to its rule on imports."""
 
 import ast
 import asyncio
@@ -18,7 +18,7 @@ from tests.support.fakes import data_of
 from tests.support.source import PACKAGE, source_files
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGE = (ROOT / "docs" / "writing-an-engine.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs" / "internals/writing-an-engine.md").read_text(encoding="utf-8")
 FILES = dict(re.findall(r"^`([\w/]+\.py)`:\n\n```python\n(.*?)^```", PAGE, re.DOTALL | re.MULTILINE))
 BUILT_IN = {"identity", "cubbyhole.py", "tokens.py", "__init__.py"}
 ENGINE_FILES = [file for file in source_files("engines", "methods") if not BUILT_IN & {*file.parts}]

@@ -10,7 +10,7 @@ from tests.support.outside import Answer, Asked
 
 ISSUER = "https://kubernetes.default.svc"
 AUTHORITY = certificate("Cluster")
-_DOCUMENTED = documented_rules("pods.md")
+_DOCUMENTED = documented_rules("guides/auth/pods.md")
 
 
 class Cluster:

@@ -9,7 +9,7 @@ the outcome. Only the entry of the last step has the answer, complete and wrappe
 `LOST_IN_THE_MIDST` instead. All steps belong to one term, because another leader may have reported an outcome since.
 
 A request has one of three results: an outcome; `NOT_HAPPENED`, confirmed by the log, so it may be sent again; `UNKNOWN`, if
-its entry was not settled in time. See docs/adr/0004-execution-on-the-leader.md.
+its entry was not settled in time. See docs/internals/adr/0004-execution-on-the-leader.md.
 """
 
 import asyncio

@@ -8,7 +8,7 @@ if it does not remember outcomes that far back (after a restart or a snapshot), 
 if it is sealed and cannot read the outcome; or if it gave up waiting for the request's entry, which may still be committed.
 
 A frame contains the term of the intended leader (`Peers.ask_leader`), so a deposed leader never processes it. See
-docs/adr/0004-execution-on-the-leader.md.
+docs/internals/adr/0004-execution-on-the-leader.md.
 """
 
 import asyncio

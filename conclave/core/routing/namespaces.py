@@ -5,7 +5,7 @@ their records. Those of the root namespace have no suffix, and the root namespac
 
 Area `namespaces`: `id/<id>` the records, `child/<parent's id>/<name>` the ids; for listeners, `headers`,
 `mount-headers/<mount uuid>`, `all-headers/<mount uuid>` and `certificates/<mount uuid>`.
-Source: OpenBao's page "Namespaces"; messages recorded from a real server. Why: docs/adr/0019-namespaces.md.
+Source: OpenBao's page "Namespaces"; messages recorded from a real server. Why: docs/internals/adr/0019-namespaces.md.
 """
 
 from collections import Counter

@@ -9,10 +9,10 @@ proposes a transaction's effects as one entry, and reports its outcome exactly o
 * UNKNOWN    its index was not applied within the deadline (this node is cut off).
 
 A transaction without changes (a refused check-and-set, a write with the same value) may have seen effects in flight, so
-`settled` delays its answer until these are committed. See docs/adr/0004-execution-on-the-leader.md.
+`settled` delays its answer until these are committed. See docs/internals/adr/0004-execution-on-the-leader.md.
 
 The restore of a snapshot freezes the store: nothing else can be proposed until the swap is applied, or this node loses
-leadership (docs/adr/0009-restoring-through-the-log.md).
+leadership (docs/internals/adr/0009-restoring-through-the-log.md).
 """
 
 import asyncio

@@ -23,7 +23,7 @@ Rules it enforces:
   disk so that the node can continue.
 
 `storage/snapshot/archive.py` has the file format, `storage/state/overlay.py` the staging; see
-docs/adr/0009-restoring-through-the-log.md.
+docs/internals/adr/0009-restoring-through-the-log.md.
 """
 
 import asyncio

@@ -9,7 +9,7 @@ Rules it enforces:
   become recovery keys, and recovery keys become key shares.
 * Only a migration returns to the key of the previous configuration, because the operator may be about to delete it.
 
-See docs/adr/0017-automatic-unseal.md.
+See docs/internals/adr/0017-automatic-unseal.md.
 """
 
 import logging

@@ -16,7 +16,8 @@ Rules it enforces:
 * Earlier root keys remain in the state, sealed, to open earlier snapshots of this vault.
 * The root key cannot be changed while a member runs a version without this protocol.
 
-Source: Vault's pages "Key rotation" and "sys/rotate/root". See docs/storage.md and docs/adr/0014-a-new-root-key.md.
+Source: Vault's pages "Key rotation" and "sys/rotate/root". See docs/internals/storage.md and
+docs/internals/adr/0014-a-new-root-key.md.
 """
 
 import asyncio

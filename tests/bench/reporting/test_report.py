@@ -22,7 +22,7 @@ def test_a_commit_is_told_with_a_plus_if_the_program_differs_from_it(tmp_path: P
     assert len(commit) == 10
 
     (tmp_path / "bench/results/x").write_text("measured")
-    (tmp_path / "docs/performance.md").write_text("written")
+    (tmp_path / "docs/reference/performance.md").write_text("written")
     assert commit_of(tmp_path) == commit
 
     (tmp_path / "program.py").write_text("after")

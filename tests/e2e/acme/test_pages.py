@@ -1,4 +1,4 @@
-"""The commands of docs/own-ca.md with real OpenSSL, certbot and nginx, and the numbers of docs/acme.md."""
+"""The commands of the tutorial on an own CA with real OpenSSL, certbot and nginx, and the numbers of the ACME guide."""
 
 import getpass
 import re
@@ -33,7 +33,9 @@ def test_the_commands_give_nginx_a_certificate_and_renew_it(hosts: Hosts, tmp_pa
         "-dev-root-token-id=root",
         f"-dev-listen-address=127.0.0.1:{api}",
     )
-    script = "".join(re.findall(r"^```sh\n(.*?)^```", (DOCS / "own-ca.md").read_text(), re.DOTALL | re.MULTILINE))
+    script = "".join(
+        re.findall(r"^```sh\n(.*?)^```", (DOCS / "tutorials/own-ca.md").read_text(), re.DOTALL | re.MULTILINE)
+    )
     local = {
         "\ncertbot ": '\ncertbot --config-dir le --work-dir le --logs-dir le --server "$VAULT_ADDR/v1/pki/acme/directory" ',
         "\ncurl ": f"\ncurl --connect-to ::127.0.0.1:{https} ",
@@ -70,4 +72,4 @@ def test_the_limits_are_those_of_the_code() -> None:
         f"| {validation.QUEUES} queues of {validation.WAITING_MAX} |",
     ]
 
-    assert [row for row in rows if row not in (DOCS / "acme.md").read_text()] == []
+    assert [row for row in rows if row not in (DOCS / "guides/secrets/acme.md").read_text()] == []

@@ -1,4 +1,4 @@
-"""Follow docs/setup.md on three containers with a real systemd: `make test-setup`.
+"""Follow docs/tutorials/setup.md on three containers with a real systemd: `make test-setup`.
 
 The containers share one loopback interface and reach no other network. So the addresses are 127.0.0.1 to 127.0.0.3, pip reads
 from a folder, and `scp` writes to a folder whose files are copied into the other containers. All else is typed as it stands.

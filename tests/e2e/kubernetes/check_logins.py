@@ -1,4 +1,4 @@
-"""The auth method, with the rights that the chart grants and that docs/pods.md gives."""
+"""The auth method, with the rights that the chart grants and that docs/guides/auth/pods.md gives."""
 
 from collections.abc import Iterator
 from typing import Any
@@ -53,7 +53,7 @@ def method(cluster: ControlPlane, server: Server) -> Method:
 
 @pytest.fixture
 def _further_rights(cluster: ControlPlane, server: Server) -> Iterator[None]:
-    cluster.apply(*documented("pods.md"))
+    cluster.apply(*documented("guides/auth/pods.md"))
     account = f"{server.namespace}:vault"
     cluster.run(
         "kubectl",

@@ -20,7 +20,10 @@ def database() -> Iterator[PostgresServer]:
         yield server
 
 
-@pytest.mark.parametrize(("page", "shown"), [("engines.md", "card 4711"), ("databases.md", r"\n v-\S+ +\| 20\d\d-")])
+@pytest.mark.parametrize(
+    ("page", "shown"),
+    [("guides/secrets/engines.md", "card 4711"), ("guides/secrets/databases.md", r"\n v-\S+ +\| 20\d\d-")],
+)
 def test_the_commands_on_the_page_work_as_they_stand(
     page: str, shown: str, database: PostgresServer, tmp_path: Path
 ) -> None:

@@ -1,4 +1,4 @@
-"""The shell blocks of docs/identity.md work through a standby."""
+"""The shell blocks of docs/guides/auth/identity.md work through a standby."""
 
 import re
 import shlex
@@ -15,7 +15,7 @@ APP = (
 
 
 def test_the_commands_on_the_page_work(tmp_path: Path) -> None:
-    text = (ROOT / "docs" / "identity.md").read_text(encoding="utf-8")
+    text = (ROOT / "docs" / "guides/auth/identity.md").read_text(encoding="utf-8")
     script = "\n".join(re.findall(r"^```sh\n(.*?)^```", text, re.DOTALL | re.MULTILINE))
     script = script.replace("123456", f'$({shlex.join([sys.executable, "-c", APP])} "$URL")')
 

@@ -78,7 +78,7 @@ def test_single_sign_on(shell: Shell) -> None:
         provider.address = web.address
         slapd.add_group("ops", slapd.add_person("alice", uid=["alice"]))
         output = shell.run(
-            "single-sign-on.md",
+            "guides/auth/single-sign-on.md",
             {"token.jwt": provider.token(aud="conclave", repository="example/shop"), "directory-ca.pem": ROOT.pem},
             {
                 "https://idp.example.com": web.address,
@@ -110,7 +110,7 @@ def test_let_pods_log_in(shell: Shell) -> None:
             "/var/run/secrets/kubernetes.io/serviceaccount/": "",
         }
 
-        output = shell.run("pods.md", files, local)
+        output = shell.run("guides/auth/pods.md", files, local)
 
     assert "correct-horse" in output
     assert policies_of_logins(output) == [["default", "shop"]]
@@ -120,6 +120,8 @@ def test_log_in_with_a_certificate(shell: Shell) -> None:
     web = issue("CN=web-1", ROOT)
     files = {"clients-ca.pem": ROOT.pem, "web.pem": web.pem, "web.key": web.key_pem}
 
-    output = shell.run("certificate-logins.md", files | {"clients.crl": ROOT.revocation_list(web).decode()}, {})
+    output = shell.run(
+        "guides/auth/certificate-logins.md", files | {"clients.crl": ROOT.revocation_list(web).decode()}, {}
+    )
 
     assert policies_of_logins(output) == [["default", "web"]]

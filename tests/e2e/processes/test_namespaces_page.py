@@ -1,4 +1,4 @@
-"""The shell blocks of docs/namespaces.md work through a standby."""
+"""The shell blocks of docs/guides/auth/namespaces.md work through a standby."""
 
 import re
 import subprocess
@@ -6,7 +6,7 @@ from pathlib import Path
 
 from tests.e2e.processes.nodes import environment, started
 
-PAGE = Path(__file__).resolve().parents[3] / "docs" / "namespaces.md"
+PAGE = Path(__file__).resolve().parents[3] / "docs" / "guides/auth/namespaces.md"
 
 
 def test_the_commands_on_the_page_work(tmp_path: Path) -> None:

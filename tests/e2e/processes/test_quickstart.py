@@ -30,7 +30,7 @@ def script_of(blocks: Iterator[re.Match[str]]) -> str:
     return "\n".join(lines)
 
 
-@pytest.mark.parametrize("page", ["README.md", "docs/quickstart.md"])
+@pytest.mark.parametrize("page", ["README.md", "docs/tutorials/quickstart.md"])
 def test_the_commands_on_the_page_work_as_they_stand(page: str, tmp_path: Path) -> None:
     address = f"127.0.0.1:{free_ports(1)[0]}"
     blocks = list(BLOCK.finditer((ROOT / page).read_text(encoding="utf-8")))

@@ -30,7 +30,7 @@ import pytest
 from tests.e2e.processes.nodes import environment, free_ports, wait_until
 
 ROOT = Path(__file__).resolve().parents[3]
-PAGE = ROOT / "docs" / "setup.md"
+PAGE = ROOT / "docs" / "tutorials/setup.md"
 TERMINAL = "import os, pty, sys; sys.exit(os.waitstatus_to_exitcode(pty.spawn(sys.argv[1:])))"
 PASSWORD = "correct horse"
 Typed: TypeAlias = Mapping[str, Sequence[str]]

@@ -79,7 +79,11 @@ def set_up_openssh(home: Path) -> None:
 
 def test_the_page_about_ssh_leads_to_logins(variables: dict[str, str], tmp_path: Path) -> None:
     set_up_openssh(tmp_path)
-    script = commands_of("ssh.md").replace("deploy", getpass.getuser()).replace("/etc/ssh/", f"{tmp_path}/etc/")
+    script = (
+        commands_of("guides/secrets/ssh.md")
+        .replace("deploy", getpass.getuser())
+        .replace("/etc/ssh/", f"{tmp_path}/etc/")
+    )
     script = re.sub(r"(?m)^systemctl .*", "", script)
 
     lines = typed(script, variables | {"PATH": f"{tmp_path}/bin:{variables['PATH']}"})
@@ -92,7 +96,7 @@ def test_the_page_about_encryption_keeps_a_column_readable(variables: dict[str, 
         user, password = database.ADMIN
         access = {"PGHOST": "127.0.0.1", "PGPORT": str(database.port), "PGUSER": user, "PGPASSWORD": password}
 
-        lines = typed(commands_of("encryption.md"), variables | access)
+        lines = typed(commands_of("tutorials/encryption.md"), variables | access)
 
         assert {"card: 4111 1111", "card after the rotation: 4111 1111", "found: 7", "Success!"} <= set(lines)
         assert database.ask("SELECT left(card, 9) FROM customers") == "vault:v2:"

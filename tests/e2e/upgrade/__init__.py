@@ -2,5 +2,5 @@
 
 Each storage format has a packed file, `format-N.tar.xz`, with the program of the release that wrote it, the data folders of
 three nodes, a snapshot, and questions with the answers that the release gave. `python -m tests.e2e.upgrade.pack COMMIT
-N` makes one; `docs/storage.md` names the commits.
+N` makes one; `docs/internals/storage.md` names the commits.
 """

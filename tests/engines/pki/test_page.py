@@ -1,4 +1,4 @@
-"""docs/pki.md states the limits that the code enforces."""
+"""docs/reference/pki.md states the limits that the code enforces."""
 
 from pathlib import Path
 
@@ -9,7 +9,7 @@ from conclave.engines.pki.store import catalog
 
 
 def test_the_table_of_limits() -> None:
-    page = (Path(__file__).parents[3] / "docs" / "pki.md").read_text(encoding="utf-8")
+    page = (Path(__file__).parents[3] / "docs" / "reference/pki.md").read_text(encoding="utf-8")
     limits = [
         f"{catalog.ISSUERS_MAX} issuers",
         f"{fields.NAMES_MAX} alternative names of {fields.TEXT_CHARACTERS_MAX:,} characters; {settings.URLS_MAX} URLs",

@@ -20,7 +20,7 @@ from typing import Final
 from msgspec import Struct
 
 from conclave.api.connection import Connection
-from conclave.api.listener_context import Address, Shared
+from conclave.api.listener_context import Address, ListenerContext
 from conclave.api.protocol.proxy_headers import Networks
 from conclave.api.protocol.proxy_protocol import HEADER_BYTES_MAX, BadProxyHeader, read_header
 
@@ -33,7 +33,7 @@ BEGINNING_MAX: Final = 4096
 RETRY_SECONDS: Final = 0.5
 """Pause after a failed accept, which most probably means that there are no free file descriptors."""
 LINGER_SECONDS_MAX: Final = 1.0
-"""How long to read from a refused client: closing earlier would discard the answer before the client has read it."""
+"""How long to read from a rejected client: closing earlier would discard the response before the client has read it."""
 
 _HANDSHAKE: Final = b"\x16"
 """The first byte of TLS: a record of type handshake."""
@@ -59,7 +59,7 @@ class ProxyRules(Struct, frozen=True):
         """Tell whether to trust a header from this address."""
         return self.behavior == "use_always" or self.authorized.holds(address)
 
-    def refuses(self, address: str) -> bool:
+    def rejects(self, address: str) -> bool:
         """Tell whether to close connections from this address."""
         return self.behavior == "deny_unauthorized" and not self.authorized.holds(address)
 
@@ -67,7 +67,7 @@ class ProxyRules(Struct, frozen=True):
 class _NamedConnection(Connection):
     """A connection whose client address comes from a proxy."""
 
-    def __init__(self, shared: Shared, client: Address) -> None:
+    def __init__(self, shared: ListenerContext, client: Address) -> None:
         super().__init__(shared)
         self._named = client
 
@@ -100,7 +100,7 @@ class Acceptor:
 
     def __init__(
         self,
-        shared: Shared,
+        shared: ListenerContext,
         sockets: Sequence[socket.socket],
         context: Callable[[], ssl.SSLContext | None],
         proxy: ProxyRules | None,
@@ -167,7 +167,7 @@ class Acceptor:
                 await self._hand_over(accepted, client, context)
                 is_open = True
             else:
-                await _refuse_plain_http(accepted)
+                await _reject_plain_http(accepted)
         except (OSError, TimeoutError, BadProxyHeader) as error:  # ssl.SSLError is an OSError
             log.debug("a connection failed before HTTP", extra={"reason": str(error) or type(error).__name__})
         finally:
@@ -182,7 +182,7 @@ class Acceptor:
         """
         if self._proxy is None:
             return address
-        if self._proxy.refuses(address[0]):
+        if self._proxy.rejects(address[0]):
             raise BadProxyHeader("the connection does not come from an authorized proxy")
         async with asyncio.timeout(BEGIN_SECONDS_MAX):
             named = await _take_proxy_header(accepted)
@@ -222,7 +222,7 @@ async def _speaks_tls(accepted: socket.socket) -> bool:
     return first == _HANDSHAKE or not first.isalpha()
 
 
-async def _refuse_plain_http(accepted: socket.socket) -> None:
+async def _reject_plain_http(accepted: socket.socket) -> None:
     """Explain the mistake, and give the client time to read it."""
     loop = asyncio.get_running_loop()
     with contextlib.suppress(TimeoutError):

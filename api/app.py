@@ -21,10 +21,10 @@ from starlette.routing import Route
 from starlette.types import Receive, Scope, Send
 
 from conclave.api.handler import ask, new_request_id
-from conclave.api.listener_context import Shared
+from conclave.api.listener_context import ListenerContext
 from conclave.api.protocol import cors, envelope
-from conclave.api.protocol.envelope import Answer
-from conclave.api.protocol.translate import METRICS_PATH, PREFIX, request_of, terms_of
+from conclave.api.protocol.envelope import HttpResponse
+from conclave.api.protocol.translate import METRICS_PATH, PREFIX, request_headers_of, request_of
 from conclave.sdk.engine import Download, Operation, Request, Response
 from conclave.sdk.errors import InvalidRequest, RequestError
 from conclave.telemetry import prometheus
@@ -49,26 +49,26 @@ class VaultEndpoint:
         shared: the handler, and the listener's settings.
     """
 
-    def __init__(self, shared: Shared) -> None:
+    def __init__(self, shared: ListenerContext) -> None:
         self._shared = shared
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer one HTTP request."""
         http_request = HttpRequest(scope, receive)
         try:
-            answer = await self._answer(http_request)
+            response = await self._respond(http_request)
         except ClientDisconnect:
             return
-        if isinstance(answer, Answer):
-            headers = envelope.headers_of(answer, self._configured(answer.status, scope["raw_path"]))
-            await send({"type": "http.response.start", "status": answer.status, "headers": list(headers)})
-            await send({"type": "http.response.body", "body": b"" if http_request.method == "HEAD" else answer.body})
+        if isinstance(response, HttpResponse):
+            headers = envelope.headers_of(response, self._configured(response.status, scope["raw_path"]))
+            await send({"type": "http.response.start", "status": response.status, "headers": list(headers)})
+            await send({"type": "http.response.body", "body": b"" if http_request.method == "HEAD" else response.body})
         else:
-            assert answer.download is not None, "see `_answer`"
-            await self._send_pieces(answer.download, answer.content_type, http_request, send)
+            assert response.download is not None, "see `_response`"
+            await self._send_pieces(response.download, response.content_type, http_request, send)
 
-    async def _answer(self, http_request: HttpRequest) -> Answer | Response:
-        """Return the answer; a response with a download is returned as it is."""
+    async def _respond(self, http_request: HttpRequest) -> HttpResponse | Response:
+        """Return the response; a response with a download is returned as it is."""
         headers: dict[bytes, bytes] = {}
         for name, value in http_request.scope["headers"]:
             headers.setdefault(name, value)
@@ -76,53 +76,53 @@ class VaultEndpoint:
         added: envelope.HeaderList = ()
         if self._shared.rules.cors is not None and raw_path.startswith(PREFIX):
             judged = cors.judge(self._shared.rules.cors, method, headers)
-            if isinstance(judged, Answer):
+            if isinstance(judged, HttpResponse):
                 return judged
             added = judged
         client = http_request.client
         remote = (client.host, client.port) if client is not None else _REMOTE_UNKNOWN
-        query, terms = http_request.scope["query_string"], terms_of(headers)
+        query, request_headers = http_request.scope["query_string"], request_headers_of(headers)
         try:
-            request = request_of(method, raw_path, query, terms, request_id=new_request_id(), remote=remote)
+            request = request_of(method, raw_path, query, request_headers, request_id=new_request_id(), remote=remote)
         except RequestError as error:
-            answer: Answer | Response = envelope.refusal(error)
+            response: HttpResponse | Response = envelope.rejection(error)
         else:
-            answer = await (self._metrics if request.path == METRICS_PATH else self._stream)(http_request, request)
-        if added and isinstance(answer, Answer):
-            return structs.replace(answer, headers=(*answer.headers, *added))
-        return answer
+            response = await (self._metrics if request.path == METRICS_PATH else self._stream)(http_request, request)
+        if added and isinstance(response, HttpResponse):
+            return structs.replace(response, headers=(*response.headers, *added))
+        return response
 
-    async def _stream(self, http_request: HttpRequest, request: Request) -> Answer | Response:
+    async def _stream(self, http_request: HttpRequest, request: Request) -> HttpResponse | Response:
         """Answer a request with a streamed body or answer."""
         if request.operation is Operation.UPDATE:
             request.upload = _pieces(http_request)
         outcome = await ask(self._shared.handler, request)
         if isinstance(outcome, Response) and outcome.download is not None:
             return outcome
-        return envelope.answer(request, outcome)
+        return envelope.respond(request, outcome)
 
-    async def _metrics(self, http_request: HttpRequest, request: Request) -> Answer:
+    async def _metrics(self, http_request: HttpRequest, request: Request) -> HttpResponse:
         """Return this node's metrics. The vault is only asked whether the client may read them."""
         shared = self._shared
         is_allowed = shared.has_open_metrics and request.operation is Operation.READ
         outcome = Response() if is_allowed else await ask(shared.handler, request)
         if isinstance(outcome, RequestError):
-            return envelope.refusal(outcome)
+            return envelope.rejection(outcome)
         wanted = request.query.get("format", "")
         accepted = http_request.headers.get("accept", "")
         if wanted != "prometheus" and (wanted or not _PROMETHEUS_TYPES.search(accepted)):
-            return Answer(200, await shared.metrics_page(is_prometheus=False))
+            return HttpResponse(200, await shared.metrics_page(is_prometheus=False))
         if not shared.has_prometheus:
-            return Answer(400, b"prometheus is not enabled", b"text/plain")
-        return Answer(200, await shared.metrics_page(is_prometheus=True), prometheus.PROMETHEUS_TYPE.encode())
+            return HttpResponse(400, b"prometheus is not enabled", b"text/plain")
+        return HttpResponse(200, await shared.metrics_page(is_prometheus=True), prometheus.PROMETHEUS_TYPE.encode())
 
     async def _send_pieces(self, download: Download, content_type: str, http_request: HttpRequest, send: Send) -> None:
         """Send a file. A client recognizes an interrupted one by its missing last, empty chunk."""
         try:
             async with asyncio.timeout(SEND_SECONDS_MAX):
-                answer = envelope.download(content_type)
-                headers = envelope.headers_of(answer, self._shared.headers_for(answer.status))
-                await send({"type": "http.response.start", "status": answer.status, "headers": list(headers)})
+                response = envelope.download(content_type)
+                headers = envelope.headers_of(response, self._shared.headers_for(response.status))
+                await send({"type": "http.response.start", "status": response.status, "headers": list(headers)})
             async for piece in download:
                 if await http_request.is_disconnected():
                     return
@@ -161,6 +161,6 @@ async def _pieces(http_request: HttpRequest) -> AsyncIterator[bytes]:
         raise InvalidRequest("the upload was interrupted") from None
 
 
-def new_app(shared: Shared) -> Starlette:
+def new_app(shared: ListenerContext) -> Starlette:
     """Return the application of one listener."""
     return Starlette(routes=[Route("/{path:path}", endpoint=VaultEndpoint(shared))])

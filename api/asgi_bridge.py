@@ -14,7 +14,7 @@ from uvicorn.config import Config
 from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
 from uvicorn.server import ServerState
 
-from conclave.api.listener_context import Address, Shared
+from conclave.api.listener_context import Address, ListenerContext
 from conclave.api.protocol.body import Body
 from conclave.api.protocol.head import CHUNKED, Head
 
@@ -74,16 +74,16 @@ class _View(asyncio.Transport):
         self._wire.read(wants_more=True)
 
 
-class SlowLane(HttpToolsProtocol):
+class AsgiBridge(HttpToolsProtocol):
     """One request in the application.
 
     Args:
         shared: of the listener.
         application: uvicorn's settings with the application.
-        done: called once its answer has been sent.
+        done: called once its response has been sent.
     """
 
-    def __init__(self, shared: Shared, application: Config, done: Callable[[], None]) -> None:
+    def __init__(self, shared: ListenerContext, application: Config, done: Callable[[], None]) -> None:
         state = ServerState()
         state.tasks = shared.tasks
         state.default_headers = [(b"date", shared.date)]
@@ -97,7 +97,7 @@ class SlowLane(HttpToolsProtocol):
 
     @property
     def has_answered(self) -> bool:
-        """Whether a part of the answer was sent."""
+        """Whether a part of the response was sent."""
         return bool(self.cycle.response_started)
 
     def feed(self, piece: bytes, body: Body) -> None:
@@ -117,7 +117,7 @@ def new_config(app: Any) -> Config:
     """Return uvicorn's settings for an application. Access logs are off, because request lines contain paths of secrets."""
     config = Config(
         app,
-        http=SlowLane,
+        http=AsgiBridge,
         ws="none",
         lifespan="off",
         log_config=None,

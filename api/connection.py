@@ -11,11 +11,11 @@ lane (`asgi_bridge.py`) after their head was read. This module handles the conne
 * `sweep`, called once a second, ends incomplete messages, late answers and idle connections, so requests need no timers. A
   client must send faster than `BODY_BYTES_PER_SECOND_MIN`.
 * The size of incomplete bodies is limited, for each and for all connections together.
-* A client that has closed its sending half still gets its answers.
-* An answer after its time limit, or after the client has disconnected, is dropped.
+* A client that has closed its sending half still gets its responses.
+* A response after its time limit, or after the client has disconnected, is dropped.
 * Answers leave at the end of the turn (`outgoing.py`), but before any other action on their connection.
 * Once an auth method reads client certificates, older TLS connections end after their next answer, or when they are idle.
-* If a client is refused while it sends, the server reads on for a while; a reset would discard the refusal.
+* If a client is rejected while it sends, the server reads on for a while; a reset would discard the rejection.
 """
 
 import asyncio
@@ -27,24 +27,24 @@ from typing import Final, cast
 from msgspec import structs
 
 from conclave.api.app import new_app
-from conclave.api.asgi_bridge import SlowLane, new_config
+from conclave.api.asgi_bridge import AsgiBridge, new_config
 from conclave.api.handler import new_request_id
-from conclave.api.listener_context import Address, Shared
+from conclave.api.listener_context import Address, ListenerContext
 from conclave.api.protocol import cors, envelope
 from conclave.api.protocol import head as wire
 from conclave.api.protocol.body import Body, Malformed
-from conclave.api.protocol.envelope import Answer, HeaderList
+from conclave.api.protocol.envelope import HeaderList, HttpResponse
 from conclave.api.protocol.translate import (
     FORM_BYTES_MAX,
     PREFIX,
-    Terms,
+    RequestHeaders,
     check_length,
     form_too_large,
     is_form,
     is_special,
+    request_headers_of,
     request_of,
     take_body,
-    terms_of,
 )
 from conclave.core.request.outcomes import Outcome
 from conclave.core.state.http_settings import InFlight
@@ -55,15 +55,15 @@ from conclave.sdk.fields.body_check import ValueCount
 BODY_BYTES_PER_SECOND_MIN: Final = 1024
 """The minimum average speed of a body, once the time limit for any message has passed."""
 SMALL_BODY_BYTES: Final = 64 * 1024
-"""If a request is refused by its head, a body up to this size is still read, so that the connection stays usable."""
+"""If a request is rejected by its head, a body up to this size is still read, so that the connection stays usable."""
 LARGE_BODY_BYTES: Final = 1 << 20
 """Each processing step of a larger body takes milliseconds, so other requests get a turn between the steps."""
 PIPELINED_BYTES_MAX: Final = 256 * 1024
 """Limit of bytes that may wait for the current answer; then reading pauses."""
 CONNECTIONS_MAX: Final = 8192
-"""Open connections per listener; further ones are refused."""
+"""Open connections per listener; further ones are rejected."""
 LINGER_SECONDS_MAX: Final = 30
-"""How long a refused client may continue to send."""
+"""How long a rejected client may continue to send."""
 LINGER_QUIET_SECONDS_MAX: Final = 2
 """How long it may be silent before it is disconnected."""
 STOPPED: Final = "this node is stopping, and has no response yet; read before you repeat a write"
@@ -75,8 +75,8 @@ _PAGE_METHODS: Final = frozenset({b"GET", b"HEAD"})
 
 
 def too_late(seconds: int) -> Unavailable:
-    """Return the refusal of a request that took too long; its effects, if any, remain."""
-    return Unavailable(f"no answer within {seconds} seconds; read before you repeat a write")
+    """Return the rejection of a request that took too long; its effects, if any, remain."""
+    return Unavailable(f"no response within {seconds} seconds; read before you repeat a write")
 
 
 class State(Enum):
@@ -85,7 +85,7 @@ class State(Enum):
     IDLE = "idle"  # or in the middle of a head
     RECEIVING = "receiving"  # collecting a body
     ANSWERING = "answering"  # in the slow lane, the body may still be arriving
-    LEAVING = "leaving"  # refused: further input is dropped
+    LEAVING = "leaving"  # rejected: further input is dropped
 
 
 class Connection(asyncio.Protocol):
@@ -97,7 +97,7 @@ class Connection(asyncio.Protocol):
 
     transport: asyncio.Transport
 
-    def __init__(self, shared: Shared) -> None:
+    def __init__(self, shared: ListenerContext) -> None:
         self._shared = shared
         self._loop = asyncio.get_event_loop()
         self._state = State.IDLE
@@ -109,22 +109,22 @@ class Connection(asyncio.Protocol):
 
         self._received = b""  # unread bytes, or an incomplete head
         self._known: wire.Headers | None = None
-        self._terms = Terms()  # of `_known`
+        self._request_headers = RequestHeaders()  # of `_known`
         self._passed: dict[str, list[str]] = {}  # of `_known`, for the names in `_passed_names`
         self._passed_names: object = None
         self._client = ("", 0)  # of `_known`: the remote address, or the one reported by a proxy
         self._body: Body | None = None  # the incomplete one
-        self._asked: Request | Answer | None = None  # the request of this body
+        self._asked: Request | HttpResponse | None = None  # the request of this body
         self._collected = bytearray()  # the received part of the body, unless it goes to the slow lane
         self._count: ValueCount | None = None  # counts the body's values; a form has none
         self._held_bytes = 0  # size of the unfinished message
 
         self._request: Request | None = None  # the current request
-        self._slow: SlowLane | None = None  # the slow lane, if it answers
+        self._slow: AsgiBridge | None = None  # the slow lane, if it answers
         self._began_seconds = 0.0
         self._method = b""
         self._is_last = False
-        self._added: HeaderList = ()  # headers added to the answer
+        self._added: HeaderList = ()  # headers added to the response
 
         self._is_advancing = False
         self._is_half_closed = False
@@ -134,7 +134,7 @@ class Connection(asyncio.Protocol):
     # -- called by asyncio --
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Start; refuse the connection if there are too many."""
+        """Start; reject the connection if there are too many."""
         self.transport = cast("asyncio.Transport", transport)
         peer = transport.get_extra_info("peername")
         if isinstance(peer, (tuple, list)):
@@ -145,7 +145,7 @@ class Connection(asyncio.Protocol):
         self._shared.connections.add(self)
         if len(self._shared.connections) > CONNECTIONS_MAX:
             self._is_last = True
-            self._send(envelope.refusal(Unavailable("too many open connections")))
+            self._send(envelope.rejection(Unavailable("too many open connections")))
 
     def set_client(self, address: Address) -> None:
         """Set the client's address before its first byte, for connections from a proxy."""
@@ -178,18 +178,18 @@ class Connection(asyncio.Protocol):
     def eof_received(self) -> bool:
         """Keep the connection open for a pending answer, if the transport supports half-closed connections."""
         self._shared.outgoing.flush()  # the return value may close the transport
-        is_answer_due = self._state is State.ANSWERING and self._body is None
-        self._is_half_closed = is_answer_due and self.transport.get_extra_info("sslcontext") is None
+        is_response_due = self._state is State.ANSWERING and self._body is None
+        self._is_half_closed = is_response_due and self.transport.get_extra_info("sslcontext") is None
         return self._is_half_closed
 
     def pause_writing(self) -> None:
-        """Pause requests until the client has read its answers."""
+        """Pause requests until the client has read its responses."""
         self._can_write = False
         if self._slow is not None:
             self._slow.pause_writing()
 
     def resume_writing(self) -> None:
-        """Continue after the client has read its answers."""
+        """Continue after the client has read its responses."""
         self._can_write = True
         if self._slow is not None:
             self._slow.resume_writing()
@@ -207,11 +207,11 @@ class Connection(asyncio.Protocol):
     def end_now(self) -> None:
         """End the connection, because the node cannot wait any longer; a request without a response gets 503."""
         if self._state in (State.RECEIVING, State.ANSWERING) and not self.transport.is_closing():
-            self._leave_with(envelope.refusal(Unavailable(STOPPED)))
+            self._leave_with(envelope.rejection(Unavailable(STOPPED)))
         self.transport.abort()
 
     def in_flight(self) -> InFlight | None:
-        """Return the request that waits for its answer, if any."""
+        """Return the request that waits for its response, if any."""
         if self._request is None:
             return None
         return InFlight(self._request, self._method.decode(), time.perf_counter() - self._began_seconds)
@@ -283,7 +283,7 @@ class Connection(asyncio.Protocol):
         if self._held_bytes:
             self._hold(0)
         if head.headers is not self._known:
-            self._read_terms(head.headers)
+            self._read_request_headers(head.headers)
         self._method = head.method
         self._is_last = head.headers.is_last
         if self._shared.update_rules is not None:
@@ -312,37 +312,42 @@ class Connection(asyncio.Protocol):
         else:
             self._hold(len(self._received))
 
-    def _read_terms(self, headers: wire.Headers) -> None:
+    def _read_request_headers(self, headers: wire.Headers) -> None:
         self._known = headers
         self._passed_names = None
-        self._terms = terms_of(headers.values)
+        self._request_headers = request_headers_of(headers.values)
         if self._shared.client_of is not None:
             try:
                 self._client = self._shared.client_of(self._remote, headers.all(b"x-forwarded-for"))
             except InvalidRequest as error:
-                self._terms = structs.replace(self._terms, refusal=error)
+                self._request_headers = structs.replace(self._request_headers, rejection=error)
 
-    def _judge(self, head: wire.Head) -> Request | Answer | None:
-        """Return the request without its body, or the answer if the head is sufficient; None for the slow lane."""
+    def _judge(self, head: wire.Head) -> Request | HttpResponse | None:
+        """Return the request without its body, or the response if the head is sufficient; None for the slow lane."""
         if head.method == b"OPTIONS" or (head.method in _PAGE_METHODS and not head.path.startswith(PREFIX)):
             return None
         rules = self._shared.rules
         self._added = ()
         if rules.cors is not None:
             judged = cors.judge(rules.cors, head.method, head.headers.values)
-            if isinstance(judged, Answer):
+            if isinstance(judged, HttpResponse):
                 return judged
             self._added = judged
         try:
             request = request_of(
-                head.method, head.path, head.query, self._terms, request_id=new_request_id(), remote=self._client
+                head.method,
+                head.path,
+                head.query,
+                self._request_headers,
+                request_id=new_request_id(),
+                remote=self._client,
             )
             if is_special(request):
                 return None
             if head.headers.body_bytes:
                 check_length(request, head.headers.body_bytes, self._shared.request_bytes_max)
         except RequestError as error:
-            return envelope.refusal(error)
+            return envelope.rejection(error)
         request.client_certificates = self._certificates
         if rules.audited_headers:
             request.headers = {
@@ -356,9 +361,9 @@ class Connection(asyncio.Protocol):
 
     # -- bodies in several pieces --
 
-    def _begin_body(self, headers: wire.Headers, asked: Request | Answer, data: bytes) -> None:
-        """Wait for the rest of a body; not for a large one if the answer is already known."""
-        if isinstance(asked, Answer) and (headers.expects_continue or headers.body_bytes > SMALL_BODY_BYTES):
+    def _begin_body(self, headers: wire.Headers, asked: Request | HttpResponse, data: bytes) -> None:
+        """Wait for the rest of a body; not for a large one if the response is already known."""
+        if isinstance(asked, HttpResponse) and (headers.expects_continue or headers.body_bytes > SMALL_BODY_BYTES):
             self._leave_with(asked)
             return
         body = self._body = Body(headers.body_bytes)
@@ -401,14 +406,14 @@ class Connection(asyncio.Protocol):
             self._state = State.IDLE
             self._serve(self._asked, collected, is_counted=is_counted)
 
-    def _serve_large(self, asked: Request | Answer, body: bytes, is_counted: bool) -> None:
+    def _serve_large(self, asked: Request | HttpResponse, body: bytes, is_counted: bool) -> None:
         if not self.is_closing():
             self._state = State.IDLE
             self._serve(asked, body, is_counted=is_counted)
             self._advance()
 
     def _collect(self, piece: bytes) -> bool:
-        """Keep a piece of a body; return False if a limit was exceeded and the request refused."""
+        """Keep a piece of a body; return False if a limit was exceeded and the request rejected."""
         if not self._collected:
             is_json = isinstance(self._asked, Request) and not is_form(self._asked, piece)
             self._count = ValueCount() if is_json else None
@@ -422,20 +427,20 @@ class Connection(asyncio.Protocol):
             elif length > FORM_BYTES_MAX and isinstance(self._asked, Request):
                 raise form_too_large()
         except RequestError as error:
-            self._leave_with(envelope.refusal(error))
+            self._leave_with(envelope.rejection(error))
             return False
-        if length > SMALL_BODY_BYTES and isinstance(self._asked, Answer):
+        if length > SMALL_BODY_BYTES and isinstance(self._asked, HttpResponse):
             self._leave_with(self._asked)
             return False
         return self._hold(length)
 
     def _hold(self, length: int) -> bool:
-        """Count the bytes of an unfinished message; if all connections together hold too many, refuse it and return False."""
+        """Count the bytes of an unfinished message; if all connections together hold too many, reject it and return False."""
         unfinished = self._shared.unfinished
         unfinished.bytes += length - self._held_bytes
         self._held_bytes = length
         if length and unfinished.bytes > unfinished.bytes_max:
-            self._leave_with(envelope.refusal(unfinished.refusal()))
+            self._leave_with(envelope.rejection(unfinished.rejection()))
             return False
         return True
 
@@ -447,15 +452,15 @@ class Connection(asyncio.Protocol):
 
     # -- answers --
 
-    def _serve(self, asked: Request | Answer, body: bytes, *, is_counted: bool = False) -> None:
+    def _serve(self, asked: Request | HttpResponse, body: bytes, *, is_counted: bool = False) -> None:
         """Answer a complete request."""
-        if isinstance(asked, Answer):
+        if isinstance(asked, HttpResponse):
             self._send(asked)
             return
         try:
             take_body(asked, body, is_counted=is_counted)
         except RequestError as error:
-            self._send(envelope.refusal(error))
+            self._send(envelope.rejection(error))
             return
         self._state = State.ANSWERING
         self._seconds = 0
@@ -471,7 +476,7 @@ class Connection(asyncio.Protocol):
         self._state = State.IDLE
         self._seconds = 0
         if not self.transport.is_closing():
-            self._send(envelope.answer(request, outcome))
+            self._send(envelope.respond(request, outcome))
             self._advance()
 
     def _drop_request(self, exc: Exception | None = None) -> None:
@@ -481,24 +486,24 @@ class Connection(asyncio.Protocol):
             slow, self._slow = self._slow, None
             slow.connection_lost(exc)
 
-    def _send(self, answer: Answer) -> None:
-        """Send an answer, and close the connection if it is the last."""
+    def _send(self, response: HttpResponse) -> None:
+        """Send a response, and close the connection if it is the last."""
         if self._is_unasked and self._shared.rules.wants_certificates:
             self._is_last = True
-        body = b"" if self._method == b"HEAD" else answer.body
+        body = b"" if self._method == b"HEAD" else response.body
         if len(body) > LARGE_BODY_BYTES:  # saves a copy
-            self._shared.outgoing.write(self.transport, self._head_of(answer) + b"\r\n", self._loop)
+            self._shared.outgoing.write(self.transport, self._head_of(response) + b"\r\n", self._loop)
             self._shared.outgoing.write(self.transport, body, self._loop)
         else:
-            self._shared.outgoing.write(self.transport, b"%b\r\n%b" % (self._head_of(answer), body), self._loop)
+            self._shared.outgoing.write(self.transport, b"%b\r\n%b" % (self._head_of(response), body), self._loop)
         if self._is_last:
             self._close()
 
-    def _head_of(self, answer: Answer) -> bytes:
+    def _head_of(self, response: HttpResponse) -> bytes:
         shared = self._shared
         if self._added:
-            answer = structs.replace(answer, headers=(*answer.headers, *self._added))
-        head = envelope.head_bytes(answer, shared.date_line, shared.headers_for(answer.status))
+            response = structs.replace(response, headers=(*response.headers, *self._added))
+        head = envelope.head_bytes(response, shared.date_line, shared.headers_for(response.status))
         if self._is_last:
             return head + _CLOSE
         return head + _KEEP if self._known is not None and self._known.is_old else head
@@ -509,17 +514,17 @@ class Connection(asyncio.Protocol):
         self.transport.close()
 
     def _fail(self, status: int, text: str) -> None:
-        """Refuse a message that is unreadable or too slow."""
-        self._leave_with(Answer(status, envelope.errors_text(text)))
+        """Reject a message that is unreadable or too slow."""
+        self._leave_with(HttpResponse(status, envelope.errors_text(text)))
 
-    def _leave_with(self, answer: Answer) -> None:
+    def _leave_with(self, response: HttpResponse) -> None:
         """Answer a client that may still be sending, and accept no more requests."""
         if self._slow is not None and self._slow.has_answered:
             self.transport.abort()  # another answer is half sent
             return
         self._is_last = True
-        body = b"" if self._method == b"HEAD" else answer.body
-        self._shared.outgoing.write(self.transport, b"%b\r\n%b" % (self._head_of(answer), body), self._loop)
+        body = b"" if self._method == b"HEAD" else response.body
+        self._shared.outgoing.write(self.transport, b"%b\r\n%b" % (self._head_of(response), body), self._loop)
         self._leave()
 
     def _leave(self) -> None:
@@ -538,7 +543,7 @@ class Connection(asyncio.Protocol):
     # -- the slow lane, and its interface --
 
     def _begin_slow(self, head: wire.Head, data: bytes) -> None:
-        """Let the application answer; if the body is incomplete, the connection ends after the answer."""
+        """Let the application answer; if the body is incomplete, the connection ends after the response."""
         self._state = State.ANSWERING
         self._seconds = 0
         shared = self._shared
@@ -551,7 +556,7 @@ class Connection(asyncio.Protocol):
             self._fail(400, str(error))
             return
         self._is_last = self._is_last or not body.is_complete
-        self._slow = SlowLane(shared, shared.application, self._slow_answered)
+        self._slow = AsgiBridge(shared, shared.application, self._slow_answered)
         shared.outgoing.flush()
         self._slow.begin(head, self, self._client, is_last=self._is_last)
         self._hand_on(piece, body)

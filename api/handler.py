@@ -1,4 +1,4 @@
-"""The interface between HTTP and the vault: the handler of requests, and a coroutine that waits for an answer."""
+"""The interface between HTTP and the vault: the handler of requests, and a coroutine that waits for a response."""
 
 import asyncio
 import os

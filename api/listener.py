@@ -2,7 +2,7 @@
 
 Every listener is a server in this event loop, with its own limits. `prepare` reads files and binds addresses, so that errors
 appear before the node starts; `start` accepts clients. Signals are handled elsewhere. Stopping takes limited time: idle
-connections close at once, those with a pending answer within `DRAIN_SECONDS_MAX`; then the answer is 503.
+connections close at once, those with a pending answer within `DRAIN_SECONDS_MAX`; then the response is 503.
 
 Plain connections come directly from the event loop; those with TLS or the PROXY protocol come through `acceptor.py`. Reloaded
 TLS files apply to new connections, and only if all of them are valid.
@@ -27,8 +27,8 @@ from conclave.api.listener_context import (
     IDLE_SECONDS_MAX,
     REQUEST_SECONDS_MAX,
     WRITE_SECONDS_MAX,
+    ListenerContext,
     MetricsPage,
-    Shared,
     Unfinished,
     Workers,
 )
@@ -147,19 +147,19 @@ class Listeners:
         """
         by_name = {each.name: each for each in settings}
         waiting = by_name.keys() ^ {listener.settings.name for listener in self._listeners}
-        refusals = []
+        rejections = []
         for listener in self._listeners:
             wanted = by_name.get(listener.settings.name, listener.settings)
             try:
                 await listener.reload(wanted)
             except ValueError as error:
-                refusals.append(str(error))
+                rejections.append(str(error))
             else:
                 waiting |= {wanted.name} if listener.settings != wanted else set()
         if waiting:
             log.warning("changes of listeners wait for a restart", extra={"listeners": ", ".join(sorted(waiting))})
-        if refusals:
-            raise ValueError("; ".join(refusals))
+        if rejections:
+            raise ValueError("; ".join(rejections))
 
     # -- several processes --
 
@@ -208,7 +208,7 @@ class _Listener:
         self.settings = settings
         self._handler = handler
         size = settings.max_request_size or REQUEST_BYTES_MAX
-        self._shared = Shared(
+        self._shared = ListenerContext(
             gated(handler, settings.rules),
             metrics,
             rules=rules,
@@ -277,7 +277,7 @@ class _Listener:
             return workers.hand_over(number, descriptor, is_idle=is_idle)
 
         self._shared.hand_over, self._shared.metrics_page = hand_over, workers.metrics_page
-        self._changed = workers.brief
+        self._changed = workers.sync_config
 
     def start_as_worker(self, update_rules: Callable[[], object], metrics_page: MetricsPage) -> None:
         self._shared.update_rules, self._shared.metrics_page = update_rules, metrics_page
@@ -341,17 +341,17 @@ class _Listener:
 
     async def watch_files(self) -> None:
         """Reload the TLS files when they have changed."""
-        refusal = ""
+        rejection = ""
         while True:
             await asyncio.sleep(self.settings.tls_reload_seconds)
-            before, known = self.files, refusal
+            before, known = self.files, rejection
             try:
                 await self._load_tls(self.settings)
-                refusal = ""
+                rejection = ""
             except ValueError as error:  # perhaps half written: the next check will find the complete files
-                refusal = str(error)
-            if refusal not in ("", known):
-                log.warning("kept the old certificates", extra={"reason": refusal})
+                rejection = str(error)
+            if rejection not in ("", known):
+                log.warning("kept the old certificates", extra={"reason": rejection})
             if self.files != before:
                 self._changed()
                 log.info("loaded new certificates", extra={"listener": self.settings.name})

@@ -1,4 +1,4 @@
-"""The shared state of a listener's connections: the handler, the limits, and the waiting answers."""
+"""The shared state of a listener's connections: the handler, the limits, and the waiting responses."""
 
 import asyncio
 import datetime as dt
@@ -21,11 +21,11 @@ if TYPE_CHECKING:
     from conclave.api.connection import Connection
 
 REQUEST_SECONDS_MAX: Final = 90
-"""The default time limit for an answer, as in Vault."""
+"""The default time limit for a response, as in Vault."""
 HEAD_SECONDS_MAX: Final = 30
 """Time limit for the request line and headers."""
 WRITE_SECONDS_MAX: Final = 300
-"""A client that reads nothing of its answers for this long is disconnected."""
+"""A client that reads nothing of its responses for this long is disconnected."""
 IDLE_SECONDS_MAX: Final = 300
 """A connection without a request for this long is closed."""
 UNFINISHED_BYTES_MAX: Final = 128 << 20
@@ -54,7 +54,7 @@ class Workers(Protocol):
     def hand_over(self, listener: int, descriptor: int, *, is_idle: bool) -> bool:
         """Offer a new connection; after True, the caller closes its descriptor. `is_idle`: it has no other connections."""
 
-    def brief(self) -> None:
+    def sync_config(self) -> None:
         """Pass on changed `Listeners.states`."""
 
     async def metrics_page(self, *, is_prometheus: bool) -> bytes:
@@ -74,12 +74,12 @@ class Unfinished:
         self.bytes = 0
         self.bytes_max = bytes_max
 
-    def refusal(self) -> Unavailable:
-        """Return the refusal for a client whose bytes exceed the limit."""
+    def rejection(self) -> Unavailable:
+        """Return the rejection for a client whose bytes exceed the limit."""
         return Unavailable(f"unfinished requests take more than {self.bytes_max >> 20} MiB together; try again later")
 
 
-class Shared:
+class ListenerContext:
     """The shared state of one listener's connections.
 
     Args:
@@ -88,10 +88,10 @@ class Shared:
         rules: the vault's configuration of HTTP.
         unfinished: shared by all listeners of a node.
         request_bytes_max: the limit of a body.
-        request_seconds_max: the time limit for an answer.
+        request_seconds_max: the time limit for a response.
         head_seconds_max: the time limit for a request's headers.
         read_seconds_max: the time limit for the whole request; 0: only the minimum speed applies.
-        write_seconds_max: how long a client may read nothing of an answer.
+        write_seconds_max: how long a client may read nothing of a response.
         idle_seconds_max: how long a connection may stay without a request.
         client_of: returns the client's address for the connection's and the values of all `X-Forwarded-For` lines, or raises
             InvalidRequest; called once per distinct header block of a connection.
@@ -149,7 +149,7 @@ class Shared:
         self.application: Config | None = None  # created for the first request in the slow lane
 
     def in_flight(self) -> list[InFlight]:
-        """Return the requests that wait for their answers."""
+        """Return the requests that wait for their responses."""
         return [found for connection in self.connections if (found := connection.in_flight()) is not None]
 
     def set_date(self, date: bytes) -> None:

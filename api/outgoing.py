@@ -1,9 +1,9 @@
 """Batches answers: those of one turn of the event loop are written together at its end.
 
-The first answer wakes up a sleeping client, which takes longer than writing the answer itself. So the answers of one turn are
-written one right after the other, instead of between two requests: a client with many connections wakes up only once. In
-exchange, an answer may wait until the loop has handled the requests that had already arrived. If turns have only one answer
-each, it is written at once.
+The first response wakes up a sleeping client, which takes longer than writing the response itself. So the responses of
+one turn are written one right after the other, instead of between two requests: a client with many connections wakes up
+only once. In exchange, a response may wait until the loop has handled the requests that had already arrived. If turns
+have only one response each, it is written at once.
 
 The data of one connection stays in order. Code that writes to a transport directly, or closes it, must call `flush` first.
 """
@@ -19,12 +19,12 @@ BYTES_MAX: Final = 64 * 1024
 
 
 class Outgoing:
-    """The answers of one listener that were not written yet."""
+    """The responses of one listener that were not written yet."""
 
-    __slots__ = ("_answers", "_bytes", "_count", "_count_before")
+    __slots__ = ("_bytes", "_count", "_count_before", "_responses")
 
     def __init__(self) -> None:
-        self._answers: list[tuple[asyncio.Transport, bytes]] = []
+        self._responses: list[tuple[asyncio.Transport, bytes]] = []
         self._bytes = 0
         self._count = 0  # answers in this turn
         self._count_before = 0  # answers in the last turn that had any
@@ -34,22 +34,22 @@ class Outgoing:
         self._count += 1
         if self._count == 1:
             loop.call_soon(self._turn_over)
-        self._answers.append((transport, data))
+        self._responses.append((transport, data))
         self._bytes += len(data)
         is_probably_alone = self._count == 1 and self._count_before <= 1
         if is_probably_alone or self._bytes > BYTES_MAX:
             self.flush()
 
     def flush(self) -> None:
-        """Write the waiting answers, except to connections that have been closed."""
-        answers, self._answers, self._bytes = self._answers, [], 0
-        for transport, data in answers:
+        """Write the waiting responses, except to connections that have been closed."""
+        responses, self._responses, self._bytes = self._responses, [], 0
+        for transport, data in responses:
             if transport.is_closing():
                 continue
             try:
                 transport.write(data)
             except Exception:  # a fault of one connection must affect neither the others nor the caller
-                log.exception("an answer could not be written")
+                log.exception("a response could not be written")
                 transport.abort()
 
     def _turn_over(self) -> None:

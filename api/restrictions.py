@@ -32,8 +32,8 @@ class Rules(Struct, frozen=True):
     redacted: tuple[str, ...] = ()  # see `Request.redacted`
 
 
-class Gate:
-    """A handler that refuses restricted requests, and passes the others on."""
+class Restrictions:
+    """A handler that rejects restricted requests, and passes the others on."""
 
     def __init__(self, handler: Handler, rules: Rules) -> None:
         self._handler = handler
@@ -41,9 +41,9 @@ class Gate:
 
     def handle(self, request: Request, done: Callable[[Outcome], None], /) -> None:
         """Answer a request, or pass it on."""
-        refusal = self._refusal(request.path)
-        if refusal is not None:
-            done(refusal)
+        rejection = self._rejection(request.path)
+        if rejection is not None:
+            done(rejection)
             return
         if request.path.startswith(SYSTEM_PATH):
             request.needs_token = request.path.startswith(self._rules.closed_prefixes)
@@ -53,7 +53,7 @@ class Gate:
         else:
             self._handler.handle(request, done)
 
-    def _refusal(self, path: str) -> RequestError | None:
+    def _rejection(self, path: str) -> RequestError | None:
         is_metrics = path == METRICS_PATH
         if is_metrics and self._rules.disallows_metrics:
             return PermissionDenied("metrics endpoint is disabled for this listener")
@@ -64,4 +64,4 @@ class Gate:
 
 def gated(handler: Handler, rules: Rules) -> Handler:
     """Return the handler of a listener's requests; without restrictions, the handler itself."""
-    return handler if rules == Rules() else Gate(handler, rules)
+    return handler if rules == Rules() else Restrictions(handler, rules)

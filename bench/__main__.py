@@ -175,8 +175,8 @@ def _measure_layers(wanted: str) -> list[Figure]:
 
 
 def _measure_growth(arguments: argparse.Namespace) -> list[Point]:
-    with tempfile.TemporaryDirectory(prefix="conclave-bench-") as folder:
-        return grow(Plan(Path(folder), arguments.base_port, arguments.seconds, _say), dict(arguments.growth))
+    with tempfile.TemporaryDirectory(prefix="conclave-bench-") as directory:
+        return grow(Plan(Path(directory), arguments.base_port, arguments.seconds, _say), dict(arguments.growth))
 
 
 def _measure_stress(arguments: argparse.Namespace, machine: dict[str, Any]) -> int:
@@ -240,11 +240,13 @@ def _clusters(
     programs: Sequence[Program], setting: Setting, base_port: int, *, size: int = 3
 ) -> Iterator[list[Cluster]]:
     """Yield a running cluster of each program."""
-    with tempfile.TemporaryDirectory(prefix="conclave-bench-") as folder, contextlib.ExitStack() as running:
+    with tempfile.TemporaryDirectory(prefix="conclave-bench-") as directory, contextlib.ExitStack() as running:
         ports = (base_port, base_port + BESIDE_PORTS_LATER, base_port + EARLIER_PORTS_LATER)
         yield [
             running.enter_context(
-                Cluster(program, Path(folder) / program.name, base_port=port, size=size, has_tls=setting is Setting.TLS)
+                Cluster(
+                    program, Path(directory) / program.name, base_port=port, size=size, has_tls=setting is Setting.TLS
+                )
             )
             for program, port in zip(programs, ports, strict=False)
         ]

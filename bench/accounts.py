@@ -98,9 +98,9 @@ async def _measure_rates(cluster: Cluster, server: PostgresServer, count: int, r
     leases: list[str] = []
 
     async def ask(client: Connection, method: str, path: str, fields: Any = None) -> Any:
-        status, answer = await client.request(method, path, fields, cluster.root_token)
-        assert status in (200, 204), answer
-        return answer
+        status, response = await client.request(method, path, fields, cluster.root_token)
+        assert status in (200, 204), response
+        return response
 
     async def order(connection: Any, statement: str, number: int) -> None:
         await connection.execute(statement.format(number))
@@ -260,10 +260,10 @@ def main() -> None:
     )
     chosen = parser.parse_args()
     with (
-        tempfile.TemporaryDirectory(prefix="conclave-bench-") as folder,
+        tempfile.TemporaryDirectory(prefix="conclave-bench-") as directory,
         postgres_server() as server,
         Cluster(
-            BULK_NODE if chosen.leases or chosen.ending else CONCLAVE, Path(folder), base_port=BASE_PORT
+            BULK_NODE if chosen.leases or chosen.ending else CONCLAVE, Path(directory), base_port=BASE_PORT
         ) as cluster,
     ):
         _configure(cluster, server)

@@ -32,8 +32,8 @@ def main() -> None:
     parser.add_argument("--seconds", type=float, default=4, help="duration of each run")
     options = parser.parse_args()
     with (
-        tempfile.TemporaryDirectory() as folder,
-        Cluster(CONCLAVE, Path(folder), base_port=options.base_port, size=1, has_tls=True) as cluster,
+        tempfile.TemporaryDirectory() as directory,
+        Cluster(CONCLAVE, Path(directory), base_port=options.base_port, size=1, has_tls=True) as cluster,
     ):
         cluster.request("POST", "sys/mounts/app", {"type": "kv"})
         for number in range(TEMPLATES):
@@ -67,13 +67,13 @@ def _config(node: NodeProcess, level: int, port: int) -> dict[str, object]:
 
 def _peak_mb(program: Program, cluster: Cluster, level: int, port: int, seconds: float) -> float:
     with tempfile.TemporaryDirectory() as name:
-        folder = Path(name)
-        (folder / "token").write_text(cluster.root_token)
-        (folder / "agent.json").write_text(json.dumps(_config(cluster.leader, level, port)))
+        directory = Path(name)
+        (directory / "token").write_text(cluster.root_token)
+        (directory / "agent.json").write_text(json.dumps(_config(cluster.leader, level, port)))
         command = [program.command[0], "agent", "-config=agent.json", "-log-level=error", "-log-format=json"]
-        with subprocess.Popen(command, cwd=folder, env={"HOME": name}, stdout=subprocess.DEVNULL) as agent:
+        with subprocess.Popen(command, cwd=directory, env={"HOME": name}, stdout=subprocess.DEVNULL) as agent:
             try:
-                wait_until("the files are rendered", lambda: len(list(folder.glob("out/?"))) == TEMPLATES)
+                wait_until("the files are rendered", lambda: len(list(directory.glob("out/?"))) == TEMPLATES)
                 tls = ssl.create_default_context(cafile=cluster.leader.certificate) if level >= 3 else None
                 with ThreadPoolExecutor(CONNECTIONS) as pool:
                     list(

@@ -112,8 +112,8 @@ def main() -> None:
     parser.add_argument("--revoked", type=int, default=5, choices=range(26), metavar="PERCENT", help="0 to 25 (5)")
     chosen = parser.parse_args()
     with (
-        tempfile.TemporaryDirectory(prefix="conclave-bench-") as folder,
-        Cluster(CONCLAVE, Path(folder), base_port=BASE_PORT, size=1) as cluster,
+        tempfile.TemporaryDirectory(prefix="conclave-bench-") as directory,
+        Cluster(CONCLAVE, Path(directory), base_port=BASE_PORT, size=1) as cluster,
     ):
         store = Store(cluster)
         for size in sorted(map(int, chosen.sizes.split(","))):

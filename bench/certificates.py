@@ -133,9 +133,9 @@ def main() -> None:
     )
     chosen = parser.parse_args()
     with (
-        tempfile.TemporaryDirectory(prefix="conclave-bench-") as folder,
-        Cluster(ALL_CORES, Path(folder, "own"), base_port=BASE_PORT) as own,
-        Cluster(OPENBAO, Path(folder, "peer"), base_port=BASE_PORT + BESIDE_PORTS_LATER) as peer,
+        tempfile.TemporaryDirectory(prefix="conclave-bench-") as directory,
+        Cluster(ALL_CORES, Path(directory, "own"), base_port=BASE_PORT) as own,
+        Cluster(OPENBAO, Path(directory, "peer"), base_port=BASE_PORT + BESIDE_PORTS_LATER) as peer,
     ):
         subjects = [_configure(cluster, chosen.issuer) for cluster in (own, peer)]
         _compare(subjects, Way(chosen.connections, chosen.seconds), chosen.rounds)

@@ -94,9 +94,11 @@ def main() -> None:
     chosen = parser.parse_args()
     if min(chosen.seconds, chosen.rounds) < 1:
         parser.error("--seconds and --rounds must be at least 1")
-    with tempfile.TemporaryDirectory(prefix="conclave-bench-") as folder, contextlib.ExitStack() as stack:
+    with tempfile.TemporaryDirectory(prefix="conclave-bench-") as directory, contextlib.ExitStack() as stack:
         clusters = [
-            Cluster(program, Path(folder, str(number)), base_port=chosen.base_port + number * PORTS_OF_A_NODE, size=1)
+            Cluster(
+                program, Path(directory, str(number)), base_port=chosen.base_port + number * PORTS_OF_A_NODE, size=1
+            )
             for number, program in enumerate(chosen.programs)
         ]
         results = _measure([stack.enter_context(cluster) for cluster in clusters], chosen.rounds, chosen.seconds)

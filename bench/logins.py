@@ -91,7 +91,7 @@ def _oidc(cluster: Cluster, seconds: int) -> Pace:
 
 def _kubernetes(cluster: Cluster, seconds: int) -> Pace:
     kubernetes, now = Kubernetes(), int(time.time())
-    with outside_server(kubernetes.answer) as server:
+    with outside_server(kubernetes.respond) as server:
         config = {"kubernetes_host": server.address, "kubernetes_ca_cert": AUTHORITY, "token_reviewer_jwt": "reviewer"}
         role = {"bound_service_account_names": "*", "bound_service_account_namespaces": "*"}
         _enable(cluster, "kubernetes", {"config": config, "role/app": role})
@@ -104,7 +104,7 @@ def _cert(cluster: Cluster, seconds: int) -> Pace:
     with _cluster(ALL_CORES, cluster.nodes[0].api_port + BESIDE_PORTS_LATER, has_tls=True) as secure:
         _enable(secure, "cert", {"certs/staff": {"certificate": authority.pem}})
         context = ssl.create_default_context(cafile=secure.leader.certificate)
-        context.load_cert_chain(issue("CN=web", authority).save(secure.folder / "client.pem"))
+        context.load_cert_chain(issue("CN=web", authority).save(secure.directory / "client.pem"))
         connect = partial(http.client.HTTPSConnection, "127.0.0.1", secure.leader.api_port, context=context)
         return _by_threads(secure, connect, lambda connection: _ask(connection, "POST", "cert/login"), seconds)
 
@@ -139,8 +139,8 @@ async def _burst(cluster: Cluster, server: Slapd, logins: Sequence[tuple[str, An
 
     async def timed(client: Connection, method: str, path: str, fields: Any, token: str = "") -> float:
         began = time.perf_counter()
-        status, answer = await client.request(method, f"auth/{path}", fields, token)
-        assert status in (200, 204), answer
+        status, response = await client.request(method, f"auth/{path}", fields, token)
+        assert status in (200, 204), response
         return time.perf_counter() - began
 
     async with relay(server.port, partial(asyncio.sleep, DIRECTORY_DELAY_SECONDS)) as url:
@@ -206,7 +206,7 @@ def _enable(cluster: Cluster, method: str, records: dict[str, Any]) -> None:
 @contextlib.contextmanager
 def _provider() -> Iterator[IdentityProvider]:
     provider = IdentityProvider(int(time.time()))
-    with outside_server(provider.answer) as server:
+    with outside_server(provider.respond) as server:
         provider.address = server.address
         yield provider
 
@@ -214,8 +214,8 @@ def _provider() -> Iterator[IdentityProvider]:
 @contextlib.contextmanager
 def _cluster(program: Program, base_port: int, *, has_tls: bool = False) -> Iterator[Cluster]:
     with (
-        tempfile.TemporaryDirectory(prefix="conclave-bench-") as folder,
-        Cluster(program, Path(folder), base_port=base_port, has_tls=has_tls) as cluster,
+        tempfile.TemporaryDirectory(prefix="conclave-bench-") as directory,
+        Cluster(program, Path(directory), base_port=base_port, has_tls=has_tls) as cluster,
     ):
         yield cluster
 

@@ -70,10 +70,10 @@ def main() -> None:
     parser.add_argument("--base-port", type=int, default=BASE_PORT, help=f"the first loopback port ({BASE_PORT})")
     chosen = parser.parse_args()
     with (
-        tempfile.TemporaryDirectory(prefix="conclave-bench-") as folder,
-        tempfile.TemporaryDirectory(prefix="conclave-bench-") as other_folder,
-        Cluster(CONCLAVE, Path(folder), base_port=chosen.base_port) as small,
-        Cluster(CONCLAVE, Path(other_folder), base_port=chosen.base_port + BESIDE_PORTS_LATER) as large,
+        tempfile.TemporaryDirectory(prefix="conclave-bench-") as directory,
+        tempfile.TemporaryDirectory(prefix="conclave-bench-") as other_directory,
+        Cluster(CONCLAVE, Path(directory), base_port=chosen.base_port) as small,
+        Cluster(CONCLAVE, Path(other_directory), base_port=chosen.base_port + BESIDE_PORTS_LATER) as large,
     ):
         sized = ((small, 1), (large, chosen.count))
         for cluster, count in sized:

@@ -195,17 +195,17 @@ def _stress(stress: Sequence[dict[str, Any]]) -> str:
     ]
     return (
         "## Much data\n\n`make stress` holds these figures to bounds. It also checks that no read is wrong, and that no "
-        "damaged snapshot is\naccepted.\n\n" + _table(("what", "measured"), rows)
+        "corrupt snapshot is\naccepted.\n\n" + _table(("what", "measured"), rows)
     )
 
 
 def _floors(floors: Sequence[dict[str, Any]]) -> str:
     found = {(each.operation, each.what): each for each in msgspec.convert(floors, list[Floor])}
-    answer, http = (found.get(("any", what)) for what in KINDS.values())
+    response, http = (found.get(("any", what)) for what in KINDS.values())
     bare = ""
-    if answer is not None and http is not None:
+    if response is not None and http is not None:
         bare = (
-            f"An empty answer takes {answer.asked_cpu_microseconds:.0f} µs of it, and "
+            f"An empty response takes {response.asked_cpu_microseconds:.0f} µs of it, and "
             f"{http.asked_cpu_microseconds:.0f} µs with HTTP around it.\n"
         )
     rows = []

@@ -36,7 +36,7 @@ def _part_of(stack: str) -> str:
 
 
 def _row(operation: Operation, cluster: Cluster, prepared: Prepared) -> tuple[str, ...]:
-    node, file = cluster.standbys[0] if operation.on_standby else cluster.leader, cluster.folder / "stacks"
+    node, file = cluster.standbys[0] if operation.on_standby else cluster.leader, cluster.directory / "stacks"
     assert node.process is not None, "the cluster runs"
     options = f"record --format raw --full-filenames --rate 250 --duration {SECONDS} --pid {node.process.pid}".split()
     with subprocess.Popen([Path(sys.executable).with_name("py-spy"), *options, "-o", file], stdout=subprocess.DEVNULL):
@@ -54,8 +54,8 @@ def main() -> None:
     names = {goal.operation for goal in GOALS}
     chosen = [each for each in OPERATIONS if each.name in names and each.beside is Beside.NOTHING]
     with (
-        tempfile.TemporaryDirectory(prefix="conclave-bench-") as folder,
-        Cluster(CONCLAVE, Path(folder), base_port=BASE_PORT) as cluster,
+        tempfile.TemporaryDirectory(prefix="conclave-bench-") as directory,
+        Cluster(CONCLAVE, Path(directory), base_port=BASE_PORT) as cluster,
     ):
         prepared = prepare(cluster, Setting.PLAIN)
         print(Table(("operation", *PARTS), [_row(each, cluster, prepared) for each in chosen]).as_markdown())

@@ -100,10 +100,10 @@ def main() -> None:
     parser.add_argument("--only", default="", help="only operations with this text in their name")
     chosen = parser.parse_args()
     with (
-        tempfile.TemporaryDirectory(prefix="conclave-bench-") as own_folder,
-        tempfile.TemporaryDirectory(prefix="conclave-bench-") as peer_folder,
-        Cluster(ALL_CORES, Path(own_folder), base_port=BASE_PORT) as own,
-        Cluster(OPENBAO, Path(peer_folder), base_port=BASE_PORT + BESIDE_PORTS_LATER) as peer,
+        tempfile.TemporaryDirectory(prefix="conclave-bench-") as own_directory,
+        tempfile.TemporaryDirectory(prefix="conclave-bench-") as peer_directory,
+        Cluster(ALL_CORES, Path(own_directory), base_port=BASE_PORT) as own,
+        Cluster(OPENBAO, Path(peer_directory), base_port=BASE_PORT + BESIDE_PORTS_LATER) as peer,
     ):
         _prepare(own)
         _prepare(peer)

@@ -67,8 +67,8 @@ class Pace(NamedTuple):
 def _node(workers: int, port: int) -> Iterator[tuple[Node, int]]:
     """Yield a node, and the memory that it took before its first request."""
     with (
-        tempfile.TemporaryDirectory(prefix="conclave-bench-") as folder,
-        Cluster(with_workers(str(workers)), Path(folder), base_port=port, size=1) as cluster,
+        tempfile.TemporaryDirectory(prefix="conclave-bench-") as directory,
+        Cluster(with_workers(str(workers)), Path(directory), base_port=port, size=1) as cluster,
     ):
         idle_bytes = cluster.usage().resident_bytes
         yield Node(cluster, prepare(cluster, Setting.PLAIN)), idle_bytes

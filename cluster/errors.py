@@ -25,7 +25,7 @@ class CannotListen(ClusterError):
     """The cluster address is not available; try again once it is free. Nothing was changed."""
 
 
-class JoinRefused(ClusterError):
+class JoinRejected(ClusterError):
     """The cluster refused to admit this node; the message says why. Nothing was changed."""
 
 
@@ -37,15 +37,15 @@ class Removed(ClusterError):
     """This node is no longer a member of the cluster."""
 
 
-class RemovalRefused(ClusterError):
+class RemovalRejected(ClusterError):
     """This member cannot be removed or demoted; the message says why. Nothing was changed."""
 
 
-class StatementRefused(ClusterError):
+class SignedAddressRejected(ClusterError):
     """A node's statement about itself was rejected; the message says why. Nothing was changed."""
 
 
-class RecoveryRefused(ClusterError):
+class RecoveryRejected(ClusterError):
     """This node cannot form a cluster of its own; the message says why. Nothing was changed."""
 
 

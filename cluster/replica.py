@@ -15,7 +15,7 @@ from typing import Protocol
 from msgspec import Struct
 
 
-class Standing(Enum):
+class NodeState(Enum):
     """This node's role in the cluster, as far as the vault needs it."""
 
     DETACHED = "detached"  # no identity yet: neither initialised nor joined
@@ -58,7 +58,7 @@ class AutopilotRules(Struct, array_like=True, frozen=True):
     disable_upgrade_migration: bool = False  # only stored: there are no automated upgrades
 
 
-class Ticket(Struct, frozen=True, gc=False):
+class LogPosition(Struct, frozen=True, gc=False):
     """The log position of a proposal. It was committed if an entry of this term is applied at this index."""
 
     term: int
@@ -69,7 +69,7 @@ class Replica(Protocol):
     """One node's part in a replicated log."""
 
     @property
-    def standing(self) -> Standing:
+    def node_state(self) -> NodeState:
         """The role of this node."""
 
     @property
@@ -80,7 +80,7 @@ class Replica(Protocol):
     def term(self) -> int:
         """The current Raft term."""
 
-    def propose(self, data: bytes) -> Ticket:
+    def propose(self, data: bytes) -> LogPosition:
         """Append one entry to the log.
 
         The state machine learns the outcome through `applied` at the ticket's index: committed if the term is the same, else
@@ -132,7 +132,7 @@ class StateMachine(Protocol):
     async def prepare_replacement(self) -> None:
         """Finish writing to the state environment, and start nothing new until `state_replaced`."""
 
-    def standing_changed(self, standing: Standing, term: int) -> None:
+    def node_state_changed(self, node_state: NodeState, term: int) -> None:
         """Handle this node's new standing.
 
         LEADER comes after everything committed in earlier terms has been applied. After FOLLOWER, the entries applied at the
@@ -146,8 +146,8 @@ class StateMachine(Protocol):
 class Peers(Protocol):
     """Requests to other nodes over the cluster's authenticated connections."""
 
-    async def ask_leader(self, body: bytes, *, timeout_seconds: float) -> bytes:
-        """Send `body` to the leader's request handler and return its answer.
+    async def call_leader(self, body: bytes, *, timeout_seconds: float) -> bytes:
+        """Send `body` to the leader's request handler and return its response.
 
         Raises:
             NotLeader: no leader is known, or the other node does not lead this term (it did not process the body).
@@ -155,25 +155,25 @@ class Peers(Protocol):
         """
 
     def serve(self, handler: Callable[[bytes, str], Awaitable[bytes]]) -> None:
-        """Set the handler for `ask_leader` of other nodes; it gets the body and the requesting node's id."""
+        """Set the handler for `call_leader` of other nodes; it gets the body and the requesting node's id."""
 
-    async def ask_member(self, node_id: str, body: bytes, *, timeout_seconds: float) -> bytes:
-        """Send `body` to a member's request handler, whether it leads or not, and return its answer.
+    async def call_member(self, node_id: str, body: bytes, *, timeout_seconds: float) -> bytes:
+        """Send `body` to a member's request handler, whether it leads or not, and return its response.
 
         Raises:
             NotLeader: the request was not sent: no such member, not connected, or its version has no such handler.
-            Unreachable: there was no answer.
+            Unreachable: there was no response.
         """
 
     def serve_members(self, handler: Callable[[bytes, str], Awaitable[bytes]]) -> None:
-        """Set the handler for `ask_member` of other nodes; it gets the body and the requesting node's id."""
+        """Set the handler for `call_member` of other nodes; it gets the body and the requesting node's id."""
 
     def announce(
-        self, *, is_sealed: bool, api_address: str, version: str, hostname: str, is_damaged: bool = False
+        self, *, is_sealed: bool, api_address: str, version: str, hostname: str, is_corrupt: bool = False
     ) -> None:
         """Set this node's data for its peers; sent every second and on every new connection.
 
-        A sealed leader hands over to an unsealed peer, a damaged one to a healthy, unsealed peer.
+        A sealed leader hands over to an unsealed peer, a corrupt one to a healthy, unsealed peer.
         """
 
 
@@ -189,7 +189,7 @@ class JoinRequest(Struct, frozen=True):
 
 
 class JoinTicket(Struct, frozen=True):
-    """The leader's answer to a node that has proved that it holds the unseal key."""
+    """The leader's response to a node that has proved that it holds the unseal key."""
 
     cluster_id: str
     raft_id: int
@@ -198,10 +198,10 @@ class JoinTicket(Struct, frozen=True):
     membership: bytes
 
 
-class Finding(Protocol):
+class Discovery(Protocol):
     """Discovery of peers whose addresses changed (`node/discovery.py`). The caller carries the opaque messages.
 
-    Refusals raise StatementRefused with the reason.
+    Rejections raise SignedAddressRejected with the reason.
     """
 
     @property
@@ -211,14 +211,14 @@ class Finding(Protocol):
     def challenge(self) -> bytes:
         """Return a challenge that another node must sign with its address; nothing is stored for it."""
 
-    def answer(self, signed: bytes) -> bytes:
+    def respond(self, signed: bytes) -> bytes:
         """Accept a member's address, dial it there, and return this node's address."""
 
     def ask(self, challenge: bytes) -> tuple[bytes, bytes]:
-        """Return this node's signed address for another node's challenge, and the nonce for the answer."""
+        """Return this node's signed address for another node's challenge, and the nonce for the response."""
 
     def answered(self, signed: bytes, draw: bytes) -> None:
-        """Accept the answer, and dial the other node."""
+        """Accept the response, and dial the other node."""
 
 
 class Membership(Protocol):
@@ -235,7 +235,7 @@ class Membership(Protocol):
         """Why this node takes no part, or does not lead: a faulty disk, an old copy of its data; empty without a fault."""
 
     @property
-    def finding(self) -> Finding | None:
+    def discovery(self) -> Discovery | None:
         """The means to find peers that have moved; None if this node is not in a cluster."""
 
     @property
@@ -263,7 +263,7 @@ class Membership(Protocol):
         """Sign a new node's certificate, and add it as a learner; it is promoted once it has caught up.
 
         Raises:
-            JoinRefused: the node id belongs to another data directory, the request is malformed, the node's protocol is
+            JoinRejected: the node id belongs to another data directory, the request is malformed, the node's protocol is
                 too old, or the key is not that of this node's authority.
             NotLeader: this node does not lead.
         """
@@ -271,7 +271,7 @@ class Membership(Protocol):
     def join_request(self) -> JoinRequest:
         """Create a key pair, and return this detached node's application for membership."""
 
-    async def join(self, ticket: JoinTicket, private_key_pem: bytes) -> None:
+    async def join(self, position: JoinTicket, private_key_pem: bytes) -> None:
         """Make this detached node a member with the identity in the ticket."""
 
     async def remove(self, node_id: str) -> bool:
@@ -287,7 +287,7 @@ class Membership(Protocol):
             False if the member does not exist.
 
         Raises:
-            RemovalRefused: no reachable majority would remain.
+            RemovalRejected: no reachable majority would remain.
         """
 
     def judge_by(self, rules: AutopilotRules) -> None:

@@ -14,7 +14,7 @@ def utc_now() -> dt.datetime:
     return dt.datetime.now(dt.UTC)
 
 
-class Surroundings(Struct, frozen=True):
+class NodeRuntime(Struct, frozen=True):
     """Sources of time and randomness.
 
     Attributes:
@@ -28,4 +28,4 @@ class Surroundings(Struct, frozen=True):
     random_bytes: Callable[[int], bytes] = os.urandom
 
 
-REAL = Surroundings()
+REAL = NodeRuntime()

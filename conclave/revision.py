@@ -46,7 +46,7 @@ def parse(text: str) -> Revision | None:
 
 
 def _ask_git() -> str:
-    """Return git's answer for the checkout with this file; "" if there is none."""
+    """Return git's response for the checkout with this file; "" if there is none."""
     root = os.path.dirname(os.path.dirname(os.path.realpath(__file__)))  # noqa: PTH120  (pathlib takes as long as the command)
     if not os.path.exists(os.path.join(root, ".git")):  # noqa: PTH110, PTH118  (a repository further up is not ours)
         return ""

@@ -33,14 +33,14 @@ class BuildHook(BuildHookInterface[Any]):
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
         """Link the rooms, and name the commit in the package."""
         root = Path(self.root)
-        link_rooms(root, self.metadata.config["tool"]["hatch"]["build"]["targets"]["sdist"]["exclude"])
-        self.folder = tempfile.mkdtemp(prefix="conclave-build-")
+        link_packages(root, self.metadata.config["tool"]["hatch"]["build"]["targets"]["sdist"]["exclude"])
+        self.scratch = tempfile.mkdtemp(prefix="conclave-build-")
         if version != "editable":  # an editable installation asks git each time
-            build_data["force_include"][name_commit(root, Path(self.folder))] = REVISION_FILE
+            build_data["force_include"][name_commit(root, Path(self.scratch))] = REVISION_FILE
 
     def finalize(self, _version: str, _build_data: dict[str, Any], _artifact_path: str) -> None:
         """Remove what was made for this build."""
-        shutil.rmtree(self.folder)
+        shutil.rmtree(self.scratch)
 
 
 class MetadataHook(MetadataHookInterface):
@@ -54,7 +54,7 @@ class MetadataHook(MetadataHookInterface):
         metadata["urls"] = project_links(address) if address else {}
 
 
-def link_rooms(root: Path, links: list[str]) -> None:
+def link_packages(root: Path, links: list[str]) -> None:
     """See that each of these links is there, "/conclave/api" for the room api/, and that no room is missing or unknown."""
     package = root / "conclave"
     rooms = {link.removeprefix("/conclave/") for link in links}
@@ -70,14 +70,14 @@ def link_rooms(root: Path, links: list[str]) -> None:
         raise SystemExit(f"conclave/ has links that pyproject.toml does not name: {', '.join(sorted(unknown))}")
 
 
-def name_commit(root: Path, folder: Path) -> str:
+def name_commit(root: Path, directory: Path) -> str:
     """Write a copy of the file that names the commit, with the commit in it if it is known; return where it is."""
     module = runpy.run_path(str(root / REVISION_FILE))
     found = module["parse"](os.environ.get(REVISION_VARIABLE, "")) or module["find"]()
     source = (root / REVISION_FILE).read_text(encoding="utf-8")
     if found is not None:
         source = source.replace(module["ARCHIVED"], f"{found.commit} {found.seconds}")
-    copy = folder / "revision.py"
+    copy = directory / "revision.py"
     copy.write_text(source, encoding="utf-8")
     copy.chmod(0o644)
     return str(copy)

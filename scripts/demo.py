@@ -24,7 +24,7 @@ from pathlib import Path
 from typing import Any, Final
 
 ROOT: Final = Path(__file__).resolve().parent.parent
-FOLDER: Final = ROOT / ".demo"
+DIRECTORY: Final = ROOT / ".demo"
 CONCLAVE: Final = Path(sys.executable).with_name("conclave")
 NODES: Final = (1, 2, 3)
 API_PORT: Final = 8200
@@ -38,7 +38,7 @@ api_addr     = "http://127.0.0.1:{api}"
 cluster_addr = "https://127.0.0.1:{cluster}"
 
 storage "raft" {{
-  path    = "{folder}/node-{node}"
+  path    = "{directory}/node-{node}"
   node_id = "node-{node}"
 }}
 
@@ -78,13 +78,13 @@ def start() -> None:
         raise DemoError("a demonstration is running already; stop it with: make demo-stop")
     for port in [*(API_PORT + i for i in range(3)), *(CLUSTER_PORT + i for i in range(3))]:
         require_free(port)
-    shutil.rmtree(FOLDER, ignore_errors=True)
-    FOLDER.mkdir(mode=0o700)
+    shutil.rmtree(DIRECTORY, ignore_errors=True)
+    DIRECTORY.mkdir(mode=0o700)
     began = time.monotonic()
     try:
         walk()
     except BaseException:
-        say(f"\nThe logs are in {FOLDER.name}/node-*.log; the nodes are stopped, their files are kept.")
+        say(f"\nThe logs are in {DIRECTORY.name}/node-*.log; the nodes are stopped, their files are kept.")
         stop_nodes()
         raise
     say(f"\nThe cluster part took {time.monotonic() - began:.1f} s.")
@@ -93,14 +93,14 @@ def start() -> None:
 
 def walk() -> None:
     """Initialise, unseal, join, write, kill the leader, read on all nodes, restart it."""
-    title("Three nodes start, each a process with its own data folder")
+    title("Three nodes start, each a process with its own data directory")
     for node in NODES:
         launch(node)
 
     title("The first node founds the cluster (with one key share for brevity; the default is three of five)")
     made = json.loads(conclave(1, "operator init -key-shares=1 -key-threshold=1 -format=json", show=False))
     key, token = made["unseal_keys_b64"][0], made["root_token"]
-    write_private(FOLDER / "init.json", json.dumps(made, indent=2) + "\n")
+    write_private(DIRECTORY / "init.json", json.dumps(made, indent=2) + "\n")
     say("Unseal Key 1: … (in .demo/init.json)\nInitial Root Token: … (the same)")
     conclave(1, "operator unseal {key}", key=key)
 
@@ -140,10 +140,10 @@ def walk() -> None:
 def farewell() -> None:
     """Print where everything is, and the next commands."""
     lines = [f"export VAULT_ADDR={address(1)}", f"export VAULT_TOKEN={os.environ['VAULT_TOKEN']}"]
-    write_private(FOLDER / "env", "\n".join([*lines, f'export PATH="{CONCLAVE.parent}:$PATH"']) + "\n")
+    write_private(DIRECTORY / "env", "\n".join([*lines, f'export PATH="{CONCLAVE.parent}:$PATH"']) + "\n")
     title("The cluster keeps running")
     for node in NODES:
-        say(f"  node-{node}   {address(node)}   log: {FOLDER.name}/node-{node}.log")
+        say(f"  node-{node}   {address(node)}   log: {DIRECTORY.name}/node-{node}.log")
     say("\nTo use it in this shell:\n\n  . .demo/env\n  conclave status\n  conclave kv get secret/database/config")
     say("\nTo stop it:\n\n  make demo-stop")
 
@@ -153,38 +153,40 @@ def farewell() -> None:
 
 def launch(node: int) -> None:
     """Start one node as a separate process, and wait until it answers."""
-    config = FOLDER / f"node-{node}.hcl"
-    config.write_text(CONFIG.format(api=API_PORT + node - 1, cluster=CLUSTER_PORT + node - 1, folder=FOLDER, node=node))
+    config = DIRECTORY / f"node-{node}.hcl"
+    config.write_text(
+        CONFIG.format(api=API_PORT + node - 1, cluster=CLUSTER_PORT + node - 1, directory=DIRECTORY, node=node)
+    )
     command = [str(CONCLAVE), "server", f"-config={config}"]
     say(f"$ conclave server -config={config.relative_to(ROOT)} &")
-    log_file = FOLDER / f"node-{node}.log"
+    log_file = DIRECTORY / f"node-{node}.log"
     with log_file.open("ab") as log:
         process = subprocess.Popen(
             command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, cwd=ROOT, start_new_session=True
         )
     remember(node, process.pid)
 
-    def answers() -> bool:
+    def responses() -> bool:
         if process.poll() is not None:
             tail = "\n".join(log_file.read_text().splitlines()[-5:])
             raise DemoError(f"node-{node} ended with exit code {process.returncode}:\n{tail}")
         return is_listening(API_PORT + node - 1)
 
-    wait(answers, f"node-{node} listens")
+    wait(responses, f"node-{node} listens")
 
 
 def remember(node: int, pid: int) -> None:
     """Store the process id of a node."""
-    (FOLDER / f"node-{node}.pid").write_text(str(pid))
+    (DIRECTORY / f"node-{node}.pid").write_text(str(pid))
 
 
 def running() -> dict[int, int]:
     """Return the running processes of a demonstration by node; pids reused by other programs are ignored."""
     found = {}
-    for file in FOLDER.glob("node-*.pid"):
+    for file in DIRECTORY.glob("node-*.pid"):
         pid = int(file.read_text())
         with contextlib.suppress(OSError):
-            if str(FOLDER).encode() in Path(f"/proc/{pid}/cmdline").read_bytes():
+            if str(DIRECTORY).encode() in Path(f"/proc/{pid}/cmdline").read_bytes():
                 found[int(file.stem.removeprefix("node-"))] = pid
     return found
 
@@ -222,8 +224,8 @@ def stop() -> None:
     """Stop the cluster and remove its files."""
     count = len(running())
     stop_nodes()
-    shutil.rmtree(FOLDER, ignore_errors=True)
-    say(f"stopped {count} nodes and removed {FOLDER.name}/" if count else "no demonstration is running")
+    shutil.rmtree(DIRECTORY, ignore_errors=True)
+    say(f"stopped {count} nodes and removed {DIRECTORY.name}/" if count else "no demonstration is running")
 
 
 # -- talking to nodes --
@@ -245,7 +247,7 @@ def conclave(node: int, line: str, *, key: str = "", show: bool = True, quiet: b
         quiet: whether to print only the command.
     """
     say(f"$ VAULT_ADDR={address(node)} conclave {line.format(key='$UNSEAL_KEY')}")
-    environment = {**os.environ, "VAULT_ADDR": address(node), "HOME": str(FOLDER), "NO_COLOR": "1"}
+    environment = {**os.environ, "VAULT_ADDR": address(node), "HOME": str(DIRECTORY), "NO_COLOR": "1"}
     for name in [name for name in environment if name.startswith("BAO_")]:
         del environment[name]  # a developer's own settings would override these
     arguments = [argument.format(key=key) for argument in shlex.split(line)]
@@ -258,14 +260,14 @@ def conclave(node: int, line: str, *, key: str = "", show: bool = True, quiet: b
 
 
 def request(node: int, method: str, path: str, body: Any = None, token: str = "") -> tuple[int, Any]:
-    """Send one plain HTTP request; status 0 means that there was no answer."""
+    """Send one plain HTTP request; status 0 means that there was no response."""
     connection = http.client.HTTPConnection("127.0.0.1", API_PORT + node - 1, timeout=5)
     try:
         headers = {"X-Vault-Token": token} if token else {}
         connection.request(method, f"/v1/{path}", None if body is None else json.dumps(body), headers)
-        answer = connection.getresponse()
-        text = answer.read()
-        return answer.status, json.loads(text) if text else None
+        response = connection.getresponse()
+        text = response.read()
+        return response.status, json.loads(text) if text else None
     except (OSError, http.client.HTTPException, ValueError):
         return 0, None
     finally:
@@ -282,8 +284,8 @@ def wait_voters() -> None:
 
     def all_vote() -> bool:
         token = os.environ["VAULT_TOKEN"]
-        status, answer = request(1, "GET", "sys/storage/raft/configuration", token=token)
-        return status == 200 and sum(each["voter"] for each in answer["data"]["config"]["servers"]) == len(NODES)
+        status, response = request(1, "GET", "sys/storage/raft/configuration", token=token)
+        return status == 200 and sum(each["voter"] for each in response["data"]["config"]["servers"]) == len(NODES)
 
     wait(all_vote, "all three nodes vote")
 
@@ -339,7 +341,7 @@ def wait(condition: Callable[[], bool], what: str) -> None:
     deadline = time.monotonic() + START_SECONDS_MAX
     while not condition():
         if time.monotonic() > deadline:
-            raise DemoError(f"{START_SECONDS_MAX:.0f} s passed before {what}; see {FOLDER.name}/node-*.log")
+            raise DemoError(f"{START_SECONDS_MAX:.0f} s passed before {what}; see {DIRECTORY.name}/node-*.log")
         time.sleep(POLL_SECONDS)
 
 

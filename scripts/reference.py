@@ -21,7 +21,7 @@ from conclave.cli.flags import Flag, Kind
 from conclave.cli.main import load
 from conclave.config import schema
 from conclave.config.seals import SEALS, Seal
-from conclave.config.unsupported import ELSEWHERE
+from conclave.config.unsupported import UNSUPPORTED
 from conclave.config.values import plain_type
 from conclave.engines import REGISTRY as ENGINES
 from conclave.formats.durations import format_duration
@@ -67,7 +67,7 @@ OTHER_SERVERS_FLAGS: Final = frozenset(
         "stored-shares",
     }
 )
-"""Flags that the command line has for Vault and OpenBao servers, and that Conclave refuses or ignores."""
+"""Flags that the command line has for Vault and OpenBao servers, and that Conclave rejects or ignores."""
 METHODS_OF_OPERATIONS: Final = {
     Operation.READ: "GET",
     Operation.CREATE: "POST",
@@ -123,7 +123,7 @@ def configuration() -> Iterator[str]:
         "|---|---|",
     ]
     by_reason: dict[str, list[str]] = {}
-    for key, known in sorted(ELSEWHERE.items()):
+    for key, known in sorted(UNSUPPORTED.items()):
         is_absent = known.reason.startswith(ABSENT)
         by_reason.setdefault(ABSENT_HERE if is_absent else known.reason, []).append(f"`{key}`")
     yield from (f"| {', '.join(keys)} | {reason} |" for reason, keys in by_reason.items())
@@ -227,7 +227,7 @@ def commands() -> Iterator[str]:
         yield from [*_prose(declared.help), ""]
         yield from _flags([flag for flag in declared.flags if flag is not FORMAT])
     yield from ["## For other servers", ""]
-    yield "These are for Vault and OpenBao servers. Conclave refuses or ignores them."
+    yield "These are for Vault and OpenBao servers. Conclave rejects or ignores them."
     yield ""
     yield "* " + ", ".join(f"`-{name}`" for name in sorted(OTHER_SERVERS_FLAGS))
 

@@ -1,10 +1,10 @@
 """Opening LMDB, once for the whole room.
 
-An `Environment` is one folder with LMDB's two files. Rules it enforces:
+An `Environment` is one directory with LMDB's two files. Rules it enforces:
 
-* Folders have mode 0700 and files 0600, independent of the umask.
-* A folder has one owner: opening it twice, also from another process, raises `InUse`. The lock is on the folder itself, so
-  no lock file remains.
+* Directories have mode 0700 and files 0600, independent of the umask.
+* A directory has one owner: opening it twice, also from another process, raises `InUse`. The lock is on the directory
+  itself, so no lock file remains.
 * Every write transaction is synced. A failure that leaves the content of the disk unknown fences the environment: there is
   no later write, because a repeated sync may report success for pages that the kernel dropped (PostgreSQL's fsync finding,
   2018). A full disk is not such a failure: LMDB never overwrites pages in use and writes its meta page last, so the
@@ -44,33 +44,33 @@ Transaction: TypeAlias = "lmdb.Transaction[bytes]"
 
 
 class Environment:
-    """One LMDB environment: a folder, its tables, its single writer."""
+    """One LMDB environment: a directory, its tables, its single writer."""
 
-    def __init__(self, folder: Path, tables: Sequence[str], *, map_bytes: int = MAP_BYTES) -> None:
-        """Open `folder`, creating it and its tables where they are missing.
+    def __init__(self, directory: Path, tables: Sequence[str], *, map_bytes: int = MAP_BYTES) -> None:
+        """Open `directory`, creating it and its tables where they are missing.
 
         Args:
-            folder: created with mode 0700.
+            directory: created with mode 0700.
             tables: names of the tables, opened for the life of the environment.
-            map_bytes: address space to reserve; less if the machine refuses this amount.
+            map_bytes: address space to reserve; less if the machine rejects this amount.
 
         Raises:
-            InUse: the folder is already open.
+            InUse: the directory is already open.
             Corrupt: the files are not an LMDB environment.
             Full: the disk has no room for an empty environment.
             Fenced: the first sync failed.
         """
-        self.folder = folder
+        self.directory = directory
         self._fenced = ""
-        make_private_folder(folder)
-        self._lock = lock_folder(folder)
+        make_private_directory(directory)
+        self._lock = lock_directory(directory)
         try:
             with self._translated():
-                self._env = _open(folder, len(tables), map_bytes)
+                self._env = _open(directory, len(tables), map_bytes)
                 self._env.reader_check()
                 self._env.sync(True)  # the previous process may have ended between a write and its sync
-            sync_folder(folder)  # and so may the name of the file
-            for file in folder.iterdir():
+            sync_directory(directory)  # and so may the name of the file
+            for file in directory.iterdir():
                 file.chmod(0o600)
             with self._translated():
                 self._tables = {name: self._env.open_db(name.encode()) for name in tables}
@@ -113,7 +113,7 @@ class Environment:
 
     def meaning(self, error: lmdb.Error) -> StorageError:
         """Translate an LMDB error of a read into one of ours."""
-        return _translate(error, self.folder)
+        return _translate(error, self.directory)
 
     @property
     def is_fenced(self) -> bool:
@@ -137,7 +137,7 @@ class Environment:
         try:
             yield
         except lmdb.Error as error:
-            translated = _translate(error, self.folder)
+            translated = _translate(error, self.directory)
             if fence and isinstance(translated, Fenced):
                 self._fenced = str(translated)
             raise translated from error
@@ -146,11 +146,12 @@ class Environment:
 class GuestEnvironment(Environment):
     """An environment that another process owns, opened for reading. It changes nothing but LMDB's table of readers."""
 
-    def __init__(self, folder: Path, tables: Sequence[str], *, map_bytes: int = MAP_BYTES) -> None:
-        self.folder = folder
+    def __init__(self, directory: Path, tables: Sequence[str], *, map_bytes: int = MAP_BYTES) -> None:
+        self.directory = directory
         self._fenced = "another process owns this environment"
-        # The owner may exchange the folder at any time. Data of one folder with the lock file of another would damage both.
-        self._lock = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+        # The owner may exchange the directory at any time. Data of one directory with the lock file of another would
+        # corruption both.
+        self._lock = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
         with contextlib.ExitStack() as undo, self._translated():
             undo.callback(os.close, self._lock)
             self._env = _open(Path(f"/proc/self/fd/{self._lock}"), len(tables), map_bytes, is_read_only=True)
@@ -159,54 +160,54 @@ class GuestEnvironment(Environment):
             undo.pop_all()
 
 
-def make_private_folder(folder: Path) -> None:
-    """Create `folder` if it is missing, and set its mode to 0700."""
-    make_folder(folder)
-    folder.chmod(0o700)
+def make_private_directory(directory: Path) -> None:
+    """Create `directory` if it is missing, and set its mode to 0700."""
+    make_directory(directory)
+    directory.chmod(0o700)
 
 
-def make_folder(folder: Path) -> None:
-    """Create `folder` and its missing parents durably, with mode 0700."""
-    if not folder.exists():
-        make_folder(folder.parent)
+def make_directory(directory: Path) -> None:
+    """Create `directory` and its missing parents durably, with mode 0700."""
+    if not directory.exists():
+        make_directory(directory.parent)
         with contextlib.suppress(FileExistsError):
-            folder.mkdir(mode=0o700)
-        with contextlib.suppress(PermissionError):  # a folder may be entered and written to, and not opened
-            sync_folder(folder.parent)
+            directory.mkdir(mode=0o700)
+        with contextlib.suppress(PermissionError):  # a directory may be entered and written to, and not opened
+            sync_directory(directory.parent)
 
 
-def sync_folder(folder: Path) -> None:
-    """Make renames and new files in `folder` durable."""
-    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+def sync_directory(directory: Path) -> None:
+    """Make renames and new files in `directory` durable."""
+    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
         os.fsync(descriptor)
     finally:
         os.close(descriptor)
 
 
-def lock_folder(folder: Path) -> int:
-    """Return a descriptor that owns `folder` while it is open.
+def lock_directory(directory: Path) -> int:
+    """Return a descriptor that owns `directory` while it is open.
 
     Raises:
-        InUse: the folder already has an owner.
+        InUse: the directory already has an owner.
     """
-    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except OSError as error:
         os.close(descriptor)
-        raise InUse(f"{folder.name}: another process has this folder open") from error
+        raise InUse(f"{directory.name}: another process has this directory open") from error
     return descriptor
 
 
-def _open(folder: Path, table_count: int, map_bytes: int, *, is_read_only: bool = False) -> lmdb.Environment:
-    used = folder / LMDB_FILE
+def _open(directory: Path, table_count: int, map_bytes: int, *, is_read_only: bool = False) -> lmdb.Environment:
+    used = directory / LMDB_FILE
     size = max(map_bytes, 2 * used.stat().st_size if used.exists() else 0)
     while True:
         try:
             # readahead reads what lies beside a random key; metasync and sync stay on: every commit is durable.
             return lmdb.open(
-                str(folder),
+                str(directory),
                 map_size=size,
                 max_dbs=table_count,
                 mode=0o600,
@@ -220,15 +221,15 @@ def _open(folder: Path, table_count: int, map_bytes: int, *, is_read_only: bool 
             size //= 2
 
 
-def _translate(error: lmdb.Error, folder: Path) -> StorageError:
+def _translate(error: lmdb.Error, directory: Path) -> StorageError:
     """Translate an LMDB error."""
-    where = folder.name
+    where = directory.name
     if isinstance(error, lmdb.MapFullError):
         return Full(f"{where}: the map is full; it grows when the node is started again")
     if (
         isinstance(error, lmdb.DiskError)
         or _errno(error) in {errno.ENOSPC, errno.EDQUOT}
-        or _was_cut_short(error, folder)
+        or _was_cut_short(error, directory)
     ):
         return Full(f"{where}: no space left on the device")
     if isinstance(error, (lmdb.CorruptedError, lmdb.InvalidError, lmdb.PageNotFoundError, lmdb.VersionMismatchError)):
@@ -236,14 +237,14 @@ def _translate(error: lmdb.Error, folder: Path) -> StorageError:
     return Fenced(f"{where}: {error}")
 
 
-def _was_cut_short(error: lmdb.Error, folder: Path) -> bool:
+def _was_cut_short(error: lmdb.Error, directory: Path) -> bool:
     """Tell whether a write failed for lack of space, which LMDB reports as an input/output error.
 
     A failed sync of a full disk looks the same and is as harmless: the next transaction writes its pages again.
     """
     if _errno(error) != errno.EIO:
         return False
-    disk = os.statvfs(folder)
+    disk = os.statvfs(directory)
     return disk.f_bavail * disk.f_frsize < SHORT_WRITE_BYTES_MAX
 
 

@@ -12,16 +12,16 @@ class StorageError(Exception):
 
 
 class Corrupt(StorageError):
-    """Data on disk is damaged: a checksum, an authentication tag or a layout is wrong. Never repaired by truncation."""
+    """Data on disk is corrupt: a checksum, an authentication tag or a layout is wrong. Never repaired by truncation."""
 
 
-class Misfit(Corrupt):
+class UnsupportedFormat(Corrupt):
     """The data is intact, but this program cannot read it; for example, a newer version wrote it."""
 
 
-def is_damage(error: Exception) -> TypeGuard[Corrupt]:
-    """Tell whether an error means that data on this node's disk is damaged."""
-    return isinstance(error, Corrupt) and not isinstance(error, Misfit)
+def is_corruption(error: Exception) -> TypeGuard[Corrupt]:
+    """Tell whether an error means that data on this node's disk is corrupt."""
+    return isinstance(error, Corrupt) and not isinstance(error, UnsupportedFormat)
 
 
 class Full(StorageError):
@@ -33,7 +33,7 @@ class Fenced(StorageError):
 
 
 class InUse(StorageError):
-    """Another process (or another object of this one) has the folder open."""
+    """Another process (or another object of this one) has the directory open."""
 
 
 class Compacted(StorageError):

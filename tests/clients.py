@@ -11,7 +11,7 @@ from contextlib import AsyncExitStack, contextmanager
 from typing import Any, TypeVar
 
 from conclave.core.request.outcomes import Outcome
-from conclave.core.state.view import Services
+from conclave.core.state.view import StateView
 from conclave.sdk.engine import Auth, Engine, Operation, Request, Response
 from conclave.sdk.errors import RequestError
 from tests.support.fakes import FakeReplica, FakeVault, data_of, started_vault
@@ -21,7 +21,7 @@ T = TypeVar("T")
 INVALID_TOKEN = "2 errors occurred:\n\t* permission denied\n\t* invalid token\n\n"
 """Vault's message for a token that has ended or never existed."""
 DEAD_TOKEN = f"PermissionDenied: {INVALID_TOKEN}"
-"""The same as a result of `refusal`."""
+"""The same as a result of `rejection`."""
 
 
 class Client:
@@ -64,9 +64,9 @@ class Client:
         """Return the names of a listing that must succeed."""
         return data_of(self.list(path, **more))["keys"]
 
-    def commit(self, services: Services) -> None:
-        """Commit what was done in `fake.services()`."""
-        self._loop.run_until_complete(self.fake.commit(services))
+    def commit(self, view: StateView) -> None:
+        """Commit what was done in `fake.view()`."""
+        self._loop.run_until_complete(self.fake.commit(view))
 
     def run(self, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine on the vault's event loop."""
@@ -89,16 +89,19 @@ class Client:
 
 
 def auth_of(outcome: Outcome) -> Auth:
-    """Return the token that an answer hands out."""
+    """Return the token that a response hands out."""
     assert isinstance(outcome, Response), outcome
     assert outcome.auth is not None
     return outcome.auth
 
 
-def refusal(outcome: Outcome) -> str:
-    """Return the message of a refused request, "Type: text"."""
+def rejection(outcome: Outcome) -> str:
+    """Return the message of a rejected request, "Type: text"."""
     assert isinstance(outcome, RequestError), outcome
     return ": ".join([type(outcome).__name__, *outcome.messages])
+
+
+refusal = rejection  # the name that the manuals of releases document
 
 
 def is_done(outcome: Outcome) -> bool:

@@ -1,4 +1,4 @@
-"""Cross-origin requests: which web pages may read this server's answers in a browser. Pure.
+"""Cross-origin requests: which web pages may read this server's responses in a browser. Pure.
 
 A browser sends the page's origin with each request, and a preflight request (`OPTIONS`) before it sends a token. Other
 clients send no `Origin` and are not affected. Source: the Fetch standard, "CORS protocol"; answers measured on a real server.
@@ -7,18 +7,20 @@ clients send no `Origin` and are not affected. Source: the Fetch standard, "CORS
 from collections.abc import Mapping
 from typing import Final
 
-from conclave.api.protocol.envelope import Answer, refusal
+from conclave.api.protocol.envelope import HttpResponse, rejection
 from conclave.core.state.http_settings import CorsRules
 from conclave.sdk.errors import PermissionDenied
 
 METHODS: Final = (b"DELETE", b"GET", b"OPTIONS", b"POST", b"PUT", b"LIST", b"SCAN")
 """The same as a real server's; a page cannot send a PATCH."""
 PREFLIGHT_SECONDS: Final = 300
-"""How long a browser caches the answer to a preflight request."""
+"""How long a browser caches the response to a preflight request."""
 
 
-def judge(rules: CorsRules, method: bytes, headers: Mapping[bytes, bytes]) -> Answer | tuple[tuple[bytes, bytes], ...]:
-    """Return the answer to a preflight or refused request, or the headers to add to the vault's answer.
+def judge(
+    rules: CorsRules, method: bytes, headers: Mapping[bytes, bytes]
+) -> HttpResponse | tuple[tuple[bytes, bytes], ...]:
+    """Return the response to a preflight or rejected request, or the headers to add to the vault's response.
 
     Args:
         rules: the allowed origins.
@@ -29,17 +31,17 @@ def judge(rules: CorsRules, method: bytes, headers: Mapping[bytes, bytes]) -> An
     if not origin:
         return ()
     if rules.allowed_origins != ("*",) and origin.decode("latin-1") not in rules.allowed_origins:
-        return refusal(PermissionDenied("origin not allowed"))
+        return rejection(PermissionDenied("origin not allowed"))
     allowed: tuple[tuple[bytes, bytes], ...] = ((b"access-control-allow-origin", origin), (b"vary", b"Origin"))
     if rules.allow_credentials:
         allowed = (*allowed, (b"access-control-allow-credentials", b"true"))
     if method != b"OPTIONS":
         return allowed
     if headers.get(b"access-control-request-method") not in METHODS:
-        return Answer(405, content_type=b"")
+        return HttpResponse(405, content_type=b"")
     preflight = (
         (b"access-control-allow-headers", ",".join(rules.allowed_headers).encode("latin-1", "replace")),
         (b"access-control-allow-methods", b",".join(METHODS)),
         (b"access-control-max-age", b"%d" % PREFLIGHT_SECONDS),
     )
-    return Answer(200, content_type=b"", headers=(*allowed, *preflight))
+    return HttpResponse(200, content_type=b"", headers=(*allowed, *preflight))

@@ -10,7 +10,7 @@ HeaderTable = Mapping[str, Mapping[str, str]]
 
 
 def headers_by_status(table: HeaderTable) -> Callable[[int], Sequence[tuple[bytes, bytes]]]:
-    """Return a function from an answer's status to its additional headers, with names in lower case."""
+    """Return a function from a response's status to its additional headers, with names in lower case."""
 
     def headers_of(status: int) -> Sequence[tuple[bytes, bytes]]:
         chosen: dict[str, str] = {}

@@ -1,4 +1,4 @@
-"""Outcomes as HTTP answers: the envelope around data, and the one table from error types to status codes.
+"""Outcomes as HTTP responses: the envelope around data, and the one table from error types to status codes.
 
 The bytes are Vault's: the order of the envelope's keys is fixed, keys inside `data` are sorted, `<`, `>` and `&` are
 escaped as Go does, other characters go out as they are, a newline ends each JSON body. `msgspec.Raw` in `data` goes in
@@ -32,7 +32,7 @@ STATUS: Final[dict[type[errors.RequestError], int]] = {
     errors.Unavailable: 503,
     errors.Redirected: 307,
 }
-"""What each kind of refusal is in HTTP; the only place that knows."""
+"""What each kind of rejection is in HTTP; the only place that knows."""
 
 HeaderList = Sequence[tuple[bytes, bytes]]
 
@@ -41,22 +41,22 @@ CONSTANT_HEADERS: Final = (
     (b"cache-control", b"no-store"),
     (b"strict-transport-security", b"max-age=31536000; includeSubDomains"),
 )
-"""On every answer."""
+"""On every response."""
 
 BODILESS: Final = frozenset({204, 304})
-"""Statuses whose answers have no body, and no Content-Length either."""
+"""Statuses whose responses have no body, and no Content-Length either."""
 
 _WITHOUT_TEXT: Final = frozenset(
     {"sys/health", "sys/init", "sys/leader", "sys/seal", "sys/seal-status", "sys/step-down", "sys/unseal"}
 )
-"""Paths that Vault serves in front of its router: an operation that they do not have is refused without a text."""
+"""Paths that Vault serves in front of its router: an operation that they do not have is rejected without a text."""
 
 _auth_encoder = msgspec.json.Encoder(order="deterministic")  # metadata sorted, the block's own fields as declared
 _plain_encoder = msgspec.json.Encoder()
 
 
-class Answer(Struct, frozen=True):
-    """An HTTP answer without what belongs to the connection.
+class HttpResponse(Struct, frozen=True):
+    """An HTTP response without what belongs to the connection.
 
     Args:
         status: 200 to 599.
@@ -73,32 +73,32 @@ class Answer(Struct, frozen=True):
     is_streamed: bool = False
 
 
-def answer(request: Request, outcome: Outcome) -> Answer:
-    """Return the answer to a request."""
+def respond(request: Request, outcome: Outcome) -> HttpResponse:
+    """Return the response to a request."""
     if isinstance(outcome, errors.RequestError):
         if request.path in _WITHOUT_TEXT and isinstance(outcome, errors.UnsupportedOperation):
-            return refusal(errors.UnsupportedOperation())
-        return refusal(outcome)
+            return rejection(errors.UnsupportedOperation())
+        return rejection(outcome)
     headers = _encoded(outcome.headers) if outcome.headers else ()
     if outcome.raw is not None:
-        return Answer(outcome.status or 200, outcome.raw, outcome.content_type.encode("latin-1"), headers)
+        return HttpResponse(outcome.status or 200, outcome.raw, outcome.content_type.encode("latin-1"), headers)
     if outcome.is_bare:
-        return Answer(outcome.status or 200, _bare(outcome.data), headers=headers)
+        return HttpResponse(outcome.status or 200, _bare(outcome.data), headers=headers)
     if _says_nothing(outcome):
-        return Answer(outcome.status or 204, headers=headers)
-    return Answer(outcome.status or 200, _envelope(request, outcome), headers=headers)
+        return HttpResponse(outcome.status or 204, headers=headers)
+    return HttpResponse(outcome.status or 200, _envelope(request, outcome), headers=headers)
 
 
-def refusal(error: errors.RequestError) -> Answer:
-    """Return the answer that says why a request is refused."""
+def rejection(error: errors.RequestError) -> HttpResponse:
+    """Return the response that says why a request is rejected."""
     if isinstance(error, errors.Redirected):
-        return Answer(307, content_type=b"", headers=((b"location", error.location.encode("utf-8", "replace")),))
+        return HttpResponse(307, content_type=b"", headers=((b"location", error.location.encode("utf-8", "replace")),))
     fields = {"errors": error.messages, "data": dict(error.data)} if error.data else {"errors": error.messages}
     body = escape_html(_plain_encoder.encode(fields)) + b"\n"
     headers = _encoded(error.headers)
     if isinstance(error, errors.Unavailable):
         headers = (*headers, (b"retry-after", b"%d" % error.retry_after_seconds))
-    return Answer(STATUS[errors.kind_of(error)], body, headers=headers)
+    return HttpResponse(STATUS[errors.kind_of(error)], body, headers=headers)
 
 
 def _encoded(headers: Mapping[str, str]) -> tuple[tuple[bytes, bytes], ...]:
@@ -107,44 +107,44 @@ def _encoded(headers: Mapping[str, str]) -> tuple[tuple[bytes, bytes], ...]:
     )
 
 
-def download(content_type: str = "") -> Answer:
-    """Return the head of an answer that is a stream: a snapshot file, unless it has a type of its own."""
+def download(content_type: str = "") -> HttpResponse:
+    """Return the head of a response that is a stream: a snapshot file, unless it has a type of its own."""
     if content_type:
-        return Answer(200, content_type=content_type.encode("latin-1"), is_streamed=True)
+        return HttpResponse(200, content_type=content_type.encode("latin-1"), is_streamed=True)
     headers = ((b"content-disposition", b"attachment"),)
-    return Answer(200, content_type=b"application/gzip", headers=headers, is_streamed=True)
+    return HttpResponse(200, content_type=b"application/gzip", headers=headers, is_streamed=True)
 
 
 def errors_text(text: str) -> bytes:
-    """Return the body of a refusal."""
+    """Return the body of a rejection."""
     return escape_html(_plain_encoder.encode({"errors": [text]})) + b"\n"
 
 
-def headers_of(answer: Answer, configured: HeaderList = ()) -> Iterator[tuple[bytes, bytes]]:
-    """Yield an answer's headers in the order in which they are sent.
+def headers_of(response: HttpResponse, configured: HeaderList = ()) -> Iterator[tuple[bytes, bytes]]:
+    """Yield a response's headers in the order in which they are sent.
 
     Args:
-        answer: the answer.
+        response: the response.
         configured: the operator's own, which replace ours of the same name.
     """
-    for header in _own_headers(answer):
+    for header in _own_headers(response):
         if not any(header[0] == name for name, _ in configured):
             yield header
     yield from configured
 
 
-def _own_headers(answer: Answer) -> Iterator[tuple[bytes, bytes]]:
+def _own_headers(response: HttpResponse) -> Iterator[tuple[bytes, bytes]]:
     yield CONSTANT_HEADERS[0]
-    if answer.content_type:
-        yield (b"content-type", answer.content_type)
+    if response.content_type:
+        yield (b"content-type", response.content_type)
     yield CONSTANT_HEADERS[1]
-    yield from answer.headers
-    if answer.status not in BODILESS and not answer.is_streamed:
-        yield (b"content-length", b"%d" % len(answer.body))
+    yield from response.headers
+    if response.status not in BODILESS and not response.is_streamed:
+        yield (b"content-length", b"%d" % len(response.body))
 
 
 def status_line(status: int) -> bytes:
-    """Return the first line of an answer, with the reason phrase of the standard, if it has one."""
+    """Return the first line of a response, with the reason phrase of the standard, if it has one."""
     try:
         phrase = HTTPStatus(status).phrase.encode()
     except ValueError:
@@ -152,27 +152,27 @@ def status_line(status: int) -> bytes:
     return b"HTTP/1.1 %d %b\r\n" % (status, phrase)
 
 
-_JSON_HEAD: Final = b"".join(b"%b: %b\r\n" % header for header in headers_of(Answer(204)))
+_JSON_HEAD: Final = b"".join(b"%b: %b\r\n" % header for header in headers_of(HttpResponse(204)))
 _STATUS_LINES: Final = {status: status_line(status) for status in range(200, 600)}
 
 
-def head_bytes(answer: Answer, connection_headers: bytes, configured: HeaderList = ()) -> bytes:
+def head_bytes(response: HttpResponse, connection_headers: bytes, configured: HeaderList = ()) -> bytes:
     """Return status line and headers, without the empty line at their end.
 
     Args:
-        answer: the answer.
+        response: the response.
         connection_headers: what comes first (Date), as lines that end in CRLF.
         configured: as for `headers_of`.
     """
-    if answer.content_type is JSON and not answer.headers and not configured and answer.status != 204:
+    if response.content_type is JSON and not response.headers and not configured and response.status != 204:
         return b"%b%b%bcontent-length: %d\r\n" % (
-            _STATUS_LINES[answer.status],
+            _STATUS_LINES[response.status],
             connection_headers,
             _JSON_HEAD,
-            len(answer.body),
+            len(response.body),
         )
-    lines = b"".join(b"%b: %b\r\n" % header for header in headers_of(answer, configured))
-    return _STATUS_LINES[answer.status] + connection_headers + lines
+    lines = b"".join(b"%b: %b\r\n" % header for header in headers_of(response, configured))
+    return _STATUS_LINES[response.status] + connection_headers + lines
 
 
 def _says_nothing(outcome: Response) -> bool:
@@ -215,7 +215,7 @@ def _envelope(request: Request, outcome: Response) -> bytes:
 
 
 def _mount_type(request: Request, outcome: Response) -> str:
-    """Return the type to show. Vault Proxy would cache an answer of type `kv` until an event arrives, and there are none."""
+    """Return the type to show. Vault Proxy would cache a response of type `kv` until an event arrives, and there are none."""
     return "" if request.is_from_proxy and outcome.mount_type == "kv" else outcome.mount_type
 
 

@@ -1,7 +1,7 @@
 """Reads the head of an HTTP/1 request, and determines the framing of its body. Pure.
 
 No other code in this server parses heads, so there cannot be two opinions about method, target, host or length. Input that a
-proxy might interpret differently is refused: two lengths, a length beside chunks, a transfer coding other than `chunked`, a
+proxy might interpret differently is rejected: two lengths, a length beside chunks, a transfer coding other than `chunked`, a
 lone LF, a missing, second or malformed `Host`, a space before a colon, a folded line.
 
 * Every method is read in the same way; `translate.py` decides which ones are valid.
@@ -57,7 +57,7 @@ class Headers(Struct, frozen=True):
     block: bytes  # from the version in the request line to the empty line, both included
     values: dict[bytes, bytes]  # names in lower case
     body_bytes: int  # or CHUNKED
-    is_last: bool  # the connection ends after the answer
+    is_last: bool  # the connection ends after the response
     is_old: bool  # HTTP/1.0: has no chunks, and keeps a connection open only on request
     expects_continue: bool  # the client sends the body only after a 100 response
 

@@ -1,14 +1,14 @@
 """Translates an HTTP request into a `Request` for the vault, by method, path, headers and body. Pure.
 
-Refusals are raised as request errors; `api/protocol/envelope.py` knows their status codes.
+Rejections are raised as request errors; `api/protocol/envelope.py` knows their status codes.
 
 * The path: after `/v1/`, percent-decoded, UTF-8. An unclean raw path (`//`, `/./`, `/../`) is redirected to the clean one. An
-  encoded dot segment (`%2e`), control characters and empty segments from `%2F` are refused.
+  encoded dot segment (`%2e`), control characters and empty segments from `%2F` are rejected.
 * The method: PUT equals POST. LIST and SCAN are methods, or a GET with `?list=true` or `?scan=true`. HEAD is only for
   `sys/health` and the nonces of ACME. A GET with `?help` reads the help of its path.
 * Headers: `X-Vault-Token` or `Authorization: Bearer`, `X-Vault-Wrap-TTL`, `X-Vault-Namespace`,
   `X-Vault-Index` (only checked, because every read is up to date), forwarding.
-* A request about a loaded snapshot (Vault Enterprise) is refused; otherwise it would read or overwrite the live record.
+* A request about a loaded snapshot (Vault Enterprise) is rejected; otherwise it would read or overwrite the live record.
 * The body: one JSON object, whatever its content type; a form is converted into one.
 
 Source: Vault's API documentation; features measured on a real server; RFC 3986.
@@ -93,21 +93,27 @@ _UNCLEAN: Final = re.compile(rb"//|/\.\.?(?:/|\Z)")
 _BAD_ESCAPE: Final = re.compile(rb"%(?![0-9A-Fa-f]{2}).{0,2}", re.DOTALL)
 
 
-class Terms(Struct, frozen=True):
+class RequestHeaders(Struct, frozen=True):
     """The relevant headers of a request."""
 
     token: str = ""
     namespace: bytes = b""
     wrap_ttl_seconds: int = 0
     content_type: str = ""
-    is_forwarding_refused: bool = False
+    is_forwarding_rejected: bool = False
     is_for_leader: bool = False
     is_from_proxy: bool = False
-    refusal: RequestError | None = None  # for an invalid header; raised once the path is known
+    rejection: RequestError | None = None  # for an invalid header; raised once the path is known
 
 
 def request_of(
-    method: bytes, raw_path: bytes, raw_query: bytes, terms: Terms, *, request_id: str, remote: tuple[str, int]
+    method: bytes,
+    raw_path: bytes,
+    raw_query: bytes,
+    request_headers: RequestHeaders,
+    *,
+    request_id: str,
+    remote: tuple[str, int],
 ) -> Request:
     """Return the request for the vault, without its body (`take_body`).
 
@@ -115,7 +121,7 @@ def request_of(
         method: as sent; methods are case-sensitive.
         raw_path: as sent, without the query.
         raw_query: the part after the question mark.
-        terms: the relevant headers.
+        request_headers: the relevant headers.
         request_id: a UUID, for the envelope and the logs.
         remote: the client's address and port.
 
@@ -130,22 +136,24 @@ def request_of(
     if "help" in query and operation is Operation.READ:
         del query["help"]
         path = HELP_PREFIX + path
-    if terms.refusal is not None:
-        raise terms.refusal
+    if request_headers.rejection is not None:
+        raise request_headers.rejection
     return Request(
         id=request_id,
         operation=operation,
         path=path,
-        token=terms.token,
+        token=request_headers.token,
         query=query,
         remote_address=remote[0],
-        content_type=terms.content_type,
-        wrap_ttl_seconds=terms.wrap_ttl_seconds,
+        content_type=request_headers.content_type,
+        wrap_ttl_seconds=request_headers.wrap_ttl_seconds,
         remote_port=remote[1],
-        is_forwarding_refused=terms.is_forwarding_refused,
-        is_for_leader=terms.is_for_leader,
-        is_from_proxy=terms.is_from_proxy,
-        namespace=namespace_routing.selected(_text(terms.namespace), path) if terms.namespace else "",
+        is_forwarding_rejected=request_headers.is_forwarding_rejected,
+        is_for_leader=request_headers.is_for_leader,
+        is_from_proxy=request_headers.is_from_proxy,
+        namespace=namespace_routing.selected(_text(request_headers.namespace), path)
+        if request_headers.namespace
+        else "",
     )
 
 
@@ -165,7 +173,7 @@ def take_body(request: Request, body: bytes, *, is_counted: bool = False) -> Non
         if request.content_type and is_form(request, body):
             body = _form(body)
         elif request.path.endswith("/ocsp") and media_type(request) == OCSP_REQUEST:
-            body = b'{"request":"%b"}' % base64.b64encode(body[:FORM_BYTES_MAX])  # the engine refuses far shorter ones
+            body = b'{"request":"%b"}' % base64.b64encode(body[:FORM_BYTES_MAX])  # the engine rejects far shorter ones
         request.body = check_body(body, is_counted=is_counted)
     elif request.operation is Operation.PATCH:
         if media_type(request) != MERGE_PATCH:
@@ -186,7 +194,7 @@ def media_type(request: Request) -> str:
 
 
 def is_special(request: Request) -> bool:
-    """Tell whether the application must answer a request: it is streamed, or its answer has no envelope."""
+    """Tell whether the application must answer a request: it is streamed, or its response has no envelope."""
     return request.path in SPECIAL_PATHS and not request.operation.is_listing
 
 
@@ -299,9 +307,9 @@ def _take_truth(name: str, query: dict[str, str]) -> bool:
 # -- headers --
 
 
-def terms_of(headers: Mapping[bytes, bytes]) -> Terms:
+def request_headers_of(headers: Mapping[bytes, bytes]) -> RequestHeaders:
     """Extract the relevant headers: names in lower case, the first value of a repeated one."""
-    refusal: RequestError | None = None
+    rejection: RequestError | None = None
     wrap_ttl_seconds = 0
     try:
         if b"x-vault-wrap-ttl" in headers:
@@ -309,18 +317,18 @@ def terms_of(headers: Mapping[bytes, bytes]) -> Terms:
         if b"x-vault-index" in headers:
             _check_index(headers[b"x-vault-index"])
     except InvalidRequest as error:
-        refusal = error
+        rejection = error
     if headers.get(b"x-vault-recover-snapshot-id"):
-        refusal = InvalidRequest(_NO_LOADED_SNAPSHOTS)
-    return Terms(
+        rejection = InvalidRequest(_NO_LOADED_SNAPSHOTS)
+    return RequestHeaders(
         token=_token(headers),
         namespace=headers.get(b"x-vault-namespace", b""),
         wrap_ttl_seconds=wrap_ttl_seconds,
         content_type=_text(headers.get(b"content-type", b"")),
-        is_forwarding_refused=bool(headers.get(b"x-vault-no-request-forwarding")),
+        is_forwarding_rejected=bool(headers.get(b"x-vault-no-request-forwarding")),
         is_for_leader=headers.get(b"x-vault-forward") == b"active-node",
         is_from_proxy=b"Vault Proxy" in headers.get(b"user-agent", b""),
-        refusal=refusal,
+        rejection=rejection,
     )
 
 
@@ -354,7 +362,7 @@ class _Index(Struct):
 
 
 def _check_index(header: bytes) -> None:
-    """Refuse an index that no server has issued. A valid one needs no action, because every read is up to date."""
+    """Reject an index that no server has issued. A valid one needs no action, because every read is up to date."""
     try:
         msgspec.json.decode(base64.b64decode(header, validate=True), type=_Index)
     except (binascii.Error, msgspec.DecodeError, UnicodeDecodeError):
@@ -383,7 +391,7 @@ def check_length(request: Request, length: int, bytes_max: int) -> None:
 
 
 def form_too_large() -> TooLarge:
-    """Return the refusal of a form above its limit."""
+    """Return the rejection of a form above its limit."""
     return TooLarge(f"a form may have {FORM_BYTES_MAX >> 10} KiB; send larger requests as JSON")
 
 

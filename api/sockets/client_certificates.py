@@ -44,7 +44,7 @@ class AskingContext(ssl.SSLContext):
             is_wanted: tells whether the next connection must provide the client's certificates.
 
         Raises:
-            ValueError: OpenSSL refuses one of them.
+            ValueError: OpenSSL rejects one of them.
         """
         context = SSL.Context(SSL.TLS_SERVER_METHOD)
         context.set_min_proto_version(self.minimum_version)
@@ -60,7 +60,7 @@ class AskingContext(ssl.SSLContext):
                 context.use_privatekey_file(key_file)
             _ask(context, authorities, is_required=self.verify_mode is ssl.CERT_REQUIRED)
         except SSL.Error as error:
-            raise ValueError(f"OpenSSL refuses the TLS settings: {error}") from error
+            raise ValueError(f"OpenSSL rejects the TLS settings: {error}") from error
         self._context, self._chains, self._is_wanted = context, OrderedDict(), is_wanted
 
     def wrap_bio(self, incoming: ssl.MemoryBIO, outgoing: ssl.MemoryBIO, *more: Any, **named: Any) -> ssl.SSLObject:

@@ -42,19 +42,19 @@ def tcp_sockets(host: str, port: int) -> list[socket.socket]:
         family, *_, address = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)[0]
         return [_bound(family, address)]
     sockets: list[socket.socket] = []
-    refusal: OSError | None = None
+    rejection: OSError | None = None
     for family, everything in ((socket.AF_INET, "0.0.0.0"), (socket.AF_INET6, "::")):  # noqa: S104  (as configured)
         try:
             sockets.append(_bound(family, (everything, sockets[0].getsockname()[1] if sockets else port)))
         except OSError as error:
-            refusal = error
+            rejection = error
             if error.errno not in _NO_SUCH_FAMILY:
                 break
-    if not sockets or (refusal is not None and refusal.errno not in _NO_SUCH_FAMILY):
+    if not sockets or (rejection is not None and rejection.errno not in _NO_SUCH_FAMILY):
         for each in sockets:
             each.close()
-        assert refusal is not None, "without an error, there must be a socket"
-        raise refusal
+        assert rejection is not None, "without an error, there must be a socket"
+        raise rejection
     return sockets
 
 
@@ -137,5 +137,5 @@ def remove_socket(path: str) -> None:
     try:
         if stat.S_ISSOCK(file.stat().st_mode):
             file.unlink()
-    except OSError:  # the file or its folder no longer exists
+    except OSError:  # the file or its directory no longer exists
         return

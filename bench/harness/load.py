@@ -106,7 +106,7 @@ class Way(Struct, frozen=True):
 
     Attributes:
         keeps_alive: False opens a connection for each request.
-        revokes: whether a later request revokes each token that an answer contains.
+        revokes: whether a later request revokes each token that a response contains.
     """
 
     connections: int
@@ -126,7 +126,7 @@ class Running:
         """Stop the load, unless it has already stopped, and return the results.
 
         Raises:
-            LoadFailed: an answer was an error.
+            LoadFailed: a response was an error.
         """
         if self._process.poll() is None:
             self._process.send_signal(signal.SIGINT)
@@ -136,7 +136,7 @@ class Running:
         """Wait until the load stops by itself, and return the results.
 
         Raises:
-            LoadFailed: an answer was an error.
+            LoadFailed: a response was an error.
         """
         out, errors = self._process.communicate(timeout=seconds_max)
         if self._process.returncode != 0:
@@ -159,8 +159,8 @@ def running(address: str, targets: Sequence[Target], way: Way, *, token: str) ->
     """
     if shutil.which("wrk") is None:
         raise LoadFailed("wrk is not installed: scripts/bench installs it")
-    with tempfile.TemporaryDirectory(prefix="conclave-bench-") as folder:
-        file = Path(folder) / "load.lua"
+    with tempfile.TemporaryDirectory(prefix="conclave-bench-") as directory:
+        file = Path(directory) / "load.lua"
         file.write_text(_script(targets, way, token))
         process = subprocess.Popen(
             ["wrk", "-t1", f"-c{way.connections}", f"-d{way.seconds}s", "--timeout", "20s", "-s", str(file), address],
@@ -179,7 +179,7 @@ def run(address: str, targets: Sequence[Target], way: Way, *, token: str) -> Loa
     """Load one node, and return the results.
 
     Raises:
-        LoadFailed: wrk is not installed, or an answer was an error.
+        LoadFailed: wrk is not installed, or a response was an error.
     """
     with running(address, targets, way, token=token) as load:
         return load.wait(way.seconds + 60)
@@ -189,7 +189,7 @@ def _understood(out: str, what: str) -> Load:
     figures = json.loads(out.splitlines()[-1])
     if figures["bad_status"] or figures["failed"]:
         raise LoadFailed(
-            f"{what}: {figures['bad_status']} refused, {figures['failed']} failed of {figures['requests']}"
+            f"{what}: {figures['bad_status']} rejected, {figures['failed']} failed of {figures['requests']}"
         )
     if not figures["requests"]:
         raise LoadFailed(f"{what}: nothing was answered")

@@ -4,7 +4,7 @@ A `Cluster` starts its nodes on loopback ports, initialises, joins and unseals t
 resource usage (`usage`) comes from /proc: CPU seconds, bytes written to disk, resident memory. With TLS, its API uses a
 generated certificate, which its clients trust.
 
-    with Cluster(CONCLAVE, folder, base_port=23000) as cluster:
+    with Cluster(CONCLAVE, directory, base_port=23000) as cluster:
         cluster.request("GET", "sys/health")
 """
 
@@ -54,7 +54,7 @@ listener "tcp" {{
 """
 _RETRY_JOIN: Final = '  retry_join {{ leader_api_addr = "http://127.0.0.1:{api}" }}\n'
 _NO_TLS: Final = "tls_disable = true"
-_TLS: Final = 'tls_cert_file = "{folder}/certificate.pem"\n  tls_key_file = "{folder}/key.pem"'
+_TLS: Final = 'tls_cert_file = "{directory}/certificate.pem"\n  tls_key_file = "{directory}/key.pem"'
 
 
 SECTOR_BYTES: Final = 512
@@ -118,13 +118,13 @@ def own_bytes(pid: int) -> int:
     return int(Path(f"/proc/{pid}/smaps_rollup").read_text().partition("Private_Dirty:")[2].split()[0]) * 1024
 
 
-def written_to_disk(folder: Path) -> int | None:
-    """Return the number of bytes written to the disk of a folder, by any process; None if the kernel does not report it.
+def written_to_disk(directory: Path) -> int | None:
+    """Return the number of bytes written to the disk of a directory, by any process; None if the kernel does not report it.
 
     Pending writes are flushed first.
     """
     os.sync()
-    device = folder.stat().st_dev
+    device = directory.stat().st_dev
     try:
         fields = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat").read_text().split()
     except FileNotFoundError:
@@ -157,8 +157,8 @@ def end_children() -> None:
             os.waitpid(child, 0)
 
 
-class Answer(Struct, frozen=True):
-    """A node's answer."""
+class HttpResponse(Struct, frozen=True):
+    """A node's response."""
 
     status: int
     headers: dict[str, str]
@@ -172,16 +172,18 @@ class Answer(Struct, frozen=True):
 class NodeProcess:
     """A server process and its ports."""
 
-    def __init__(self, program: Program, folder: Path, number: int, base_port: int, *, has_tls: bool = False) -> None:
+    def __init__(
+        self, program: Program, directory: Path, number: int, base_port: int, *, has_tls: bool = False
+    ) -> None:
         self.program = program
-        self.certificate = folder / "certificate.pem" if has_tls else None
+        self.certificate = directory / "certificate.pem" if has_tls else None
         self.number = number
-        self.folder = folder / f"node-{number}"
-        self.data = self.folder / "data"
-        self.log_file = self.folder / "server.log"
+        self.directory = directory / f"node-{number}"
+        self.data = self.directory / "data"
+        self.log_file = self.directory / "server.log"
         self.process: subprocess.Popen[bytes] | None = None
         self.data.mkdir(parents=True, mode=0o700, exist_ok=True)
-        self.config = self.folder / "server.hcl"
+        self.config = self.directory / "server.hcl"
         self.move(base_port)
 
     def move(self, base_port: int, asks: Sequence[int] = ()) -> None:
@@ -196,7 +198,7 @@ class NodeProcess:
                 data=self.data,
                 number=self.number,
                 asked="".join(_RETRY_JOIN.format(api=base_port + PORTS_OF_A_NODE * number) for number in asks),
-                tls=_NO_TLS if self.certificate is None else _TLS.format(folder=self.certificate.parent),
+                tls=_NO_TLS if self.certificate is None else _TLS.format(directory=self.certificate.parent),
             )
         )
 
@@ -218,7 +220,7 @@ class NodeProcess:
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
-                env={**os.environ, "HOME": str(self.folder)},
+                env={**os.environ, "HOME": str(self.directory)},
             )
 
     def signal(self, number: int) -> None:
@@ -254,8 +256,8 @@ class NodeProcess:
         token: str = "",
         headers: Mapping[str, str] | None = None,
         seconds_max: float = REQUEST_SECONDS_MAX,
-    ) -> Answer:
-        """Send one request and return the answer.
+    ) -> HttpResponse:
+        """Send one request and return the response.
 
         Raises:
             OSError: the node is unreachable, or does not answer in time.
@@ -268,9 +270,9 @@ class NodeProcess:
             body = None if fields is None else fields if isinstance(fields, bytes) else json.dumps(fields).encode()
             connection.request(method, f"/v1/{path}", body=body, headers=sent)
             response = connection.getresponse()
-            return Answer(response.status, dict(response.getheaders()), response.read())
+            return HttpResponse(response.status, dict(response.getheaders()), response.read())
         except http.client.HTTPException as error:
-            raise OSError(f"no whole answer: {error}") from error
+            raise OSError(f"no whole response: {error}") from error
         finally:
             connection.close()
 
@@ -291,7 +293,7 @@ class NodeProcess:
         )
 
 
-def _make_certificate(folder: Path) -> None:
+def _make_certificate(directory: Path) -> None:
     """Create a self-signed certificate for the loopback address, and its key."""
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "bench")])
@@ -308,9 +310,9 @@ def _make_certificate(folder: Path) -> None:
         .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
         .sign(key, hashes.SHA256())
     )
-    folder.mkdir(parents=True, exist_ok=True)
-    (folder / "certificate.pem").write_bytes(certificate.public_bytes(serialization.Encoding.PEM))
-    (folder / "key.pem").write_bytes(
+    directory.mkdir(parents=True, exist_ok=True)
+    (directory / "certificate.pem").write_bytes(certificate.public_bytes(serialization.Encoding.PEM))
+    (directory / "key.pem").write_bytes(
         key.private_bytes(serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
     )
 
@@ -320,18 +322,20 @@ class Cluster:
 
     Args:
         program: the server program.
-        folder: for configuration, data and logs.
+        directory: for configuration, data and logs.
         base_port: the first port; each node uses two.
         size: number of nodes.
         has_tls: whether its API uses TLS.
     """
 
-    def __init__(self, program: Program, folder: Path, *, base_port: int, size: int = 3, has_tls: bool = False) -> None:
+    def __init__(
+        self, program: Program, directory: Path, *, base_port: int, size: int = 3, has_tls: bool = False
+    ) -> None:
         self.program = program
-        self.folder = folder
+        self.directory = directory
         if has_tls:
-            _make_certificate(folder)
-        self.nodes = [NodeProcess(program, folder, number, base_port, has_tls=has_tls) for number in range(size)]
+            _make_certificate(directory)
+        self.nodes = [NodeProcess(program, directory, number, base_port, has_tls=has_tls) for number in range(size)]
         self.unseal_key = ""
         self.root_token = ""
 
@@ -365,9 +369,9 @@ class Cluster:
             target = {"leader_api_addr": first.address}
             if first.certificate is not None:
                 target["leader_ca_cert"] = first.certificate.read_text()
-            answer = node.request("PUT", "sys/storage/raft/join", target)
-            if answer.status != 200:
-                raise NotReady(f"node {node.number} cannot join: {answer.body!r}")
+            response = node.request("PUT", "sys/storage/raft/join", target)
+            if response.status != 200:
+                raise NotReady(f"node {node.number} cannot join: {response.body!r}")
             self.unseal(node)
         self.wait("all nodes to be unsealed", lambda: all(self.health(node) in (200, 429) for node in self.nodes))
         self.wait("all nodes to vote", lambda: self.voters() == len(self.nodes))
@@ -385,12 +389,12 @@ class Cluster:
     def wait_listening(self, node: NodeProcess) -> None:
         """Wait until a node answers requests."""
 
-        def answers() -> bool:
+        def responses() -> bool:
             if not node.is_running:
                 raise NotReady(f"node {node.number} ended: {node.log_file.read_text()[-2000:]}")
             return self.health(node) != 0
 
-        self.wait(f"node {node.number} to listen", answers)
+        self.wait(f"node {node.number} to listen", responses)
 
     def restart(self, node: NodeProcess, *, unseal: bool = True, niceness: int = 0) -> None:
         """Start a stopped node, and unseal it."""
@@ -402,9 +406,9 @@ class Cluster:
 
     def unseal(self, node: NodeProcess) -> None:
         """Enter the unseal key at a node."""
-        answer = node.request("PUT", "sys/unseal", {"key": self.unseal_key})
-        if answer.status != 200:
-            raise NotReady(f"node {node.number} cannot be unsealed: {answer.body!r}")
+        response = node.request("PUT", "sys/unseal", {"key": self.unseal_key})
+        if response.status != 200:
+            raise NotReady(f"node {node.number} cannot be unsealed: {response.body!r}")
 
     # -- state --
 
@@ -435,24 +439,24 @@ class Cluster:
 
     def voters(self) -> int:
         """Return the number of voters, according to the leader."""
-        answer = self.leader.request("GET", "sys/storage/raft/configuration", token=self.root_token)
-        if answer.status != 200:
+        response = self.leader.request("GET", "sys/storage/raft/configuration", token=self.root_token)
+        if response.status != 200:
             return 0
-        return sum(server["voter"] for server in answer.json()["data"]["config"]["servers"])
+        return sum(server["voter"] for server in response.json()["data"]["config"]["servers"])
 
     def request(
         self, method: str, path: str, fields: Any = None, *, node: NodeProcess | None = None, token: str | None = None
-    ) -> Answer:
-        """Send a request with the root token to a node, by default the leader, and return the answer.
+    ) -> HttpResponse:
+        """Send a request with the root token to a node, by default the leader, and return the response.
 
         Raises:
-            NotReady: it was refused.
+            NotReady: it was rejected.
         """
         target = node or self.leader
-        answer = target.request(method, path, fields, token=self.root_token if token is None else token)
-        if answer.status >= 400:
-            raise NotReady(f"{method} {path}: {answer.status} {answer.body!r}")
-        return answer
+        response = target.request(method, path, fields, token=self.root_token if token is None else token)
+        if response.status >= 400:
+            raise NotReady(f"{method} {path}: {response.status} {response.body!r}")
+        return response
 
     def usage(self) -> Usage:
         """Return the total resource usage of all running nodes."""
@@ -469,7 +473,7 @@ class Cluster:
         This is the amount written to the disk, including the file system's journal. If the kernel does not report it, the
         result is the kernel's count for the nodes, which includes a whole unit of the page cache for each changed page.
         """
-        written = written_to_disk(self.folder)
+        written = written_to_disk(self.directory)
         return self.usage().written_bytes if written is None else written
 
     def wait(self, what: str, holds: Callable[[], bool], seconds_max: float = START_SECONDS_MAX) -> None:

@@ -73,7 +73,7 @@ def prepare(cluster: Cluster, setting: Setting) -> Prepared:
     secret_id = cluster.request("POST", "auth/approle/role/bench/secret-id", {}).json()["data"]["secret_id"]
     created = cluster.request("POST", "auth/token/create", {"policies": ["bench"], "ttl": "2h"}).json()
     if setting is Setting.AUDIT:
-        _audit(cluster, cluster.folder / "audit.log")
+        _audit(cluster, cluster.directory / "audit.log")
     return Prepared(
         {"root": cluster.root_token, "service": created["auth"]["client_token"], "": ""},
         {

@@ -22,8 +22,8 @@ def plot_name(dimension: str) -> str:
     return dimension.replace(" ", "-") + ".svg"
 
 
-def draw(folder: Path, operations: Sequence[dict[str, Any]], growth: Sequence[dict[str, Any]]) -> None:
-    """Write all plots to a folder; equal results give identical files."""
+def draw(directory: Path, operations: Sequence[dict[str, Any]], growth: Sequence[dict[str, Any]]) -> None:
+    """Write all plots to a directory; equal results give identical files."""
     import matplotlib as mpl  # noqa: PLC0415  # only who draws needs it: scripts/bench installs it
 
     mpl.use("svg")
@@ -36,10 +36,10 @@ def draw(folder: Path, operations: Sequence[dict[str, Any]], growth: Sequence[di
             "axes.spines.right": False,
         }
     )
-    folder.mkdir(exist_ok=True)
-    _ratios(folder / RATIOS, operations)
+    directory.mkdir(exist_ok=True)
+    _ratios(directory / RATIOS, operations)
     for dimension, points in by_dimension(growth).items():
-        _lines(folder / plot_name(dimension), dimension, points)
+        _lines(directory / plot_name(dimension), dimension, points)
 
 
 def _ratios(file: Path, operations: Sequence[dict[str, Any]]) -> None:

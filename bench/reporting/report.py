@@ -85,27 +85,27 @@ def _python_build() -> str:
     return "the distribution's" if sys.base_prefix == "/usr" else "configured without --enable-optimizations"
 
 
-def _file_system(folder: Path) -> str:
-    """Return the type of a folder's file system, because on tmpfs, for example, a sync costs nothing."""
+def _file_system(directory: Path) -> str:
+    """Return the type of a directory's file system, because on tmpfs, for example, a sync costs nothing."""
     mounts = [line.split()[1:3] for line in Path("/proc/mounts").read_text().splitlines()]
-    return max((place, kind) for place, kind in mounts if folder.is_relative_to(place))[1]
+    return max((place, kind) for place, kind in mounts if directory.is_relative_to(place))[1]
 
 
-def commit_of(folder: Path) -> str:
-    """Return the commit of a folder, with a plus if files were changed; empty outside a repository.
+def commit_of(directory: Path) -> str:
+    """Return the commit of a directory, with a plus if files were changed; empty outside a repository.
 
     Files written by benchmarks are ignored, so that two runs in a row have the same version.
     """
     try:
-        commit = _git(folder, "rev-parse", "--short=10", "HEAD")
-        changed = _git(folder, "diff", "--name-only", "HEAD", "--", ".", *(f":!{path}" for path in WRITTEN))
+        commit = _git(directory, "rev-parse", "--short=10", "HEAD")
+        changed = _git(directory, "diff", "--name-only", "HEAD", "--", ".", *(f":!{path}" for path in WRITTEN))
     except (OSError, subprocess.SubprocessError):
         return ""
     return f"{commit}+" if changed else commit
 
 
-def _git(folder: Path, *arguments: str) -> str:
-    return subprocess.run(["git", *arguments], capture_output=True, text=True, check=True, cwd=folder).stdout.strip()
+def _git(directory: Path, *arguments: str) -> str:
+    return subprocess.run(["git", *arguments], capture_output=True, text=True, check=True, cwd=directory).stdout.strip()
 
 
 def _peer_version() -> str:

@@ -1,7 +1,7 @@
 """Proposing and committing without a vault: three nodes in one process, and in three.
 
 In one process, the nodes share an event loop, which replaces the network. In three, this process has the leader, each
-follower is `python -m bench.suite.commits NAME PORT FOLDER`, and they communicate over TLS like servers. Both have
+follower is `python -m bench.suite.commits NAME PORT DIRECTORY`, and they communicate over TLS like servers. Both have
 their logs on disk. Followers get the data for joining through their standard input and output.
 """
 
@@ -47,10 +47,10 @@ def commit() -> Iterator[Figure]:
 
 async def in_one_process(concurrent: int) -> Figure:
     """Measure this many simultaneous entries on nodes in this event loop."""
-    with tempfile.TemporaryDirectory(prefix="conclave-bench-") as folder:
+    with tempfile.TemporaryDirectory(prefix="conclave-bench-") as directory:
         cluster = Cluster()
         for number in range(SIZE):
-            cluster.member(f"n{number}", log=FileLog(Path(folder) / f"log-{number}"), use_threads=True)
+            cluster.member(f"n{number}", log=FileLog(Path(directory) / f"log-{number}"), use_threads=True)
         await _found(cluster)
         figure = await _measure(cluster.leader, concurrent, f"three nodes, {concurrent} at a time, each entry")
         await cluster.stop()
@@ -73,26 +73,26 @@ async def _found(cluster: Cluster) -> None:
 async def in_three_processes(concurrent: int) -> Figure:
     """Measure this many simultaneous entries on three processes, with the leader in this one."""
     share_interpreter()
-    with tempfile.TemporaryDirectory(prefix="conclave-bench-") as folder:
-        async with _leading(Path(folder)) as leader:
+    with tempfile.TemporaryDirectory(prefix="conclave-bench-") as directory:
+        async with _leading(Path(directory)) as leader:
             return await _measure(leader, concurrent, f"three processes, {concurrent} at a time, each entry")
 
 
 @contextlib.asynccontextmanager
-async def _leading(folder: Path) -> AsyncIterator[Member]:
+async def _leading(directory: Path) -> AsyncIterator[Member]:
     """Yield the leader of three voters; the other two are separate processes."""
-    leader = _member("n0", _free_port(), folder)
-    async with contextlib.AsyncExitStack() as open_things:
-        open_things.push_async_callback(_stop, leader)
+    leader = _member("n0", _free_port(), directory)
+    async with contextlib.AsyncExitStack() as resources:
+        resources.push_async_callback(_stop, leader)
         await leader.start()
         authority_key = (await leader.node.bootstrap("cluster"))["authority_key"]
         for number in range(1, SIZE):
             follower = await asyncio.create_subprocess_exec(
-                *(sys.executable, "-m", "bench.suite.commits", f"n{number}", str(_free_port()), str(folder)),
+                *(sys.executable, "-m", "bench.suite.commits", f"n{number}", str(_free_port()), str(directory)),
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
             )
-            open_things.push_async_callback(_end, follower)
+            resources.push_async_callback(_end, follower)
             await _admit(leader, follower, authority_key)
         await until(lambda: is_settled(leader, SIZE))
         yield leader
@@ -107,10 +107,10 @@ async def _admit(leader: Member, follower: asyncio.subprocess.Process, authority
     await follower.stdin.drain()
 
 
-async def _follow(name: str, port: int, folder: Path) -> None:
+async def _follow(name: str, port: int, directory: Path) -> None:
     """Run as a follower until the end of standard input."""
     share_interpreter()
-    member = _member(name, port, folder)
+    member = _member(name, port, directory)
     await member.start()
     request = member.node.join_request()
     sys.stdout.buffer.write(msgspec.json.encode(request) + b"\n")
@@ -121,9 +121,9 @@ async def _follow(name: str, port: int, folder: Path) -> None:
     await _stop(member)
 
 
-def _member(name: str, port: int, folder: Path) -> Member:
+def _member(name: str, port: int, directory: Path) -> Member:
     connect = tls_transport_factory(("127.0.0.1", port))
-    return Member(name, port, connect, log=FileLog(folder / name), settings=SETTINGS, use_threads=True)
+    return Member(name, port, connect, log=FileLog(directory / name), settings=SETTINGS, use_threads=True)
 
 
 async def _stop(member: Member) -> None:
@@ -189,6 +189,6 @@ if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("name")
     parser.add_argument("port", type=int)
-    parser.add_argument("folder", type=Path)
+    parser.add_argument("directory", type=Path)
     options = parser.parse_args()
-    uvloop.run(_follow(options.name, options.port, options.folder))
+    uvloop.run(_follow(options.name, options.port, options.directory))

@@ -69,7 +69,7 @@ def _write_until_done(cluster: Cluster, node: NodeProcess) -> float:
     began = time.monotonic()
     while True:
         try:
-            answer = node.request(
+            response = node.request(
                 "POST",
                 "secret/data/failover",
                 {"data": {"k": "v"}},
@@ -77,9 +77,9 @@ def _write_until_done(cluster: Cluster, node: NodeProcess) -> float:
                 seconds_max=ATTEMPT_SECONDS_MAX,
             )
         except OSError:
-            answer = None
+            response = None
         elapsed = time.monotonic() - began
-        if answer is not None and answer.status < 300:  # a redirect to a dead leader is not a success
+        if response is not None and response.status < 300:  # a redirect to a dead leader is not a success
             return elapsed
         if elapsed > WAIT_SECONDS_MAX:
             raise load.LoadFailed(f"no write was accepted within {WAIT_SECONDS_MAX:.0f} s after the leader was killed")
@@ -136,7 +136,7 @@ def _told(name: str, clusters: Sequence[Cluster], seconds: Sequence[Sequence[flo
 def unseal_with_leases(cluster: Cluster, held: int, leases: int) -> float:
     """Create leases on a single-node cluster, which already has `held` of them; restart it; return the seconds to unseal it.
 
-    The time from the unseal key to the first answer to an authenticated request.
+    The time from the unseal key to the first response to an authenticated request.
     """
     token = Target("POST", "auth/token/create", '{"ttl":"24h","policies":["default"]}')
     while held < leases:

@@ -1,4 +1,4 @@
-"""`python -m bench.suite.floor_server answer|http PORT`: parts of a server without a vault.
+"""`python -m bench.suite.floor_server response|http PORT`: parts of a server without a vault.
 
     answer   a fixed answer to any input: the cost of the event loop, the kernel's sockets and Python's callbacks
     http     the server's own HTTP connections, with an echo as the handler
@@ -16,7 +16,7 @@ import uvloop
 from bench.suite.layers import Echo, protocols
 
 _BODY: Final = b'{"data":{"data":{"password":"' + b"x" * 100 + b'","username":"bench"}}}\n'
-_ANSWER: Final = b"HTTP/1.1 200 OK\r\ncontent-type: application/json\r\ncontent-length: %d\r\n\r\n%b" % (
+_RESPONSE: Final = b"HTTP/1.1 200 OK\r\ncontent-type: application/json\r\ncontent-length: %d\r\n\r\n%b" % (
     len(_BODY),
     _BODY,
 )
@@ -28,7 +28,7 @@ class _Answering(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         del data
-        self._transport.write(_ANSWER)
+        self._transport.write(_RESPONSE)
 
 
 async def _serve(kind: str, port: int) -> None:

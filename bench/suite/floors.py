@@ -1,6 +1,6 @@
 """Where a request's time goes: the same load on smaller and smaller parts of a server.
 
-    an answer     only an event loop and sockets (`floor_server.py`)
+    a response     only an event loop and sockets (`floor_server.py`)
     HTTP          requests and answers in HTTP, with an echo as the handler
     one node      a complete single-node server
     three nodes   the complete cluster, as in `operations.py`
@@ -28,7 +28,7 @@ from bench.harness.preparing import Setting, prepare
 from bench.suite.operations import OPERATIONS, measure
 
 START_SECONDS_MAX: Final = 20
-KINDS: Final = {"answer": "an answer, nothing else", "http": "HTTP, an echo behind"}
+KINDS: Final = {"answer": "a response, nothing else", "http": "HTTP, an echo behind"}
 SIZES: Final = {1: "one node", 3: "three nodes"}
 CHOSEN: Final = (
     "token lookup-self",
@@ -102,8 +102,8 @@ def _cluster(
     chosen = [each for each in OPERATIONS if each.name in CHOSEN and (size > 1 or not each.on_standby)]
     found = []
     with (
-        tempfile.TemporaryDirectory(prefix="conclave-bench-") as folder,
-        Cluster(CONCLAVE, Path(folder), base_port=base_port, size=size) as cluster,
+        tempfile.TemporaryDirectory(prefix="conclave-bench-") as directory,
+        Cluster(CONCLAVE, Path(directory), base_port=base_port, size=size) as cluster,
     ):
         prepared = [(cluster, prepare(cluster, Setting.PLAIN))]
         for operation in chosen:

@@ -35,14 +35,14 @@ class Point(Struct, frozen=True):
 class Plan(Struct, frozen=True):
     """The place and duration of the measurements."""
 
-    folder: Path
+    directory: Path
     base_port: int
     seconds: int
     say: Callable[[str], None]
 
     def cluster(self, name: str, size: int = 3, *, ports_later: int = 0) -> Cluster:
-        """Return a cluster that was not started, in a folder of its own."""
-        return Cluster(CONCLAVE, self.folder / name, base_port=self.base_port + ports_later, size=size)
+        """Return a cluster that was not started, in a directory of its own."""
+        return Cluster(CONCLAVE, self.directory / name, base_port=self.base_port + ports_later, size=size)
 
     def done(self, dimension: str, size: int, figures: dict[str, float]) -> Point:
         """Return a point, and report it."""

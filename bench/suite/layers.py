@@ -1,7 +1,7 @@
 """Each layer alone, in one process: the cost of a component without the others.
 
 A figure is the time per operation in microseconds: the median of several repetitions with many operations, and the
-interquartile range. Disk layers use the disk of the temporary folder.
+interquartile range. Disk layers use the disk of the temporary directory.
 """
 
 import asyncio
@@ -19,7 +19,7 @@ from bench.harness.figures import REPETITIONS, Figure
 from bench.suite.commits import commit
 from conclave.api.connection import Connection
 from conclave.api.handler import Handler
-from conclave.api.listener_context import Shared
+from conclave.api.listener_context import ListenerContext
 from conclave.core.leases.revocation import tokens_of
 from conclave.core.policy.acl import Acl
 from conclave.core.policy.policies import parse_policy
@@ -81,8 +81,8 @@ def barrier() -> Iterator[Figure]:
 def _filled_tree(names: int) -> Iterator[tuple[Overlay, Barrier]]:
     """Yield a state on disk with this many records in one directory, and with a record eight levels deep."""
     shield = Barrier(Keyring.generate(0))
-    with tempfile.TemporaryDirectory(prefix="conclave-bench-") as folder:
-        state = LmdbState(Path(folder) / "state")
+    with tempfile.TemporaryDirectory(prefix="conclave-bench-") as directory:
+        state = LmdbState(Path(directory) / "state")
         overlay = Overlay(state)
         for start in range(0, names, 500):
             transaction = Transaction(overlay, uncommitted=True)
@@ -129,8 +129,8 @@ def tree() -> Iterator[Figure]:
 
 def log() -> Iterator[Figure]:
     """Append and sync batches of entries."""
-    with tempfile.TemporaryDirectory(prefix="conclave-bench-") as folder:
-        store = FileLog(Path(folder) / "log")
+    with tempfile.TemporaryDirectory(prefix="conclave-bench-") as directory:
+        store = FileLog(Path(directory) / "log")
         for batch in (1, 16, 64):
             payload = random.randbytes(300)
 
@@ -145,8 +145,8 @@ def log() -> Iterator[Figure]:
 def overlay() -> Iterator[Figure]:
     """Apply write sets and flush them to the state."""
     shield = Barrier(Keyring.generate(0))
-    with tempfile.TemporaryDirectory(prefix="conclave-bench-") as folder:
-        state = LmdbState(Path(folder) / "state")
+    with tempfile.TemporaryDirectory(prefix="conclave-bench-") as directory:
+        state = LmdbState(Path(directory) / "state")
         memory = Overlay(state)
 
         def apply_and_flush() -> None:
@@ -176,10 +176,10 @@ def token() -> Iterator[Figure]:
     serving = started_vault()
     fake = loop.run_until_complete(serving.__aenter__())
     text = auth_of(loop.run_until_complete(fake.write("auth/token/create", {"policies": ["default"]}))).client_token
-    services = fake.vault.services(fake.vault.serving_keys(), fake.store.reading())
-    tokens, caches = tokens_of(services), fake.pipeline.caches
-    yield _measure("token", "lookup", lambda: tokens.lookup(services.area(AREA_TOKENS), text, services.now_ns))
-    yield _measure("token", "lookup, remembered", lambda: tokens.lookup(caches.tokens(services), text, services.now_ns))
+    view = fake.vault.view(fake.vault.serving_keys(), fake.store.reading())
+    tokens, caches = tokens_of(view), fake.pipeline.caches
+    yield _measure("token", "lookup", lambda: tokens.lookup(view.area(AREA_TOKENS), text, view.now_ns))
+    yield _measure("token", "lookup, remembered", lambda: tokens.lookup(caches.tokens(view), text, view.now_ns))
     loop.run_until_complete(serving.__aexit__(None, None, None))
     loop.close()
 
@@ -203,7 +203,7 @@ def raft() -> Iterator[Figure]:
 
 
 def http() -> Iterator[Figure]:
-    """From a request's bytes to an answer's bytes, with only an echo as the handler."""
+    """From a request's bytes to a response's bytes, with only an echo as the handler."""
     body = b'{"data":{"password":"%b"}}' % (b"x" * 100)
     requests = {
         "parse a read, answer 100 B": _request_bytes("GET", "secret/data/bench"),
@@ -258,10 +258,10 @@ def _ask_at_once(loop: asyncio.AbstractEventLoop, clients: Sequence[Connection],
 
 async def _ask(clients: Sequence[Connection], request: bytes) -> None:
     wires = [cast("_Wire", client.transport) for client in clients]
-    wanted = sum(wire.answers for wire in wires) + len(wires)
+    wanted = sum(wire.responses for wire in wires) + len(wires)
     for client in clients:
         client.data_received(request)
-    while sum(wire.answers for wire in wires) < wanted:  # noqa: ASYNC110  # what is waited for are turns of the loop
+    while sum(wire.responses for wire in wires) < wanted:  # noqa: ASYNC110  # what is waited for are turns of the loop
         await asyncio.sleep(0)
 
 
@@ -281,11 +281,11 @@ class _Wire(asyncio.Transport):
 
     def __init__(self) -> None:
         super().__init__()
-        self.answers = 0
+        self.responses = 0
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
-        """Accept the answer."""
-        self.answers += 1
+        """Accept the response."""
+        self.responses += 1
         assert bytes(data).startswith(b"HTTP/1.1 2"), bytes(data)
 
     def is_closing(self) -> bool:
@@ -301,7 +301,7 @@ class _Wire(asyncio.Transport):
 
 def protocols(handler: Handler) -> Callable[[], Connection]:
     """Return the factory of connections for a server with this handler."""
-    shared = Shared(handler, Metrics())
+    shared = ListenerContext(handler, Metrics())
     shared.set_date(b"Thu, 01 Jan 1970 00:00:00 GMT")
     return lambda: Connection(shared)
 

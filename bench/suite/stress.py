@@ -3,7 +3,7 @@
     reuse      space is reused: a million entries, 99 % deleted, the same number written again (one node's storage)
     open       opening a 2 GB store from a cold disk (one node's storage)
     catch-up   a follower that missed 200,000 entries gets a snapshot during further writes (three processes)
-    snapshot   1 GB is saved, verified, damaged and restored during further writes (three processes)
+    snapshot   1 GB is saved, verified, corrupt and restored during further writes (three processes)
 
 The first two are in this module, the others in `stress_cluster.py`. Tests cover a full disk.
 """
@@ -55,13 +55,13 @@ OPEN_SECONDS_MAX: Final = 2.0
 class _Storage:
     """The storage of one node, and the path of a write through it: tree, log, overlay, state."""
 
-    def __init__(self, folder: Path) -> None:
-        folder.mkdir()
-        self.log = FileLog(folder / "log")
-        self.state = LmdbState(folder / "state")
+    def __init__(self, directory: Path) -> None:
+        directory.mkdir()
+        self.log = FileLog(directory / "log")
+        self.state = LmdbState(directory / "state")
         self.overlay = Overlay(self.state)
         self.barrier = Barrier(Keyring.generate(0))
-        self.file = folder / "state" / LMDB_FILE
+        self.file = directory / "state" / LMDB_FILE
 
     def change(self, names: Sequence[str], change: Callable[[Directory, str], object]) -> None:
         """Change each name in a separate entry, all in one batch of the log."""
@@ -97,7 +97,7 @@ class _Storage:
         self.log.close()
 
 
-def reuse(folder: Path, base_port: int, say: Say) -> Iterator[Check]:
+def reuse(directory: Path, base_port: int, say: Say) -> Iterator[Check]:
     """Write, delete and write again; compare the time per write, and the size of the file."""
     del base_port
     names = [f"app/{number // ENTRIES_IN_A_DIRECTORY}/n{number}" for number in range(REUSED_ENTRIES)]
@@ -106,7 +106,7 @@ def reuse(folder: Path, base_port: int, say: Say) -> Iterator[Check]:
     kept = set(chance.sample(names, int(REUSED_ENTRIES * KEPT_SHARE)))
     gone = [name for name in names if name not in kept]
     value = os.urandom(VALUE_BYTES)
-    with closing(_Storage(folder / "reuse")) as storage:
+    with closing(_Storage(directory / "reuse")) as storage:
 
         def put(tree: Directory, name: str) -> None:
             tree.put(name, value)
@@ -142,11 +142,11 @@ def _changed(storage: _Storage, names: Sequence[str], change: Callable[[Director
     return statistics.median(times), largest_bytes
 
 
-def open_large(folder: Path, base_port: int, say: Say) -> Iterator[Check]:
+def open_large(directory: Path, base_port: int, say: Say) -> Iterator[Check]:
     """Open 2 GB stores with a short and a long log."""
     del base_port
     for log_bytes in OPENED_LOGS_BYTES:
-        store = folder / f"open-{log_bytes}"
+        store = directory / f"open-{log_bytes}"
         _fill(store, log_bytes)
         seconds = statistics.median(_opened(store) for _ in range(OPENINGS))
         say(f"opened with a log of {log_bytes / 1e6:.0f} MB in {seconds:.2f} s")
@@ -157,19 +157,19 @@ def open_large(folder: Path, base_port: int, say: Say) -> Iterator[Check]:
         yield held_to("open", what, seconds, OPEN_SECONDS_MAX, "s")
 
 
-def _fill(folder: Path, log_bytes: int) -> None:
+def _fill(directory: Path, log_bytes: int) -> None:
     """Create a 2 GB store, with a log of this size that ends at the state's index."""
-    folder.mkdir()
+    directory.mkdir()
     entry_bytes = max(RECORD_BYTES, log_bytes // OPENED_ENTRIES_MAX)
     count = log_bytes // entry_bytes
-    log = FileLog(folder / "log")
+    log = FileLog(directory / "log")
     for first in range(1, count + 1, RECORDS_IN_A_FLUSH):
         last = min(count, first + RECORDS_IN_A_FLUSH - 1)
         content = os.urandom(entry_bytes)
         log.append((1, 1, last), [(1, index, 0, content) for index in range(first, last + 1)])
     log.close()
-    state = LmdbState(folder / "state")
-    file = folder / "state" / LMDB_FILE
+    state = LmdbState(directory / "state")
+    file = directory / "state" / LMDB_FILE
     number = 0
     while file.stat().st_size < OPENED_BYTES - log_bytes:
         content = os.urandom(RECORD_BYTES)
@@ -178,17 +178,17 @@ def _fill(folder: Path, log_bytes: int) -> None:
     state.close()
 
 
-def _opened(folder: Path) -> float:
+def _opened(directory: Path) -> float:
     """Return the seconds until log and state are usable."""
-    for file in folder.rglob("*"):
+    for file in directory.rglob("*"):
         if file.is_file():
             descriptor = os.open(file, os.O_RDONLY)
             os.fsync(descriptor)
             os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
             os.close(descriptor)
     started = time.perf_counter()
-    log = FileLog(folder / "log")
-    state = LmdbState(folder / "state")
+    log = FileLog(directory / "log")
+    state = LmdbState(directory / "state")
     overlay = Overlay(state)
     seconds = time.perf_counter() - started
     assert overlay.applied_index == log.last_index, "the state ends where the log does"
@@ -209,8 +209,8 @@ def stress(names: Sequence[str], base_port: int, say: Say) -> list[Check]:
     """Measure the given items, or all."""
     checks = []
     for name in names or ITEMS:
-        with tempfile.TemporaryDirectory(prefix="conclave-bench-") as folder:
-            for check in ITEMS[name](Path(folder), base_port, _named(name, say)):
+        with tempfile.TemporaryDirectory(prefix="conclave-bench-") as directory:
+            for check in ITEMS[name](Path(directory), base_port, _named(name, say)):
                 say(str(check))
                 checks.append(check)
     return checks

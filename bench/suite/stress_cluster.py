@@ -3,7 +3,7 @@
 Memory is `RssAnon` in /proc/PID/status: the process's own memory. Mapped pages of the state's file are not included, because
 the kernel can reclaim them.
 
-A 1 GB file is damaged at random positions and at all boundaries of its structure, with one changed byte or one truncation at
+A 1 GB file is corrupt at random positions and at all boundaries of its structure, with one changed byte or one truncation at
 a time. `tests/storage/snapshot/test_archive.py` checks every single byte of a small file.
 """
 
@@ -54,9 +54,9 @@ WRITERS: Final = 4
 MIB: Final = 1 << 20
 MEMORY_GROWTH_MIB_MAX: Final = 64
 MEMORY_POLL_SECONDS: Final = 0.02
-DAMAGED_PLACES: Final = 500
-REFUSED: Final = 77
-"""The exit code of a process that has refused a damaged file."""
+CORRUPT_PLACES: Final = 500
+REJECTED: Final = 77
+"""The exit code of a process that has rejected a corrupt file."""
 COPY_BYTES: Final = 1 << 18
 REQUEST_SECONDS_MAX: Final = 600
 SAMPLED_READS: Final = 100
@@ -68,9 +68,9 @@ _SMALL: Final = Target("POST", "secret/data/small/{n}", _BODY, count=10_000)
 # -- a follower that was away --
 
 
-def catch_up(folder: Path, base_port: int, say: Say) -> Iterator[Check]:
+def catch_up(directory: Path, base_port: int, say: Say) -> Iterator[Check]:
     """Let a follower miss entries and catch up; compare the leader's latency during that time with before and after."""
-    with _cluster(folder / "catch-up", base_port) as cluster:
+    with _cluster(directory / "catch-up", base_port) as cluster:
         _loaded(cluster)  # creates the secrets that are written again later
         rounds = []
         for _ in range(ROUNDS):
@@ -126,12 +126,12 @@ def _caught_up(cluster: Cluster, follower: NodeProcess) -> _Round:
     return _Round(seconds, statistics.mean((before_ms, _loaded(cluster))), meanwhile_ms)
 
 
-def _cluster(folder: Path, base_port: int) -> contextlib.AbstractContextManager[Cluster]:
+def _cluster(directory: Path, base_port: int) -> contextlib.AbstractContextManager[Cluster]:
     """Start three nodes with a kv-v2 mount that is ready for writes."""
 
     @contextlib.contextmanager
     def started() -> Iterator[Cluster]:
-        with Cluster(CONCLAVE, folder, base_port=base_port) as cluster:
+        with Cluster(CONCLAVE, directory, base_port=base_port) as cluster:
             enable(cluster)
             yield cluster
 
@@ -152,24 +152,24 @@ def _loaded(cluster: Cluster) -> float:
 
 
 def _applied(cluster: Cluster, node: NodeProcess) -> int:
-    answer = node.request("GET", "sys/leader", token=cluster.root_token)
-    return int(answer.json()["raft_applied_index"]) if answer.status == 200 else 0
+    response = node.request("GET", "sys/leader", token=cluster.root_token)
+    return int(response.json()["raft_applied_index"]) if response.status == 200 else 0
 
 
 # -- a large file --
 
 
-def snapshot(folder: Path, base_port: int, say: Say) -> Iterator[Check]:
-    """Save a large state during further writes, verify and damage the file, and restore it."""
-    file = folder / "large.snap"
-    with _cluster(folder / "snapshot", base_port) as cluster:
+def snapshot(directory: Path, base_port: int, say: Say) -> Iterator[Check]:
+    """Save a large state during further writes, verify and corruption the file, and restore it."""
+    file = directory / "large.snap"
+    with _cluster(directory / "snapshot", base_port) as cluster:
         values = _fill(cluster)
         say(f"wrote {len(values)} values of {VALUE_BYTES >> 10} KiB")
         yield told("snapshot", "seconds until a node with so much serves again", _restarted(cluster), "s")
         yield from _saved(cluster, file, say)
-        yield from _verified(file, folder, say)
+        yield from _verified(file, directory, say)
         yield from _restored(cluster, file, values, say)
-        yield from _refused(cluster, file)
+        yield from _rejected(cluster, file)
 
 
 def _fill(cluster: Cluster) -> dict[str, str]:
@@ -179,11 +179,11 @@ def _fill(cluster: Cluster) -> dict[str, str]:
     values = {f"secret/data/large/{n}": chance.randbytes(16).hex() * (VALUE_BYTES // 32) for n in range(count)}
     leader = cluster.leader
     with ThreadPoolExecutor(WRITERS) as pool:
-        for answer in pool.map(
+        for response in pool.map(
             lambda pair: leader.request("POST", pair[0], {"data": {"v": pair[1]}}, token=cluster.root_token),
             values.items(),
         ):
-            assert answer.status == 200, answer.body
+            assert response.status == 200, response.body
     return values
 
 
@@ -256,27 +256,27 @@ def _download(cluster: Cluster, node: NodeProcess, file: Path) -> None:
     connection = http.client.HTTPConnection("127.0.0.1", node.api_port, timeout=REQUEST_SECONDS_MAX)
     with contextlib.closing(connection), file.open("wb") as target:
         connection.request("GET", _PATH, headers={"X-Vault-Token": cluster.root_token})
-        answer = connection.getresponse()
-        assert answer.status == 200, answer.read()
-        while piece := answer.read(COPY_BYTES):
+        response = connection.getresponse()
+        assert response.status == 200, response.read()
+        while piece := response.read(COPY_BYTES):
             target.write(piece)
 
 
 def _upload(cluster: Cluster, node: NodeProcess, source: IO[bytes], length: int) -> int:
-    """Return the status of the answer to a restore."""
+    """Return the status of the response to a restore."""
     connection = http.client.HTTPConnection("127.0.0.1", node.api_port, timeout=REQUEST_SECONDS_MAX)
     with contextlib.closing(connection):
         headers = {"X-Vault-Token": cluster.root_token, "Content-Length": str(length)}
         connection.request("POST", _PATH, source, headers)
-        answer = connection.getresponse()
-        answer.read()
-        return answer.status
+        response = connection.getresponse()
+        response.read()
+        return response.status
 
 
-# -- damage --
+# -- corruption --
 
 
-class _Damaged(io.RawIOBase):
+class _Corrupt(io.RawIOBase):
     """A view of a file with one changed byte, or truncated, without copying it."""
 
     def __init__(self, file: IO[bytes], position: int, *, flip: int) -> None:
@@ -290,22 +290,22 @@ class _Damaged(io.RawIOBase):
 
     def read(self, size: int = -1) -> bytes:
         start = self._file.tell()
-        return _damaged(self._file.read(size), self._position - start, self._flip)
+        return _corrupt(self._file.read(size), self._position - start, self._flip)
 
 
 class _Branching(io.RawIOBase):
-    """A file that is read once without damage; at each position, a forked process continues with damage there.
+    """A file that is read once without corruption; at each position, a forked process continues with corruption there.
 
-    The forked process already has the result of everything before the damage, which therefore need not be read again.
+    The forked process already has the result of everything before the corruption, which therefore need not be read again.
 
     Attributes:
-        is_damaged: whether this is a forked process.
-        accepted: positions and kinds of damage whose processes did not end with `REFUSED`.
+        is_corrupt: whether this is a forked process.
+        accepted: positions and kinds of corruption whose processes did not end with `REJECTED`.
     """
 
     def __init__(self, file: IO[bytes], damages: Iterable[tuple[int, int]]) -> None:
         super().__init__()
-        self.is_damaged = False
+        self.is_corrupt = False
         self.accepted: list[tuple[int, int]] = []
         self._descriptor = file.fileno()
         self._offset = 0
@@ -325,20 +325,20 @@ class _Branching(io.RawIOBase):
             position, flip = self._damages.pop()
             child = os.fork()
             if child == 0:
-                return self._become_damaged(content, start, position, flip)
-            if os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) != REFUSED:
+                return self._become_corrupt(content, start, position, flip)
+            if os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) != REJECTED:
                 self.accepted.append((position, flip))
         return content
 
-    def _become_damaged(self, content: bytes, start: int, position: int, flip: int) -> bytes:
-        self.is_damaged = True
+    def _become_corrupt(self, content: bytes, start: int, position: int, flip: int) -> bytes:
+        self.is_corrupt = True
         self._damages.clear()
         if not flip:
             self._cut_at = self._offset = position
-        return _damaged(content, position - start, flip)
+        return _corrupt(content, position - start, flip)
 
 
-def _damaged(content: bytes, place: int, flip: int) -> bytes:
+def _corrupt(content: bytes, place: int, flip: int) -> bytes:
     """Return the content with the byte at a position changed, if it is included; or truncated there, if `flip` is 0."""
     if not flip:
         return content[: max(0, place)]
@@ -347,7 +347,7 @@ def _damaged(content: bytes, place: int, flip: int) -> bytes:
     return content[:place] + bytes([content[place] ^ flip]) + content[place + 1 :]
 
 
-def _verified(file: Path, folder: Path, say: Say) -> Iterator[Check]:
+def _verified(file: Path, directory: Path, say: Say) -> Iterator[Check]:
     with file.open("rb") as source:
         started = time.perf_counter()
         verify_file(source)
@@ -355,23 +355,23 @@ def _verified(file: Path, folder: Path, say: Say) -> Iterator[Check]:
         damages = _damages(source, file.stat().st_size)
         accepted = _accepted(source, damages)
     for position, flip in accepted:
-        say(f"not refused: {'cut' if not flip else f'byte ^ {flip}'} at {position}")
+        say(f"not rejected: {'cut' if not flip else f'byte ^ {flip}'} at {position}")
     said = subprocess.run(
         [CONCLAVE.command[0], "operator", "raft", "snapshot", "inspect", str(file)],
         capture_output=True,
         check=False,
-        env={**os.environ, "HOME": str(folder)},
+        env={**os.environ, "HOME": str(directory)},
     )
     yield told("snapshot", "seconds to verify it", seconds, "s")
-    yield held_to("snapshot", "refusals of the whole file by `snapshot inspect`", said.returncode, 0, "")
+    yield held_to("snapshot", "rejections of the whole file by `snapshot inspect`", said.returncode, 0, "")
     yield told("snapshot", "single bytes changed, and cuts", len(damages), "")
     yield held_to("snapshot", "of these, files that verify accepts", len(accepted), 0, "")
 
 
 def _damages(source: IO[bytes], size: int) -> list[tuple[int, int]]:
-    """Return positions and kinds of damage (see `_Damaged`): all boundaries of the structure, and random positions."""
+    """Return positions and kinds of corruption (see `_Corrupt`): all boundaries of the structure, and random positions."""
     chance = random.Random(3)
-    positions = {*range(64), *range(size - 64, size), *(chance.randrange(size) for _ in range(DAMAGED_PLACES))}
+    positions = {*range(64), *range(size - 64, size), *(chance.randrange(size) for _ in range(CORRUPT_PLACES))}
     source.seek(0)
     with tarfile.open(fileobj=source, mode="r:gz") as tar:
         # These are positions in the tar; the file has five more bytes for each stored block.
@@ -380,17 +380,17 @@ def _damages(source: IO[bytes], size: int) -> list[tuple[int, int]]:
 
 
 def _accepted(source: IO[bytes], damages: Sequence[tuple[int, int]]) -> list[tuple[int, int]]:
-    """Verify the file with each damage; return those that were accepted, or refused with the wrong error."""
+    """Verify the file with each corruption; return those that were accepted, or rejected with the wrong error."""
     branching = _Branching(source, damages)
     code = 1
     try:
         verify_file(branching)  # type: ignore[arg-type]  # all that is asked for is read()
     except StorageError:
-        if not branching.is_damaged:
+        if not branching.is_corrupt:
             raise
-        code = REFUSED
+        code = REJECTED
     finally:
-        if branching.is_damaged:
+        if branching.is_corrupt:
             os._exit(code)
     return branching.accepted
 
@@ -427,24 +427,24 @@ def _wrong_reads(cluster: Cluster, node: NodeProcess, values: dict[str, str]) ->
     """Count the reads of a node that differ from the restored state."""
     wrong = int(node.request("GET", "secret/data/later", token=cluster.root_token).status != 404)
     for path in random.Random(4).sample(sorted(values), SAMPLED_READS):
-        answer = node.request("GET", path, token=cluster.root_token)
-        wrong += answer.status != 200 or answer.json()["data"]["data"] != {"v": values[path]}
+        response = node.request("GET", path, token=cluster.root_token)
+        wrong += response.status != 200 or response.json()["data"]["data"] != {"v": values[path]}
     return wrong
 
 
-def _refused(cluster: Cluster, file: Path) -> Iterator[Check]:
-    """Try to restore damaged files; nothing may change."""
+def _rejected(cluster: Cluster, file: Path) -> Iterator[Check]:
+    """Try to restore corrupt files; nothing may change."""
     size = file.stat().st_size
     cluster.request("POST", "secret/data/kept", {"data": {"v": "kept"}})
     leader = cluster.leader
     before = _applied(cluster, leader)
     wrong = 0
     with file.open("rb") as source:
-        flipped = _Damaged(source, size // 2, flip=1)
+        flipped = _Corrupt(source, size // 2, flip=1)
         wrong += _upload(cluster, leader, flipped, size) != 400  # type: ignore[arg-type]  # as above
-        cut = _Damaged(source, size - 1, flip=0)
+        cut = _Corrupt(source, size - 1, flip=0)
         wrong += _upload(cluster, leader, cut, size - 1) != 400  # type: ignore[arg-type]
     read = cluster.request("GET", "secret/data/kept").json()["data"]["data"]
     wrong += read != {"v": "kept"}
-    yield held_to("snapshot", "damaged files that are restored, or change something", wrong, 0, "")
+    yield held_to("snapshot", "corrupt files that are restored, or change something", wrong, 0, "")
     yield told("snapshot", "entries in the log by them", _applied(cluster, leader) - before, "")

@@ -1,25 +1,25 @@
 """Decides whether a node may join. Pure; the node acts on the decision.
 
 The new node has already proved to the leader's vault that it holds the unseal key (`core`), so this module only checks
-identities. Each refusal says what to do, and changes nothing.
+identities. Each rejection says what to do, and changes nothing.
 """
 
 from enum import Enum
 
-from conclave.cluster.errors import JoinRefused
+from conclave.cluster.errors import JoinRejected
 from conclave.cluster.membership.records import INCARNATION_BYTES, RECORD_VERSION, Member, MembershipRecord
 
 NODE_ID_LENGTH_MAX = 255
 
 
-class Admission(Enum):
-    """The leader's action for a node that is not refused."""
+class JoinAction(Enum):
+    """The leader's action for a node that is not rejected."""
 
     ADD = "add"
     REISSUE = "reissue"  # the node is a member already, but its ticket was lost on the way
 
 
-def decide_admission(
+def decide_join(
     record: MembershipRecord,
     *,
     node_id: str,
@@ -27,7 +27,7 @@ def decide_admission(
     incarnation: bytes,
     protocol: int,
     has_taken_part: bool,
-) -> tuple[Admission, Member | None]:
+) -> tuple[JoinAction, Member | None]:
     """Decide whether to add a node, or to issue another ticket to a member that never received one.
 
     Args:
@@ -43,41 +43,41 @@ def decide_admission(
         the action, and for REISSUE the member.
 
     Raises:
-        JoinRefused: the node may not join.
+        JoinRejected: the node may not join.
     """
     if max(protocol, RECORD_VERSION) < record.version:
-        raise JoinRefused("this node has an older version than the cluster; upgrade it, then join again")
+        raise JoinRejected("this node has an older version than the cluster; upgrade it, then join again")
     if not 0 < len(node_id) <= NODE_ID_LENGTH_MAX:
-        raise JoinRefused(f"a node id has 1 to {NODE_ID_LENGTH_MAX} characters")
+        raise JoinRejected(f"a node id has 1 to {NODE_ID_LENGTH_MAX} characters")
     if len(incarnation) != INCARNATION_BYTES:
-        raise JoinRefused(f"the data directory's incarnation must have {INCARNATION_BYTES} bytes")
+        raise JoinRejected(f"the data directory's incarnation must have {INCARNATION_BYTES} bytes")
     check_address(cluster_address)
     member = record.named(node_id)
     if member is None:
         taken = next((other for other in record.members if other.cluster_address == cluster_address), None)
         if taken is not None:
-            raise JoinRefused(
+            raise JoinRejected(
                 f"the cluster address {cluster_address} belongs to member {taken.node_id!r}; "
                 "give this node its own address, or remove that member first"
             )
-        return Admission.ADD, None
+        return JoinAction.ADD, None
     if member.incarnation != incarnation:
-        raise JoinRefused(
+        raise JoinRejected(
             f"node id {node_id!r} is taken by a member with another data directory; "
             "choose another id, or remove that member first"
         )
     if has_taken_part or record.is_voter(member.raft_id):
-        raise JoinRefused(f"node {node_id!r} is already a member of this cluster")
-    return Admission.REISSUE, member
+        raise JoinRejected(f"node {node_id!r} is already a member of this cluster")
+    return JoinAction.REISSUE, member
 
 
 def check_address(address: str) -> tuple[str, int]:
     """Return host and port of a "host:port" address; "[::1]:8201" for IPv6.
 
     Raises:
-        JoinRefused: the address has another form.
+        JoinRejected: the address has another form.
     """
     host, separator, port = address.rpartition(":")
     if not separator or not host or not port.isdecimal() or not 0 < int(port) < 65536:
-        raise JoinRefused(f"{address!r} is not an address in the form host:port")
+        raise JoinRejected(f"{address!r} is not an address in the form host:port")
     return host.removeprefix("[").removesuffix("]"), int(port)

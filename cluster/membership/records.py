@@ -13,7 +13,7 @@ a node with a wiped or replaced disk is a new member, whatever its node id. A no
 under its old id.
 
 Once every member has a newer protocol (`features.PROTOCOL`), an entry raises the version of the membership record to it.
-Older programs refuse such a record, so they cannot serve data that they would misread.
+Older programs reject such a record, so they cannot serve data that they would misread.
 """
 
 from collections.abc import Sequence
@@ -113,7 +113,7 @@ def decode_record(stored: bytes) -> MembershipRecord:
     """Decode a record of `encode_record`; no bytes mean an empty record.
 
     Raises:
-        ValueError: the record is damaged, or a newer version wrote it.
+        ValueError: the record is corrupt, or a newer version wrote it.
     """
     record = _decode_record(stored) if stored else MembershipRecord()
     if not RECORD_VERSION <= record.version <= PROTOCOL:
@@ -130,7 +130,7 @@ def decode_identity(stored: bytes) -> Identity:
     """Decode an identity of `encode_identity`.
 
     Raises:
-        ValueError: the identity is damaged, or a newer version wrote it.
+        ValueError: the identity is corrupt, or a newer version wrote it.
     """
     identity = _decode_identity(stored)
     if identity.version != RECORD_VERSION:

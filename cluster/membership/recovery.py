@@ -5,7 +5,7 @@ then decide to continue with one survivor's log. This module writes that decisio
 
 * Every entry of the survivor's log becomes valid, even uncommitted ones, because a client may have been told of them.
 * The other members are removed by ordinary log entries, so nodes that join later learn the same membership.
-* Former members are refused for good, and told that they were removed. Their entries beyond this log are lost, and nobody
+* Former members are rejected for good, and told that they were removed. Their entries beyond this log are lost, and nobody
   else may build on them. The term jumps, so that no older message can look new.
 
 The procedure can be interrupted at any point and repeated. The node must not be running. This module cannot check that the
@@ -18,7 +18,7 @@ from typing import Final, Protocol
 
 from msgspec import Struct, structs
 
-from conclave.cluster.errors import RecoveryRefused
+from conclave.cluster.errors import RecoveryRejected
 from conclave.cluster.membership.records import (
     Identity,
     Member,
@@ -117,17 +117,19 @@ def examine(log: LogStore, machine: Machine) -> Survivor:
     """Read the data of a node.
 
     Raises:
-        RecoveryRefused: it cannot be used for a recovery; the message says why, and what to do.
-        ValueError: its records are damaged, or a newer version wrote them.
+        RecoveryRejected: it cannot be used for a recovery; the message says why, and what to do.
+        ValueError: its records are corrupt, or a newer version wrote them.
     """
     stored = log.get_identity()
     identity = decode_identity(stored) if stored else Identity(1, b"", "")
     if not identity.raft_id:
-        raise RecoveryRefused("this node has never belonged to a cluster")
+        raise RecoveryRejected("this node has never belonged to a cluster")
     if identity.is_removed:
-        raise RecoveryRefused("this node has been removed from its cluster; wipe its data folder and let it join again")
+        raise RecoveryRejected(
+            "this node has been removed from its cluster; wipe its data directory and let it join again"
+        )
     if identity.installing != (0, 0):
-        raise RecoveryRefused("a snapshot was being installed; start the node once, so that it finishes, then stop it")
+        raise RecoveryRejected("a snapshot was being installed; start the node once, so that it finishes, then stop it")
     term, _, commit = log.hard_state
     commit_index = max(commit, machine.applied_index)
     record = sure_record = decode_record(machine.membership)
@@ -139,7 +141,7 @@ def examine(log: LogStore, machine: Machine) -> Survivor:
         elif entry.kind is not EntryKind.NORMAL:
             unsure_changes += 1
     if record.member(identity.raft_id) is None:
-        raise RecoveryRefused("this node has not received its own admission yet, so it holds no data that others lack")
+        raise RecoveryRejected("this node has not received its own admission yet, so it holds no data that others lack")
     last = log.last_index
     return Survivor(
         identity=identity,
@@ -204,7 +206,7 @@ def _after(record: MembershipRecord, entry: Entry) -> MembershipRecord:
         return record
     change = decode_conf_change(entry)
     if len(change.changes) != 1 or record.conf_state.voters_outgoing:
-        raise RecoveryRefused("the log holds a membership change that this version does not know")
+        raise RecoveryRejected("the log holds a membership change that this version does not know")
     (single,) = change.changes
     voters, learners = set(record.conf_state.voters), set(record.conf_state.learners)
     if single.kind is not ConfChangeKind.UPDATE:

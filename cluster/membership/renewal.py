@@ -18,7 +18,7 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
-from conclave.cluster.errors import ClusterError, JoinRefused
+from conclave.cluster.errors import ClusterError, JoinRejected
 from conclave.cluster.membership.records import Identity, MembershipRecord
 from conclave.cluster.transport.certificates import (
     check_issued,
@@ -36,21 +36,21 @@ log = logging.getLogger(__name__)
 RETRY_SECONDS_MAX: Final = 600.0
 """The longest wait before a leader that could not sign is asked again."""
 RETRIES_A_LIFE: Final = 100
-ANSWER_SECONDS_MAX: Final = 10.0
+RESPONSE_SECONDS_MAX: Final = 10.0
 
 Ask = Callable[[bytes, float], Awaitable[bytes]]
 Adopt = Callable[["Issued", bytes], Awaitable[None]]
 
 
 class Issued(Struct, array_like=True, frozen=True):
-    """The answer to a certificate request: the new certificate, and the authority's, PEM each. Sent from node to node."""
+    """The response to a certificate request: the new certificate, and the authority's, PEM each. Sent from node to node."""
 
     certificate_pem: bytes
     authority_pem: bytes
 
 
 class Renewal:
-    """The renewal of one node's certificate, and its answers to others' requests.
+    """The renewal of one node's certificate, and its responses to others' requests.
 
     Args:
         identity: this node's current identity.
@@ -113,20 +113,20 @@ class Renewal:
             return None
         self._ask_again_at = now + min(RETRY_SECONDS_MAX, self._validity.total_seconds() / RETRIES_A_LIFE)
         try:
-            answer = await self._ask(request_pem, ANSWER_SECONDS_MAX)
+            response = await self._ask(request_pem, RESPONSE_SECONDS_MAX)
         except ClusterError as error:
             self._warn(str(error))
             return None
-        if not answer:
+        if not response:
             self._warn("the leader is sealed, or holds another cluster's authority")
             return None
-        return msgspec.msgpack.decode(answer, type=Issued)
+        return msgspec.msgpack.decode(response, type=Issued)
 
     def _warn(self, reason: str) -> None:
         days = days_left(self._identity().certificate_pem, self._utc_now())
         log.warning("cannot renew the certificate of this node yet; unseal it", extra={"days": days, "reason": reason})
 
-    async def answer(self, request_pem: bytes, asker: str) -> bytes:
+    async def respond(self, request_pem: bytes, asker: str) -> bytes:
         """Sign the request of a member; return nothing if this node cannot sign."""
         member = self._record().named(asker)
         issued = self._issue(member.raft_id, asker, request_pem) if member is not None else None
@@ -150,7 +150,7 @@ class Renewal:
                 now=now,
                 validity=self._validity,
             )
-        except JoinRefused as error:
+        except JoinRejected as error:
             log.warning("refused to renew a certificate", extra={"node_id": node_id, "reason": str(error)})
             return None
         return Issued(certificate_pem, authority_pem)

@@ -18,8 +18,8 @@ WATCH_GAP_SECONDS_MAX: Final = 5.0
 RUNNING_CONTACT_SECONDS_MAX: Final = 1.0
 """A member that is silent for longer may have been stopped, to return with an older program."""
 
-_WHOLE, _DAMAGED, _UNKNOWN = range(3)
-"""The quality of successors, best first: unsealed and undamaged, unsealed, and not reported yet."""
+_WHOLE, _CORRUPT, _UNKNOWN = range(3)
+"""The quality of successors, best first: unsealed and intact, unsealed, and not reported yet."""
 
 
 class _Known:
@@ -199,7 +199,7 @@ class Roster:
             and known.heard_at is not None
             and now - known.heard_at <= contact_seconds_max
         ]
-        # A damaged member is still better than none; one that has not reported its state may be about to unseal.
+        # A corrupt member is still better than none; one that has not reported its state may be about to unseal.
         return sorted(candidates, key=lambda each: (self._rank(each), -matches[each], each < self.raft_id, each))
 
     def unsealed_successors(
@@ -207,10 +207,10 @@ class Roster:
     ) -> Sequence[int]:
         """Return those of `successors` that have reported that they are unsealed."""
         found = self.successors(matches, now=now, contact_seconds_max=contact_seconds_max)
-        return [raft_id for raft_id in found if self._rank(raft_id) <= _DAMAGED]
+        return [raft_id for raft_id in found if self._rank(raft_id) <= _CORRUPT]
 
     def whole_successors(self, matches: Mapping[int, int], *, now: float, contact_seconds_max: float) -> Sequence[int]:
-        """Return those of `unsealed_successors` that are healthy and have not reported damage."""
+        """Return those of `unsealed_successors` that are healthy and have not reported corruption."""
         found = self.successors(matches, now=now, contact_seconds_max=contact_seconds_max)
         return [raft_id for raft_id in found if self._rank(raft_id) == _WHOLE and self._known[raft_id].is_healthy]
 
@@ -218,7 +218,7 @@ class Roster:
         announce = self._known[raft_id].announce
         if announce is None or announce.is_sealed is not False:
             return _UNKNOWN
-        return _DAMAGED if announce.is_damaged else _WHOLE
+        return _CORRUPT if announce.is_corrupt else _WHOLE
 
     def address_of(self, member: Member) -> str:
         """Return a member's address: the last reported one, or the recorded one."""

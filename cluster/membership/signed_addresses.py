@@ -5,7 +5,7 @@ nodes exchange their addresses over their APIs, which do not authenticate nodes.
 node's certificate. The receiver verifies both as TLS would, and uses only the address.
 
 A statement is valid for one exchange, because it contains the other side's nonce. It also contains the sender's role in the
-exchange, so that a request cannot be replayed as an answer.
+exchange, so that a request cannot be replayed as a response.
 
     msgpack [statement, signature];  signature: ECDSA over a purpose string and the bytes of the statement
 """
@@ -17,12 +17,12 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
-from conclave.cluster.errors import JoinRefused, StatementRefused
+from conclave.cluster.errors import JoinRejected, SignedAddressRejected
 from conclave.cluster.membership.join import check_address
 from conclave.cluster.transport.certificates import check_signature, issued_to, sign
 
-STATEMENT_VERSION: Final = 1
-STATEMENT_BYTES_MAX: Final = 64 * 1024
+SIGNED_ADDRESS_VERSION: Final = 1
+SIGNED_ADDRESS_BYTES_MAX: Final = 64 * 1024
 """About 2 KiB, plus the addresses of the other members."""
 ADDRESS_CHARACTERS_MAX: Final = 300
 """Host names have at most 253."""
@@ -36,13 +36,13 @@ class Side(IntEnum):
     ANSWERER = 1
 
 
-class Statement(Struct, array_like=True, frozen=True):
+class SignedAddress(Struct, array_like=True, frozen=True):
     """A node's signed data about itself. New fields go last, with defaults.
 
     Attributes:
         drawn: the other side's nonce.
         incarnation: of the node's data directory.
-        draw: from a requester: the nonce for the answer.
+        draw: from a requester: the nonce for the response.
         others: from a responder: Raft ids and addresses that members have reported to it since it started.
     """
 
@@ -64,29 +64,29 @@ class _Signed(Struct, array_like=True, frozen=True):
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode_signed = msgspec.msgpack.Decoder(_Signed).decode
-_decode_statement = msgspec.msgpack.Decoder(Statement).decode
+_decode_signed_address = msgspec.msgpack.Decoder(SignedAddress).decode
 
 
-def encode_signed(statement: Statement, private_key_pem: bytes) -> bytes:
+def encode_signed(statement: SignedAddress, private_key_pem: bytes) -> bytes:
     """Encode a statement with its signature."""
     encoded = _encode(statement)
     return _encode(_Signed(encoded, sign(private_key_pem, _DOMAIN + encoded)))
 
 
-def read(signed: bytes) -> Statement:
+def read(signed: bytes) -> SignedAddress:
     """Decode a statement, without verifying its sender.
 
     Raises:
-        StatementRefused: the bytes are not a statement.
+        SignedAddressRejected: the bytes are not a statement.
     """
-    if len(signed) > STATEMENT_BYTES_MAX:
-        raise StatementRefused(f"a statement has at most {STATEMENT_BYTES_MAX} bytes")
+    if len(signed) > SIGNED_ADDRESS_BYTES_MAX:
+        raise SignedAddressRejected(f"a statement has at most {SIGNED_ADDRESS_BYTES_MAX} bytes")
     try:
-        statement = _decode_statement(_decode_signed(signed).statement)
+        statement = _decode_signed_address(_decode_signed(signed).statement)
     except ValueError as error:  # msgspec's own errors, or text that is not UTF-8
-        raise StatementRefused("the statement is malformed") from error
-    if statement.version != STATEMENT_VERSION:
-        raise StatementRefused(f"statement version {statement.version} is not {STATEMENT_VERSION}")
+        raise SignedAddressRejected("the statement is malformed") from error
+    if statement.version != SIGNED_ADDRESS_VERSION:
+        raise SignedAddressRejected(f"statement version {statement.version} is not {SIGNED_ADDRESS_VERSION}")
     return statement
 
 
@@ -97,21 +97,21 @@ def signer_of(signed: bytes, *, side: Side, cluster_id: str, authority_pem: byte
         the Raft id in the certificate. The caller checks whether that is a member.
 
     Raises:
-        StatementRefused: it is malformed, for another cluster or side, or not signed by a node of this cluster.
+        SignedAddressRejected: it is malformed, for another cluster or side, or not signed by a node of this cluster.
     """
     statement = read(signed)
     if statement.cluster_id != cluster_id:
-        raise StatementRefused("this node belongs to another cluster")
+        raise SignedAddressRejected("this node belongs to another cluster")
     if statement.side is not side:
-        raise StatementRefused("the statement is for the other side")
+        raise SignedAddressRejected("the statement is for the other side")
     try:
         named_cluster, raft_id = issued_to(statement.certificate_pem, authority_pem, now)
         outer = _decode_signed(signed)
         check_signature(statement.certificate_pem, outer.signature, _DOMAIN + outer.statement)
     except ValueError as error:
-        raise StatementRefused(f"the statement does not come from a node of this cluster: {error}") from error
+        raise SignedAddressRejected(f"the statement does not come from a node of this cluster: {error}") from error
     if named_cluster != cluster_id:
-        raise StatementRefused("this node belongs to another cluster")
+        raise SignedAddressRejected("this node belongs to another cluster")
     check_usable(statement.cluster_address)
     return raft_id
 
@@ -120,11 +120,11 @@ def check_usable(address: str) -> None:
     """Check that an address can be dialed.
 
     Raises:
-        StatementRefused: it cannot.
+        SignedAddressRejected: it cannot.
     """
     if len(address) > ADDRESS_CHARACTERS_MAX:
-        raise StatementRefused(f"an address has at most {ADDRESS_CHARACTERS_MAX} characters")
+        raise SignedAddressRejected(f"an address has at most {ADDRESS_CHARACTERS_MAX} characters")
     try:
         check_address(address)
-    except JoinRefused as error:
-        raise StatementRefused(str(error)) from error
+    except JoinRejected as error:
+        raise SignedAddressRejected(str(error)) from error

@@ -23,17 +23,17 @@ from conclave.cluster.features import PROTOCOL
 from conclave.cluster.membership.records import Identity, MembershipRecord, decode_record, encode_identity
 from conclave.cluster.membership.renewal import Issued, Renewal
 from conclave.cluster.membership.roster import Roster
-from conclave.cluster.node.discovery import Finding
+from conclave.cluster.node.discovery import Discovery
 from conclave.cluster.node.dispatch import Handler, Links
-from conclave.cluster.node.housekeeping import SUCCESSOR_CONTACT_SECONDS_MAX, Upkeep
+from conclave.cluster.node.housekeeping import SUCCESSOR_CONTACT_SECONDS_MAX, Housekeeping
 from conclave.cluster.node.member_changes import Members
 from conclave.cluster.raft import AppendJob
-from conclave.cluster.replica import AutopilotRules, Standing, StateMachine
+from conclave.cluster.replica import AutopilotRules, NodeState, StateMachine
 from conclave.cluster.replication.driver import Driver
 from conclave.cluster.replication.persistence import SaveIdentity, Writer
 from conclave.cluster.replication.snapshot_install import install, written
 from conclave.cluster.replication.snapshot_transfer import RunInThread, SnapshotReceiver, SnapshotSender, TransferFailed
-from conclave.cluster.runtime import Surroundings
+from conclave.cluster.runtime import NodeRuntime
 from conclave.cluster.timing import Ticker, Timing
 from conclave.cluster.transport.certificates import (
     is_authority_key,
@@ -43,7 +43,7 @@ from conclave.cluster.transport.certificates import (
     sign_request,
 )
 from conclave.cluster.transport.frames import Announce, ChunkRequest, Lane, Service
-from conclave.cluster.transport.rpc import Asks
+from conclave.cluster.transport.rpc import Rpcs
 from conclave.cluster.transport.tls import Transport
 from conclave.storage.state.store import StateStore
 from conclave.storage.wal.store import LogStore
@@ -58,7 +58,7 @@ MEMBERSHIP_SECONDS_MAX: Final = 12.0
 MEMBERSHIP_RETRY_SECONDS: Final = 0.02
 
 
-class Participation:
+class Components:
     """The components of a member node.
 
     Args:
@@ -70,11 +70,11 @@ class Participation:
         log, state, machine, writer: this node's storage; they outlive this object.
         run_in_thread: runs functions that block on the disk.
         announcement: this node's data for its peers: id, addresses, version, whether it is sealed.
-        answer: answers requests for the leader's vault.
-        answer_member: answers requests for any member's vault.
+        response: answers requests for the leader's vault.
+        respond_to_member: answers requests for any member's vault.
         authority_key: the cluster authority's private key, PEM; None while this node is sealed.
         validity: of members' certificates.
-        surroundings: time and randomness.
+        runtime: time and randomness.
 
     Raises:
         CorruptLog: log and state contradict each other; nothing has been started.
@@ -94,11 +94,11 @@ class Participation:
         writer: Writer,
         run_in_thread: RunInThread,
         announcement: Callable[[], Announce],
-        answer: Handler,
-        answer_member: Handler,
+        response: Handler,
+        respond_to_member: Handler,
         authority_key: Callable[[], bytes | None],
         validity: dt.timedelta,
-        surroundings: Surroundings,
+        runtime: NodeRuntime,
     ) -> None:
         self.identity = identity
         self.transport = transport
@@ -107,19 +107,19 @@ class Participation:
         self._machine = machine
         self._writer = writer
         self._announcement = announcement
-        self._clock = surroundings.clock
-        self._utc_now = surroundings.utc_now
+        self._clock = runtime.clock
+        self._utc_now = runtime.utc_now
         self._validity = validity
         self._install_task: asyncio.Task[None] | None = None
         self._closing: asyncio.Task[None] | None = None
         self._seed = decode_record(identity.seed)
         self.roster = Roster(identity.raft_id, rules)
-        self.sender = SnapshotSender(state, run_in_thread, self._clock, surroundings.random_bytes)
+        self.sender = SnapshotSender(state, run_in_thread, self._clock, runtime.random_bytes)
         self.receiver = SnapshotReceiver(state, self._send_question, run_in_thread)
-        source = random.Random(surroundings.random_bytes(16))
+        source = random.Random(runtime.random_bytes(16))
         self._session = source.randrange(1, 2**63)
         self._began_with_index = log.last_index
-        self.asks = Asks(lambda peer, frame: transport.send(peer, Lane.BULK, frame), source.randrange(2**62))
+        self.asks = Rpcs(lambda peer, frame: transport.send(peer, Lane.BULK, frame), source.randrange(2**62))
         self.driver = Driver(
             raft_id=identity.raft_id,
             timing=timing,
@@ -141,24 +141,22 @@ class Participation:
             sender=self.sender,
             receiver=self.receiver,
             handlers={
-                Service.APPLICATION: answer,
-                Service.MEMBER: answer_member,
-                Service.MEMBERSHIP: self._answer_removal,
-                Service.DEMOTION: self._answer_demotion,
-                Service.CERTIFICATE: lambda body, asker: self._renewal.answer(body, asker),  # noqa: PLW0108  # made below
+                Service.APPLICATION: response,
+                Service.MEMBER: respond_to_member,
+                Service.MEMBERSHIP: self._respond_to_removal,
+                Service.DEMOTION: self._respond_to_demotion,
+                Service.CERTIFICATE: lambda body, asker: self._renewal.respond(body, asker),  # noqa: PLW0108  # made below
             },
             announcement=self.announcement,
             clock=self._clock,
         )
-        self.members = Members(
-            lambda: self.identity, self.driver, self.roster, validity=validity, surroundings=surroundings
-        )
-        self.finding = Finding(
+        self.members = Members(lambda: self.identity, self.driver, self.roster, validity=validity, runtime=runtime)
+        self.discovery = Discovery(
             lambda: self.identity,
             self.links,
             address=lambda: self._announcement().cluster_address,
             takes_part=lambda: not self.identity.is_removed and not self.driver.is_halted,
-            surroundings=surroundings,
+            runtime=runtime,
         )
         self._renewal = Renewal(
             lambda: self.identity,
@@ -168,10 +166,10 @@ class Participation:
             adopt=self._adopt,
             validity=validity,
             clock=self._clock,
-            utc_now=surroundings.utc_now,
+            utc_now=runtime.utc_now,
         )
         self._ticker = Ticker(timing.tick_seconds, self.driver.tick, self._clock)
-        self._upkeep = Upkeep(
+        self._housekeeping = Housekeeping(
             driver=self.driver,
             links=self.links,
             members=self.members,
@@ -184,7 +182,7 @@ class Participation:
             announcement=self.announcement,
             trailing_entries=trailing_entries,
             clock=self._clock,
-            utc_now=surroundings.utc_now,
+            utc_now=runtime.utc_now,
         )
 
     async def start(self) -> None:
@@ -195,13 +193,13 @@ class Participation:
         await self.transport.start(self.links)
         self.membership_changed(self.driver.record)
         self._ticker.start()
-        self._upkeep.start()
+        self._housekeeping.start()
         self.driver.schedule()
 
     async def stop(self) -> None:
         """Stop taking part. This does not hand over leadership; call `step_down` before."""
         self._ticker.stop()
-        await self._upkeep.stop()
+        await self._housekeeping.stop()
         self.links.announce()  # so that the peers know this node's position when it returns
         self.driver.close()
         self.receiver.close()
@@ -288,35 +286,35 @@ class Participation:
             raise NoQuorum("the next leader has not confirmed the change in time; it may still happen") from None
 
     async def _ask_next_leader(self, service: Service, node_id: str) -> None:
-        # The next leader answers only after it has applied everything. Its answer may arrive after this node has applied the
-        # change itself. Repeating the request is safe.
-        while self.driver.standing is not Standing.REMOVED:
+        # The next leader answers only after it has applied everything. Its response may arrive after this node has
+        # applied the change itself. Repeating the request is safe.
+        while self.driver.node_state is not NodeState.REMOVED:
             with contextlib.suppress(NotLeader, Unreachable):
                 await self.ask(service, node_id.encode(), timeout_seconds=MEMBERSHIP_SECONDS_MAX)
                 return
             await asyncio.sleep(MEMBERSHIP_RETRY_SECONDS)
 
-    async def _answer_removal(self, body: bytes, asker: str) -> bytes:
+    async def _respond_to_removal(self, body: bytes, asker: str) -> bytes:
         """Remove a node at its own request, after it has handed over leadership."""
         if body.decode() == asker:
             await self.members.remove(asker)
         return b""
 
-    async def _answer_demotion(self, body: bytes, asker: str) -> bytes:
+    async def _respond_to_demotion(self, body: bytes, asker: str) -> bytes:
         """Take a node's vote away at its own request, after it has handed over leadership."""
         if body.decode() == asker:
             await self.members.demote(asker)
         return b""
 
     async def ask(self, service: Service, body: bytes, *, timeout_seconds: float) -> bytes:
-        """Ask the leader; see `replica.Peers.ask_leader`."""
+        """Ask the leader; see `replica.Peers.call_leader`."""
         leader = self.driver.leader
         if leader in {0, self.identity.raft_id}:
             raise NotLeader("no other node is known to lead")
         return await self.asks.ask(leader, self.driver.term, service, body, timeout_seconds=timeout_seconds)
 
-    async def ask_member(self, node_id: str, body: bytes, *, timeout_seconds: float) -> bytes:
-        """Ask a member; see `replica.Peers.ask_member`."""
+    async def call_member(self, node_id: str, body: bytes, *, timeout_seconds: float) -> bytes:
+        """Ask a member; see `replica.Peers.call_member`."""
         member = self.driver.record.named(node_id)
         peer = self.roster.peer(member.raft_id, 0, self._clock()) if member is not None else None
         if peer is None or peer.raft_id == self.identity.raft_id or not peer.protocol:
@@ -327,14 +325,14 @@ class Participation:
 
     # -- driver.Observer --
 
-    def standing_changed(self, standing: Standing) -> None:
+    def node_state_changed(self, node_state: NodeState) -> None:
         """See `driver.Observer`."""
-        if standing is Standing.REMOVED:
+        if node_state is NodeState.REMOVED:
             self.identity = structs.replace(self.identity, is_removed=True)
             self._writer.submit(SaveIdentity(encode_identity(self.identity)), lambda: None)
             self._ticker.stop()
             self.asks.give_up("this node has been removed")
-            # Its peers ignore it, and would only refuse further connections.
+            # Its peers ignore it, and would only reject further connections.
             self._closing = asyncio.get_running_loop().create_task(self.transport.close(), name="close transport")
 
     def leader_changed(self, leader: int) -> None:

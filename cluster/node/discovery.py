@@ -21,19 +21,19 @@ import hmac
 from collections.abc import Callable
 from typing import Final
 
-from conclave.cluster.errors import StatementRefused
+from conclave.cluster.errors import SignedAddressRejected
 from conclave.cluster.membership.records import Identity
 from conclave.cluster.membership.signed_addresses import (
-    STATEMENT_VERSION,
+    SIGNED_ADDRESS_VERSION,
     Side,
-    Statement,
+    SignedAddress,
     check_usable,
     encode_signed,
     read,
     signer_of,
 )
 from conclave.cluster.node.dispatch import Links
-from conclave.cluster.runtime import Surroundings
+from conclave.cluster.runtime import NodeRuntime
 
 CHALLENGE_SECONDS_MAX: Final = 60.0
 _NUMBER_BYTES: Final = 8
@@ -41,15 +41,15 @@ _SEAL_BYTES: Final = 32
 _DRAW_BYTES: Final = 32
 
 
-class Finding:
-    """See `replica.Finding`.
+class Discovery:
+    """See `replica.Discovery`.
 
     Args:
         identity: of this node, at the moment of the call.
         links: the members, and how to dial them.
         address: this node's own cluster address.
         takes_part: whether this node is still a member.
-        surroundings: time and randomness.
+        runtime: time and randomness.
     """
 
     def __init__(
@@ -59,28 +59,28 @@ class Finding:
         *,
         address: Callable[[], str],
         takes_part: Callable[[], bool],
-        surroundings: Surroundings,
+        runtime: NodeRuntime,
     ) -> None:
         self._identity = identity
         self._links = links
         self._address = address
         self._takes_part = takes_part
-        self._surroundings = surroundings
-        self._secret = surroundings.random_bytes(32)
+        self._runtime = runtime
+        self._secret = runtime.random_bytes(32)
         self._last_number = 0
         self._heard: dict[int, int] = {}  # for each member, the number of its last used challenge
 
     @property
     def is_needed(self) -> bool:
-        """See `replica.Finding`."""
+        """See `replica.Discovery`."""
         return self._takes_part() and self._links.lacks_voters()
 
     # -- the responder --
 
     def challenge(self) -> bytes:
-        """See `replica.Finding`."""
+        """See `replica.Discovery`."""
         self._check_takes_part()
-        self._last_number = max(self._last_number + 1, int(self._surroundings.clock() * 1e6))
+        self._last_number = max(self._last_number + 1, int(self._runtime.clock() * 1e6))
         number = self._last_number.to_bytes(_NUMBER_BYTES, "big")
         return number + self._seal(number)
 
@@ -90,21 +90,21 @@ class Finding:
     def _number_of(self, challenge: bytes) -> int:
         number = challenge[:_NUMBER_BYTES]
         if not hmac.compare_digest(challenge[_NUMBER_BYTES:], self._seal(number)):
-            raise StatementRefused("the statement does not answer a challenge of this process; request one")
+            raise SignedAddressRejected("the statement does not answer a challenge of this process; request one")
         microseconds = int.from_bytes(number, "big")
-        if self._surroundings.clock() - microseconds / 1e6 > CHALLENGE_SECONDS_MAX:
-            raise StatementRefused("the statement's challenge is too old; request another one")
+        if self._runtime.clock() - microseconds / 1e6 > CHALLENGE_SECONDS_MAX:
+            raise SignedAddressRejected("the statement's challenge is too old; request another one")
         return microseconds
 
-    def answer(self, signed: bytes) -> bytes:
-        """See `replica.Finding`."""
+    def respond(self, signed: bytes) -> bytes:
+        """See `replica.Discovery`."""
         self._check_takes_part()
         statement = read(signed)
         number = self._number_of(statement.drawn)  # first, because it is cheap and anyone may call this
         asker = self._signer(signed, Side.ASKER)
         self._links.check_may_be_dialed(asker, statement.incarnation)
         if number <= self._heard.get(asker, -1):
-            raise StatementRefused("there is a newer statement of this member; request another challenge")
+            raise SignedAddressRejected("there is a newer statement of this member; request another challenge")
         self._heard[asker] = number
         self._links.is_at(asker, statement.cluster_address)
         return self._sign(Side.ANSWERER, statement.draw, others=self._links.heard_addresses(asker))
@@ -112,19 +112,19 @@ class Finding:
     # -- the requester --
 
     def ask(self, challenge: bytes) -> tuple[bytes, bytes]:
-        """See `replica.Finding`."""
+        """See `replica.Discovery`."""
         self._check_takes_part()
         if len(challenge) != _NUMBER_BYTES + _SEAL_BYTES:
-            raise StatementRefused("the answer is not a challenge")  # nothing else is ever signed
-        draw = self._surroundings.random_bytes(_DRAW_BYTES)
+            raise SignedAddressRejected("the response is not a challenge")  # nothing else is ever signed
+        draw = self._runtime.random_bytes(_DRAW_BYTES)
         return self._sign(Side.ASKER, challenge, draw=draw), draw
 
     def answered(self, signed: bytes, draw: bytes) -> None:
-        """See `replica.Finding`."""
+        """See `replica.Discovery`."""
         statement = read(signed)
         answerer = self._signer(signed, Side.ANSWERER)
         if not hmac.compare_digest(statement.drawn, draw):
-            raise StatementRefused("the answer belongs to another request")
+            raise SignedAddressRejected("the response belongs to another request")
         self._links.check_may_be_dialed(answerer, statement.incarnation)
         self._links.is_at(answerer, statement.cluster_address)
         for other, address in statement.others:
@@ -135,7 +135,7 @@ class Finding:
 
     def _check_takes_part(self) -> None:
         if not self._takes_part():
-            raise StatementRefused("this node is no longer part of a cluster")
+            raise SignedAddressRejected("this node is no longer part of a cluster")
 
     def _signer(self, signed: bytes, side: Side) -> int:
         identity = self._identity()
@@ -144,13 +144,13 @@ class Finding:
             side=side,
             cluster_id=identity.cluster_id,
             authority_pem=identity.authority_pem,
-            now=self._surroundings.utc_now(),
+            now=self._runtime.utc_now(),
         )
 
     def _sign(self, side: Side, drawn: bytes, *, draw: bytes = b"", others: tuple[tuple[int, str], ...] = ()) -> bytes:
         identity = self._identity()
-        statement = Statement(
-            STATEMENT_VERSION,
+        statement = SignedAddress(
+            SIGNED_ADDRESS_VERSION,
             side,
             identity.cluster_id,
             identity.certificate_pem,

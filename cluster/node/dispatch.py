@@ -18,12 +18,12 @@ import logging
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from conclave.cluster.errors import JoinRefused, StatementRefused
+from conclave.cluster.errors import JoinRejected, SignedAddressRejected
 from conclave.cluster.membership.join import check_address
 from conclave.cluster.membership.records import MembershipRecord
 from conclave.cluster.membership.roster import Roster
 from conclave.cluster.raft import MessageKind
-from conclave.cluster.replica import Standing
+from conclave.cluster.replica import NodeState
 from conclave.cluster.replication.driver import Driver
 from conclave.cluster.replication.snapshot_transfer import SnapshotReceiver, SnapshotSender
 from conclave.cluster.transport.frames import (
@@ -35,18 +35,18 @@ from conclave.cluster.transport.frames import (
     Frame,
     Lane,
     Messages,
-    Refusal,
+    Rejection,
     Service,
 )
-from conclave.cluster.transport.rpc import Asks
+from conclave.cluster.transport.rpc import Rpcs
 from conclave.cluster.transport.tls import Admittance, PeerAddress, Reply, Transport
 
 log = logging.getLogger(__name__)
 
 REMOVED_TEXT: Final = "this node has been removed from the cluster"
 OLDER_COPY_TEXT: Final = (
-    "this node runs on an older copy of its data folder, and has lost what it acknowledged after that copy; "
-    "remove it from the cluster, wipe the folder, and let it join again"
+    "this node runs on an older copy of its data directory, and has lost what it acknowledged after that copy; "
+    "remove it from the cluster, wipe the directory, and let it join again"
 )
 
 Handler = Callable[[bytes, str], Awaitable[bytes]]
@@ -74,7 +74,7 @@ class Links:
         transport: Transport,
         roster: Roster,
         driver: Driver,
-        asks: Asks,
+        asks: Rpcs,
         sender: SnapshotSender,
         receiver: SnapshotReceiver,
         handlers: dict[Service, Handler],
@@ -85,13 +85,13 @@ class Links:
         self._transport = transport
         self._roster = roster
         self._driver = driver
-        self._asks = asks
+        self._rpcs = asks
         self._sender = sender
         self._receiver = receiver
         self._handlers = handlers
         self._announcement = announcement
         self._clock = clock
-        self._refused: set[int] = set()
+        self._rejected: set[int] = set()
         self._back: dict[int, Reply] = {}
         self._back_to_offer: dict[int, Reply] = {}  # the bulk connections, because only they have room for chunks
 
@@ -101,9 +101,9 @@ class Links:
         """Connect to these members, and tell removed ones that they were removed."""
         self._roster.set_record(record)
         self._dial_members()
-        for removed in set(record.removed) - self._refused:
-            self._refused.add(removed)
-            self._transport.refuse(removed, Refusal.REMOVED, REMOVED_TEXT)
+        for removed in set(record.removed) - self._rejected:
+            self._rejected.add(removed)
+            self._transport.reject(removed, Rejection.REMOVED, REMOVED_TEXT)
 
     def _dial_members(self) -> None:
         peers: dict[int, PeerAddress] = {}
@@ -112,7 +112,7 @@ class Links:
                 continue
             try:
                 host, port = check_address(self._roster.address_of(member))
-            except JoinRefused as error:
+            except JoinRejected as error:
                 log.warning("a member has no usable address", extra={"node_id": member.node_id, "reason": str(error)})
             else:
                 peers[member.raft_id] = PeerAddress(host, port, member.incarnation)
@@ -162,15 +162,15 @@ class Links:
         """Check that a found node is a peer of this node.
 
         Raises:
-            StatementRefused: it is not.
+            SignedAddressRejected: it is not.
         """
         admittance = self.admit(peer, incarnation)
-        if admittance.refusal is not None:
-            raise StatementRefused(admittance.text)
+        if admittance.rejection is not None:
+            raise SignedAddressRejected(admittance.text)
         if peer == self._raft_id:
-            raise StatementRefused("this is the node itself")
+            raise SignedAddressRejected("this is the node itself")
         if self._roster.record.member(peer) is None:
-            raise StatementRefused("this node does not know that member")
+            raise SignedAddressRejected("this node does not know that member")
 
     def is_at(self, peer: int, address: str) -> None:
         """Dial a peer at the address that it has reported."""
@@ -193,12 +193,12 @@ class Links:
         """See `transport.Receiver`."""
         record = self._roster.record
         if raft_id in record.removed:
-            return Admittance(Refusal.REMOVED, REMOVED_TEXT)
+            return Admittance(Rejection.REMOVED, REMOVED_TEXT)
         if self._roster.is_older_copy(raft_id):
-            return Admittance(Refusal.OLDER_COPY, OLDER_COPY_TEXT)
+            return Admittance(Rejection.OLDER_COPY, OLDER_COPY_TEXT)
         member = record.member(raft_id)
         if member is not None and member.incarnation != incarnation:
-            return Admittance(Refusal.WRONG_INCARNATION, "the data directory is not the one that joined")
+            return Admittance(Rejection.WRONG_INCARNATION, "the data directory is not the one that joined")
         return Admittance()
 
     def frame_received(self, peer: int, frame: Frame, reply: Reply) -> None:
@@ -220,9 +220,9 @@ class Links:
     def _sort(self, peer: int, frame: Frame, reply: Reply) -> None:
         match frame:
             case Forward():
-                self._asks.serve(frame, reply, self._answerer(peer, frame))
+                self._rpcs.serve(frame, reply, self._answerer(peer, frame))
             case ForwardReply():
-                self._asks.answered(peer, frame)
+                self._rpcs.answered(peer, frame)
             case Announce():
                 self._announced(peer, frame)
             case ChunkRequest():
@@ -236,9 +236,9 @@ class Links:
         before = self._roster.address_of(member)
         self._roster.announced(peer, announce)
         if self._roster.is_older_copy(peer):
-            log.critical("a member runs on an older copy of its data folder", extra={"node_id": member.node_id})
+            log.critical("a member runs on an older copy of its data directory", extra={"node_id": member.node_id})
             self._back.pop(peer, None)
-            self._transport.refuse(peer, Refusal.OLDER_COPY, OLDER_COPY_TEXT)
+            self._transport.reject(peer, Rejection.OLDER_COPY, OLDER_COPY_TEXT)
         elif self._roster.address_of(member) != before:
             self._dial_members()
 
@@ -250,20 +250,20 @@ class Links:
     def peer_disconnected(self, peer: int, lane: Lane) -> None:
         """See `transport.Receiver`."""
         if lane is Lane.BULK:
-            self._asks.broken(peer)
+            self._rpcs.broken(peer)
         self._driver.peer_lost(peer)
 
-    def peer_refused(self, peer: int, refusal: Refusal, text: str) -> None:
+    def peer_rejected(self, peer: int, rejection: Rejection, text: str) -> None:
         """See `transport.Receiver`."""
-        if refusal is Refusal.REMOVED:
+        if rejection is Rejection.REMOVED:
             log.warning("a peer says that this node has been removed", extra={"peer": peer})
             self._driver.become_removed()
-        elif refusal is Refusal.OLDER_COPY:
+        elif rejection is Rejection.OLDER_COPY:
             log.critical("this node no longer takes part", extra={"peer": peer, "reason": text})
             self._driver.halt(text)
             self._driver.fault = text  # even if it has halted: a log that ends too early is only a consequence
         else:
-            log.warning("a peer refuses this node", extra={"peer": peer, "refusal": refusal.name, "reason": text})
+            log.warning("a peer rejects this node", extra={"peer": peer, "rejection": rejection.name, "reason": text})
 
     # -- requests --
 
@@ -274,7 +274,7 @@ class Links:
         member = self._roster.record.member(peer)
         if handler is None or member is None:
             return None
-        leads = driver.standing is Standing.LEADER and frame.term == driver.term
+        leads = driver.node_state is NodeState.LEADER and frame.term == driver.term
         if frame.service is not Service.MEMBER and not leads:
             return None
         return lambda body: handler(body, member.node_id)

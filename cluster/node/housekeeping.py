@@ -2,7 +2,7 @@
 
 Every node announces itself, compacts its log, closes unused snapshots and renews its certificate. A leader also judges its
 members, promotes learners, removes dead members (if enabled), records new addresses and the end of an upgrade, and offers a
-snapshot again if its receiver went silent. While it is sealed or damaged, it hands leadership to a better node.
+snapshot again if its receiver went silent. While it is sealed or corrupt, it hands leadership to a better node.
 """
 
 import asyncio
@@ -16,7 +16,7 @@ from conclave.cluster.membership.renewal import Renewal
 from conclave.cluster.membership.roster import Roster
 from conclave.cluster.node.dispatch import Links
 from conclave.cluster.node.member_changes import Members
-from conclave.cluster.replica import Peer, Standing, StateMachine
+from conclave.cluster.replica import NodeState, Peer, StateMachine
 from conclave.cluster.replication.compaction import LogFacts, compaction_index
 from conclave.cluster.replication.driver import Driver
 from conclave.cluster.replication.persistence import Compact, Writer
@@ -30,14 +30,14 @@ ROUND_SECONDS: Final = 0.1
 SLOW_ROUND_SECONDS: Final = 1.0
 SUCCESSOR_CONTACT_SECONDS_MAX: Final = 1.0
 LED_SECONDS_MIN: Final = 15.0
-"""A damaged leader keeps leading for at least this long, so that an operation that made it leader can finish."""
+"""A corrupt leader keeps leading for at least this long, so that an operation that made it leader can finish."""
 RELIEF_PAUSE_SECONDS: Final = 60.0
-"""Pause between two attempts of a damaged leader to hand over, because no write is accepted meanwhile."""
+"""Pause between two attempts of a corrupt leader to hand over, because no write is accepted meanwhile."""
 CUT_ENTRIES: Final = 512
 """Entries compacted by one job of the writer, so that appends need not wait long."""
 
 
-class Upkeep:
+class Housekeeping:
     """The periodic work of one node; owned, and stopped, by its participation."""
 
     def __init__(
@@ -108,7 +108,7 @@ class Upkeep:
         now = self._clock()
         matches = self._driver.matches()
         self._roster.announced(self._roster.raft_id, self._announcement())
-        self._roster.watch(now, leads=self._driver.standing is Standing.LEADER)
+        self._roster.watch(now, leads=self._driver.node_state is NodeState.LEADER)
         wall_clock_ns = int(self._utc_now().timestamp() * 1e9)
         changed = self._roster.assess(matches, self._driver.commit_index, now=now, wall_clock_ns=wall_clock_ns)
         if not self._driver.is_leader:
@@ -127,7 +127,7 @@ class Upkeep:
         own = self._announcement()
         if own.is_sealed:
             find = self._roster.unsealed_successors
-        elif own.is_damaged and led_seconds >= LED_SECONDS_MIN and now >= self._relief_at:
+        elif own.is_corrupt and led_seconds >= LED_SECONDS_MIN and now >= self._relief_at:
             find = self._roster.whole_successors
         else:
             return
@@ -145,7 +145,7 @@ class Upkeep:
                 self._in_snapshot_since[peer] = now
 
     async def _look_after_members(self) -> None:
-        if self._driver.standing is Standing.LEADER:
+        if self._driver.node_state is NodeState.LEADER:
             await self._members.promote_chosen(self._clock())
             await self._members.remove_dead(self._clock())
             await self._members.correct_addresses()
@@ -162,7 +162,7 @@ class Upkeep:
             first=self._log.first_index,
             last=self._log.last_index,
             durable=self._machine.durable_index,
-            trail=self._driver.trail_first,
+            trail=self._driver.retained_first,
             cap=self._driver.cap_first,
             matches=tuple(self._driver.active_matches()),
             pinned=self._sender.pinned_index,

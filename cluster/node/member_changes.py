@@ -5,7 +5,7 @@ the result. If leadership is lost before that, the caller gets an error that say
 a request is safe: a node that was added but never received its ticket gets another one, and removing a member twice reports
 that it is not there.
 
-A change that would leave no reachable majority of voters is refused, because it could never be undone.
+A change that would leave no reachable majority of voters is rejected, because it could never be undone.
 
 `cluster/membership/join.py` decides who may join, `cluster/membership/autopilot.py` who is promoted or dead;
 `cluster/membership/records.py` has the records.
@@ -19,15 +19,15 @@ from typing import Final
 
 from msgspec import structs
 
-from conclave.cluster.errors import JoinRefused, NoQuorum, NotLeader, RemovalRefused
+from conclave.cluster.errors import JoinRejected, NoQuorum, NotLeader, RemovalRejected
 from conclave.cluster.membership.autopilot import choose_promotion, choose_removal, has_caught_up
-from conclave.cluster.membership.join import Admission, decide_admission
+from conclave.cluster.membership.join import JoinAction, decide_join
 from conclave.cluster.membership.records import Identity, Member, change_for, encode_record, majority_is_among
 from conclave.cluster.membership.roster import Roster
 from conclave.cluster.raft import ConfChangeKind
 from conclave.cluster.replica import JoinTicket
 from conclave.cluster.replication.driver import Driver
-from conclave.cluster.runtime import Surroundings
+from conclave.cluster.runtime import NodeRuntime
 from conclave.cluster.transport.certificates import is_authority_key, sign_request
 
 log = logging.getLogger(__name__)
@@ -44,7 +44,7 @@ class Members:
         driver: appends changes to the log.
         roster: the current members.
         validity: of the certificates of new members.
-        surroundings: time and randomness.
+        runtime: time and randomness.
     """
 
     def __init__(
@@ -54,14 +54,14 @@ class Members:
         roster: Roster,
         *,
         validity: dt.timedelta,
-        surroundings: Surroundings,
+        runtime: NodeRuntime,
     ) -> None:
         self._identity = identity
         self._driver = driver
         self._roster = roster
         self._validity = validity
-        self._clock = surroundings.clock
-        self._surroundings = surroundings
+        self._clock = runtime.clock
+        self._runtime = runtime
         self._changed_at: float | None = None
         self._turn = asyncio.Lock()  # each change is decided on the result of the previous one
 
@@ -85,8 +85,8 @@ class Members:
             self._check_leads()
             identity = self._identity()
             if not is_authority_key(identity.authority_pem, authority_key_pem):
-                raise JoinRefused("the key of this cluster's authority is not available; see this node's log")
-            admission, member = decide_admission(
+                raise JoinRejected("the key of this cluster's authority is not available; see this node's log")
+            admission, member = decide_join(
                 self._driver.record,
                 node_id=node_id,
                 cluster_address=cluster_address,
@@ -94,7 +94,7 @@ class Members:
                 protocol=protocol,
                 has_taken_part=self._has_taken_part(node_id),
             )
-            raft_id = member.raft_id if member is not None else new_raft_id(self._surroundings.random_bytes)
+            raft_id = member.raft_id if member is not None else new_raft_id(self._runtime.random_bytes)
             certificate_pem = sign_request(
                 request_pem,
                 cluster_id=identity.cluster_id,
@@ -102,10 +102,10 @@ class Members:
                 node_id=node_id,
                 authority_pem=identity.authority_pem,
                 authority_key_pem=authority_key_pem,
-                now=self._surroundings.utc_now(),
+                now=self._runtime.utc_now(),
                 validity=self._validity,
             )
-            if admission is Admission.ADD:
+            if admission is JoinAction.ADD:
                 new = Member(raft_id, node_id, cluster_address, "", incarnation, is_voter)
                 await self._change(ConfChangeKind.ADD_LEARNER, new)
                 log.info("added a node", extra={"node_id": node_id, "raft_id": raft_id})
@@ -116,7 +116,7 @@ class Members:
         """Remove a member; see `replica.Membership.remove`.
 
         Raises:
-            RemovalRefused: no reachable majority would remain.
+            RemovalRejected: no reachable majority would remain.
             NoQuorum: not confirmed in time; it may still happen.
         """
         async with self._turn:
@@ -160,7 +160,7 @@ class Members:
         """Take a member's vote; see `replica.Membership.demote`.
 
         Raises:
-            RemovalRefused: no reachable majority would remain.
+            RemovalRejected: no reachable majority would remain.
             NoQuorum: not confirmed in time; it may still happen.
         """
         async with self._turn:
@@ -186,17 +186,17 @@ class Members:
             what: the requested change, for the message: "be removed".
 
         Raises:
-            RemovalRefused: it cannot.
+            RemovalRejected: it cannot.
         """
         member = self._driver.record.named(node_id)
         assert member is not None, "only called for members"
         voters = self._driver.record.conf_state.voters
         if voters == (member.raft_id,):
-            raise RemovalRefused(f"node {member.node_id!r} is the only voter of this cluster and cannot {what}")
+            raise RemovalRejected(f"node {member.node_id!r} is the only voter of this cluster and cannot {what}")
         remaining = [voter for voter in voters if voter != member.raft_id]
         reachable = self._roster.reachable(self._clock())
         if member.raft_id in voters and not majority_is_among(remaining, reachable):
-            raise RemovalRefused(
+            raise RemovalRejected(
                 f"node {member.node_id!r} cannot {what}: of the {len(remaining)} voters that would be left, no majority "
                 "can be reached; remove the dead ones first"
             )

@@ -26,7 +26,7 @@ from conclave.cluster.errors import (
     CannotListen,
     ClusterError,
     DiskFailed,
-    JoinRefused,
+    JoinRejected,
     NoQuorum,
     NotLeader,
     WrongDirectory,
@@ -43,18 +43,18 @@ from conclave.cluster.membership.records import (
     encode_identity,
     encode_record,
 )
-from conclave.cluster.node.components import Participation
+from conclave.cluster.node.components import Components
 from conclave.cluster.node.member_changes import new_raft_id
 from conclave.cluster.raft import ConfChangeKind, ConfState, CorruptLog, encode_conf_change
 from conclave.cluster.replica import (
     AutopilotRules,
-    Finding,
+    Discovery,
     JoinRequest,
     JoinTicket,
+    LogPosition,
+    NodeState,
     Peer,
-    Standing,
     StateMachine,
-    Ticket,
 )
 from conclave.cluster.replication.compaction import TRAILING_ENTRIES
 from conclave.cluster.replication.persistence import (
@@ -67,7 +67,7 @@ from conclave.cluster.replication.persistence import (
     Writer,
 )
 from conclave.cluster.replication.snapshot_install import recovery, written
-from conclave.cluster.runtime import REAL, Surroundings
+from conclave.cluster.runtime import REAL, NodeRuntime
 from conclave.cluster.timing import Timing
 from conclave.cluster.transport.certificates import (
     MEMBER_VALIDITY,
@@ -132,7 +132,7 @@ class Node:
         connect: creates the transport.
         settings: see `NodeSettings`.
         use_threads: False accesses the storage on the event loop, for storage in memory.
-        surroundings: time and randomness.
+        runtime: time and randomness.
         open_writer: creates the writer of the log, with a callback for faults; None: depends on `use_threads`.
 
     Attributes:
@@ -150,7 +150,7 @@ class Node:
         connect: TransportFactory,
         settings: NodeSettings = NodeSettings(),  # noqa: B008  # frozen
         use_threads: bool = True,
-        surroundings: Surroundings = REAL,
+        runtime: NodeRuntime = REAL,
         open_writer: OpenWriter | None = None,
     ) -> None:
         self.on_lease: Callable[[float, int], None] | None = None
@@ -164,12 +164,12 @@ class Node:
         self._authority_key: Callable[[], bytes | None] = lambda: None
         self._timing = Timing(settings.performance_multiplier)
         self._use_threads = use_threads
-        self._surroundings = surroundings
+        self._runtime = runtime
         self._open_writer = open_writer
         self._executor: ThreadPoolExecutor | None = None
         self._writer: Writer | None = None
         self._identity: Identity | None = None
-        self._part: Participation | None = None
+        self._part: Components | None = None
         self._is_beginning = False
         self._fault = ""
         self._writing: set[asyncio.Future[None]] = set()
@@ -182,14 +182,12 @@ class Node:
 
         Raises:
             WrongDirectory: it belongs to another node.
-            ValueError: its identity is damaged, or a newer version wrote it.
+            ValueError: its identity is corrupt, or a newer version wrote it.
         """
         loop = asyncio.get_running_loop()
         if self._use_threads:
             self._executor = ThreadPoolExecutor(max_workers=1, thread_name_prefix="node")
-            self._writer = ThreadWriter(
-                self._log, loop.call_soon_threadsafe, self._disk_failed, self._surroundings.clock
-            )
+            self._writer = ThreadWriter(self._log, loop.call_soon_threadsafe, self._disk_failed, self._runtime.clock)
         elif self._open_writer is not None:
             self._writer = self._open_writer(self._disk_failed)
         else:
@@ -205,7 +203,7 @@ class Node:
     async def _load_identity(self) -> Identity:
         stored = self._log.get_identity()
         if not stored:
-            identity = Identity(RECORD_VERSION, self._surroundings.random_bytes(INCARNATION_BYTES), self._node_id)
+            identity = Identity(RECORD_VERSION, self._runtime.random_bytes(INCARNATION_BYTES), self._node_id)
             await self._write(SaveIdentity(encode_identity(identity)))
             return identity
         identity = decode_identity(stored)
@@ -224,7 +222,7 @@ class Node:
     async def _take_part(self, identity: Identity, transport: Transport | None = None) -> None:
         transport = transport or self._connect(identity)
         try:
-            part = Participation(
+            part = Components(
                 identity,
                 timing=self._timing,
                 rules=self._rules,
@@ -236,11 +234,11 @@ class Node:
                 writer=self._the_writer,
                 run_in_thread=self._run_in_thread,
                 announcement=lambda: self._announce,
-                answer=self._answer,
-                answer_member=self._answer_member,
+                response=self._respond,
+                respond_to_member=self._respond_to_member,
                 authority_key=lambda: self._authority_key(),  # noqa: PLW0108  # it may be lent later
                 validity=self._settings.certificate_validity,
-                surroundings=self._surroundings,
+                runtime=self._runtime,
             )
         except CorruptLog as error:
             # The process keeps running to report this: an operator must decide what to do with its disk.
@@ -251,7 +249,7 @@ class Node:
         self._part = part
         part.driver.on_lease = self.on_lease
         await part.start()
-        if days_left(identity.certificate_pem, self._surroundings.utc_now()) < 0:
+        if days_left(identity.certificate_pem, self._runtime.utc_now()) < 0:
             log.warning("this node's certificate expired while it was away; unseal it to let it take part again")
 
     async def stop(self, *, hand_over: bool = True) -> None:
@@ -289,13 +287,13 @@ class Node:
     # -- Replica --
 
     @property
-    def standing(self) -> Standing:
+    def node_state(self) -> NodeState:
         """See `replica.Replica`."""
         if self._part is not None:
-            return self._part.driver.standing
+            return self._part.driver.node_state
         if self._identity is None or self._identity.raft_id == 0:
-            return Standing.DETACHED
-        return Standing.REMOVED if self._identity.is_removed else Standing.FOLLOWER
+            return NodeState.DETACHED
+        return NodeState.REMOVED if self._identity.is_removed else NodeState.FOLLOWER
 
     @property
     def leader(self) -> Peer | None:
@@ -303,14 +301,14 @@ class Node:
         part = self._part
         if part is None or not part.driver.leader:
             return None
-        return part.roster.peer(part.driver.leader, part.driver.leader, self._surroundings.clock())
+        return part.roster.peer(part.driver.leader, part.driver.leader, self._runtime.clock())
 
     @property
     def term(self) -> int:
         """See `replica.Replica`."""
         return self._part.driver.term if self._part is not None else self._log.hard_state[0]
 
-    def propose(self, data: bytes) -> Ticket:
+    def propose(self, data: bytes) -> LogPosition:
         """See `replica.Replica`."""
         if self._part is None:
             raise NotLeader("this node is not part of a cluster")
@@ -328,7 +326,7 @@ class Node:
 
     # -- Peers --
 
-    async def ask_leader(self, body: bytes, *, timeout_seconds: float) -> bytes:
+    async def call_leader(self, body: bytes, *, timeout_seconds: float) -> bytes:
         """See `replica.Peers`."""
         return await self._taking_part().ask(Service.APPLICATION, body, timeout_seconds=timeout_seconds)
 
@@ -336,26 +334,26 @@ class Node:
         """See `replica.Peers`."""
         self._handler = handler
 
-    async def _answer(self, body: bytes, asker: str) -> bytes:
+    async def _respond(self, body: bytes, asker: str) -> bytes:
         if self._handler is None:
             raise NotLeader("this node does not answer requests yet")
         return await self._handler(body, asker)
 
-    async def ask_member(self, node_id: str, body: bytes, *, timeout_seconds: float) -> bytes:
+    async def call_member(self, node_id: str, body: bytes, *, timeout_seconds: float) -> bytes:
         """See `replica.Peers`."""
-        return await self._taking_part().ask_member(node_id, body, timeout_seconds=timeout_seconds)
+        return await self._taking_part().call_member(node_id, body, timeout_seconds=timeout_seconds)
 
     def serve_members(self, handler: Handler) -> None:
         """See `replica.Peers`."""
         self._member_handler = handler
 
-    async def _answer_member(self, body: bytes, asker: str) -> bytes:
+    async def _respond_to_member(self, body: bytes, asker: str) -> bytes:
         if self._member_handler is None:
             raise NotLeader("this node does not answer requests yet")
         return await self._member_handler(body, asker)
 
     def announce(
-        self, *, is_sealed: bool, api_address: str, version: str, hostname: str, is_damaged: bool = False
+        self, *, is_sealed: bool, api_address: str, version: str, hostname: str, is_corrupt: bool = False
     ) -> None:
         """See `replica.Peers`."""
         before = self._announce
@@ -366,30 +364,30 @@ class Node:
             api_address=api_address,
             version=version,
             hostname=hostname,
-            is_damaged=is_damaged,
+            is_corrupt=is_corrupt,
             unsealing=self._new_unsealing() if is_unsealed_now else before.unsealing,
         )
         if self._part is not None:
             self._part.links.announce()
 
     def _new_unsealing(self) -> int:
-        return int.from_bytes(self._surroundings.random_bytes(UNSEALING_BYTES)) | 1  # never 0
+        return int.from_bytes(self._runtime.random_bytes(UNSEALING_BYTES)) | 1  # never 0
 
     # -- Membership --
 
     def cluster_version(self) -> int:
         """See `replica.Membership`."""
-        return PROTOCOL if self._part is None else self._part.roster.cluster_version(self._surroundings.clock())
+        return PROTOCOL if self._part is None else self._part.roster.cluster_version(self._runtime.clock())
 
     def peers(self) -> Sequence[Peer]:
         """See `replica.Membership`."""
         part = self._part
-        return part.roster.peers(part.driver.leader, self._surroundings.clock()) if part is not None else ()
+        return part.roster.peers(part.driver.leader, self._runtime.clock()) if part is not None else ()
 
     @property
-    def finding(self) -> Finding | None:
+    def discovery(self) -> Discovery | None:
         """See `replica.Membership`."""
-        return self._part.finding if self._part is not None else None
+        return self._part.discovery if self._part is not None else None
 
     @property
     def committed_index(self) -> int:
@@ -400,13 +398,13 @@ class Node:
         """See `replica.Membership`.
 
         Raises:
-            JoinRefused: this node belongs to a cluster already.
+            JoinRejected: this node belongs to a cluster already.
             NoQuorum: its own disk did not answer in time.
         """
         detached = self._detached()
         raft_id, now, key = (
-            new_raft_id(self._surroundings.random_bytes),
-            self._surroundings.utc_now(),
+            new_raft_id(self._runtime.random_bytes),
+            self._runtime.utc_now(),
             new_private_key(),
         )
         authority_pem, authority_key_pem = new_authority(cluster_id, now)
@@ -436,7 +434,7 @@ class Node:
         first = Append((FOUNDING_TERM, 0, 1), [(FOUNDING_TERM, 1, int(kind), data)])
         await self._begin(identity, transport, Reset(0, 0, NO_HARD_STATE, encode_identity(detached)), first)
         watch = self._taking_part().driver.watch
-        if not await watch.until(lambda: self.standing is Standing.LEADER, timeout_seconds=FOUNDING_SECONDS_MAX):
+        if not await watch.until(lambda: self.node_state is NodeState.LEADER, timeout_seconds=FOUNDING_SECONDS_MAX):
             raise NoQuorum("the only member of the new cluster did not become the leader; see its log")
         return {"authority_key": authority_key_pem}
 
@@ -466,7 +464,7 @@ class Node:
         """See `replica.Membership`.
 
         Raises:
-            JoinRefused: this node belongs to a cluster already.
+            JoinRejected: this node belongs to a cluster already.
         """
         detached = self._detached()
         key = new_private_key()
@@ -475,26 +473,26 @@ class Node:
             self._node_id, self._announce.cluster_address, request_pem, key, detached.incarnation, PROTOCOL
         )
 
-    async def join(self, ticket: JoinTicket, private_key_pem: bytes) -> None:
+    async def join(self, position: JoinTicket, private_key_pem: bytes) -> None:
         """See `replica.Membership`.
 
         Raises:
-            JoinRefused: this node belongs to a cluster already, or the ticket is not for this key.
+            JoinRejected: this node belongs to a cluster already, or the ticket is not for this key.
         """
         detached = self._detached()
         identity = structs.replace(
             detached,
-            cluster_id=ticket.cluster_id,
-            raft_id=ticket.raft_id,
-            certificate_pem=ticket.certificate_pem,
-            authority_pem=ticket.authority_pem,
+            cluster_id=position.cluster_id,
+            raft_id=position.raft_id,
+            certificate_pem=position.certificate_pem,
+            authority_pem=position.authority_pem,
             private_key_pem=private_key_pem,
-            seed=ticket.membership,
+            seed=position.membership,
         )
         try:
             transport = self._listening(identity)
         except ssl.SSLError as error:
-            raise JoinRefused(f"the certificate issued by the cluster does not match: {error}") from error
+            raise JoinRejected(f"the certificate issued by the cluster does not match: {error}") from error
         await self._begin(identity, transport, Reset(0, 0, NO_HARD_STATE, encode_identity(detached)))
 
     def _listening(self, identity: Identity) -> Transport:
@@ -525,7 +523,7 @@ class Node:
         finally:
             self._is_beginning = False
         await self._take_part(identity, transport)
-        self._machine.standing_changed(self.standing, self.term)
+        self._machine.node_state_changed(self.node_state, self.term)
 
     async def remove(self, node_id: str) -> bool:
         """See `replica.Membership`."""
@@ -561,12 +559,12 @@ class Node:
 
     def _detached(self) -> Identity:
         if self._identity is None or self._identity.raft_id:
-            raise JoinRefused("this node belongs to a cluster already; wipe its data directory first")
+            raise JoinRejected("this node belongs to a cluster already; wipe its data directory first")
         if self._is_beginning:
-            raise JoinRefused("this node is already joining a cluster")
+            raise JoinRejected("this node is already joining a cluster")
         return self._identity
 
-    def _taking_part(self) -> Participation:
+    def _taking_part(self) -> Components:
         if self._part is None:
             raise NotLeader("this node is not part of a cluster")
         return self._part

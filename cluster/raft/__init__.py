@@ -1,8 +1,8 @@
 """The Raft core. It has no clock, disk, network or random source of its own.
 
 **Shape.** Each node has one `Raft` object. The driver reports events (`step`, `tick`, `propose`, `read_index` ...), and
-`ready()` returns the resulting work. The output depends only on the order of inputs, the answers of the `LogStorage` and the
-injected random source.
+`ready()` returns the resulting work. The output depends only on the order of inputs, the responses of the `LogStorage`
+and the injected random source.
 
 **Duties of the driver**, for each `Ready`:
 
@@ -13,7 +13,7 @@ injected random source.
    order, and send the others. If `must_sync` is False, nothing has to be written, but the responses still wait for the
    earlier jobs.
 3. Apply `apply.entries` in order, then `step` its responses. Call `apply_conf_change` for each entry with a membership
-   change; if the application refuses the change, pass an empty one. After a snapshot, the state machine must hold the
+   change; if the application rejects the change, pass an empty one. After a snapshot, the state machine must hold the
    snapshot's state before later entries are applied.
 4. Hand `reads` to their callers once the state is applied up to their index. A change of leader or term drops pending reads:
    the caller has a deadline and asks again.
@@ -80,7 +80,7 @@ from conclave.cluster.raft.ready import (
     SoftState,
     Status,
     VoteGranted,
-    VoteRefused,
+    VoteRejected,
 )
 from conclave.cluster.raft.storage import LogStorage, MemoryStorage
 
@@ -134,7 +134,7 @@ __all__ = [
     "StorageError",
     "UnknownPeer",
     "VoteGranted",
-    "VoteRefused",
+    "VoteRejected",
     "decode_conf_change",
     "encode_conf_change",
     "entry_size",

@@ -2,7 +2,8 @@
 
 Rules: A node does not campaign while a committed membership change is unapplied. Nor does it campaign while its promise to a
 leader holds, unless that leader asks for it. A candidate requests votes only when its term, its own vote and its log are
-durable, and only then counts its own vote (a message to itself in the same queue). Only the first answer of each peer counts.
+durable, and only then counts its own vote (a message to itself in the same queue). Only the first response of each peer
+counts.
 
 A candidate that requested votes earlier and crashed would forget the term. It could then stand again in the same term with a
 shorter log, and count a vote that was given to the longer one; or win the term twice, and write different entries with the
@@ -55,13 +56,13 @@ def _campaign(raft: Raft, *, transfer: bool) -> None:
 
 def _ask(raft: Raft, kind: MessageKind, term: int, *, forced: bool) -> None:
     """Request votes from all voters, in order of their ids. This node's own vote waits for the disk like any other."""
-    answer = MessageKind.VOTE_RESPONSE if kind is MessageKind.VOTE else MessageKind.PRE_VOTE_RESPONSE
+    response = MessageKind.VOTE_RESPONSE if kind is MessageKind.VOTE else MessageKind.PRE_VOTE_RESPONSE
     log = raft.log
     index, log_term = log.last_index(), log.last_term()
     commit, commit_term = log.committed, log.term(log.committed)
     for voter in raft.tracker.voters:
         if voter == raft.id:
-            raft.send(Message(answer, voter, raft.id, term))
+            raft.send(Message(response, voter, raft.id, term))
         else:
             raft.send(
                 Message(

@@ -120,7 +120,7 @@ class Changer:
             ConfChangeKind.UPDATE: self._update,
         }
         for change in changes:
-            # The application refuses a change by setting its node to 0.
+            # The application rejects a change by setting its node to 0.
             if change.node != NO_NODE:
                 alter[change.kind](change.node)
         if not self._incoming:

@@ -27,7 +27,7 @@ class RaftConfig(msgspec.Struct, frozen=True, kw_only=True):
         election_ticks: T; a follower campaigns after T to 2T-1 ticks without a leader.
         heartbeat_ticks: ticks between two heartbeats of a leader.
         lease_ticks: L; for this time after a leader's message, a node helps no other node to be elected. None: T.
-        startup_promise_ticks: for this time after its start, a node refuses votes, because it may have forgotten a promise.
+        startup_promise_ticks: for this time after its start, a node rejects votes, because it may have forgotten a promise.
         applied: the last entry that the state machine holds; 0: the snapshot's index.
         max_size_per_message: bytes of entries in one APPEND; one entry is always sent.
         max_inflight_messages: unanswered APPENDs to one peer.

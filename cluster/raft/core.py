@@ -46,7 +46,7 @@ from conclave.cluster.raft.ready import (
     SoftState,
     Status,
     VoteGranted,
-    VoteRefused,
+    VoteRejected,
 )
 from conclave.cluster.raft.storage import LogStorage
 from conclave.cluster.raft.tracker import Configuration, Tracker
@@ -63,8 +63,8 @@ _PROMISES = (
     MessageKind.VOTE,  # it promises that this node stands in this term with this log only
 )
 _WITHOUT_TERM = (MessageKind.PROPOSE, MessageKind.READ_INDEX)
-_ANSWERS_TO_LEADER = (MessageKind.APPEND_RESPONSE, MessageKind.HEARTBEAT_RESPONSE)
-_ANSWERS = (*_ANSWERS_TO_LEADER, MessageKind.VOTE_RESPONSE, MessageKind.PRE_VOTE_RESPONSE)
+_RESPONSES_TO_LEADER = (MessageKind.APPEND_RESPONSE, MessageKind.HEARTBEAT_RESPONSE)
+_RESPONSES = (*_RESPONSES_TO_LEADER, MessageKind.VOTE_RESPONSE, MessageKind.PRE_VOTE_RESPONSE)
 
 
 class RandomSource(Protocol):
@@ -215,7 +215,7 @@ class Raft:
         """Handle a message of a peer, or of this node's own storage.
 
         Raises:
-            UnknownPeer: the answer comes from a node that is not a member.
+            UnknownPeer: the response comes from a node that is not a member.
             MalformedMessage: the message is inconsistent, or addressed to another node. Nothing has changed.
         """
         self._validate(message)
@@ -227,7 +227,7 @@ class Raft:
         elif not self._accept_term(message):
             return
         elif kind in _VOTES:
-            follower.answer_vote(self, message)
+            follower.respond_to_vote(self, message)
         else:
             _STEP[self.role](self, message)
 
@@ -235,7 +235,7 @@ class Raft:
         if message.to != self.id:
             raise MalformedMessage(f"a message for {message.to} came to {self.id}")
         if (
-            message.kind in _ANSWERS_TO_LEADER
+            message.kind in _RESPONSES_TO_LEADER
             and message.source not in self.tracker.progress
             and message.source != self.id
         ):
@@ -259,7 +259,7 @@ class Raft:
         if message.term > self.term:
             return self._accept_higher_term(message)
         if message.term < self.term:
-            self._answer_lower_term(message)
+            self._respond_to_lower_term(message)
             return False
         return True
 
@@ -274,15 +274,15 @@ class Raft:
         self.become_follower(message.term, message.source if kind in _FROM_LEADER else NO_NODE)
         return True
 
-    def _answer_lower_term(self, message: Message) -> None:
+    def _respond_to_lower_term(self, message: Message) -> None:
         kind = message.kind
         if kind in (MessageKind.HEARTBEAT, MessageKind.APPEND) and (self.config.check_quorum or self.config.pre_vote):
             # Our term tells an old leader to step down, and frees this node if its term is above all others.
             self.send(Message(MessageKind.APPEND_RESPONSE, message.source, self.id))
         elif kind is MessageKind.PRE_VOTE:
-            # Without an answer, two nodes of different terms could wait for each other forever.
-            self._events.append(VoteRefused(message.source, message.term, pre_vote=True))
-            follower.send_vote_answer(self, message, self.term, granted=False)
+            # Without a response, two nodes of different terms could wait for each other forever.
+            self._events.append(VoteRejected(message.source, message.term, pre_vote=True))
+            follower.send_vote_response(self, message, self.term, granted=False)
         else:
             self.ignored(message, "of an earlier term")
 
@@ -368,10 +368,10 @@ class Raft:
         return self.tracker.conf_state
 
     def read_index(self, context: int) -> None:
-        """Request the index up to which the state must be applied for a fresh read; `Ready.reads` may have the answer.
+        """Request the index up to which the state must be applied for a fresh read; `Ready.reads` may have the response.
 
         Args:
-            context: the caller's number, returned with the answer.
+            context: the caller's number, returned with the response.
         """
         if self.role is Role.LEADER:
             leader.read_index(self, Message(MessageKind.READ_INDEX, self.id, self.id, sequence=context))
@@ -467,7 +467,7 @@ class Raft:
         if self.role is Role.PRE_CANDIDATE and self.randomized_election_ticks < self.config.election_ticks:
             self.draw_election_timeout()  # no node has answered: the drawn delay was for the first attempt only
         self.role = Role.PRE_CANDIDATE
-        # Otherwise, this node's own promise would refuse the pre-votes of others. By campaigning it has given it up.
+        # Otherwise, this node's own promise would reject the pre-votes of others. By campaigning it has given it up.
         self.leader = NO_NODE
         self._promise_ticks = 0
         self._events.append(BecamePreCandidate(self.term))
@@ -496,7 +496,7 @@ class Raft:
         self.pending_conf_index = self.log.last_index()
         self._events.append(BecameLeader(self.term))
         accepted = leader.append(self, [Entry(0, 0)])
-        assert accepted, "an empty entry is never refused"
+        assert accepted, "an empty entry is never rejected"
 
     def _reset(self, term: int) -> None:
         if self.term != term:
@@ -560,7 +560,7 @@ class Raft:
                 message.snapshot,
                 message.commit_term,
             )
-        # Answers promise durability, so they wait for all earlier writes; refusals, too.
+        # Answers promise durability, so they wait for all earlier writes; rejections, too.
         is_early = message.kind is MessageKind.VOTE and self.config.asks_for_votes_early
         (self._promises if message.kind in _PROMISES and not is_early else self._messages).append(message)
 
@@ -573,11 +573,11 @@ class Raft:
         self._events.append(event)
 
     def note_vote(self, message: Message, *, granted: bool) -> None:
-        """Record the answer to a candidate."""
-        kind = VoteGranted if granted else VoteRefused
+        """Record the response to a candidate."""
+        kind = VoteGranted if granted else VoteRejected
         self._events.append(kind(message.source, message.term, message.kind is MessageKind.PRE_VOTE))
 
-    def answer_read(self, request: Message, index: int) -> None:
+    def respond_to_read(self, request: Message, index: int) -> None:
         """Return the index of a read to this node's caller, or to the follower that asked."""
         if request.source == self.id:
             self._read_states.append(ReadState(index, request.sequence))
@@ -589,7 +589,7 @@ class Raft:
             )
 
     def read_answered(self, index: int, context: int) -> None:
-        """Handle the leader's answer to a read of this node."""
+        """Handle the leader's response to a read of this node."""
         self._read_states.append(ReadState(index, context))
 
     # -- answers of the storage --

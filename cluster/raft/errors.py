@@ -16,7 +16,7 @@ class StepError(RaftError):
 
 
 class UnknownPeer(StepError):
-    """The answer comes from a node that is not in the configuration."""
+    """The response comes from a node that is not in the configuration."""
 
 
 class MalformedMessage(StepError):

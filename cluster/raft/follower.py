@@ -2,7 +2,7 @@
 
 Rules: A node votes for one candidate per term, and only if the candidate's log is at least as complete as its own
 (dissertation, section 3.6.1). An append changes the log only where it conflicts. An append older than the commit index is
-answered with the commit index, never refused.
+answered with the commit index, never rejected.
 """
 
 from __future__ import annotations
@@ -16,14 +16,14 @@ from conclave.cluster.raft.ready import Role
 if TYPE_CHECKING:
     from conclave.cluster.raft.core import Raft
 
-_VOTE_ANSWER = {
+_VOTE_RESPONSE = {
     MessageKind.VOTE: MessageKind.VOTE_RESPONSE,
     MessageKind.PRE_VOTE: MessageKind.PRE_VOTE_RESPONSE,
 }
 
 
-def answer_vote(raft: Raft, message: Message) -> None:
-    """Grant or refuse a vote or pre-vote. Learners answer, too: they may have been promoted without knowing it."""
+def respond_to_vote(raft: Raft, message: Message) -> None:
+    """Grant or reject a vote or pre-vote. Learners answer, too: they may have been promoted without knowing it."""
     is_pre_vote = message.kind is MessageKind.PRE_VOTE
     may_vote = (
         raft.vote == message.source
@@ -32,8 +32,8 @@ def answer_vote(raft: Raft, message: Message) -> None:
     )
     granted = may_vote and raft.log.is_up_to_date(message.index, message.log_term)
     raft.note_vote(message, granted=granted)
-    # The answer to a granted pre-vote has the requested term, or the candidate would ignore it as old.
-    send_vote_answer(raft, message, message.term if granted else raft.term, granted=granted)
+    # The response to a granted pre-vote has the requested term, or the candidate would ignore it as old.
+    send_vote_response(raft, message, message.term if granted else raft.term, granted=granted)
     if granted and not is_pre_vote:
         raft.election_elapsed = 0
         raft.vote = message.source
@@ -41,12 +41,12 @@ def answer_vote(raft: Raft, message: Message) -> None:
     learn_commit(raft, message)
 
 
-def send_vote_answer(raft: Raft, message: Message, term: int, *, granted: bool) -> None:
+def send_vote_response(raft: Raft, message: Message, term: int, *, granted: bool) -> None:
     """Answer a request for a vote, with this node's commit index."""
     commit = raft.log.committed
     raft.send(
         Message(
-            _VOTE_ANSWER[message.kind],
+            _VOTE_RESPONSE[message.kind],
             message.source,
             raft.id,
             term,
@@ -108,11 +108,11 @@ def handle_append(raft: Raft, message: Message) -> None:
     """Append the entries, or report where the logs may still match."""
     log = raft.log
     if message.index < log.committed:
-        _answer(raft, message, index=log.committed)
+        _respond(raft, message, index=log.committed)
         return
     last = log.maybe_append(message.index, message.log_term, message.entries, message.commit)
     if last is not None:
-        _answer(raft, message, index=last)
+        _respond(raft, message, index=last)
         return
     hint, hint_term = log.find_conflict_by_term(min(message.index, log.last_index()), message.log_term)
     raft.send(
@@ -138,9 +138,9 @@ def handle_snapshot(raft: Raft, message: Message) -> None:
     """Replace the log by a snapshot, unless this node already has all of it."""
     snapshot = message.snapshot
     if snapshot is not None and _restore(raft, snapshot):
-        _answer(raft, message, index=raft.log.last_index())
+        _respond(raft, message, index=raft.log.last_index())
     else:
-        _answer(raft, message, index=raft.log.committed)
+        _respond(raft, message, index=raft.log.committed)
 
 
 def _restore(raft: Raft, snapshot: Snapshot) -> bool:
@@ -160,5 +160,5 @@ def _restore(raft: Raft, snapshot: Snapshot) -> bool:
     return True
 
 
-def _answer(raft: Raft, message: Message, *, index: int) -> None:
+def _respond(raft: Raft, message: Message, *, index: int) -> None:
     raft.send(Message(MessageKind.APPEND_RESPONSE, message.source, raft.id, index=index))

@@ -89,21 +89,21 @@ def propose(raft: Raft, entries: list[Entry]) -> int:
 def _propose_forwarded(raft: Raft, message: Message) -> None:
     try:
         propose(raft, list(message.entries))
-    except ProposalDropped as dropped:  # its sender is not entitled to an answer, and asks again
+    except ProposalDropped as dropped:  # its sender is not entitled to a response, and asks again
         raft.ignored(message, dropped.reason.value)
 
 
 def _checked_change(raft: Raft, entry: Entry, index: int) -> Entry:
     """Return a membership change, or an empty entry in its place if it is not allowed at this point."""
-    refusal = _refusal(raft, decode_conf_change(entry))
-    if refusal and not raft.config.disable_conf_change_validation:
-        raft.note(MessageIgnored(MessageKind.PROPOSE, raft.id, refusal))
+    rejection = _rejection(raft, decode_conf_change(entry))
+    if rejection and not raft.config.disable_conf_change_validation:
+        raft.note(MessageIgnored(MessageKind.PROPOSE, raft.id, rejection))
         return Entry(0, 0)
     raft.pending_conf_index = index
     return entry
 
 
-def _refusal(raft: Raft, change: ConfChangeV2) -> str:
+def _rejection(raft: Raft, change: ConfChangeV2) -> str:
     is_joint = raft.tracker.configuration.is_joint
     if raft.pending_conf_index > raft.log.applied:
         return "possible unapplied membership change"
@@ -233,12 +233,12 @@ def _append_answered(raft: Raft, message: Message) -> None:
         return
     progress.recently_active = True
     if message.reject:
-        _append_refused(raft, message, progress)
+        _append_rejected(raft, message, progress)
     else:
         _append_accepted(raft, message, progress)
 
 
-def _append_refused(raft: Raft, message: Message, progress: Progress) -> None:
+def _append_rejected(raft: Raft, message: Message, progress: Progress) -> None:
     hint = message.reject_hint
     if message.log_term > 0:
         # Both sides skip whole terms, so there is at most one round per term.
@@ -298,7 +298,7 @@ def _heartbeat_answered(raft: Raft, message: Message) -> None:
 
 
 def unreachable(raft: Raft, peer: int) -> None:
-    """Handle a lost message: wait for each answer before sending more."""
+    """Handle a lost message: wait for each response before sending more."""
     progress = raft.tracker.progress.get(peer)
     if progress is not None and progress.state is ProgressState.REPLICATE:
         progress.become_probe()
@@ -323,14 +323,14 @@ def read_index(raft: Raft, request: Message) -> None:
     if raft.tracker.is_singleton and raft.id in raft.tracker.configuration.incoming:
         # A single voter is its own quorum. It still waits for its first commit, see below.
         if raft.has_committed_own_term():
-            raft.answer_read(request, raft.log.committed)
+            raft.respond_to_read(request, raft.log.committed)
         else:
             raft.reads.postpone(request)
     elif not raft.has_committed_own_term():
         # An earlier leader may have committed entries that this node does not know to be committed.
         raft.reads.postpone(request)
     elif raft.config.read_only is ReadOnly.LEASE:
-        raft.answer_read(request, raft.log.committed)
+        raft.respond_to_read(request, raft.log.committed)
     elif raft.reads.add(request, raft.log.committed, raft.heartbeat_sequence + 1):
         broadcast_heartbeat(raft)
 
@@ -344,7 +344,7 @@ def _release_postponed(raft: Raft) -> None:
 def _release_reads(raft: Raft) -> None:
     if raft.reads.is_waiting:
         for index, request in raft.reads.release(raft.confirmed_sequence):
-            raft.answer_read(request, index)
+            raft.respond_to_read(request, index)
 
 
 # -- leadership and membership --

@@ -111,11 +111,11 @@ class Message(msgspec.Struct, frozen=True, array_like=True, gc=False):
             unknown).
         index: the entry before `entries` (APPEND), the last entry of the candidate (VOTE), the last matching or the rejected
             entry (APPEND_RESPONSE), the read index (READ_INDEX_RESPONSE).
-        commit: the commit index for the receiver; in votes and their answers, only if it has that entry.
+        commit: the commit index for the receiver; in votes and their responses, only if it has that entry.
         reject_hint: the last entry of the follower that may match.
         sequence: the leader's heartbeat number (HEARTBEAT and its response), or the caller's number of a read
             (READ_INDEX and its response).
-        commit_term: term of the entry at `commit` (votes and their answers).
+        commit_term: term of the entry at `commit` (votes and their responses).
         forced: the leader requested this election, so promises to that leader do not count.
     """
 

@@ -1,7 +1,7 @@
 """A leader's view of one peer, and the flow control of messages to it.
 
 A peer is in one of three states. *Probe*: the leader does not know where the logs match; it sends one message with entries,
-then waits for an answer or a heartbeat response. *Replicate*: entries are sent ahead of the answers, within a window.
+then waits for a response or a heartbeat response. *Replicate*: entries are sent ahead of the responses, within a window.
 *Snapshot*: a snapshot is being sent, and no entries.
 
 Rules: `match < next` always holds. `match` never decreases. An outdated answer changes nothing.
@@ -104,7 +104,7 @@ class Progress:
         self.sent_commit = min(self.sent_commit, self.next - 1)
 
     def become_replicate(self) -> None:
-        """Send entries ahead of the answers, from the last match on."""
+        """Send entries ahead of the responses, from the last match on."""
         self._reset(ProgressState.REPLICATE)
         self.next = self.match + 1
 

@@ -27,7 +27,7 @@ class SoftState(msgspec.Struct, frozen=True):
 
 
 class ReadState(msgspec.Struct, frozen=True):
-    """The answer to `read_index(context)`: a state applied up to `index` is fresh enough."""
+    """The response to `read_index(context)`: a state applied up to `index` is fresh enough."""
 
     index: int
     context: int
@@ -93,8 +93,8 @@ class VoteGranted(msgspec.Struct, frozen=True):
     pre_vote: bool
 
 
-class VoteRefused(msgspec.Struct, frozen=True):
-    """This node refused `candidate` its vote (or pre-vote) for `term`."""
+class VoteRejected(msgspec.Struct, frozen=True):
+    """This node rejected `candidate` its vote (or pre-vote) for `term`."""
 
     candidate: int
     term: int
@@ -121,7 +121,7 @@ Event = (
     | BecameCandidate
     | BecameLeader
     | VoteGranted
-    | VoteRefused
+    | VoteRejected
     | ConfigurationSwitched
     | MessageIgnored
 )

@@ -113,11 +113,11 @@ class Tracker:
         return quorum.joint_vote_result(self._incoming, self._outgoing, votes) is VoteResult.WON
 
     def record_vote(self, voter: int, granted: bool) -> None:
-        """Record a vote; only the first answer of each voter counts."""
+        """Record a vote; only the first response of each voter counts."""
         self.votes.setdefault(voter, granted)
 
     def is_split(self) -> bool:
-        """Whether a vote was refused and at most one voter has not answered; that one may be the lost leader.
+        """Whether a vote was rejected and at most one voter has not answered; that one may be the lost leader.
 
         If more are missing, they may be voters with slow disks, whose votes can still decide the election.
         """

@@ -15,7 +15,7 @@ from collections.abc import Callable, Sequence
 from msgspec import structs
 
 from conclave.cluster.raft import AppendJob, Message
-from conclave.cluster.replication.compaction import ByteTrail
+from conclave.cluster.replication.compaction import RetainedBytes
 from conclave.cluster.replication.persistence import Append, Done, Writer, append_record
 
 
@@ -38,7 +38,7 @@ class AppendJobs:
         snapshot_offered: Callable[[AppendJob], None],
         durable: Callable[[Sequence[Message]], None],
     ) -> None:
-        self.trail = ByteTrail()
+        self.trail = RetainedBytes()
         self._writer = writer
         self._snapshot_offered = snapshot_offered
         self._durable = durable

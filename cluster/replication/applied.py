@@ -26,7 +26,7 @@ from conclave.cluster.raft import (
     Role,
     decode_conf_change,
 )
-from conclave.cluster.replica import StateMachine, Ticket
+from conclave.cluster.replica import LogPosition, StateMachine
 from conclave.storage.wal.store import LogStore
 
 log = logging.getLogger(__name__)
@@ -51,7 +51,7 @@ class AppliedLog:
         self.index = 0
         self.term = 0
         self.record = MembershipRecord()
-        self.last_change = Ticket(0, 0)
+        self.last_change = LogPosition(0, 0)
         self.last_addition = 0
         self._raft_id = raft_id
         self._machine = machine
@@ -101,7 +101,7 @@ class AppliedLog:
             if any(self.record.member(member.raft_id) is None for member in record.members):
                 self.last_addition = entry.index
         self._machine.apply_membership(entry.index, entry.term, encode_record(record))
-        self.last_change = Ticket(entry.term, entry.index)
+        self.last_change = LogPosition(entry.term, entry.index)
         self.record = record
         self._changed(change)
 

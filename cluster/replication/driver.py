@@ -49,7 +49,7 @@ from conclave.cluster.raft import (
     SoftState,
     StepError,
 )
-from conclave.cluster.replica import Standing, StateMachine, Ticket
+from conclave.cluster.replica import LogPosition, NodeState, StateMachine
 from conclave.cluster.replication.append_jobs import AppendJobs
 from conclave.cluster.replication.applied import AppliedLog, removes
 from conclave.cluster.replication.compaction import TRAILING_BYTES, TRAILING_ENTRIES
@@ -80,7 +80,7 @@ _FROM_NETWORK: Final = frozenset(MessageKind) - {
 class Observer(Protocol):
     """Receives the changes of this node's part in the cluster. Every call comes in the middle of a turn."""
 
-    def standing_changed(self, standing: Standing) -> None:
+    def node_state_changed(self, node_state: NodeState) -> None:
         """Handle this node's new standing; the state machine already knows it."""
 
     def leader_changed(self, leader: int) -> None:
@@ -112,7 +112,7 @@ class Driver:
         CorruptLog: the log contradicts the state or this node's promises.
 
     Attributes:
-        standing: this node's role for the vault.
+        node_state: this node's role for the vault.
         fault: why it does not lead or take part; empty if nothing is wrong.
         on_lease: for other processes that read this node's state. It gets the end of the lease (0.0: none) and the revealed
             commit index before each frame is sent, before entries are applied, and at the end of each turn.
@@ -132,7 +132,7 @@ class Driver:
         clock: Callable[[], float],
         random: RandomSource,
     ) -> None:
-        self.standing = Standing.FOLLOWER
+        self.node_state = NodeState.FOLLOWER
         self.fault = ""
         self.is_halted = False
         self.watch = Watch()
@@ -154,7 +154,7 @@ class Driver:
         self._is_batch_open = False
         self._has_disk_stalled = False
         self._leading_term = 0
-        self._standing_term = 0
+        self._node_state_term = 0
         self._revealed_index = 0
         self._outbox = Outbox(lambda: self._raft, self._send_frame, lambda: self.may_change)
         self._jobs = AppendJobs(writer, snapshot_offered=self._snapshot_offered, durable=self._durable)
@@ -180,7 +180,7 @@ class Driver:
         state = snapshot.meta.conf_state
         known = {*state.voters, *state.learners, *state.voters_outgoing}
         if not known.issuperset(self._raft.tracker.members):
-            # The receiver would refuse a state in which it does not exist.
+            # The receiver would reject a state in which it does not exist.
             raise SnapshotTemporarilyUnavailable("the newest durable state does not contain every member yet")
         return snapshot
 
@@ -222,18 +222,18 @@ class Driver:
         return self._applied.record
 
     @property
-    def last_entry(self) -> Ticket:
+    def last_entry(self) -> LogPosition:
         """The position of the last entry in this node's log."""
-        return Ticket(self._raft.log.last_term(), self._raft.last_index)
+        return LogPosition(self._raft.log.last_term(), self._raft.last_index)
 
     @property
-    def trail_first(self) -> int:
-        """The start of the newest entries, which are kept for peers that were away briefly; see `compaction.ByteTrail`."""
+    def retained_first(self) -> int:
+        """The first index that is retained for peers that were briefly unreachable."""
         return self._jobs.trail.first
 
     @property
     def cap_first(self) -> int:
-        """The start of the entries within the hard cap; see `compaction.ByteTrail`."""
+        """The start of the entries within the hard cap; see `compaction.RetainedBytes`."""
         return self._jobs.trail.cap
 
     @property
@@ -268,7 +268,7 @@ class Driver:
         """Tell whether no other node can lead at this moment, so that this node knows every committed entry."""
         raft = self._raft
         return (
-            self.standing is Standing.LEADER
+            self.node_state is NodeState.LEADER
             and not raft.has_sent_timeout_now
             and (self._clock() < self._lease.until or raft.tracker.is_singleton)
         )
@@ -292,15 +292,15 @@ class Driver:
 
     # -- proposing --
 
-    def propose(self, data: bytes) -> Ticket:
+    def propose(self, data: bytes) -> LogPosition:
         """Queue an entry for the open batch; see `Replica.propose`."""
-        if self.standing is not Standing.LEADER:
+        if self.node_state is not NodeState.LEADER:
             raise NotLeader("this node does not lead")
-        ticket = self._proposals.add(data, self._applied.index)
+        position = self._proposals.add(data, self._applied.index)
         if not self._is_batch_open:
             self._is_batch_open = True
             self._loop.call_soon(self._watch_batch)
-        return ticket
+        return position
 
     def _watch_batch(self) -> None:
         """Run once per turn of the event loop, until the batch stops growing; the core has nothing to do before that."""
@@ -310,13 +310,13 @@ class Driver:
             self._is_batch_open = False
             self._turn()
 
-    def propose_change(self, change: ConfChangeV2) -> Ticket:
+    def propose_change(self, change: ConfChangeV2) -> LogPosition:
         """Append a membership change.
 
         Raises:
             NotLeader: this node does not lead; nothing was proposed.
         """
-        if self.standing is not Standing.LEADER:
+        if self.node_state is not NodeState.LEADER:
             raise NotLeader("this node does not lead")
         self._proposals.flush()
         try:
@@ -324,16 +324,16 @@ class Driver:
         except ProposalDropped as dropped:
             raise NotLeader(str(dropped)) from dropped
         self.schedule()
-        return Ticket(self._raft.term, index)
+        return LogPosition(self._raft.term, index)
 
     @property
     def may_change(self) -> bool:
         """Whether a membership change may be proposed: none is in progress."""
         return self._raft.pending_conf_index <= self._applied.index
 
-    def has_changed(self, ticket: Ticket) -> bool:
+    def has_changed(self, position: LogPosition) -> bool:
         """Tell whether the membership change proposed under a ticket has been applied."""
-        return ticket == self._applied.last_change
+        return position == self._applied.last_change
 
     # -- reading --
 
@@ -347,9 +347,9 @@ class Driver:
             async with asyncio.timeout(READ_SECONDS_MAX):
                 index = self._raft.log.committed
                 if not self._is_sole_leader():
-                    answer = self._rounds.join()
+                    response = self._rounds.join()
                     self.schedule()
-                    index = await answer
+                    index = await response
                 if not await self.watch.until(lambda: self._applied.index >= index, timeout_seconds=READ_SECONDS_MAX):
                     raise NoQuorum("this node has not applied the committed entries in time")
         except TimeoutError:
@@ -362,21 +362,21 @@ class Driver:
     # -- leadership --
 
     def transfer(self, to: int) -> None:
-        """Start to transfer leadership to a voter. Proposals are refused until it leads or the transfer has failed."""
+        """Start to transfer leadership to a voter. Proposals are rejected until it leads or the transfer has failed."""
         self._proposals.flush()
         self._raft.transfer_leader(to)
-        self._settle_standing()
+        self._settle_node_state()
         self.schedule()
 
     def resign(self) -> None:
         """Step down and tell the others: the lease ends."""
         self._proposals.flush()
         self._raft.resign()
-        self._settle_standing()
+        self._settle_node_state()
         self.schedule()
 
     def peer_lost(self, peer: int) -> None:
-        """Handle a broken or refused connection to a peer: its process may have ended."""
+        """Handle a broken or rejected connection to a peer: its process may have ended."""
         if peer == self._raft.leader:
             self._raft.leader_connection_lost()
         self._raft.report_unreachable(peer)
@@ -435,10 +435,10 @@ class Driver:
             self._step_received()
             self._rounds.advance()
             self._perform(self._raft.ready())
-            self._settle_standing()
+            self._settle_node_state()
         except CorruptLog as error:
             log.critical("the log contradicts what this node has promised", extra={"reason": str(error)})
-            self.halt(f"the log is damaged: {error}")
+            self.halt(f"the log is corrupt: {error}")
         except Exception as error:  # the edge of the loop: a node that cannot continue must report it, not hang
             log.exception("this node cannot continue")
             self.halt(f"cannot continue: {error}")
@@ -467,7 +467,7 @@ class Driver:
             elif message.kind is MessageKind.SNAPSHOT:
                 self._snapshot_source = message.source
             elif message.kind is MessageKind.READ_INDEX and self._is_sole_leader():
-                raft.answer_read(message, raft.log.committed)
+                raft.respond_to_read(message, raft.log.committed)
                 continue
             try:
                 raft.step(message)
@@ -500,7 +500,7 @@ class Driver:
         if soft.role is not Role.LEADER:
             self._outbox.forget_notices()
             self._lease.reset()
-            self._settle_standing()  # before any entry of another leader is applied
+            self._settle_node_state()  # before any entry of another leader is applied
         self._observer.leader_changed(soft.leader)
         if soft.leader != NO_NODE:
             self._rounds.ask_again(at_once=True)
@@ -541,13 +541,13 @@ class Driver:
     def _begin_anew(self) -> None:
         if not self.is_halted:
             self._begin()
-            self._settle_standing()
+            self._settle_node_state()
             self.schedule()
 
     # -- committed entries --
 
     def _apply(self, job: ApplyJob) -> None:
-        self._reveal_commit()  # applying an entry sends its answer
+        self._reveal_commit()  # applying an entry sends its response
         self._applied.apply(self._raft, job.entries)
         if not self._is_calm():  # the indexes of proposals are fixed, so they come before the core's own entries
             self._proposals.flush()
@@ -562,26 +562,26 @@ class Driver:
 
     # -- standing --
 
-    def _settle_standing(self) -> None:
+    def _settle_node_state(self) -> None:
         """Tell the state machine if this node's standing has changed."""
         raft = self._raft
         may_lead = raft.role is Role.LEADER and raft.transferee == NO_NODE and not self.fault and not self.is_halted
-        if self.standing is Standing.REMOVED or (self.standing is Standing.FOLLOWER and not may_lead):
+        if self.node_state is NodeState.REMOVED or (self.node_state is NodeState.FOLLOWER and not may_lead):
             return
-        if self.standing is Standing.LEADER and not (may_lead and raft.term == self._standing_term):
-            self._change_standing(Standing.FOLLOWER)
+        if self.node_state is NodeState.LEADER and not (may_lead and raft.term == self._node_state_term):
+            self._change_node_state(NodeState.FOLLOWER)
         if (
-            self.standing is Standing.FOLLOWER
+            self.node_state is NodeState.FOLLOWER
             and may_lead
             and self._applied.term == raft.term
             and self._applied.index == raft.last_index
         ):
-            self._change_standing(Standing.LEADER)
+            self._change_node_state(NodeState.LEADER)
 
-    def _change_standing(self, standing: Standing) -> None:
-        self.standing, self._standing_term = standing, self._raft.term
-        self._machine.standing_changed(standing, self._raft.term)
-        self._observer.standing_changed(standing)
+    def _change_node_state(self, node_state: NodeState) -> None:
+        self.node_state, self._node_state_term = node_state, self._raft.term
+        self._machine.node_state_changed(node_state, self._raft.term)
+        self._observer.node_state_changed(node_state)
 
     # -- the disk, and the end --
 
@@ -614,9 +614,9 @@ class Driver:
 
     def become_removed(self) -> None:
         """Stop taking part: this node has been removed."""
-        if self.standing is not Standing.REMOVED:
+        if self.node_state is not NodeState.REMOVED:
             self.halt("this node has been removed from the cluster")
-            self._change_standing(Standing.REMOVED)
+            self._change_node_state(NodeState.REMOVED)
 
     def halt(self, fault: str) -> None:
         """End this node's part in the cluster: report the new standing, and do nothing more."""
@@ -627,7 +627,7 @@ class Driver:
         self._outbox.send_all([m for m in self._raft.ready().messages if m.kind is MessageKind.RESIGNED])
         self.is_halted = True
         self._outbox.close()
-        self._settle_standing()
+        self._settle_node_state()
         self._end_waiting(fault)
 
     def close(self) -> None:

@@ -98,7 +98,7 @@ def newest_sizes(store: LogStore, *, entries_max: int, bytes_max: int) -> Iterat
         bytes_max: approximate limit of their total size.
 
     Raises:
-        CorruptLog: one of them is damaged.
+        CorruptLog: one of them is corrupt.
     """
     pieces: list[list[tuple[int, int]]] = []
     end = store.last_index + 1

@@ -4,7 +4,7 @@ Rules enforced here:
 
 * The index of a proposal is known when it is made. So the batch is appended before the core appends anything else: the driver
   flushes first.
-* Uncommitted entries are limited by bytes and by number; a proposal beyond that is refused before it gets an index.
+* Uncommitted entries are limited by bytes and by number; a proposal beyond that is rejected before it gets an index.
 
 The driver decides whether this node may propose at all.
 """
@@ -15,7 +15,7 @@ from typing import Final
 
 from conclave.cluster.errors import Overloaded
 from conclave.cluster.raft import ProposalDropped, Raft
-from conclave.cluster.replica import Ticket
+from conclave.cluster.replica import LogPosition
 
 log = logging.getLogger(__name__)
 
@@ -46,7 +46,7 @@ class Proposals:
         is_busy = count > before and max(count, self._count_before) > 1
         return is_busy and self._clock() - self._opened_seconds < BATCH_SECONDS_MAX
 
-    def add(self, data: bytes, applied_index: int) -> Ticket:
+    def add(self, data: bytes, applied_index: int) -> LogPosition:
         """Add an entry to the batch, and return its future position in the log.
 
         Raises:
@@ -64,7 +64,7 @@ class Proposals:
             self._opened_seconds = self._clock()
         self._datas.append(data)
         self._bytes += size
-        return Ticket(raft.term, index)
+        return LogPosition(raft.term, index)
 
     def flush(self) -> None:
         """Append the proposals collected since the last call."""

@@ -1,11 +1,11 @@
 """Reads that wait for a leader's confirmation: all reads that arrive during one round share the next one.
 
 In a round, this node requests a read index from the core, the core asks the leader, and the leader asks a quorum. At most one
-round is in progress, and one is forming, so any number of reads takes at most two round trips. If a round gets no answer
-(lost message, new leader), its request is repeated with a new number. An answer to any of these numbers completes the round,
+round is in progress, and one is forming, so any number of reads takes at most two round trips. If a round gets no response
+(lost message, new leader), its request is repeated with a new number. A response to any of these numbers completes the round,
 because its reads had arrived before each of them.
 
-Numbers start at a random value, so that an answer to an earlier process of this node matches nothing.
+Numbers start at a random value, so that a response to an earlier process of this node matches nothing.
 """
 
 import asyncio
@@ -58,7 +58,7 @@ class ReadRounds:
             self._send(self._outstanding)
 
     def answered(self, context: int, index: int) -> None:
-        """Handle an answer of the core."""
+        """Handle a response of the core."""
         outstanding = self._outstanding
         if outstanding is None or context not in outstanding.contexts:
             return

@@ -45,11 +45,11 @@ SILENCE_SECONDS_MAX: Final = 5.0
 REQUESTS_MAX: Final = 16
 """Requests that wait for the reader; further ones are dropped, and will be repeated."""
 REPLY_SECONDS_MAX: Final = 5.0
-"""How long to wait for an answer before the request is repeated."""
+"""How long to wait for a response before the request is repeated."""
 REPEAT_SECONDS_MAX: Final = REPLY_SECONDS_MAX + 1.0
 """A request that was not repeated by then was most likely answered."""
 ATTEMPTS_MAX: Final = 6
-"""How often a chunk is requested, or received damaged, before the transfer is given up."""
+"""How often a chunk is requested, or received corrupt, before the transfer is given up."""
 RESTARTS_MAX: Final = 2
 """How often one fetch starts again because the received data does not match the sender's snapshot."""
 
@@ -87,7 +87,7 @@ class _Offer:
         self.asked_at = now
         self.advanced_at = now
         self.sequences: dict[int, int] = {}  # the last chunk sent to each peer
-        self.at_end: set[int] = set()  # the peers whose last answer was the end
+        self.at_end: set[int] = set()  # the peers whose last response was the end
         self.turn = asyncio.Lock()  # the reader is used by one thread at a time
         self.waiting_count = 0
 
@@ -176,7 +176,7 @@ class SnapshotSender:
         if offer.waiting_count >= REQUESTS_MAX:
             return
         offer.waiting_count += 1
-        task = asyncio.get_running_loop().create_task(self._answer(offer, peer, frame, reply), name="snapshot chunk")
+        task = asyncio.get_running_loop().create_task(self._respond(offer, peer, frame, reply), name="snapshot chunk")
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
@@ -220,7 +220,7 @@ class SnapshotSender:
         if offer is not None and offer.waiting_count == 0:
             offer.reader.close()
 
-    async def _answer(
+    async def _respond(
         self, offer: _Offer, peer: int, frame: ChunkRequest, reply: Callable[[ChunkReply], object]
     ) -> None:
         try:
@@ -256,7 +256,7 @@ class SnapshotReceiver:
         state: receives the snapshot; it is unchanged until its `install` is called.
         send: sends a request to a peer; False if it was dropped.
         run_in_thread: runs one write.
-        reply_seconds_max: how long to wait for an answer.
+        reply_seconds_max: how long to wait for a response.
     """
 
     def __init__(
@@ -298,7 +298,7 @@ class SnapshotReceiver:
             self._is_fetching = False
 
     def reply_received(self, peer: int, reply: ChunkReply) -> None:
-        """Handle an answer; one that matches no open request is dropped."""
+        """Handle a response; one that matches no open request is dropped."""
         if self._question is None or self._reply is None or self._reply.done():
             return
         to, question = self._question
@@ -306,12 +306,12 @@ class SnapshotReceiver:
             self._reply.set_result(reply.chunk)
 
     def give_up(self, text: str) -> None:
-        """End a fetch that waits for an answer."""
+        """End a fetch that waits for a response."""
         if self._reply is not None and not self._reply.done():
             self._reply.set_exception(TransferFailed(text))
 
     def close(self) -> None:
-        """End a fetch that waits for an answer, and refuse later ones."""
+        """End a fetch that waits for a response, and reject later ones."""
         self._is_closed = True
         self.give_up("this node is stopping")
 
@@ -322,22 +322,22 @@ class SnapshotReceiver:
 
     async def _pull(self, peer: int, snapshot: Snapshot, snapshot_id: bytes, installation: Installation) -> None:
         """Request chunk after chunk until the end."""
-        damaged_count = restart_count = 0
+        corrupt_count = restart_count = 0
         while not installation.is_complete:
             chunk = await self._ask(peer, ChunkRequest(snapshot_id, installation.progress))
             try:
                 await to_the_end(self._run_in_thread(_taking(installation, chunk)))
             except Corrupt as error:
-                damaged_count += 1
-                if damaged_count >= ATTEMPTS_MAX:
-                    raise TransferFailed(f"a chunk keeps being damaged: {error}") from error
+                corrupt_count += 1
+                if corrupt_count >= ATTEMPTS_MAX:
+                    raise TransferFailed(f"a chunk keeps being corrupt: {error}") from error
             except SnapshotMismatch as error:
                 restart_count += 1
                 if restart_count > RESTARTS_MAX:
                     raise TransferFailed(f"the received chunks do not match: {error}") from error
                 await to_the_end(self._run_in_thread(installation.restart))
             else:
-                damaged_count = 0
+                corrupt_count = 0
         _check_place(snapshot, installation)
 
     async def _ask(self, peer: int, question: ChunkRequest) -> bytes:

@@ -1,7 +1,7 @@
 """The cluster's own certificates: each cluster has one authority, each member one certificate, and nothing else is trusted.
 
 A member's certificate contains its name as a URI (`conclave://<cluster id>/<raft id>`). Raft ids are never reused, so a
-certificate cannot outlive its member: the certificate of a removed member is refused by id (`tls.py`). Connections use
+certificate cannot outlive its member: the certificate of a removed member is rejected by id (`tls.py`). Connections use
 TLS 1.3 only, and both sides verify.
 
 The authority's private key belongs to the vault, which stores it sealed; this module has it only while it signs a
@@ -24,7 +24,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from conclave.cluster.errors import JoinRefused
+from conclave.cluster.errors import JoinRejected
 from conclave.formats.pem import as_file
 
 AUTHORITY_VALIDITY: Final = dt.timedelta(days=3650)
@@ -168,16 +168,16 @@ def sign_request(
         the certificate, PEM.
 
     Raises:
-        JoinRefused: the request is malformed, or its key has the wrong type.
+        JoinRejected: the request is malformed, or its key has the wrong type.
     """
     try:
         request = x509.load_pem_x509_csr(request_pem)
         key = request.public_key()
         has_proof = request.is_signature_valid
     except (ValueError, UnsupportedAlgorithm, InvalidSignature) as error:
-        raise JoinRefused("the certificate request is malformed") from error
+        raise JoinRejected("the certificate request is malformed") from error
     if not has_proof or not isinstance(key, ec.EllipticCurvePublicKey) or not isinstance(key.curve, ec.SECP256R1):
-        raise JoinRefused("the certificate request must be signed by its own P-256 key")
+        raise JoinRejected("the certificate request must be signed by its own P-256 key")
     authority = x509.load_pem_x509_certificate(authority_pem)
     certificate = (
         _builder(now, min(now + validity, authority.not_valid_after_utc))

@@ -42,8 +42,8 @@ class Lane(IntEnum):
     BULK = 1  # entries, forwarded requests, snapshot chunks
 
 
-class Refusal(IntEnum):
-    """Why a node refuses a connection."""
+class Rejection(IntEnum):
+    """Why a node rejects a connection."""
 
     MALFORMED = 1
     WRONG_CLUSTER = 2
@@ -82,16 +82,16 @@ class Hello(Struct, array_like=True, frozen=True):
 
 
 class Welcome(Struct, array_like=True, frozen=True):
-    """The answer to an accepted HELLO."""
+    """The response to an accepted HELLO."""
 
     source: int
     incarnation: bytes
 
 
-class Refused(Struct, array_like=True, frozen=True):
+class Rejected(Struct, array_like=True, frozen=True):
     """The last frame before a connection is closed."""
 
-    code: Refusal
+    code: Rejection
     text: str
 
 
@@ -111,7 +111,7 @@ class Forward(Struct, array_like=True, frozen=True):
 
 
 class ForwardReply(Struct, array_like=True, frozen=True):
-    """The answer to a FORWARD, on the same connection."""
+    """The response to a FORWARD, on the same connection."""
 
     request_id: int
     outcome: Outcome
@@ -124,7 +124,7 @@ class Announce(Struct, array_like=True, frozen=True):
     Attributes:
         session: random, drawn when the process started to take part; 0: unknown.
         began_with_index: the last index of its log at that time.
-        is_damaged: whether its state is known to be damaged.
+        is_corrupt: whether its state is known to be corrupt.
         protocol: the sender's `features.PROTOCOL`; 0 for older versions.
         unsealing: random, drawn at each unsealing of the node; 0: sealed since its start, or unknown.
     """
@@ -140,7 +140,7 @@ class Announce(Struct, array_like=True, frozen=True):
     last_term: int
     session: int = 0
     began_with_index: int = 0
-    is_damaged: bool = False
+    is_corrupt: bool = False
     protocol: int = 0
     unsealing: int = 0
 
@@ -160,7 +160,7 @@ class ChunkReply(Struct, array_like=True, frozen=True):
     chunk: bytes
 
 
-Frame = Hello | Welcome | Refused | Messages | Forward | ForwardReply | Announce | ChunkRequest | ChunkReply
+Frame = Hello | Welcome | Rejected | Messages | Forward | ForwardReply | Announce | ChunkRequest | ChunkReply
 
 _TYPES: Final[dict[int, type[Frame]]] = {
     1: Hello,
@@ -171,7 +171,7 @@ _TYPES: Final[dict[int, type[Frame]]] = {
     6: Announce,
     7: ChunkRequest,
     8: ChunkReply,
-    9: Refused,
+    9: Rejected,
 }
 _NUMBERS: Final = {kind: number for number, kind in _TYPES.items()}
 _DECODERS: Final = {number: msgspec.msgpack.Decoder(kind) for number, kind in _TYPES.items()}

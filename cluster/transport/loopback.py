@@ -7,7 +7,7 @@ the network and reconnected.
 import asyncio
 from collections.abc import Mapping
 
-from conclave.cluster.transport.frames import BULK_BYTES_MAX, Decoder, Frame, Lane, Refusal, encode
+from conclave.cluster.transport.frames import BULK_BYTES_MAX, Decoder, Frame, Lane, Rejection, encode
 from conclave.cluster.transport.tls import Local, PeerAddress, Receiver
 
 
@@ -91,11 +91,11 @@ class LoopbackTransport:
         del lane
         return peer in self._connected
 
-    def refuse(self, peer: int, refusal: Refusal, text: str) -> None:
+    def reject(self, peer: int, rejection: Rejection, text: str) -> None:
         """See `Transport`."""
         other = self._network.nodes.get(peer)
         if other is not None and other.receiver is not None and not self._network.is_cut(self.local.raft_id, peer):
-            asyncio.get_running_loop().call_soon(other.hear_refusal, self.local.raft_id, refusal, text)
+            asyncio.get_running_loop().call_soon(other.hear_rejection, self.local.raft_id, rejection, text)
 
     def renew(self, *, certificate_pem: bytes, private_key_pem: bytes, authority_pem: bytes) -> None:
         """See `Transport`. There are no certificates here."""
@@ -117,8 +117,8 @@ class LoopbackTransport:
             if other.local.incarnation != address.incarnation or self._network.is_cut(self.local.raft_id, peer):
                 continue
             admittance = other.receiver.admit(self.local.raft_id, self.local.incarnation)
-            if admittance.refusal is not None:
-                asyncio.get_running_loop().call_soon(self.hear_refusal, peer, admittance.refusal, admittance.text)
+            if admittance.rejection is not None:
+                asyncio.get_running_loop().call_soon(self.hear_rejection, peer, admittance.rejection, admittance.text)
                 continue
             self._connected.add(peer)
             for lane in Lane:
@@ -141,10 +141,10 @@ class LoopbackTransport:
             loop.call_later(self._network.latency_seconds, self._deliver, to, encode(frame))
         return True
 
-    def hear_refusal(self, peer: int, refusal: Refusal, text: str) -> None:
-        """Pass a refusal on."""
+    def hear_rejection(self, peer: int, rejection: Rejection, text: str) -> None:
+        """Pass a rejection on."""
         if self.receiver is not None:
-            self.receiver.peer_refused(peer, refusal, text)
+            self.receiver.peer_rejected(peer, rejection, text)
 
     def _deliver(self, to: int, data: bytes) -> None:
         other = self._network.nodes.get(to)
@@ -154,4 +154,6 @@ class LoopbackTransport:
         decoder.feed(data)
         frame = decoder.next()
         assert frame is not None, "frames arrive complete"
-        other.receiver.frame_received(self.local.raft_id, frame, lambda answer: other.carry(self.local.raft_id, answer))
+        other.receiver.frame_received(
+            self.local.raft_id, frame, lambda response: other.carry(self.local.raft_id, response)
+        )

@@ -1,9 +1,9 @@
 """Requests from node to node: sent to the leader of one term, and answered at most once.
 
 Exactly-once forwarding depends on these rules. A request names the term that its sender knows; a node that does not lead
-*that* term answers NOT_LEADER without processing the body. After a request was sent, only an answer tells its outcome: if the
-connection breaks, the time runs out, or a new leader is elected, the outcome is unknown (`Unreachable`). This module never
-repeats a request.
+*that* term answers NOT_LEADER without processing the body. After a request was sent, only a response tells its outcome:
+if the connection breaks, the time runs out, or a new leader is elected, the outcome is unknown (`Unreachable`). This
+module never repeats a request.
 """
 
 import asyncio
@@ -21,7 +21,7 @@ SERVED_MAX: Final = 4096
 """Requests served at the same time; further ones are told to ask again."""
 
 
-class Asks:
+class Rpcs:
     """The requests that one node has sent, and those that it is serving.
 
     Args:
@@ -58,14 +58,14 @@ class Asks:
         finally:
             del self._waiting[request_id]
 
-    def answered(self, peer: int, answer: ForwardReply) -> None:
-        """Handle an answer; late ones are dropped."""
-        to, future = self._waiting.get(answer.request_id, (0, None))
+    def answered(self, peer: int, response: ForwardReply) -> None:
+        """Handle a response; late ones are dropped."""
+        to, future = self._waiting.get(response.request_id, (0, None))
         if future is None or future.done() or to != peer:
             return
-        if answer.outcome is Outcome.ANSWERED:
-            future.set_result(answer.body)
-        elif answer.outcome is Outcome.NOT_LEADER:
+        if response.outcome is Outcome.ANSWERED:
+            future.set_result(response.body)
+        elif response.outcome is Outcome.NOT_LEADER:
             future.set_exception(NotLeader("the node that was asked does not lead this term"))
         else:
             future.set_exception(Unreachable("the leader could not answer"))
@@ -89,12 +89,12 @@ class Asks:
 
     # -- serving --
 
-    def serve(self, question: Forward, reply: Reply, answer: Callable[[bytes], Awaitable[bytes]] | None) -> None:
-        """Answer a request with `answer`; None refuses it unread, because this node does not lead that term."""
-        if answer is None or len(self._serving) >= SERVED_MAX:
+    def serve(self, question: Forward, reply: Reply, response: Callable[[bytes], Awaitable[bytes]] | None) -> None:
+        """Answer a request with `response`; None rejects it unread, because this node does not lead that term."""
+        if response is None or len(self._serving) >= SERVED_MAX:
             reply(ForwardReply(question.request_id, Outcome.NOT_LEADER))
             return
-        task = asyncio.get_running_loop().create_task(_serve(question, reply, answer), name="answer")
+        task = asyncio.get_running_loop().create_task(_serve(question, reply, response), name="answer")
         self._serving.add(task)
         task.add_done_callback(self._serving.discard)
 
@@ -107,13 +107,13 @@ class Asks:
         await asyncio.gather(*serving, return_exceptions=True)
 
 
-async def _serve(question: Forward, reply: Reply, answer: Callable[[bytes], Awaitable[bytes]]) -> None:
+async def _serve(question: Forward, reply: Reply, respond: Callable[[bytes], Awaitable[bytes]]) -> None:
     try:
-        body = await answer(question.body)
+        body = await respond(question.body)
     except ClusterError as error:
         log.info("could not serve a request of another node", extra={"reason": str(error)})
         reply(ForwardReply(question.request_id, Outcome.FAILED))
-    except Exception:  # the edge of a request: its sender needs an answer, whatever went wrong
+    except Exception:  # the edge of a request: its sender needs a response, whatever went wrong
         log.exception("a request of another node failed")
         reply(ForwardReply(question.request_id, Outcome.FAILED))
     else:

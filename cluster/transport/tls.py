@@ -8,7 +8,7 @@ reordering.
 Rules enforced here:
 
 * Both sides need certificates of this cluster's authority, and each certificate must contain the node that uses it.
-* A connection is open only after HELLO and WELCOME have confirmed the cluster, both nodes and their incarnations. A refusal
+* A connection is open only after HELLO and WELCOME have confirmed the cluster, both nodes and their incarnations. A rejection
   is a typed frame, so that a removed node learns of its removal; then the connection is closed.
 * If a peer dials a lane again, its earlier connection is closed: frames that an ended process left in its socket must not be
   read after those of the next process.
@@ -41,8 +41,8 @@ from conclave.cluster.transport.frames import (
     Hello,
     Lane,
     Messages,
-    Refusal,
-    Refused,
+    Rejected,
+    Rejection,
     Welcome,
     encode,
 )
@@ -83,9 +83,9 @@ class PeerAddress(Struct, frozen=True):
 
 
 class Admittance(Struct, frozen=True):
-    """The answer to a connecting peer: welcome, or the reason of the refusal."""
+    """The response to a connecting peer: welcome, or the reason of the rejection."""
 
-    refusal: Refusal | None = None
+    rejection: Rejection | None = None
     text: str = ""
 
 
@@ -102,10 +102,10 @@ class Receiver(Protocol):
         """Handle a new connection: this node can send to a peer on a lane."""
 
     def peer_disconnected(self, peer: int, lane: Lane) -> None:
-        """Handle a lost connection, or one that the peer's machine has refused."""
+        """Handle a lost connection, or one that the peer's machine has rejected."""
 
-    def peer_refused(self, peer: int, refusal: Refusal, text: str) -> None:
-        """Handle the refusal of this node by an authenticated peer."""
+    def peer_rejected(self, peer: int, rejection: Rejection, text: str) -> None:
+        """Handle the rejection of this node by an authenticated peer."""
 
 
 class Transport(Protocol):
@@ -123,7 +123,7 @@ class Transport(Protocol):
     def is_connected(self, peer: int, lane: Lane) -> bool:
         """Tell whether frames can be sent to a peer."""
 
-    def refuse(self, peer: int, refusal: Refusal, text: str) -> None:
+    def reject(self, peer: int, rejection: Rejection, text: str) -> None:
         """Tell a connected peer that this node no longer talks to it, and close its connections."""
 
     def renew(self, *, certificate_pem: bytes, private_key_pem: bytes, authority_pem: bytes) -> None:
@@ -157,7 +157,7 @@ class _Connection(asyncio.Protocol):
         try:
             self.cluster_id, self.peer = peer_identity(self.transport.get_extra_info("ssl_object"))
         except ValueError as error:
-            self.refuse(Refusal.MALFORMED, str(error))
+            self.reject(Rejection.MALFORMED, str(error))
             return
         self.greeted()
 
@@ -178,7 +178,7 @@ class _Connection(asyncio.Protocol):
                 self.frame(frame)
         except FrameError as error:
             log.warning("closed a connection", extra={"peer": self.peer, "reason": str(error)})
-            self.refuse(Refusal.MALFORMED, str(error))
+            self.reject(Rejection.MALFORMED, str(error))
 
     def open(self, lane: Lane) -> None:
         """Mark the connection as open."""
@@ -214,9 +214,9 @@ class _Connection(asyncio.Protocol):
         if self.transport is not None:
             self.transport.close()
 
-    def refuse(self, refusal: Refusal, text: str) -> None:
+    def reject(self, rejection: Rejection, text: str) -> None:
         """Send the reason, and close."""
-        self.send(Refused(refusal, text))
+        self.send(Rejected(rejection, text))
         self.close()
 
     def connection_lost(self, exc: Exception | None) -> None:
@@ -257,7 +257,7 @@ class _Inbound(_Connection):
 
     def _expire(self) -> None:
         if not self.is_open:
-            self.refuse(Refusal.MALFORMED, "no HELLO in time")
+            self.reject(Rejection.MALFORMED, "no HELLO in time")
 
     def frame(self, frame: Frame) -> None:
         if self.is_open:
@@ -266,9 +266,9 @@ class _Inbound(_Connection):
         if not isinstance(frame, Hello):
             raise FrameError("the first frame must be HELLO")
         admittance = self.judge(frame)
-        if admittance.refusal is not None:
-            log.info("refused a peer", extra={"peer": self.peer, "reason": admittance.text})
-            self.refuse(admittance.refusal, admittance.text)
+        if admittance.rejection is not None:
+            log.info("rejected a peer", extra={"peer": self.peer, "reason": admittance.text})
+            self.reject(admittance.rejection, admittance.text)
             return
         self.deadline.cancel()
         self.owner.close_earlier(self.peer, frame.lane)
@@ -280,11 +280,11 @@ class _Inbound(_Connection):
         """Compare a peer's HELLO with its certificate and with this node's identity."""
         local = self.owner.local
         if hello.cluster_id != local.cluster_id or self.cluster_id != local.cluster_id:
-            return Admittance(Refusal.WRONG_CLUSTER, "this node belongs to another cluster")
+            return Admittance(Rejection.WRONG_CLUSTER, "this node belongs to another cluster")
         if hello.source != self.peer:
-            return Admittance(Refusal.WRONG_NODE, "the certificate contains another node than the HELLO")
+            return Admittance(Rejection.WRONG_NODE, "the certificate contains another node than the HELLO")
         if hello.to != local.raft_id:
-            return Admittance(Refusal.WRONG_NODE, "another node is expected at this address")
+            return Admittance(Rejection.WRONG_NODE, "another node is expected at this address")
         return self.owner.receiver.admit(self.peer, hello.incarnation)
 
     def connection_lost(self, exc: Exception | None) -> None:
@@ -308,7 +308,7 @@ class _Outbound(_Connection):
         local = self.owner.local
         if self.cluster_id != local.cluster_id or self.peer != self.expected:
             log.warning("another node answers at a peer's address", extra={"peer": self.expected})
-            self.refuse(Refusal.WRONG_NODE, "another node is expected at this address")
+            self.reject(Rejection.WRONG_NODE, "another node is expected at this address")
             return
         self.send(Hello(local.cluster_id, local.raft_id, self.expected, self.lane, local.incarnation))
         # If a peer vanished at this point, no data would be unacknowledged, so the kernel would not notice.
@@ -325,8 +325,8 @@ class _Outbound(_Connection):
             self.deadline.cancel()
 
     def frame(self, frame: Frame) -> None:
-        if isinstance(frame, Refused):
-            self.owner.receiver.peer_refused(self.peer, frame.code, frame.text)
+        if isinstance(frame, Rejected):
+            self.owner.receiver.peer_rejected(self.peer, frame.code, frame.text)
             self.close()
         elif self.is_open:
             self.owner.receiver.frame_received(self.peer, frame, self.send)
@@ -410,10 +410,10 @@ class TlsTransport:
         """See `Transport`."""
         return (peer, lane) in self._open
 
-    def refuse(self, peer: int, refusal: Refusal, text: str) -> None:
+    def reject(self, peer: int, rejection: Rejection, text: str) -> None:
         """See `Transport`."""
         for connection in [connection for connection in self.inbound if connection.peer == peer]:
-            connection.refuse(refusal, text)
+            connection.reject(rejection, text)
 
     def renew(self, *, certificate_pem: bytes, private_key_pem: bytes, authority_pem: bytes) -> None:
         """See `Transport`."""

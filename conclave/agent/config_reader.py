@@ -38,7 +38,7 @@ _PARTS: Final = frozenset({"auto-auth", "caching", "proxying", "templating"})
 
 
 def load(paths: Sequence[Path], overrides: Mapping[str, object], *, is_proxy: bool = False) -> tuple[Config, list[str]]:
-    """Return the configuration in files or folders, and its warnings; `overrides` replaces top-level keys.
+    """Return the configuration in files or directories, and its warnings; `overrides` replaces top-level keys.
 
     Raises:
         AgentError: a file cannot be read or is invalid.

@@ -19,5 +19,5 @@ class Rejected(AgentError):
 
 
 def is_final(error: AgentError) -> bool:
-    """Tell whether the server refused the request itself, as opposed to being unavailable or busy."""
+    """Tell whether the server rejected the request itself, as opposed to being unavailable or busy."""
     return isinstance(error, Rejected) and error.status < 500 and error.status not in (408, 412, 429)

@@ -40,19 +40,19 @@ class Lease(Struct, frozen=True):
     is_renewable: bool = False
 
 
-def lease_of(answer: Document, token: str, now: float, namespace: str | None = None) -> Lease | None:
-    """Return the lease in the answer to a request with `token`; None if nothing in it expires."""
-    auth = answer.get("auth") or {}
-    seconds = (auth or answer).get("lease_duration")
-    if not seconds or not (auth or answer.get("lease_id")):
+def lease_of(response: Document, token: str, now: float, namespace: str | None = None) -> Lease | None:
+    """Return the lease in the response to a request with `token`; None if nothing in it expires."""
+    auth = response.get("auth") or {}
+    seconds = (auth or response).get("lease_duration")
+    if not seconds or not (auth or response.get("lease_id")):
         return None
-    lease = Lease(auth.get("client_token") or token, "" if auth else answer["lease_id"], namespace, seconds)
-    return extended(lease, answer, now)
+    lease = Lease(auth.get("client_token") or token, "" if auth else response["lease_id"], namespace, seconds)
+    return extended(lease, response, now)
 
 
-def extended(lease: Lease, answer: Document, now: float) -> Lease:
-    """Return a lease with the times that an answer grants."""
-    terms = answer.get("auth") or answer
+def extended(lease: Lease, response: Document, now: float) -> Lease:
+    """Return a lease with the times that a response grants."""
+    terms = response.get("auth") or response
     seconds = terms.get("lease_duration") or 0
     renew_at = now + seconds * random.uniform(0.6, 2 / 3)
     return _scheduled(
@@ -67,11 +67,11 @@ def renewed(lease: Lease, upstream: Upstream) -> Lease | None:
     path, body = ("sys/leases/renew", {"lease_id": lease.lease_id}) if lease.lease_id else ("auth/token/renew-self", {})
     now = time.time()
     try:
-        answer = upstream.ask("PUT", path, lease.token, {**body, "increment": 0}, namespace=lease.namespace)
+        response = upstream.ask("PUT", path, lease.token, {**body, "increment": 0}, namespace=lease.namespace)
     except AgentError as error:
         log.warning("renewal failed", extra={"reason": str(error)})
         return None if is_final(error) else _scheduled(lease, time.time() + min(lease.seconds / 30, RETRY_SECONDS_MAX))
-    return extended(lease, answer, now)
+    return extended(lease, response, now)
 
 
 def _scheduled(lease: Lease, renew_at: float) -> Lease:

@@ -9,7 +9,7 @@ COUNTERS: Final = {
     "auth.failure": "Failed logins.",
     "proxy.success": "Forwarded requests that succeeded.",
     "proxy.client_error": "Forwarded requests that the server answered with an error.",
-    "proxy.error": "Forwarded requests without an answer.",
+    "proxy.error": "Forwarded requests without a response.",
     "cache.hit": "Requests answered from the cache.",
     "cache.miss": "Requests not found in the cache.",
     "cache.full": "Tokens and leases that were neither cached nor renewed, because the cache was full.",

@@ -166,7 +166,7 @@ class _Process:
         from conclave.agent.proxy.listeners import Listener  # noqa: PLC0415  (memory)
 
         for settings in self._config.listener:
-            listener = Listener(settings, proxy.answer)
+            listener = Listener(settings, proxy.respond)
             self._cleanup.callback(listener.close)
             self._reloads.append(listener.reload)
             listener.start()

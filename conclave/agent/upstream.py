@@ -16,7 +16,7 @@ from urllib.parse import quote, urljoin, urlsplit
 
 from conclave import __version__
 from conclave.agent.errors import AgentError, Rejected
-from conclave.client.connection import ANSWER_BYTES_MAX, COPY_BYTES, Settings, connection_to, reason
+from conclave.client.connection import COPY_BYTES, RESPONSE_BYTES_MAX, Settings, connection_to, reason
 from conclave.client.errors import ServerError
 from conclave.client.tls import tls_context
 from conclave.formats.documents import parse_json
@@ -40,7 +40,7 @@ class Request(NamedTuple):
 
 
 class Reply(NamedTuple):
-    """An HTTP answer, with either a body or a stream."""
+    """An HTTP response, with either a body or a stream."""
 
     status: int
     headers: tuple[tuple[str, str], ...] = ()
@@ -102,10 +102,10 @@ class Upstream:
         wrap_seconds: float = 0,
         namespace: str | None = None,
     ) -> Document:
-        """Call the API and return its answer; `path` may have a query.
+        """Call the API and return its response; `path` may have a query.
 
         Raises:
-            Rejected: the answer has an error status.
+            Rejected: the response has an error status.
             AgentError: there is no valid answer.
         """
         headers = {
@@ -119,19 +119,19 @@ class Upstream:
         target = "/v1/" + quote(path, safe="/?&=%:@+,", errors="surrogateescape")
         data = b"" if body is None else json.dumps(body).encode()
         reply = self.send(Request(method, target, {name: value for name, value in headers.items() if value}, data))
-        answer = document(reply.body)
+        response = document(reply.body)
         if reply.status >= 300:
-            cause = "; ".join(map(str, answer.get("errors") or ())) or http.client.responses.get(reply.status, "")
+            cause = "; ".join(map(str, response.get("errors") or ())) or http.client.responses.get(reply.status, "")
             raise Rejected(f"{method} {path}: {reply.status} {' '.join(cause.split())}", reply.status)
-        if reply.body.strip() and not answer:
-            raise AgentError(f"{method} {path}: the answer is not a JSON object")
-        return answer
+        if reply.body.strip() and not response:
+            raise AgentError(f"{method} {path}: the response is not a JSON object")
+        return response
 
     def send(self, request: Request) -> Reply:
         """Send a request as it is.
 
         Raises:
-            AgentError: there is no answer.
+            AgentError: there is no response.
         """
         url = self._base + request.target
         reply = self._exchange(request, url, is_pooled=self._keeps_alive)
@@ -159,7 +159,7 @@ class Upstream:
         except (OSError, http.client.HTTPException) as error:
             connection.close()
             place = self.settings.address if self.settings.address.startswith("unix://") else url
-            raise AgentError(f"no answer from the server: {reason(error, place)}") from error
+            raise AgentError(f"no response from the server: {reason(error, place)}") from error
         except ValueError:  # its message quotes the header
             connection.close()
             raise AgentError("the token, a header or the path has characters that HTTP does not allow") from None
@@ -191,9 +191,9 @@ class Upstream:
 
 def _whole(response: http.client.HTTPResponse) -> bytes:
     with response:
-        body = response.read(ANSWER_BYTES_MAX + 1)
-    if len(body) > ANSWER_BYTES_MAX or response.length:
-        raise http.client.HTTPException(f"the body is incomplete, or larger than {ANSWER_BYTES_MAX} bytes")
+        body = response.read(RESPONSE_BYTES_MAX + 1)
+    if len(body) > RESPONSE_BYTES_MAX or response.length:
+        raise http.client.HTTPException(f"the body is incomplete, or larger than {RESPONSE_BYTES_MAX} bytes")
     return body
 
 

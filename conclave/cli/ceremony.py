@@ -6,7 +6,7 @@ from typing import Any, Final, NamedTuple
 from conclave.cli.command import Call, doing
 from conclave.cli.reading import line
 from conclave.client.connection import Missing
-from conclave.client.errors import Refused, ServerError, Unreachable
+from conclave.client.errors import Rejected, ServerError, Unreachable
 
 UNCERTAIN: Final = (
     "This share may have arrived and completed the ceremony. Enter it again now, with -nonce={nonce}: "
@@ -15,7 +15,7 @@ UNCERTAIN: Final = (
 
 
 _ELSEWHERE: Final = (HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND, HTTPStatus.METHOD_NOT_ALLOWED)
-"""The answers of a server, or of a policy, that knows only the other path. The request has had no effect."""
+"""The responses of a server, or of a policy, that knows only the other path. The request has had no effect."""
 
 
 class Paths(NamedTuple):
@@ -42,20 +42,20 @@ class Endpoints(NamedTuple):
 
 
 def fetch_data(call: Call, method: str, paths: Paths, body: dict[str, Any] | None = None) -> dict[str, Any]:
-    """Send a request to the path that the server has, and return the data of its answer, with or without an envelope."""
+    """Send a request to the path that the server has, and return the data of its response, with or without an envelope."""
     try:
-        answer = call.client.fetch(method, paths.first, body)
-    except Refused as first:
+        response = call.client.fetch(method, paths.first, body)
+    except Rejected as first:
         if first.status not in _ELSEWHERE:
             raise
         try:
-            answer = call.client.fetch(method, paths.other, body)
-        except Refused as other:
+            response = call.client.fetch(method, paths.other, body)
+        except Rejected as other:
             if other.status in (first.status, HTTPStatus.NOT_FOUND, HTTPStatus.METHOD_NOT_ALLOWED):
                 raise first from None
             raise
-    data = answer.get("data")
-    return data if isinstance(data, dict) else answer
+    data = response.get("data")
+    return data if isinstance(data, dict) else response
 
 
 def give_share(call: Call, at: Endpoints, *, failure: str, nothing_runs: str) -> dict[str, Any]:
@@ -64,12 +64,12 @@ def give_share(call: Call, at: Endpoints, *, failure: str, nothing_runs: str) ->
     A share from an argument or stdin needs -nonce, so that it cannot go to a ceremony that someone else has started.
 
     Raises:
-        ServerError: no ceremony is in progress, or the server refused the share.
+        ServerError: no ceremony is in progress, or the server rejected the share.
     """
     nonce, key = call.flags.text("nonce"), call.argument(0).strip()
     with doing(failure):
         state = _state(call, at)
-    # The last share may be sent again to a finished ceremony: the answer with the new key shares may have been lost.
+    # The last share may be sent again to a finished ceremony: the response with the new key shares may have been lost.
     if not state.get("started") and not nonce:
         raise ServerError(nothing_runs)
     if key and not nonce:
@@ -83,7 +83,7 @@ def give_share(call: Call, at: Endpoints, *, failure: str, nothing_runs: str) ->
     with doing(failure):
         try:
             return fetch_data(call, "POST", at.update, {"key": key, "nonce": nonce})
-        except Refused as error:
+        except Rejected as error:
             if error.status >= HTTPStatus.INTERNAL_SERVER_ERROR:
                 raise _uncertain(error, nonce) from error
             if error.status == HTTPStatus.BAD_REQUEST and not state.get("started"):

@@ -24,7 +24,7 @@ HTTP_FLAGS: Final = (
     Flag("address", "Address of the server; https://127.0.0.1:8200 if not set.", variable="ADDR"),
     Flag("agent-address", "Address of an agent in front of the server.", variable="AGENT_ADDR"),
     Flag("ca-cert", "File with CA certificates (PEM) for the server's certificate.", variable="CACERT"),
-    Flag("ca-path", "Folder of such files; -ca-cert has precedence.", variable="CAPATH"),
+    Flag("ca-path", "Directory of such files; -ca-cert has precedence.", variable="CAPATH"),
     Flag("client-cert", "File with the client's certificate (PEM).", variable="CLIENT_CERT"),
     Flag("client-key", "File with the private key of that certificate (PEM).", variable="CLIENT_KEY"),
     Flag(
@@ -43,7 +43,7 @@ HTTP_FLAGS: Final = (
     Flag("tls-server-name", "Server name to expect in the certificate.", variable="TLS_SERVER_NAME"),
     Flag("tls-skip-verify", "Do not check the server's certificate.", Kind.BOOLEAN, variable="SKIP_VERIFY"),
     Flag("unlock-key", "Unlock key of a namespace with a locked API."),
-    Flag("wrap-ttl", "Wrap the answer in a token with this lifetime.", Kind.DURATION, variable="WRAP_TTL"),
+    Flag("wrap-ttl", "Wrap the response in a token with this lifetime.", Kind.DURATION, variable="WRAP_TTL"),
 )
 FORMAT: Final = Flag("format", "table, json or yaml; for `read` also raw.", default="table", variable="FORMAT")
 FIELD: Final = Flag("field", "Print only this field; without a newline if the output is a pipe.")

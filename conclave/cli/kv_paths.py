@@ -1,6 +1,6 @@
 """Paths of a key/value engine: users write `secret/app`, a versioned engine stores it at `secret/data/app`.
 
-The server knows the mount of a path, and whether it is versioned; it refuses this question to tokens without permissions
+The server knows the mount of a path, and whether it is versioned; it rejects this question to tokens without permissions
 there.
 """
 
@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 from conclave.cli.command import Call
 from conclave.cli.flags import Flag
-from conclave.client.errors import Refused, ServerError, UsageError
+from conclave.client.errors import Rejected, ServerError, UsageError
 
 MOUNT: Final = Flag("mount", "Mount path of the engine; the argument is then only the key.")
 
@@ -37,21 +37,21 @@ def kv_path(call: Call, position: int = 0) -> KvPath:
     """Ask the server for the mount of an argument's key.
 
     Raises:
-        Refused: the token has no permissions there, or there is no such mount.
+        Rejected: the token has no permissions there, or there is no such mount.
     """
     named, mount = _clean(call.argument(position)), call.flags.text("mount").strip("/ ")
     asked = mount or named
     client = call.client.replaced(show="", wrap_ttl="")
     try:
-        answer = client.fetch("GET", f"sys/internal/ui/mounts/{asked}").get("data") or {}
-    except Refused as error:
+        response = client.fetch("GET", f"sys/internal/ui/mounts/{asked}").get("data") or {}
+    except Rejected as error:
         if error.status != 404:
             raise
         # A server without this endpoint has only unversioned engines; then the first segment of the path is the mount.
         first, _, rest = asked.partition("/")
         return KvPath(mount or first, named if mount else rest, is_versioned=False)
-    found = str(answer.get("path") or "").strip("/")
-    is_versioned = str((answer.get("options") or {}).get("version") or "") == "2"
+    found = str(response.get("path") or "").strip("/")
+    is_versioned = str((response.get("options") or {}).get("version") or "") == "2"
     key = named if mount else named.removeprefix(found).strip("/")
     return KvPath(found or mount, key, is_versioned)
 

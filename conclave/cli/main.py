@@ -1,6 +1,6 @@
 """The entry point: finds and runs the command, prints errors, and returns the exit code.
 
-The exit codes are Vault's: 0 success; 1 wrong usage or a local error; 2 the server refused or cannot be reached; 127 unknown
+The exit codes are Vault's: 0 success; 1 wrong usage or a local error; 2 the server rejected or cannot be reached; 127 unknown
 command. Modules are imported only when their command runs, because `conclave version` must start within a tenth of a second.
 """
 

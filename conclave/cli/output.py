@@ -1,4 +1,4 @@
-"""Output of answers: as a table, JSON or YAML, or a single field.
+"""Output of responses: as a table, JSON or YAML, or a single field.
 
 The server's warnings go to stderr, but only with tables; JSON contains them. A single field is printed without a newline if
 stdout is not a terminal, so that it can be piped.
@@ -51,7 +51,7 @@ def show_document(call: Call, value: Any) -> bool:
 
 
 def show_secret(call: Call, secret: Secret) -> int:
-    """Print an answer in the selected format."""
+    """Print a response in the selected format."""
     field = call.flags.text("field")
     if field:
         return show_field(call, field_of(secret, field), missing=f'Field "{field}" not present in secret')
@@ -96,7 +96,7 @@ def field_of(secret: Secret, name: str) -> Any:
 
 
 def secret_rows(secret: Secret) -> list[list[str]]:
-    """Return the rows of an answer: its lease, its token, its wrapping token, its data."""
+    """Return the rows of a response: its lease, its token, its wrapping token, its data."""
     rows = _lease_rows(secret)
     if secret.auth is not None:
         rows += auth_rows(secret.auth)
@@ -172,7 +172,7 @@ def show_names(call: Call, secret: Secret | None, path: str) -> int:
             raise ServerError(f"No value found at {path}")
         show_document(call, {})
         return EXIT_SERVER
-    assert secret is not None, "an empty answer has no names"
+    assert secret is not None, "an empty response has no names"
     info = secret.data.get("key_info") if call.flags.boolean("detailed") else None
     if not show_document(call, secret.document() if info else names):
         call.out(_details(names, info) if isinstance(info, dict) else "\n".join(["Keys", "----", *map(str, names)]))
@@ -199,7 +199,7 @@ def show_rows(call: Call, rows: Sequence[Sequence[str]]) -> int:
 
 
 def show_written(call: Call, secret: Secret | None, done: str) -> int:
-    """Print the answer to a write; if it is empty, tables show the message `done`."""
+    """Print the response to a write; if it is empty, tables show the message `done`."""
     if secret is None or not (secret.data is not None or secret.auth or secret.wrap_info or secret.lease_id):
         if not call.flags.text("field") and call.format == "table":
             show_warnings(call, secret.warnings if secret is not None else None)
@@ -209,7 +209,7 @@ def show_written(call: Call, secret: Secret | None, done: str) -> int:
 
 
 def change(call: Call, method: str, path: str, body: Any = None) -> None:
-    """Send a change whose answer contains only warnings, and show these."""
+    """Send a change whose response contains only warnings, and show these."""
     show_warnings(call, call.client.request(method, path, body=body).json().get("warnings"))
 
 

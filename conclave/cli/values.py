@@ -59,7 +59,7 @@ def _joined(before: Any, value: Any) -> list[Any]:
 def _object(name: str, stdin: IO[str]) -> dict[str, Any]:
     value = parse_json(without_last_commas(reading.document(name, stdin)))
     if not isinstance(value, dict):
-        raise ValueError("it must be a JSON object")  # noqa: TRY004 -- a refused input, reported by the caller
+        raise ValueError("it must be a JSON object")  # noqa: TRY004 -- a rejected input, reported by the caller
     return value
 
 

@@ -19,7 +19,7 @@ from typing import IO, Any, Final, NamedTuple
 from urllib.parse import SplitResult, quote, unquote, urlencode, urljoin, urlsplit
 
 from conclave.client.dry_run import curl_command, policy_for
-from conclave.client.errors import CommandError, OutputOnly, Refused, ServerError, Unreachable
+from conclave.client.errors import CommandError, OutputOnly, Rejected, ServerError, Unreachable
 from conclave.client.responses import Secret, secret_of
 from conclave.client.tls import tls_context
 from conclave.formats.documents import compact_json, parse_json
@@ -27,7 +27,7 @@ from conclave.formats.documents import compact_json, parse_json
 TIMEOUT_SECONDS: Final = 60.0
 """Time limit of one request, unless BAO_CLIENT_TIMEOUT sets another."""
 RETRY_WAIT_SECONDS: Final = 1.0
-ANSWER_BYTES_MAX: Final = 64 << 20
+RESPONSE_BYTES_MAX: Final = 64 << 20
 """The largest answer that is read into memory: twice the largest request."""
 COPY_BYTES: Final = 1 << 16
 _REDIRECTS: Final = frozenset({301, 302, 303, 307, 308})
@@ -49,7 +49,7 @@ class Settings(NamedTuple):
         namespace: with a trailing slash, or "".
         wrap_ttl: a duration in Go's form, or "".
         headers: additional headers, sent unchanged.
-        retries_max: number of repetitions after an answer that allows them.
+        retries_max: number of repetitions after a response that allows them.
         timeout_seconds: for each step of a request; None for no limit.
         show: "curl" or "policy" to raise `OutputOnly` instead of sending; "" to send.
     """
@@ -75,7 +75,7 @@ class Settings(NamedTuple):
 
 
 class HttpReply(NamedTuple):
-    """An answer: status, body, and the request."""
+    """A response: status, body, and the request."""
 
     status: int
     body: bytes
@@ -93,9 +93,9 @@ class HttpReply(NamedTuple):
         try:
             value = parse_json(self.body)
         except ValueError as error:
-            raise ServerError(f"failed to read the answer of {self.url}: {error}") from error
+            raise ServerError(f"failed to read the response of {self.url}: {error}") from error
         if not isinstance(value, dict):
-            raise ServerError(f"failed to read the answer of {self.url}: it is not a JSON object")
+            raise ServerError(f"failed to read the response of {self.url}: it is not a JSON object")
         return value
 
 
@@ -123,7 +123,7 @@ class Client:
         """Read a path; None if it does not exist.
 
         Raises:
-            Refused, Unreachable: see their classes; the same holds for all methods here.
+            Rejected, Unreachable: see their classes; the same holds for all methods here.
         """
         return self._secret("GET", path, params=params)
 
@@ -132,7 +132,7 @@ class Client:
         return self._secret("GET", path, params={verb: "true", **(params or {})})
 
     def write(self, path: str, data: Any = None, *, method: str = "PUT") -> Secret | None:
-        """Write; None if the answer is empty."""
+        """Write; None if the response is empty."""
         return self._secret(method, path, body=data, is_read=False)
 
     def patch(self, path: str, data: Any) -> Secret | None:
@@ -140,17 +140,17 @@ class Client:
         return self._secret("PATCH", path, body=data, is_read=False)
 
     def delete(self, path: str, params: Mapping[str, str | list[str]] | None = None) -> Secret | None:
-        """Delete a path; None if the answer is empty."""
+        """Delete a path; None if the response is empty."""
         return self._secret("DELETE", path, params=params, is_read=False)
 
     def unwrap(self, body: Any = None) -> Secret | None:
-        """Return the wrapped answer of a wrapping token; None if that answer was a 404."""
+        """Return the wrapped response of a wrapping token; None if that answer was a 404."""
         return self._secret("PUT", "sys/wrapping/unwrap", body=body)
 
     def fetch(
         self, method: str, path: str, body: Any = None, params: Mapping[str, Any] | None = None
     ) -> dict[str, Any]:
-        """Send a request to a `sys/` path and return the JSON object of its answer."""
+        """Send a request to a `sys/` path and return the JSON object of its response."""
         return self.request(method, path, params=params, body=body).json()
 
     def _secret(
@@ -163,13 +163,13 @@ class Client:
         is_read: bool = True,
     ) -> Secret | None:
         try:
-            answer = self.request(method, path, params=params, body=body)
+            response = self.request(method, path, params=params, body=body)
         except Missing as error:
             if not is_read:
                 raise
             content = _object_or_nothing(error.body)
             return secret_of(content) if content.get("data") or content.get("warnings") else None
-        content = answer.json()
+        content = response.json()
         return secret_of(content) if content else None
 
     # --- one request ---
@@ -181,26 +181,26 @@ class Client:
 
         Raises:
             Missing: status 404.
-            Refused: any other error status.
-            Unreachable: there was no answer.
+            Rejected: any other error status.
+            Unreachable: there was no response.
             OutputOnly: the request must be shown, not sent.
         """
         data = None if body is None else compact_json(body).encode()
         sent = self._build(method, path, params, data)
         self._show(sent, path)
-        answer = self._send_patiently(sent)
-        if answer.status >= http.client.BAD_REQUEST:
-            raise refusal(answer, self.settings.namespace)
-        return answer
+        response = self._send_patiently(sent)
+        if response.status >= http.client.BAD_REQUEST:
+            raise rejection(response, self.settings.namespace)
+        return response
 
     def download(self, path: str, target: IO[bytes]) -> None:
         """Copy the body of a GET into a file, piece by piece."""
         sent = self._build("GET", path, None, None)
-        self._refuse_to_show()
+        self._reject_to_show()
         with self._open(sent) as response:
             if response.status >= http.client.BAD_REQUEST:
-                answer = HttpReply(response.status, response.read(ANSWER_BYTES_MAX), "GET", sent.url)
-                raise refusal(answer, self.settings.namespace)
+                answer = HttpReply(response.status, response.read(RESPONSE_BYTES_MAX), "GET", sent.url)
+                raise rejection(answer, self.settings.namespace)
             while piece := response.read(COPY_BYTES):
                 try:
                     target.write(piece)
@@ -208,33 +208,33 @@ class Client:
                     raise CommandError(f"failed to write the snapshot: {error.strerror}") from error
 
     def feed(self, path: str, params: Mapping[str, Any]) -> "Feed":
-        """Start to read an answer that continues until one side ends it.
+        """Start to read a response that continues until one side ends it.
 
         Raises:
-            Refused, Unreachable: see their classes.
+            Rejected, Unreachable: see their classes.
         """
         sent = self._build("GET", path, params, None)
-        self._refuse_to_show()
+        self._reject_to_show()
         connection = self._connect(sent)
         try:
             connection.request(sent.method, _target(sent.url), headers=_encoded(sent.headers))
-            line = connection.sock  # after the head of the answer, only the response holds it
+            line = connection.sock  # after the head of the response, only the response holds it
             response = connection.getresponse()
         except (OSError, http.client.HTTPException) as error:
             connection.close()
             raise Unreachable(f'Get "{sent.url}": {reason(error, self._place(sent))}') from error
         if response.status >= http.client.BAD_REQUEST:
-            raise refusal(HttpReply(response.status, response.read(ANSWER_BYTES_MAX), "GET", sent.url), "")
+            raise rejection(HttpReply(response.status, response.read(RESPONSE_BYTES_MAX), "GET", sent.url), "")
         return Feed(response, line)
 
     def upload(self, path: str, source: IO[bytes], length_bytes: int) -> None:
         """Send a file as the body of a POST, piece by piece."""
         sent = self._build("POST", path, None, source)
         sent.headers["Content-Length"] = str(length_bytes)
-        self._refuse_to_show()
-        answer = self._send(sent)
-        if answer.status >= http.client.BAD_REQUEST:
-            raise refusal(answer, self.settings.namespace)
+        self._reject_to_show()
+        response = self._send(sent)
+        if response.status >= http.client.BAD_REQUEST:
+            raise rejection(response, self.settings.namespace)
 
     def _build(
         self, method: str, path: str, params: Mapping[str, Any] | None, body: bytes | IO[bytes] | None
@@ -267,26 +267,26 @@ class Client:
         if self.settings.show == "policy":
             raise OutputOnly(policy_for(sent.method, path, sent.url))
 
-    def _refuse_to_show(self) -> None:
+    def _reject_to_show(self) -> None:
         if self.settings.show:
             raise ServerError("a request with a snapshot cannot be shown as a command or a policy")
 
     def _send_patiently(self, sent: _Request) -> HttpReply:
         for attempt in range(self.settings.retries_max + 1):
-            answer = self._send(sent)
-            is_temporary = answer.status == http.client.PRECONDITION_FAILED or (
-                answer.status >= http.client.INTERNAL_SERVER_ERROR and answer.status != http.client.NOT_IMPLEMENTED
+            response = self._send(sent)
+            is_temporary = response.status == http.client.PRECONDITION_FAILED or (
+                response.status >= http.client.INTERNAL_SERVER_ERROR and response.status != http.client.NOT_IMPLEMENTED
             )
             if not is_temporary or attempt == self.settings.retries_max:
                 break
             self._pause(RETRY_WAIT_SECONDS * (1 + attempt / 2))
-        return answer
+        return response
 
     def _send(self, sent: _Request) -> HttpReply:
         with self._open(sent) as response:
-            body = response.read(ANSWER_BYTES_MAX + 1)
-            if len(body) > ANSWER_BYTES_MAX:
-                raise ServerError(f"the answer of {sent.url} is larger than {ANSWER_BYTES_MAX} bytes")
+            body = response.read(RESPONSE_BYTES_MAX + 1)
+            if len(body) > RESPONSE_BYTES_MAX:
+                raise ServerError(f"the response of {sent.url} is larger than {RESPONSE_BYTES_MAX} bytes")
             return HttpReply(response.status, body, sent.method, sent.url)
 
     @contextmanager
@@ -348,7 +348,7 @@ def connection_to(
 
 
 class Feed:
-    """An answer that is read while it arrives, until `close`, which any thread may call."""
+    """A response that is read while it arrives, until `close`, which any thread may call."""
 
     def __init__(self, response: http.client.HTTPResponse, line: socket.socket) -> None:
         self._response = response
@@ -368,7 +368,7 @@ class Feed:
             self._line.shutdown(socket.SHUT_RDWR)
 
 
-class Missing(Refused):
+class Missing(Rejected):
     """Status 404; the body may contain more, such as the metadata of a deleted version."""
 
     def __init__(self, text: str, *, body: bytes, messages: list[str]) -> None:
@@ -494,20 +494,20 @@ def reason(error: OSError | http.client.HTTPException, url: str) -> str:
     return f"malformed HTTP response: {error}"
 
 
-def refusal(answer: HttpReply, namespace: str) -> Refused:
+def rejection(response: HttpReply, namespace: str) -> Rejected:
     """Convert an error answer into an exception."""
-    content = _object_or_nothing(answer.body)
-    is_envelope = "request_id" in content  # of an answer without errors, such as that of a deleted version
+    content = _object_or_nothing(response.body)
+    is_envelope = "request_id" in content  # of a response without errors, such as that of a deleted version
     messages = content.get("errors", (content.get("warnings") or []) if is_envelope else None)
     is_listed = isinstance(messages, list) and bool(messages)
     texts = [str(message) for message in messages] if isinstance(messages, list) else []
     where = f"Namespace: {namespace}\n" if namespace else ""
-    head = f"Error making API request.\n\n{where}URL: {answer.method} {answer.url}\nCode: {answer.status}. "
-    raw = "" if isinstance(messages, list) else answer.body.decode(errors="replace")
+    head = f"Error making API request.\n\n{where}URL: {response.method} {response.url}\nCode: {response.status}. "
+    raw = "" if isinstance(messages, list) else response.body.decode(errors="replace")
     text = head + ("Errors:\n\n" + "\n".join(f"* {t}" for t in texts) if is_listed else "Raw Message:\n\n" + raw)
-    if answer.status == http.client.NOT_FOUND:
-        return Missing(text, body=answer.body, messages=texts)
-    return Refused(text, status=answer.status, messages=texts)
+    if response.status == http.client.NOT_FOUND:
+        return Missing(text, body=response.body, messages=texts)
+    return Rejected(text, status=response.status, messages=texts)
 
 
 def _object_or_nothing(body: bytes) -> dict[str, Any]:

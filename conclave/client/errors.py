@@ -1,7 +1,7 @@
 """Errors that end a command; each has its exit code.
 
 The codes are Vault's, and scripts rely on them: 1 for local errors (arguments, flags, files, output formats), 2 for a server
-that refused the request or cannot be reached.
+that rejected the request or cannot be reached.
 """
 
 from typing import Final
@@ -24,12 +24,12 @@ class UsageError(CommandError):
 
 
 class ServerError(CommandError):
-    """The server refused, sent an invalid answer, or could not be reached."""
+    """The server rejected, sent an invalid answer, or could not be reached."""
 
     exit_code = EXIT_SERVER
 
 
-class Refused(ServerError):
+class Rejected(ServerError):
     """The server answered with an error status.
 
     Attributes:
@@ -44,7 +44,7 @@ class Refused(ServerError):
 
 
 class Unreachable(ServerError):
-    """There was no answer: connection refused, unknown host, failed TLS, timeout."""
+    """There was no response: connection refused, unknown host, failed TLS, timeout."""
 
 
 class OutputOnly(CommandError):

@@ -1,4 +1,4 @@
-"""The envelope of an answer: parses a server's JSON, and prints it again.
+"""The envelope of a response: parses a server's JSON, and prints it again.
 
 Pure. Only the fields of Vault's envelope are kept, in the order of Vault's command line.
 """
@@ -24,12 +24,12 @@ _WRAP_FIELDS: Final = ("token", "accessor", "ttl", "creation_time", "creation_pa
 
 
 class Secret(NamedTuple):
-    """One answer in Vault's envelope.
+    """One response in Vault's envelope.
 
     Attributes:
         data: the requested data; None if there is none.
         warnings: messages of the server.
-        auth: a new token; wrap_info: the wrapping token, if the answer was wrapped.
+        auth: a new token; wrap_info: the wrapping token, if the response was wrapped.
     """
 
     request_id: str = ""
@@ -61,18 +61,18 @@ class Secret(NamedTuple):
         return shown
 
 
-def secret_of(answer: dict[str, Any]) -> Secret:
-    """Parse the envelope; missing fields have neutral values. An answer without an envelope consists of data only."""
-    if "request_id" not in answer and not any(name in answer for name in ("data", "auth", "wrap_info", "warnings")):
-        return Secret(data=answer or None)
+def secret_of(response: dict[str, Any]) -> Secret:
+    """Parse the envelope; missing fields have neutral values. A response without an envelope consists of data only."""
+    if "request_id" not in response and not any(name in response for name in ("data", "auth", "wrap_info", "warnings")):
+        return Secret(data=response or None)
     return Secret(
-        request_id=answer.get("request_id") or "",
-        lease_id=answer.get("lease_id") or "",
-        lease_duration=answer.get("lease_duration") or 0,
-        renewable=bool(answer.get("renewable")),
-        data=answer.get("data"),
-        warnings=answer.get("warnings"),
-        auth=answer.get("auth"),
-        wrap_info=answer.get("wrap_info"),
-        mount_type=answer.get("mount_type") or "",
+        request_id=response.get("request_id") or "",
+        lease_id=response.get("lease_id") or "",
+        lease_duration=response.get("lease_duration") or 0,
+        renewable=bool(response.get("renewable")),
+        data=response.get("data"),
+        warnings=response.get("warnings"),
+        auth=response.get("auth"),
+        wrap_info=response.get("wrap_info"),
+        mount_type=response.get("mount_type") or "",
     )

@@ -23,7 +23,7 @@ class TlsSettings(Protocol):
 
     @property
     def ca_path(self) -> str:
-        """A folder of such files."""
+        """A directory of such files."""
 
     @property
     def client_cert(self) -> str:
@@ -59,7 +59,7 @@ def tls_context(settings: TlsSettings) -> ssl.SSLContext:
 
 
 def _authorities(settings: TlsSettings) -> str:
-    """Return the certificates of the first configured source, in the order of Vault's client: file, text, folder."""
+    """Return the certificates of the first configured source, in the order of Vault's client: file, text, directory."""
     if settings.ca_cert:
         return certificates(read_file(Path(settings.ca_cert)), f"-ca-cert {settings.ca_cert}")
     if settings.ca_cert_text:
@@ -68,13 +68,13 @@ def _authorities(settings: TlsSettings) -> str:
         return ""
     found = "".join(_certificates_below(Path(settings.ca_path)))
     if not found:
-        raise TextError(f"-ca-path {settings.ca_path}", "no file in this folder contains a PEM certificate")
+        raise TextError(f"-ca-path {settings.ca_path}", "no file in this directory contains a PEM certificate")
     return found
 
 
-def _certificates_below(folder: Path) -> Iterator[str]:
-    """Yield the certificates of each file; folders of authorities may contain other files, too."""
-    for file in sorted(folder.iterdir()):
+def _certificates_below(directory: Path) -> Iterator[str]:
+    """Yield the certificates of each file; directories of authorities may contain other files, too."""
+    for file in sorted(directory.iterdir()):
         if file.is_file():
             try:
                 yield certificates(read_file(file), str(file))

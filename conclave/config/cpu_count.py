@@ -33,8 +33,8 @@ def cpu_limits(root: Path) -> Iterator[int]:
         group = Path(name.lstrip("/"))
         files = ("cpu.cfs_quota_us", "cpu.cfs_period_us") if controllers else ("cpu.max",)
         for each in (group, *group.parents):
-            folder = root / "sys/fs/cgroup" / controllers / each
+            directory = root / "sys/fs/cgroup" / controllers / each
             with contextlib.suppress(OSError, ValueError):  # no such controller, or "max"
-                quota, period = (int(word) for file in files for word in (folder / file).read_text().split())
+                quota, period = (int(word) for file in files for word in (directory / file).read_text().split())
                 if quota > 0:
                     yield math.ceil(quota / period)

@@ -34,7 +34,7 @@ def banner(config: ServerConfig, where: Addresses, environment: Mapping[str, str
             rows[f"Listener {number}"] = f'tcp (addr: "{listener.address}", tls: "{tls}")'
     rows |= {"Log Level": config.log_level, "Storage": storage_name(config)}
     if isinstance(config.storage, RaftStorage):
-        rows["Data Folder"] = config.storage.path
+        rows["Data Directory"] = config.storage.path
     rows |= {"Old Seal" if seal.disabled else "Seal": seal.type for seal in config.seal}
     rows |= environment
     lines = [f"{label:>{LABEL_CHARACTERS}}: {value}" for label, value in sorted(rows.items())]

@@ -58,7 +58,7 @@ def interface_addresses() -> list[InterfaceAddress]:
     """Return every address of this machine.
 
     Raises:
-        OSError: the kernel refused the request.
+        OSError: the kernel rejected the request.
     """
     links: dict[int, tuple[str, int]] = {}
     for payload in _dump(_GET_LINKS):
@@ -90,16 +90,16 @@ def own_address(addresses: Iterable[InterfaceAddress]) -> str:
 
 
 def _dump(kind: int) -> Iterator[bytes]:
-    """Yield the kernel's answers to a request for all objects of one kind."""
+    """Yield the kernel's responses to a request for all objects of one kind."""
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE) as kernel:
         kernel.send(_HEADER.pack(_HEADER.size + 1, kind, _REQUEST_DUMP, 1, 0) + b"\0")
         while True:
             received = kernel.recv(_RECEIVED_BYTES_MAX)
             while received:
-                length, answer, _, _, _ = _HEADER.unpack_from(received)
-                if answer == _DONE:
+                length, response, _, _, _ = _HEADER.unpack_from(received)
+                if response == _DONE:
                     return
-                if answer == _ERROR:
+                if response == _ERROR:
                     raise OSError("cannot list the network interfaces")
                 yield received[_HEADER.size : length]
                 received = received[_aligned(length) :]

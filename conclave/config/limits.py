@@ -1,7 +1,7 @@
 """Replaces values that Vault takes and this server cannot use by the nearest usable ones. Pure.
 
 A configuration that works with Vault must not keep a node down, so the reader only warns of each replacement. A value that
-Vault refuses, too, is left as it is, and so is one of a key that Vault does not have: `values.py` refuses these.
+Vault rejects, too, is left as it is, and so is one of a key that Vault does not have: `values.py` rejects these.
 Source: the values with which Vault starts, measured.
 """
 

@@ -1,7 +1,7 @@
 """Reads configuration files and environment variables into a `ServerConfig`.
 
 The fields of the Structs in `schema.py` define the keys; this module only knows the grammar, and the labelled blocks. It
-warns of unknown and ineffective keys, and refuses invalid values, each with file and line. Later files override earlier ones;
+warns of unknown and ineffective keys, and rejects invalid values, each with file and line. Later files override earlier ones;
 listeners, audit devices and seals are combined.
 
 `values.py` converts single values, `formats/text.py` decodes files.
@@ -32,7 +32,7 @@ from conclave.config.schema import (
 )
 from conclave.config.seal_rules import complete_seals
 from conclave.config.seals import SEALS
-from conclave.config.unsupported import elsewhere
+from conclave.config.unsupported import unsupported_key
 from conclave.config.values import WrongValue, convert, headers, is_empty, meta_of, options, plain_type
 from conclave.formats.hcl import HclError, Item, Object, parse
 from conclave.formats.text import (
@@ -46,7 +46,7 @@ from conclave.formats.text import (
 )
 
 FILE_SUFFIXES: Final = (".hcl", ".json")
-"""The files that are read from a folder."""
+"""The files that are read from a directory."""
 ENVIRONMENT_PREFIXES: Final = ("BAO_", "VAULT_")
 """The first one that is set counts."""
 WARNINGS_MAX: Final = 50
@@ -92,10 +92,10 @@ class Loaded(Struct, frozen=True):
 
 
 def load(paths: Sequence[Path], environment: Mapping[str, str], base: ServerConfig | None = None) -> Loaded:
-    """Read configuration files, or folders of them, and apply the environment.
+    """Read configuration files, or directories of them, and apply the environment.
 
     Args:
-        paths: files, or folders, whose `.hcl` and `.json` files are read in alphabetical order.
+        paths: files, or directories, whose `.hcl` and `.json` files are read in alphabetical order.
         environment: of the process.
         base: the defaults.
 
@@ -110,7 +110,7 @@ def load(paths: Sequence[Path], environment: Mapping[str, str], base: ServerConf
         return Loaded(reader.finish(environment), tuple(reader.warnings()))
     except (ConfigError, HclError, TextError) as error:
         raise ConfigError("\n  ".join([str(error), *reader.warnings()])) from error
-    except OSError as error:  # an unreadable folder
+    except OSError as error:  # an unreadable directory
         raise ConfigError(f"{error.filename}: {error.strerror}") from error
 
 
@@ -122,7 +122,7 @@ def _files(paths: Sequence[Path]) -> Iterator[Path]:
         # Files with a leading dot or hash belong to editors or the file system.
         found = sorted(file for file in path.iterdir() if file.suffix in FILE_SUFFIXES and file.name[0] not in ".#")
         if not found:
-            raise ConfigError(f"{path}: this folder has no files ending in {' or '.join(FILE_SUFFIXES)}")
+            raise ConfigError(f"{path}: this directory has no files ending in {' or '.join(FILE_SUFFIXES)}")
         yield from found
 
 
@@ -308,7 +308,7 @@ class _Reader:
 
     def _warn_of(self, item: Item, prefix: str, fields: Iterable[str]) -> None:
         """Warn of a key without effect, unless the server already does what its value says."""
-        known = elsewhere(prefix + item.key)
+        known = unsupported_key(prefix + item.key)
         if known is not None:
             if _plain(item.value) not in known.met:
                 self._warn(f"{self._place(item)} has no effect: {known.reason}")

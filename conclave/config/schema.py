@@ -66,9 +66,9 @@ class RetryJoin(Struct, frozen=True):
 
 
 class RaftStorage(Struct, frozen=True):
-    """`storage "raft"`: this node's part of the replicated log and state, in a folder of its own."""
+    """`storage "raft"`: this node's part of the replicated log and state, in a directory of its own."""
 
-    path: Annotated[str, Meta(description="The data folder: created with mode 0700, files 0600.")]
+    path: Annotated[str, Meta(description="The data directory: created with mode 0700, files 0600.")]
     node_id: Annotated[str, Meta(description="This node's name in the cluster; generated once if not given.")] = ""
     performance_multiplier: Annotated[
         int, Meta(ge=0, le=PERFORMANCE_MULTIPLIER_MAX, description="Stretches every Raft timer; 0 means 1.")
@@ -112,7 +112,7 @@ class AnyListener(Struct, frozen=True, kw_only=True):
         Meta(le=SECONDS_MAX, description="How long a whole request may take to arrive; 0: as long as it keeps coming."),
     ] = field(default=0.0, name="http_read_timeout")
     http_write_timeout_seconds: Annotated[
-        float, Meta(le=SECONDS_MAX, description="How long a client may stop reading its answer; 0: 5m.")
+        float, Meta(le=SECONDS_MAX, description="How long a client may stop reading its response; 0: 5m.")
     ] = field(default=0.0, name="http_write_timeout")
     http_idle_timeout_seconds: Annotated[
         float, Meta(le=SECONDS_MAX, description="How long a connection without a request stays open.")
@@ -134,7 +134,7 @@ class AnyListener(Struct, frozen=True, kw_only=True):
     custom_response_headers: Annotated[
         HeaderTable,
         Meta(
-            description='Headers of each answer ("default") or by status ("2xx", "404"), each a list of texts; '
+            description='Headers of each response ("default") or by status ("2xx", "404"), each a list of texts; '
             "the most specific counts. Names that begin with X-Vault- are the server's own."
         ),
     ] = field(default_factory=dict)
@@ -173,17 +173,17 @@ class Listener(AnyListener, frozen=True, kw_only=True):
         bool, Meta(description="Choose by the server's order of cipher suites, not by the client's.")
     ] = False
     tls_client_ca_file: Annotated[
-        str, Meta(description="PEM file of CAs; clients with a certificate of another CA are refused.")
+        str, Meta(description="PEM file of CAs; clients with a certificate of another CA are rejected.")
     ] = ""
     tls_require_and_verify_client_cert: Annotated[
-        bool, Meta(description="Refuse clients without a certificate of those CAs, or else of the system's.")
+        bool, Meta(description="Reject clients without a certificate of those CAs, or else of the system's.")
     ] = False
     tls_disable_client_certs: Annotated[bool, Meta(description="Do not even ask clients for a certificate.")] = False
     proxy_protocol_behavior: Annotated[
         Literal["", "use_always", "allow_authorized", "deny_unauthorized"],
         Meta(
             description="Read the client's address from a PROXY protocol header (version 1 or 2): of every connection, of "
-            "those from authorized addresses (others count as they are), or refuse others."
+            "those from authorized addresses (others count as they are), or reject others."
         ),
     ] = ""
     proxy_protocol_authorized_addrs: Annotated[
@@ -197,10 +197,10 @@ class Listener(AnyListener, frozen=True, kw_only=True):
         int, Meta(ge=0, le=HOPS_MAX, description="How many addresses at the end of that header to skip.")
     ] = 0
     x_forwarded_for_reject_not_present: Annotated[
-        bool, Meta(description="Refuse requests without that header; else the connection's address counts.")
+        bool, Meta(description="Reject requests without that header; else the connection's address counts.")
     ] = True
     x_forwarded_for_reject_not_authorized: Annotated[
-        bool, Meta(description="Refuse that header from other addresses; else it is ignored.")
+        bool, Meta(description="Reject that header from other addresses; else it is ignored.")
     ] = True
 
 
@@ -227,7 +227,7 @@ class Snapshots(Struct, frozen=True):
     """`snapshots`: files of the whole state, sealed, that this node saves by itself while it is unsealed."""
 
     path: Annotated[
-        str, Meta(description="The folder, created with mode 0700; nothing is saved if it is not given.")
+        str, Meta(description="The directory, created with mode 0700; nothing is saved if it is not given.")
     ] = ""
     interval_seconds: Annotated[
         float, Meta(ge=1, le=SNAPSHOT_INTERVAL_SECONDS_MAX, description="The time between two snapshots.")
@@ -370,10 +370,10 @@ class ServerConfig(Struct, frozen=True):
     ] = False
     introspection_endpoint: Annotated[bool, Meta(description="Serve sys/internal/inspect.")] = False
     enable_response_header_hostname: Annotated[
-        bool, Meta(description="Send this machine's name in X-Vault-Hostname with every answer.")
+        bool, Meta(description="Send this machine's name in X-Vault-Hostname with every response.")
     ] = False
     enable_response_header_raft_node_id: Annotated[
-        bool, Meta(description="Send this node's id in X-Vault-Raft-Node-Id with every answer.")
+        bool, Meta(description="Send this node's id in X-Vault-Raft-Node-Id with every response.")
     ] = False
     unsafe_allow_api_audit_creation: Annotated[
         bool, Meta(description="Let sys/audit/… make audit devices, which write to files of the server's host.")

@@ -31,7 +31,7 @@ _HEADER_VALUE: Final = re.compile(r"[\t\x20-\x7e\x80-\xff]*")
 _OF_THE_CONNECTION: Final = frozenset(
     {"connection", "content-length", "date", "keep-alive", "te", "trailer", "transfer-encoding", "upgrade"}
 )
-"""Headers about the transfer of an answer; other values would break it."""
+"""Headers about the transfer of a response; other values would break it."""
 
 
 class WrongValue(ValueError):

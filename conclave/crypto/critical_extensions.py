@@ -1,6 +1,6 @@
 """Critical extensions of certificates that nothing here understands, and TLS that accepts some of them by their OIDs.
 
-A certificate with such an extension must be refused. OpenSSL can only ignore all of them. So `tolerate` turns its check off,
+A certificate with such an extension must be rejected. OpenSSL can only ignore all of them. So `tolerate` turns its check off,
 and repeats it for the other OIDs at the end of each handshake, before anything is sent.
 
 Source: RFC 5280, section 4.2.

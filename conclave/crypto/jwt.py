@@ -8,7 +8,7 @@ Rules:
 
 * Only signatures with public keys are accepted, so neither `none` nor shared secrets (`HS256`).
 * A key is only used with algorithms of its own type, and never taken from the token.
-* Tokens with critical extensions are refused, because none are supported.
+* Tokens with critical extensions are rejected, because none are supported.
 
 PyJWT implements the algorithms and the formats of keys. It is imported when the first token is checked.
 

@@ -1,4 +1,4 @@
-"""Wraps a key for its way to another system, as transit's import expects it; for the server and the command line. Pure.
+"""Wraps a key for its way to an external system, as transit's import expects it; for the server and the command line. Pure.
 
 Source: the mechanism CKM_RSA_AES_KEY_WRAP of PKCS #11, which combines RSAES-OAEP (RFC 8017) and AES key wrap (RFC 5649).
 """

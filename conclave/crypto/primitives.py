@@ -75,7 +75,7 @@ def equal(one: bytes, other: bytes) -> bool:
 
 
 PASSWORD_BYTES_MAX: Final = 72
-"""The limit of bcrypt; longer passwords are refused instead of truncated."""
+"""The limit of bcrypt; longer passwords are rejected instead of truncated."""
 PASSWORD_COST: Final = 10
 """2**10 rounds: about 50 ms, as in Vault. Only for threads."""
 PASSWORD_COST_MIN: Final = 5

@@ -14,7 +14,7 @@ def check_rsa(key: rsa.RSAPrivateKey) -> None:
     third of a second, even from a thread. This checks the relations of RFC 8017, section 3.2, and one signature.
 
     Raises:
-        ValueError: the key is damaged.
+        ValueError: the key is corrupt.
     """
     numbers = key.private_numbers()
     p, q, n, e = numbers.p, numbers.q, numbers.public_numbers.n, numbers.public_numbers.e

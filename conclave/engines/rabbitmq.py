@@ -13,11 +13,11 @@ import msgspec
 from msgspec import Meta, Struct
 
 from conclave.formats.durations import Seconds
-from conclave.sdk.connectors.http_client import HttpClient, HttpSettings, check_address, refused
+from conclave.sdk.connectors.http_client import HttpClient, HttpSettings, check_address, rejected
 from conclave.sdk.connectors.usernames import account_text
 from conclave.sdk.engine import Context, Engine, HeldLease, Lease, MountContext, Response, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, RequestError
-from conclave.sdk.fields.root_rotation import RootRotation, refuse_schedule
+from conclave.sdk.fields.root_rotation import RootRotation, reject_schedule
 
 NAME_TEMPLATE: Final = '{{ printf "%s-%s" (.DisplayName) (uuid) }}'
 RIGHTS_MAX: Final = 1_000
@@ -115,7 +115,7 @@ class RabbitMq(Engine):
     @operation("config/connection", update=WriteConnection)
     async def configure(self, ctx: MountContext, body: WriteConnection) -> Response:
         """Set how the broker is reached."""
-        refuse_schedule(body)
+        reject_schedule(body)
         for name in ("connection_uri", "username", "password"):
             if not getattr(body, name):
                 raise InvalidRequest(f"missing {name}")
@@ -213,7 +213,7 @@ class RabbitMq(Engine):
         account = lease.read(Account)
         reply = await _client(ctx, _connection(ctx)).call("DELETE", f"/api/users/{quote(account.name, safe='')}")
         if not reply.is_success and reply.status != 404:
-            raise refused(reply, "deleting the user failed")
+            raise rejected(reply, "deleting the user failed")
 
     async def extend_lease(self, ctx: MountContext, lease: HeldLease) -> Lease:
         """Renew the lease; the broker keeps no time of its own."""
@@ -257,7 +257,7 @@ async def _put(client: HttpClient, path: str, value: Any, what: str) -> None:
     reply = await client.call("PUT", path, value)
     if not reply.is_success:
         password = value.get("password", "") if isinstance(value, dict) else ""
-        error = refused(reply, what)
+        error = rejected(reply, what)
         raise type(error)(str(error).replace(password, "[password]")) if password else error
 
 

@@ -93,7 +93,7 @@ def objects(content: bytes, source: str) -> list[tuple[str, str]]:
     """Return the label and the text of every object in a PEM text, in order; arguments as for `certificates`.
 
     Raises:
-        TextError: an object is damaged, truncated or encrypted.
+        TextError: an object is corrupt, truncated or encrypted.
     """
     found = [(label, _written(label, body, source)) for label, body in _blocks(content, source)]
     if content.count(b"-----BEGIN ") > len(found):
@@ -165,7 +165,7 @@ def _written(label: str, body: str, source: str) -> str:
     try:
         binascii.a2b_base64(base64, strict_mode=True)
     except (binascii.Error, ValueError):
-        raise TextError(source, f"the text of the {label.lower()} is damaged: it is not base64") from None
+        raise TextError(source, f"the text of the {label.lower()} is corrupt: it is not base64") from None
     return enclosed(label, base64) + "\n"
 
 

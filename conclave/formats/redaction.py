@@ -7,8 +7,9 @@
     CREATE ROLE app PASSWORD 'secret'               CREATE ROLE app PASSWORD '***'
     Bearer 0123456789abcdef                         Bearer ***
 
-Messages often quote other systems and libraries, so credentials are recognised by their form. In doubt, too much is removed.
-A bare password has no form: callers still must not put one into a message. Pure, and linear in the length of the text.
+Messages often quote external systems and libraries, so credentials are recognised by their form. In doubt, too much is
+removed. A bare password has no form: callers still must not put one into a message. Pure, and linear in the length of
+the text.
 
 Sources: RFC 3986, section 3.2.1; the connection strings of libpq and of Go's MySQL driver; RFC 6750.
 """
@@ -40,7 +41,7 @@ _MEMBER: Final = re.compile(rf"""({_FIELD_NAME}(['"]): ?\2)(?:(?!\2)[^\\]|\\.)+"
 """Of an object, as JSON and Python write it."""
 _SQL_PASSWORD: Final = re.compile(r"((?:PASSWORD|IDENTIFIED BY) ')(?!\{\{)(?:[^'\\]|''|\\.)+")
 _HEADER_VALUE: Final = re.compile(r"(header value:? )b?['\"].*")
-"""As the HTTP libraries refuse a header."""
+"""As the HTTP libraries reject a header."""
 _TOKEN: Final = re.compile(
     r"(Bearer |(?<=: )bearer |Basic )(?![A-Z]?[a-z]+\b(?![-.+/=~]))[\w.+/=~-]{8,}"
     r"|hv[sbr]\.[\w-]{20,}|(?<![\w./-])s\.[A-Za-z0-9]{24}\b|eyJ[\w.-]{40,}"

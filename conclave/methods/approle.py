@@ -38,7 +38,7 @@ from conclave.sdk.engine import (
 from conclave.sdk.errors import InvalidCredentials, InvalidRequest, NotFound
 from conclave.sdk.fields.bodies import FIELDS_BYTES_MAX, decode_fields
 from conclave.sdk.fields.cidrs import are_within, check_cidrs, contains
-from conclave.sdk.fields.ignored import idle
+from conclave.sdk.fields.ignored import ignored
 from conclave.sdk.listing import Page, list_names
 
 ID_CHARACTERS_MAX: Final = 4096
@@ -48,7 +48,7 @@ METADATA_CHARACTERS_MAX: Final = 16_384
 """Limit of their total length, because each token of a login contains them."""
 TIDIED_MAX: Final = 64
 """Secret ids examined by one step of tidying."""
-_REFUSED: Final = "invalid role or secret ID"
+_REJECTED: Final = "invalid role or secret ID"
 
 
 # -- stored data --
@@ -99,10 +99,10 @@ class WriteRole(TokenFields):
     bound_cidr_list: Annotated[list[str] | None, Meta(description="The older name of secret_id_bound_cidrs.")] = None
     secret_id_num_uses: Annotated[int | None, Meta(description="Number of logins per secret id; 0: unlimited.")] = None
     secret_id_ttl: Annotated[Seconds | None, Meta(description="Lifetime of a secret id; 0: unlimited.")] = None
-    local_secret_ids: Annotated[bool | None, idle("all nodes of the cluster know each secret id")] = None
+    local_secret_ids: Annotated[bool | None, ignored("all nodes of the cluster know each secret id")] = None
 
 
-class DrawSecretId(Struct):
+class GenerateSecretId(Struct):
     """The new secret id."""
 
     metadata: Annotated[str, Meta(description="A JSON object of texts, which becomes the tokens' metadata.")] = ""
@@ -112,7 +112,7 @@ class DrawSecretId(Struct):
     ttl: Annotated[Seconds | None, Meta(description="Lifetime; by default, the role's setting.")] = None
 
 
-class CustomSecretId(DrawSecretId):
+class CustomSecretId(GenerateSecretId):
     """A secret id chosen by the client."""
 
     secret_id: Annotated[str, Meta(description="The secret id.")] = ""
@@ -171,7 +171,7 @@ class AppRole(Engine):
 
     def login_alias(self, ctx: Context, path: str) -> str:
         """Return the role id in a login request."""
-        if path != "login" or len(ctx.request.body) > FIELDS_BYTES_MAX:  # such a login is refused
+        if path != "login" or len(ctx.request.body) > FIELDS_BYTES_MAX:  # such a login is rejected
             return ""
         return clean_value(str(ctx.request.parameters().get("role_id", "")))[:ID_CHARACTERS_MAX]
 
@@ -201,7 +201,7 @@ class AppRole(Engine):
         name = _role_with(ctx, body.role_id)
         role = _find(ctx, name) if name else None
         if role is None:
-            raise InvalidCredentials(_REFUSED)
+            raise InvalidCredentials(_REJECTED)
         if not contains(role.secret_id_bound_cidrs, ctx.request.remote_address):
             raise InvalidCredentials(f"source address {ctx.request.remote_address!r} unauthorized by CIDR restrictions")
         metadata = {"role_name": name}
@@ -275,8 +275,8 @@ class AppRole(Engine):
 
     # secret ids
 
-    @operation("role/{role_name}/secret-id", update=DrawSecretId)
-    def draw_secret_id(self, ctx: Context, role_name: str, body: DrawSecretId) -> Response:
+    @operation("role/{role_name}/secret-id", update=GenerateSecretId)
+    def generate_secret_id(self, ctx: Context, role_name: str, body: GenerateSecretId) -> Response:
         """Create a secret id; it is shown only once."""
         return _make(ctx, role_name, new_uuid(ctx.random), body)
 
@@ -509,7 +509,7 @@ def _secret_place(role: Role, hashed: str) -> str:
     return f"secret/{role.key}/{hashed}"
 
 
-def _make(ctx: Context, role_name: str, text: str, body: DrawSecretId) -> Response:
+def _make(ctx: Context, role_name: str, text: str, body: GenerateSecretId) -> Response:
     role = _known(ctx, role_name)
     if not role.binds_secret_id:
         raise InvalidRequest("bind_secret_id is not set on the role")
@@ -588,7 +588,7 @@ def _use(ctx: Context, role: Role, text: str) -> SecretId:
         raise InvalidRequest("missing secret_id")
     hashed, secret = _secret(ctx, role, text)
     if secret is None or secret.is_over(ctx.now_ns):
-        raise InvalidCredentials(_REFUSED)
+        raise InvalidCredentials(_REJECTED)
     if not contains(secret.bound_cidrs, ctx.request.remote_address):
         raise InvalidCredentials(f"source address {ctx.request.remote_address!r} unauthorized by CIDR restrictions")
     if secret.uses_left == 1:

@@ -1,7 +1,7 @@
 """The token auth method, `auth/token/`: creates, looks up, renews and revokes tokens.
 
 `core/tokens/store.py` stores tokens; `core/leases/revocation.py` revokes them. This module has the rules for creating
-tokens, and the answers. Source: Vault's API page "Token auth method"; messages recorded from a real server.
+tokens, and the responses. Source: Vault's API page "Token auth method"; messages recorded from a real server.
 """
 
 import re
@@ -43,7 +43,7 @@ from conclave.formats.text import clean_value
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.engine import Context, Engine, Feature, Later, Response, Step, TokenParameters, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, unsupported_path
-from conclave.sdk.fields.ignored import idle
+from conclave.sdk.fields.ignored import ignored
 from conclave.sdk.listing import Page, list_names, list_selected
 
 TEXT_CHARACTERS_MAX: Final = 256
@@ -96,7 +96,7 @@ class Which(Struct):
 class LookUpSelf(Struct):
     """No required fields."""
 
-    token: Annotated[str, idle("the token of the request is looked up")] = ""
+    token: Annotated[str, ignored("the token of the request is looked up")] = ""
 
 
 class WhichAccessor(Struct):
@@ -116,7 +116,7 @@ class RenewSelf(Struct):
     """The new lifetime."""
 
     increment: Annotated[Seconds, Meta(description="The requested lifetime from now on.")] = 0
-    token: Annotated[str, idle("the token of the request is renewed")] = ""
+    token: Annotated[str, ignored("the token of the request is renewed")] = ""
 
 
 class RenewAccessor(Struct):
@@ -136,17 +136,17 @@ class TokenMethod(Engine):
     preparable = frozenset({"create", "create_orphan", "create_by_role"})
 
     @operation("create", update=Create)
-    def create(self, ctx: VaultContext, body: Create) -> renewal.Answer:
+    def create(self, ctx: VaultContext, body: Create) -> renewal.Confirmation:
         """Create a token."""
         return _create_once_free(ctx, body, is_orphan=body.no_parent, path="auth/token/create")
 
     @operation("create-orphan", update=Create)
-    def create_orphan(self, ctx: VaultContext, body: Create) -> renewal.Answer:
+    def create_orphan(self, ctx: VaultContext, body: Create) -> renewal.Confirmation:
         """Create a token without a parent."""
         return _create_once_free(ctx, body, is_orphan=True, path="auth/token/create-orphan")
 
     @operation("create/{role_name}", update=Create)
-    def create_by_role(self, ctx: VaultContext, role_name: str, body: Create) -> renewal.Answer:
+    def create_by_role(self, ctx: VaultContext, role_name: str, body: Create) -> renewal.Confirmation:
         """Create a token by a role."""
         role = ctx.storage.get(f"role/{role_name}", TokenRole)
         if role is None:
@@ -161,7 +161,7 @@ class TokenMethod(Engine):
         text = clean_value(body.token) or ctx.request.token
         if text == ctx.request.token:
             return _describe(ctx, _used(ctx), text)
-        record = tokens_of(ctx.services).lookup(ctx.services.area(AREA_TOKENS), text, ctx.now_ns)
+        record = tokens_of(ctx.view).lookup(ctx.view.area(AREA_TOKENS), text, ctx.now_ns)
         if record is None:
             raise PermissionDenied("bad token")
         return _describe(ctx, record, text)
@@ -179,22 +179,22 @@ class TokenMethod(Engine):
         return _describe(ctx, _by_accessor(ctx, body.accessor), "")
 
     @operation("renew", update=Renew)
-    def renew(self, ctx: VaultContext, body: Renew) -> renewal.Answer:
+    def renew(self, ctx: VaultContext, body: Renew) -> renewal.Confirmation:
         """Renew a token."""
         if not body.token:
             raise InvalidRequest("missing token ID")
-        record = tokens_of(ctx.services).lookup(ctx.services.area(AREA_TOKENS), body.token, ctx.now_ns)
+        record = tokens_of(ctx.view).lookup(ctx.view.area(AREA_TOKENS), body.token, ctx.now_ns)
         if record is None:
             raise InvalidRequest("token not found")
         return renewal.renew(ctx, record, clean_value(body.token), body.increment)
 
     @operation("renew-self", update=RenewSelf)
-    def renew_self(self, ctx: VaultContext, body: RenewSelf) -> renewal.Answer:
+    def renew_self(self, ctx: VaultContext, body: RenewSelf) -> renewal.Confirmation:
         """Renew the client's own token."""
         return renewal.renew(ctx, _used(ctx), ctx.request.token, body.increment)
 
     @operation("renew-accessor", update=RenewAccessor)
-    def renew_accessor(self, ctx: VaultContext, body: RenewAccessor) -> renewal.Answer:
+    def renew_accessor(self, ctx: VaultContext, body: RenewAccessor) -> renewal.Confirmation:
         """Renew a token by its accessor."""
         return renewal.renew(ctx, _by_accessor(ctx, body.accessor), "", body.increment)
 
@@ -203,15 +203,15 @@ class TokenMethod(Engine):
         """Revoke a token and its children."""
         if not body.token:
             raise InvalidRequest("missing token ID")
-        record = tokens_of(ctx.services).find(ctx.services.area(AREA_TOKENS), body.token)
+        record = tokens_of(ctx.view).find(ctx.view.area(AREA_TOKENS), body.token)
         if record is not None:
-            revoke_token(ctx.services, _revocable(record))
+            revoke_token(ctx.view, _revocable(record))
         return Response()
 
     @operation("revoke-self", update=True)
     def revoke_self(self, ctx: VaultContext) -> Response:
         """Revoke the client's own token, and its children."""
-        revoke_token(ctx.services, _revocable(_used(ctx)))
+        revoke_token(ctx.view, _revocable(_used(ctx)))
         return Response()
 
     @operation("revoke-accessor", update=WhichAccessor)
@@ -219,10 +219,10 @@ class TokenMethod(Engine):
         """Revoke a token by its accessor, and its children."""
         if not body.accessor:
             raise InvalidRequest(_NO_ACCESSOR)
-        record = tokens_of(ctx.services).lookup_accessor(ctx.services.area(AREA_TOKENS), body.accessor, ctx.now_ns)
+        record = tokens_of(ctx.view).lookup_accessor(ctx.view.area(AREA_TOKENS), body.accessor, ctx.now_ns)
         if record is None:
             return Response(warnings=["No token found with this accessor"])
-        revoke_token(ctx.services, record)
+        revoke_token(ctx.view, record)
         return Response()
 
     @operation("revoke-orphan", update=Which, sudo=True)
@@ -231,16 +231,16 @@ class TokenMethod(Engine):
         if not body.token:
             raise InvalidRequest("missing token ID")
         # An expired token may still have children that are being removed: as orphans they would become valid again.
-        record = tokens_of(ctx.services).lookup(ctx.services.area(AREA_TOKENS), body.token, ctx.now_ns)
+        record = tokens_of(ctx.view).lookup(ctx.view.area(AREA_TOKENS), body.token, ctx.now_ns)
         if record is None:
             raise InvalidRequest("token to revoke not found")
-        release_token(ctx.services, _revocable(record))
+        release_token(ctx.view, _revocable(record))
         return Response()
 
     @operation("accessors", list=Page, sudo=True)
     def list_accessors(self, ctx: VaultContext, body: Page) -> Response | Later:
         """List the accessors of all tokens."""
-        storage = ctx.services.area(AREA_TOKENS)
+        storage = ctx.view.area(AREA_TOKENS)
         return list_selected(storage, ACCESSOR_DIRECTORIES, body, partial(is_listed_accessor, storage))
 
     @operation("tidy", update=True, writes=False)
@@ -289,7 +289,7 @@ def _used(ctx: VaultContext) -> TokenRecord:
 def _by_accessor(ctx: VaultContext, accessor: str) -> TokenRecord:
     if not accessor:
         raise InvalidRequest(_NO_ACCESSOR)
-    record = tokens_of(ctx.services).lookup_accessor(ctx.services.area(AREA_TOKENS), accessor, ctx.now_ns)
+    record = tokens_of(ctx.view).lookup_accessor(ctx.view.area(AREA_TOKENS), accessor, ctx.now_ns)
     if record is None:
         raise InvalidRequest("1 error occurred:\n\t* invalid accessor\n\n")
     return record
@@ -306,12 +306,12 @@ def _revocable(record: TokenRecord) -> TokenRecord:
 
 def _create_once_free(
     ctx: VaultContext, body: Create, *, is_orphan: bool, path: str, role: TokenRole | None = None
-) -> renewal.Answer:
+) -> renewal.Confirmation:
     """Create a token, after removing the remains of an earlier one with the same chosen id."""
-    if body.id and ctx.services.namespace.id:
+    if body.id and ctx.view.namespace.id:
         raise InvalidRequest("token IDs can only be manually specified in the root namespace")
     name = name_of(body.id) if body.id else ""
-    if not name or not is_clearing_token(ctx.services, name):
+    if not name or not is_clearing_token(ctx.view, name):
         return _create(ctx, body, is_orphan=is_orphan, path=path, role=role)
 
     async def wait() -> Step:
@@ -329,10 +329,10 @@ async def _is_left(ctx: VaultContext, name: str) -> bool:
 
     def clear(step: Context) -> Response:
         nonlocal is_left
-        services = cast("VaultContext", step).services  # see above
-        is_left = is_clearing_token(services, name)
+        view = cast("VaultContext", step).view  # see above
+        is_left = is_clearing_token(view, name)
         if is_left:
-            clear_token(services, name)
+            clear_token(view, name)
         return Response()
 
     await ctx.atomically(clear)
@@ -344,7 +344,7 @@ def _create(ctx: VaultContext, body: Create, *, is_orphan: bool, path: str, role
     _check_parent(parent)
     token_type = _check_fields(body, role)
     has_sudo = system_context.has_sudo(ctx)
-    is_from_above = parent.namespace_id != ctx.services.namespace.id
+    is_from_above = parent.namespace_id != ctx.view.namespace.id
     if is_from_above and not has_sudo:
         raise InvalidRequest("root or sudo privileges required to directly generate a token in a child namespace")
     _check_rights(body, role, has_sudo=has_sudo)
@@ -362,8 +362,8 @@ def _create(ctx: VaultContext, body: Create, *, is_orphan: bool, path: str, role
         else lifetime(said, ctx.mount, created_ns=ctx.now_ns, now_ns=ctx.now_ns)
     )
     parent_name = "" if is_orphan else parent.name
-    text, record = tokens_of(ctx.services).create(
-        ctx.services.area(AREA_TOKENS),
+    text, record = tokens_of(ctx.view).create(
+        ctx.view.area(AREA_TOKENS),
         now_ns=ctx.now_ns,
         policies=policies,
         path=path,
@@ -385,11 +385,11 @@ def _create(ctx: VaultContext, body: Create, *, is_orphan: bool, path: str, role
         text=body.id if token_type == SERVICE else "",
         is_direct=ctx.supports(Feature.DIRECT_TOKENS),
     )
-    register_token(ctx.services, record)
-    store = PolicyStore(ctx.services.area(AREA_POLICIES), ctx.now_ns)
+    register_token(ctx.view, record)
+    store = PolicyStore(ctx.view.area(AREA_POLICIES), ctx.now_ns)
     missing = [f'Policy "{name}" does not exist' for name in policies if not store.exists(name)]
     chosen = [_CHOSEN_ID] if body.id and token_type == SERVICE else []
-    rights = rights_of(ctx.services, record.entity_id)
+    rights = rights_of(ctx.view, record.entity_id)
     auth = auth_of(record, text, lived.ttl_seconds, rights)
     return Response(auth=auth, warnings=[*warnings, *lived.warnings, *chosen, *missing])
 
@@ -493,9 +493,9 @@ def _entity_id(ctx: VaultContext, body: Create, role: TokenRole | None, inherite
     """Return the new token's entity: that of the alias, or the parent's."""
     if role is None or not body.entity_alias:
         return inherited
-    identities = Identities(ctx.services.area(AREA_IDENTITY), ctx.random, ctx.now_ns)
+    identities = Identities(ctx.view.area(AREA_IDENTITY), ctx.random, ctx.now_ns)
     entity_id = identities.logged_in(ctx.mount.accessor, body.entity_alias.lower(), {}).id
-    if not rights_of(ctx.services, entity_id).is_good:
+    if not rights_of(ctx.view, entity_id).is_good:
         raise PermissionDenied("entity from given entity alias is disabled")
     return entity_id
 
@@ -572,10 +572,10 @@ def _describe(ctx: VaultContext, record: TokenRecord, text: str) -> Response:
         data["role"] = record.role
     if record.bound_cidrs:
         data["bound_cidrs"] = record.bound_cidrs
-    home = ctx.services.above(record.namespace_id)
+    owner = ctx.view.above(record.namespace_id)
     if record.namespace_id:
-        data["namespace_path"] = home.namespace.path
-    identity_policies = rights_of(home, record.entity_id).policies
+        data["namespace_path"] = owner.namespace.path
+    identity_policies = rights_of(owner, record.entity_id).policies
     if identity_policies:
         data["identity_policies"] = list(identity_policies)
         data["external_namespace_policies"] = {}  # Groups have no members from other namespaces.

@@ -1,6 +1,6 @@
 """The userpass auth method: log in with a name and a password.
 
-Passwords are stored as bcrypt hashes, and compared in a thread. A wrong password and an unknown name get the same answer
+Passwords are stored as bcrypt hashes, and compared in a thread. A wrong password and an unknown name get the same response
 after the same time. Names are lower case. Source: Vault's API page "Userpass auth method"; messages recorded from a real
 server.
 """
@@ -31,7 +31,7 @@ from conclave.sdk.listing import Page, list_names
 
 _NOBODYS_HASH: Final = "$2b$10$wZ1IWsW38Yja5hGYOx8gqeHwa15y6icPZlMGiXwFKICAjLBPSbjoi"
 """The hash for unknown users, so that their logins take as long as others."""
-_REFUSED: Final = "invalid username or password"
+_REJECTED: Final = "invalid username or password"
 _NO_PASSWORD: Final = "must provide either password or password_hash"  # noqa: S105  (a message)
 
 
@@ -109,7 +109,7 @@ class Userpass(Engine):
 
         def confirm(storage: Storage) -> None:
             if storage.get(_place(name), User) != user:  # deleted or changed during the comparison
-                raise InvalidCredentials(_REFUSED)
+                raise InvalidCredentials(_REJECTED)
 
         login = Login(name, name, user.parameters, {"username": name}, confirm=confirm)
         return Response(login=login)
@@ -177,7 +177,7 @@ def _verified(user: User | None, password: str) -> User:
     """Return the user if this is the password. It raises within the thread, whose queue counts failed logins."""
     fits = password_fits(password, _NOBODYS_HASH if user is None else user.password_hash)
     if user is None or not fits:
-        raise InvalidCredentials(_REFUSED)
+        raise InvalidCredentials(_REJECTED)
     return user
 
 

@@ -11,7 +11,7 @@ SECONDS_AT_ONCE: Final = 0.005
 """The duration of a step: the same as for a whole handler."""
 
 
-async def in_turns(items: Iterable[T], at_once: int) -> AsyncIterator[T]:
+async def cooperatively(items: Iterable[T], at_once: int) -> AsyncIterator[T]:
     """Yield items, with a turn for other requests after each step.
 
     Args:

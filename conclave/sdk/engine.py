@@ -10,7 +10,7 @@ sudo, OpenAPI and help are all derived from the declaration.
         def create_key(self, ctx: Context, name: str, body: CreateKey) -> Response: ...
 
 A local operation is an ordinary function. It runs on the event loop, for at most 5 ms, and is atomic: its changes through
-`ctx.storage` become one log entry, or are dropped if it raises. An operation that waits for other systems is a coroutine
+`ctx.storage` become one log entry, or are dropped if it raises. An operation that waits for external systems is a coroutine
 function. If only some requests take long (a batch of signatures), an ordinary function reads the necessary data, and returns
 a coroutine for those requests.
 
@@ -23,12 +23,12 @@ A coroutine changes state in atomic steps, and returns the last one:
         await create_in_database(user)
         return lambda step: keep(step, user)
 
-The answer of the last step is the answer of the request. It is wrapped if the client has asked for that, and recorded
-together with the changes of that step. So no client gets the answer of an earlier step, whatever happens to the leader.
+The response of the last step is the response of the request. It is wrapped if the client has asked for that, and recorded
+together with the changes of that step. So no client gets the response of an earlier step, whatever happens to the leader.
 
-An engine that creates something in another system (an account in a database) declares `calls_outside`, takes a
+An engine that creates something in an external system (an account in a database) declares `calls_outside`, takes a
 `MountContext`, and begins a lease before it creates anything. `end_lease` reverts that; the vault calls it when the lease
-ends, and also if no client got the answer.
+ends, and also if no client got the response.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ from conclave.sdk.messages import Request as Request  # noqa: PLC0414  (part of 
 from conclave.sdk.messages import WrapInfo as WrapInfo  # noqa: PLC0414  (part of the contract)
 
 CALL_SECONDS_MAX: Final = 10
-"""Time limit for an engine that calls other systems: slightly less than a standby waits for the leader."""
+"""Time limit for an engine that calls external systems: slightly less than a standby waits for the leader."""
 
 T = TypeVar("T")
 S = TypeVar("S", bound=Struct)
@@ -112,7 +112,7 @@ class Login(Struct, frozen=True):
     """Called in the step that creates the token: raises if the result of the login is no longer valid. A login that
     waits for a second factor ends if a record that this function reads is changed."""
     groups: Sequence[str] | None = None
-    """The user's groups in the other system; None counts as none. The entity becomes a member of the external groups with
+    """The user's groups in the external system; None counts as none. The entity becomes a member of the external groups with
     these aliases at the mount, and leaves that mount's other groups. Each renewal repeats this with the same names."""
     alias_metadata: Mapping[str, str] | None = None
     """The metadata of the entity's alias, instead of `metadata`, which can differ between logins."""
@@ -134,11 +134,11 @@ class IssuedToken(Struct, frozen=True):
 Ending: TypeAlias = "Awaitable[Step | None] | None"
 """The result of an engine's work without a request: an ordinary function returns None, a coroutine may return a last step."""
 Renewal: TypeAlias = "TokenParameters | Awaitable[TokenParameters | None] | None"
-"""The new settings of a token; None if the method cannot renew it. A method that asks another system returns a coroutine."""
+"""The new settings of a token, or a coroutine for them; None if the method cannot renew it."""
 
 
 class Response(Struct):
-    """An answer. Without `data` and `auth`, it only means success."""
+    """A response. Without `data` and `auth`, it only means success."""
 
     data: Any = None  # JSON data; msgspec.Raw contains JSON text to send unchanged
     auth: Auth | None = None
@@ -148,7 +148,7 @@ class Response(Struct):
     warnings: list[str] = []
     is_bare: bool = False  # the body consists of `data` only, without the envelope (sys/health, sys/init …)
     is_doubled: bool = False  # each key of `data` is repeated at the top level (sys/mounts …)
-    status: int = 0  # HTTP status; 0: 200, or 204 for an empty answer
+    status: int = 0  # HTTP status; 0: 200, or 204 for an empty response
     raw: bytes | None = None  # the complete body (a certificate, a revocation list), with its content type
     content_type: str = ""
     download: Download | None = None  # a streamed body; only for operations about one node
@@ -157,7 +157,7 @@ class Response(Struct):
 
 
 Later: TypeAlias = Coroutine[Any, Any, "Response"]
-"""The answer of a coroutine."""
+"""The response of a coroutine."""
 
 
 class MountInfo(Struct, frozen=True):
@@ -252,7 +252,7 @@ class Context(Protocol):
         """Return this many bytes from the system's random source."""
 
     def warn(self, text: str) -> None:
-        """Add a warning to the answer."""
+        """Add a warning to the response."""
 
     async def in_thread(self, work: Callable[[], T]) -> T:
         """Run a computation that takes longer than 5 ms (key generation, password hashing); only for coroutines.
@@ -265,13 +265,13 @@ class Context(Protocol):
         """
 
     async def atomically(self, step: Step) -> Response:
-        """Run one atomic step on the latest state, and return its answer after the commit.
+        """Run one atomic step on the latest state, and return its response after the commit.
 
         A coroutine must use this for all changes before its last step, because changes through its own `storage` are lost.
         The token is checked again, because it may have ended in the meantime. The last step is returned instead.
 
         Raises:
-            RequestError: the step refused, or this node has lost leadership after an earlier step was committed.
+            RequestError: the step rejected, or this node has lost leadership after an earlier step was committed.
         """
 
 
@@ -283,10 +283,10 @@ class Open(Protocol):
 
 
 class MountContext(Context, Protocol):
-    """The interface for engines beyond storage: leases, scheduled tasks, open resources, other systems.
+    """The interface for engines beyond storage: leases, scheduled tasks, open resources, external systems.
 
-    `target` is the engine's name for another system (a configured connection). If a target is unreachable, only its own work
-    waits.
+    `target` is the engine's name for an external system (a configured connection). If a target is unreachable, only its
+    own work waits.
     """
 
     @property
@@ -302,9 +302,9 @@ class MountContext(Context, Protocol):
         is_renewable: bool = True,
         target: str = "",
     ) -> Lease:
-        """Begin a lease before creating anything in another system; for coroutines.
+        """Begin a lease before creating anything in an external system; for coroutines.
 
-        It is committed when this returns. The request's answer must contain it (`Response.lease`); otherwise
+        It is committed when this returns. The request's response must contain it (`Response.lease`); otherwise
         `Engine.end_lease` reverts whatever may have been created.
 
         Args:
@@ -312,7 +312,7 @@ class MountContext(Context, Protocol):
             ttl_seconds: its lifetime; 0: the mount's default.
             max_ttl_seconds: its maximum age with renewals; 0: the mount's maximum.
             is_renewable: whether it can be renewed.
-            target: the other system, see above.
+            target: the external system, see above.
 
         Raises:
             InvalidRequest: the token ends with this request.
@@ -356,7 +356,7 @@ class MountContext(Context, Protocol):
         """
 
     async def call(self, work: Callable[[], T]) -> T:
-        """Run a blocking call to another system in a thread. It needs its own timeout, because threads cannot be stopped."""
+        """Run a blocking call to an external system in a thread. Threads cannot be stopped, so it needs a timeout."""
 
     def fill_identity(self, text: str, forbidden: str = "") -> str | None:
         """Return a text with its `{{identity.…}}` templates filled for the client's entity; None if one has no value.
@@ -430,7 +430,7 @@ def operation(
         sudo: whether the policy must also grant `sudo`.
         while_sealed: whether a sealed node answers it, too.
         is_local: whether it concerns the addressed node (seal, health), so that it is never forwarded.
-        body_bytes_max: the limit of the body's size. A standby refuses larger ones instead of forwarding them.
+        body_bytes_max: the limit of the body's size. A standby rejects larger ones instead of forwarding them.
 
     Raises:
         TypeError: the method does not match the declaration.
@@ -471,7 +471,7 @@ def operation(
 
 
 def _check(declared: Declaration, handler: Callable[..., Any]) -> None:
-    """Refuse a declaration that would fail at its first request."""
+    """Reject a declaration that would fail at its first request."""
     where = f"{handler.__qualname__}, {declared.operation.value} of {declared.pattern!r}"
     if inspect.iscoroutinefunction(handler):
         if not (declared.writes or declared.is_local or declared.while_sealed):
@@ -508,7 +508,7 @@ class Engine:
     """The names of writing handlers that a worker process may execute. They must have no effect outside their transaction,
     because they run a second time on the leader if a record that they have read changes before the commit."""
     calls_outside: ClassVar[bool] = False
-    """Whether it works with other systems. Its coroutines then have a time limit of `CALL_SECONDS_MAX`. If a mount with
+    """Whether it works with external systems. Its coroutines then have a time limit of `CALL_SECONDS_MAX`. If a mount with
     pending work in such a system is disabled, its records are kept until that is done."""
     has_roles: ClassVar[bool] = False
     """Whether its logins have roles, which quotas can name. It then implements `login_role` and sets `Login.role`."""
@@ -577,7 +577,7 @@ class Engine:
     def renewal(self, ctx: MountContext, token: IssuedToken) -> Renewal:
         """Decide, as an auth method, whether a token may be renewed, and return the role's present settings.
 
-        May be a coroutine function, to ask another system.
+        May be a coroutine function, to ask an external system.
 
         Raises:
             InvalidRequest: it may not; the message says why.
@@ -592,8 +592,8 @@ class Engine:
         which may return a last step; its changes share the entry that removes the lease.
 
         Raises:
-            Unavailable, OSError, TimeoutError: the other system is unreachable. Further work on the same target waits.
-            RequestError: it refused; operators see the message.
+            Unavailable, OSError, TimeoutError: the external system is unreachable. Further work on the same target waits.
+            RequestError: it rejected; operators see the message.
         """
         del ctx, lease
         return None

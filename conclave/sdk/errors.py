@@ -1,4 +1,4 @@
-"""The reasons for refusing a request, as exception types; only `api/protocol/envelope.py` knows their status codes.
+"""The reasons for rejecting a request, as exception types; only `api/protocol/envelope.py` knows their status codes.
 
 The client sees the message: it names the fault and the remedy, and never contains a secret, key or token. Credentials in
 quoted addresses and headers are removed here (`formats/redaction.py`).
@@ -16,8 +16,8 @@ class RequestError(Exception):
         messages: the texts for the client, one per error; may be empty (Vault's empty 404).
 
     Attributes:
-        headers: additional headers of the answer, by name.
-        data: fields that the answer and its audit record have beside the messages.
+        headers: additional headers of the response, by name.
+        data: fields that the response and its audit record have beside the messages.
     """
 
     headers: Mapping[str, str] = {}
@@ -119,20 +119,20 @@ class InternalError(RequestError):
 
 
 def permission_denied() -> PermissionDenied:
-    """Return the refusal by a policy, in the words that clients match."""
+    """Return the rejection by a policy, in the words that clients match."""
     return PermissionDenied("1 error occurred:\n\t* permission denied\n\n")
 
 
 def invalid_token() -> PermissionDenied:
-    """Return the refusal of a token that has ended or never existed; `vault agent` logs in again at these words."""
+    """Return the rejection of a token that has ended or never existed; `vault agent` logs in again at these words."""
     return PermissionDenied("2 errors occurred:\n\t* permission denied\n\t* invalid token\n\n")
 
 
 def unsupported_path() -> NotFound:
-    """Return the refusal of a path that the engine does not have."""
+    """Return the rejection of a path that the engine does not have."""
     return NotFound("1 error occurred:\n\t* unsupported path\n\n")
 
 
 def unsupported_operation() -> UnsupportedOperation:
-    """Return the refusal of an operation that the path does not support."""
+    """Return the rejection of an operation that the path does not support."""
     return UnsupportedOperation("1 error occurred:\n\t* unsupported operation\n\n")

@@ -50,8 +50,8 @@ def _listed(names: list[str]) -> Response:
 def list_names(
     storage: Storage, directory: str, page: Page, show: Callable[[list[str]], Response] = _listed
 ) -> Response | Later:
-    """Answer like `list_page`, for a directory of any size; `show` creates the answer from the sorted names."""
-    return _answer(_names(storage, directory, is_deep=False), page, show)
+    """Answer like `list_page`, for a directory of any size; `show` creates the response from the sorted names."""
+    return _respond(_names(storage, directory, is_deep=False), page, show)
 
 
 def list_selected(storage: Storage, directories: Iterable[str], page: Page, select: _Select) -> Response | Later:
@@ -70,7 +70,7 @@ def list_merged(
 ) -> Response | Later:
     """Answer like `list_names`, or with `is_deep` like `scan_names`, for directories that are read one after the other."""
     pieces = (names for directory in directories for names in _names(storage, directory, is_deep=is_deep))
-    return _answer(pieces, page, show or (_scanned if is_deep else _listed), select)
+    return _respond(pieces, page, show or (_scanned if is_deep else _listed), select)
 
 
 def all_paths(storage: Storage, directory: str) -> Iterator[str]:
@@ -83,7 +83,7 @@ def scan_names(
 ) -> Response | Later:
     """Return the paths of all records below a directory, relative to it; `show` as for `list_names`.
 
-    Without records, the answer is empty, as measured, instead of a refusal.
+    Without records, the response is empty, as measured, instead of a rejection.
     """
     return list_merged(storage, [directory], page, show, is_deep=True)
 
@@ -109,7 +109,7 @@ def _names(storage: Storage, directory: str, *, is_deep: bool) -> Iterator[list[
         yield names
 
 
-def _answer(
+def _respond(
     pieces: Iterator[list[str]], page: Page, show: Callable[[list[str]], Response], select: _Select = bool
 ) -> Response | Later:
     found: list[str] = []
@@ -118,11 +118,11 @@ def _answer(
         found += filter(select, names)
         looked_at += 1 + len(names)
         if looked_at >= PIECE_NAMES:
-            return _answer_later(pieces, found, page, show, select)
+            return _respond_later(pieces, found, page, show, select)
     return show(list(_paged(iter(sorted(found)), page)))
 
 
-async def _answer_later(
+async def _respond_later(
     pieces: Iterator[list[str]], found: list[str], page: Page, show: Callable[[list[str]], Response], select: _Select
 ) -> Response:
     runs = [sorted(found)]

@@ -1,4 +1,4 @@
-"""A request, and the parts of an answer. Engines import them from `engine.py`."""
+"""A request, and the parts of a response. Engines import them from `engine.py`."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator
 from enum import StrEnum
 from typing import Any, Final, Protocol
 
-from msgspec import UNSET, Struct, UnsetType
+from msgspec import UNSET, Struct, UnsetType, field
 
 ALL_HEADERS: Final = ":all"
 """In a set of header names, stands for every header; no real one has such a name."""
@@ -50,7 +50,8 @@ class Request(Struct, omit_defaults=True):
     forwarded_by: str = ""  # node id of the standby that received it from the client
     wrap_ttl_seconds: int = 0  # lifetime of the wrapping token; 0: no wrapping
     remote_port: int = 0
-    is_forwarding_refused: bool = False  # X-Vault-No-Request-Forwarding: redirect to the leader instead of forwarding
+    is_forwarding_rejected: bool = field(default=False, name="is_forwarding_refused")
+    """X-Vault-No-Request-Forwarding: redirect to the leader instead of forwarding. Nodes send the field's `name`."""
     is_for_leader: bool = False  # X-Vault-Forward: active-node: let the leader answer in any case
     upload: AsyncIterator[bytes] | None = None  # a streamed body; only for operations about one node
     headers: dict[str, AuditedHeader] = {}  # those in audit records, names in lower case
@@ -74,12 +75,12 @@ class Request(Struct, omit_defaults=True):
 
 
 class Lease(Struct, frozen=True):
-    """The lifetime of the secret in an answer."""
+    """The lifetime of the secret in a response."""
 
     lease_id: str
     duration_seconds: int
     renewable: bool
-    expires_ns: int = 0  # for the engine, which may pass it to the other system
+    expires_ns: int = 0  # for the engine, which may pass it to the external system
 
     def ending(self, expires_ns: int, now_ns: int) -> Lease:
         """Return this lease with an earlier expiry."""
@@ -105,14 +106,14 @@ class Auth(Struct, frozen=True, kw_only=True):
 
 
 class WrapInfo(Struct, frozen=True):
-    """The location of a wrapped answer, with the order and names of Vault's `wrap_info` block."""
+    """The location of a wrapped response, with the order and names of Vault's `wrap_info` block."""
 
     token: str
     accessor: str
     ttl: int
     creation_time: str
     creation_path: str
-    wrapped_accessor: str = ""  # shown only if the wrapped answer has an `auth` block
+    wrapped_accessor: str = ""  # shown only if the wrapped response has an `auth` block
 
 
 class Download(Protocol):

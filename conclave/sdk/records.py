@@ -7,7 +7,7 @@ import msgspec
 from msgspec import Struct
 
 from conclave.storage.barrier.tree import Directory
-from conclave.storage.errors import Misfit
+from conclave.storage.errors import UnsupportedFormat
 
 T = TypeVar("T")
 
@@ -15,7 +15,7 @@ _encode = msgspec.msgpack.Encoder().encode
 
 
 class _Decoders(dict[type, Callable[[bytes], Any]]):
-    """What decodes records of each type, made when it is needed first; it raises `Misfit`."""
+    """What decodes records of each type, made when it is needed first; it raises `UnsupportedFormat`."""
 
     def __missing__(self, as_type: type) -> Callable[[bytes], Any]:
         decoder = self[as_type] = _new_decoder(as_type)
@@ -81,6 +81,6 @@ def _new_decoder(as_type: type[T]) -> Callable[[bytes], T]:
         try:
             return decode(stored)
         except msgspec.ValidationError as error:
-            raise Misfit(f"a record is not a {as_type.__name__}: {error}") from error
+            raise UnsupportedFormat(f"a record is not a {as_type.__name__}: {error}") from error
 
     return decode_record

@@ -33,8 +33,8 @@ from conclave.config.display import sanitized
 from conclave.config.schema import InmemStorage, RaftStorage, ServerConfig
 from conclave.core.node.vault import Vault
 from conclave.core.request.pipeline import Pipeline
-from conclave.core.state.clock import WalkingClock
-from conclave.core.state.state_machine import WHAT_TO_DO_ABOUT_DAMAGE, Store
+from conclave.core.state.clock import SlewedClock
+from conclave.core.state.state_machine import WHAT_TO_DO_ABOUT_CORRUPTION, ReplicatedState
 from conclave.core.state.view import Limits
 from conclave.engines import REGISTRY as ENGINES
 from conclave.methods import REGISTRY as METHODS
@@ -50,19 +50,19 @@ from conclave.server.settings import (
     lockouts,
     node_info,
     node_settings,
-    private_folders,
+    private_directories,
     snapshot_schedule,
-    spool_folder,
+    spool_directory,
 )
 from conclave.server.sockets import (
-    allowances,
     join_targets,
     listener_settings,
     require_free_addresses,
+    unsafe_options,
 )
 from conclave.server.startup import StartFailed
-from conclave.storage.environment import LMDB_FILE, make_folder
-from conclave.storage.errors import StorageError, is_damage
+from conclave.storage.environment import LMDB_FILE, make_directory
+from conclave.storage.errors import StorageError, is_corruption
 from conclave.storage.state.memory import MemoryLog, MemoryState
 from conclave.storage.state.overlay import Overlay
 from conclave.storage.state.store import LmdbState, StateStore
@@ -76,7 +76,7 @@ from conclave.system.seals import load_seals
 from conclave.system.seals.service import SealFailed
 from conclave.telemetry import logs
 from conclave.telemetry.runtime import CollectorWatch
-from conclave.workers.pool.fork_server import Template
+from conclave.workers.pool.fork_server import ForkServer
 from conclave.workers.pool.supervisor import Pool
 
 log = logging.getLogger(__name__)
@@ -87,13 +87,13 @@ STOP_SECONDS_MAX: Final = 10.0
 """How long any one part may take to stop."""
 
 
-def recover_folder(folder: Path, *, is_dry: bool) -> int:
+def recover_directory(directory: Path, *, is_dry: bool) -> int:
     """Show what a stopped node's data holds, or make that node the only member; return the process's exit code."""
-    if not (folder / "state").is_dir():
-        print(f"Error recovering: {folder} holds no node's data", file=sys.stderr)  # noqa: T201  (there is no log)
+    if not (directory / "state").is_dir():
+        print(f"Error recovering: {directory} holds no node's data", file=sys.stderr)  # noqa: T201  (there is no log)
         return 1
     try:
-        log_store, state_store = open_storage(ServerConfig(storage=RaftStorage(path=str(folder)), listener=()))
+        log_store, state_store = open_storage(ServerConfig(storage=RaftStorage(path=str(directory)), listener=()))
         with contextlib.closing(log_store), contextlib.closing(state_store):
             print(recover_stores(log_store, state_store, is_dry=is_dry))  # noqa: T201  (as above)
     except (StartFailed, ClusterError, StorageError, ValueError) as error:
@@ -108,13 +108,13 @@ class Server:
     Args:
         config: what it is.
         where: its addresses.
-        template: forks its workers; None for a single process.
+        fork_server: forks its workers; None for a single process.
 
     Raises:
         StartFailed: its data cannot be opened, or a seal is misconfigured.
     """
 
-    def __init__(self, config: ServerConfig, where: Addresses, template: Template | None = None) -> None:
+    def __init__(self, config: ServerConfig, where: Addresses, fork_server: ForkServer | None = None) -> None:
         self.config = config
         self.where = where
         try:
@@ -123,13 +123,13 @@ class Server:
             raise StartFailed(str(error)) from error
         schedule = snapshot_schedule(config)
         if schedule is not None:
-            remove_unfinished(schedule.folder)  # first: its room may be what opening the data needs
+            remove_unfinished(schedule.directory)  # first: its room may be what opening the data needs
         self._log_store, self._state_store = open_storage(config)
         _use_peers_file(config, self._log_store, self._state_store)
         node_id = self._node_id = _node_id(config, self._log_store)
         overlay = Overlay(self._state_store)
-        clock = WalkingClock(time.time_ns, boot_ns, lambda: overlay.now_ns)
-        self.store = Store(overlay, wall_clock_ns=clock.now_ns, monotonic_seconds=time.monotonic)
+        clock = SlewedClock(time.time_ns, boot_ns, lambda: overlay.now_ns)
+        self.store = ReplicatedState(overlay, wall_clock_ns=clock.now_ns, monotonic_seconds=time.monotonic)
         self.node = Node(
             node_id=node_id,
             cluster_address=where.cluster,
@@ -149,13 +149,13 @@ class Server:
         )
         pipeline.lockouts = lockouts(config)
         self.vault = Vault(
-            self.store, self.node, self.node, self.node, pipeline, forbidden_folders=private_folders(config)
+            self.store, self.node, self.node, self.node, pipeline, forbidden_directories=private_directories(config)
         )
-        self.lifecycle = Lifecycle(self.vault, node_info(config, where, node_id), allowances(config), seals)
+        self.lifecycle = Lifecycle(self.vault, node_info(config, where, node_id), unsafe_options(config), seals)
         self.declared_audit = DeclaredAudit(self.vault, declared_devices(config), os.urandom)
         self.vault.on_active = _both(self.declared_audit.settle, self.vault.on_active)
         self.vault.on_state_replaced = _both(self.vault.on_state_replaced, self.declared_audit.settle)
-        self.system = System(self.lifecycle, sanitized(config, where), spool_folder(config), diagnostics(config))
+        self.system = System(self.lifecycle, sanitized(config, where), spool_directory(config), diagnostics(config))
         pipeline.install_system(self.system)
         self.scheduled_snapshots = ScheduledSnapshots(self.vault, self.system.snapshots, schedule) if schedule else None
         self.metrics = pipeline.metrics
@@ -165,16 +165,16 @@ class Server:
         self.system.watch_log = logs.watch
         self.listeners = Listeners(self.vault, listener_settings(config, node_id), self.metrics, self.vault.http_rules)
         self._pool: Pool | None = None
-        if template is not None:
+        if fork_server is not None:
             assert isinstance(self._state_store, LmdbState), "only LMDB can be shared"
-            self._pool = Pool(worker_count(config), template, self.vault, self.listeners, self._state_store)
+            self._pool = Pool(worker_count(config), fork_server, self.vault, self.listeners, self._state_store)
             self.node.on_lease = self._pool.feed.show_lease
 
     async def start(self) -> None:
         """Start every part; what cannot start stops those before it.
 
         Raises:
-            StartFailed: an address is in use, a certificate cannot be read, the data is damaged.
+            StartFailed: an address is in use, a certificate cannot be read, the data is corrupt.
         """
         try:
             check(declared_devices(self.config))
@@ -244,7 +244,7 @@ class Server:
 
         async def audit(config: ServerConfig) -> None:
             self.declared_audit.declare(declared_devices(config))
-            await self.vault.auditor.reopen()
+            await self.vault.audit_broker.reopen()
 
         async def settings(config: ServerConfig) -> None:
             self._use_settings(config)
@@ -259,7 +259,7 @@ class Server:
         pipeline.lockouts = lockouts(config)
         pipeline.caches.clear()  # plans hold the effective lifetimes of their mount
         self.vault.on_rules_changed()
-        self.lifecycle.allowances = allowances(config)
+        self.lifecycle.unsafe_options = unsafe_options(config)
         self.system.diagnostics = diagnostics(config)
         self.system.sanitized_config = sanitized(in_use(self.config, config), self.where)
 
@@ -271,30 +271,30 @@ def open_storage(config: ServerConfig) -> tuple[LogStore, StateStore]:
     """Open the log and the state of a node, creating what is missing.
 
     Raises:
-        StartFailed: they are damaged, open elsewhere, or the folder cannot be made.
+        StartFailed: they are corrupt, open elsewhere, or the directory cannot be made.
     """
     if isinstance(config.storage, InmemStorage):
         return MemoryLog(), MemoryState()
-    folder = Path(config.storage.path)
+    directory = Path(config.storage.path)
     try:
-        make_folder(folder)
-        # A folder from before there was the other format goes on in its own.
-        log_store = (LmdbLog if (folder / "log" / LMDB_FILE).exists() else FileLog)(folder / "log")
+        make_directory(directory)
+        # A directory from before there was the other format goes on in its own.
+        log_store = (LmdbLog if (directory / "log" / LMDB_FILE).exists() else FileLog)(directory / "log")
     except (OSError, StorageError) as error:
-        raise StartFailed(f"the log in {folder} cannot be opened: {error}{_advice(error)}") from error
+        raise StartFailed(f"the log in {directory} cannot be opened: {error}{_advice(error)}") from error
     try:
-        return log_store, LmdbState(folder / "state")
+        return log_store, LmdbState(directory / "state")
     except (OSError, StorageError) as error:
         log_store.close()
-        raise StartFailed(f"the state in {folder} cannot be opened: {error}{_advice(error)}") from error
+        raise StartFailed(f"the state in {directory} cannot be opened: {error}{_advice(error)}") from error
 
 
 def _advice(error: Exception) -> str:
-    return f"; {WHAT_TO_DO_ABOUT_DAMAGE}" if is_damage(error) else ""
+    return f"; {WHAT_TO_DO_ABOUT_CORRUPTION}" if is_corruption(error) else ""
 
 
 def _use_peers_file(config: ServerConfig, log_store: LogStore, state_store: StateStore) -> None:
-    """Make this node the only member if a peers.json in its data folder says so."""
+    """Make this node the only member if a peers.json in its data directory says so."""
     if not isinstance(config.storage, RaftStorage):
         return
     try:
@@ -314,7 +314,7 @@ def _node_id(config: ServerConfig, log_store: LogStore) -> str:
         return wanted or str(uuid.uuid4())
     known = decode_identity(stored).node_id
     if wanted and wanted != known:
-        raise StartFailed(f"the data folder belongs to node_id {known!r}, the configuration says {wanted!r}")
+        raise StartFailed(f"the data directory belongs to node_id {known!r}, the configuration says {wanted!r}")
     return known
 
 

@@ -17,7 +17,7 @@ from msgspec import Struct, structs
 from conclave.cluster.errors import ClusterError
 from conclave.core.audit.broker import DEVICES_MAX, KEY_BYTES, AuditDevice, AuditTable
 from conclave.core.audit.options import check_options
-from conclave.core.state.state_machine import Settlement
+from conclave.core.state.state_machine import ProposalResult
 from conclave.core.state.view import AREA_AUDIT
 from conclave.sdk.errors import InvalidRequest, RequestError
 from conclave.storage.errors import StorageError
@@ -37,29 +37,29 @@ class Changes(Struct, frozen=True):
     Attributes:
         removed: paths.
         put: new devices, which have no key yet, and changed ones with their present key.
-        refused: paths of blocks whose device was made through the API.
+        rejected: paths of blocks whose device was made through the API.
     """
 
     removed: tuple[str, ...] = ()
     put: tuple[AuditDevice, ...] = ()
-    refused: tuple[str, ...] = ()
+    rejected: tuple[str, ...] = ()
 
 
 def changes(present: Sequence[AuditDevice], declared: Sequence[AuditDevice]) -> Changes:
     """Return the changes from the present devices to the declared ones, which have no key."""
     by_path = {device.path: device for device in present}
     wanted = {device.path for device in declared}
-    put, refused = [], []
+    put, rejected = [], []
     for device in declared:
         before = by_path.get(device.path)
         if before is None:
             put.append(device)
         elif not before.is_declared:
-            refused.append(device.path)
+            rejected.append(device.path)
         elif structs.replace(before, key=b"") != device:
             put.append(structs.replace(device, key=before.key))
     removed = [device.path for device in present if device.is_declared and device.path not in wanted]
-    return Changes(tuple(removed), tuple(put), tuple(refused))
+    return Changes(tuple(removed), tuple(put), tuple(rejected))
 
 
 def check(declared: Sequence[AuditDevice]) -> None:
@@ -128,9 +128,9 @@ class DeclaredAudit:
         """Propose the changes, and use the new devices at once; return whether that succeeded."""
         vault = self._vault
         transaction = vault.store.writing()
-        table = AuditTable(vault.services(vault.serving_keys(), transaction).area(AREA_AUDIT))
+        table = AuditTable(vault.view(vault.serving_keys(), transaction).area(AREA_AUDIT))
         wanted = changes(table.all(), self._declared)
-        for path in wanted.refused:
+        for path in wanted.rejected:
             log.error(
                 "an audit block has the path of a device that was created through the API", extra={"device": path}
             )
@@ -149,12 +149,12 @@ class DeclaredAudit:
                 log.info("applied a declared audit device", extra={"device": device.path})
         devices = table.all()
         vault.store.commit(transaction, self._settled)
-        vault.auditor.use(devices)
+        vault.audit_broker.use(devices)
         vault.on_rules_changed()
         return True
 
-    def _settled(self, settlement: Settlement) -> None:
-        if settlement not in (Settlement.COMMITTED, Settlement.NOTHING):
+    def _settled(self, result: ProposalResult) -> None:
+        if result not in (ProposalResult.COMMITTED, ProposalResult.NOTHING):
             self._settle_later()
 
     def _settle_later(self) -> None:
@@ -167,9 +167,9 @@ class DeclaredAudit:
     def _compare(self) -> None:
         """Warn if this node would change the devices as the leader."""
         vault = self._vault
-        table = AuditTable(vault.services(vault.serving_keys(), vault.store.reading()).area(AREA_AUDIT))
+        table = AuditTable(vault.view(vault.serving_keys(), vault.store.reading()).area(AREA_AUDIT))
         wanted = changes(table.all(), self._declared)
-        paths = [*wanted.removed, *(device.path for device in wanted.put), *wanted.refused]
+        paths = [*wanted.removed, *(device.path for device in wanted.put), *wanted.rejected]
         if paths:
             log.warning(
                 "the audit blocks of this node differ from the devices in use; the leader's blocks apply",

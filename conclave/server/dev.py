@@ -38,7 +38,7 @@ class DevFailed(Exception):
 
 @contextlib.contextmanager
 def prepared(options: DevOptions) -> Iterator[DevOptions]:
-    """Create the certificates for development mode, if needed, and yield the options with their folder.
+    """Create the certificates for development mode, if needed, and yield the options with their directory.
 
     Raises:
         DevFailed: they cannot be created.
@@ -50,10 +50,10 @@ def prepared(options: DevOptions) -> Iterator[DevOptions]:
     names = options.tls_names if host in EVERYWHERE else (host, *options.tls_names)
     with contextlib.ExitStack() as stack:
         try:
-            folder = stack.enter_context(certificates(options.tls_folder, names))
+            directory = stack.enter_context(certificates(options.tls_directory, names))
         except (OSError, ValueError) as error:
             raise DevFailed(f"the certificates cannot be created: {error}") from error
-        yield options._replace(tls_folder=str(folder))
+        yield options._replace(tls_directory=str(directory))
 
 
 def dev_config(options: DevOptions) -> ServerConfig:
@@ -65,12 +65,12 @@ def dev_config(options: DevOptions) -> ServerConfig:
     port = options.listen_address.rpartition(":")[2]
     if not (port.isdecimal() and int(port) <= PORT_MAX):
         raise DevFailed(f"-dev-listen-address: {options.listen_address!r} is not an address like {DEV_LISTEN_ADDRESS}")
-    folder = Path(options.tls_folder)
+    directory = Path(options.tls_directory)
     listener = Listener(
         address=options.listen_address,
         tls_disable=not options.has_tls,
-        tls_cert_file=str(folder / CERTIFICATE_FILE) if options.has_tls else "",
-        tls_key_file=str(folder / KEY_FILE) if options.has_tls else "",
+        tls_cert_file=str(directory / CERTIFICATE_FILE) if options.has_tls else "",
+        tls_key_file=str(directory / KEY_FILE) if options.has_tls else "",
     )
     return ServerConfig(storage=InmemStorage(), listener=(listener,), unsafe_allow_api_audit_creation=True)
 
@@ -79,7 +79,7 @@ async def prepare(vault: Handler, options: DevOptions) -> DevVault:
     """Initialise and unseal a new node, and mount the usual engine.
 
     Raises:
-        DevFailed: one of the requests was refused.
+        DevFailed: one of the requests was rejected.
     """
     made = await _send(vault, "sys/init", {"secret_shares": 1, "secret_threshold": 1})
     key, token = made["keys_base64"][0], made["root_token"]
@@ -102,7 +102,7 @@ def store(made: DevVault, options: DevOptions, api_address: str) -> str:
     if options.stores_token:
         files[os.path.expanduser(f"~/{TOKEN_FILE}")] = made.root_token  # noqa: PTH111  (Path's raises for a user without a home)
     if options.cluster_file:
-        authority = str(Path(options.tls_folder) / AUTHORITY_FILE) if options.has_tls else ""
+        authority = str(Path(options.tls_directory) / AUTHORITY_FILE) if options.has_tls else ""
         cluster = {"nodes": [{"api_address": api_address}], "ca_cert_path": authority, "root_token": made.root_token}
         files[options.cluster_file] = msgspec.json.encode(cluster).decode()
     failed = []
@@ -123,7 +123,7 @@ def _write_private(file: str, content: str) -> None:
 
 def notice(made: DevVault, options: DevOptions, api_address: str) -> str:
     """Return the message for the start of development mode."""
-    authority = f"\n    export VAULT_CACERT='{Path(options.tls_folder) / AUTHORITY_FILE}'" if options.has_tls else ""
+    authority = f"\n    export VAULT_CACERT='{Path(options.tls_directory) / AUTHORITY_FILE}'" if options.has_tls else ""
     engine = f"A kv-v{options.kv_version} engine is mounted at secret/.\n" if options.kv_version else ""
     return f"""\
 WARNING: development mode. This node is unsealed and keeps everything in memory, and its root token is on your

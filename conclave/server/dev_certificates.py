@@ -27,11 +27,11 @@ _NAMES: Final = ("localhost", "127.0.0.1", "::1")
 
 
 @contextlib.contextmanager
-def certificates(folder: str, names: Sequence[str]) -> Iterator[Path]:
-    """Create the three files, and yield their folder.
+def certificates(directory: str, names: Sequence[str]) -> Iterator[Path]:
+    """Create the three files, and yield their directory.
 
     Args:
-        folder: their place; "" for a temporary folder that is removed at the end.
+        directory: their place; "" for a temporary directory that is removed at the end.
         names: additional host names and addresses for the certificate, besides the host name and loopback.
 
     Raises:
@@ -39,7 +39,7 @@ def certificates(folder: str, names: Sequence[str]) -> Iterator[Path]:
         ValueError: a name is invalid in a certificate.
     """
     with contextlib.ExitStack() as stack:
-        place = Path(folder or stack.enter_context(tempfile.TemporaryDirectory(prefix="conclave-dev-")))
+        place = Path(directory or stack.enter_context(tempfile.TemporaryDirectory(prefix="conclave-dev-")))
         place.mkdir(mode=0o700, parents=True, exist_ok=True)
         for name, content in _made((*_NAMES, socket.gethostname(), *names)).items():
             _write(place / name, content)

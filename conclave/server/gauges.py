@@ -10,8 +10,8 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
-from conclave.cluster.replica import Peer, Standing
-from conclave.core.leases.jobs import Errands
+from conclave.cluster.replica import NodeState, Peer
+from conclave.core.leases.jobs import Jobs
 from conclave.core.state.view import TABLE_EXPIRY, area_id
 from conclave.sdk.auth.provider_health import ProviderHealth
 from conclave.storage.errors import StorageError
@@ -42,10 +42,10 @@ class Measuring:
     def __init__(self, vault: "Vault", metrics: Metrics) -> None:
         self._vault = vault
         self._metrics = metrics
-        vault.auditor.metrics = metrics
+        vault.audit_broker.metrics = metrics
         vault.background.on_expired = metrics.lease_expiration.add
         vault.store.on_committed = self._committed
-        vault.store.on_standing = self._counting(vault.store.on_standing)
+        vault.store.on_node_state = self._counting(vault.store.on_node_state)
         self._follow_consensus()
         self._follow_records()
         self._follow_providers()
@@ -88,7 +88,7 @@ class Measuring:
 
     def _follow_providers(self) -> None:
         def by_mount(read: Callable[[ProviderHealth], float]) -> Callable[[], dict[str, float]]:
-            return lambda: {each.mount_path: read(each) for each in self._vault.errands.resources(ProviderHealth)}
+            return lambda: {each.mount_path: read(each) for each in self._vault.jobs.resources(ProviderHealth)}
 
         self._metrics.provider_healthy.follow(by_mount(lambda health: health.is_healthy))
         self._metrics.provider_failures.follow(by_mount(lambda health: health.failures))
@@ -102,13 +102,13 @@ class Measuring:
         self._metrics.raft_apply.add()
         self._metrics.raft_commit_time.observe(milliseconds)
 
-    def _counting(self, changed: Callable[[Standing, int], None]) -> Callable[[Standing, int], None]:
-        counters = {Standing.LEADER: self._metrics.raft_leader, Standing.FOLLOWER: self._metrics.raft_follower}
+    def _counting(self, changed: Callable[[NodeState, int], None]) -> Callable[[NodeState, int], None]:
+        counters = {NodeState.LEADER: self._metrics.raft_leader, NodeState.FOLLOWER: self._metrics.raft_follower}
 
-        def count(standing: Standing, term: int) -> None:
-            if standing in counters:
-                counters[standing].add()
-            changed(standing, term)
+        def count(node_state: NodeState, term: int) -> None:
+            if node_state in counters:
+                counters[node_state].add()
+            changed(node_state, term)
 
         return count
 
@@ -141,8 +141,8 @@ class Measuring:
         if keys is None:
             return
         try:
-            errands = Errands(self._vault.services(keys, self._vault.store.reading()))
-            self._metrics.num_irrevocable_leases.set(errands.count_failing(IRREVOCABLE_MAX))
+            jobs = Jobs(self._vault.view(keys, self._vault.store.reading()))
+            self._metrics.num_irrevocable_leases.set(jobs.count_failing(IRREVOCABLE_MAX))
         except StorageError as error:
             self._vault.failure(error)
 

@@ -37,7 +37,7 @@ from conclave.telemetry.metrics import Metrics
 from conclave.telemetry.runtime import settle_memory, share_interpreter
 from conclave.telemetry.stack_dumps import log_stacks
 from conclave.telemetry.systemd import Notifier
-from conclave.workers.pool.fork_server import Template
+from conclave.workers.pool.fork_server import ForkServer
 
 log = logging.getLogger(__name__)
 
@@ -54,17 +54,17 @@ def serve(options: Options, signals: Signals) -> int:
             loaded = _configuration(options)
             share_interpreter()
             resource.setrlimit(resource.RLIMIT_CORE, (0, 0))  # a core dump would hold the keys
-            template = _template(stack) if worker_count(loaded.config) > 1 else None
-            uvloop.run(run(loaded, options, signals, template))
+            fork_server = _fork_server(stack) if worker_count(loaded.config) > 1 else None
+            uvloop.run(run(loaded, options, signals, fork_server))
     except (ConfigError, StartFailed, DevFailed) as error:
         print(f"Error starting the server: {error}", file=sys.stderr)  # noqa: T201  (before there is a log)
         return 1
     return 0
 
 
-def _template(stack: contextlib.ExitStack) -> Template:
+def _fork_server(stack: contextlib.ExitStack) -> ForkServer:
     try:
-        return stack.enter_context(contextlib.closing(Template()))
+        return stack.enter_context(contextlib.closing(ForkServer()))
     except OSError as error:
         raise StartFailed(f"workers cannot be started: {error.strerror}; set workers = 1") from error
 
@@ -81,7 +81,7 @@ def _configuration(options: Options) -> Loaded:
     return load([Path(path) for path in options.config_paths], environment, base)
 
 
-async def run(loaded: Loaded, options: Options, signals: Signals, template: Template | None = None) -> None:
+async def run(loaded: Loaded, options: Options, signals: Signals, fork_server: ForkServer | None = None) -> None:
     """Start a node, serve until SIGTERM or SIGINT, and stop it.
 
     Raises:
@@ -103,12 +103,12 @@ async def run(loaded: Loaded, options: Options, signals: Signals, template: Temp
     commit = {} if found is None else {"Commit": f"{found.commit}, {found.date}"}
     process = {"Version": version, "Python": platform.python_version(), "Workers": str(worker_count(config))}
     show(banner(config, where, process | commit))
-    if template is None and config.workers not in ("1", "auto"):
+    if fork_server is None and config.workers not in ("1", "auto"):
         log.warning("configuration", extra={"problem": 'several workers need storage "raft"; this node has one'})
     for warning in loaded.warnings:
         log.warning("configuration", extra={"problem": warning})
     interpreter.warn_if_unoptimised()
-    server = Server(config, where, template)
+    server = Server(config, where, fork_server)
     manager = Notifier(os.environ, lambda: server.lifecycle.condition)
     with _pid_file(config.pid_file):
         await server.start()

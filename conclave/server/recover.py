@@ -4,7 +4,7 @@ Two ways in, both ending in `cluster.recovery`, which says what happens and why 
 
 * `conclave operator raft recover -path=DATA` shows what this survivor holds and what would be lost, and with `-apply` makes
   it the only member.
-* A `peers.json` in the data folder, as Vault takes it, does the same when the node starts, and is renamed after that. It
+* A `peers.json` in the data directory, as Vault takes it, does the same when the node starts, and is renamed after that. It
   may name this node alone: several survivors that each go on from their own log would not have the same past.
 """
 
@@ -15,14 +15,14 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
-from conclave.cluster.errors import RecoveryRefused
+from conclave.cluster.errors import RecoveryRejected
 from conclave.cluster.membership.recovery import Survivor, examine, recover
 from conclave.storage.state.overlay import Overlay
 from conclave.storage.state.store import StateStore
 from conclave.storage.wal.store import LogStore
 
 PEERS_FILES: Final = ("peers.json", "raft/peers.json")
-"""Where in the data folder that file may lie; the second is Vault's place."""
+"""Where in the data directory that file may lie; the second is Vault's place."""
 USED_SUFFIX: Final = ".used"
 SHOWN_COLUMNS: Final = 118
 """How long a line may be: as long as those of the advice below it."""
@@ -32,10 +32,10 @@ Nothing has been changed. If a majority of these members is gone for good:
 1. Stop all nodes that are left, and run this command on each of them.
 2. Choose the node with the highest last term and, among those, the highest last index.
 3. Run the command with -apply on that node only. Start and unseal it.
-4. Wipe the data folders of all others, and let them join again.
+4. Wipe the data directories of all others, and let them join again.
 """
 DONE: Final = """
-This node is the only member now. Start and unseal it. Wipe the data folders of all others, and let them join again.
+This node is the only member now. Start and unseal it. Wipe the data directories of all others, and let them join again.
 """
 
 
@@ -51,9 +51,9 @@ def recover_stores(log: LogStore, state: StateStore, *, is_dry: bool) -> str:
     """Make this survivor the only member, or only look; return what to tell its operator.
 
     Raises:
-        RecoveryRefused: it can be no survivor.
-        StorageError: its data is damaged, or could not be written.
-        ValueError: its records are damaged, or a newer version wrote them.
+        RecoveryRejected: it can be no survivor.
+        StorageError: its data is corrupt, or could not be written.
+        ValueError: its records are corrupt, or a newer version wrote them.
     """
     overlay = Overlay(state)
     survivor = examine(log, overlay)
@@ -63,26 +63,26 @@ def recover_stores(log: LogStore, state: StateStore, *, is_dry: bool) -> str:
     return describe(survivor) + DONE
 
 
-def use_peers_file(folder: Path, log: LogStore, state: StateStore) -> bool:
-    """Do what a peers.json in the data folder asks for, and rename it; return whether there was one.
+def use_peers_file(directory: Path, log: LogStore, state: StateStore) -> bool:
+    """Do what a peers.json in the data directory asks for, and rename it; return whether there was one.
 
     Raises:
-        RecoveryRefused: it asks for something that is not done; the text says what to do instead.
+        RecoveryRejected: it asks for something that is not done; the text says what to do instead.
         OSError: it cannot be read or renamed.
         StorageError, ValueError: as for `recover_stores`.
     """
-    file = next((folder / name for name in PEERS_FILES if (folder / name).is_file()), None)
+    file = next((directory / name for name in PEERS_FILES if (directory / name).is_file()), None)
     if file is None:
         return False
     try:
         peers = msgspec.json.decode(file.read_bytes(), type=list[_Peer])
     except msgspec.DecodeError as error:
-        raise RecoveryRefused(f"{file} is no list of peers: {error}") from error
+        raise RecoveryRejected(f"{file} is no list of peers: {error}") from error
     overlay = Overlay(state)
     survivor = examine(log, overlay)
     node_id = survivor.identity.node_id
     if [peer.id for peer in peers if not peer.non_voter] != [node_id] or len(peers) != 1:
-        raise RecoveryRefused(
+        raise RecoveryRejected(
             f"{file} must name this node ({node_id!r}) alone, as a voter: several survivors would go on from different "
             "logs; recover the one with the highest last term and index, and let the others join again"
         )
@@ -125,7 +125,7 @@ def foretell(survivor: Survivor) -> str:
     rows = [
         (
             "Removed",
-            f"{removed}; the cluster refuses them afterwards" if removed else "nobody: this node is the only member",
+            f"{removed}; the cluster rejects them afterwards" if removed else "nobody: this node is the only member",
         ),
         ("Kept", f"everything up to index {commit}"),
         (

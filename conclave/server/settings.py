@@ -17,13 +17,13 @@ from conclave.system.lifecycle import NodeInfo
 from conclave.system.routes.inspection import Diagnostics
 
 
-def private_folders(config: ServerConfig) -> tuple[Path, ...]:
-    """Return the folders of this node's own data, where requests must not place audit logs."""
+def private_directories(config: ServerConfig) -> tuple[Path, ...]:
+    """Return the directories of this node's own data, where requests must not place audit logs."""
     return (Path(config.storage.path).resolve(),) if isinstance(config.storage, RaftStorage) else ()
 
 
-def spool_folder(config: ServerConfig) -> Path | None:
-    """Return the folder for uploaded snapshots, on the disk that also has space for the state."""
+def spool_directory(config: ServerConfig) -> Path | None:
+    """Return the directory for uploaded snapshots, on the disk that also has space for the state."""
     return Path(config.storage.path) if isinstance(config.storage, RaftStorage) else None
 
 

@@ -31,7 +31,7 @@ from conclave.formats.text import read_file
 from conclave.server.startup import StartFailed
 from conclave.system import redaction
 from conclave.system.join.requests import JoinTarget
-from conclave.system.lifecycle import Allowances
+from conclave.system.lifecycle import UnsafeOptions
 
 
 def listener_settings(config: ServerConfig, node_id: str = "") -> list[ListenerSettings]:
@@ -119,7 +119,7 @@ def _response_headers(
 
 def _rules(listener: Listener | UnixListener, config: ServerConfig) -> Rules:
     """Return a listener's restrictions; ceremonies without a token need another listener that allows them."""
-    allowed, enabled = allowances(config), config.enable_unauthenticated_access
+    allowed, enabled = unsafe_options(config), config.enable_unauthenticated_access
     closed = []
     if allowed.unauthed_rekey and not is_open("rekey", listener, enabled):
         closed.append(REKEY_PREFIX)
@@ -137,10 +137,10 @@ def _rules(listener: Listener | UnixListener, config: ServerConfig) -> Rules:
     )
 
 
-def allowances(config: ServerConfig) -> Allowances:
+def unsafe_options(config: ServerConfig) -> UnsafeOptions:
     """Return the operations that any listener allows; the others require a token individually (`_rules`)."""
     enabled = config.enable_unauthenticated_access
-    return Allowances(
+    return UnsafeOptions(
         unauthed_rekey=any(is_open("rekey", each, enabled) for each in config.listener),
         unauthed_root_generation=any(is_open("generate-root", each, enabled) for each in config.listener),
         audit_creation=config.unsafe_allow_api_audit_creation,

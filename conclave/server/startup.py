@@ -44,7 +44,7 @@ class DevOptions(NamedTuple):
         stores_token: write the root token to the file that the command line reads.
         kv_version: of the engine at secret/; 0 for none.
         has_tls: serve HTTPS, with generated certificates.
-        tls_folder: folder for these; "" for a temporary one.
+        tls_directory: directory for these; "" for a temporary one.
         tls_names: additional host names and addresses in the certificate.
         cluster_file: file for the address and the root token as JSON; "" for none.
     """
@@ -54,7 +54,7 @@ class DevOptions(NamedTuple):
     stores_token: bool = True
     kv_version: int = 2
     has_tls: bool = False
-    tls_folder: str = ""
+    tls_directory: str = ""
     tls_names: tuple[str, ...] = ()
     cluster_file: str = ""
 
@@ -63,7 +63,7 @@ class Options(NamedTuple):
     """The command-line options of a server; "" or None leaves a setting to the configuration.
 
     Attributes:
-        config_paths: files or folders.
+        config_paths: files or directories.
         dev: development mode, which needs no configuration.
     """
 

@@ -11,7 +11,7 @@ from typing import Any, Final
 import msgspec
 
 from conclave.cluster.replica import AutopilotRules
-from conclave.core.state.view import AREA_CLUSTER, Services
+from conclave.core.state.view import AREA_CLUSTER, StateView
 from conclave.sdk.errors import InvalidRequest
 
 MIN_QUORUM_MIN: Final = 3
@@ -22,24 +22,24 @@ DEAD_SECONDS_MIN: Final = 60
 _RULES: Final = "autopilot"
 
 
-def read_rules(services: Services) -> AutopilotRules:
+def read_rules(view: StateView) -> AutopilotRules:
     """Return the current rules."""
-    return services.area(AREA_CLUSTER).get(_RULES, AutopilotRules) or AutopilotRules()
+    return view.area(AREA_CLUSTER).get(_RULES, AutopilotRules) or AutopilotRules()
 
 
-def change_rules(services: Services, changes: dict[str, Any]) -> None:
+def change_rules(view: StateView, changes: dict[str, Any]) -> None:
     """Replace some of the rules.
 
     Args:
-        services: of a writing transaction.
+        view: of a writing transaction.
         changes: fields of `AutopilotRules` and their new values.
 
     Raises:
         InvalidRequest: the resulting rules contradict each other.
     """
-    rules = msgspec.structs.replace(read_rules(services), **changes)
+    rules = msgspec.structs.replace(read_rules(view), **changes)
     _check(rules)
-    services.area(AREA_CLUSTER).put(_RULES, rules)
+    view.area(AREA_CLUSTER).put(_RULES, rules)
 
 
 def _check(rules: AutopilotRules) -> None:

@@ -21,8 +21,8 @@ from typing import Any, Final
 from msgspec import Struct, structs
 
 import conclave
-from conclave.cluster.errors import ClusterError, JoinRefused, NoQuorum, NotAlone, NotLeader
-from conclave.cluster.replica import AutopilotRules, JoinTicket, Standing
+from conclave.cluster.errors import ClusterError, JoinRejected, NoQuorum, NotAlone, NotLeader
+from conclave.cluster.replica import AutopilotRules, JoinTicket, NodeState
 from conclave.core.node.vault import REMOVED, Vault
 from conclave.core.policy.policies import PolicyStore
 from conclave.core.routing.mounts import MountTable
@@ -30,8 +30,8 @@ from conclave.core.seal import unsealing
 from conclave.core.seal.rotation import rotate
 from conclave.core.seal.unseal_public_key import present_lock
 from conclave.core.seal.unsealing import JOIN_KEY
-from conclave.core.state.state_machine import RESTORING, Settlement, settlement_of
-from conclave.core.state.view import AREA_CLUSTER, AREA_MOUNTS, AREA_POLICIES, Services, area_id
+from conclave.core.state.state_machine import RESTORING, ProposalResult, result_of
+from conclave.core.state.view import AREA_CLUSTER, AREA_MOUNTS, AREA_POLICIES, StateView, area_id
 from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, Unavailable
 from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.keyring import KEY_BYTES, Keyring, wrap_keyring
@@ -46,7 +46,7 @@ from conclave.storage.barrier.seal import (
 )
 from conclave.storage.errors import InvalidSealConfig, StorageError
 from conclave.system.autopilot import read_rules
-from conclave.system.join.discovery import Finder
+from conclave.system.join.discovery import PeerFinder
 from conclave.system.join.joiner import Joiner
 from conclave.system.join.requests import JoinTarget
 from conclave.system.seals.choice import Seals
@@ -62,7 +62,7 @@ from conclave.system.unseal.migration import Resealing, new_seal, put_seal
 from conclave.system.unseal.opening import Opening
 from conclave.system.unseal.pgp_keys import encrypt_shares, encrypt_token
 from conclave.system.unseal.recovery_keys import Recovery
-from conclave.system.unseal.root_key_rotation import Succession
+from conclave.system.unseal.root_key_rotation import RootKeyRotation
 from conclave.system.unseal.unsealer import Unsealer
 
 log = logging.getLogger(__name__)
@@ -127,7 +127,7 @@ class NodeInfo(Struct, frozen=True):
     commit_date: str = conclave.BUILD_DATE  # of the program
 
 
-class Allowances(Struct, frozen=True):
+class UnsafeOptions(Struct, frozen=True):
     """Operations that a node's configuration allows, although they can be dangerous."""
 
     unauthed_rekey: bool = False  # new shares without a token
@@ -148,7 +148,7 @@ class Lifecycle:
     Args:
         vault: persists through all states.
         node: this node's data for clients and peers.
-        allowances: the additional operations that the configuration allows.
+        unsafe_options: the additional operations that the configuration allows.
         seals: the automatic seals of the configuration.
     """
 
@@ -156,30 +156,32 @@ class Lifecycle:
         self,
         vault: Vault,
         node: NodeInfo,
-        allowances: Allowances | None = None,
+        unsafe_options: UnsafeOptions | None = None,
         seals: Seals | None = None,
     ) -> None:
         self.vault = vault
         self.node = node
         self.autopilot = AutopilotRules()
         self._unsubscribe_rules: Callable[[], None] = lambda: None
-        self.allowances = allowances or Allowances()
+        self.unsafe_options = unsafe_options or UnsafeOptions()
         self.seals = seals or Seals()
         self.rekey = Rekey()
         self.recovery_rekey = Rekey()
         self.root_generation = RootGeneration()
         self._joiner = Joiner(node.node_id, vault.membership, self._may_join, vault.spawn, self.seals.type)
-        self._finder = Finder(vault.membership, vault.spawn)
-        self.succession = Succession(vault, node.node_id)
-        self._opening = Opening(vault, self.succession.stop_following)
-        self.resealing = Resealing(vault, self.seals, self.succession, self._cancel_ceremonies, self._is_own_cluster)
+        self._finder = PeerFinder(vault.membership, vault.spawn)
+        self.root_key_rotation = RootKeyRotation(vault, node.node_id)
+        self._opening = Opening(vault, self.root_key_rotation.stop_following)
+        self.resealing = Resealing(
+            vault, self.seals, self.root_key_rotation, self._cancel_ceremonies, self._is_own_cluster
+        )
         self._unsealer = Unsealer(vault, self.seals, self._joiner, self._opening, self.resealing)
-        self._joiner.on_met = self._unsealer.automatic.wake
-        vault.on_unknown_keyring = self.succession.follow
+        self._joiner.on_contacted = self._unsealer.automatic.wake
+        vault.on_unknown_keyring = self.root_key_rotation.follow
         self._is_initializing = False
         self._authorizing: asyncio.Task[None] | None = None
         vault.on_sealed_changed = self._sealed_changed
-        vault.store.on_damage = self.announce
+        vault.store.on_corruption = self.announce
         vault.membership.lend_authority(self._authority_key)
         vault.on_state_replaced = self._state_replaced
         vault.on_active = self._became_active
@@ -189,31 +191,31 @@ class Lifecycle:
     def start(self) -> None:
         """Start the background work of automatic seals; it ends with the vault."""
         self.vault.spawn(self._unsealer.automatic.run())
-        self.vault.spawn(self.resealing.upkeep.run())
+        self.vault.spawn(self.resealing.housekeeping.run())
         for service in filter(None, (self.seals.current, self.seals.disabled)):
             self.vault.spawn(service.maintain())
 
     @property
-    def allowances(self) -> Allowances:
+    def unsafe_options(self) -> UnsafeOptions:
         """The additional operations that the configuration allows."""
-        return self._allowances
+        return self._unsafe_options
 
-    @allowances.setter
-    def allowances(self, allowances: Allowances) -> None:
-        self._allowances = allowances
-        self.vault.pipeline.open_paths = allowances.open_paths
+    @unsafe_options.setter
+    def unsafe_options(self, unsafe_options: UnsafeOptions) -> None:
+        self._unsafe_options = unsafe_options
+        self.vault.pipeline.open_paths = unsafe_options.open_paths
 
     # -- the state of this node --
 
     @property
     def is_initialized(self) -> bool:
         """Whether this node belongs to a cluster or is about to join one."""
-        return self.vault.replica.standing is not Standing.DETACHED or self._joiner.met is not None
+        return self.vault.replica.node_state is not NodeState.DETACHED or self._joiner.met is not None
 
     @property
     def condition(self) -> str:
         """The condition of this node, for `sys/health`."""
-        if self.vault.replica.standing is Standing.REMOVED:
+        if self.vault.replica.node_state is NodeState.REMOVED:
             return "removed"
         if not self.is_initialized:
             return "uninitialized"
@@ -234,8 +236,8 @@ class Lifecycle:
 
     def cluster_info(self) -> ClusterInfo | None:
         """Return the cluster's name and id; None while this node is sealed."""
-        services = self._reading()
-        return None if services is None else services.area(AREA_CLUSTER).recall(_INFO, ClusterInfo)
+        view = self._reading()
+        return None if view is None else view.area(AREA_CLUSTER).recall(_INFO, ClusterInfo)
 
     def _is_own_cluster(self, cluster_id: str) -> bool:
         info = self.cluster_info()
@@ -275,15 +277,15 @@ class Lifecycle:
             api_address=self.node.api_address,
             version=self.node.version,
             hostname=self.node.hostname,
-            is_damaged=self.vault.store.is_in_need,
+            is_corrupt=self.vault.store.is_in_need,
         )
 
-    def _reading(self) -> Services | None:
+    def _reading(self) -> StateView | None:
         keys = self.vault.keys
         if keys is None:
             return None
         store = self.vault.store
-        return self.vault.pipeline.services(store.reading(), keys.barrier, store.now_ns())
+        return self.vault.pipeline.view(store.reading(), keys.barrier, store.now_ns())
 
     # -- founding --
 
@@ -343,15 +345,15 @@ class Lifecycle:
         keyring = Keyring.generate(store.now_ns())
         transaction = store.writing()
         transaction.put(KEYRING_KEY, wrap_keyring(root_key, keyring))
-        services = self.vault.pipeline.services(transaction, Barrier(keyring), store.now_ns())
-        cluster = services.area(AREA_CLUSTER)
+        view = self.vault.pipeline.view(transaction, Barrier(keyring), store.now_ns())
+        cluster = view.area(AREA_CLUSTER)
         cluster.put(_INFO, ClusterInfo(self.node.cluster_name or f"vault-cluster-{os.urandom(4).hex()}", cluster_id))
         cluster.put(AUTHORITY_KEY, secrets["authority_key"])
-        put_seal(services, config, unseal_key, root_key)
-        MountTable(services.area(AREA_MOUNTS)).create_defaults(services.random, services.now_ns)
-        PolicyStore(services.area(AREA_POLICIES)).create_defaults(services.now_ns)
-        create_root_token(services, root_token)
-        if await settlement_of(lambda done: store.commit(transaction, done)) is not Settlement.COMMITTED:
+        put_seal(view, config, unseal_key, root_key)
+        MountTable(view.area(AREA_MOUNTS)).create_defaults(view.random, view.now_ns)
+        PolicyStore(view.area(AREA_POLICIES)).create_defaults(view.now_ns)
+        create_root_token(view, root_token)
+        if await result_of(lambda done: store.commit(transaction, done)) is not ProposalResult.COMMITTED:
             raise InternalError("the first records could not be committed; wipe the data directory and try again")
         await store.flush_up_to(store.overlay.applied_index)
 
@@ -374,7 +376,7 @@ class Lifecycle:
         """
         if not self.is_initialized:
             raise InvalidRequest(NOT_INITIALIZED)
-        if self.vault.replica.standing is Standing.REMOVED:
+        if self.vault.replica.node_state is NodeState.REMOVED:
             raise Unavailable(REMOVED)
         await self._unsealer.enter(key, is_migration=is_migration)
 
@@ -410,11 +412,11 @@ class Lifecycle:
 
     def _use_rules(self) -> None:
         """Apply the stored rules of autopilot."""
-        services = self._reading()
-        if services is None:
+        view = self._reading()
+        if view is None:
             return
         try:
-            rules = read_rules(services)
+            rules = read_rules(view)
         except StorageError as error:  # called by the feed, which must not be blocked; the old rules remain
             self.vault.failure(error)
             return
@@ -423,11 +425,11 @@ class Lifecycle:
             self.vault.membership.judge_by(rules)
 
     def _authority_key(self) -> bytes | None:
-        services = self._reading()
-        return None if services is None else services.area(AREA_CLUSTER).get(AUTHORITY_KEY)
+        view = self._reading()
+        return None if view is None else view.area(AREA_CLUSTER).get(AUTHORITY_KEY)
 
     def _became_active(self) -> None:
-        self.resealing.upkeep.wake()
+        self.resealing.housekeeping.wake()
         if self._authorizing is not None:
             self._authorizing.cancel()
         self._authorizing = self.vault.spawn(self._keep_authority())
@@ -460,28 +462,28 @@ class Lifecycle:
         if own == stored:
             return True
         keys, transaction = vault.serving_keys(), vault.store.writing()
-        services = vault.services(keys, transaction)
-        services.area(AREA_CLUSTER).put(AUTHORITY_KEY, own)
-        rotate(services, keys)
-        return await settlement_of(lambda done: vault.store.commit(transaction, done)) is Settlement.COMMITTED
+        view = vault.view(keys, transaction)
+        view.area(AREA_CLUSTER).put(AUTHORITY_KEY, own)
+        rotate(view, keys)
+        return await result_of(lambda done: vault.store.commit(transaction, done)) is ProposalResult.COMMITTED
 
     # -- ceremonies --
 
-    def lock_root_key(self, services: Services, root_key: bytes) -> None:
-        """Replace the root key, and keep the unseal key (a `succession.RootKeyWriter`).
+    def lock_root_key(self, view: StateView, root_key: bytes) -> None:
+        """Replace the root key, and keep the unseal key (a `root_key_rotation.RootKeyWriter`).
 
         Raises:
             InvalidRequest: the present key shares were never entered at an active node.
         """
-        lock = present_lock(services, self.vault.serving_keys().lock)
+        lock = present_lock(view, self.vault.serving_keys().lock)
         if lock is None:
             raise InvalidRequest(NO_LOCK)
-        services.transaction.put(ROOT_KEY_KEY, lock_root_key(lock, root_key))
+        view.transaction.put(ROOT_KEY_KEY, lock_root_key(lock, root_key))
 
     def _became_standby(self) -> None:
         """Discard ceremonies and changes that were only proposed: both belong to the leader."""
         self._cancel_ceremonies()
-        self.succession.take_newest()
+        self.root_key_rotation.take_newest()
 
     def _cancel_ceremonies(self) -> None:
         self.rekey.cancel()
@@ -492,12 +494,12 @@ class Lifecycle:
 
     async def seal(self) -> None:
         """Hand over leadership if this node leads, then discard its keys."""
-        if self.vault.replica.standing is Standing.LEADER:
+        if self.vault.replica.node_state is NodeState.LEADER:
             with contextlib.suppress(ClusterError):  # without a successor, the node is sealed all the same
                 await self.vault.membership.step_down()
         self._unsealer.hold()
         self.reset_progress()
-        self.succession.stop_following()
+        self.root_key_rotation.stop_following()
         self.vault.seal()
 
     # -- joining: the new node --
@@ -509,7 +511,7 @@ class Lifecycle:
             InternalError: the cluster did not answer, and no further attempts were requested.
             RequestError: likewise, if a node with an automatic seal could not become a member.
         """
-        if self.vault.replica.standing is Standing.DETACHED:
+        if self.vault.replica.node_state is NodeState.DETACHED:
             await self._joiner.begin(target, is_voter=is_voter, keep_trying=keep_trying)
             if not keep_trying:
                 await self._unsealer.join_now()
@@ -522,7 +524,7 @@ class Lifecycle:
         self._finder.look(targets)
 
     def _may_join(self) -> bool:
-        return self.vault.replica.standing is Standing.DETACHED and not self._is_initializing
+        return self.vault.replica.node_state is NodeState.DETACHED and not self._is_initializing
 
     # -- joining: the cluster --
 
@@ -549,9 +551,9 @@ class Lifecycle:
         Raises:
             InvalidRequest: the proof is wrong, or the node cannot be a member; the message says why.
         """
-        petition = unsealing.Petition(cluster_address, request_pem, incarnation, is_voter)
+        claims = unsealing.JoinClaims(cluster_address, request_pem, incarnation, is_voter)
         now_seconds = now_ns // 1_000_000_000
-        if not unsealing.is_proof(self._secret(JOIN_KEY), node_id, proof, petition, now_seconds=now_seconds):
+        if not unsealing.is_proof(self._secret(JOIN_KEY), node_id, proof, claims, now_seconds=now_seconds):
             raise InvalidRequest("invalid answer given: this node does not hold the cluster's unseal key")
         if self._authorizing is not None:
             await asyncio.wait([self._authorizing], timeout=AUTHORITY_SECONDS_MAX)
@@ -568,7 +570,7 @@ class Lifecycle:
                 protocol=protocol,
                 authority_key_pem=self._secret(AUTHORITY_KEY),
             )
-        except JoinRefused as error:
+        except JoinRejected as error:
             raise InvalidRequest(str(error)) from error
         except NoQuorum as error:
             raise Unavailable(str(error)) from error
@@ -576,9 +578,9 @@ class Lifecycle:
             self.vault.admitting -= 1
 
     def _secret(self, name: str) -> bytes:
-        services = self._reading()
-        if services is None:
+        view = self._reading()
+        if view is None:
             raise NotLeader
-        secret = services.area(AREA_CLUSTER).get(name)
+        secret = view.area(AREA_CLUSTER).get(name)
         assert secret is not None, "written when the cluster was founded"
         return secret

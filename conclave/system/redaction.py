@@ -1,4 +1,4 @@
-"""Hides fields of the answers that need no token, for listeners with `redact_…`. A client with a valid token sees them.
+"""Hides fields of the responses that need no token, for listeners with `redact_…`. A client with a valid token sees them.
 
 Source: Vault's page "TCP listener"; answers measured on a real server.
 """
@@ -16,7 +16,7 @@ VERSION: Final = ("version", "build_date", "commit_date")
 
 
 def redacted(data: dict[str, Any], request: Request, vault: Vault) -> dict[str, Any]:
-    """Return an answer for the request's client: hidden fields are empty, and the cluster's name is left out."""
+    """Return a response for the request's client: hidden fields are empty, and the cluster's name is left out."""
     hidden = request.redacted
     if not hidden or _has_valid_token(request, vault):
         return data
@@ -31,6 +31,6 @@ def _has_valid_token(request: Request, vault: Vault) -> bool:
     if vault.keys is None or not request.token:
         return False
     try:
-        return find_token(vault.services(vault.keys, vault.store.reading()), request.token) is not None
-    except StorageError:  # these paths must answer on a damaged node, too
+        return find_token(vault.view(vault.keys, vault.store.reading()), request.token) is not None
+    except StorageError:  # these paths must answer on a corrupt node, too
         return False

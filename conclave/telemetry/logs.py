@@ -252,7 +252,7 @@ def reopen() -> None:
 
 
 def say(logger: logging.Logger, message: str, **fields: object) -> None:
-    """Log the answer to an operator's signal, regardless of the level."""
+    """Log the response to an operator's signal, regardless of the level."""
     logger.handle(logger.makeRecord(logger.name, ALWAYS, "", 0, message, (), None, extra={**fields}))
 
 

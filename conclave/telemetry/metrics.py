@@ -266,7 +266,7 @@ class Metrics:
     """The table of one node. Each attribute is a metric; a new one is a line here."""
 
     def __init__(self) -> None:
-        self.handle_request = Summary("core.handle_request", "Time from a request's last byte to its answer.")
+        self.handle_request = Summary("core.handle_request", "Time from a request's last byte to its response.")
         self.handle_login_request = Summary("core.handle_login_request", "Duration of a login.")
         self.routes = Routes(self.handle_login_request)
         self.in_flight = Gauge("core.in_flight_requests", "Requests in progress.")
@@ -294,13 +294,13 @@ class Metrics:
             "mount_point",
         )
         self.provider_failures = LabelledGauge(
-            "auth.provider.consecutive_failures", "Failed calls to a provider since its last answer.", "mount_point"
+            "auth.provider.consecutive_failures", "Failed calls to a provider since its last response.", "mount_point"
         )
         self.provider_last_call = LabelledGauge(
             "auth.provider.last_call_ms", "Duration of the last call to a provider.", "mount_point"
         )
         self.audit_request = Summary("audit.log_request", "Time for recording a request on all devices.")
-        self.audit_response = Summary("audit.log_response", "Time for recording an answer on all devices.")
+        self.audit_response = Summary("audit.log_response", "Time for recording a response on all devices.")
         self.audit_request_failure = Counter("audit.log_request_failure", "Requests that a device failed to record.")
         self.audit_response_failure = Counter("audit.log_response_failure", "Answers that a device failed to record.")
         self.raft_last_contact = Summary(

@@ -92,7 +92,7 @@ def _resident_bytes() -> float:
 
 
 def _pages(column: int) -> float:
-    """Return one column of Linux's memory statistics for this process, in bytes; 0 on other systems."""
+    """Return one column of Linux's memory statistics for this process, in bytes; 0 on external systems."""
     try:
         return int(_MEMORY.read_text().split()[column]) * os.sysconf("SC_PAGE_SIZE")
     except OSError:

@@ -89,7 +89,7 @@ def combine(shares: Sequence[bytes]) -> bytes:
         raise InvalidShares("all key shares must have the same length")
     xs = [share[-1] for share in shares]
     if 0 in xs:
-        raise InvalidShares("a key share is damaged: its last byte must not be zero")
+        raise InvalidShares("a key share is corrupt: its last byte must not be zero")
     if len(set(xs)) < len(xs):
         raise InvalidShares("a key share was given twice")
     weights = _weights_at_zero(xs)

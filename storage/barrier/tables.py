@@ -50,7 +50,7 @@ class OrderedTable:
         Args:
             until_ns: see above.
             limit: how many at most.
-            skip: how many rows to pass over unopened, so that a damaged row does not hold up the others.
+            skip: how many rows to pass over unopened, so that a corrupt row does not hold up the others.
 
         Raises:
             Corrupt: a row does not open.

@@ -7,7 +7,7 @@ id is derived from its parent's id and its name. "a" (a record) and "a/" (a dire
 Invariant: if a directory has children, its parent contains a marker record under its name ("a/", empty value), and so on up
 to the root. An empty directory has no marker. `put` and `delete` maintain this.
 
-Listings cache names by storage key, so they decrypt each record only once. Damage to a record shows when it is read.
+Listings cache names by storage key, so they decrypt each record only once. Corruption to a record shows when it is read.
 
 The tree works on a `View` (a transaction, or a dictionary in tests), which the caller commits.
 Layout: docs/internals/storage.md; why: docs/internals/adr/0005-sealed-tree.md.

@@ -12,7 +12,7 @@ Rules it enforces:
 * Both directions hold one chunk in memory. A tar header contains the length of its member, so the state is read twice, from
   the same moment. A temporary copy would need as much disk space as the state.
 * `verify_file` reads everything to its last byte. `restore_file` does that before it touches anything, then reads again.
-* A file with a changed or missing byte is refused (`stored_gzip.py`).
+* A file with a changed or missing byte is rejected (`stored_gzip.py`).
 * Only these members are accepted, in this order, with bounded lengths. So a foreign archive cannot fill the memory, and no
   name in it becomes a path.
 
@@ -205,9 +205,9 @@ def _padding(size: int) -> bytes:
 # -- in --
 
 
-def new_spool(folder: Path) -> IO[bytes]:
+def new_spool(directory: Path) -> IO[bytes]:
     """Return an unnamed temporary file with mode 0600, for an upload that is read twice."""
-    return tempfile.TemporaryFile(dir=folder)
+    return tempfile.TemporaryFile(dir=directory)
 
 
 def verify_file(source: IO[bytes], *, open_seal: OpenSeal | None = None) -> tuple[Meta, Manifest]:
@@ -218,7 +218,7 @@ def verify_file(source: IO[bytes], *, open_seal: OpenSeal | None = None) -> tupl
         open_seal: opens `SHA256SUMS.sealed`; None skips that check.
 
     Raises:
-        Corrupt: the file is damaged, or not a snapshot.
+        Corrupt: the file is corrupt, or not a snapshot.
         SnapshotMismatch: its parts contradict each other.
         WrongKey: it was not sealed by the keys of this vault.
     """

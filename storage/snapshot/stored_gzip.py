@@ -1,6 +1,6 @@
 """Gzip without compression: one header, stored blocks, one trailer. Any changed byte is detected.
 
-The standard library's decompressor overlooks some damage: it ignores the time in the header, and the padding bits in the
+The standard library's decompressor overlooks some corruption: it ignores the time in the header, and the padding bits in the
 first byte of each block. Here, every byte is either content, which the checksum covers, or must have a fixed value.
 
 Sources: RFC 1952 (gzip); RFC 1951, section 3.2.4 (stored blocks).
@@ -63,7 +63,7 @@ class Unpacker:
         """Return up to `count` bytes of content, fewer only at the end.
 
         Raises:
-            Corrupt: the file is damaged, truncated, or not of this form. Clients know the messages.
+            Corrupt: the file is corrupt, truncated, or not of this form. Clients know the messages.
         """
         parts = []
         while count and self._in_block():

@@ -4,12 +4,12 @@
 
 Rules it enforces:
 
-* A chunk's CRC-32C is seeded with the chunk's number, which detects damaged, repeated and misplaced chunks. A chain of
+* A chunk's CRC-32C is seeded with the chunk's number, which detects corrupt, repeated and misplaced chunks. A chain of
   SHA-256 digests over all bodies, compared at the end, detects missing chunks and chunks of another snapshot. Both find
   accidents only; against attacks, the records are encrypted and the transport is authenticated.
 * Records are in strictly ascending order of their keys. The installation checks this, because it appends them.
 * `Stream` has no position. The receiver sends its `progress`, and the same progress always gives the same chunk. A progress
-  that does not belong to this stream is refused, so that the receiver restarts instead of building an invalid state.
+  that does not belong to this stream is rejected, so that the receiver restarts instead of building an invalid state.
 * `Installation` stores the progress in the same transaction as its records, and continues there after a crash. The records
   count as a state only after the end of the stream has been checked.
 
@@ -177,7 +177,7 @@ def advance(progress: Progress, chunk: bytes) -> tuple[Progress, Pairs]:
         the new progress, and the chunk's records (none in the first and last chunk).
 
     Raises:
-        Corrupt: the chunk is damaged, or not the next one.
+        Corrupt: the chunk is corrupt, or not the next one.
         SnapshotMismatch: the chunk contradicts the earlier ones.
     """
     position = progress.position
@@ -232,7 +232,7 @@ class Installation:
         """Check the next chunk and store it durably.
 
         Raises:
-            Corrupt: the chunk is damaged, or not the next one; request it again.
+            Corrupt: the chunk is corrupt, or not the next one; request it again.
             SnapshotMismatch: the chunk contradicts the earlier ones; call `restart`.
             Full: nothing of the chunk was stored.
             Fenced: the content of the disk is unknown.

@@ -17,7 +17,7 @@ _DIRECTORY_BYTES: Final = 16
 """A storage key starts with the id of its directory or table (docs/internals/storage.md)."""
 
 
-class DamagedSnapshot(Exception):
+class CorruptSnapshot(Exception):
     """A file is not a snapshot, or no vault could restore it; the message says why."""
 
 
@@ -41,14 +41,14 @@ def verify_snapshot(file: Path) -> Verified:
     """Verify a whole snapshot, in constant memory.
 
     Raises:
-        DamagedSnapshot: it is not a snapshot, or it was changed.
+        CorruptSnapshot: it is not a snapshot, or it was changed.
         OSError: it cannot be read.
     """
     with file.open("rb") as source:
         try:
             meta, manifest = verify_file(source)
         except StorageError as error:
-            raise DamagedSnapshot(str(error)) from error
+            raise CorruptSnapshot(str(error)) from error
     return Verified(meta.snapshot_id, meta.index, meta.term, manifest.count, meta.size)
 
 
@@ -56,7 +56,7 @@ def count_records(file: Path, *, is_by_directory: bool, prefix: str = "") -> lis
     """Return name, number and bytes of the records whose names ("DIRECTORY/RECORD", in hex) have a prefix; most first.
 
     Raises:
-        DamagedSnapshot, OSError: as `verify_snapshot`.
+        CorruptSnapshot, OSError: as `verify_snapshot`.
     """
     counts: Counter[str] = Counter()
     sizes: Counter[str] = Counter()
@@ -70,5 +70,5 @@ def count_records(file: Path, *, is_by_directory: bool, prefix: str = "") -> lis
                     counts[name] += 1
                     sizes[name] += len(key) + len(value)
         except StorageError as error:
-            raise DamagedSnapshot(str(error)) from error
+            raise CorruptSnapshot(str(error)) from error
     return [(name, count, sizes[name]) for name, count in counts.most_common()]

@@ -17,7 +17,7 @@ Rules it enforces:
 * A committed entry takes effect at once. Flushes write entries to the state in groups, by age and by size; until then they
   are safe in the log, and are replayed after a crash.
 * Loss of leadership drops the proposed layer.
-* Staged records cannot be read before the swap. All nodes refuse the swap if staged records are missing.
+* Staged records cannot be read before the swap. All nodes reject the swap if staged records are missing.
 * This is the only feed of changes. Caches subscribe here and get every committed write, in order.
 
 Keys have 32 bytes or more; the first 16 identify their directory or table. Layers are grouped by these 16 bytes, so that a
@@ -52,7 +52,7 @@ REMEMBERED_MAX: Final = 4096
 OUTCOMES_MAX: Final = 16_384
 OUTCOME_BYTES_MAX: Final = 32 << 20
 OUTCOME_AGE_NS_MAX: Final = 120 * 10**9
-"""How long the answer to a forwarded request is kept; much longer than clients wait."""
+"""How long the response to a forwarded request is kept; much longer than clients wait."""
 _RECORD_OVERHEAD_BYTES: Final = 200  # a layer's dictionary entry and objects, for the bound on memory
 
 _Layer: TypeAlias = defaultdict[bytes, dict[bytes, bytes | None]]  # prefix -> key -> value; None: deleted
@@ -242,7 +242,7 @@ class Overlay:
     def _take(self, index: int, write_set: WriteSet) -> None:
         self._batch.take(self._live, write_set.puts, write_set.deletes)
         if write_set.request_id and self._keeps_outcomes:
-            self._outcomes.add(index, write_set.request_id, write_set.answer, self.now_ns)
+            self._outcomes.add(index, write_set.request_id, write_set.response, self.now_ns)
         self._publish(index, write_set)
 
     def apply_membership(self, index: int, term: int, membership: bytes) -> None:
@@ -497,29 +497,29 @@ class Overlay:
 
 
 class _Outcomes:
-    """The answers to recently committed forwarded requests, bounded by number, bytes and age."""
+    """The responses to recently committed forwarded requests, bounded by number, bytes and age."""
 
     def __init__(self, since: int) -> None:
         self.since = since
-        self._answers: dict[bytes, tuple[int, bytes]] = {}
+        self._responses: dict[bytes, tuple[int, bytes]] = {}
         self._order: deque[tuple[int, int, bytes]] = deque()  # time, index, request id
         self._bytes = 0
 
-    def add(self, index: int, request_id: bytes, answer: bytes, now_ns: int) -> None:
-        before = self._answers.get(request_id)
-        if before is not None:  # a later step of the same request; its answer replaces the earlier one
+    def add(self, index: int, request_id: bytes, response: bytes, now_ns: int) -> None:
+        before = self._responses.get(request_id)
+        if before is not None:  # a later step of the same request; its response replaces the earlier one
             self._bytes -= len(before[1])
-        self._answers[request_id] = (index, answer)
+        self._responses[request_id] = (index, response)
         self._order.append((now_ns, index, request_id))
-        self._bytes += len(answer)
+        self._bytes += len(response)
         while self._is_over(now_ns):
             _, dropped_index, dropped = self._order.popleft()
-            if self._answers[dropped][0] == dropped_index:
-                self._bytes -= len(self._answers.pop(dropped)[1])
+            if self._responses[dropped][0] == dropped_index:
+                self._bytes -= len(self._responses.pop(dropped)[1])
             self.since = dropped_index + 1
 
     def get(self, request_id: bytes) -> tuple[int, bytes] | None:
-        return self._answers.get(request_id)
+        return self._responses.get(request_id)
 
     def _is_over(self, now_ns: int) -> bool:
         if len(self._order) <= 1:

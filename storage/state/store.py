@@ -10,8 +10,8 @@ Rules it enforces:
 * There are two tables of records; `Applied` says which one is live. The other one is empty, or holds a snapshot that is being
   restored. The flush that makes it live also empties the old one.
 
-This module decrypts nothing. Values are sealed, and their authentication tags detect damage. The records that a sealed node
-can read are as opaque here as all others.
+This module decrypts nothing. Values are sealed, and their authentication tags detect corruption. The records that a
+sealed node can read are as opaque here as all others.
 
 Layout (docs/internals/storage.md): tables `data` and `staged`: storage key -> value; table `meta`: `applied` -> CRC-32C (4) +
 `Applied` as a msgpack array.
@@ -29,8 +29,8 @@ import msgspec
 from msgspec import structs
 
 from conclave.storage.checksums import checksum
-from conclave.storage.environment import MAP_BYTES, Environment, GuestEnvironment, Table, Transaction, sync_folder
-from conclave.storage.errors import Corrupt, Misfit, StorageError
+from conclave.storage.environment import MAP_BYTES, Environment, GuestEnvironment, Table, Transaction, sync_directory
+from conclave.storage.errors import Corrupt, StorageError, UnsupportedFormat
 
 FORMAT_VERSION: Final = 1
 TABLES: Final = ("data", "staged", "meta")
@@ -199,26 +199,26 @@ class StateStore(Protocol):
 class LmdbState:
     """A `StateStore` in one LMDB environment."""
 
-    def __init__(self, folder: Path, *, map_bytes: int = MAP_BYTES, is_guest: bool = False) -> None:
-        """Open the state in `folder`. Create it if it is missing, and finish a replacement that a crash interrupted.
+    def __init__(self, directory: Path, *, map_bytes: int = MAP_BYTES, is_guest: bool = False) -> None:
+        """Open the state in `directory`. Create it if it is missing, and finish a replacement that a crash interrupted.
 
         A guest only reads the state of another process.
 
         Raises:
-            Corrupt: the applied record is damaged, or the folder has another format.
-            InUse: the folder is already open.
+            Corrupt: the applied record is corrupt, or the directory has another format.
+            InUse: the directory is already open.
         """
-        self.folder = folder
+        self.directory = directory
         self._map_bytes = map_bytes
         self._guard = threading.Lock()  # readers are opened and counted by any thread
         self._reader_count = 0
         self._kind = GuestEnvironment if is_guest else Environment
         if not is_guest:
-            recover(folder)
+            recover(directory)
         self._open()
 
     def _open(self) -> None:
-        self._env = self._kind(self.folder, TABLES, map_bytes=self._map_bytes)
+        self._env = self._kind(self.directory, TABLES, map_bytes=self._map_bytes)
         try:
             self._tables = tuple(self._env.table(name) for name in DATA_TABLES)
             self._meta = self._env.table("meta")
@@ -320,17 +320,17 @@ class LmdbState:
 
     def open_installer(self) -> StateInstaller:
         """See `StateStore`."""
-        return _LmdbInstaller(_new(self.folder), self._map_bytes)
+        return _LmdbInstaller(_new(self.directory), self._map_bytes)
 
     def install(self) -> None:
         """See `StateStore`."""
         assert self._reader_count == 0, "a reader of the old state is still open"
-        if not _is_complete(_new(self.folder), self._map_bytes):
+        if not _is_complete(_new(self.directory), self._map_bytes):
             raise Corrupt("state: there is no completed snapshot to install")
         self._view.abort()
         self._env.close()
         try:
-            replace_folder(self.folder)
+            replace_directory(self.directory)
         finally:
             self._open()
 
@@ -383,8 +383,8 @@ class _LmdbReader:
 class _LmdbInstaller:
     """A second environment beside the state. It gets its `applied` record when it is complete."""
 
-    def __init__(self, folder: Path, map_bytes: int) -> None:
-        self._env = Environment(folder, TABLES, map_bytes=map_bytes)
+    def __init__(self, directory: Path, map_bytes: int) -> None:
+        self._env = Environment(directory, TABLES, map_bytes=map_bytes)
         self._data, self._meta = self._env.table("data"), self._env.table("meta")
 
     def progress(self) -> bytes | None:
@@ -458,7 +458,7 @@ def decode_applied(stored: bytes) -> Applied:
         raise Corrupt("state: the applied record has a wrong checksum")
     applied = msgspec.msgpack.decode(stored[4:], type=Applied)
     if applied.version != FORMAT_VERSION:
-        raise Misfit(f"state: format {applied.version} is not {FORMAT_VERSION}; a newer version wrote it")
+        raise UnsupportedFormat(f"state: format {applied.version} is not {FORMAT_VERSION}; a newer version wrote it")
     return applied
 
 
@@ -471,53 +471,53 @@ def load_applied(transaction: Transaction, meta: Table) -> Applied:
 # -- replacing a state with a snapshot: after a crash at any step, `recover` completes or undoes the replacement --
 
 
-def _new(folder: Path) -> Path:
-    return folder.with_name(folder.name + ".new")
+def _new(directory: Path) -> Path:
+    return directory.with_name(directory.name + ".new")
 
 
-def _old(folder: Path) -> Path:
-    return folder.with_name(folder.name + ".old")
+def _old(directory: Path) -> Path:
+    return directory.with_name(directory.name + ".old")
 
 
-def replace_folder(folder: Path) -> None:
-    """Replace `folder` with the completed `<folder>.new`; neither may be open.
+def replace_directory(directory: Path) -> None:
+    """Replace `directory` with the completed `<directory>.new`; neither may be open.
 
-    This takes several renames, the first of which moves the old folder aside. Each rename is durable before the next one,
+    This takes several renames, the first of which moves the old directory aside. Each rename is durable before the next one,
     so that `recover` can tell after a crash which steps are missing.
     """
-    remove_folder(_old(folder))
-    folder.rename(_old(folder))
-    sync_folder(folder.parent)
-    _new(folder).rename(folder)
-    sync_folder(folder.parent)
-    remove_folder(_old(folder))
+    remove_directory(_old(directory))
+    directory.rename(_old(directory))
+    sync_directory(directory.parent)
+    _new(directory).rename(directory)
+    sync_directory(directory.parent)
+    remove_directory(_old(directory))
 
 
-def recover(folder: Path) -> None:
+def recover(directory: Path) -> None:
     """Complete a replacement that a crash interrupted; without one, change nothing."""
-    if not folder.exists() and _old(folder).exists():
-        # Only replace_folder moves the old state aside, and only for a completed new one.
-        (_new(folder) if _new(folder).exists() else _old(folder)).rename(folder)
-        sync_folder(folder.parent)
-    if folder.exists():
-        remove_folder(_old(folder))
+    if not directory.exists() and _old(directory).exists():
+        # Only replace_directory moves the old state aside, and only for a completed new one.
+        (_new(directory) if _new(directory).exists() else _old(directory)).rename(directory)
+        sync_directory(directory.parent)
+    if directory.exists():
+        remove_directory(_old(directory))
 
 
-def remove_folder(folder: Path) -> None:
-    """Remove an environment's folder and files, if it exists."""
-    while folder.exists():
-        for file in folder.iterdir():
+def remove_directory(directory: Path) -> None:
+    """Remove an environment's directory and files, if it exists."""
+    while directory.exists():
+        for file in directory.iterdir():
             file.unlink()
         try:
-            folder.rmdir()
+            directory.rmdir()
         except OSError as error:
             if error.errno != errno.ENOTEMPTY:  # a guest that was just opening it has created the lock file again
                 raise
 
 
-def _is_complete(folder: Path, map_bytes: int) -> bool:
-    if not folder.exists():
+def _is_complete(directory: Path, map_bytes: int) -> bool:
+    if not directory.exists():
         return False
-    env = Environment(folder, TABLES, map_bytes=map_bytes)
+    env = Environment(directory, TABLES, map_bytes=map_bytes)
     with contextlib.closing(env), env.read() as transaction:
         return transaction.get(b"applied", db=env.table("meta")) is not None

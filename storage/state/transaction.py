@@ -98,7 +98,7 @@ class Transaction:
         """
         self._set(key, None)
 
-    def write_set(self, time_ns: int, *, request_id: bytes = b"", answer: bytes = b"") -> WriteSet | None:
+    def write_set(self, time_ns: int, *, request_id: bytes = b"", response: bytes = b"") -> WriteSet | None:
         """Return everything that was changed, to be proposed as one entry; None if nothing was."""
         if not self._changes:
             return None
@@ -110,7 +110,7 @@ class Transaction:
                     deletes.append(key)
                 else:
                     puts.append((key, value))
-        return WriteSet(time_ns, puts, deletes, request_id, answer)
+        return WriteSet(time_ns, puts, deletes, request_id, response)
 
     def _set(self, key: bytes, value: bytes | None) -> None:
         if not self.is_writable:

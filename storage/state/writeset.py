@@ -5,7 +5,7 @@ last and have defaults. An entry without data is a new leader's no-op.
 
 A restored snapshot goes through the log, too. Many entries stage it beside the live state without a visible effect, and one
 entry swaps the two (docs/internals/adr/0009-restoring-through-the-log.md). These entries have a version byte of their
-own, so that programs without support for staging refuse them.
+own, so that programs without support for staging reject them.
 """
 
 from enum import IntEnum
@@ -50,7 +50,7 @@ class WriteSet(msgspec.Struct, frozen=True, array_like=True, gc=False):
     puts: list[tuple[bytes, bytes]] = []
     deletes: list[bytes] = []
     request_id: bytes = b""
-    answer: bytes = b""
+    response: bytes = b""
     stage: Stage = Stage.NONE
     stage_count: int = 0
 

@@ -1,16 +1,16 @@
 """The replicated log as an append-only file: one write and one sync make a batch durable.
 
-`FileLog` is a `log.LogStore` in a folder of segments. Rules it enforces:
+`FileLog` is a `log.LogStore` in a directory of segments. Rules it enforces:
 
 * One `append` is one *batch*. Truncation, entries and hard state share the batch's checksum, so they take effect together
   or not at all.
 * A batch is written only after the previous one was synced. So after a crash, only the last batch of the last segment can be
-  torn; it was never acknowledged, and is removed. Any other fault is damage: the log raises `Corrupt` and removes nothing
+  torn; it was never acknowledged, and is removed. Any other fault is corruption: the log raises `Corrupt` and removes nothing
   (Alagappan et al., "Protocol-Aware Recovery", FAST 2018). `is_torn` distinguishes the two.
 * Space is filled with zeros before it is used, normally by a thread. So a sync has no metadata to write, a full disk is
   noticed before a batch begins, and the part that a torn batch did not reach is zero.
-* A new segment gets its name only when it is complete and synced; then the folder is synced. A segment is deleted only after
-  a synced batch has recorded the compaction of its entries.
+* A new segment gets its name only when it is complete and synced; then the directory is synced. A segment is deleted
+  only after a synced batch has recorded the compaction of its entries.
 * At the start, the log is synced before it is used, because the previous process may have ended before its sync. The last
   batch is also written again, because a sync after a failed one may succeed without writing anything.
 * A failed write or sync fences the log. It is never repeated, because the content of the disk is unknown.
@@ -42,7 +42,7 @@ from msgspec import Struct, field
 
 from conclave.storage.checksums import checksum
 from conclave.storage.environment import LMDB_FILE
-from conclave.storage.errors import Corrupt, Fenced, Full, Misfit
+from conclave.storage.errors import Corrupt, Fenced, Full, UnsupportedFormat
 from conclave.storage.wal.batches import (
     BATCH_HEAD_BYTES,
     FILE_HEAD_BYTES,
@@ -151,33 +151,33 @@ class _Filling(threading.Thread):
 
 
 class FileLog:
-    """A `LogStore` in a folder of append-only segments."""
+    """A `LogStore` in a directory of append-only segments."""
 
     def __init__(
         self,
-        folder: Path,
+        directory: Path,
         *,
         segment_bytes_max: int = SEGMENT_BYTES_MAX,
         fill_bytes: int = FILL_BYTES,
         fill_ahead_bytes: int = FILL_AHEAD_BYTES,
         files: Files | None = None,
     ) -> None:
-        """Open the log in `folder`, creating it if it is missing, and check all of it.
+        """Open the log in `directory`, creating it if it is missing, and check all of it.
 
         Args:
-            folder: its parent must exist.
+            directory: its parent must exist.
             segment_bytes_max: see `SEGMENT_BYTES_MAX`.
             fill_bytes: see `FILL_BYTES`.
             fill_ahead_bytes: see `FILL_AHEAD_BYTES`; 0 starts no thread.
             files: defaults to the operating system's.
 
         Raises:
-            Corrupt: something is missing or damaged, or the folder has another format.
-            InUse: the folder is already open.
+            Corrupt: something is missing or corrupt, or the directory has another format.
+            InUse: the directory is already open.
             Full: the disk has no room for an empty log.
             Fenced: the disk failed.
         """
-        self._folder = folder
+        self._directory = directory
         self._files = files or SystemFiles()
         self._segment_bytes_max = segment_bytes_max
         self._fill_bytes = fill_bytes
@@ -191,7 +191,7 @@ class FileLog:
         self._filling: _Filling | None = None  # while it runs, it owns the file from `_filled` on
         self._sequence = 1  # of the next batch
         self._chained = 0  # the checksum before it
-        self._lock = self._files.own(folder)
+        self._lock = self._files.own(directory)
         try:
             self._recover()
         except BaseException:
@@ -343,7 +343,7 @@ class FileLog:
         try:
             _write_zeros(self._files, self._file, self._filled, target)
         except OSError as error:
-            self._refused(error)
+            self._rejected(error)
         self._filled = target
 
     def _fill_ahead(self) -> None:
@@ -378,7 +378,7 @@ class FileLog:
         batch, chained = make_batch(base, self._sequence, self._chained)
         identity, chained = make_batch(bytes([_Kind.IDENTITY]) + self._contents.identity, self._sequence + 1, chained)
         content = file_head(number, self._sequence, self._chained) + batch + identity
-        path = self._folder / f"{number:016x}.log"
+        path = self._directory / f"{number:016x}.log"
         file = self._create(path, content)
         if self._filling is not None:
             self._end_filling(self._filling)
@@ -398,14 +398,14 @@ class FileLog:
             _write_all(files, file, content, 0)
             files.sync(file)
             files.rename(draft, path)
-            files.sync_folder(self._folder)
+            files.sync_directory(self._directory)
         except OSError as error:
             with self._failing():
                 if file >= 0:
                     files.close(file)
-                if error.errno in {errno.ENOSPC, errno.EDQUOT} and path.name not in files.names(self._folder):
+                if error.errno in {errno.ENOSPC, errno.EDQUOT} and path.name not in files.names(self._directory):
                     files.unlink(draft)
-                    raise Full(f"{self._folder.name}: no space left on the device") from error
+                    raise Full(f"{self._directory.name}: no space left on the device") from error
             self._fence(error)
         return file
 
@@ -421,20 +421,20 @@ class FileLog:
 
     @contextlib.contextmanager
     def _failing(self) -> Iterator[None]:
-        """Fence the log if the disk refuses."""
+        """Fence the log if the disk rejects."""
         try:
             yield
         except OSError as error:
             self._fence(error)
 
-    def _refused(self, error: OSError) -> NoReturn:
+    def _rejected(self, error: OSError) -> NoReturn:
         """Raise `Full` if the disk is merely full; otherwise fence the log."""
         if error.errno in {errno.ENOSPC, errno.EDQUOT}:
-            raise Full(f"{self._folder.name}: no space left on the device") from error
+            raise Full(f"{self._directory.name}: no space left on the device") from error
         self._fence(error)
 
     def _fence(self, error: OSError) -> NoReturn:
-        self._fenced = f"{self._folder.name}: {os.strerror(error.errno or errno.EIO)}"
+        self._fenced = f"{self._directory.name}: {os.strerror(error.errno or errno.EIO)}"
         raise Fenced(self._fenced) from error
 
     # -- reading --
@@ -449,7 +449,7 @@ class FileLog:
             for index, position in enumerate(positions.places[first : first + high - low], low):
                 if position >> _POSITION_BITS != number:
                     number = position >> _POSITION_BITS
-                    file = opened.enter_context(self._opened(self._folder / f"{number:016x}.log"))
+                    file = opened.enter_context(self._opened(self._directory / f"{number:016x}.log"))
                 entry = _read_entry(self._files, file, position & (1 << _POSITION_BITS) - 1, index)
                 if entry[0] != view.term(index):
                     raise Corrupt(f"log: entry {index} is of another term")
@@ -492,7 +492,7 @@ class FileLog:
 
     def _find_segments(self) -> list[_Segment]:
         if self._find(LMDB_FILE):
-            raise Corrupt(f"{self._folder.name}: there is a log of another format")
+            raise Corrupt(f"{self._directory.name}: there is a log of another format")
         for draft in self._find("*.new"):
             self._files.unlink(draft)
         segments = [_Segment(int(path.stem, 16), path) for path in self._find("*.log")]
@@ -503,7 +503,7 @@ class FileLog:
         return segments
 
     def _find(self, pattern: str) -> list[Path]:
-        return [self._folder / name for name in self._files.names(self._folder) if fnmatchcase(name, pattern)]
+        return [self._directory / name for name in self._files.names(self._directory) if fnmatchcase(name, pattern)]
 
     def _replay(self, segment: _Segment, *, is_first: bool, is_last: bool) -> None:
         content = self._files.read(segment.path)
@@ -519,7 +519,7 @@ class FileLog:
             self._sequence += 1
             last, offset = offset, offset + batch_bytes(len(body))
         if offset == FILE_HEAD_BYTES or (content.count(0, offset) < len(content) - offset and not is_last):
-            raise Corrupt(f"log: segment {segment.number:016x} is damaged at {offset}")
+            raise Corrupt(f"log: segment {segment.number:016x} is corrupt at {offset}")
         if is_last:
             self._continue(segment, content, last, offset)
 
@@ -531,14 +531,14 @@ class FileLog:
             # The previous process may have ended before its sync, or the sync failed: then only the page cache has the data.
             _write_all(self._files, self._file, content[last:offset], last)
             self._sync()
-            self._files.sync_folder(self._folder)
+            self._files.sync_directory(self._directory)
         except OSError as error:
-            self._refused(error)
+            self._rejected(error)
         rest = content[offset:]
         if rest.count(0) == len(rest):
             return
         if not is_torn(content, offset, self._sequence):
-            raise Corrupt(f"log: segment {segment.number:016x} is damaged at {offset}")
+            raise Corrupt(f"log: segment {segment.number:016x} is corrupt at {offset}")
         # Remove the rest of a torn batch: the next batch may be shorter.
         with self._failing():
             _write_zeros(self._files, self._file, offset, len(content))
@@ -576,7 +576,7 @@ def _replay_body(contents: _Contents, body: bytes, segment: _Segment, origin: in
         case _Kind.IDENTITY:
             contents.identity = body[1:]
         case kind:
-            raise Misfit(f"log: a batch is of kind {kind}: a newer version wrote it")
+            raise UnsupportedFormat(f"log: a batch is of kind {kind}: a newer version wrote it")
 
 
 def _replay_base(contents: _Contents, body: bytes) -> None:

@@ -1,30 +1,30 @@
-"""The file operations of the log, as an interface that tests implement with a disk that loses, tears and refuses writes.
+"""The file operations of the log, as an interface that tests implement with a disk that loses, tears and rejects writes.
 
 `SystemFiles` passes each call to the operating system. All methods raise `OSError` as `os` does. A reader sees the latest
-write, durable or not; `sync`, `sync_data` and `sync_folder` make writes durable.
+write, durable or not; `sync`, `sync_data` and `sync_directory` make writes durable.
 """
 
 import os
 from pathlib import Path
 from typing import Final, Protocol
 
-from conclave.storage.environment import lock_folder, make_private_folder, sync_folder
+from conclave.storage.environment import lock_directory, make_private_directory, sync_directory
 
 _CREATE: Final = os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC
 
 
 class Files(Protocol):
-    """Files in one folder."""
+    """Files in one directory."""
 
-    def own(self, folder: Path) -> int:
-        """Create a private folder if it is missing; return a descriptor that owns it until it is closed.
+    def own(self, directory: Path) -> int:
+        """Create a private directory if it is missing; return a descriptor that owns it until it is closed.
 
         Raises:
-            InUse: the folder already has an owner.
+            InUse: the directory already has an owner.
         """
 
-    def names(self, folder: Path) -> list[str]:
-        """Return the names of all files in a folder, ascending."""
+    def names(self, directory: Path) -> list[str]:
+        """Return the names of all files in a directory, ascending."""
 
     def read(self, path: Path) -> bytes:
         """Return the whole content of a file."""
@@ -48,13 +48,13 @@ class Files(Protocol):
         """Make a file's content durable."""
 
     def rename(self, path: Path, target: Path) -> None:
-        """Give a file another name in its folder."""
+        """Give a file another name in its directory."""
 
     def unlink(self, path: Path) -> None:
         """Remove a file if it exists."""
 
-    def sync_folder(self, folder: Path) -> None:
-        """Make the names in a folder durable."""
+    def sync_directory(self, directory: Path) -> None:
+        """Make the names in a directory durable."""
 
     def close(self, file: int) -> None:
         """Close a descriptor."""
@@ -63,14 +63,14 @@ class Files(Protocol):
 class SystemFiles:
     """`Files` of the operating system."""
 
-    def own(self, folder: Path) -> int:
+    def own(self, directory: Path) -> int:
         """See `Files`."""
-        make_private_folder(folder)
-        return lock_folder(folder)
+        make_private_directory(directory)
+        return lock_directory(directory)
 
-    def names(self, folder: Path) -> list[str]:
+    def names(self, directory: Path) -> list[str]:
         """See `Files`."""
-        return sorted(path.name for path in folder.iterdir())
+        return sorted(path.name for path in directory.iterdir())
 
     def read(self, path: Path) -> bytes:
         """See `Files`."""
@@ -114,9 +114,9 @@ class SystemFiles:
         """See `Files`."""
         path.unlink(missing_ok=True)
 
-    def sync_folder(self, folder: Path) -> None:
+    def sync_directory(self, directory: Path) -> None:
         """See `Files`."""
-        sync_folder(folder)
+        sync_directory(directory)
 
     def close(self, file: int) -> None:
         """See `Files`."""

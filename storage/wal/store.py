@@ -4,7 +4,7 @@ An entry is a plain tuple `(term, index, kind, data)`. The only Raft rule here: 
 entry and all later ones. Rules it enforces:
 
 * One `append` is one synced transaction: truncation, entries and hard state become durable together or not at all.
-* Entries are contiguous. LMDB never shows half a transaction, so a missing index or a wrong checksum is damage, never a
+* Entries are contiguous. LMDB never shows half a transaction, so a missing index or a wrong checksum is corruption, never a
   torn tail: it raises `Corrupt`, and nothing is cut (Alagappan et al., "Protocol-Aware Recovery", FAST 2018).
 * The whole log is checked when it is opened, and each entry again when it is read from disk.
 * `append`, `compact` and `reset` are called by one thread at a time; everything else may be called by another thread
@@ -24,7 +24,7 @@ from msgspec import Struct, structs
 
 from conclave.storage.checksums import checksum
 from conclave.storage.environment import MAP_BYTES, Environment, Table, Transaction
-from conclave.storage.errors import Compacted, Corrupt, Misfit, NotInLog
+from conclave.storage.errors import Compacted, Corrupt, NotInLog, UnsupportedFormat
 
 EntryTuple: TypeAlias = tuple[int, int, int, bytes]
 """Term, index, kind (0 to 255), data."""
@@ -81,7 +81,7 @@ class LogStore(Protocol):
         Raises:
             Compacted: `low` is below `first_index`.
             NotInLog: `high` is above `last_index + 1`.
-            Corrupt: an entry is missing or damaged.
+            Corrupt: an entry is missing or corrupt.
         """
 
     def term(self, index: int) -> int:
@@ -211,14 +211,14 @@ def check_append(view: LogView, entries: Sequence[EntryTuple]) -> None:
 class LmdbLog:
     """A `LogStore` in one LMDB environment."""
 
-    def __init__(self, folder: Path, *, map_bytes: int = MAP_BYTES) -> None:
-        """Open the log in `folder`, creating it if it is missing, and check all of it.
+    def __init__(self, directory: Path, *, map_bytes: int = MAP_BYTES) -> None:
+        """Open the log in `directory`, creating it if it is missing, and check all of it.
 
         Raises:
-            Corrupt: an entry is missing or damaged, or the folder has another format.
-            InUse: the folder is open already.
+            Corrupt: an entry is missing or corrupt, or the directory has another format.
+            InUse: the directory is open already.
         """
-        self._env = Environment(folder, ["entries", "meta"], map_bytes=map_bytes)
+        self._env = Environment(directory, ["entries", "meta"], map_bytes=map_bytes)
         try:
             self._entries, self._meta = self._env.table("entries"), self._env.table("meta")
             self._check_format()
@@ -339,7 +339,7 @@ class LmdbLog:
             with self._env.write() as transaction:
                 transaction.put(b"format", _sealed_meta(FORMAT), db=self._meta)
         elif found != FORMAT:
-            raise Misfit(f"log: format {found!r} is not {FORMAT!r}; a newer version wrote it")
+            raise UnsupportedFormat(f"log: format {found!r} is not {FORMAT!r}; a newer version wrote it")
 
     def _load_hard_state(self, transaction: Transaction) -> HardStateRecord:
         record = _open_meta(transaction, self._meta, b"hard_state")

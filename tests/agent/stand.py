@@ -32,33 +32,40 @@ class Server:
 
 
 @contextmanager
-def dev_server(program: Sequence[str], folder: Path, *, has_tls: bool = False) -> Iterator[Server]:
-    place, log = f"127.0.0.1:{free_ports(1)[0]}", folder / "log"
-    mode = ["-dev-tls", f"-dev-tls-cert-dir={folder}"] if has_tls else ["-dev"]
+def dev_server(program: Sequence[str], directory: Path, *, has_tls: bool = False) -> Iterator[Server]:
+    place, log = f"127.0.0.1:{free_ports(1)[0]}", directory / "log"
+    mode = ["-dev-tls", f"-dev-tls-cert-dir={directory}"] if has_tls else ["-dev"]
     command = [*program, "server", *mode, "-dev-root-token-id=root", f"-dev-listen-address={place}"]
-    with log.open("wb") as out, subprocess.Popen(command, stdout=out, stderr=out, env=environment(folder)) as process:
+    with (
+        log.open("wb") as out,
+        subprocess.Popen(command, stdout=out, stderr=out, env=environment(directory)) as process,
+    ):
         try:
             wait_until(lambda: all(text in log.read_text() for text in ("Root Token", "started!")), "the server starts")
-            yield Server(f"https://{place}", str(folder / "vault-ca.pem")) if has_tls else Server(f"http://{place}", "")
+            yield (
+                Server(f"https://{place}", str(directory / "vault-ca.pem"))
+                if has_tls
+                else Server(f"http://{place}", "")
+            )
         finally:
             process.kill()
 
 
 class Agents:
-    """Starts agents in one folder. By default they use the root token; `log` is that of the newest."""
+    """Starts agents in one directory. By default they use the root token; `log` is that of the newest."""
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
         self._processes: list[subprocess.Popen[bytes]] = []
-        (folder / "root-token").write_text("root")
+        (directory / "root-token").write_text("root")
         self.method = {"type": "token_file", "config": {"token_file_path": "root-token"}}
 
     def start(self, *flags: str, program: Sequence[str] = (), **config: object) -> subprocess.Popen[bytes]:
-        (self.folder / "config.json").write_text(json.dumps({"auto_auth": {"method": [self.method]}, **config}))
+        (self.directory / "config.json").write_text(json.dumps({"auto_auth": {"method": [self.method]}, **config}))
         command = [*(program or conclave("agent")), "-config=config.json", *flags]
-        with (self.folder / "log").open("wb") as out:
-            variables = environment(self.folder, COLOUR="blue")
-            self._processes.append(subprocess.Popen(command, stdout=out, stderr=out, cwd=self.folder, env=variables))
+        with (self.directory / "log").open("wb") as out:
+            variables = environment(self.directory, COLOUR="blue")
+            self._processes.append(subprocess.Popen(command, stdout=out, stderr=out, cwd=self.directory, env=variables))
         return self._processes[-1]
 
     def once(self, program: Sequence[str] = (), **config: object) -> None:
@@ -68,7 +75,7 @@ class Agents:
         assert process.wait(60) == 0, self.text("log")
 
     def text(self, name: str) -> str:
-        file = self.folder / name
+        file = self.directory / name
         return file.read_text(encoding="utf-8", errors="backslashreplace") if file.exists() else ""
 
     def wait_for(self, name: str, pattern: str) -> str:

@@ -13,9 +13,9 @@ AUTH = "auto_auth { " + METHOD + ' sink "file" { config { path = "t" mode = 0600
 TEMPLATE = 'template { contents = " x " destination = "d" %s }\n'
 
 
-def loaded(folder: Path, text: str, encoding: str = "utf-8") -> tuple[Config, list[str]]:
-    (folder / "b.hcl").write_text(text, encoding=encoding)
-    return load([folder], {})
+def loaded(directory: Path, text: str, encoding: str = "utf-8") -> tuple[Config, list[str]]:
+    (directory / "b.hcl").write_text(text, encoding=encoding)
+    return load([directory], {})
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,7 @@ import pytest
 from conclave.agent.upstream import Request, document
 from tests.agent.stand import LISTENER, Agents, Server, upstream
 from tests.e2e.processes.nodes import conclave
-from tests.support.outside import Answer, Asked, OutsideServer
+from tests.support.outside import Asked, HttpResponse, OutsideServer
 
 ASKING = {"x-vault-request": "true"}
 
@@ -22,13 +22,13 @@ ASKING = {"x-vault-request": "true"}
 def test_a_sidecar_takes_over_from_the_init_container(
     stub: OutsideServer, agents: Agents, second_token: str, count: int
 ) -> None:
-    def answer(asked: Asked) -> Answer:
+    def respond(asked: Asked) -> HttpResponse:
         terms = {"lease_duration": 3600, "renewable": True}
         if asked.path.endswith("login"):
             return 200, {"auth": {"client_token": "hvs.pod", **terms}}
         return 200, {"lease_id": "db/1", "data": {"password": "hunter2", "ratio": 1.5}, **terms}
 
-    stub.answer = answer
+    stub.respond = respond
     method = {"type": "kubernetes", "namespace": "team", "config": {"role": "app", "token_path": "jwt"}}
     contents = '{{ with secret "db/creds/a" }}{{ range $k, $v := .Data }}{{ $k }}: {{ $v }}\n{{ end }}{{ end }}'
     persist = {"type": "kubernetes", "path": ".", "service_account_token_file": "jwt"}
@@ -40,12 +40,12 @@ def test_a_sidecar_takes_over_from_the_init_container(
         "listener": [LISTENER],
         "cache": {"use_auto_auth_token": "true", "persist": persist},
     }
-    (agents.folder / "jwt").write_text("jwt")
+    (agents.directory / "jwt").write_text("jwt")
     agents.once(**config)
     assert agents.text("ran") == "ran\n"
     assert "hunter2" not in agents.text("conclave-agent-cache")
 
-    (agents.folder / "jwt").write_text(second_token)
+    (agents.directory / "jwt").write_text(second_token)
     agents.once(**config)
 
     paths = [each.path for each in stub.asked]
@@ -85,7 +85,7 @@ def test_a_program_below_a_shell_gets_time_to_stop(server: Server, agents: Agent
 
 
 def test_a_failed_login_is_one_line_in_the_log(server: Server, agents: Agents) -> None:
-    (agents.folder / "root-token").write_text("wrong")
+    (agents.directory / "root-token").write_text("wrong")
     auth = {"method": {**agents.method, "exit_on_err": True}, "sink": {"file": {"config": {"path": "token"}}}}
 
     process = agents.start(f"-address={server.address}", "-log-format=json", "-log-file=own.log", auto_auth=auth)
@@ -97,7 +97,7 @@ def test_a_failed_login_is_one_line_in_the_log(server: Server, agents: Agents) -
 def test_a_proxy_on_a_socket_reports_an_absent_server_and_quits(
     stub: OutsideServer, agents: Agents, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.chdir(agents.folder)
+    monkeypatch.chdir(agents.directory)
     listener = {"unix": {"address": "socket", "socket_mode": "600", "proxy_api": {"enable_quit": True}}}
     vault = {"address": stub.address, "namespace": "team"}
     api_proxy = {"use_auto_auth_token": "force", "prepend_configured_namespace": True}
@@ -110,10 +110,10 @@ def test_a_proxy_on_a_socket_reports_an_absent_server_and_quits(
 
     assert {"x-vault-token": "root", "x-vault-namespace": "team/inner"}.items() <= stub.asked[-1].headers.items()
     assert b"connection refused" in client.send(Request("GET", "/v1/a", {})).body
-    assert (agents.folder / "socket").stat().st_mode & 0o777 == 0o600
+    assert (agents.directory / "socket").stat().st_mode & 0o777 == 0o600
     assert client.send(Request("POST", "/proxy/v1/quit", {})).status == 200
     assert process.wait(60) == 0
-    assert not (agents.folder / "socket").exists()
+    assert not (agents.directory / "socket").exists()
 
 
 @pytest.fixture(scope="module")
@@ -180,7 +180,7 @@ def test_an_endless_answer_is_passed_on_as_it_arrives(place: str, server: Server
 @pytest.mark.parametrize(
     "head", [b"nonsense", b"GET v1/a HTTP/1.1\r\nHost: a", b"PUT / HTTP/1.0\r\nContent-Length: -1"]
 )
-def test_a_malformed_request_is_refused(place: str, head: bytes) -> None:
+def test_a_malformed_request_is_rejected(place: str, head: bytes) -> None:
     with socket.create_connection(("127.0.0.1", int(place.partition(":")[2])), 30) as line:
         line.sendall(head + b"\r\n\r\n")
 
@@ -190,12 +190,12 @@ def test_a_malformed_request_is_refused(place: str, head: bytes) -> None:
 def test_the_token_of_a_login_in_flight_reaches_the_sink_before_the_exit(stub: OutsideServer, agents: Agents) -> None:
     asked, stopping = threading.Event(), threading.Event()
 
-    def answer(_: Asked) -> Answer:
+    def respond(_: Asked) -> HttpResponse:
         asked.set()
         stopping.wait(60)
         return 200, {"data": {"ttl": 0}}
 
-    stub.answer = answer
+    stub.respond = respond
     auto_auth = {"method": agents.method, "sink": [{"type": "file", "config": {"path": "token"}}]}
     process = agents.start(auto_auth=auto_auth, vault={"address": stub.address})
     asked.wait(60)

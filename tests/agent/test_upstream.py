@@ -11,12 +11,12 @@ from tests.support.outside import OutsideServer
 
 
 def test_a_redirect_to_the_leader_is_followed(stub: OutsideServer, server: Server) -> None:
-    stub.answer = lambda asked: (307, None, {"Location": server.address + asked.path})
+    stub.respond = lambda asked: (307, None, {"Location": server.address + asked.path})
 
     assert upstream(stub.address).ask("GET", "auth/token/lookup-self", "root")["data"]["policies"] == ["root"]
 
 
-def test_an_unknown_authority_is_refused(peer: Server) -> None:
+def test_an_unknown_authority_is_rejected(peer: Server) -> None:
     with pytest.raises(AgentError, match="failed to verify certificate"):
         upstream(peer.address).ask("GET", "sys/health")
 
@@ -27,7 +27,7 @@ def test_a_token_with_a_line_break_is_not_shown(stub: OutsideServer) -> None:
 
 
 def test_a_proxy_is_asked_for_a_tunnel(stub: OutsideServer, peer: Server) -> None:
-    stub.answer = lambda _: (403, None)
+    stub.respond = lambda _: (403, None)
 
     with pytest.raises(AgentError, match="Tunnel connection failed: 403"):
         Upstream(Trust(Settings(peer.address)), proxy=stub.address.replace("//", "//a:b@")).ask("GET", "a", "root")

@@ -40,7 +40,7 @@ def test_templates_render_as_in_the_real_agent(peer: Server, agents: Agents) -> 
 def test_an_encrypted_sink_opens_with_the_readers_key(peer: Server, agents: Agents, program: list[str]) -> None:
     private = X25519PrivateKey.generate()
     public = private.public_key().public_bytes_raw()
-    (agents.folder / "key").write_text(json.dumps({"curve25519_public_key": b64encode(public).decode()}))
+    (agents.directory / "key").write_text(json.dumps({"curve25519_public_key": b64encode(public).decode()}))
     sink = {"type": "file", "dh_type": "curve25519", "dh_path": "key", "aad_env_var": "COLOUR", "derive_key": True}
     sinks = [{**sink, "wrap_ttl": "1m", "config": {"path": "out"}}]
 
@@ -72,7 +72,7 @@ def test_a_restart_does_not_empty_a_key_in_another_file(peer: Server, agents: Ag
         agents.once(vault=peer.block, template=[{"contents": contents, "destination": "cert.pem"}])
 
     assert "PRIVATE KEY" in agents.text("key.pem")
-    ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(agents.folder / "cert.pem", agents.folder / "key.pem")
+    ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(agents.directory / "cert.pem", agents.directory / "key.pem")
 
 
 def test_a_short_certificate_is_replaced(peer: Server, agents: Agents) -> None:
@@ -86,7 +86,7 @@ def test_a_short_certificate_is_replaced(peer: Server, agents: Agents) -> None:
 def test_a_certificate_logs_in_and_a_listener_reloads_its_own(peer: Server, agents: Agents) -> None:
     def issue(name: str) -> str:
         data = peer.write("pki/issue/web", common_name=name)["data"]
-        (agents.folder / "own.pem").write_text(data["certificate"] + "\n" + data["private_key"])
+        (agents.directory / "own.pem").write_text(data["certificate"] + "\n" + data["private_key"])
         return str(data["issuing_ca"])
 
     authority = issue("first")

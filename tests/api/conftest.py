@@ -23,7 +23,7 @@ class FakeVault:
 
     def __init__(self) -> None:
         self.requests: list[Request] = []
-        self.answer: Callable[[Request], Outcome] = echo
+        self.respond: Callable[[Request], Outcome] = echo
         self.is_late = False
         self.waiting: list[Callable[[Outcome], None]] = []
         self.holds = False
@@ -33,9 +33,9 @@ class FakeVault:
         if self.holds:
             self.waiting.append(done)
         elif self.is_late:
-            asyncio.get_running_loop().call_soon(done, self.answer(request))
+            asyncio.get_running_loop().call_soon(done, self.respond(request))
         else:
-            done(self.answer(request))
+            done(self.respond(request))
 
 
 def echo(request: Request) -> Outcome:
@@ -65,7 +65,7 @@ class Client:
         self.writer.write(data)
 
     async def receive(self, *, is_head: bool = False) -> bytes:
-        """Return the bytes of one answer; what came before the connection ended, if it ended."""
+        """Return the bytes of one response; what came before the connection ended, if it ended."""
         try:
             async with asyncio.timeout(READ_SECONDS_MAX):
                 head = await self._reader.readuntil(b"\r\n\r\n")

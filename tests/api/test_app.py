@@ -9,7 +9,7 @@ PAGE = b"GET /ui/vault HTTP/1.1\r\nHost: a\r\n\r\n"
 
 
 def ask(serve: Callable[..., Any], request: bytes, **settings: Any) -> bytes:
-    """Return the answer where an operator has set two headers of the interface."""
+    """Return the response where an operator has set two headers of the interface."""
 
     async def scenario(served: Any) -> bytes:
         rules = served.listeners._listeners[0]._shared.rules
@@ -22,11 +22,11 @@ def ask(serve: Callable[..., Any], request: bytes, **settings: Any) -> bytes:
 
 
 def test_a_page_has_the_headers_of_the_interface_in_place_of_ours(serve: Callable[..., Any]) -> None:
-    answer = ask(serve, PAGE)
+    response = ask(serve, PAGE)
 
-    assert b"x-own: a\r\nx-own: b\r\n" in answer
-    assert answer.count(b"strict-transport-security: ") == 1
-    assert b"strict-transport-security: max-age=1\r\n" in answer
+    assert b"x-own: a\r\nx-own: b\r\n" in response
+    assert response.count(b"strict-transport-security: ") == 1
+    assert b"strict-transport-security: max-age=1\r\n" in response
 
 
 @pytest.mark.parametrize("path", [b"/v1/sys/metrics", b"/", b"/uix"])
@@ -35,7 +35,7 @@ def test_other_answers_do_not_have_them(serve: Callable[..., Any], path: bytes) 
 
 
 def test_headers_of_the_listener_come_first(serve: Callable[..., Any]) -> None:
-    answer = ask(serve, PAGE, response_headers={"4xx": {"X-Own": "c"}})
+    response = ask(serve, PAGE, response_headers={"4xx": {"X-Own": "c"}})
 
-    assert b"x-own: c\r\n" in answer
-    assert b"x-own: a" not in answer
+    assert b"x-own: c\r\n" in response
+    assert b"x-own: a" not in response

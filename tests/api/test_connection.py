@@ -44,10 +44,10 @@ def test_a_client_that_drips_a_byte_now_and_then_is_cut_off(serve: Callable[...,
                 connection.sweep()
             return bytes(await client.rest())
 
-    answer = serve(scenario)
+    response = serve(scenario)
 
-    assert answer.startswith(b"HTTP/1.1 408 ")
-    assert b"the body arrives too slowly: 4 bytes in 30 seconds" in answer
+    assert response.startswith(b"HTTP/1.1 408 ")
+    assert b"the body arrives too slowly: 4 bytes in 30 seconds" in response
 
 
 def test_a_client_that_keeps_the_pace_is_waited_for(serve: Callable[..., Any]) -> None:
@@ -72,16 +72,16 @@ def test_unfinished_bodies_have_a_bound_together(serve: Callable[..., Any]) -> N
             one.send(LARGE + b"x" * 60_000)
             await served.until(lambda: unfinished.bytes == 60_000)
             other.send(LARGE + b"x" * 60_000)
-            refusal = await other.rest()
+            rejection = await other.rest()
             small.send(READ)
-            return refusal, unfinished.bytes, await small.receive()
+            return rejection, unfinished.bytes, await small.receive()
 
-    refusal, held, answer = serve(scenario)
+    rejection, held, response = serve(scenario)
 
-    assert refusal.startswith(b"HTTP/1.1 503 ")
-    assert b"unfinished requests take more than" in refusal
+    assert rejection.startswith(b"HTTP/1.1 503 ")
+    assert b"unfinished requests take more than" in rejection
     assert held == 60_000
-    assert answer.startswith(b"HTTP/1.1 200 ")
+    assert response.startswith(b"HTTP/1.1 200 ")
 
 
 def test_a_client_that_goes_leaves_nothing_unfinished(serve: Callable[..., Any]) -> None:
@@ -96,7 +96,7 @@ def test_a_client_that_goes_leaves_nothing_unfinished(serve: Callable[..., Any])
     serve(scenario)
 
 
-def test_who_is_refused_while_sending_still_gets_the_refusal(serve: Callable[..., Any]) -> None:
+def test_who_is_rejected_while_sending_still_gets_the_rejection(serve: Callable[..., Any]) -> None:
     async def scenario(served: Any) -> bytes:
         async with served.connect() as client:
             client.send(LARGE)
@@ -105,12 +105,12 @@ def test_who_is_refused_while_sending_still_gets_the_refusal(serve: Callable[...
                 await client.writer.drain()
             return bytes(await client.receive())
 
-    answer = serve(scenario, max_request_size=100_000)
+    response = serve(scenario, max_request_size=100_000)
 
-    assert answer.startswith(b"HTTP/1.1 413 ")
+    assert response.startswith(b"HTTP/1.1 413 ")
 
 
-def test_a_refused_client_that_does_not_close_is_cut_off(serve: Callable[..., Any]) -> None:
+def test_a_rejected_client_that_does_not_close_is_cut_off(serve: Callable[..., Any]) -> None:
     async def scenario(served: Any) -> None:
         async with served.connect() as client:
             client.send(b"GET /v1/kv/a HTTP/2.0\r\n\r\n")
@@ -134,10 +134,10 @@ def test_a_body_is_asked_for_by_who_waits_for_that(serve: Callable[..., Any], si
             client.send(b" " * size)
             return interim, await client.receive()
 
-    interim, answer = serve(scenario)
+    interim, response = serve(scenario)
 
     assert interim == b"HTTP/1.1 100 Continue\r\n\r\n"
-    assert answer.startswith(b"HTTP/1.1 200 ")
+    assert response.startswith(b"HTTP/1.1 200 ")
 
 
 def test_a_body_that_is_too_large_is_not_asked_for(serve: Callable[..., Any]) -> None:
@@ -162,10 +162,10 @@ def test_only_requests_with_a_token_may_be_long(
             client.send(b'{"a":"%b"}' % (b"x" * 2_999_992) + b"\r\n0\r\n\r\n" * (b"chunked" in framing))
             return bytes(await client.receive())
 
-    answer = serve(scenario)
+    response = serve(scenario)
 
-    assert answer.startswith(b"HTTP/1.1 " + status)
-    assert (b"a request without a token has at most 2 MiB" in answer) is (status == b"413")
+    assert response.startswith(b"HTTP/1.1 " + status)
+    assert (b"a request without a token has at most 2 MiB" in response) is (status == b"413")
 
 
 def test_the_requests_under_way_can_be_listed(serve: Callable[..., Any]) -> None:
@@ -206,17 +206,17 @@ def test_configured_headers_replace_those_of_the_same_name(serve: Callable[..., 
     async def scenario(served: Any) -> list[bytes]:
         shared = served.listeners._listeners[0]._shared
         shared.response_headers = lambda status: [(b"cache-control", b"private"), (b"x-status", b"%d" % status)]
-        answers = []
+        responses = []
         for path in (b"/v1/kv/a", b"/v1/sys/metrics"):
             async with served.connect() as client:
                 client.send(READ.replace(b"/v1/kv/a", path))
-                answers.append(await client.receive())
-        return answers
+                responses.append(await client.receive())
+        return responses
 
-    for answer in serve(scenario):
-        assert answer.count(b"cache-control") == 1
-        assert b"cache-control: private\r\n" in answer
-        assert b"x-status: 200\r\n" in answer
+    for response in serve(scenario):
+        assert response.count(b"cache-control") == 1
+        assert b"cache-control: private\r\n" in response
+        assert b"x-status: 200\r\n" in response
 
 
 def test_a_proxys_word_for_the_client_counts_where_it_is_looked_at(serve: Callable[..., Any]) -> None:
@@ -233,23 +233,23 @@ def test_a_proxys_word_for_the_client_counts_where_it_is_looked_at(serve: Callab
             client.send(READ)
             return served.vault.requests[0].remote_address, await client.receive()
 
-    address, refusal = serve(scenario)
+    address, rejection = serve(scenario)
 
     assert address == "10.0.0.2"
-    assert refusal.startswith(b"HTTP/1.1 400 ")
+    assert rejection.startswith(b"HTTP/1.1 400 ")
 
 
 def test_headers_of_an_outcome_are_sent(serve: Callable[..., Any]) -> None:
     async def scenario(served: Any) -> list[bytes]:
-        answers = []
+        responses = []
         for outcome in (Response({}, headers={"X-Left": "3"}), TooManyRequests("no", headers={"X-Left": "3"})):
-            served.vault.answer = lambda _, outcome=outcome: outcome
+            served.vault.respond = lambda _, outcome=outcome: outcome
             async with served.connect() as client:
                 client.send(READ)
-                answers.append(await client.receive())
-        return answers
+                responses.append(await client.receive())
+        return responses
 
-    assert all(b"x-left: 3\r\n" in answer for answer in serve(scenario))
+    assert all(b"x-left: 3\r\n" in response for response in serve(scenario))
 
 
 @pytest.mark.parametrize(

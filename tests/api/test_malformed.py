@@ -1,4 +1,4 @@
-"""What is no HTTP, or hardly: a clean refusal or a closed connection, never a 5xx, a hang or a traceback."""
+"""What is no HTTP, or hardly: a clean rejection or a closed connection, never a 5xx, a hang or a traceback."""
 
 import logging
 from collections.abc import Callable
@@ -46,17 +46,17 @@ def test_broken_http_gets_a_clean_end(serve: Callable[..., Any], caplog: pytest.
             client.send(BROKEN[name])
             client.writer.write_eof()
             try:
-                answer = await client.rest()
+                response = await client.rest()
             except ConnectionError:
-                answer = b""
+                response = b""
         async with served.connect() as client:
             client.send(b"GET /v1/x HTTP/1.1\r\nHost: a\r\n\r\n")
-            return answer, await client.receive()
+            return response, await client.receive()
 
     with caplog.at_level(logging.DEBUG):
-        answer, afterwards = serve(scenario)
+        response, afterwards = serve(scenario)
 
-    assert answer == b"" or answer.startswith((b"HTTP/1.1 4", b"HTTP/1.1 2", b"HTTP/1.1 3", b"HTTP/1.1 505"))
+    assert response == b"" or response.startswith((b"HTTP/1.1 4", b"HTTP/1.1 2", b"HTTP/1.1 3", b"HTTP/1.1 505"))
     assert afterwards.startswith(b"HTTP/1.1 200 ")
     assert not [record for record in caplog.records if record.exc_info]
 
@@ -94,7 +94,7 @@ def test_a_request_that_never_ends_is_ended(serve: Callable[..., Any]) -> None:
     assert serve(scenario).startswith(b"HTTP/1.1 408 ")
 
 
-def test_an_answer_that_takes_too_long_is_not_waited_for(serve: Callable[..., Any]) -> None:
+def test_a_response_that_takes_too_long_is_not_waited_for(serve: Callable[..., Any]) -> None:
     async def scenario(served: Any) -> bytes:
         served.vault.holds = True
         async with served.connect() as client:
@@ -105,10 +105,10 @@ def test_an_answer_that_takes_too_long_is_not_waited_for(serve: Callable[..., An
                 connection.sweep()
             return bytes(await client.receive())
 
-    answer = serve(scenario, max_request_duration_seconds=3)
+    response = serve(scenario, max_request_duration_seconds=3)
 
-    assert answer.startswith(b"HTTP/1.1 503 ")
-    assert b"no answer within 3 seconds" in answer
+    assert response.startswith(b"HTTP/1.1 503 ")
+    assert b"no answer within 3 seconds" in response
 
 
 async def _connections(served: Any) -> Any:

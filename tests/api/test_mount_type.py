@@ -14,7 +14,7 @@ from tests.support.fakes import on_loop, request_for
 
 
 def type_in(outcome: Outcome, **more: Any) -> Any:
-    return msgspec.json.decode(envelope.answer(request_for(Operation.READ, "x", **more), outcome).body)["mount_type"]
+    return msgspec.json.decode(envelope.respond(request_for(Operation.READ, "x", **more), outcome).body)["mount_type"]
 
 
 @pytest.mark.parametrize(
@@ -29,12 +29,12 @@ def type_in(outcome: Outcome, **more: Any) -> Any:
         (Operation.READ, "secret/wrong", ""),
     ],
 )
-def test_an_answer_has_the_type_of_its_mount(operation: Operation, path: str, expected: str) -> None:
+def test_a_response_has_the_type_of_its_mount(operation: Operation, path: str, expected: str) -> None:
     with client() as vault:
         assert type_in(vault.ask(operation, path)) == expected
 
 
-def test_a_wrapped_answer_has_its_type_when_it_is_unwrapped() -> None:
+def test_a_wrapped_response_has_its_type_when_it_is_unwrapped() -> None:
     with client() as vault:
         wrapped = vault.read("secret/config", wrap_ttl_seconds=60)
         assert isinstance(wrapped, Response)

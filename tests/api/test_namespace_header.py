@@ -2,12 +2,14 @@
 
 import pytest
 
-from conclave.api.protocol.translate import Terms, path_of, request_of
+from conclave.api.protocol.translate import RequestHeaders, path_of, request_of
 from conclave.sdk.errors import InvalidRequest, Redirected
 
 
 def selected(header: bytes, path: bytes = b"/v1/kv/a") -> str:
-    return request_of(b"GET", path, b"", Terms(namespace=header), request_id="1", remote=("127.0.0.1", 1)).namespace
+    return request_of(
+        b"GET", path, b"", RequestHeaders(namespace=header), request_id="1", remote=("127.0.0.1", 1)
+    ).namespace
 
 
 @pytest.mark.parametrize(
@@ -17,7 +19,7 @@ def test_the_header_is_normalized(header: bytes, namespace: str) -> None:
     assert selected(header) == namespace
 
 
-def test_the_status_ignores_the_header_and_other_paths_of_nodes_refuse_it() -> None:
+def test_the_status_ignores_the_header_and_other_paths_of_nodes_reject_it() -> None:
     assert selected(b"a", b"/v1/sys/seal-status") == ""
     with pytest.raises(InvalidRequest, match="unavailable in namespaces"):
         selected(b"a", b"/v1/sys/storage/raft/snapshot")

@@ -43,7 +43,7 @@ class Broken(asyncio.Transport):
         self.is_aborted = True
 
 
-def in_turns(*turns: Callable[[Outgoing, asyncio.AbstractEventLoop], None]) -> None:
+def cooperatively(*turns: Callable[[Outgoing, asyncio.AbstractEventLoop], None]) -> None:
     """Do one thing a turn of an event loop, all with the same answers that wait."""
 
     async def play() -> None:
@@ -55,7 +55,7 @@ def in_turns(*turns: Callable[[Outgoing, asyncio.AbstractEventLoop], None]) -> N
     asyncio.run(play())
 
 
-def test_the_answers_of_a_turn_leave_when_it_ends_in_their_order() -> None:
+def test_the_responses_of_a_turn_leave_when_it_ends_in_their_order() -> None:
     written: list[tuple[str, bytes]] = []
     a, b = Wire("a", written), Wire("b", written)
 
@@ -76,10 +76,10 @@ def test_the_answers_of_a_turn_leave_when_it_ends_in_their_order() -> None:
     def look(_outgoing: Outgoing, _loop: asyncio.AbstractEventLoop) -> None:
         assert written == [("a", b"1"), ("b", b"2"), ("a", b"3")]
 
-    in_turns(busy, busy_again, look)
+    cooperatively(busy, busy_again, look)
 
 
-def test_an_answer_leaves_at_once_where_turns_have_one_each() -> None:
+def test_a_response_leaves_at_once_where_turns_have_one_each() -> None:
     written: list[tuple[str, bytes]] = []
     a = Wire("a", written)
 
@@ -97,7 +97,7 @@ def test_an_answer_leaves_at_once_where_turns_have_one_each() -> None:
         outgoing.write(a, b"1", loop)
         assert len(written) == before
 
-    in_turns(one, one, many, first_after_many, one)
+    cooperatively(one, one, many, first_after_many, one)
     assert len(written) == 7
 
 
@@ -111,11 +111,11 @@ def test_much_leaves_before_the_turn_ends() -> None:
         outgoing.write(a, bytes(BYTES_MAX), loop)
         assert [data for _, data in written] == [b"1", b"2", bytes(BYTES_MAX)]
 
-    in_turns(much)
+    cooperatively(much)
     assert len(written) == 3
 
 
-def test_a_connection_that_was_closed_meanwhile_is_sent_nothing_and_the_others_their_answers() -> None:
+def test_a_connection_that_was_closed_meanwhile_is_sent_nothing_and_the_others_their_responses() -> None:
     written: list[tuple[str, bytes]] = []
     a, b = Wire("a", written), Wire("b", written)
 
@@ -125,7 +125,7 @@ def test_a_connection_that_was_closed_meanwhile_is_sent_nothing_and_the_others_t
         outgoing.write(b, b"3", loop)
         a.is_closed = True
 
-    in_turns(close_one)
+    cooperatively(close_one)
     assert written == [("b", b"1"), ("b", b"3")]
 
 
@@ -133,11 +133,11 @@ def test_a_connection_that_fails_costs_the_others_nothing() -> None:
     written: list[tuple[str, bytes]] = []
     a, b, broken = Wire("a", written), Wire("b", written), Broken()
 
-    def answer_all(outgoing: Outgoing, loop: asyncio.AbstractEventLoop) -> None:
+    def respond_to_all(outgoing: Outgoing, loop: asyncio.AbstractEventLoop) -> None:
         for wire in (a, broken, b):
             outgoing.write(wire, b"1", loop)
 
-    in_turns(answer_all)
+    cooperatively(respond_to_all)
     assert written == [("a", b"1"), ("b", b"1")]
     assert broken.is_aborted
 
@@ -148,8 +148,8 @@ def test_answers_of_both_lanes_on_one_connection_keep_their_order(serve: Callabl
             client.send(b"".join(kind % b"%d" % n for n, kind in enumerate([READ, READ, SLOW, READ, SLOW, SLOW, READ])))
             return [await client.receive() for _ in range(7)]
 
-    for number, answer in enumerate(serve(scenario)):
-        assert b'"path":"secret/data/%d"' % number in answer
+    for number, response in enumerate(serve(scenario)):
+        assert b'"path":"secret/data/%d"' % number in response
 
 
 def test_what_was_answered_is_sent_before_the_connection_closes(serve: Callable[..., Any]) -> None:
@@ -169,16 +169,16 @@ def test_what_was_answered_is_sent_before_a_half_closed_connection_closes(serve:
             client.writer.write_eof()
             await served.until(lambda: served.vault.waiting)
             served.vault.holds = False
-            served.vault.waiting.pop()(served.vault.answer(served.vault.requests[0]))
+            served.vault.waiting.pop()(served.vault.respond(served.vault.requests[0]))
             assert (await client.rest()).count(b"HTTP/1.1 200") == 2
 
     serve(scenario)
 
 
-def test_a_client_that_closes_its_half_and_reads_late_gets_every_answer(serve: Callable[..., Any]) -> None:
+def test_a_client_that_closes_its_half_and_reads_late_gets_every_response(serve: Callable[..., Any]) -> None:
     async def scenario(served: Any) -> None:
         large = Response({"value": "x" * 400_000})
-        served.vault.answer = lambda _: large
+        served.vault.respond = lambda _: large
         async with served.connect() as client:
             served.vault.holds = True
             client.send(b"".join(READ % b"%d" % n for n in range(40)))
@@ -216,9 +216,9 @@ def test_what_was_answered_is_sent_when_the_server_stops_in_the_same_turn(serve:
             other.send(READ % b"1")
             await served.until(lambda: len(served.vault.waiting) == 2)
             for done, request in zip(served.vault.waiting, served.vault.requests, strict=True):
-                done(served.vault.answer(request))
+                done(served.vault.respond(request))
             await served.listeners.stop()
             return [await one.rest(), await other.rest()]
 
-    for answer in serve(scenario):
-        assert answer.startswith(b"HTTP/1.1 200")
+    for response in serve(scenario):
+        assert response.startswith(b"HTTP/1.1 200")

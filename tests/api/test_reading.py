@@ -58,8 +58,8 @@ CORPUS = {
 }
 
 
-def without_date(answer: bytes) -> bytes:
-    return re.sub(rb"(?:date|connection): [^\r]*\r\n", b"", answer)
+def without_date(response: bytes) -> bytes:
+    return re.sub(rb"(?:date|connection): [^\r]*\r\n", b"", response)
 
 
 def chunked(request: bytes) -> bytes:
@@ -90,12 +90,12 @@ def test_a_request_is_answered_alike_whatever_a_proxy_makes_of_it(
     serve: Callable[..., Any], name: str, way: str
 ) -> None:
     async def scenario(served: Any) -> tuple[bytes, bytes]:
-        answers = []
+        responses = []
         for data in (CORPUS[name], WAYS[way](CORPUS[name])):
             async with served.connect() as client:
                 client.send(data)
-                answers.append(without_date(await client.receive(is_head=data.lstrip().startswith(b"HEAD"))))
-        return answers[0], answers[1]
+                responses.append(without_date(await client.receive(is_head=data.lstrip().startswith(b"HEAD"))))
+        return responses[0], responses[1]
 
     plain, other = serve(scenario)
 
@@ -104,15 +104,15 @@ def test_a_request_is_answered_alike_whatever_a_proxy_makes_of_it(
 
 
 @pytest.mark.parametrize("name", CORPUS)
-def test_a_late_answer_is_the_same_answer(serve: Callable[..., Any], name: str) -> None:
+def test_a_late_answer_is_the_same_response(serve: Callable[..., Any], name: str) -> None:
     async def scenario(served: Any) -> list[bytes]:
-        answers = []
+        responses = []
         for is_late in (False, True):
             served.vault.is_late = is_late
             async with served.connect() as client:
                 client.send(CORPUS[name])
-                answers.append(without_date(await client.receive(is_head=CORPUS[name].startswith(b"HEAD"))))
-        return answers
+                responses.append(without_date(await client.receive(is_head=CORPUS[name].startswith(b"HEAD"))))
+        return responses
 
     at_once, late = serve(scenario)
 
@@ -122,16 +122,16 @@ def test_a_late_answer_is_the_same_answer(serve: Callable[..., Any], name: str) 
 def test_one_connection_takes_requests_of_every_kind(serve: Callable[..., Any]) -> None:
     async def scenario(served: Any) -> list[bytes]:
         async with served.connect() as client:
-            answers = []
+            responses = []
             for name in ("read", "write", "read"):
                 for way in WAYS.values():
                     client.send(way(CORPUS[name]))
-                    answers.append(await client.receive())
-            return answers
+                    responses.append(await client.receive())
+            return responses
 
-    answers = serve(scenario)
+    responses = serve(scenario)
 
-    assert {answer[:15] for answer in answers} == {b"HTTP/1.1 200 OK"}
+    assert {response[:15] for response in responses} == {b"HTTP/1.1 200 OK"}
 
 
 def test_pipelined_requests_are_answered_in_order(serve: Callable[..., Any]) -> None:
@@ -145,9 +145,11 @@ def test_pipelined_requests_are_answered_in_order(serve: Callable[..., Any]) -> 
             client.send(data)
             return [await client.receive() for _ in names]
 
-    answers = serve(scenario)
+    responses = serve(scenario)
 
-    assert [f'"path":"kv/{name}"'.encode() in answer for name, answer in zip(names, answers, strict=True)] == [True] * 4
+    assert [f'"path":"kv/{name}"'.encode() in response for name, response in zip(names, responses, strict=True)] == [
+        True
+    ] * 4
 
 
 def test_bytes_may_come_one_by_one(serve: Callable[..., Any]) -> None:
@@ -172,16 +174,16 @@ def test_a_chunked_body_is_the_same_body(serve: Callable[..., Any]) -> None:
     assert serve(scenario) == b'{"a":"b"}'
 
 
-def test_a_body_above_the_bound_is_refused_in_words_that_clients_know(serve: Callable[..., Any]) -> None:
+def test_a_body_above_the_bound_is_rejected_in_words_that_clients_know(serve: Callable[..., Any]) -> None:
     async def scenario(served: Any) -> bytes:
         async with served.connect() as client:
             client.send(b"POST /v1/kv/a HTTP/1.1\r\nHost: a\r\nContent-Length: 200\r\n\r\n" + b"x" * 200)
             return bytes(await client.receive())
 
-    answer = serve(scenario, max_request_size=100)
+    response = serve(scenario, max_request_size=100)
 
-    assert answer.startswith(b"HTTP/1.1 413 ")
-    assert answer.endswith(b'{"errors":["http: request body too large"]}\n')
+    assert response.startswith(b"HTTP/1.1 413 ")
+    assert response.endswith(b'{"errors":["http: request body too large"]}\n')
 
 
 @pytest.mark.parametrize(("configured", "status"), [(0, 413), (-1, 200)])
@@ -205,13 +207,13 @@ def test_a_half_closed_client_gets_its_late_answer(serve: Callable[..., Any]) ->
             client.send(CORPUS["read"])
             client.writer.write_eof()
             await served.until(lambda: served.vault.waiting)
-            served.vault.waiting[0](served.vault.answer(served.vault.requests[0]))
+            served.vault.waiting[0](served.vault.respond(served.vault.requests[0]))
             return bytes(await client.rest())
 
     assert serve(scenario).startswith(b"HTTP/1.1 200 OK")
 
 
-def test_an_answer_after_the_client_has_gone_is_dropped(serve: Callable[..., Any]) -> None:
+def test_a_response_after_the_client_has_gone_is_dropped(serve: Callable[..., Any]) -> None:
     async def scenario(served: Any) -> float:
         served.vault.holds = True
         async with served.connect() as client:
@@ -219,7 +221,7 @@ def test_an_answer_after_the_client_has_gone_is_dropped(serve: Callable[..., Any
             await served.until(lambda: served.vault.waiting)
             client.reset()
         await served.until(lambda: not served.listeners.metrics.in_flight.value)
-        served.vault.waiting[0](served.vault.answer(served.vault.requests[0]))
+        served.vault.waiting[0](served.vault.respond(served.vault.requests[0]))
         return float(served.listeners.metrics.in_flight.value)
 
     assert serve(scenario) == 0

@@ -26,15 +26,15 @@ def outcome(rules: Rules, path: str) -> Outcome:
 
 
 @pytest.mark.parametrize(
-    ("rules", "path", "refusal"),
+    ("rules", "path", "rejection"),
     [
         (Rules(disallows_metrics=True), "sys/metrics", PermissionDenied),
         (Rules(metrics_only=True), "sys/health", NotFound),
         (Rules(closed_prefixes=("sys/rekey/",)), "sys/rekey/init", PermissionDenied),
     ],
 )
-def test_a_listener_refuses_what_it_does_not_serve(rules: Rules, path: str, refusal: type[Exception]) -> None:
-    assert isinstance(outcome(rules, path), refusal)
+def test_a_listener_rejects_what_it_does_not_serve(rules: Rules, path: str, rejection: type[Exception]) -> None:
+    assert isinstance(outcome(rules, path), rejection)
 
 
 @pytest.mark.parametrize(

@@ -42,9 +42,9 @@ class FakeDownload:
         self.is_closed = True
 
 
-def body_of(answer: bytes) -> bytes:
+def body_of(response: bytes) -> bytes:
     """Return what a chunked answer holds."""
-    rest, body = answer.partition(b"\r\n\r\n")[2], b""
+    rest, body = response.partition(b"\r\n\r\n")[2], b""
     while rest:
         size, _, rest = rest.partition(b"\r\n")
         length = int(size, 16)
@@ -56,14 +56,14 @@ def test_a_download_is_sent_piece_by_piece_and_closed(serve: Callable[..., Any])
     download = FakeDownload(300, empty=3)
 
     async def scenario(served: Served) -> bytes:
-        served.vault.answer = lambda _: Response(download=download)
+        served.vault.respond = lambda _: Response(download=download)
         async with served.connect() as client:
             client.send(GET.replace(b"Host: a\r\n", b"Host: a\r\nConnection: close\r\n"))
             return await client.rest()
 
-    answer = serve(scenario)
+    response = serve(scenario)
 
-    head = answer.partition(b"\r\n\r\n")[0].lower()
+    head = response.partition(b"\r\n\r\n")[0].lower()
     assert head.startswith(b"http/1.1 200 ok\r\n")
     for header in (
         b"content-type: application/gzip",
@@ -71,7 +71,7 @@ def test_a_download_is_sent_piece_by_piece_and_closed(serve: Callable[..., Any])
         b"transfer-encoding: chunked",
     ):
         assert header in head
-    assert body_of(answer) == b"".join(bytes([number % 256]) * 1000 for number in range(300))
+    assert body_of(response) == b"".join(bytes([number % 256]) * 1000 for number in range(300))
     assert download.is_closed
 
 
@@ -79,14 +79,14 @@ def test_a_download_that_fails_ends_without_its_last_chunk(serve: Callable[..., 
     download = FakeDownload(3, InternalError("the state cannot be read"))
 
     async def scenario(served: Served) -> bytes:
-        served.vault.answer = lambda _: Response(download=download)
+        served.vault.respond = lambda _: Response(download=download)
         async with served.connect() as client:
             client.send(GET)
             return await client.rest()
 
-    answer = serve(scenario)
+    response = serve(scenario)
 
-    assert not answer.endswith(LAST_CHUNK)
+    assert not response.endswith(LAST_CHUNK)
     assert download.is_closed
 
 
@@ -95,7 +95,7 @@ def test_a_download_ends_when_its_client_is_gone(serve: Callable[..., Any], piec
     download = FakeDownload(pieces, empty=empty)
 
     async def scenario(served: Served) -> None:
-        served.vault.answer = lambda _: Response(download=download)
+        served.vault.respond = lambda _: Response(download=download)
         async with served.connect() as client:
             client.send(GET)
             await served.until(lambda: download.sent > 3)
@@ -112,7 +112,7 @@ def test_a_client_that_does_not_read_is_left(serve: Callable[..., Any], monkeypa
     download = FakeDownload(1_000_000)
 
     async def scenario(served: Served) -> None:
-        served.vault.answer = lambda _: Response(download=download)
+        served.vault.respond = lambda _: Response(download=download)
         async with served.connect() as client:
             client.send(GET)
             await served.until(lambda: download.is_closed)
@@ -142,10 +142,10 @@ def test_an_upload_may_be_longer_than_any_other_body(serve: Callable[..., Any]) 
             served.vault.waiting[0](Response())
             return length, await client.receive()
 
-    length, answer = serve(scenario, max_request_size=1000)
+    length, response = serve(scenario, max_request_size=1000)
 
     assert length == 100_000
-    assert answer.startswith(b"HTTP/1.1 204 ")
+    assert response.startswith(b"HTTP/1.1 204 ")
 
 
 def test_a_chunked_upload_is_read_to_its_end(serve: Callable[..., Any]) -> None:
@@ -162,7 +162,7 @@ def test_a_chunked_upload_is_read_to_its_end(serve: Callable[..., Any]) -> None:
     assert serve(scenario) == b"abcdefg"
 
 
-def test_an_upload_that_breaks_off_is_a_refusal_to_whoever_reads_it(serve: Callable[..., Any]) -> None:
+def test_an_upload_that_breaks_off_is_a_rejection_to_whoever_reads_it(serve: Callable[..., Any]) -> None:
     async def scenario(served: Served) -> None:
         served.vault.holds = True
         async with served.connect() as client:
@@ -176,14 +176,14 @@ def test_an_upload_that_breaks_off_is_a_refusal_to_whoever_reads_it(serve: Calla
     serve(scenario)
 
 
-def test_an_upload_that_is_refused_is_not_waited_for(serve: Callable[..., Any]) -> None:
+def test_an_upload_that_is_rejected_is_not_waited_for(serve: Callable[..., Any]) -> None:
     async def scenario(served: Served) -> bytes:
-        served.vault.answer = lambda _: PermissionDenied("permission denied")
+        served.vault.respond = lambda _: PermissionDenied("permission denied")
         async with served.connect() as client:
             client.send(POST + b"Content-Length: 100000\r\n\r\n" + b"x" * 10)
             return await client.receive()
 
-    answer = serve(scenario)
+    response = serve(scenario)
 
-    assert answer.startswith(b"HTTP/1.1 403 ")
-    assert b"permission denied" in answer
+    assert response.startswith(b"HTTP/1.1 403 ")
+    assert b"permission denied" in response

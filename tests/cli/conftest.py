@@ -21,10 +21,10 @@ class Seen(NamedTuple):
 
 
 class FakeServer:
-    """Answers by "METHOD /v1/path"; a list of answers is used up one by one, the last one stays."""
+    """Answers by "METHOD /v1/path"; a list of responses is used up one by one, the last one stays."""
 
     def __init__(self) -> None:
-        self.answers: dict[str, list[tuple[int, Any, dict[str, str]]]] = {}
+        self.responses: dict[str, list[tuple[int, Any, dict[str, str]]]] = {}
         self.seen: list[Seen] = []
         handler = type("Handler", (_Handler,), {"fake": self})
         self._server = ThreadingHTTPServer(("127.0.0.1", 0), handler)
@@ -35,9 +35,9 @@ class FakeServer:
     def address(self) -> str:
         return f"http://127.0.0.1:{self._server.server_address[1]}"
 
-    def answer(self, request: str, status: int = 200, body: Any = None, **headers: str) -> None:
+    def respond(self, request: str, status: int = 200, body: Any = None, **headers: str) -> None:
         sent = {name.replace("_", "-"): value for name, value in headers.items()}
-        self.answers.setdefault(request, []).append((status, body, sent))
+        self.responses.setdefault(request, []).append((status, body, sent))
 
     def close(self) -> None:
         self._server.shutdown()
@@ -55,11 +55,13 @@ class _Handler(BaseHTTPRequestHandler):
         except ValueError:
             body = raw
         self.fake.seen.append(Seen(self.command, self.path, dict(self.headers.items()), body))
-        known = self.fake.answers.get(f"{self.command} {self.path}")
-        status, answer, headers = (
+        known = self.fake.responses.get(f"{self.command} {self.path}")
+        status, response, headers = (
             (404, {"errors": []}, {}) if not known else known.pop(0) if len(known) > 1 else known[0]
         )
-        content = b"" if answer is None else answer if isinstance(answer, bytes) else json.dumps(answer).encode()
+        content = (
+            b"" if response is None else response if isinstance(response, bytes) else json.dumps(response).encode()
+        )
         self.send_response(status)
         for name, value in headers.items():
             self.send_header(name, value)

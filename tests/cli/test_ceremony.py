@@ -1,4 +1,4 @@
-"""Giving key shares: what an operator needs whose answer was lost."""
+"""Giving key shares: what an operator needs whose response was lost."""
 
 import pytest
 
@@ -11,8 +11,8 @@ RUNS = {"data": {"started": True, "nonce": "n-1"}}
 
 
 def test_the_last_share_is_given_once_more_after_its_ceremony_is_over(server: FakeServer, shell: Shell) -> None:
-    server.answer(f"GET {STATE}", body=OVER)
-    server.answer(f"POST {UPDATE}", body={"data": {"complete": True, "nonce": "n-1", "keys_base64": ["new-share"]}})
+    server.respond(f"GET {STATE}", body=OVER)
+    server.respond(f"POST {UPDATE}", body={"data": {"complete": True, "nonce": "n-1", "keys_base64": ["new-share"]}})
 
     run = shell("operator", "rotate-keys", "-nonce=n-1", "c2hhcmU=")
 
@@ -21,15 +21,15 @@ def test_the_last_share_is_given_once_more_after_its_ceremony_is_over(server: Fa
 
 
 def test_a_new_share_is_given_back_once_more_after_its_ceremony_is_over(server: FakeServer, shell: Shell) -> None:
-    server.answer(f"GET {VERIFY}", 404, {"errors": ["no rekey verification in progress"]})
-    server.answer(f"POST {VERIFY}", body={"data": {"complete": True, "nonce": "n-2"}})
+    server.respond(f"GET {VERIFY}", 404, {"errors": ["no rekey verification in progress"]})
+    server.respond(f"POST {VERIFY}", body={"data": {"complete": True, "nonce": "n-2"}})
 
     assert shell("operator", "rotate-keys", "-verify", "-nonce=n-2", "c2hhcmU=").code == 0
 
 
 def test_a_share_for_no_ceremony_at_all_says_how_to_start_one(server: FakeServer, shell: Shell) -> None:
-    server.answer(f"GET {STATE}", body=OVER)
-    server.answer(f"POST {UPDATE}", 400, {"errors": ["no rekey in progress"]})
+    server.respond(f"GET {STATE}", body=OVER)
+    server.respond(f"POST {UPDATE}", 400, {"errors": ["no rekey in progress"]})
 
     for nonce in ((), ("-nonce=n-1",)):
         run = shell("operator", "rotate-keys", *nonce, "c2hhcmU=")
@@ -42,8 +42,8 @@ def test_a_share_for_no_ceremony_at_all_says_how_to_start_one(server: FakeServer
 def test_a_share_that_may_have_been_the_last_is_to_be_given_again(
     server: FakeServer, shell: Shell, status: int, is_uncertain: bool
 ) -> None:
-    server.answer(f"GET {STATE}", body=RUNS)
-    server.answer(f"POST {UPDATE}", status, {"errors": ["what went wrong"]})
+    server.respond(f"GET {STATE}", body=RUNS)
+    server.respond(f"POST {UPDATE}", status, {"errors": ["what went wrong"]})
     shell.set(VAULT_MAX_RETRIES="0")
 
     run = shell("operator", "rotate-keys", "-nonce=n-1", "c2hhcmU=")
@@ -65,23 +65,23 @@ def test_a_share_that_may_have_been_the_last_is_to_be_given_again(
 def test_a_ceremony_uses_the_path_that_the_server_has(
     shell: Shell, command: str, missing: str, status: int, present: str
 ) -> None:
-    shell.server.answer(f"GET /v1/{missing}", status, {"errors": ["no"]})
-    shell.server.answer(f"GET /v1/{present}", body=RUNS["data"])
+    shell.server.respond(f"GET /v1/{missing}", status, {"errors": ["no"]})
+    shell.server.respond(f"GET /v1/{present}", body=RUNS["data"])
 
     assert "n-1" in shell("operator", command, "-status").out
 
 
 @pytest.mark.parametrize("statuses", [(403, 404), (405, 403)])
 def test_missing_rights_are_reported_instead_of_the_missing_path(shell: Shell, statuses: tuple[int, int]) -> None:
-    shell.server.answer("GET /v1/sys/rekey/init", statuses[0], {"errors": ["no"]})
-    shell.server.answer(f"GET {STATE}", statuses[1], {"errors": ["no"]})
+    shell.server.respond("GET /v1/sys/rekey/init", statuses[0], {"errors": ["no"]})
+    shell.server.respond(f"GET {STATE}", statuses[1], {"errors": ["no"]})
 
     assert "Code: 403" in shell("operator", "rekey", "-status").err
 
 
 def test_a_cancellation_names_the_nonce_as_vault_requires(shell: Shell) -> None:
-    shell.server.answer("GET /v1/sys/rekey/init", body=RUNS["data"])
-    shell.server.answer("DELETE /v1/sys/rekey/init", 204)
+    shell.server.respond("GET /v1/sys/rekey/init", body=RUNS["data"])
+    shell.server.respond("DELETE /v1/sys/rekey/init", 204)
 
     assert shell("operator", "rekey", "-cancel").code == 0
     assert shell.server.seen[-1].body == {"nonce": "n-1"}
@@ -107,6 +107,6 @@ def test_a_private_key_is_never_sent(shell: Shell) -> None:
 
 def test_the_backup_is_printed_by_fingerprint(shell: Shell) -> None:
     backup = {"nonce": "n-1", "keys": {"ab12": ["00"]}, "keys_base64": {"ab12": ["AA=="]}}
-    shell.server.answer("GET /v1/sys/rekey/backup", body={"data": backup})
+    shell.server.respond("GET /v1/sys/rekey/backup", body={"data": backup})
 
     assert "map[ab12:[AA==]]" in shell("operator", "rekey", "-backup-retrieve").out

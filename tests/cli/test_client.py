@@ -4,7 +4,7 @@ from pathlib import Path
 import pytest
 
 from conclave.client.connection import Client, Settings
-from conclave.client.errors import OutputOnly, Refused, ServerError, Unreachable
+from conclave.client.errors import OutputOnly, Rejected, ServerError, Unreachable
 from tests.cli.conftest import FakeServer
 
 NO_ERRORS: dict[str, list[str]] = {"errors": []}
@@ -16,7 +16,7 @@ def client(server: FakeServer, **settings: object) -> Client:
 
 
 def test_a_request_carries_what_the_settings_say(server: FakeServer) -> None:
-    server.answer("PUT /v1/secret/data/a%20b", body={"data": {"version": 1}})
+    server.respond("PUT /v1/secret/data/a%20b", body={"data": {"version": 1}})
 
     client(
         server, token="hvs.t", namespace="ns1/", wrap_ttl="1m0s", mfa=("m:1", "n:2"), headers=(("X-Own", "y"),)
@@ -33,7 +33,7 @@ def test_a_request_carries_what_the_settings_say(server: FakeServer) -> None:
 
 
 def test_a_patch_says_what_kind_of_patch_it_is(server: FakeServer) -> None:
-    server.answer("PATCH /v1/secret/data/a", body={})
+    server.respond("PATCH /v1/secret/data/a", body={})
 
     client(server).patch("secret/data/a", {"data": {}})
 
@@ -41,7 +41,7 @@ def test_a_patch_says_what_kind_of_patch_it_is(server: FakeServer) -> None:
 
 
 def test_wrapping_ones_own_data_never_goes_without_a_lifetime(server: FakeServer) -> None:
-    server.answer("PUT /v1/sys/wrapping/wrap", body={})
+    server.respond("PUT /v1/sys/wrapping/wrap", body={})
 
     client(server).write("sys/wrapping/wrap", {"a": "b"})
 
@@ -53,7 +53,7 @@ def test_nothing_there_is_no_error_of_a_read(server: FakeServer) -> None:
 
 
 def test_a_server_may_lie_below_a_path_of_a_proxy(server: FakeServer) -> None:
-    server.answer("GET /vault/v1/secret/a", body={"data": {"x": 1}})
+    server.respond("GET /vault/v1/secret/a", body={"data": {"x": 1}})
 
     secret = Client(Settings(address=f"{server.address}/vault/")).read("secret/a")
 
@@ -62,7 +62,7 @@ def test_a_server_may_lie_below_a_path_of_a_proxy(server: FakeServer) -> None:
 
 
 def test_a_404_may_still_hold_data(server: FakeServer) -> None:
-    server.answer("GET /v1/secret/data/deleted", 404, {"data": {"data": None, "metadata": {"version": 1}}})
+    server.respond("GET /v1/secret/data/deleted", 404, {"data": {"data": None, "metadata": {"version": 1}}})
 
     secret = client(server).read("secret/data/deleted")
 
@@ -71,30 +71,30 @@ def test_a_404_may_still_hold_data(server: FakeServer) -> None:
 
 
 @pytest.mark.parametrize("method", ["PUT", "PATCH", "DELETE"])
-def test_a_change_where_nothing_is_mounted_is_refused(server: FakeServer, method: str) -> None:
-    server.answer(f"{method} /v1/none/a", 404, {"errors": ["no handler for route"]})
+def test_a_change_where_nothing_is_mounted_is_rejected(server: FakeServer, method: str) -> None:
+    server.respond(f"{method} /v1/none/a", 404, {"errors": ["no handler for route"]})
     warning = "not an operation of the root"
-    server.answer(f"{method} /v1/secret/data", 404, {"request_id": "r", "data": None, "warnings": [warning]})
+    server.respond(f"{method} /v1/secret/data", 404, {"request_id": "r", "data": None, "warnings": [warning]})
     sent = client(server)
     change = {"PUT": sent.write, "PATCH": sent.patch, "DELETE": sent.delete}[method]
 
-    with pytest.raises(Refused, match="no handler for route"):
+    with pytest.raises(Rejected, match="no handler for route"):
         change("none/a", {})
-    with pytest.raises(Refused, match="not an operation of the root"):
+    with pytest.raises(Rejected, match="not an operation of the root"):
         change("secret/data", {})
 
 
-def test_a_refused_change_does_not_show_what_else_was_answered(server: FakeServer) -> None:
-    server.answer("PATCH /v1/secret/data/deleted", 404, {"request_id": "r", "data": {"version": 4}, "warnings": None})
+def test_a_rejected_change_does_not_show_what_else_was_answered(server: FakeServer) -> None:
+    server.respond("PATCH /v1/secret/data/deleted", 404, {"request_id": "r", "data": {"version": 4}, "warnings": None})
 
-    with pytest.raises(Refused) as raised:
+    with pytest.raises(Rejected) as raised:
         client(server).patch("secret/data/deleted", {})
 
     assert "version" not in str(raised.value)
 
 
-def test_a_wrapped_answer_may_be_that_of_a_deleted_version(server: FakeServer) -> None:
-    server.answer("PUT /v1/sys/wrapping/unwrap", 404, {"data": {"data": None, "metadata": {"version": 1}}})
+def test_a_wrapped_response_may_be_that_of_a_deleted_version(server: FakeServer) -> None:
+    server.respond("PUT /v1/sys/wrapping/unwrap", 404, {"data": {"data": None, "metadata": {"version": 1}}})
 
     secret = client(server).unwrap()
 
@@ -103,9 +103,9 @@ def test_a_wrapped_answer_may_be_that_of_a_deleted_version(server: FakeServer) -
 
 
 def test_an_error_says_what_was_asked_and_what_was_answered(server: FakeServer) -> None:
-    server.answer("PUT /v1/secret/data/a", 400, {"errors": ["first", "second"]})
+    server.respond("PUT /v1/secret/data/a", 400, {"errors": ["first", "second"]})
 
-    with pytest.raises(Refused) as raised:
+    with pytest.raises(Rejected) as raised:
         client(server).write("secret/data/a", {})
 
     assert str(raised.value) == (
@@ -116,30 +116,30 @@ def test_an_error_says_what_was_asked_and_what_was_answered(server: FakeServer) 
 
 
 def test_an_error_names_the_namespace(server: FakeServer) -> None:
-    server.answer("GET /v1/a", 403, {"errors": ["permission denied"]})
+    server.respond("GET /v1/a", 403, {"errors": ["permission denied"]})
 
-    with pytest.raises(Refused, match=r"Namespace: ns1/\nURL: GET"):
+    with pytest.raises(Rejected, match=r"Namespace: ns1/\nURL: GET"):
         client(server, namespace="ns1/").read("a")
 
 
 def test_an_error_that_is_no_json_is_shown_as_it_is(server: FakeServer) -> None:
-    server.answer("GET /v1/a", 502, b"<html>bad gateway")
+    server.respond("GET /v1/a", 502, b"<html>bad gateway")
 
-    with pytest.raises(Refused, match=r"Code: 502\. Raw Message:\n\n<html>bad gateway"):
+    with pytest.raises(Rejected, match=r"Code: 502\. Raw Message:\n\n<html>bad gateway"):
         client(server).read("a")
 
 
-def test_an_answer_that_is_no_json_is_an_error(server: FakeServer) -> None:
-    server.answer("GET /v1/a", body=b"{broken")
+def test_a_response_that_is_no_json_is_an_error(server: FakeServer) -> None:
+    server.respond("GET /v1/a", body=b"{broken")
 
-    with pytest.raises(ServerError, match="failed to read the answer"):
+    with pytest.raises(ServerError, match="failed to read the response"):
         client(server).read("a")
 
 
 def test_nothing_is_sent_again_unless_asked_for(server: FakeServer) -> None:
-    server.answer("GET /v1/a", 503, {"errors": ["Vault is sealed"]})
+    server.respond("GET /v1/a", 503, {"errors": ["Vault is sealed"]})
 
-    with pytest.raises(Refused):
+    with pytest.raises(Rejected):
         client(server).read("a")
 
     assert len(server.seen) == 1
@@ -147,8 +147,8 @@ def test_nothing_is_sent_again_unless_asked_for(server: FakeServer) -> None:
 
 @pytest.mark.parametrize("status", [412, 500, 503])
 def test_a_temporary_failure_is_tried_again(server: FakeServer, status: int) -> None:
-    server.answer("GET /v1/a", status, NO_ERRORS)
-    server.answer("GET /v1/a", body={"data": {"x": 1}})
+    server.respond("GET /v1/a", status, NO_ERRORS)
+    server.respond("GET /v1/a", body={"data": {"x": 1}})
 
     secret = client(server, retries_max=2).read("a")
 
@@ -159,26 +159,26 @@ def test_a_temporary_failure_is_tried_again(server: FakeServer, status: int) -> 
 
 @pytest.mark.parametrize("status", [400, 403, 429, 501])
 def test_a_lasting_failure_is_not_tried_again(server: FakeServer, status: int) -> None:
-    server.answer("GET /v1/a", status, NO_ERRORS)
+    server.respond("GET /v1/a", status, NO_ERRORS)
 
-    with pytest.raises(Refused):
+    with pytest.raises(Rejected):
         client(server, retries_max=2).read("a")
 
     assert len(server.seen) == 1
 
 
 def test_trying_again_comes_to_an_end(server: FakeServer) -> None:
-    server.answer("GET /v1/a", 500, NO_ERRORS)
+    server.respond("GET /v1/a", 500, NO_ERRORS)
 
-    with pytest.raises(Refused):
+    with pytest.raises(Rejected):
         client(server, retries_max=2).read("a")
 
     assert len(server.seen) == 3
 
 
 def test_one_redirect_is_followed_with_the_same_method_and_body(server: FakeServer) -> None:
-    server.answer("PUT /v1/a", 307, Location=f"{server.address}/v1/b")
-    server.answer("PUT /v1/b", body={"data": {"x": 1}})
+    server.respond("PUT /v1/a", 307, Location=f"{server.address}/v1/b")
+    server.respond("PUT /v1/b", body={"data": {"x": 1}})
 
     secret = client(server, token="hvs.t").write("a", {"k": "v"})
 
@@ -188,8 +188,8 @@ def test_one_redirect_is_followed_with_the_same_method_and_body(server: FakeServ
 
 
 def test_a_second_redirect_is_not_followed(server: FakeServer) -> None:
-    server.answer("GET /v1/a", 307, Location="/v1/b")
-    server.answer("GET /v1/b", 307, Location="/v1/a")
+    server.respond("GET /v1/a", 307, Location="/v1/b")
+    server.respond("GET /v1/b", 307, Location="/v1/a")
 
     client(server).request("GET", "a")
 
@@ -197,15 +197,15 @@ def test_a_second_redirect_is_not_followed(server: FakeServer) -> None:
 
 
 def test_redirects_can_be_switched_off(server: FakeServer) -> None:
-    server.answer("GET /v1/a", 307, Location="/v1/b")
+    server.respond("GET /v1/a", 307, Location="/v1/b")
 
-    answer = client(server, are_redirects_followed=False).request("GET", "a")
+    response = client(server, are_redirects_followed=False).request("GET", "a")
 
-    assert answer.status == 307
+    assert response.status == 307
     assert len(server.seen) == 1
 
 
-def test_a_refused_connection_is_named_as_go_does() -> None:
+def test_a_rejected_connection_is_named_as_go_does() -> None:
     with pytest.raises(Unreachable) as raised:
         Client(Settings(address="http://127.0.0.1:1")).read("sys/seal-status")
 
@@ -221,7 +221,7 @@ def test_plain_http_behind_https_is_named(server: FakeServer) -> None:
         Client(Settings(address=address)).read("a")
 
 
-def test_an_address_without_a_scheme_is_refused() -> None:
+def test_an_address_without_a_scheme_is_rejected() -> None:
     with pytest.raises(Unreachable, match="unsupported protocol scheme"):
         Client(Settings(address="127.0.0.1:8200")).read("a")
 
@@ -232,8 +232,8 @@ def test_a_socket_that_is_not_there_is_an_error(tmp_path: Path) -> None:
 
 
 def test_a_snapshot_is_copied_without_being_changed(server: FakeServer) -> None:
-    server.answer("GET /v1/sys/storage/raft/snapshot", body=b"\x00\x01bytes")
-    server.answer("POST /v1/sys/storage/raft/snapshot", 204)
+    server.respond("GET /v1/sys/storage/raft/snapshot", body=b"\x00\x01bytes")
+    server.respond("POST /v1/sys/storage/raft/snapshot", 204)
     target = BytesIO()
 
     client(server).download("sys/storage/raft/snapshot", target)

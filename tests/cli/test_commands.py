@@ -42,13 +42,13 @@ def envelope(**fields: Any) -> dict[str, Any]:
 @pytest.fixture
 def kv(shell: Shell) -> Shell:
     for key in ("app", "none"):
-        shell.server.answer(f"GET /v1/sys/internal/ui/mounts/secret/{key}", body=MOUNT_V2)
-    shell.server.answer("GET /v1/sys/internal/ui/mounts/secret", body=MOUNT_V2)
+        shell.server.respond(f"GET /v1/sys/internal/ui/mounts/secret/{key}", body=MOUNT_V2)
+    shell.server.respond("GET /v1/sys/internal/ui/mounts/secret", body=MOUNT_V2)
     return shell
 
 
 def test_kv_put_shows_the_version(kv: Shell) -> None:
-    kv.server.answer("PUT /v1/secret/data/app", body=envelope(data=METADATA))
+    kv.server.respond("PUT /v1/secret/data/app", body=envelope(data=METADATA))
 
     run = kv("kv", "put", "-cas=0", "secret/app", "user=bob")
 
@@ -57,7 +57,7 @@ def test_kv_put_shows_the_version(kv: Shell) -> None:
 
 
 def test_a_path_loses_what_the_server_would_redirect_for(kv: Shell) -> None:
-    kv.server.answer("PUT /v1/secret/data/app", body=envelope(data=METADATA))
+    kv.server.respond("PUT /v1/secret/data/app", body=envelope(data=METADATA))
 
     run = kv("kv", "put", "secret//x/.././app/", "user=bob")
 
@@ -65,7 +65,7 @@ def test_a_path_loses_what_the_server_would_redirect_for(kv: Shell) -> None:
 
 
 def test_kv_get_shows_metadata_and_data(kv: Shell) -> None:
-    kv.server.answer(
+    kv.server.respond(
         "GET /v1/secret/data/app", body=envelope(data={"data": {"pass": "s3cr3t", "user": "bob"}, "metadata": METADATA})
     )
 
@@ -76,22 +76,22 @@ def test_kv_get_shows_metadata_and_data(kv: Shell) -> None:
 
 
 def test_kv_get_shows_one_field_without_a_newline(kv: Shell) -> None:
-    kv.server.answer("GET /v1/secret/data/app", body=envelope(data={"data": {"user": "bob"}, "metadata": METADATA}))
+    kv.server.respond("GET /v1/secret/data/app", body=envelope(data={"data": {"user": "bob"}, "metadata": METADATA}))
 
     assert kv("kv", "get", "-mount=secret", "-field=user", "app").out == "bob"
     assert kv("kv", "get", "-field=zz", "secret/app") == (1, "", 'Field "zz" not present in map\n')
 
 
 def test_kv_get_takes_data_for_all_of_it_unless_that_is_a_name(kv: Shell) -> None:
-    kv.server.answer("GET /v1/secret/data/app", body=envelope(data={"data": {"a": "1"}, "metadata": METADATA}))
-    kv.server.answer("GET /v1/secret/data/app", body=envelope(data={"data": {"data": "2"}, "metadata": METADATA}))
+    kv.server.respond("GET /v1/secret/data/app", body=envelope(data={"data": {"a": "1"}, "metadata": METADATA}))
+    kv.server.respond("GET /v1/secret/data/app", body=envelope(data={"data": {"data": "2"}, "metadata": METADATA}))
 
     assert kv("kv", "get", "-format=json", "-field=data", "secret/app").out == '{\n  "a": "1"\n}'
     assert kv("kv", "get", "-field=data", "secret/app").out == "2"
 
 
 def test_kv_get_of_a_deleted_version_shows_what_is_left(kv: Shell) -> None:
-    kv.server.answer("GET /v1/secret/data/app", 404, envelope(data={"data": None, "metadata": METADATA}))
+    kv.server.respond("GET /v1/secret/data/app", 404, envelope(data={"data": None, "metadata": METADATA}))
 
     assert kv("kv", "get", "secret/app").code == 0
     assert kv("kv", "get", "-field=a", "secret/app") == (2, "", "No data found at secret/data/app\n")
@@ -103,11 +103,11 @@ def test_kv_get_of_nothing_is_2(kv: Shell) -> None:
 
 
 def test_kv_patch_falls_back_to_read_and_write_where_merging_is_not_allowed(kv: Shell) -> None:
-    kv.server.answer("PATCH /v1/secret/data/app", 403, {"errors": ["permission denied"]})
-    kv.server.answer(
+    kv.server.respond("PATCH /v1/secret/data/app", 403, {"errors": ["permission denied"]})
+    kv.server.respond(
         "GET /v1/secret/data/app", body=envelope(data={"data": {"a": "1", "b": "2"}, "metadata": METADATA})
     )
-    kv.server.answer("PUT /v1/secret/data/app", body=envelope(data=METADATA))
+    kv.server.respond("PUT /v1/secret/data/app", body=envelope(data=METADATA))
 
     run = kv("kv", "patch", "-remove-data=a", "secret/app", "c=3")
 
@@ -123,7 +123,7 @@ def test_a_preflight_is_sent_although_the_request_is_only_shown(kv: Shell) -> No
 
 
 def test_a_list_is_a_bare_array_in_json(shell: Shell) -> None:
-    shell.server.answer("GET /v1/secret/metadata?list=true", body=envelope(data={"keys": ["a", "b/"]}))
+    shell.server.respond("GET /v1/secret/metadata?list=true", body=envelope(data={"keys": ["a", "b/"]}))
 
     assert shell("list", "secret/metadata") == (0, "Keys\n----\na\nb/\n", "")
     assert shell("list", "-format=json", "secret/metadata/").out == '[\n  "a",\n  "b/"\n]\n'
@@ -131,7 +131,7 @@ def test_a_list_is_a_bare_array_in_json(shell: Shell) -> None:
 
 
 def test_a_list_of_the_wrong_path_shows_the_warning(shell: Shell) -> None:
-    shell.server.answer("GET /v1/secret?list=true", 404, envelope(data=None, warnings=["Invalid path"]))
+    shell.server.respond("GET /v1/secret?list=true", 404, envelope(data=None, warnings=["Invalid path"]))
 
     run = shell("list", "secret")
 
@@ -140,7 +140,7 @@ def test_a_list_of_the_wrong_path_shows_the_warning(shell: Shell) -> None:
 
 
 def test_warnings_go_to_stderr_beside_a_table(shell: Shell) -> None:
-    shell.server.answer("GET /v1/a", body=envelope(data={"x": 1}, warnings=["careful"]))
+    shell.server.respond("GET /v1/a", body=envelope(data={"x": 1}, warnings=["careful"]))
 
     run = shell("read", "a")
 
@@ -151,8 +151,8 @@ def test_warnings_go_to_stderr_beside_a_table(shell: Shell) -> None:
 
 @pytest.mark.parametrize("words", [("write", "a", "x=1"), ("delete", "a")])
 def test_only_a_table_says_that_a_change_was_made(shell: Shell, words: tuple[str, ...]) -> None:
-    shell.server.answer("PUT /v1/a", 204)
-    shell.server.answer("DELETE /v1/a", 204)
+    shell.server.respond("PUT /v1/a", 204)
+    shell.server.respond("DELETE /v1/a", 204)
     command, *rest = words
 
     assert shell(command, *rest).out.startswith("Success! Data ")
@@ -162,7 +162,7 @@ def test_only_a_table_says_that_a_change_was_made(shell: Shell, words: tuple[str
 
 def test_a_lease_is_shown_before_its_data(shell: Shell) -> None:
     lease = {"lease_id": "db/creds/x/1", "lease_duration": 3600, "renewable": True}
-    shell.server.answer("GET /v1/db/creds/x", body=envelope(data={"username": "u"}) | lease)
+    shell.server.respond("GET /v1/db/creds/x", body=envelope(data={"username": "u"}) | lease)
 
     run = shell("read", "db/creds/x")
 
@@ -175,7 +175,7 @@ def test_a_lease_is_shown_before_its_data(shell: Shell) -> None:
 
 
 def test_a_raw_answer_is_what_was_sent(shell: Shell) -> None:
-    shell.server.answer("GET /v1/a", body=b'{"b":1,  "a":2}\n')
+    shell.server.respond("GET /v1/a", body=b'{"b":1,  "a":2}\n')
 
     assert shell("read", "-format=raw", "a").out == '{"b":1,  "a":2}\n\n'
 
@@ -196,7 +196,7 @@ policies             ["root"]
 
 def test_login_keeps_the_token_for_its_owner_alone(shell: Shell) -> None:
     shell.set(BAO_TOKEN="")
-    shell.server.answer("GET /v1/auth/token/lookup-self", body=LOOKUP)
+    shell.server.respond("GET /v1/auth/token/lookup-self", body=LOOKUP)
 
     run = shell("login", "-", stdin="hvs.new\n")
 
@@ -208,7 +208,7 @@ def test_login_keeps_the_token_for_its_owner_alone(shell: Shell) -> None:
 
 
 def test_login_can_leave_the_token_file_alone(shell: Shell) -> None:
-    shell.server.answer("GET /v1/auth/token/lookup-self", body=LOOKUP)
+    shell.server.respond("GET /v1/auth/token/lookup-self", body=LOOKUP)
 
     run = shell("login", "-token-only", "-no-store", "hvs.new")
 
@@ -218,7 +218,7 @@ def test_login_can_leave_the_token_file_alone(shell: Shell) -> None:
 
 def test_login_with_a_password_names_the_user_in_the_path(shell: Shell) -> None:
     auth = {"client_token": "hvs.al", "accessor": "acc", "lease_duration": 2764800, "metadata": {"username": "al"}}
-    shell.server.answer("PUT /v1/auth/staff/login/a%20l", body=envelope(auth=auth))
+    shell.server.respond("PUT /v1/auth/staff/login/a%20l", body=envelope(auth=auth))
 
     run = shell("login", "-no-store", "-method=userpass", "-path=staff", "username=a l", "password=pw")
 
@@ -231,7 +231,7 @@ def test_login_with_a_password_names_the_user_in_the_path(shell: Shell) -> None:
 
 def test_a_failed_login_changes_nothing(shell: Shell) -> None:
     (shell.home / ".vault-token").write_text("hvs.old")
-    shell.server.answer("GET /v1/auth/token/lookup-self", 403, {"errors": ["permission denied"]})
+    shell.server.respond("GET /v1/auth/token/lookup-self", 403, {"errors": ["permission denied"]})
 
     run = shell("login", "hvs.wrong")
 
@@ -254,14 +254,14 @@ SEALED = {
 
 
 def test_all_tokens_of_an_auth_method_are_revoked_by_its_path(shell: Shell) -> None:
-    shell.server.answer("PUT /v1/sys/leases/revoke-prefix/auth/staff", 204)
+    shell.server.respond("PUT /v1/sys/leases/revoke-prefix/auth/staff", 204)
 
     assert shell("token", "revoke", "-mode=path", "auth/staff/").code == 0
 
 
 def test_the_status_of_a_sealed_node_is_2(shell: Shell) -> None:
-    shell.server.answer("GET /v1/sys/seal-status", body=SEALED)
-    shell.server.answer("GET /v1/sys/leader", 503, {"errors": ["Vault is sealed"]})
+    shell.server.respond("GET /v1/sys/seal-status", body=SEALED)
+    shell.server.respond("GET /v1/sys/leader", 503, {"errors": ["Vault is sealed"]})
 
     run = shell("status")
 
@@ -282,10 +282,10 @@ def test_the_status_of_a_standby_names_the_leader(shell: Shell) -> None:
         "raft_committed_index": 9,
         "raft_applied_index": 8,
     }
-    shell.server.answer(
+    shell.server.respond(
         "GET /v1/sys/seal-status", body=SEALED | {"sealed": False, "cluster_name": "c", "cluster_id": "i"}
     )
-    shell.server.answer("GET /v1/sys/leader", body=leader)
+    shell.server.respond("GET /v1/sys/leader", body=leader)
 
     run = shell("status")
 
@@ -302,8 +302,8 @@ def test_the_status_of_nobody_is_1(shell: Shell) -> None:
 
 
 def test_init_prints_what_is_shown_only_once(shell: Shell) -> None:
-    shell.server.answer("GET /v1/sys/seal-status", body=SEALED)
-    shell.server.answer("PUT /v1/sys/init", body={"keys": ["00"], "keys_base64": ["AA=="], "root_token": "hvs.root"})
+    shell.server.respond("GET /v1/sys/seal-status", body=SEALED)
+    shell.server.respond("PUT /v1/sys/init", body={"keys": ["00"], "keys_base64": ["AA=="], "root_token": "hvs.root"})
 
     run = shell("operator", "init", "-key-shares=1", "-key-threshold=1")
 
@@ -317,7 +317,7 @@ def test_list_peers_shows_state_and_vote(shell: Shell) -> None:
         {"node_id": "b1", "address": "127.0.0.1:1", "leader": True, "voter": True},
         {"node_id": "b2", "address": "127.0.0.1:2", "leader": False, "voter": False},
     ]
-    shell.server.answer("GET /v1/sys/storage/raft/configuration", body=envelope(data={"config": {"servers": servers}}))
+    shell.server.respond("GET /v1/sys/storage/raft/configuration", body=envelope(data={"config": {"servers": servers}}))
 
     assert shell("operator", "raft", "list-peers").out == (
         "Node    Address        State       Voter\n----    -------        -----       -----\n"
@@ -326,7 +326,7 @@ def test_list_peers_shows_state_and_vote(shell: Shell) -> None:
 
 
 @pytest.mark.parametrize(
-    ("line", "asked", "answer", "document"),
+    ("line", "asked", "response", "document"),
     [
         ("operator members -format=json", "sys/ha-status", {"nodes": [{"a": "b"}]}, {"Nodes": [{"a": "b"}]}),
         ("operator init -format=json -status", "sys/init", {"initialized": True}, {"Initialized": True}),
@@ -334,9 +334,9 @@ def test_list_peers_shows_state_and_vote(shell: Shell) -> None:
     ],
 )
 def test_a_document_has_the_names_that_programs_look_for(
-    shell: Shell, line: str, asked: str, answer: dict[str, Any], document: dict[str, Any]
+    shell: Shell, line: str, asked: str, response: dict[str, Any], document: dict[str, Any]
 ) -> None:
-    shell.server.answer(f"GET /v1/{asked}", body=answer)
+    shell.server.respond(f"GET /v1/{asked}", body=response)
 
     run = shell(*line.split())
 
@@ -344,7 +344,7 @@ def test_a_document_has_the_names_that_programs_look_for(
 
 
 def test_a_one_time_password_comes_with_its_length(shell: Shell) -> None:
-    shell.server.answer("GET /v1/sys/generate-root-token/attempt", body=envelope(data={"otp_length": 28}))
+    shell.server.respond("GET /v1/sys/generate-root-token/attempt", body=envelope(data={"otp_length": 28}))
 
     shown = json.loads(shell("operator", "generate-root", "-generate-otp", "-format=json").out)
 
@@ -352,8 +352,8 @@ def test_a_one_time_password_comes_with_its_length(shell: Shell) -> None:
 
 
 def test_a_move_waits_until_the_server_is_done(shell: Shell) -> None:
-    shell.server.answer("POST /v1/sys/remount", body=envelope(data={"migration_id": "m"}))
-    shell.server.answer("GET /v1/sys/remount/status/m", body=envelope(data={"migration_info": {"status": "success"}}))
+    shell.server.respond("POST /v1/sys/remount", body=envelope(data={"migration_id": "m"}))
+    shell.server.respond("GET /v1/sys/remount/status/m", body=envelope(data={"migration_info": {"status": "success"}}))
 
     run = shell("secrets", "move", "a/", "b/")
 
@@ -366,14 +366,14 @@ def test_a_move_waits_until_the_server_is_done(shell: Shell) -> None:
 def test_a_move_of_which_nothing_is_known_is_not_waited_for(
     shell: Shell, started: dict[str, Any], state: dict[str, Any]
 ) -> None:
-    shell.server.answer("POST /v1/sys/remount", body=envelope(data=started))
-    shell.server.answer("GET /v1/sys/remount/status/m", body=envelope(data={"migration_info": state}))
+    shell.server.respond("POST /v1/sys/remount", body=envelope(data=started))
+    shell.server.respond("GET /v1/sys/remount/status/m", body=envelope(data={"migration_info": state}))
 
     assert shell("auth", "move", "a/", "b/").code == 2
 
 
 def test_a_share_without_a_nonce_is_not_sent(shell: Shell) -> None:
-    shell.server.answer("GET /v1/sys/rotate/root/init", body=envelope(data={"started": True, "nonce": "n"}))
+    shell.server.respond("GET /v1/sys/rotate/root/init", body=envelope(data={"started": True, "nonce": "n"}))
 
     run = shell("operator", "rotate-keys", "c2hhcmU=")
 
@@ -382,8 +382,8 @@ def test_a_share_without_a_nonce_is_not_sent(shell: Shell) -> None:
     assert [seen.method for seen in shell.server.seen] == ["GET"]
 
 
-def test_new_shares_are_announced_without_what_the_server_refuses(shell: Shell) -> None:
-    shell.server.answer("POST /v1/sys/rotate/root/init", body=envelope(data={"started": True, "nonce": "n"}))
+def test_new_shares_are_announced_without_what_the_server_rejects(shell: Shell) -> None:
+    shell.server.respond("POST /v1/sys/rotate/root/init", body=envelope(data={"started": True, "nonce": "n"}))
 
     run = shell("operator", "rotate-keys", "-init")
 
@@ -396,12 +396,12 @@ def test_a_root_token_is_decoded_with_its_password() -> None:
     assert decode_token("H3ZXOQo4ICxpMWEvfz1qCAhAQDsoCh42HHs", "lXnXRTKu9PQy2U2kmxuaBrTUm1").startswith("s.")
 
 
-def snapshot(*, is_damaged: bool = False) -> bytes:
+def snapshot(*, is_corrupt: bool = False) -> bytes:
     manifest, state = json.dumps({"ID": "1", "Index": 7}).encode(), b"state"
     sums = f"{sha256(manifest).hexdigest()}  meta.json\n{sha256(state).hexdigest()}  state.bin\n".encode()
     target = io.BytesIO()
     with tarfile.open(fileobj=target, mode="w:gz") as archive:
-        parts = {"meta.json": manifest, "state.bin": b"stale" if is_damaged else state, "SHA256SUMS": sums}
+        parts = {"meta.json": manifest, "state.bin": b"stale" if is_corrupt else state, "SHA256SUMS": sums}
         for name, content in parts.items():
             member = tarfile.TarInfo(name)
             member.size = len(content)
@@ -410,7 +410,7 @@ def snapshot(*, is_damaged: bool = False) -> bytes:
 
 
 def test_a_snapshot_is_saved_and_inspected(shell: Shell) -> None:
-    shell.server.answer("GET /v1/sys/storage/raft/snapshot", body=snapshot())
+    shell.server.respond("GET /v1/sys/storage/raft/snapshot", body=snapshot())
     file = shell.home / "s.snap"
 
     assert shell("operator", "raft", "snapshot", "save", str(file)) == (0, "", "")
@@ -425,12 +425,12 @@ def test_a_snapshot_is_saved_and_inspected(shell: Shell) -> None:
         snapshot()[:60],
         snapshot()[:-1],
         snapshot()[:-6] + b"sum" + snapshot()[-3:],
-        snapshot(is_damaged=True),
+        snapshot(is_corrupt=True),
     ],
     ids=["no archive", "cut off", "without its end", "with another sum", "damaged"],
 )
 def test_a_snapshot_that_did_not_come_whole_gets_no_name(shell: Shell, content: bytes) -> None:
-    shell.server.answer("GET /v1/sys/storage/raft/snapshot", body=content)
+    shell.server.respond("GET /v1/sys/storage/raft/snapshot", body=content)
 
     run = shell("operator", "raft", "snapshot", "save", str(shell.home / "s.snap"))
 
@@ -438,12 +438,12 @@ def test_a_snapshot_that_did_not_come_whole_gets_no_name(shell: Shell, content: 
     assert list(shell.home.iterdir()) == []
 
 
-def test_a_snapshot_with_any_byte_changed_is_damaged_or_says_the_same(tmp_path: Path) -> None:
+def test_a_snapshot_with_any_byte_changed_is_corrupt_or_says_the_same(tmp_path: Path) -> None:
     file, content = tmp_path / "s.snap", snapshot()
     for position in range(len(content)):
-        damaged = bytearray(content)
-        damaged[position] ^= 0xFF
-        file.write_bytes(damaged)
+        corrupt = bytearray(content)
+        corrupt[position] ^= 0xFF
+        file.write_bytes(corrupt)
 
         with contextlib.suppress(CommandError):
             assert snapshot_command._check(file) == {"ID": "1", "Index": 7}
@@ -452,8 +452,8 @@ def test_a_snapshot_with_any_byte_changed_is_damaged_or_says_the_same(tmp_path: 
 def test_a_policy_is_written_from_a_file_and_read_without_blanks_around_it(shell: Shell, tmp_path: Path) -> None:
     file = tmp_path / "p.hcl"
     file.write_text('path "a" {}\n')
-    shell.server.answer("PUT /v1/sys/policies/acl/p1", 204)
-    shell.server.answer("GET /v1/sys/policies/acl/p1", body=envelope(data={"policy": 'path "a" {}\n'}))
+    shell.server.respond("PUT /v1/sys/policies/acl/p1", 204)
+    shell.server.respond("GET /v1/sys/policies/acl/p1", body=envelope(data={"policy": 'path "a" {}\n'}))
 
     notice = 'Policy name was converted from "P1" to "p1"\n'
     assert shell("policy", "write", "P1", str(file)) == (0, "Success! Uploaded policy: p1\n", notice)
@@ -465,8 +465,8 @@ def test_a_policy_is_written_from_a_file_and_read_without_blanks_around_it(shell
 def test_writing_a_policy_shows_its_rules_that_cannot_match(shell: Shell, tmp_path: Path) -> None:
     file = tmp_path / "p.hcl"
     file.write_text('path "a" {}\n')
-    shell.server.answer("PUT /v1/sys/policies/acl/p", 204)
-    shell.server.answer("GET /v1/sys/policies/acl/p?check=all", body=envelope(data={"findings": ["line 1: no mount"]}))
+    shell.server.respond("PUT /v1/sys/policies/acl/p", 204)
+    shell.server.respond("GET /v1/sys/policies/acl/p?check=all", body=envelope(data={"findings": ["line 1: no mount"]}))
 
     done = shell("policy", "write", "p", str(file))
 
@@ -477,7 +477,7 @@ def test_writing_a_policy_shows_its_rules_that_cannot_match(shell: Shell, tmp_pa
 def test_a_policy_keeps_the_line_ends_of_its_file(shell: Shell, tmp_path: Path) -> None:
     file = tmp_path / "p.hcl"
     file.write_bytes(b'\xef\xbb\xbf# of Windows\r\npath "a" {}\r\n')
-    shell.server.answer("PUT /v1/sys/policies/acl/p", 204)
+    shell.server.respond("PUT /v1/sys/policies/acl/p", 204)
 
     shell("policy", "write", "p", str(file))
 
@@ -485,12 +485,12 @@ def test_a_policy_keeps_the_line_ends_of_its_file(shell: Shell, tmp_path: Path) 
 
 
 def test_no_audit_devices_is_2(shell: Shell) -> None:
-    shell.server.answer("GET /v1/sys/audit", body=envelope(data={}))
+    shell.server.respond("GET /v1/sys/audit", body=envelope(data={}))
 
     assert shell("audit", "list") == (2, "No audit devices are enabled.\n", "")
 
 
-REFUSED: dict[str, Any] = {
+REJECTED: dict[str, Any] = {
     "allowed": False,
     "reason": "the deciding rule (policy 'app', line 2) lacks 'update'",
     "deciding_rules": [{"policy": "app", "line": 2, "path": "secret/data/app/*", "capabilities": ["read"]}],
@@ -500,19 +500,19 @@ REFUSED: dict[str, Any] = {
 
 
 def test_access_is_explained_with_the_rule_that_would_grant_it(shell: Shell) -> None:
-    shell.server.answer("PUT /v1/sys/policies/explain", body=envelope(data=REFUSED))
+    shell.server.respond("PUT /v1/sys/policies/explain", body=envelope(data=REJECTED))
 
     run = shell("policy", "explain", "-policy=app", "update", "secret/data/app/db")
 
     assert run.code == 0
-    assert run.out.startswith("refused: the deciding rule (policy 'app', line 2) lacks 'update'\nDecides: app:2  ")
-    assert run.out.endswith(REFUSED["grant"] + "\n")
+    assert run.out.startswith("rejected: the deciding rule (policy 'app', line 2) lacks 'update'\nDecides: app:2  ")
+    assert run.out.endswith(REJECTED["grant"] + "\n")
     asked = {"operation": "update", "path": "secret/data/app/db", "policies": ["app"]}
     assert shell.server.seen[0].body == asked
 
 
 def test_a_policy_is_checked_against_expected_results(shell: Shell, tmp_path: Path) -> None:
-    shell.server.answer("PUT /v1/sys/policies/explain", body=envelope(data=REFUSED))
+    shell.server.respond("PUT /v1/sys/policies/explain", body=envelope(data=REJECTED))
     (tmp_path / "app.hcl").write_text('path "a" {}')
     table = tmp_path / "app.test"
     table.write_text("# who may do what\nfile app.hcl\ndeny update a\nallow update b\n")
@@ -538,7 +538,7 @@ def test_a_table_without_results_is_an_error(shell: Shell, tmp_path: Path, conte
 
 @pytest.mark.parametrize(("group", "path"), [("secrets", "m"), ("auth", "auth/m")])
 def test_the_flags_of_vault_tune_a_mount(shell: Shell, group: str, path: str) -> None:
-    shell.server.answer(f"POST /v1/sys/mounts/{path}/tune", status=204)
+    shell.server.respond(f"POST /v1/sys/mounts/{path}/tune", status=204)
 
     shell(
         group, "tune", "-trim-request-trailing-slashes=false", "-identity-token-key=k", "-allowed-managed-keys=a,b", "m"
@@ -553,7 +553,7 @@ def test_the_flags_of_vault_tune_a_mount(shell: Shell, group: str, path: str) ->
 
 def test_a_renewed_lease_is_shown(shell: Shell) -> None:
     lease = {"lease_id": "database/creds/app/x", "lease_duration": 7200, "renewable": True}
-    shell.server.answer("PUT /v1/sys/leases/renew", body=envelope() | lease)
+    shell.server.respond("PUT /v1/sys/leases/renew", body=envelope() | lease)
 
     run = shell("lease", "renew", "-format=json", "-increment=2h", "database/creds/app/x")
 

@@ -13,13 +13,13 @@ LOG = "GET /v1/sys/monitor?log_format=standard&log_level="
 
 
 def test_the_log_is_printed_until_the_server_ends_it(shell: Shell) -> None:
-    shell.server.answer(f"{LOG}debug", body=b"one\ntwo\n")
+    shell.server.respond(f"{LOG}debug", body=b"one\ntwo\n")
 
     assert shell("monitor", "-log-level=DEBUG") == (0, "one\ntwo\n", "")
 
 
-def test_a_log_that_may_not_be_read_is_refused(shell: Shell) -> None:
-    shell.server.answer(f"{LOG}info", 403, {"errors": ["permission denied"]})
+def test_a_log_that_may_not_be_read_is_rejected(shell: Shell) -> None:
+    shell.server.respond(f"{LOG}info", 403, {"errors": ["permission denied"]})
 
     run = shell("monitor")
 
@@ -31,9 +31,9 @@ def test_a_log_that_may_not_be_read_is_refused(shell: Shell) -> None:
 @pytest.fixture
 def node(shell: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Shell:
     monkeypatch.chdir(tmp_path)
-    shell.server.answer(f"{LOG}debug", body=b"a line\n")
-    shell.server.answer("GET /v1/sys/config/state/sanitized", body={"data": {"log_level": "info"}})
-    shell.server.answer("GET /v1/sys/metrics", body={"Gauges": []})
+    shell.server.respond(f"{LOG}debug", body=b"a line\n")
+    shell.server.respond("GET /v1/sys/config/state/sanitized", body={"data": {"log_level": "info"}})
+    shell.server.respond("GET /v1/sys/metrics", body={"Gauges": []})
     return shell
 
 
@@ -51,12 +51,12 @@ def test_a_bundle_has_what_the_node_tells_and_names_what_it_does_not(node: Shell
     assert files["out/conclave.log"] == "a line\n"
     assert json.loads(files["out/config.json"])[0]["answer"] == {"log_level": "info"}
     assert json.loads(files["out/metrics.json"])[0]["answer"] == {"Gauges": []}
-    refused = {each["target"] for each in json.loads(files["out/index.json"])["errors"]}
-    assert {"host: sys/host-info", "members: sys/storage/raft/configuration"} <= refused
+    rejected = {each["target"] for each in json.loads(files["out/index.json"])["errors"]}
+    assert {"host: sys/host-info", "members: sys/storage/raft/configuration"} <= rejected
     assert "hvs.test" not in str(files)
 
 
-def test_a_bundle_can_be_a_folder_with_some_targets(node: Shell, tmp_path: Path) -> None:
+def test_a_bundle_can_be_a_directory_with_some_targets(node: Shell, tmp_path: Path) -> None:
     run = node("debug", "-duration=0", "-compress=false", "-output=out", "-target=config")
 
     assert run.code == 0
@@ -70,7 +70,7 @@ def test_a_bundle_can_be_a_folder_with_some_targets(node: Shell, tmp_path: Path)
         (("-output=taken",), "taken.tar.gz exists"),
     ],
 )
-def test_a_bundle_that_cannot_be_made_is_refused_at_once(
+def test_a_bundle_that_cannot_be_made_is_rejected_at_once(
     node: Shell, tmp_path: Path, words: tuple[str, ...], cause: str
 ) -> None:
     (tmp_path / "taken.tar.gz").touch()
@@ -95,8 +95,8 @@ def test_a_bundle_that_cannot_be_made_is_refused_at_once(
 )
 def test_a_bundle_names_no_path_of_a_secret(node: Shell, tmp_path: Path, path: str, shown: str) -> None:
     mounts: dict[str, Any] = {"secret": {"team/": {}, "team/kv/": {}, "sys/": {}}, "auth": {"staff/": {}}}
-    node.server.answer("GET /v1/sys/internal/ui/mounts", body={"data": mounts})
-    node.server.answer("GET /v1/sys/in-flight-req", body={"r": {"request_path": path, "request_method": "GET"}})
+    node.server.respond("GET /v1/sys/internal/ui/mounts", body={"data": mounts})
+    node.server.respond("GET /v1/sys/in-flight-req", body={"r": {"request_path": path, "request_method": "GET"}})
 
     node("debug", "-duration=0", "-output=out", "-target=requests")
 

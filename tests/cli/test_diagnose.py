@@ -1,4 +1,4 @@
-"""`operator diagnose` on real folders, certificates and sockets."""
+"""`operator diagnose` on real directories, certificates and sockets."""
 
 import json
 import resource
@@ -67,7 +67,7 @@ def listening() -> Iterator[str]:
 
 
 @pytest.fixture
-def refusing() -> Iterator[str]:
+def rejecting() -> Iterator[str]:
     with socket.socket() as bound:
         bound.bind(("127.0.0.1", 0))
         yield f"127.0.0.1:{bound.getsockname()[1]}"
@@ -87,7 +87,7 @@ def test_a_good_configuration_passes_and_nothing_is_created(node: Node) -> None:
     [
         ("log_levle = 1", 2, "did you mean log_level?"),
         ("log_level = {", 4, "[ failure ] Parse Configuration"),
-        ('pid_file = "/nonexistent/pid"', 1, "pid_file: the folder /nonexistent does not exist"),
+        ('pid_file = "/nonexistent/pid"', 1, "pid_file: the directory /nonexistent does not exist"),
         ('audit "file" "a" {}', 1, "file_path"),
         ('listener "tcp" { address = "127.0.0.1:0", tls_disable = true }', 2, "TLS is disabled"),
         ('listener "tcp" { address = "127.0.0.1:0", tls_cert_file = "/no", tls_key_file = "/no" }', 1, "/no"),
@@ -140,16 +140,16 @@ def test_unusable_storage_ends_with_code_4(node: Node) -> None:
 
 
 @pytest.mark.parametrize(("running", "code"), [(2, 0), (1, 2), (0, 1)])
-def test_the_quorum_is_counted(node: Node, listening: str, refusing: str, running: int, code: int) -> None:
-    node.store(*[listening] * running, *[refusing] * (2 - running))
+def test_the_quorum_is_counted(node: Node, listening: str, rejecting: str, running: int, code: int) -> None:
+    node.store(*[listening] * running, *[rejecting] * (2 - running))
 
     run = node.diagnose()
 
     assert (run.code, f"{running + 1} of 3 voters are reachable" in run.out) == (code, True), run.out
 
 
-def test_an_unreachable_seal_fails_unless_it_is_skipped(node: Node, refusing: str) -> None:
-    seal = f'seal "transit" {{ address = "http://{refusing}", token = "t", key_name = "k", mount_path = "transit" }}'
+def test_an_unreachable_seal_fails_unless_it_is_skipped(node: Node, rejecting: str) -> None:
+    seal = f'seal "transit" {{ address = "http://{rejecting}", token = "t", key_name = "k", mount_path = "transit" }}'
 
     assert [node.diagnose(*flags, more=seal).code for flags in ([], ["-skip=storage,autounseal"])] == [1, 0]
 

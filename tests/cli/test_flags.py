@@ -156,6 +156,6 @@ def test_what_was_written_is_what_is_read(
 
 
 @given(line=lists(text("-=abcf \u00e9", max_size=6), max_size=6))
-def test_any_line_is_parsed_or_refused_in_words(line: list[str]) -> None:
+def test_any_line_is_parsed_or_rejected_in_words(line: list[str]) -> None:
     with suppress(UsageError):
         assert len(parse(*line).arguments) <= len(line)

@@ -26,17 +26,23 @@ def test_version_imports_nothing_heavy() -> None:
     assert shown[0].startswith(f"Conclave v{__version__}")
     imported = set(shown[1].split())
     assert not TOO_HEAVY & imported
-    assert {name.split(".")[1] for name in imported if name.startswith("conclave.")} == {"cli", "revision", "text"}
+    assert {name.split(".")[1] for name in imported if name.startswith("conclave.")} == {
+        "_moved",
+        "cli",
+        "client",
+        "formats",
+        "revision",
+    }
 
 
-def test_no_command_of_the_client_imports_another_room() -> None:
+def test_no_command_of_the_client_imports_the_server() -> None:
     names = [name for name in REGISTRY if name != "server"]
     code = f"import sys; from conclave.cli.main import load; [load(n) for n in {names!r}]; print(*sys.modules)"
 
     shown = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout
 
-    rooms = {name.split(".")[1] for name in shown.split() if name.startswith("conclave.")}
-    assert rooms == {"cli", "revision", "text", "pem", "key_wrapping"}
+    packages = {name.split(".")[1] for name in shown.split() if name.startswith("conclave.")}
+    assert packages == {"_moved", "cli", "client", "crypto", "formats", "revision"}
 
 
 @pytest.mark.parametrize("name", sorted(REGISTRY))
@@ -110,7 +116,7 @@ def test_a_version_without_a_known_commit_is_shown_alone(shell: Shell, monkeypat
 
 
 def test_help_is_no_flag_of_data(shell: Shell) -> None:
-    shell.server.answer("PUT /v1/cubbyhole/x", 204)
+    shell.server.respond("PUT /v1/cubbyhole/x", 204)
 
     run = shell("write", "cubbyhole/x", "a=-h")
 
@@ -171,7 +177,7 @@ def test_the_token_of_the_environment_comes_before_the_file(shell: Shell) -> Non
 
 
 def test_the_format_of_the_environment_counts(shell: Shell) -> None:
-    shell.server.answer("GET /v1/cubbyhole/x", body={"request_id": "r", "data": {"a": "1"}})
+    shell.server.respond("GET /v1/cubbyhole/x", body={"request_id": "r", "data": {"a": "1"}})
     shell.set(VAULT_FORMAT="json")
 
     assert json.loads(shell("read", "cubbyhole/x").out)["data"] == {"a": "1"}

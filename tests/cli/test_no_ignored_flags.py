@@ -10,7 +10,7 @@ from conclave.cli.main import load
 from tests.cli.conftest import FakeServer, Shell
 
 MOUNT = {"path": "secret/", "type": "kv", "options": {"version": "2"}}
-ANSWER = {
+RESPONSE = {
     "data": {**MOUNT, "keys": ["a"], "policy": "x", "nonce": "n", "started": True},
     "auth": {"client_token": "t", "accessor": "a", "policies": []},
     "recovery_seal": True,
@@ -50,12 +50,12 @@ NOT_HERE = {
 }
 
 
-class AnyAnswer(dict[str, Any]):
+class AnyResponse(dict[str, Any]):
     """What a server says to everything."""
 
     def get(self, key: str, default: Any = None) -> Any:
         del default
-        return [(200, {"data": {"file/": {"type": "file"}}} if key.endswith("sys/audit") else ANSWER, {})]
+        return [(200, {"data": {"file/": {"type": "file"}}} if key.endswith("sys/audit") else RESPONSE, {})]
 
 
 def cases() -> list[Any]:
@@ -84,7 +84,7 @@ def test_a_flag_that_is_given_is_looked_at(
 
     for method in ("is_given", "text", "boolean", "integer", "texts", "pairs"):
         monkeypatch.setattr(Values, method, watched(method))
-    server.answers = AnyAnswer()
+    server.responses = AnyResponse()
     declared = load(name)
     count = max(declared.arguments[0], min(declared.arguments[1], 2))
 

@@ -1,4 +1,4 @@
-"""Whatever is typed: one sentence that names the cause, never a traceback, a secret or a damaged file."""
+"""Whatever is typed: one sentence that names the cause, never a traceback, a secret or a corrupt file."""
 
 import contextlib
 import os
@@ -33,13 +33,13 @@ NOT_UTF_8 = "a\udcffb"
     ],
     ids=lambda words: " ".join(words[:2]),
 )
-def test_an_argument_that_is_no_utf_8_is_refused(shell: Shell, words: tuple[str, ...]) -> None:
+def test_an_argument_that_is_no_utf_8_is_rejected(shell: Shell, words: tuple[str, ...]) -> None:
     run = shell(*words)
 
     assert run == (1, "", "Error: an argument or a value is not valid UTF-8\n")
 
 
-def test_half_a_character_in_json_is_refused(shell: Shell) -> None:
+def test_half_a_character_in_json_is_rejected(shell: Shell) -> None:
     run = shell("write", "secret/a", "-", stdin=f'{{"password": "{SECRET}\\ud800"}}')
 
     assert (run.code, run.out) == (1, "")
@@ -58,7 +58,7 @@ def test_half_a_character_in_json_is_refused(shell: Shell) -> None:
         ("http://ä..test", "its host is invalid"),
     ],
 )
-def test_an_address_that_is_no_url_is_refused_with_its_cause(shell: Shell, address: str, cause: str) -> None:
+def test_an_address_that_is_no_url_is_rejected_with_its_cause(shell: Shell, address: str, cause: str) -> None:
     run = shell("read", f"-address={address}", "secret/a")
 
     assert run.code == 2
@@ -76,7 +76,7 @@ def test_a_secret_in_an_address_is_not_shown(shell: Shell, address: str) -> None
     assert SECRET not in run.out + run.err
 
 
-def test_a_script_without_its_key_share_is_refused_and_nobody_asked(shell: Shell) -> None:
+def test_a_script_without_its_key_share_is_rejected_and_nobody_asked(shell: Shell) -> None:
     run = shell("operator", "unseal", "-non-interactive", "")
 
     assert run == (1, "", "input is required, but -non-interactive forbids prompts\n")
@@ -86,7 +86,7 @@ def test_a_script_without_its_key_share_is_refused_and_nobody_asked(shell: Shell
 @pytest.mark.parametrize(
     ("typed", "cause"), [(b"\x04", "no input"), (SECRET.encode() + b"\xff\n", "the input is not UTF-8")]
 )
-def test_a_question_may_get_no_answer(tmp_path: Path, typed: bytes, cause: str) -> None:
+def test_a_question_may_get_no_response(tmp_path: Path, typed: bytes, cause: str) -> None:
     variables = environment(tmp_path, VAULT_ADDR="http://127.0.0.1:1", PYTHONIOENCODING="utf-8:strict")
     terminal, inner = pty.openpty()
     with subprocess.Popen(
@@ -126,7 +126,7 @@ def test_a_header_needs_a_name_that_http_has(shell: Shell, name: str) -> None:
     assert run == (2, "", f"Error reading secret/a: {name!r} is not a valid header name\n")
 
 
-def test_an_encoded_token_that_is_no_base64_is_refused(shell: Shell) -> None:
+def test_an_encoded_token_that_is_no_base64_is_rejected(shell: Shell) -> None:
     run = shell("operator", "generate-root", "-decode=ä", "-otp=x")
 
     assert run == (1, "", "Error decoding root token: it does not belong to this one-time password\n")
@@ -134,16 +134,16 @@ def test_an_encoded_token_that_is_no_base64_is_refused(shell: Shell) -> None:
 
 @pytest.fixture
 def saving(shell: Shell) -> Shell:
-    shell.server.answer("GET /v1/sys/storage/raft/snapshot", body=SNAPSHOT)
+    shell.server.respond("GET /v1/sys/storage/raft/snapshot", body=SNAPSHOT)
     return shell
 
 
 @pytest.mark.parametrize("name", ["", "/", "."])
-def test_a_snapshot_is_no_folder(saving: Shell, name: str) -> None:
+def test_a_snapshot_is_no_directory(saving: Shell, name: str) -> None:
     run = saving("operator", "raft", "snapshot", "save", name)
 
     assert run.code == 1
-    assert run.err.endswith(" is a folder\n")
+    assert run.err.endswith(" is a directory\n")
 
 
 def test_a_snapshot_is_written_into_a_pipe_which_stays_one(saving: Shell, tmp_path: Path) -> None:

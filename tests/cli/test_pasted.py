@@ -17,7 +17,7 @@ TOKEN = "hvs.CAESIJ"
 
 @pytest.fixture
 def looking(shell: Shell) -> Shell:
-    shell.server.answer(LOOKUP, body={"data": {"id": TOKEN}})
+    shell.server.respond(LOOKUP, body={"data": {"id": TOKEN}})
     return shell
 
 
@@ -57,7 +57,7 @@ def test_an_address_from_a_file_with_windows_line_ends_is_reached(looking: Shell
 
 
 def test_a_key_may_begin_with_an_at_sign(shell: Shell) -> None:
-    shell.server.answer("PUT /v1/kv/a", 204)
+    shell.server.respond("PUT /v1/kv/a", 204)
 
     assert shell("write", "kv/a", "@someone=x").code == 0
     assert shell.server.seen[-1].body == {"@someone": "x"}
@@ -66,7 +66,7 @@ def test_a_key_may_begin_with_an_at_sign(shell: Shell) -> None:
 def test_a_file_becomes_a_value_to_the_byte(shell: Shell, tmp_path: Path) -> None:
     file = tmp_path / "windows.txt"
     file.write_bytes(b"one\r\ntwo\r\n")
-    shell.server.answer("PUT /v1/kv/a", 204)
+    shell.server.respond("PUT /v1/kv/a", 204)
 
     assert shell("write", "kv/a", f"text=@{file}").code == 0
     assert shell.server.seen[-1].body == {"text": "one\r\ntwo\r\n"}
@@ -75,7 +75,7 @@ def test_a_file_becomes_a_value_to_the_byte(shell: Shell, tmp_path: Path) -> Non
 def test_a_value_with_a_byte_order_mark_is_kept_and_named(shell: Shell, tmp_path: Path) -> None:
     file = tmp_path / "marked.txt"
     file.write_bytes(b"\xef\xbb\xbfs3cret")
-    shell.server.answer("PUT /v1/kv/a", 204)
+    shell.server.respond("PUT /v1/kv/a", 204)
 
     run = shell("write", "kv/a", f"text=@{file}")
 
@@ -87,7 +87,7 @@ def test_a_value_with_a_byte_order_mark_is_kept_and_named(shell: Shell, tmp_path
 def test_an_object_may_be_saved_in_any_encoding_that_names_itself(shell: Shell, tmp_path: Path, encoding: str) -> None:
     file = tmp_path / "data.json"
     file.write_text('{\r\n  "word": "größer",\r\n}\r\n', encoding=encoding, newline="")
-    shell.server.answer("PUT /v1/kv/a", 204)
+    shell.server.respond("PUT /v1/kv/a", 204)
 
     assert shell("write", "kv/a", f"@{file}").code == 0
     assert shell.server.seen[-1].body == {"word": "größer"}
@@ -121,14 +121,14 @@ def test_stdin_in_a_code_page_is_named_with_the_place() -> None:
 
 
 def test_a_server_may_send_text_that_cannot_be_encoded(shell: Shell) -> None:
-    shell.server.answer("GET /v1/kv/a", body=b'{"data": {"odd": "\\ud800", "word": "\xe6\xbc\xa2"}}')
+    shell.server.respond("GET /v1/kv/a", body=b'{"data": {"odd": "\\ud800", "word": "\xe6\xbc\xa2"}}')
 
     assert json.loads(shell("read", "-format=json", "kv/a").out)["data"]["word"] == "漢"
 
 
 def test_a_login_whose_token_cannot_be_kept_shows_it(shell: Shell) -> None:
     auth = {"client_token": TOKEN, "accessor": "a", "policies": ["default"], "lease_duration": 60}
-    shell.server.answer("PUT /v1/auth/userpass/login/ci", body={"auth": auth})
+    shell.server.respond("PUT /v1/auth/userpass/login/ci", body={"auth": auth})
     shell.set(HOME="/proc", BAO_TOKEN="")
 
     run = shell("login", "-method=userpass", "username=ci", "password=x")
@@ -140,7 +140,7 @@ def test_a_login_whose_token_cannot_be_kept_shows_it(shell: Shell) -> None:
 
 
 def test_a_password_from_a_pipe_has_no_line_end(shell: Shell) -> None:
-    shell.server.answer("PUT /v1/auth/userpass/login/ci", body={"auth": {"client_token": TOKEN}})
+    shell.server.respond("PUT /v1/auth/userpass/login/ci", body={"auth": {"client_token": TOKEN}})
 
     shell("login", "-no-store", "-method=userpass", "username=ci", "-", stdin="s3cret\n")
 

@@ -20,7 +20,7 @@ ROOT = "root/issuer/main"
 @pytest.fixture(scope="module")
 def single(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     cluster = Cluster(tmp_path_factory.mktemp("pki"))
-    cluster.nodes = [Node(cluster.folder, "a")]
+    cluster.nodes = [Node(cluster.directory, "a")]
     try:
         cluster.nodes[0].start()
         cluster.initialize()
@@ -188,5 +188,5 @@ def test_a_crl_near_its_end_is_critical(single: Cluster) -> None:
         ('{"too_many_certs": {"enabled": "perhaps"}}', "expected one like true"),
     ],
 )
-def test_an_invalid_health_configuration_is_refused(shell: Shell, config: str, message: str) -> None:
+def test_an_invalid_health_configuration_is_rejected(shell: Shell, config: str, message: str) -> None:
     assert message in shell("pki", "health-check", "-health-config=-", "pki", stdin=config).err

@@ -1,4 +1,4 @@
-"""`operator raft snapshot verify` on files that the storage wrote, whole and damaged."""
+"""`operator raft snapshot verify` on files that the storage wrote, whole and corrupt."""
 
 import json
 from pathlib import Path
@@ -35,11 +35,11 @@ def test_a_sound_snapshot_is_told_what_it_holds_and_no_server_is_asked(shell: Sh
     assert not shell.server.seen
 
 
-def test_any_changed_byte_and_any_cut_is_refused(shell: Shell, snapshot: Path) -> None:
+def test_any_changed_byte_and_any_cut_is_rejected(shell: Shell, snapshot: Path) -> None:
     whole = snapshot.read_bytes()
     for place in (*range(24), *range(24, len(whole), 97), len(whole) - 1):
-        for damaged in (whole[:place], whole[:place] + bytes([whole[place] ^ 1]) + whole[place + 1 :]):
-            snapshot.write_bytes(damaged)
+        for corrupt in (whole[:place], whole[:place] + bytes([whole[place] ^ 1]) + whole[place + 1 :]):
+            snapshot.write_bytes(corrupt)
 
             code, out, err = verify(shell, snapshot)
 

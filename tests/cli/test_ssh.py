@@ -38,8 +38,8 @@ def test_the_destination_is_found_among_the_options(line: str, expected: tuple[s
 
 
 def test_arguments_and_exit_code_pass_through(shell: Shell) -> None:
-    shell.server.answer("GET /v1/ssh/roles/r", body={"data": {"key_type": "ca"}})
-    shell.server.answer("PUT /v1/ssh/sign/r", body=SIGNED)
+    shell.server.respond("GET /v1/ssh/roles/r", body={"data": {"key_type": "ca"}})
+    shell.server.respond("PUT /v1/ssh/sign/r", body=SIGNED)
 
     assert shell("ssh", "-role=r", "ada@127.0.0.1", "ps", "--format", "pid") == (7, "", "")
     assert (shell.home / "called").read_text().endswith(" ada@127.0.0.1 ps --format pid\n")
@@ -47,8 +47,8 @@ def test_arguments_and_exit_code_pass_through(shell: Shell) -> None:
 
 
 def test_a_role_with_fewer_extensions_gives_its_defaults(shell: Shell) -> None:
-    shell.server.answer("PUT /v1/ssh/sign/r", 400, {"errors": ["extensions [permit-pty] are not on allowed list"]})
-    shell.server.answer("PUT /v1/ssh/sign/r", body=SIGNED)
+    shell.server.respond("PUT /v1/ssh/sign/r", 400, {"errors": ["extensions [permit-pty] are not on allowed list"]})
+    shell.server.respond("PUT /v1/ssh/sign/r", body=SIGNED)
 
     assert (
         shell("ssh", "-mode=ca", "-role=r", "-no-exec", "-field=signed_key", "ada@127.0.0.1").out == "the certificate"
@@ -65,9 +65,9 @@ def test_a_private_key_is_never_sent(shell: Shell) -> None:
 
 def test_a_password_goes_to_sshpass_and_is_used_up_afterwards(shell: Shell) -> None:
     install(shell, "sshpass")
-    shell.server.answer("PUT /v1/ssh/lookup", body={"data": {"roles": ["r"]}})
-    shell.server.answer("PUT /v1/ssh/creds/r", body=PASSWORD)
-    shell.server.answer("PUT /v1/ssh/verify", 400, {"errors": ["OTP not found"]})
+    shell.server.respond("PUT /v1/ssh/lookup", body={"data": {"roles": ["r"]}})
+    shell.server.respond("PUT /v1/ssh/creds/r", body=PASSWORD)
+    shell.server.respond("PUT /v1/ssh/verify", 400, {"errors": ["OTP not found"]})
 
     assert shell("ssh", "ada@127.0.0.1") == (7, "", "")
     assert (shell.home / "called").read_text() == "once -e ssh -p 2222 ada@127.0.0.1\n"
@@ -75,7 +75,7 @@ def test_a_password_goes_to_sshpass_and_is_used_up_afterwards(shell: Shell) -> N
 
 
 def test_a_password_is_printed_without_sshpass(shell: Shell) -> None:
-    shell.server.answer("PUT /v1/ssh/creds/r", body=PASSWORD)
+    shell.server.respond("PUT /v1/ssh/creds/r", body=PASSWORD)
 
     assert shell("ssh", "-mode=otp", "-role=r", "ada@127.0.0.1", "-p", "23").out == "OTP for the session is: once\n"
     assert (shell.home / "called").read_text() == "ada@127.0.0.1 -p 23\n"
@@ -84,7 +84,7 @@ def test_a_password_is_printed_without_sshpass(shell: Shell) -> None:
 def test_flags_reach_the_server_and_ssh(shell: Shell) -> None:
     install(shell, "other")
     (shell.home / "own.pub").write_text("own key")
-    shell.server.answer("PUT /v1/ca/sign/r", body=SIGNED)
+    shell.server.respond("PUT /v1/ca/sign/r", body=SIGNED)
     for_server = ["-mode=ca", "-role=r", "-mount-point=ca/", "-valid-principals=a,b", "-private-key-path=~/own"]
     for_ssh = ["-ssh-executable=other", "-strict-host-key-checking=no", "-user-known-hosts-file=hosts"]
     (shell.home / "ssh").unlink()
@@ -102,8 +102,8 @@ def test_the_issuer_of_host_keys_is_trusted_for_the_given_names(shell: Shell) ->
     (shell.home / "ssh").write_text(
         '#!/bin/sh\neval "$4"\nread -r line < "$UserKnownHostsFile"\necho "$2 $line" > ~/called\n'
     )
-    shell.server.answer("PUT /v1/ssh/sign/r", body=SIGNED)
-    shell.server.answer("GET /v1/hosts/public_key", body=b"the issuer\n")
+    shell.server.respond("PUT /v1/ssh/sign/r", body=SIGNED)
+    shell.server.respond("GET /v1/hosts/public_key", body=b"the issuer\n")
 
     shell("ssh", "-mode=ca", "-role=r", "-host-key-mount-point=hosts", "-host-key-hostnames=127.*", "ada@127.0.0.1")
 

@@ -28,7 +28,7 @@ def test_the_authority_can_be_given_as_text() -> None:
     assert names(tls_context(Settings(ca_cert_text=certificate("two").replace("\n", r"\n")))) == ["two"]
 
 
-def test_a_folder_of_authorities_may_hold_other_files(tmp_path: Path) -> None:
+def test_a_directory_of_authorities_may_hold_other_files(tmp_path: Path) -> None:
     (tmp_path / "README").write_text("certificates of ours")
     for name in ("one", "two"):
         (tmp_path / f"{name}.pem").write_text(certificate(name))
@@ -42,36 +42,36 @@ def test_an_authority_without_a_key_usage_is_trusted() -> None:
     assert not tls_context(Settings()).verify_flags & strict
 
 
-def _missing(folder: Path) -> Settings:
-    return Settings(ca_cert=str(folder / "none.pem"))
+def _missing(directory: Path) -> Settings:
+    return Settings(ca_cert=str(directory / "none.pem"))
 
 
-def _empty_folder(folder: Path) -> Settings:
-    return Settings(ca_path=str(folder))
+def _empty_directory(directory: Path) -> Settings:
+    return Settings(ca_path=str(directory))
 
 
-def _binary(folder: Path) -> Settings:
-    (folder / "ca.der").write_bytes(ssl.PEM_cert_to_DER_cert(certificate("one")))
-    return Settings(ca_cert=str(folder / "ca.der"))
+def _binary(directory: Path) -> Settings:
+    (directory / "ca.der").write_bytes(ssl.PEM_cert_to_DER_cert(certificate("one")))
+    return Settings(ca_cert=str(directory / "ca.der"))
 
 
-def _another_key(folder: Path) -> Settings:
-    (folder / "client.pem").write_text(certificate("client"))
-    (folder / "key.pem").write_text(key_pem())
-    return Settings(client_cert=str(folder / "client.pem"), client_key=str(folder / "key.pem"))
+def _another_key(directory: Path) -> Settings:
+    (directory / "client.pem").write_text(certificate("client"))
+    (directory / "key.pem").write_text(key_pem())
+    return Settings(client_cert=str(directory / "client.pem"), client_key=str(directory / "key.pem"))
 
 
-def _encrypted_key(folder: Path) -> Settings:
-    (folder / "client.pem").write_text(certificate("client"))
-    (folder / "key.pem").write_text(key_pem("pass phrase"))
-    return Settings(client_cert=str(folder / "client.pem"), client_key=str(folder / "key.pem"))
+def _encrypted_key(directory: Path) -> Settings:
+    (directory / "client.pem").write_text(certificate("client"))
+    (directory / "key.pem").write_text(key_pem("pass phrase"))
+    return Settings(client_cert=str(directory / "client.pem"), client_key=str(directory / "key.pem"))
 
 
 @pytest.mark.parametrize(
     ("wrong", "cause"),
     [
         (_missing, r"none\.pem: No such file or directory"),
-        (_empty_folder, "no file in this folder contains a PEM certificate"),
+        (_empty_directory, "no file in this directory contains a PEM certificate"),
         (_binary, r"ca\.der: this is DER"),
         (_another_key, r"key\.pem: the key belongs to another certificate"),
         (_encrypted_key, r"key\.pem: this private key is encrypted"),

@@ -7,7 +7,7 @@ from tests.cli.conftest import Shell
 
 @pytest.mark.parametrize(("flags", "code"), [(["-increment=1h"], 0), (["-increment=61m"], 1), ([], 0)])
 def test_a_renewal_can_fail_if_it_is_capped(shell: Shell, flags: list[str], code: int) -> None:
-    shell.server.answer("PUT /v1/auth/token/renew-self", body={"auth": {"client_token": "t", "lease_duration": 3600}})
+    shell.server.respond("PUT /v1/auth/token/renew-self", body={"auth": {"client_token": "t", "lease_duration": 3600}})
 
     run = shell("token", "renew", "-fail-if-not-fulfilled", *flags)
 
@@ -16,7 +16,7 @@ def test_a_renewal_can_fail_if_it_is_capped(shell: Shell, flags: list[str], code
 
 
 def test_capabilities_are_found_by_an_accessor(shell: Shell) -> None:
-    shell.server.answer("POST /v1/sys/capabilities-accessor", body={"data": {"capabilities": ["read", "list"]}})
+    shell.server.respond("POST /v1/sys/capabilities-accessor", body={"data": {"capabilities": ["read", "list"]}})
 
     assert shell("token", "capabilities", "-accessor", "acc", "secret/a").out == "list, read\n"
     assert shell.server.seen[0].body == {"accessor": "acc", "path": "secret/a"}

@@ -18,10 +18,10 @@ WRAPPING_KEY = rsa.generate_private_key(65537, 2048)
     "text", ["dGhl\r\nIGtleQ==\r\n", "-----BEGIN PRIVATE KEY-----\ndGhlIGtleQ==\n-----END PRIVATE KEY-----"]
 )
 def test_the_key_is_wrapped_for_its_mount(shell: Shell, name: str, text: str) -> None:
-    shell.server.answer(
+    shell.server.respond(
         "GET /v1/a/b/wrapping_key", body={"data": {"public_key": public_text(WRAPPING_KEY.public_key())}}
     )
-    shell.server.answer(f"PUT /v1/a/b/keys/k/{name.replace('-', '_')}", 204)
+    shell.server.respond(f"PUT /v1/a/b/keys/k/{name.replace('-', '_')}", 204)
 
     done = shell("transit", name, "a/b/keys/k", "-", "type=hmac", stdin=text)
 

@@ -48,7 +48,7 @@ def test_a_whole_object_can_come_from_stdin_or_a_file(tmp_path: Path) -> None:
         ("-", 'Failed to parse K=V data: invalid key/value pair "-": it must be a JSON object'),
     ],
 )
-def test_what_cannot_be_read_is_refused(word: str, message: str) -> None:
+def test_what_cannot_be_read_is_rejected(word: str, message: str) -> None:
     with pytest.raises(UsageError) as raised:
         parse_data([word], StringIO("[1]"), print)
 

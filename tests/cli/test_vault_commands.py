@@ -23,14 +23,14 @@ def test_an_absent_command_says_what_to_do_instead(shell: Shell, name: str) -> N
 
 
 def test_plugins_are_listed_by_type(shell: Shell) -> None:
-    shell.server.answer("GET /v1/sys/plugins/catalog", body={"data": {"detailed": PLUGINS}})
+    shell.server.respond("GET /v1/sys/plugins/catalog", body={"data": {"detailed": PLUGINS}})
 
     assert shell("plugin", "list", "database").out.split() == ["Name", "Version", "----", "-------", "redis", "v2"]
     assert shell("plugin", "list", "other").code == 1
 
 
 def test_a_plugin_is_described(shell: Shell) -> None:
-    shell.server.answer("GET /v1/sys/plugins/catalog/auth/ldap", body={"data": PLUGINS[0]})
+    shell.server.respond("GET /v1/sys/plugins/catalog/auth/ldap", body={"data": PLUGINS[0]})
 
     assert shell("plugin", "info", "-field=version", "auth", "ldap").out == "v1"
     assert shell("plugin", "info", "auth", "other").code == 2
@@ -45,7 +45,7 @@ def test_a_plugin_is_described(shell: Shell) -> None:
     ],
 )
 def test_plugins_are_reloaded(shell: Shell, flags: list[str], path: str, body: dict[str, Any]) -> None:
-    shell.server.answer(f"PUT /v1/sys/plugins/reload/{path}", body={"data": {"reload_id": "r"}})
+    shell.server.respond(f"PUT /v1/sys/plugins/reload/{path}", body={"data": {"reload_id": "r"}})
 
     assert shell("plugin", "reload", *flags).code == 0
     assert shell.server.seen[0].body == body
@@ -61,7 +61,7 @@ def test_usage_is_a_table_by_namespace(shell: Shell) -> None:
     counts = {"entity_clients": 2, "non_entity_clients": 1, "clients": 3}
     data = {"by_namespace": [{"namespace_path": "", "counts": counts}], "total": counts}
     query = "start_time=2026-01-01T00%3A00%3A00Z"
-    shell.server.answer(f"GET /v1/sys/internal/counters/activity?{query}", body={"data": data})
+    shell.server.respond(f"GET /v1/sys/internal/counters/activity?{query}", body={"data": data})
 
     lines = shell("operator", "usage", "-start-time=2026-01").out.splitlines()
 
@@ -70,8 +70,8 @@ def test_usage_is_a_table_by_namespace(shell: Shell) -> None:
 
 
 def test_stored_shares_are_taken_with_a_warning(shell: Shell) -> None:
-    shell.server.answer("GET /v1/sys/seal-status", body={})
-    shell.server.answer("PUT /v1/sys/init", body={"keys_base64": ["a"], "root_token": "t"})
+    shell.server.respond("GET /v1/sys/seal-status", body={})
+    shell.server.respond("PUT /v1/sys/init", body={"keys_base64": ["a"], "root_token": "t"})
 
     run = shell("operator", "init", "-stored-shares=1")
 

@@ -13,9 +13,9 @@ from tests.e2e.processes.nodes import Cluster, Node, wait_until
 @pytest.fixture(scope="module")
 def single(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     """Yield a node with a versioned and an unversioned key/value engine."""
-    folder = tmp_path_factory.mktemp("single")
-    cluster = Cluster(folder)
-    cluster.nodes = [Node(folder, "a")]
+    directory = tmp_path_factory.mktemp("single")
+    cluster = Cluster(directory)
+    cluster.nodes = [Node(directory, "a")]
     try:
         cluster.nodes[0].start()
         cluster.initialize()
@@ -77,8 +77,8 @@ def test_times_are_told_in_utc_whatever_the_server_s_time_zone(tmp_path: Path) -
     try:
         node.start()
         cluster.initialize()
-        answer = node.request("POST", "auth/token/create", {"ttl": "1h"}, cluster.token)[1]
-        found = node.request("POST", "auth/token/lookup", {"token": answer["auth"]["client_token"]}, cluster.token)[1]
+        response = node.request("POST", "auth/token/create", {"ttl": "1h"}, cluster.token)[1]
+        found = node.request("POST", "auth/token/lookup", {"token": response["auth"]["client_token"]}, cluster.token)[1]
     finally:
         cluster.stop()
 

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from conclave.cluster.errors import NotLeader
 from conclave.cluster.membership.records import Identity
 from conclave.cluster.node.node import Node, NodeSettings, TransportFactory
-from conclave.cluster.replica import AutopilotRules, JoinRequest, JoinTicket, Standing, Ticket
+from conclave.cluster.replica import AutopilotRules, JoinRequest, JoinTicket, LogPosition, NodeState
 from conclave.cluster.transport.loopback import LoopbackNetwork, LoopbackTransport
 from conclave.cluster.transport.tls import Local, Transport
 from conclave.storage.state.memory import MemoryLog, MemoryState
@@ -27,7 +27,7 @@ class FakeMachine:
         self.applied = state.applied
         self.membership = state.membership
         self.entries: list[tuple[int, int, bytes]] = []
-        self.standings: list[tuple[Standing, int]] = []
+        self.standings: list[tuple[NodeState, int]] = []
         self.is_being_replaced = False
         self.replacements = 0
 
@@ -52,8 +52,8 @@ class FakeMachine:
     async def prepare_replacement(self) -> None:
         self.is_being_replaced = True
 
-    def standing_changed(self, standing: Standing, term: int) -> None:
-        self.standings.append((standing, term))
+    def node_state_changed(self, node_state: NodeState, term: int) -> None:
+        self.standings.append((node_state, term))
 
     def state_replaced(self) -> None:
         self.is_being_replaced = False
@@ -113,13 +113,13 @@ class Member:
         self.announce(is_sealed=is_sealed)
         await self.node.start()
 
-    def announce(self, *, is_sealed: bool = False, is_damaged: bool = False) -> None:
+    def announce(self, *, is_sealed: bool = False, is_corrupt: bool = False) -> None:
         self.node.announce(
             is_sealed=is_sealed,
             api_address=f"http://{self.address}",
             version="0.1.0",
             hostname=self.name,
-            is_damaged=is_damaged,
+            is_corrupt=is_corrupt,
         )
 
     async def restart(self) -> None:
@@ -163,17 +163,17 @@ class Cluster:
     @property
     def leader(self) -> Member:
         """The member that leads."""
-        (leader,) = [m for m in self.members if m.node.standing is Standing.LEADER]
+        (leader,) = [m for m in self.members if m.node.node_state is NodeState.LEADER]
         return leader
 
     @property
     def followers(self) -> list[Member]:
         """The others."""
-        return [m for m in self.members if m.node.standing is not Standing.LEADER]
+        return [m for m in self.members if m.node.node_state is not NodeState.LEADER]
 
     def leaders(self) -> list[Member]:
         """All that believe to lead."""
-        return [m for m in self.members if m.node.standing is Standing.LEADER]
+        return [m for m in self.members if m.node.node_state is NodeState.LEADER]
 
     async def stop(self) -> None:
         for member in self.members:
@@ -214,7 +214,7 @@ async def until(condition: Callable[[], bool], *, seconds: float = WAIT_SECONDS_
             await asyncio.sleep(0.002)
 
 
-async def commit(member: Member, data: bytes) -> Ticket:
+async def commit(member: Member, data: bytes) -> LogPosition:
     """Propose an entry on a leader and wait until it is applied there."""
     ticket = member.node.propose(data)
     await until(lambda: member.machine.applied[0] >= ticket.index)

@@ -11,9 +11,9 @@ from msgspec import structs
 
 from conclave.cluster.membership.autopilot import Observation, choose_promotion, choose_removal
 from conclave.cluster.membership.records import Member, MembershipRecord, apply_change, change_for
-from conclave.cluster.node.components import Participation
+from conclave.cluster.node.components import Components
 from conclave.cluster.raft import ConfChangeKind, ConfState
-from conclave.cluster.replica import AutopilotRules, Standing
+from conclave.cluster.replica import AutopilotRules, NodeState
 from conclave.cluster.timing import ELECTION_TICKS, HEARTBEAT_TICKS
 from conclave.storage.errors import Corrupt
 from conclave.storage.state.store import StateReader
@@ -25,7 +25,7 @@ from tests.cluster.raft import harness
 TURNS = 20
 
 
-def part_of(member: nodes.Member) -> Participation:
+def part_of(member: nodes.Member) -> Components:
     assert member.node._part is not None
     return member.node._part
 
@@ -130,17 +130,17 @@ def test_bug_b65_a_leader_that_cannot_open_its_state_for_a_follower_makes_room_f
                 await until(lambda m=member: m.machine.applied[0] >= index)  # type: ignore[misc]
                 member.machine.flush()
 
-        def refuse() -> StateReader:
-            raise Corrupt("a page is damaged")
+        def reject() -> StateReader:
+            raise Corrupt("a page is corrupt")
 
-        sick.state.open_reader = refuse  # type: ignore[method-assign]
+        sick.state.open_reader = reject  # type: ignore[method-assign]
         await away.restart()
 
         await until(lambda: bool(sick.node.fault))
         await commit_somewhere(cluster, b"after")
         await until(lambda: bool(cluster.leaders()) and away.machine.applied[0] >= cluster.leader.machine.applied[0])
-        assert sick.node.standing is not Standing.LEADER
-        assert "a page is damaged" in sick.node.fault
+        assert sick.node.node_state is not NodeState.LEADER
+        assert "a page is corrupt" in sick.node.fault
         await cluster.stop()
 
     asyncio.run(play())

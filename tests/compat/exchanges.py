@@ -25,9 +25,9 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 START_SECONDS_MAX: Final = 40.0
-ANSWER_SECONDS_MAX: Final = 5.0
+RESPONSE_SECONDS_MAX: Final = 5.0
 QUIET_SECONDS: Final = 0.3
-"""A connection on which nothing comes for so long behind an answer goes on."""
+"""A connection on which nothing comes for so long behind a response goes on."""
 
 _CONFIG: Final = """
 disable_mlock = true
@@ -40,7 +40,7 @@ listener "tcp" {{
 api_addr = "http://127.0.0.1:{port}"
 audit "file" "log" {{
   options {{
-    file_path = "{folder}/audit.log"
+    file_path = "{directory}/audit.log"
     log_raw   = "true"
   }}
 }}
@@ -213,7 +213,7 @@ class Server:
         """Send bytes on a connection of their own."""
         before = self._log.stat().st_size
         received, goes_on = b"", True
-        with socket.create_connection(("127.0.0.1", self._port), timeout=ANSWER_SECONDS_MAX) as client:
+        with socket.create_connection(("127.0.0.1", self._port), timeout=RESPONSE_SECONDS_MAX) as client:
             try:
                 client.sendall(request.replace(b"@token@", self._token))
                 while piece := client.recv(65536):
@@ -238,26 +238,26 @@ class Server:
 def _call(port: int, method: str, path: str, body: dict[str, Any] | None = None) -> Any:
     data = None if body is None else json.dumps(body).encode()
     request = urllib.request.Request(f"http://127.0.0.1:{port}/v1/{path}", data=data, method=method)
-    with urllib.request.urlopen(request, timeout=ANSWER_SECONDS_MAX) as answer:
-        return json.load(answer)
+    with urllib.request.urlopen(request, timeout=RESPONSE_SECONDS_MAX) as response:
+        return json.load(response)
 
 
 @contextlib.contextmanager
 def started(program: str, port: int, cluster_port: int) -> Iterator[Server]:
     """Yield a running, unsealed server that keeps nothing."""
-    with tempfile.TemporaryDirectory() as folder:
-        config = Path(folder, "server.hcl")
-        config.write_text(_CONFIG.format(port=port, cluster_port=cluster_port, folder=folder), encoding="utf-8")
+    with tempfile.TemporaryDirectory() as directory:
+        config = Path(directory, "server.hcl")
+        config.write_text(_CONFIG.format(port=port, cluster_port=cluster_port, directory=directory), encoding="utf-8")
         command = [f"{sysconfig.get_path('scripts')}/{program}", "server", f"-config={config}"]
-        with Path(folder, "server.log").open("wb") as log:
-            process = subprocess.Popen(command, env={"HOME": folder}, stdout=log, stderr=log)
+        with Path(directory, "server.log").open("wb") as log:
+            process = subprocess.Popen(command, env={"HOME": directory}, stdout=log, stderr=log)
         try:
             _wait(port, "sys/init")
             keys = _call(port, "PUT", "sys/init", {"secret_shares": 1, "secret_threshold": 1})
             _call(port, "PUT", "sys/unseal", {"key": keys["keys"][0]})
             _wait(port, "sys/health")
-            server = Server(port, Path(folder, "audit.log"), keys["root_token"])
-            _wait_for_log(server, Path(folder, "audit.log"))
+            server = Server(port, Path(directory, "audit.log"), keys["root_token"])
+            _wait_for_log(server, Path(directory, "audit.log"))
             yield server
         finally:
             process.terminate()

@@ -6,7 +6,7 @@ One server of each runs on a loopback port, and keeps nothing. Under a few names
 changed, merged, disabled and removed; users log in by userpass and AppRole all the while, and their tokens are looked up,
 renewed and asked what they may do. So it shows at once whom a token stands for after each change, and with which policies.
 
-Ids and tokens differ between the two, so each gets a name when an answer first tells it, and names are compared. The first
+Ids and tokens differ between the two, so each gets a name when a response first tells it, and names are compared. The first
 difference ends the run, for all that follows would differ too.
 """
 
@@ -44,23 +44,23 @@ _ID: Final = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-
 _TOLD: Final = re.compile(rf"{_ID.pattern}|(hv)?s\.[0-9A-Za-z]{{24,}}")
 _MADE_UP: Final = re.compile(r"\b(entity|group)_[0-9a-f]{8}(\.root)?\b")
 _MASKS: Final = Masks({})
-_REFUSED: Final = {500: 400}
+_REJECTED: Final = {500: 400}
 """What the client got wrong is 400 here, where the other server now and then answers with an error of its own."""
-_REFUSALS: Final = {
+_REJECTIONS: Final = {
     "have alias(es)? .*same mount": "aliases of both at one mount",
     "[Aa]lias (cannot be updated|already exists|with combination)": "an alias that cannot be",
     "member group ID|invalid entity ID": "somebody who cannot be a member",
 }
-"""Refusals of which there may be several reasons, or a form of our own: which words mean what."""
+"""Rejections of which there may be several reasons, or a form of our own: which words mean what."""
 _NOT_COMPARED: Final = {
-    "custom_metadata": "there, a change of an alias by its name that is refused has changed it all the same",
+    "custom_metadata": "there, a change of an alias by its name that is rejected has changed it all the same",
     "external_id": "only Vault has it",
     "issuer": "only Vault has it",
     "modify_index": "counts how often a group was written, not how often it changed",
     "num_parent_groups": "groups that are gone are counted there",
     "parent_group_ids": "groups that are gone are named there",
 }
-"""Fields of answers, and why they differ."""
+"""Fields of responses, and why they differ."""
 _LATEST: Final = 8
 """How many of the latest things of a kind are used: most of the older ones are gone."""
 
@@ -84,8 +84,8 @@ class Pair:
         self.kinds: dict[str, list[str]] = {}
 
     def ask(self, ask: Ask) -> list[tuple[str, Any, Any]]:
-        """Send a request to both, and return where their answers differ."""
-        answers = [
+        """Send a request to both, and return where their responses differ."""
+        responses = [
             server.ask(
                 ask.method,
                 self._filled(ask.path, side),
@@ -94,11 +94,11 @@ class Pair:
             )
             for side, server in enumerate(self.servers)
         ]
-        for kind, there, here in _twins(answers[0][1], answers[1][1], _kind_at(ask.path)):
+        for kind, there, here in _twins(responses[0][1], responses[1][1], _kind_at(ask.path)):
             self._learn(kind, there, here)
         told: list[dict[str, Any]] = [
-            {"status": _REFUSED.get(status, status), "body": self._neutral(_shown(ask, body), side)}
-            for side, (status, body) in enumerate(answers)
+            {"status": _REJECTED.get(status, status), "body": self._neutral(_shown(ask, body), side)}
+            for side, (status, body) in enumerate(responses)
         ]
         if told[0]["status"] == HTTPStatus.NO_CONTENT and ask.method == "POST" and "alias" in ask.path:
             return []  # a change of an alias is answered with its id here, where the other server says nothing
@@ -115,14 +115,14 @@ class Pair:
         return re.sub(r"\{[a-z_]+\d+\}", lambda name: self.values[name.group()][side], text)
 
     def _neutral(self, value: Any, side: int) -> Any:
-        """Return an answer with names for ids, and with lists in an order that does not depend on ids."""
+        """Return a response with names for ids, and with lists in an order that does not depend on ids."""
         if value in ([], {}):
             return None  # an empty list is always shown as one here, and now and then as null there
         if isinstance(value, dict):
             shown = value
             if "mount_accessor" in value and "name" in value:
                 # An alias tells what its last login said, as in Vault. There it does not, and its name takes over the case of
-                # another that was refused.
+                # another that was rejected.
                 shown = value | {"metadata": None, "name": value["name"].lower()}
             return {
                 self._neutral(key, side): self._neutral(each, side)
@@ -138,7 +138,7 @@ class Pair:
 
 
 def _twins(there: Any, here: Any, kind: str, name: str = "") -> Iterator[tuple[str, str, str]]:
-    """Yield ids and tokens that stand at the same place in two answers, with what they are; `kind` has the field `id`."""
+    """Yield ids and tokens that stand at the same place in two responses, with what they are; `kind` has the field `id`."""
     if isinstance(there, dict) and isinstance(here, dict):
         for key in sorted(there.keys() & here.keys()):
             yield from _twins(there[key], here[key], kind, key)
@@ -165,18 +165,18 @@ def _kind_at(path: str) -> str:
 
 
 def _shown(ask: Ask, body: Any) -> Any:
-    """Return what of an answer is compared: of a token, whom it stands for and its policies."""
+    """Return what of a response is compared: of a token, whom it stands for and its policies."""
     if not isinstance(body, dict):
         return body
     block = body.get("auth") or (body.get("data") if ask.path.startswith("auth/token/") else None)
     if isinstance(block, dict) and "entity_id" in block:  # what several groups give is named several times there
         policies = ("policies", "token_policies", "identity_policies")
         return {"entity_id": block["entity_id"]} | {key: sorted(set(block.get(key) or ())) for key in policies}
-    refusal = str(body.get("errors"))
-    if "invalid token" in refusal:  # Vault's words for a dead token
+    rejection = str(body.get("errors"))
+    if "invalid token" in rejection:  # Vault's words for a dead token
         body = {"errors": ["permission denied"]}
     return next(
-        (meaning for words, meaning in _REFUSALS.items() if re.search(words, refusal)),
+        (meaning for words, meaning in _REJECTIONS.items() if re.search(words, rejection)),
         {key: body.get(key) for key in ("data", "errors", "warnings")},
     )
 

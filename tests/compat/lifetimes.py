@@ -4,8 +4,8 @@
 
 A set is one token: made directly, through a token role, or by a login, with random lifetimes of the mount, the role and the
 request. Then mount and role change at random, and it is renewed. Compared are how long it is good for each time, the kinds of
-warnings, and refusals. `DIFFERENCES` names where Conclave is stricter on purpose; anything else is printed, and the exit code
-is 1.
+warnings, and rejections. `DIFFERENCES` names where Conclave is stricter on purpose; anything else is printed, and the
+exit code is 1.
 """
 
 import argparse
@@ -133,11 +133,11 @@ def _renewal(random: Random) -> Step:
 
 
 class Result(NamedTuple):
-    """What was made of a request for a token: its seconds, the kinds of warnings, why it was refused."""
+    """What was made of a request for a token: its seconds, the kinds of warnings, why it was rejected."""
 
     seconds: int = 0
     warnings: tuple[str, ...] = ()
-    refusal: str = ""
+    rejection: str = ""
 
     def fits(self, other: "Result") -> bool:
         """Whether both say the same, but for the time that has passed."""
@@ -179,10 +179,10 @@ class There:
 
     def ask(self, step: Step, token: str) -> tuple[Result, str]:
         """Send a request over HTTP."""
-        _, answer = self._server.ask(step.method, step.path, step.fields, token or ROOT_TOKEN)
-        answer = answer or {}
-        auth = answer.get("auth") or {"lease_duration": 0, "client_token": ""}
-        return _result(auth["lease_duration"], answer.get("warnings"), answer.get("errors")), auth["client_token"]
+        _, response = self._server.ask(step.method, step.path, step.fields, token or ROOT_TOKEN)
+        response = response or {}
+        auth = response.get("auth") or {"lease_duration": 0, "client_token": ""}
+        return _result(auth["lease_duration"], response.get("warnings"), response.get("errors")), auth["client_token"]
 
 
 class Here:
@@ -222,11 +222,11 @@ class Token:
     def make(self) -> "Difference | None":
         """Make it, and return how the results differ; None if they do not."""
         parents = [self._last(side, self._planned.parent, "")[1] for side in self._sides]
-        answers = [
+        responses = [
             self._last(side, self._planned.making, parent) for side, parent in zip(self._sides, parents, strict=True)
         ]
-        self._texts = [text for _, text in answers]
-        return Difference.between(*(result for result, _ in answers))
+        self._texts = [text for _, text in responses]
+        return Difference.between(*(result for result, _ in responses))
 
     def renew(self) -> "Difference | None":
         """Renew it after the changes, and return how the results differ."""
@@ -242,10 +242,10 @@ class Token:
     @staticmethod
     def _last(side: Side, steps: Sequence[Step], token: str) -> tuple[Result, str]:
         """Take steps, only the last of them with the given token, and return what came of that one."""
-        answer = (Result(), "")
+        response = (Result(), "")
         for step in steps:
-            answer = side.ask(step, token if step is steps[-1] else "")
-        return answer
+            response = side.ask(step, token if step is steps[-1] else "")
+        return response
 
     def reason(self, difference: "Difference") -> str:
         """Return which of `DIFFERENCES` this is; empty for one that nobody intended."""

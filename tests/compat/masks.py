@@ -1,4 +1,4 @@
-"""What of an answer is compared: ids, times, tokens, ciphertexts and addresses made neutral, the rest as it is.
+"""What of a response is compared: ids, times, tokens, ciphertexts and addresses made neutral, the rest as it is.
 
 A value is neutral because of its shape (a UUID, a point in time, a token) or because of its name (`nonce`, `keys`).
 Numbers that time changes (`ttl`) are equal when they are near.

@@ -1,4 +1,4 @@
-"""Random conditions on parameters, asked of the real server and of `core.acl`: nothing is allowed here that it refuses.
+"""Random conditions on parameters, asked of the real server and of `core.acl`: nothing is allowed here that it rejects.
 
     python -m tests.compat.parameters --sets 4000 --seed 1
 
@@ -67,8 +67,8 @@ def compare(server: Server, random: Random) -> Iterator[tuple[bool, str]]:
     """Yield each difference of a random set: whether we are the side that allows it, and a text that shows it."""
     documents = [random_policy(random) for _ in range(random.randint(1, 2))]
     for number, document in enumerate(documents):
-        status, answer = server.ask("PUT", f"sys/policies/acl/p{number}", {"policy": document})
-        assert status < 300, answer
+        status, response = server.ask("PUT", f"sys/policies/acl/p{number}", {"policy": document})
+        assert status < 300, response
     names = [f"p{number}" for number in range(len(documents))]
     _, made = server.ask("POST", "auth/token/create", {"policies": names, "no_default_policy": True})
     acl = Acl.compile([parse_policy(name, document) for name, document in zip(names, documents, strict=True)])

@@ -56,8 +56,8 @@ class Server:
             headers={"X-Vault-Token": token},
         )
         try:
-            with urllib.request.urlopen(request, timeout=30) as answer:
-                status, text = answer.status, answer.read()
+            with urllib.request.urlopen(request, timeout=30) as response:
+                status, text = response.status, response.read()
         except urllib.error.HTTPError as error:
             with error:
                 status, text = error.code, error.read()
@@ -147,11 +147,11 @@ def compare(server: Server, random: Random, number: int) -> Iterator[str]:
     documents = {f"set{number}-{each}": random_policy(random, paths) for each in range(random.randint(1, 3))}
     policies = []
     for name, text in documents.items():
-        status, answer = server.ask("PUT", f"sys/policies/acl/{name}", {"policy": text})
-        refusal = _refusal(name, text)
-        if (status < 300) != (refusal is None):
-            yield f"{text}\n  accepted there: {status} {answer}; here: {refusal or 'accepted'}"
-        if status < 300 and refusal is None:
+        status, response = server.ask("PUT", f"sys/policies/acl/{name}", {"policy": text})
+        rejection = _rejection(name, text)
+        if (status < 300) != (rejection is None):
+            yield f"{text}\n  accepted there: {status} {response}; here: {rejection or 'accepted'}"
+        if status < 300 and rejection is None:
             policies.append(parse_policy(name, text))
     if not policies:
         return
@@ -169,7 +169,7 @@ def compare(server: Server, random: Random, number: int) -> Iterator[str]:
         server.ask("DELETE", f"sys/policies/acl/{name}")
 
 
-def _refusal(name: str, text: str) -> str | None:
+def _rejection(name: str, text: str) -> str | None:
     try:
         parse_policy(name, text)
     except InvalidRequest as error:

@@ -24,7 +24,7 @@ from typing import Any, Final
 from msgspec import Struct
 
 from tests.compat.masks import ABSENT, Masks, differences
-from tests.compat.stand import Answer, Stand, started
+from tests.compat.stand import HttpResponse, Stand, started
 
 HERE: Final = Path(__file__).parent
 LISTED: Final = HERE / "differences.md"
@@ -37,7 +37,7 @@ HEADERS: Final = (
     "retry-after",
     "content-length",
 )
-"""`content-length` only of answers without a body."""
+"""`content-length` only of responses without a body."""
 LACKING: Final = frozenset({("Vault", "namespaces"), ("Vault", "seal")})
 """Peers, and the sections whose subject they lack. Vault does not seal a standby."""
 
@@ -141,8 +141,8 @@ class Player:
         self._known: dict[str, str] = {"leader": stand.address("a"), "none": "", "root": ""}
         self.masks = Masks(_addresses(stand))
 
-    def play(self, step: Step) -> Answer | None:
-        """Return the answer; None for a wait."""
+    def play(self, step: Step) -> HttpResponse | None:
+        """Return the response; None for a wait."""
         if step.method == "wait":
             what, _, path = step.path.partition(" ")
             self._stand.wait(what, step.node, path, self._known["root"])
@@ -152,7 +152,7 @@ class Player:
         if token:
             headers["X-Vault-Token"] = token
         path = self._fill(step.path)
-        answer = self._stand.ask(
+        response = self._stand.ask(
             step.method,
             self._stand.leader() if step.node == "l" else step.node,
             path if path.startswith("/") else f"/v1/{path}",
@@ -160,18 +160,18 @@ class Player:
             None if step.body is None else self._fill(step.body).encode(),
         )
         for name, where in step.saves:
-            self._known[name] = self._value(answer, where)
-        if "cluster_id" in (known := answer.json() or {}):
+            self._known[name] = self._value(response, where)
+        if "cluster_id" in (known := response.json() or {}):
             far = json.dumps({"cluster": known["cluster_id"], "value": "9999999"}, separators=(",", ":"))
             self._known["far_index"] = base64.b64encode(far.encode()).decode()
-        return answer
+        return response
 
     def _fill(self, text: str) -> str:
         return _PLACE.sub(lambda place: self._known[place[1]], text)
 
-    def _value(self, answer: Answer, where: str) -> str:
-        """Return what stands at a place of an answer; an empty text if there is nothing, so that the steps go on."""
-        value = answer.json()
+    def _value(self, response: HttpResponse, where: str) -> str:
+        """Return what stands at a place of a response; an empty text if there is nothing, so that the steps go on."""
+        value = response.json()
         for part in where.split("."):
             if isinstance(value, list) and len(value) > int(part):
                 value = value[int(part)]
@@ -190,14 +190,14 @@ def _addresses(stand: Stand) -> dict[str, str]:
     return named
 
 
-def view(answer: Answer, masks: Masks) -> dict[str, Any]:
-    """Return what is compared of an answer."""
-    headers = {name: answer.headers.get(name) for name in HEADERS if name != "content-length" or not answer.body}
-    body = answer.json()
+def view(response: HttpResponse, masks: Masks) -> dict[str, Any]:
+    """Return what is compared of a response."""
+    headers = {name: response.headers.get(name) for name in HEADERS if name != "content-length" or not response.body}
+    body = response.json()
     return {
-        "status": answer.status,
+        "status": response.status,
         "headers": masks.neutral(headers),
-        "body": masks.neutral(body if body is not None else answer.body.decode(errors="replace")),
+        "body": masks.neutral(body if body is not None else response.body.decode(errors="replace")),
     }
 
 
@@ -225,7 +225,7 @@ def replay(
     found = played = 0
     for step in parse_steps((HERE / "requests.txt").read_text(encoding="utf-8")):
         asked = {name: peer for name, peer in peers.items() if (name, step.section) not in LACKING}
-        there = {name: view(answer, peer.masks) for name, peer in asked.items() if (answer := peer.play(step))}
+        there = {name: view(response, peer.masks) for name, peer in asked.items() if (response := peer.play(step))}
         here = ours.play(step)
         if here is None:
             continue
@@ -261,10 +261,10 @@ def main() -> int:
     bao = Path(sysconfig.get_path("scripts")) / "bao"
     listed = parse_listed(LISTED.read_text(encoding="utf-8"))
     with (
-        tempfile.TemporaryDirectory(prefix="replay-") as folder,
-        started([bao, "server"], Path(folder) / "openbao", arguments.port) as openbao,
-        started([arguments.vault, "server"], Path(folder) / "vault", arguments.port + 12) as vault,
-        started([sys.executable, "-m", "conclave", "server"], Path(folder) / "ours", arguments.port + 6) as ours,
+        tempfile.TemporaryDirectory(prefix="replay-") as directory,
+        started([bao, "server"], Path(directory) / "openbao", arguments.port) as openbao,
+        started([arguments.vault, "server"], Path(directory) / "vault", arguments.port + 12) as vault,
+        started([sys.executable, "-m", "conclave", "server"], Path(directory) / "ours", arguments.port + 6) as ours,
     ):
         peers = {"Vault": Player(vault), "OpenBao": Player(openbao)}
         found = replay(peers, Player(ours), listed, shows_all=arguments.all, shows_steps=arguments.steps)

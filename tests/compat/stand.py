@@ -29,7 +29,7 @@ ui = false
 unsafe_allow_api_audit_creation = true
 enable_unauthenticated_access = ["rekey", "generate-root"]
 storage "raft" {{
-  path    = "{folder}/data-{name}"
+  path    = "{directory}/data-{name}"
   node_id = "{name}1"
 }}
 listener "tcp" {{
@@ -44,7 +44,7 @@ cluster_addr = "https://127.0.0.1:{cluster_port}"
 """
 
 
-class Answer(NamedTuple):
+class HttpResponse(NamedTuple):
     """What came back: header names in lower case."""
 
     status: int
@@ -62,9 +62,9 @@ class Answer(NamedTuple):
 class Stand:
     """A running cluster; node `a` has `port` as its API port, and each other two more than the one before."""
 
-    def __init__(self, command: Sequence[str | Path], folder: Path, port: int) -> None:
+    def __init__(self, command: Sequence[str | Path], directory: Path, port: int) -> None:
         self._command = command
-        self._folder = folder
+        self._directory = directory
         self.ports: dict[str, int] = {name: port + 2 * number for number, name in enumerate(NODES)}
         self._processes: list[subprocess.Popen[bytes]] = []
 
@@ -75,26 +75,27 @@ class Stand:
     def start(self) -> None:
         """Start all nodes, and wait until each answers."""
         for name, port in self.ports.items():
-            (self._folder / f"data-{name}").mkdir()
-            config = self._folder / f"{name}.hcl"
+            (self._directory / f"data-{name}").mkdir()
+            config = self._directory / f"{name}.hcl"
             config.write_text(
-                _CONFIG.format(folder=self._folder, name=name, api_port=port, cluster_port=port + 1), encoding="utf-8"
+                _CONFIG.format(directory=self._directory, name=name, api_port=port, cluster_port=port + 1),
+                encoding="utf-8",
             )
-            with (self._folder / f"{name}.log").open("wb") as log:
+            with (self._directory / f"{name}.log").open("wb") as log:
                 self._processes.append(
                     subprocess.Popen(
                         [*self._command, f"-config={config}"],
-                        cwd=self._folder,
-                        env={"HOME": str(self._folder), "PATH": os.environ["PATH"]},
+                        cwd=self._directory,
+                        env={"HOME": str(self._directory), "PATH": os.environ["PATH"]},
                         stdin=subprocess.DEVNULL,
                         stdout=log,
                         stderr=log,
                     )
                 )
         for name in NODES:
-            self._wait(partial(self._answers, name), f"{name} answers")
+            self._wait(partial(self._responses, name), f"{name} answers")
 
-    def _answers(self, node: str) -> bool:
+    def _responses(self, node: str) -> bool:
         return self.ask("GET", node, "/v1/sys/seal-status").status == HTTPStatus.OK
 
     def stop(self) -> None:
@@ -106,7 +107,7 @@ class Stand:
 
     def ask(
         self, method: str, node: str, path: str, headers: Mapping[str, str] | None = None, body: bytes | None = None
-    ) -> Answer:
+    ) -> HttpResponse:
         """Send one request to a node; the path goes out as it is.
 
         Raises:
@@ -116,7 +117,7 @@ class Stand:
         try:
             connection.request(method, path, body=body, headers=dict(headers or {}))
             response = connection.getresponse()
-            return Answer(
+            return HttpResponse(
                 response.status, {name.lower(): value for name, value in response.getheaders()}, response.read()
             )
         finally:
@@ -131,7 +132,7 @@ class Stand:
         return next(node for node in NODES if self.ask("GET", node, "/v1/sys/health").status == HTTPStatus.OK)
 
     def wait(self, what: str, node: str, path: str, token: str) -> None:
-        """Wait until a node is `active` or `standby`, the cluster has three `voters` or a `leader`, or a path an `answer`.
+        """Wait until a node is `active` or `standby`, the cluster has three `voters` or a `leader`, or a path an `response`.
 
         Raises:
             TimeoutError: it did not come about.
@@ -149,8 +150,8 @@ class Stand:
                 case "answer":
                     return self.ask("GET", node, f"/v1/{path}", authorised).status == HTTPStatus.OK
                 case "voters":
-                    answer = self.ask("GET", node, "/v1/sys/storage/raft/configuration", authorised).json()
-                    return [each["voter"] for each in answer["data"]["config"]["servers"]] == [True] * len(NODES)
+                    response = self.ask("GET", node, "/v1/sys/storage/raft/configuration", authorised).json()
+                    return [each["voter"] for each in response["data"]["config"]["servers"]] == [True] * len(NODES)
                 case _:
                     raise ValueError(f"nothing to wait for is called {what!r}")
 
@@ -164,16 +165,16 @@ class Stand:
                     return
             time.sleep(POLL_SECONDS)  # other processes: there is nothing else to wait on
         logs = "".join(
-            (self._folder / f"{name}.log").read_text(encoding="utf-8")[-LOG_CHARACTERS_SHOWN:] for name in NODES
+            (self._directory / f"{name}.log").read_text(encoding="utf-8")[-LOG_CHARACTERS_SHOWN:] for name in NODES
         )
         raise TimeoutError(f"waited in vain: {what}\n{logs}")
 
 
 @contextlib.contextmanager
-def started(command: Sequence[str | Path], folder: Path, port: int) -> Iterator[Stand]:
+def started(command: Sequence[str | Path], directory: Path, port: int) -> Iterator[Stand]:
     """Yield a running cluster that is stopped in any case."""
-    folder.mkdir()
-    stand = Stand(command, folder, port)
+    directory.mkdir()
+    stand = Stand(command, directory, port)
     try:
         stand.start()
         yield stand

@@ -105,7 +105,7 @@ def test_transit_opens_what_it_sealed(client: hvac.Client) -> None:
     assert opened == "aGVsbG8="
 
 
-def test_an_answer_is_wrapped_and_unwrapped_once(client: hvac.Client) -> None:
+def test_a_response_is_wrapped_and_unwrapped_once(client: hvac.Client) -> None:
     wrapped = client.sys.wrap({"a": "b"}, ttl=60)["wrap_info"]["token"]
 
     assert client.sys.unwrap(wrapped)["data"] == {"a": "b"}

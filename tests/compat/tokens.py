@@ -4,7 +4,7 @@
 
 A set is one sequence of calls by tokens that its earlier calls made: children, orphans, tokens by roles and logins. They are
 looked up, renewed, used up and revoked, alone and with what hangs on them. Compared are status (400 where the client is
-wrong and the other says 500), what is told of a token, and refusals. Differences are printed with the calls that led there,
+wrong and the other says 500), what is told of a token, and rejections. Differences are printed with the calls that led there,
 and the exit code is 1.
 """
 
@@ -47,18 +47,18 @@ _TOLD: Final = (
 _LIFETIMES: Final = ("ttl", "creation_ttl", "explicit_max_ttl", "lease_duration")
 
 
-class Answer(NamedTuple):
+class HttpResponse(NamedTuple):
     """What a server said: 500 counts as 400, times as the hour they fall into."""
 
     status: int
     told: Mapping[str, Any]
-    refusal: str
+    rejection: str
     token: str = ""
     accessor: str = ""
 
-    def fits(self, other: "Answer") -> bool:
+    def fits(self, other: "HttpResponse") -> bool:
         """Whether both say the same."""
-        if self.status != other.status or (self.refusal != other.refusal and self.refusal not in _UNTOLD):
+        if self.status != other.status or (self.rejection != other.rejection and self.rejection not in _UNTOLD):
             return False
         return all(_same(name, self.told.get(name), other.told.get(name)) for name in {*self.told, *other.told})
 
@@ -69,13 +69,13 @@ def _same(name: str, one: Any, other: Any) -> bool:
     return bool(one == other)
 
 
-def _answer(status: int, data: Any, auth: Any, errors: Any) -> Answer:
+def _respond(status: int, data: Any, auth: Any, errors: Any) -> HttpResponse:
     source = auth or data or {}
     names = (*_TOLD, *_LIFETIMES) if auth is None else ("policies", *_LIFETIMES)
     told = {name: source[name] for name in names if source.get(name) not in (None, [], {}, 0, False)}
-    refusal = "; ".join(error.rpartition("\t* ")[2].strip() for error in errors or ())
+    rejection = "; ".join(error.rpartition("\t* ")[2].strip() for error in errors or ())
     token, accessor = (auth["client_token"], auth["accessor"]) if auth else ("", "")
-    return Answer(400 if status == 500 else status, told, refusal, token, accessor)
+    return HttpResponse(400 if status == 500 else status, told, rejection, token, accessor)
 
 
 class There:
@@ -84,13 +84,13 @@ class There:
     def __init__(self, server: Server) -> None:
         self._server = server
 
-    def ask(self, method: str, path: str, fields: Any, token: str) -> Answer:
+    def ask(self, method: str, path: str, fields: Any, token: str) -> HttpResponse:
         """Send a request over HTTP."""
         status, body = self._server.ask(method, path, fields, token or ROOT_TOKEN)
         body = body or {}
         if any(_NOT_RENEWED in error for error in body.get("errors") or ()):
-            return _answer(204, None, None, None)
-        return _answer(status, body.get("data"), body.get("auth"), body.get("errors"))
+            return _respond(204, None, None, None)
+        return _respond(status, body.get("data"), body.get("auth"), body.get("errors"))
 
 
 class Here:
@@ -99,17 +99,17 @@ class Here:
     def __init__(self, vault: Client) -> None:
         self._vault = vault
 
-    def ask(self, method: str, path: str, fields: Any, token: str) -> Answer:
+    def ask(self, method: str, path: str, fields: Any, token: str) -> HttpResponse:
         """Hand a request to the vault."""
         token = token or self._vault.fake.root
         outcome = self._vault.ask(_OPERATIONS[method], path, fields, token=token, remote_address="127.0.0.1")
         if isinstance(outcome, RequestError):
-            return _answer(STATUS[type(outcome)], None, None, outcome.messages)
+            return _respond(STATUS[type(outcome)], None, None, outcome.messages)
         assert isinstance(outcome, Response), outcome
         auth = outcome.auth
         plain = None if auth is None else {name: getattr(auth, name) for name in auth.__struct_fields__}
         data = data_of(outcome)
-        return _answer(204 if data is None and auth is None and not outcome.warnings else 200, data, plain, None)
+        return _respond(204 if data is None and auth is None and not outcome.warnings else 200, data, plain, None)
 
 
 # -- sequences --
@@ -223,19 +223,19 @@ def compare(sides: Sequence[There | Here], random: Random) -> Iterator[str]:
     for _ in range(CALLS_EACH):
         call = random_call(random, len(known[0]))
         log.append(f"  {call}")
-        answers = []
+        responses = []
         for side, tokens in zip(sides, known, strict=True):
             fields = dict(call.fields)
             if call.which:
                 fields[call.which] = tokens[call.about][0 if call.which == "token" else 1]
-            answers.append(side.ask(call.method, call.path, fields, tokens[call.by][0]))
-        there, here = answers
+            responses.append(side.ask(call.method, call.path, fields, tokens[call.by][0]))
+        there, here = responses
         if not there.fits(here):
             yield "\n".join([*log, f"  there: {there[:3]}", f"  here:  {here[:3]}"])
             return
         if there.token and here.token and call.path.startswith(("auth/token/create", "auth/userpass/login")):
-            for tokens, answer in zip(known, answers, strict=True):
-                tokens.append((answer.token, answer.accessor))
+            for tokens, response in zip(known, responses, strict=True):
+                tokens.append((response.token, response.accessor))
 
 
 def prepared(server: Server, vault: Client) -> list[There | Here]:

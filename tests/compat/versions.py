@@ -18,7 +18,7 @@ from random import Random
 from typing import Any, Final
 
 from tests.compat.masks import Masks, differences
-from tests.compat.stand import Answer, Stand, started
+from tests.compat.stand import HttpResponse, Stand, started
 
 MOUNT: Final = "random"
 MERGE_PATCH: Final = {"Content-Type": "application/merge-patch+json"}
@@ -102,7 +102,7 @@ class Side:
         self.ask("POST", f"sys/mounts/{MOUNT}", {"type": "kv", "options": {"version": "2"}})
         stand.wait("answer", "a", f"{MOUNT}/config", self._token)
 
-    def ask(self, method: str, path: str, body: Any) -> Answer:
+    def ask(self, method: str, path: str, body: Any) -> HttpResponse:
         headers = {"X-Vault-Token": self._token} | (MERGE_PATCH if method == "PATCH" else {})
         return self._stand.ask(method, "a", f"/v1/{path}", headers, None if body is None else json.dumps(body).encode())
 
@@ -111,8 +111,8 @@ def compare(theirs: Side, ours: Side, random: Random, operations: int) -> bool:
     """Play operations until one is answered differently; return whether none was."""
     for number in range(operations):
         method, path, body = random.choice(_OPERATIONS)(random, random.choice(_NAMES))
-        answers = [side.ask(method, f"{MOUNT}/{path}", body) for side in (theirs, ours)]
-        there, here = ({"status": each.status, "body": _MASKS.neutral(each.json())} for each in answers)
+        responses = [side.ask(method, f"{MOUNT}/{path}", body) for side in (theirs, ours)]
+        there, here = ({"status": each.status, "body": _MASKS.neutral(each.json())} for each in responses)
         found = list(differences(there, here))
         if found:
             sys.stdout.write(f"operation {number}: {method} {path} {json.dumps(body)}\n")
@@ -131,9 +131,9 @@ def main() -> int:
     arguments = parser.parse_args()
     bao = Path(sysconfig.get_path("scripts")) / "bao"
     with (
-        tempfile.TemporaryDirectory(prefix="versions-") as folder,
-        started([bao, "server"], Path(folder) / "theirs", arguments.port) as theirs,
-        started([sys.executable, "-m", "conclave", "server"], Path(folder) / "ours", arguments.port + 6) as ours,
+        tempfile.TemporaryDirectory(prefix="versions-") as directory,
+        started([bao, "server"], Path(directory) / "theirs", arguments.port) as theirs,
+        started([sys.executable, "-m", "conclave", "server"], Path(directory) / "ours", arguments.port + 6) as ours,
     ):
         is_same = compare(Side(theirs), Side(ours), Random(arguments.seed), arguments.operations)
     return 0 if is_same else 1

@@ -65,11 +65,11 @@ def test_a_template_finds_an_address_of_the_machine(template: str, found: str) -
         ("{{ " + "(" * 40 + " }}", "too many parentheses"),
     ],
 )
-def test_a_template_that_finds_no_single_address_is_refused_with_the_reason(template: str, problem: str) -> None:
-    with pytest.raises(TemplateError) as refusal:
+def test_a_template_that_finds_no_single_address_is_rejected_with_the_reason(template: str, problem: str) -> None:
+    with pytest.raises(TemplateError) as rejection:
         resolve(template, lambda: MACHINE)
 
-    assert problem in str(refusal.value)
+    assert problem in str(rejection.value)
 
 
 def test_other_machines_reach_this_one_by_the_default_route() -> None:

@@ -32,7 +32,7 @@ def test_the_key_is_a_number_with_or_without_quotes(count, line, expected):
 
 
 @pytest.mark.parametrize("value", ["0", "-1", "33", "1.5", "true", '"many"', '"²"', "[2]"])
-def test_other_values_are_refused_by_name(count, value):
+def test_other_values_are_rejected_by_name(count, value):
     with pytest.raises(ConfigError, match="workers"):
         count(f"workers = {value}")
 
@@ -42,7 +42,7 @@ def test_the_environment_overrides_the_file(count, name):
     assert count("workers = 2", **{name: "5"}) == 5
 
 
-def test_a_wrong_variable_is_refused_by_name(count):
+def test_a_wrong_variable_is_rejected_by_name(count):
     with pytest.raises(ConfigError, match="BAO_WORKERS"):
         count("", BAO_WORKERS="0")
 

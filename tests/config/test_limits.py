@@ -15,13 +15,13 @@ PARTS: dict[str, Callable[[Any], Any]] = {
 }
 
 
-def loaded(folder: Path, part: str, line: str) -> Loaded:
+def loaded(directory: Path, part: str, line: str) -> Loaded:
     lines = dict.fromkeys(PARTS, "") | {part: line}
-    (folder / "a.hcl").write_text(
+    (directory / "a.hcl").write_text(
         f'storage "raft" {{\npath = "/d"\n{lines["storage"]}\n}}\n'
         f'listener "tcp" {{\ntls_disable = true\n{lines["listener"]}\n}}\n{lines["top"]}'
     )
-    return load([folder], {})
+    return load([directory], {})
 
 
 @pytest.mark.parametrize(

@@ -23,7 +23,7 @@ from conclave.config.schema import (
     UserLockout,
     listener_name,
 )
-from conclave.config.unsupported import ELSEWHERE
+from conclave.config.unsupported import UNSUPPORTED
 from tests.support.source import PACKAGE, source_files
 
 MINIMAL = """\
@@ -166,14 +166,14 @@ BLOCKS = {
 """Configurations with KEY in each block that keys stand in."""
 
 
-@pytest.mark.parametrize("key", sorted(ELSEWHERE))
+@pytest.mark.parametrize("key", sorted(UNSUPPORTED))
 def test_a_key_without_effect_is_named_with_the_reason(loading: Loader, key: str) -> None:
     block, _, name = key.rpartition(".")
 
     warnings = loading(BLOCKS[block].replace("KEY", f'{name.replace("*", "x")} = "7"')).warnings
 
     assert [each.partition(": ")[2] for each in warnings] == [
-        f"{name.replace('*', 'x')} has no effect: {ELSEWHERE[key].reason}"
+        f"{name.replace('*', 'x')} has no effect: {UNSUPPORTED[key].reason}"
     ]
 
 
@@ -241,10 +241,10 @@ def test_nothing_is_said_of_a_key_whose_value_asks_for_what_is_so_anyway(loading
 def test_a_wrong_value_is_an_error_with_its_place(
     loading: Loader, tmp_path: Path, content: str, line: int, problem: str
 ) -> None:
-    with pytest.raises(ConfigError) as refusal:
+    with pytest.raises(ConfigError) as rejection:
         loading(content)
 
-    assert str(refusal.value) == f"{tmp_path}/a.hcl:{line}: {problem}"
+    assert str(rejection.value) == f"{tmp_path}/a.hcl:{line}: {problem}"
 
 
 @pytest.mark.parametrize(
@@ -271,7 +271,7 @@ def test_a_wrong_value_is_an_error_with_its_place(
         (MINIMAL + 'audit "file" "a" {}\naudit "file" "a/" {}', 'several audit blocks with the path "a"'),
     ],
 )
-def test_a_configuration_that_cannot_work_is_refused(loading: Loader, content: str, problem: str) -> None:
+def test_a_configuration_that_cannot_work_is_rejected(loading: Loader, content: str, problem: str) -> None:
     with pytest.raises(ConfigError, match=problem):
         loading(content)
 
@@ -281,14 +281,14 @@ def test_a_file_that_is_not_there_is_named(tmp_path: Path) -> None:
         load([tmp_path / "none.hcl"], {})
 
 
-def test_a_file_that_is_no_text_is_refused(tmp_path: Path) -> None:
+def test_a_file_that_is_no_text_is_rejected(tmp_path: Path) -> None:
     (tmp_path / "a.hcl").write_bytes(b"ui = \xff")
 
     with pytest.raises(ConfigError, match=r"a\.hcl: not UTF-8 at byte 5, line 1; save it as UTF-8"):
         load([tmp_path / "a.hcl"], {})
 
 
-def test_a_folder_is_read_in_order_and_later_files_go_over_earlier_ones(tmp_path: Path) -> None:
+def test_a_directory_is_read_in_order_and_later_files_go_over_earlier_ones(tmp_path: Path) -> None:
     (tmp_path / "1.hcl").write_text(MINIMAL + 'cluster_name = "one"')
     (tmp_path / "2.json").write_text('{"cluster_name": "two", "listener": {"tcp": {"tls_disable": true}}}')
     (tmp_path / "3.txt").write_text("not read")
@@ -299,17 +299,17 @@ def test_a_folder_is_read_in_order_and_later_files_go_over_earlier_ones(tmp_path
     assert len(schema.listener) == 2
 
 
-def test_a_folder_that_cannot_be_listed_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    def refuse(folder: Path) -> None:
-        raise PermissionError(13, "Permission denied", str(folder))
+def test_a_directory_that_cannot_be_listed_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def reject(directory: Path) -> None:
+        raise PermissionError(13, "Permission denied", str(directory))
 
-    monkeypatch.setattr(Path, "iterdir", refuse)
+    monkeypatch.setattr(Path, "iterdir", reject)
 
     with pytest.raises(ConfigError, match=f"^{tmp_path}: Permission denied$"):
         load([tmp_path], {})
 
 
-def test_a_folder_without_configuration_is_refused(tmp_path: Path) -> None:
+def test_a_directory_without_configuration_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match=r"no files ending in \.hcl or \.json"):
         load([tmp_path], {})
 
@@ -407,10 +407,10 @@ def test_spaces_around_a_value_do_not_count(loading: Loader) -> None:
 
 
 def test_a_misspelt_block_is_named_beside_the_error_that_it_causes(loading: Loader, tmp_path: Path) -> None:
-    with pytest.raises(ConfigError) as refusal:
+    with pytest.raises(ConfigError) as rejection:
         loading('storage "inmem" {}\nlistner "tcp" { tls_disable = true }')
 
-    assert str(refusal.value).splitlines() == [
+    assert str(rejection.value).splitlines() == [
         'there is no listener block; add `listener "tcp" { address = "…" }`',
         f"  {tmp_path}/a.hcl:2: listner: unknown key, ignored; did you mean listener?",
     ]

@@ -104,7 +104,7 @@ OPEN: Final = {
 }
 """What takes no token; each checks for itself what its caller knows: a share, a password, a token in its body."""
 SAY_THAT_IT_WRAPS_NOTHING: Final = {"update sys/wrapping/rewrap", "update sys/wrapping/unwrap"}
-"""These refuse an unknown token in words of their own: clients tell by them that something was unwrapped before."""
+"""These reject an unknown token in words of their own: clients tell by them that something was unwrapped before."""
 NOT_ASKED_OF_ONE_NODE: Final = {"sys/seal", "sys/step-down"}
 """After these the vault of a test answers nothing more."""
 
@@ -133,7 +133,7 @@ def with_every_mount(vault: Client) -> None:
         fields = {"type": versioned[1], "options": {"version": versioned[2]}} if versioned else {"type": name}
         outcome = vault.write(f"sys/{table}/{name}", fields)
         assert isinstance(outcome, Response), f"{mount} cannot be mounted: {outcome}"
-    mounted = {mount.path: type(vault.fake.pipeline.engine_of(mount)) for mount in vault.fake.services().router.mounts}
+    mounted = {mount.path: type(vault.fake.pipeline.engine_of(mount)) for mount in vault.fake.view().router.mounts}
     assert {mount: mounted.get(mount) for mount in MOUNTS} == MOUNTS
 
 
@@ -148,7 +148,7 @@ def test_no_path_is_open_but_those_that_are_listed() -> None:
 
 @pytest.mark.parametrize("mount", MOUNTS)
 @pytest.mark.parametrize("kind", ["none", "unknown", "without rights", "ended"])
-def test_a_token_that_may_not_is_refused_everywhere(mount: str, kind: str) -> None:
+def test_a_token_that_may_not_is_rejected_everywhere(mount: str, kind: str) -> None:
     with client() as vault:
         with_every_mount(vault)
         vault.write("sys/policies/acl/nothing", {"policy": 'path "nowhere" { capabilities = ["read"] }'})
@@ -169,7 +169,7 @@ def test_a_token_that_may_not_is_refused_everywhere(mount: str, kind: str) -> No
 
 
 @pytest.mark.parametrize("mount", MOUNTS)
-def test_a_path_that_needs_sudo_is_refused_without_it(mount: str) -> None:
+def test_a_path_that_needs_sudo_is_rejected_without_it(mount: str) -> None:
     with client() as vault:
         with_every_mount(vault)
         allowed = '["create", "read", "update", "patch", "delete", "list"]'
@@ -186,7 +186,7 @@ def test_a_path_that_needs_sudo_is_refused_without_it(mount: str) -> None:
 
 
 @pytest.mark.parametrize("mount", MOUNTS)
-def test_every_request_and_every_answer_is_recorded(mount: str, tmp_path: Path) -> None:
+def test_every_request_and_every_response_is_recorded(mount: str, tmp_path: Path) -> None:
     log = tmp_path / "audit.log"
     asked: dict[str, Any] = {}
     with client() as vault:

@@ -7,7 +7,7 @@ import pytest
 
 from conclave.crypto.drbg import GENERATE_BYTES_MAX, hmac_drbg
 from conclave.sdk.engine import Response
-from tests.clients import client, is_done, refusal
+from tests.clients import client, is_done, rejection
 from tests.support.fakes import data_of
 
 POLICY = 'length = 8\nrule "charset" { charset = "abc" }'
@@ -28,7 +28,7 @@ def test_random_bytes_can_come_from_it(drbg: str, count: int) -> None:
         told = {data_of(vault.write("sys/tools/random", {"drbg": drbg, "bytes": count}))["random_bytes"] for _ in "ab"}
 
         assert [len(base64.b64decode(each)) for each in told] == [count, count]
-        assert "invalid setting for drbg" in refusal(vault.write("sys/tools/random", {"drbg": "other"}))
+        assert "invalid setting for drbg" in rejection(vault.write("sys/tools/random", {"drbg": "other"}))
 
 
 def test_a_password_policy_names_the_platform_as_its_source_or_none() -> None:
@@ -40,7 +40,7 @@ def test_a_password_policy_names_the_platform_as_its_source_or_none() -> None:
         assert vault.data(path) == {"policy": POLICY, "entropy_source": "platform"}
         assert len(vault.data(f"{path}/generate")["password"]) == 8
         for source in ("seal", "other"):
-            assert "unsupported entropy source" in refusal(
+            assert "unsupported entropy source" in rejection(
                 vault.write(path, {"policy": POLICY, "entropy_source": source})
             )
 

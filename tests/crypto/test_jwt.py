@@ -64,7 +64,7 @@ def test_a_token_is_verified_by_its_key_alone(algorithm: str) -> None:
             claims_of(token, read_public_key(pem(other)))
 
 
-def test_an_algorithm_that_is_not_allowed_is_refused() -> None:
+def test_an_algorithm_that_is_not_allowed_is_rejected() -> None:
     token = sign({}, CURVE)
 
     with pytest.raises(BadToken, match="not among those that are allowed"):
@@ -106,7 +106,7 @@ def test_a_public_key_is_never_taken_for_a_shared_secret() -> None:
         sign({}, CURVE, crit=["exp"]),
     ],
 )
-def test_what_is_no_good_token_is_refused(text: str) -> None:
+def test_what_is_no_good_token_is_rejected(text: str) -> None:
     with pytest.raises(BadToken):
         claims_of(text, *read_key_set([EXAMPLE_KEY]), read_public_key(pem(CURVE)))
 
@@ -117,7 +117,7 @@ def test_a_token_with_an_unknown_extension_says_so() -> None:
 
 
 @pytest.mark.parametrize("payload", [b"[]", b"null", b"{", b"\xff", b'{"a":' * 5000])
-def test_a_signature_over_something_else_than_claims_is_refused(payload: bytes) -> None:
+def test_a_signature_over_something_else_than_claims_is_rejected(payload: bytes) -> None:
     text = parts(b'{"alg":"EdDSA"}', payload)
     token = f"{text}.{packed(EDWARDS.sign(text.encode()))}"
 
@@ -148,7 +148,7 @@ def test_broken_and_foreign_keys_of_a_set_are_left_out() -> None:
 
 
 @pytest.mark.parametrize("text", ["", "junk", "-----BEGIN PUBLIC KEY-----\nAAAA\n-----END PUBLIC KEY-----"])
-def test_a_text_without_a_public_key_is_refused(text: str) -> None:
+def test_a_text_without_a_public_key_is_rejected(text: str) -> None:
     with pytest.raises(ValueError, match="expected"):
         read_public_key(text)
 
@@ -188,7 +188,7 @@ def test_a_token_is_good_within_its_leeways(claims: dict[str, Any], leeways: Lee
         ({"exp": True}, Leeways(), "a number is expected"),
     ],
 )
-def test_a_token_is_refused_at_another_time(claims: dict[str, Any], leeways: Leeways, reason: str) -> None:
+def test_a_token_is_rejected_at_another_time(claims: dict[str, Any], leeways: Leeways, reason: str) -> None:
     with pytest.raises(BadToken, match=reason):
         check_times(claims, leeways, 1000)
 

@@ -1,4 +1,4 @@
-"""The forms of public keys, and the keys that are refused. GnuPG 2.2 made the files in vectors/pgp."""
+"""The forms of public keys, and the keys that are rejected. GnuPG 2.2 made the files in vectors/pgp."""
 
 import base64
 from collections.abc import Callable
@@ -44,7 +44,7 @@ def test_a_key_is_read_in_any_form(form: str) -> None:
 
 
 @pytest.mark.parametrize("kind", NO_KEYS)
-def test_other_content_is_refused_with_the_cause(kind: str) -> None:
+def test_other_content_is_rejected_with_the_cause(kind: str) -> None:
     content, reason = NO_KEYS[kind]
 
     with pytest.raises(PgpError, match=reason):
@@ -73,18 +73,18 @@ def revoked() -> bytes:
         (lambda: made_by_gpg("expired-subkey"), "expired"),
         (lambda: made_by_gpg("signing-only"), "no valid key for encryption"),
         (lambda: made_by_gpg("rsa-1024"), "at least 2048 bits"),
-        (lambda: base64.b64encode(BINARY[:20]).decode(), "damaged"),
+        (lambda: base64.b64encode(BINARY[:20]).decode(), "corrupt"),
         (lambda: base64.b64encode(BINARY + bytes(Holder().certificate)).decode(), "several keys"),
         (lambda: base64.b64encode(revoked()).decode(), "revoked"),
         (lambda: "A" * (encryption.KEY_CHARACTERS_MAX + 1), "export-minimal"),
     ],
 )
-def test_an_unusable_key_is_refused_with_its_position(key: Callable[[], str], reason: str) -> None:
+def test_an_unusable_key_is_rejected_with_its_position(key: Callable[[], str], reason: str) -> None:
     with pytest.raises(PgpError, match=f"^key 2: .*{reason}"):
         encrypt([HOLDER.key, key()], ["a", "b"])
 
 
-def test_keys_that_take_too_long_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_keys_that_take_too_long_are_rejected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(encryption, "SECONDS_MAX", 0)
 
     with pytest.raises(PgpError, match="too much time"):

@@ -1,6 +1,6 @@
 """conclave/engines/cubbyhole.py through a whole vault: what belongs to one token alone."""
 
-from tests.clients import client, is_done, refusal
+from tests.clients import client, is_done, rejection
 
 
 def test_a_token_has_records_of_its_own() -> None:
@@ -18,8 +18,8 @@ def test_root_does_not_see_those_of_others() -> None:
         other = vault.new_token(policies=["default"]).client_token
         vault.write("cubbyhole/mine", {"k": "v"}, token=other)
 
-        assert refusal(vault.read("cubbyhole/mine")) == "NotFound"
-        assert refusal(vault.list("cubbyhole")) == "NotFound"
+        assert rejection(vault.read("cubbyhole/mine")) == "NotFound"
+        assert rejection(vault.list("cubbyhole")) == "NotFound"
 
 
 def test_records_are_listed_and_deleted() -> None:
@@ -30,7 +30,7 @@ def test_records_are_listed_and_deleted() -> None:
         assert vault.keys("cubbyhole") == ["a/", "c"]
         vault.delete("cubbyhole/c")
         vault.delete("cubbyhole/a/b")
-        assert refusal(vault.list("cubbyhole")) == "NotFound"
+        assert rejection(vault.list("cubbyhole")) == "NotFound"
 
 
 def test_records_end_with_their_token() -> None:
@@ -41,18 +41,18 @@ def test_records_end_with_their_token() -> None:
         vault.write("auth/token/revoke", {"token": "mine"})
         vault.write("auth/token/create", {"id": "mine", "policies": ["default"]})
 
-        assert refusal(vault.read("cubbyhole/a", token="mine")) == "NotFound"
+        assert rejection(vault.read("cubbyhole/a", token="mine")) == "NotFound"
 
 
 def test_a_batch_token_has_no_cubbyhole() -> None:
     with client() as vault:
         batch = vault.new_token(policies=["default"], type="batch").client_token
 
-        assert refusal(vault.read("cubbyhole/a", token=batch)) == (
+        assert rejection(vault.read("cubbyhole/a", token=batch)) == (
             'InvalidRequest: cubbyhole operations are only supported by "service" type tokens'
         )
 
 
-def test_a_write_without_fields_is_refused() -> None:
+def test_a_write_without_fields_is_rejected() -> None:
     with client() as vault:
-        assert refusal(vault.write("cubbyhole/a", {})) == "InvalidRequest: missing data fields"
+        assert rejection(vault.write("cubbyhole/a", {})) == "InvalidRequest: missing data fields"

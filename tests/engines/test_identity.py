@@ -7,7 +7,7 @@ import pytest
 from msgspec import UNSET
 
 from conclave.sdk.engine import Auth, Response
-from tests.clients import Client, auth_of, client, is_done, refusal
+from tests.clients import Client, auth_of, client, is_done, rejection
 from tests.support.fakes import data_of
 
 BOTH = pytest.mark.parametrize("kind", ["entity", "group"])
@@ -58,7 +58,7 @@ def test_what_a_change_does_not_name_stays(vault: Client, kind: str) -> None:
 
     after = vault.data(f"identity/{kind}/name/b")
     assert (after["id"], after["policies"], after["metadata"]) == (identifier, ["q"], {})
-    assert refusal(vault.read(f"identity/{kind}/name/a")) == "NotFound"
+    assert rejection(vault.read(f"identity/{kind}/name/a")) == "NotFound"
 
 
 @BOTH
@@ -71,18 +71,18 @@ def test_a_name_in_the_path_goes_before_one_in_the_body(vault: Client, kind: str
 @BOTH
 @pytest.mark.parametrize("path", ["", "/id/none"])
 def test_an_id_of_nothing_cannot_be_changed(vault: Client, kind: str, path: str) -> None:
-    answer = vault.write(f"identity/{kind}{path}", {"id": "none"})
+    response = vault.write(f"identity/{kind}{path}", {"id": "none"})
 
     reason = {"entity": "entity not found from id", "group": "invalid group ID"}[kind]
-    assert refusal(answer) == f"InvalidRequest: {reason}"
+    assert rejection(response) == f"InvalidRequest: {reason}"
 
 
 @BOTH
 @pytest.mark.parametrize("policy", ["root", "response-wrapping"])
 def test_nobody_gets_a_policy_of_the_vaults_own(vault: Client, kind: str, policy: str) -> None:
-    answer = vault.write(f"identity/{kind}", {"policies": [f" {policy.capitalize()} "]})
+    response = vault.write(f"identity/{kind}", {"policies": [f" {policy.capitalize()} "]})
 
-    assert refusal(answer) == f"InvalidRequest: policies cannot contain {policy}"
+    assert rejection(response) == f"InvalidRequest: policies cannot contain {policy}"
 
 
 @BOTH
@@ -91,7 +91,7 @@ def test_a_name_may_hold_slashes_spaces_and_signs(vault: Client, kind: str) -> N
 
     assert vault.data(f"identity/{kind}/name/team a/ann@example.org")["id"] == identifier
     assert is_done(vault.delete(f"identity/{kind}/name/team a/ann@example.org"))
-    assert refusal(vault.list(f"identity/{kind}/name")) == "NotFound"
+    assert rejection(vault.list(f"identity/{kind}/name")) == "NotFound"
 
 
 @BOTH
@@ -105,8 +105,8 @@ def test_a_name_may_hold_slashes_spaces_and_signs(vault: Client, kind: str) -> N
         ({"metadata": {"k": "é" * 32_768}}, "metadata has at most 65536 bytes, not 65537"),
     ],
 )
-def test_what_is_too_long_is_refused(vault: Client, kind: str, fields: dict[str, object], reason: str) -> None:
-    assert refusal(vault.write(f"identity/{kind}", fields)) == f"InvalidRequest: {reason}"
+def test_what_is_too_long_is_rejected(vault: Client, kind: str, fields: dict[str, object], reason: str) -> None:
+    assert rejection(vault.write(f"identity/{kind}", fields)) == f"InvalidRequest: {reason}"
 
 
 @BOTH
@@ -122,7 +122,7 @@ def test_names_are_listed_in_order_and_ids_with_what_is_known(vault: Client, kin
 @BOTH
 @pytest.mark.parametrize("path", ["id", "name"])
 def test_nothing_is_listed_as_not_found(vault: Client, kind: str, path: str) -> None:
-    assert refusal(vault.list(f"identity/{kind}/{path}")) == "NotFound"
+    assert rejection(vault.list(f"identity/{kind}/{path}")) == "NotFound"
 
 
 @BOTH
@@ -134,7 +134,7 @@ def test_a_record_is_deleted_for_good_and_once_more_without_complaint(vault: Cli
     assert is_done(vault.delete(path))
     assert is_done(vault.delete(path))
 
-    assert refusal(vault.read(path)) == "NotFound"
+    assert rejection(vault.read(path)) == "NotFound"
 
 
 @BOTH
@@ -145,7 +145,7 @@ def test_a_lookup_finds_by_id_and_by_name_and_nothing_is_no_error(vault: Client,
     assert data_of(vault.write(f"identity/lookup/{kind}", {"id": identifier})) == shown
     assert data_of(vault.write(f"identity/lookup/{kind}", {"name": "a"})) == shown
     assert is_done(vault.write(f"identity/lookup/{kind}", {"name": "b"}))
-    assert refusal(vault.write(f"identity/lookup/{kind}", {})) == "InvalidRequest: query parameter not supplied"
+    assert rejection(vault.write(f"identity/lookup/{kind}", {})) == "InvalidRequest: query parameter not supplied"
 
 
 def test_a_change_of_an_entity_is_answered_with_nothing_and_one_of_a_group_with_its_id(vault: Client) -> None:
@@ -164,7 +164,7 @@ def test_an_entity_is_found_by_its_alias(vault: Client) -> None:
 
     assert data_of(by_name)["id"] == entity
     assert data_of(vault.write("identity/lookup/entity", {"alias_id": alias_id}))["id"] == entity
-    assert refusal(vault.write("identity/lookup/entity", {"alias_name": "al"})) == (
+    assert rejection(vault.write("identity/lookup/entity", {"alias_name": "al"})) == (
         "InvalidRequest: 'alias_mount_accessor' must be supplied with 'alias_name'"
     )
 
@@ -189,7 +189,7 @@ def test_an_alias_is_removed_and_its_entity_stays(vault: Client) -> None:
 
     assert is_done(vault.delete(f"identity/entity-alias/id/{ids['id']}"))
 
-    assert refusal(vault.read(f"identity/entity-alias/id/{ids['id']}")) == "NotFound"
+    assert rejection(vault.read(f"identity/entity-alias/id/{ids['id']}")) == "NotFound"
     assert vault.data(f"identity/entity/id/{ids['canonical_id']}")["aliases"] == []
 
 
@@ -203,7 +203,7 @@ def test_an_alias_moves_to_another_entity_that_has_none_at_its_mount(vault: Clie
     assert moved == {"id": ids["id"], "canonical_id": other}
     assert vault.data(f"identity/entity/id/{ids['canonical_id']}")["aliases"] == []
     second = {"name": "bo", "mount_accessor": accessor, "canonical_id": other}
-    assert refusal(vault.write("identity/entity-alias", second)) == (
+    assert rejection(vault.write("identity/entity-alias", second)) == (
         "InvalidRequest: Alias already exists for requested entity and mount accessor"
     )
 
@@ -234,9 +234,9 @@ def test_no_change_of_an_alias_gives_anybody_the_rights_of_somebody_else(vault: 
     vault.write(f"identity/entity/id/{bob.entity_id}", {"policies": ["bob"]})
     taken = {"name": "Ann", "mount_accessor": accessor, "canonical_id": bob.entity_id}
 
-    answer = vault.write(f"identity/entity-alias/id/{alias_id(vault, bob.entity_id)}", taken)
+    response = vault.write(f"identity/entity-alias/id/{alias_id(vault, bob.entity_id)}", taken)
 
-    assert refusal(answer) == "InvalidRequest: alias with combination of mount accessor and name already exists"
+    assert rejection(response) == "InvalidRequest: alias with combination of mount accessor and name already exists"
     assert logged_in(vault, "ann").entity_id == ann.entity_id
     assert logged_in(vault, "ann").identity_policies is UNSET
     assert logged_in(vault, "bob").identity_policies == ["bob"]
@@ -267,7 +267,7 @@ def test_tokens_of_a_merged_entity_stand_for_the_one_that_stays(vault: Client) -
     assert vault.data(f"identity/entity/id/{last}", token=token.client_token)["name"] == "last"
     assert vault.data(f"identity/entity/id/{last}")["merged_entity_ids"] == [token.entity_id, kept]
     assert is_done(vault.delete(f"identity/entity/id/{last}"))
-    assert refusal(vault.read("auth/token/lookup-self", token=token.client_token)) == (
+    assert rejection(vault.read("auth/token/lookup-self", token=token.client_token)) == (
         "PermissionDenied: permission denied"
     )
 
@@ -280,8 +280,8 @@ def test_tokens_of_a_merged_entity_stand_for_the_one_that_stays(vault: Client) -
         ({"id": "none"}, "invalid alias ID provided"),
     ],
 )
-def test_an_alias_that_cannot_be_is_refused(vault: Client, fields: dict[str, str], reason: str) -> None:
-    assert refusal(vault.write("identity/entity-alias", fields)) == f"InvalidRequest: {reason}"
+def test_an_alias_that_cannot_be_is_rejected(vault: Client, fields: dict[str, str], reason: str) -> None:
+    assert rejection(vault.write("identity/entity-alias", fields)) == f"InvalidRequest: {reason}"
 
 
 def test_a_merged_entity_leaves_its_aliases_and_groups_to_the_other_but_not_its_policies(vault: Client) -> None:
@@ -296,7 +296,7 @@ def test_a_merged_entity_leaves_its_aliases_and_groups_to_the_other_but_not_its_
     assert [(each["name"], each["merged_from_canonical_ids"]) for each in after["aliases"]] == [("al", [gone])]
     assert (after["policies"], after["direct_group_ids"], after["merged_entity_ids"]) == (["q"], [group], [gone])
     assert vault.data("identity/group/name/g")["member_entity_ids"] == [kept]
-    assert refusal(vault.read(f"identity/entity/id/{gone}")) == "NotFound"
+    assert rejection(vault.read(f"identity/entity/id/{gone}")) == "NotFound"
 
 
 @pytest.mark.parametrize("chosen", ["ann", "bob"])
@@ -306,7 +306,7 @@ def test_of_two_aliases_at_one_mount_the_one_that_is_named_stays(vault: Client, 
     aliases = {name: alias_id(vault, entity) for name, entity in entities.items()}
     both = {"from_entity_ids": [entities["ann"]], "to_entity_id": entities["bob"]}
 
-    reason = refusal(vault.write("identity/entity/merge", both))
+    reason = rejection(vault.write("identity/entity/merge", both))
     assert reason.startswith(
         "InvalidRequest: both entities have aliases at the same mount accessor; give the ones to keep in 'conflicting"
     )
@@ -326,13 +326,13 @@ def test_of_two_aliases_at_one_mount_the_one_that_is_named_stays(vault: Client, 
         (["kept"], "none", "entity id to merge to is invalid"),
     ],
 )
-def test_entities_that_cannot_be_merged_are_refused(
+def test_entities_that_cannot_be_merged_are_rejected(
     vault: Client, sources: list[str], target: str, reason: str
 ) -> None:
     ids = {"kept": made(vault, "entity", "kept"), "none": "none"}
     body = {"from_entity_ids": [ids[each] for each in sources], "to_entity_id": ids[target]}
 
-    assert refusal(vault.write("identity/entity/merge", body)) == f"InvalidRequest: {reason}"
+    assert rejection(vault.write("identity/entity/merge", body)) == f"InvalidRequest: {reason}"
 
 
 def test_several_entities_are_deleted_at_once(vault: Client) -> None:
@@ -340,7 +340,7 @@ def test_several_entities_are_deleted_at_once(vault: Client) -> None:
 
     assert is_done(vault.write("identity/entity/batch-delete", {"entity_ids": [*ids, "none"]}))
 
-    assert refusal(vault.list("identity/entity/id")) == "NotFound"
+    assert rejection(vault.list("identity/entity/id")) == "NotFound"
 
 
 @pytest.mark.parametrize(
@@ -350,14 +350,14 @@ def test_several_entities_are_deleted_at_once(vault: Client) -> None:
         ({"type": "external", "member_entity_ids": ["e"]}, "member entities can't be set manually for external groups"),
     ],
 )
-def test_a_group_that_cannot_be_is_refused(vault: Client, fields: dict[str, object], reason: str) -> None:
-    assert refusal(vault.write("identity/group", fields)) == f"InvalidRequest: {reason}"
+def test_a_group_that_cannot_be_is_rejected(vault: Client, fields: dict[str, object], reason: str) -> None:
+    assert rejection(vault.write("identity/group", fields)) == f"InvalidRequest: {reason}"
 
 
 def test_the_type_of_a_group_stays(vault: Client) -> None:
     group = made(vault, "group", "g")
 
-    assert refusal(vault.write(f"identity/group/id/{group}", {"type": "external"})) == (
+    assert rejection(vault.write(f"identity/group/id/{group}", {"type": "external"})) == (
         "InvalidRequest: group type cannot be changed"
     )
 
@@ -416,7 +416,7 @@ def test_a_group_alias_is_renamed_moved_and_gone_with_its_group(vault: Client) -
     assert vault.data(f"identity/group/id/{ids['canonical_id']}")["alias"] == {}
     assert vault.data(path)["name"] == "ops"
     vault.delete(f"identity/group/id/{other}")
-    assert refusal(vault.read(path)) == "NotFound"
+    assert rejection(vault.read(path)) == "NotFound"
     assert data_of(group_alias(vault, name="ops"))["id"] != ids["id"]
 
 
@@ -431,19 +431,20 @@ def test_a_group_alias_is_renamed_moved_and_gone_with_its_group(vault: Client) -
         ({"name": "Taken"}, "combination of mount and group alias name is already in use"),
     ],
 )
-def test_a_group_alias_that_cannot_be_is_refused(vault: Client, fields: dict[str, str], reason: str) -> None:
+def test_a_group_alias_that_cannot_be_is_rejected(vault: Client, fields: dict[str, str], reason: str) -> None:
     group_alias(vault, name="taken")
 
-    assert refusal(group_alias(vault, **fields)) == f"InvalidRequest: {reason}"
+    assert rejection(group_alias(vault, **fields)) == f"InvalidRequest: {reason}"
 
 
 def test_an_internal_group_takes_no_alias_and_an_external_one_no_members(vault: Client) -> None:
     internal, external = made(vault, "group", "in"), made(vault, "group", "out", type="external")
 
     assert (
-        refusal(group_alias(vault, canonical_id=internal)) == "InvalidRequest: alias can't be set on an internal group"
+        rejection(group_alias(vault, canonical_id=internal))
+        == "InvalidRequest: alias can't be set on an internal group"
     )
-    assert refusal(vault.write(f"identity/group/id/{external}", {"member_group_ids": [internal]})) == (
+    assert rejection(vault.write(f"identity/group/id/{external}", {"member_group_ids": [internal]})) == (
         "InvalidRequest: member groups can't be set for external groups"
     )
 

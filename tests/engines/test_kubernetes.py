@@ -16,10 +16,10 @@ from conclave.engines.kubernetes.cluster import object_name
 from conclave.engines.kubernetes.roles import Role
 from conclave.sdk.connectors import kubernetes_objects
 from conclave.sdk.engine import Response, Storage
-from tests.clients import Client, client, is_done, refusal
+from tests.clients import Client, client, is_done, rejection
 from tests.kubernetes.rights import allows, allows_request, documented_rules
 from tests.support.fakes import data_of
-from tests.support.outside import Answer, Asked, OutsideServer, outside_server
+from tests.support.outside import Asked, HttpResponse, OutsideServer, outside_server
 
 RULES = 'rules:\n- apiGroups: [""]\n  resources: ["pods"]\n  verbs: ["list", "get"]\n'
 PATH = re.compile(r"/(?:api|apis/[\w.]+)/v1(?:/namespaces/([^/]+)(?=/))?/([a-z]+)(?:/([^/]+))?(/token)?$")
@@ -53,7 +53,7 @@ class Api:
     def made(self) -> dict[str, dict[str, Any]]:
         return {kind: value for (kind, _, name), value in self.objects.items() if (kind, _, name) not in self.given}
 
-    def answer(self, asked: Asked) -> Answer:
+    def respond(self, asked: Asked) -> HttpResponse:
         if asked.headers.get("authorization") != "Bearer jwt":
             return 401, {"message": "Unauthorized", "reason": "Unauthorized"}
         found = PATH.match(asked.path)
@@ -70,7 +70,7 @@ class Api:
             return self.create((kind, namespace or "", asked.body["metadata"]["name"]), asked.body)
         return self.delete(key, asked.body) if asked.method == "DELETE" else (200, self.objects[key])
 
-    def create(self, key: tuple[str, str, str], value: dict[str, Any]) -> Answer:
+    def create(self, key: tuple[str, str, str], value: dict[str, Any]) -> HttpResponse:
         kind, _, name = key
         if "rules" in value and not allows(self.rules, "escalate", RBAC, kind):
             return 403, {"message": "attempting to grant RBAC permissions not currently held"}
@@ -84,7 +84,7 @@ class Api:
         self.objects[key] = value
         return (504, None) if kind == self.unanswered else (201, value)
 
-    def delete(self, key: tuple[str, str, str], options: dict[str, Any]) -> Answer:
+    def delete(self, key: tuple[str, str, str], options: dict[str, Any]) -> HttpResponse:
         uid = self.objects[key]["metadata"]["uid"]
         if options.get("preconditions", {}).get("uid", uid) != uid:
             return 409, {"message": "Precondition failed"}
@@ -92,7 +92,7 @@ class Api:
         is_pending = options.get("propagationPolicy") == "Foreground"
         return 200, found if is_pending else {"kind": "Status", "metadata": {}}
 
-    def token(self, spec: dict[str, Any]) -> Answer:
+    def token(self, spec: dict[str, Any]) -> HttpResponse:
         self.asked.append(spec)
         seconds = spec["expirationSeconds"]
         if seconds < 600:
@@ -109,21 +109,21 @@ class World:
         return self.vault.write(f"kubernetes/roles/{name}", {"allowed_kubernetes_namespaces": "test"} | fields)
 
     def ask(self, role: str = "app", **fields: Any) -> Response:
-        answer = self.vault.write(f"kubernetes/creds/{role}", fields)
-        assert isinstance(answer, Response), answer
-        assert answer.lease is not None
-        return answer
+        response = self.vault.write(f"kubernetes/creds/{role}", fields)
+        assert isinstance(response, Response), response
+        assert response.lease is not None
+        return response
 
-    def revoke(self, answer: Response) -> Outcome:
-        assert answer.lease is not None
-        return self.vault.write("sys/leases/revoke", {"lease_id": answer.lease.lease_id, "sync": True})
+    def revoke(self, response: Response) -> Outcome:
+        assert response.lease is not None
+        return self.vault.write("sys/leases/revoke", {"lease_id": response.lease.lease_id, "sync": True})
 
     @contextmanager
     def storage(self) -> Iterator[Storage]:
-        services = self.vault.fake.services()
-        yield services.mount_storage(self.vault.data("sys/mounts/kubernetes")["uuid"])
-        if services.transaction.has_changes:
-            self.vault.commit(services)
+        view = self.vault.fake.view()
+        yield view.mount_storage(self.vault.data("sys/mounts/kubernetes")["uuid"])
+        if view.transaction.has_changes:
+            self.vault.commit(view)
 
     def forget_uids(self) -> None:
         """Make the leases like those of an older version."""
@@ -135,7 +135,7 @@ class World:
 @pytest.fixture
 def world() -> Iterator[World]:
     api = Api()
-    with outside_server(api.answer) as server, client() as vault:
+    with outside_server(api.respond) as server, client() as vault:
         assert is_done(vault.write("sys/mounts/kubernetes", {"type": "kubernetes"}))
         given = {"kubernetes_host": server.address, "service_account_jwt": "jwt", "disable_local_ca_jwt": True}
         assert is_done(vault.write("kubernetes/config", given))
@@ -147,20 +147,22 @@ def test_a_token_of_an_existing_account_lives_as_the_role_says(world: World) -> 
         service_account_name="default", token_default_ttl="20m", token_max_ttl="2h", token_default_audiences="a,b"
     )
 
-    answer = world.ask()
+    response = world.ask()
 
-    assert data_of(answer)["service_account_name"] == "default"
+    assert data_of(response)["service_account_name"] == "default"
     assert world.api.asked == [{"expirationSeconds": 1200, "audiences": ["a", "b"]}]
-    assert answer.lease is not None
-    assert (answer.lease.duration_seconds, answer.lease.renewable) == (1200, False)
+    assert response.lease is not None
+    assert (response.lease.duration_seconds, response.lease.renewable) == (1200, False)
 
 
 def test_more_time_than_the_role_allows_is_capped_with_a_warning(world: World) -> None:
     world.role(service_account_name="default", token_max_ttl="2h")
 
-    answer = world.ask(ttl="9h")
+    response = world.ask(ttl="9h")
 
-    assert answer.warnings == ["ttl of 9h0m0s is greater than the role's token_max_ttl of 2h0m0s; capping accordingly"]
+    assert response.warnings == [
+        "ttl of 9h0m0s is greater than the role's token_max_ttl of 2h0m0s; capping accordingly"
+    ]
     assert world.api.asked[0]["expirationSeconds"] == 7200
 
 
@@ -182,7 +184,7 @@ def test_what_is_made_for_a_lease_ends_with_it(
 ) -> None:
     assert is_done(world.role(**fields, extra_labels="team=blue"))
 
-    answer = world.ask(cluster_role_binding=wide)
+    response = world.ask(cluster_role_binding=wide)
 
     made = world.api.made()
     assert made.keys() == kinds | {"serviceaccounts"}
@@ -190,7 +192,7 @@ def test_what_is_made_for_a_lease_ends_with_it(
     assert (
         made["serviceaccounts"]["metadata"]["ownerReferences"][0]["uid"] == next(iter(made.values()))["metadata"]["uid"]
     )
-    assert is_done(world.revoke(answer))
+    assert is_done(world.revoke(response))
     assert world.api.made() == {}
     assert "GET" not in {asked.method for asked in world.server.asked}
     with world.storage() as storage:
@@ -201,10 +203,10 @@ def test_what_is_made_for_a_lease_ends_with_it(
 def test_a_lease_of_an_older_version_is_revoked_with_or_without_get(world: World, verbs: list[str]) -> None:
     world.api.rules = [rule | {"verbs": rule["verbs"] + verbs} for rule in DOCUMENTED]
     world.role(generated_role_rules=RULES)
-    answer = world.ask()
+    response = world.ask()
     world.forget_uids()
 
-    assert is_done(world.revoke(answer))
+    assert is_done(world.revoke(response))
 
     assert world.api.made() == {}
 
@@ -212,22 +214,22 @@ def test_a_lease_of_an_older_version_is_revoked_with_or_without_get(world: World
 @pytest.mark.parametrize("knows_uids", [True, False])
 def test_an_object_that_has_replaced_one_of_the_lease_stays(world: World, knows_uids: bool) -> None:
     world.role(kubernetes_role_name="view", name_template="fixed")
-    answer = world.ask()
+    response = world.ask()
     world.api.objects["serviceaccounts", "test", "fixed"] = {"metadata": {"uid": "other"}}
     if not knows_uids:
         world.forget_uids()
 
-    assert is_done(world.revoke(answer))
+    assert is_done(world.revoke(response))
 
     assert world.api.made().keys() == {"serviceaccounts"}
 
 
 def test_the_rights_are_taken_away_even_if_the_account_cannot_be_deleted(world: World) -> None:
     world.role(generated_role_rules=RULES)
-    answer = world.ask()
+    response = world.ask()
     world.api.forbidden = "serviceaccounts"
 
-    assert "deleting the ServiceAccount failed: 403" in refusal(world.revoke(answer))
+    assert "deleting the ServiceAccount failed: 403" in rejection(world.revoke(response))
 
     assert world.api.made().keys() == {"serviceaccounts"}
 
@@ -237,7 +239,7 @@ def test_a_failed_request_leaves_no_objects(world: World, fault: str) -> None:
     world.role(generated_role_rules=RULES)
     setattr(world.api, fault, "serviceaccounts")
 
-    assert "creating the ServiceAccount failed" in refusal(world.vault.write("kubernetes/creds/app", {}))
+    assert "creating the ServiceAccount failed" in rejection(world.vault.write("kubernetes/creds/app", {}))
 
     assert world.api.made() == {}
 
@@ -265,17 +267,17 @@ def test_any_name_of_a_role_gives_an_account(world: World, template: str) -> Non
 @pytest.mark.parametrize(
     ("text", "name"), [("a.b-c", "a.b-c"), ("v-ann.-x", "v-ann--x"), ("_Jörg_", "j-rg"), ("a" * 252 + "-b", "a" * 252)]
 )
-def test_a_name_is_changed_only_if_kubernetes_would_refuse_it(text: str, name: str) -> None:
+def test_a_name_is_changed_only_if_kubernetes_would_reject_it(text: str, name: str) -> None:
     assert object_name(text) == name
 
 
 def test_a_made_account_can_live_less_than_kubernetes_gives(world: World) -> None:
     world.role(kubernetes_role_name="view")
 
-    answer = world.ask(ttl="1m")
+    response = world.ask(ttl="1m")
 
-    assert answer.lease is not None
-    assert answer.lease.duration_seconds == 60
+    assert response.lease is not None
+    assert response.lease.duration_seconds == 60
     assert world.api.asked[0]["expirationSeconds"] == 600
 
 
@@ -283,19 +285,19 @@ def test_a_lease_is_no_longer_than_its_token(world: World) -> None:
     world.api.granted_seconds = 30
     world.role(kubernetes_role_name="view", token_default_ttl="1h")
 
-    answer = world.ask()
+    response = world.ask()
 
-    assert answer.lease is not None
-    assert answer.lease.duration_seconds == 30
-    looked_up = world.vault.write("sys/leases/lookup", {"lease_id": answer.lease.lease_id})
+    assert response.lease is not None
+    assert response.lease.duration_seconds == 30
+    looked_up = world.vault.write("sys/leases/lookup", {"lease_id": response.lease.lease_id})
     assert data_of(looked_up)["ttl"] <= 30
-    assert "is less than" in answer.warnings[0]
+    assert "is less than" in response.warnings[0]
 
 
 def test_a_foreign_account_of_the_same_name_stays(world: World) -> None:
     world.role(kubernetes_role_name="view", name_template="default")
 
-    assert "already exists" in refusal(world.vault.write("kubernetes/creds/app", {}))
+    assert "already exists" in rejection(world.vault.write("kubernetes/creds/app", {}))
 
     assert ("serviceaccounts", "test", "default") in world.api.objects
 
@@ -310,12 +312,12 @@ def test_a_foreign_account_of_the_same_name_stays(world: World) -> None:
         ({"generated_role_rules": RULES}, {"cluster_role_binding": True}, "a ClusterRoleBinding cannot ref a Role"),
     ],
 )
-def test_a_request_that_cannot_be_met_is_refused_with_its_cause(
+def test_a_request_that_cannot_be_met_is_rejected_with_its_cause(
     world: World, role: dict[str, str], asked: dict[str, Any], cause: str
 ) -> None:
     assert is_done(world.role(**role))
 
-    assert cause in refusal(world.vault.write("kubernetes/creds/app", asked))
+    assert cause in rejection(world.vault.write("kubernetes/creds/app", asked))
 
 
 @pytest.mark.parametrize(
@@ -335,13 +337,13 @@ def test_a_request_that_cannot_be_met_is_refused_with_its_cause(
         ({"kubernetes_role_name": "a", "name_template": "{{.Nothing}}"}, "template"),
     ],
 )
-def test_a_role_that_contradicts_itself_is_refused(world: World, fields: dict[str, str], cause: str) -> None:
-    assert cause in refusal(world.role(**fields))
+def test_a_role_that_contradicts_itself_is_rejected(world: World, fields: dict[str, str], cause: str) -> None:
+    assert cause in rejection(world.role(**fields))
 
 
-def test_the_refusal_of_rules_has_vaults_words_and_the_cause(world: World) -> None:
-    assert refusal(world.role(generated_role_rules="x")).endswith("rbac/v1/Policy object")
-    assert "Policy object: unknown key 'verb'" in refusal(world.role(generated_role_rules="rules: [{verb: get}]"))
+def test_the_rejection_of_rules_has_vaults_words_and_the_cause(world: World) -> None:
+    assert rejection(world.role(generated_role_rules="x")).endswith("rbac/v1/Policy object")
+    assert "Policy object: unknown key 'verb'" in rejection(world.role(generated_role_rules="rules: [{verb: get}]"))
 
 
 @pytest.mark.parametrize("key", ["matchLabels", "matchlabels"])
@@ -352,7 +354,7 @@ def test_a_namespace_is_allowed_by_its_labels(world: World, key: str, monkeypatc
     monkeypatch.delattr(kubernetes_objects, "read_yaml")  # the texts were parsed when they were written
 
     assert data_of(world.ask(kubernetes_namespace="prod"))["service_account_namespace"] == "prod"
-    assert "does not match" in refusal(world.vault.write("kubernetes/creds/app", {"kubernetes_namespace": "test"}))
+    assert "does not match" in rejection(world.vault.write("kubernetes/creds/app", {"kubernetes_namespace": "test"}))
 
 
 def test_the_texts_in_a_role_of_an_older_version_are_parsed(world: World) -> None:
@@ -362,14 +364,14 @@ def test_the_texts_in_a_role_of_an_older_version_are_parsed(world: World) -> Non
     world.ask(kubernetes_namespace="prod")
 
     assert world.api.made()["roles"]["rules"] == [{"apiGroups": [""], "resources": ["pods"], "verbs": ["list", "get"]}]
-    assert "does not match" in refusal(world.vault.write("kubernetes/creds/app", {"kubernetes_namespace": "test"}))
+    assert "does not match" in rejection(world.vault.write("kubernetes/creds/app", {"kubernetes_namespace": "test"}))
 
 
-def test_a_token_with_a_line_break_is_refused_when_it_is_written(world: World) -> None:
-    answer = refusal(world.vault.write("kubernetes/config", {"service_account_jwt": "hidden\nhidden"}))
+def test_a_token_with_a_line_break_is_rejected_when_it_is_written(world: World) -> None:
+    response = rejection(world.vault.write("kubernetes/config", {"service_account_jwt": "hidden\nhidden"}))
 
-    assert "service_account_jwt must be one line" in answer
-    assert "hidden" not in answer
+    assert "service_account_jwt must be one line" in response
+    assert "hidden" not in response
 
 
 def test_the_address_reads_back_as_it_was_written(world: World) -> None:
@@ -394,7 +396,7 @@ def test_outside_a_pod_an_address_is_needed(world: World, monkeypatch: pytest.Mo
     monkeypatch.delenv("KUBERNETES_SERVICE_HOST", raising=False)
     world.vault.delete("kubernetes/config")
 
-    assert "kubernetes_host was unset" in refusal(
+    assert "kubernetes_host was unset" in rejection(
         world.vault.write("kubernetes/config", {"disable_local_ca_jwt": True})
     )
-    assert "Missing environment variables: KUBERNETES_SERVICE_HOST" in refusal(world.vault.read("kubernetes/check"))
+    assert "Missing environment variables: KUBERNETES_SERVICE_HOST" in rejection(world.vault.read("kubernetes/check"))

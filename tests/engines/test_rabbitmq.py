@@ -8,9 +8,9 @@ import pytest
 
 from conclave.core.request.outcomes import Outcome
 from conclave.sdk.engine import Response
-from tests.clients import Client, client, is_done, refusal
+from tests.clients import Client, client, is_done, rejection
 from tests.support.fakes import data_of
-from tests.support.outside import Answer, Asked, OutsideServer, outside_server
+from tests.support.outside import Asked, HttpResponse, OutsideServer, outside_server
 
 VHOSTS = '{"/": {"configure": "", "write": "^app-", "read": ".*"}}'
 
@@ -23,7 +23,7 @@ class Broker:
         self.rights: dict[str, dict[str, object]] = {}
         self.password = "first"
 
-    def answer(self, asked: Asked) -> Answer:
+    def respond(self, asked: Asked) -> HttpResponse:
         if asked.basic_login != ("operator", self.password):
             return 401, {"error": "not_authorised", "reason": "Login failed"}
         what, *names = asked.raw_path.removeprefix("/api/").split("/")
@@ -49,10 +49,10 @@ class World:
         return self.vault.write("rabbitmq/config/connection", usual | fields)
 
     def credentials(self, role: str = "app") -> tuple[str, str, str]:
-        answer = self.vault.read(f"rabbitmq/creds/{role}")
-        assert isinstance(answer, Response), answer
-        assert answer.lease is not None
-        return data_of(answer)["username"], data_of(answer)["password"], answer.lease.lease_id
+        response = self.vault.read(f"rabbitmq/creds/{role}")
+        assert isinstance(response, Response), response
+        assert response.lease is not None
+        return data_of(response)["username"], data_of(response)["password"], response.lease.lease_id
 
     def wait(self, condition: Callable[[], bool]) -> None:
         async def waiting() -> None:
@@ -65,7 +65,7 @@ class World:
 @pytest.fixture
 def world() -> Iterator[World]:
     broker = Broker()
-    with outside_server(broker.answer) as server, client() as vault:
+    with outside_server(broker.respond) as server, client() as vault:
         assert is_done(vault.write("sys/mounts/rabbitmq", {"type": "rabbitmq"}))
         world = World(vault, broker, server)
         assert is_done(world.configure())
@@ -104,7 +104,7 @@ def test_an_account_ends_with_its_lease(world: World) -> None:
 def test_a_failed_request_leaves_no_account(world: World) -> None:
     world.vault.write("rabbitmq/roles/lost", {"vhosts": {"none": {"read": ".*"}}})
 
-    assert "vhost_or_user_not_found" in refusal(world.vault.read("rabbitmq/creds/lost"))
+    assert "vhost_or_user_not_found" in rejection(world.vault.read("rabbitmq/creds/lost"))
 
     world.wait(lambda: world.broker.users == {})
     assert any(asked.method == "DELETE" for asked in world.server.asked)
@@ -114,7 +114,7 @@ def test_a_revocation_names_the_cause_when_the_broker_is_away(world: World) -> N
     _, _, lease = world.credentials()
     world.server.stop()
 
-    said = refusal(world.vault.write("sys/leases/revoke", {"lease_id": lease, "sync": True}))
+    said = rejection(world.vault.write("sys/leases/revoke", {"lease_id": lease, "sync": True}))
 
     assert "connection refused" in said
     assert "first" not in said
@@ -146,10 +146,10 @@ def test_names_and_passwords_follow_template_and_policy(world: World) -> None:
         ({"password_policy": "absent"}, "absent"),
     ],
 )
-def test_a_connection_that_cannot_work_is_refused_with_its_cause(
+def test_a_connection_that_cannot_work_is_rejected_with_its_cause(
     world: World, fields: dict[str, str], cause: str
 ) -> None:
-    said = refusal(world.configure(**fields))
+    said = rejection(world.configure(**fields))
 
     assert cause in said
     assert "wrong-one" not in said
@@ -168,8 +168,8 @@ def test_a_connection_is_not_tried_when_nobody_asks_for_it(world: World) -> None
         ({"tags": "a", "vhost_topics": "[]"}, "vhost_topics"),
     ],
 )
-def test_a_role_that_says_nothing_useful_is_refused(world: World, fields: dict[str, object], cause: str) -> None:
-    assert cause in refusal(world.vault.write("rabbitmq/roles/bad", fields))
+def test_a_role_that_says_nothing_useful_is_rejected(world: World, fields: dict[str, object], cause: str) -> None:
+    assert cause in rejection(world.vault.write("rabbitmq/roles/bad", fields))
 
 
 def test_roles_are_kept_as_they_were_written(world: World) -> None:
@@ -180,22 +180,22 @@ def test_roles_are_kept_as_they_were_written(world: World) -> None:
     }
     assert world.vault.keys("rabbitmq/roles") == ["app"]
     assert is_done(world.vault.delete("rabbitmq/roles/app"))
-    assert refusal(world.vault.read("rabbitmq/creds/app")) == "InvalidRequest: unknown role: app"
+    assert rejection(world.vault.read("rabbitmq/creds/app")) == "InvalidRequest: unknown role: app"
 
 
-def test_a_schedule_for_the_engines_own_password_is_refused(world: World) -> None:
-    assert "rotation_period is not supported" in refusal(world.configure(rotation_period="24h"))
+def test_a_schedule_for_the_engines_own_password_is_rejected(world: World) -> None:
+    assert "rotation_period is not supported" in rejection(world.configure(rotation_period="24h"))
 
 
 @pytest.mark.parametrize("login", ["operator:hunter2@", "operator:hunter/2@"])
 def test_a_password_in_the_address_is_not_quoted(world: World, login: str) -> None:
-    assert "hunter" not in refusal(world.configure(connection_uri=f"http://{login}127.0.0.1:1"))
+    assert "hunter" not in rejection(world.configure(connection_uri=f"http://{login}127.0.0.1:1"))
 
 
 def test_an_https_address_never_falls_back_to_clear_text(world: World) -> None:
     asked = len(world.server.asked)
 
-    assert "failed to validate" in refusal(
+    assert "failed to validate" in rejection(
         world.configure(connection_uri=world.server.address.replace("http", "https"))
     )
 

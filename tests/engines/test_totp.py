@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.clients import Client, client, is_done, refusal
+from tests.clients import Client, client, is_done, rejection
 from tests.support.fakes import data_of
 
 SECRET = "GEZDGNBVGY3TQOJQGE"
@@ -58,8 +58,8 @@ def test_a_used_code_stays_used_in_any_spelling_and_after_other_writes(vault: Cl
     vault.write("totp/code/k", code(vault))
     vault.write("totp/keys/k", {"key": SECRET})
 
-    assert "already used" in refusal(vault.write("totp/code/k", entered))
-    assert "already used" in refusal(vault.write("totp/code/k", {"code": " ".join(entered["code"]) + "\n"}))
+    assert "already used" in rejection(vault.write("totp/code/k", entered))
+    assert "already used" in rejection(vault.write("totp/code/k", {"code": " ".join(entered["code"]) + "\n"}))
 
 
 def test_a_wrong_code_is_not_remembered(vault: Client) -> None:
@@ -87,8 +87,8 @@ def test_a_deleted_key_has_no_codes(vault: Client) -> None:
 
     vault.delete("totp/keys/k")
 
-    assert refusal(vault.read("totp/code/k")) == "InvalidRequest: unknown key: k"
-    assert refusal(vault.read("totp/keys/k")) == "NotFound"
+    assert rejection(vault.read("totp/code/k")) == "InvalidRequest: unknown key: k"
+    assert rejection(vault.read("totp/keys/k")) == "NotFound"
 
 
 @pytest.mark.parametrize(
@@ -113,5 +113,5 @@ def test_a_deleted_key_has_no_codes(vault: Client) -> None:
 def test_an_invalid_key_leaves_the_old_one(vault: Client, fields: dict[str, Any], message: str) -> None:
     before = code(vault)
 
-    assert message in refusal(vault.write("totp/keys/k", fields))
+    assert message in rejection(vault.write("totp/keys/k", fields))
     assert code(vault) == before

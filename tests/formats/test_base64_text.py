@@ -16,7 +16,7 @@ def test_line_ends_in_base64_do_not_count(text: str) -> None:
 @pytest.mark.parametrize(
     ("text", "position"), [(" aGVsbG8=", 0), ("aGVsbG8= ", 8), ("aGVsbG8", 4), ("aGVs\n!G8=", 5), ("a\n", 0)]
 )
-def test_anything_else_in_base64_is_refused_with_its_place(text: str, position: int) -> None:
+def test_anything_else_in_base64_is_rejected_with_its_place(text: str, position: int) -> None:
     with pytest.raises(ValueError, match=f"illegal base64 data at input byte {position}$"):
         base64_text.decode(text)
 
@@ -31,7 +31,7 @@ def test_long_base64_is_the_same_in_pieces(length: int) -> None:
     assert base64_text.decode(text) == data
 
 
-def test_padding_in_the_midst_of_long_base64_is_refused() -> None:
+def test_padding_in_the_midst_of_long_base64_is_rejected() -> None:
     first = base64.b64encode(bytes((PIECE_BYTES) - 1)).decode()
     assert first.endswith("=")
 

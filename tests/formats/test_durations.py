@@ -48,15 +48,15 @@ def test_a_part_of_a_second_is_not_nothing(number: float, seconds: int) -> None:
         ("300000000h", 'time: invalid duration "300000000h"'),
     ],
 )
-def test_what_is_no_duration_is_refused_in_gos_words(text: str, message: str) -> None:
-    with pytest.raises(ValueError, match=r"^time: ") as refused:
+def test_what_is_no_duration_is_rejected_in_gos_words(text: str, message: str) -> None:
+    with pytest.raises(ValueError, match=r"^time: ") as rejected:
         parse_duration_ns(text)
 
-    assert str(refused.value) == message
+    assert str(rejected.value) == message
 
 
 @pytest.mark.parametrize("number", [float("nan"), float("inf"), 1e30])
-def test_a_number_beyond_every_duration_is_refused(number: float) -> None:
+def test_a_number_beyond_every_duration_is_rejected(number: float) -> None:
     with pytest.raises(ValueError, match=r"^time: invalid duration"):
         parse_seconds(number)
 

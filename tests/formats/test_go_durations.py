@@ -27,7 +27,7 @@ def test_a_duration_is_read(text: str, nanoseconds: int) -> None:
 @pytest.mark.parametrize(
     "text", ["", "-", "abc", "1x", "1.2.3s", ".s", "1h 2m", "٣", "1.5", "9" * 10, "-300000000h", "9" * 5000]
 )
-def test_what_is_no_duration_is_refused(text: str) -> None:
+def test_what_is_no_duration_is_rejected(text: str) -> None:
     with pytest.raises(ValueError, match=r"^time: "):
         parse_duration(text)
 

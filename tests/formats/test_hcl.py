@@ -1,4 +1,4 @@
-"""The grammar by example, and no text that does more than be refused."""
+"""The grammar by example, and no text that does more than be rejected."""
 
 import json
 
@@ -69,7 +69,7 @@ def test_a_labelled_block_can_be_written_in_several_ways(text: str) -> None:
     assert (block.labels, block.value.plain()) == (("a/*",), {"policy": "read"})
 
 
-def test_blocks_refuse_what_has_no_label() -> None:
+def test_blocks_reject_what_has_no_label() -> None:
     with pytest.raises(HclError, match=r"^p.hcl:2: 'path' must be a labelled block$"):
         parse('\npath = "x"').body.blocks("path", source="p.hcl")
 
@@ -129,11 +129,11 @@ def test_a_value_is_read_as_written(text: str, value: object) -> None:
         ('a "b" = 1', "line 1: key 'a b' expected start of object ('{')"),
     ],
 )
-def test_what_is_no_hcl_is_refused_with_its_line(text: str, message: str) -> None:
-    with pytest.raises(HclError) as refusal:
+def test_what_is_no_hcl_is_rejected_with_its_line(text: str, message: str) -> None:
+    with pytest.raises(HclError) as rejection:
         parse(text)
 
-    assert str(refusal.value) == message
+    assert str(rejection.value) == message
 
 
 @pytest.mark.parametrize(
@@ -147,10 +147,10 @@ def test_what_is_no_hcl_is_refused_with_its_line(text: str, message: str) -> Non
     ],
 )
 def test_an_error_has_its_place(text: str, place: tuple[int, int]) -> None:
-    with pytest.raises(HclError) as refusal:
+    with pytest.raises(HclError) as rejection:
         parse(text)
 
-    assert (refusal.value.line, refusal.value.column) == place
+    assert (rejection.value.line, rejection.value.column) == place
 
 
 CLEAN = 'path "a b" { # why\n  policy = "read" }\nui = [1, 2]\n'
@@ -179,7 +179,7 @@ def test_json_has_lines_too() -> None:
     assert body.items[1].value.items[0].line == 4
 
 
-def test_colons_for_equals_signs_are_refused_where_that_is_asked_for() -> None:
+def test_colons_for_equals_signs_are_rejected_where_that_is_asked_for() -> None:
     assert parse("a: 1").body.plain() == {"a": 1}
     with pytest.raises(HclError, match=r"^line 1: illegal char ':': use '=' before a value$"):
         parse("a: 1", allows_colons=False)
@@ -205,7 +205,7 @@ def test_an_error_names_its_file() -> None:
 
 
 @pytest.mark.parametrize("opening", ["[", "{ b = "])
-def test_deep_nesting_is_refused(opening: str) -> None:
+def test_deep_nesting_is_rejected(opening: str) -> None:
     with pytest.raises(HclError, match=f"nested deeper than {DEPTH_MAX}"):
         parse("a = " + opening * 10_000)
 

@@ -70,7 +70,7 @@ def test_a_tidy_policy_stays_as_it_is() -> None:
 
 
 @pytest.mark.parametrize("wrong", ["path x {", 'path "a" = ', "}", "path ( )", 'path "a" { = 1 }', "a = [1", '"open'])
-def test_what_is_no_policy_is_refused(wrong: str) -> None:
+def test_what_is_no_policy_is_rejected(wrong: str) -> None:
     with pytest.raises(ValueError, match="line 1"):
         format_policy(wrong)
 

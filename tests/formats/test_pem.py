@@ -64,18 +64,18 @@ def test_a_key_is_found_beside_certificates_and_parameters() -> None:
         ),
         (KEY_PEM.encode(), "contains no certificate in PEM form"),
         (CERTIFICATE[:60].encode(), "truncated: the end of a certificate is missing"),
-        (CERTIFICATE.replace("REVG", "REV").encode(), "the text of the certificate is damaged: it is not base64"),
+        (CERTIFICATE.replace("REVG", "REV").encode(), "the text of the certificate is corrupt: it is not base64"),
     ],
 )
 def test_a_file_without_a_certificate_is_told_by_its_cause(content: bytes, problem: str) -> None:
-    with pytest.raises(TextError) as refusal:
+    with pytest.raises(TextError) as rejection:
         certificates(content, "tls.pem")
 
-    assert str(refusal.value) == f"tls.pem: {problem}"
+    assert str(rejection.value) == f"tls.pem: {problem}"
 
 
 @pytest.mark.parametrize("form", [serialization.PrivateFormat.PKCS8, serialization.PrivateFormat.TraditionalOpenSSL])
-def test_an_encrypted_key_is_refused_with_what_to_do(form: serialization.PrivateFormat) -> None:
+def test_an_encrypted_key_is_rejected_with_what_to_do(form: serialization.PrivateFormat) -> None:
     encrypted = KEY.private_bytes(serialization.Encoding.PEM, form, serialization.BestAvailableEncryption(b"x"))
 
     with pytest.raises(TextError, match=r"^key\.pem: this private key is encrypted; decrypt it with"):

@@ -12,7 +12,7 @@ from conclave.sdk.errors import Unavailable
 @pytest.mark.parametrize(
     ("message", "expected"),
     [
-        ("get http://reader:canary@host/keys: refused", "get http://host/keys: refused"),
+        ("get http://reader:canary@host/keys: rejected", "get http://host/keys: rejected"),
         ("amqps://canary@host:5671", "amqps://host:5671"),
         ("redis://:canary@[::1]:6379/0", "redis://[::1]:6379/0"),
         ("'ldap://a:canary@one,ldap://b:canary@two'", "'ldap://one,ldap://two'"),
@@ -51,7 +51,7 @@ def test_a_credential_is_removed(message: str, expected: str) -> None:
     "message",
     [
         "http://host: connection refused for ann@example.com",
-        "https://[::1]:8200: refused",
+        "https://[::1]:8200: rejected",
         "https://host:8200/v1/a does not know ann@example.com",
         "https://host/users/ann@example.com",
         "must be an address like https://host:port",

@@ -1,4 +1,4 @@
-"""What editors, shells and other systems do to text on its way."""
+"""What editors, shells and external systems do to text on its way."""
 
 import json
 from contextlib import suppress
@@ -54,10 +54,10 @@ def test_the_marks_of_joined_files_are_dropped() -> None:
     ],
 )
 def test_what_is_no_text_is_one_sentence_with_source_place_and_cause(content: bytes, problem: str) -> None:
-    with pytest.raises(TextError) as refusal:
+    with pytest.raises(TextError) as rejection:
         decode_text(content, "a.hcl")
 
-    assert str(refusal.value) == f"a.hcl: {problem}"
+    assert str(rejection.value) == f"a.hcl: {problem}"
 
 
 @given(binary(max_size=40))
@@ -71,7 +71,7 @@ def test_the_text_of_a_secret_does_not_change(secret: str) -> None:
     assert decode_exactly(secret.encode(), "secret").encode() == secret.encode()
 
 
-def test_a_secret_that_is_no_text_is_refused_without_showing_it() -> None:
+def test_a_secret_that_is_no_text_is_rejected_without_showing_it() -> None:
     with pytest.raises(TextError, match=r"^p\.txt: not UTF-8 at byte 3, line 1; save it"):
         decode_exactly(b"pas\xdf", "p.txt")
 

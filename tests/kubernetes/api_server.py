@@ -16,7 +16,7 @@ from conclave.server import dev_certificates
 from tests.kubernetes.proxy import proxy
 from tests.kubernetes.rights import REVIEW_TOKENS, allows_request
 from tests.support.identity_provider import RSA, sign
-from tests.support.outside import Answer, Asked, outside_server
+from tests.support.outside import Asked, HttpResponse, outside_server
 
 Json = dict[str, Any]
 NAMESPACE = "shop"
@@ -29,7 +29,7 @@ class ApiServer:
 
     Attributes:
         objects: by resource and name.
-        denied: the requests that RBAC has refused.
+        denied: the requests that RBAC has rejected.
         failing: the methods that are answered with 503.
         environment: the variables by which a pod finds this server.
     """
@@ -87,11 +87,11 @@ class ApiServer:
         self.accounts[token] = account
         return token
 
-    def write_credentials(self, folder: Path, account: str) -> None:
-        (folder / "ca.crt").write_text(self.authority_pem)
-        (folder / "token").write_text(self.token(account))
+    def write_credentials(self, directory: Path, account: str) -> None:
+        (directory / "ca.crt").write_text(self.authority_pem)
+        (directory / "token").write_text(self.token(account))
 
-    def answer(self, asked: Asked) -> Answer:
+    def respond(self, asked: Asked) -> HttpResponse:
         parts = asked.path.partition("/v1/")[2].removeprefix(f"namespaces/{NAMESPACE}/")
         resource, _, name = parts.partition("/")
         verb = {"GET": "get" if name else "list", "POST": "create", "PATCH": "patch"}[asked.method]
@@ -120,18 +120,18 @@ class ApiServer:
             for rule in self.objects[f"{kind}s", binding["roleRef"]["name"]]["rules"]
         ]
 
-    def _review(self, spec: Json) -> Answer:
+    def _review(self, spec: Json) -> HttpResponse:
         account = self.accounts.get(spec["token"])
         user = {"username": f"system:serviceaccount:{NAMESPACE}:{account}", "uid": f"uid-{account}"}
         return 201, {"status": {"authenticated": account is not None, "user": user}}
 
-    def _create(self, resource: str, asked: Asked) -> Answer:
+    def _create(self, resource: str, asked: Asked) -> HttpResponse:
         if (resource, asked.body["metadata"]["name"]) in self.objects:
             return 409, {"message": "already exists"}
         self.apply(asked.body)
         return 201, asked.body
 
-    def _patch(self, found: Json, asked: Asked) -> Answer:
+    def _patch(self, found: Json, asked: Asked) -> HttpResponse:
         if asked.headers["content-type"] != "application/json-patch+json":
             return 415, {}
         patched = jsonpatch.apply_patch(found, asked.body)
@@ -145,11 +145,11 @@ class ApiServer:
 def api_server(host: str = "127.0.0.1") -> Iterator[ApiServer]:
     """Yield an API server that speaks HTTPS."""
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    with dev_certificates.certificates("", [host]) as folder:
-        tls.load_cert_chain(folder / dev_certificates.CERTIFICATE_FILE, folder / dev_certificates.KEY_FILE)
-        api = ApiServer((folder / dev_certificates.AUTHORITY_FILE).read_text())
+    with dev_certificates.certificates("", [host]) as directory:
+        tls.load_cert_chain(directory / dev_certificates.CERTIFICATE_FILE, directory / dev_certificates.KEY_FILE)
+        api = ApiServer((directory / dev_certificates.AUTHORITY_FILE).read_text())
     with (
-        outside_server(api.answer) as plain,
+        outside_server(api.respond) as plain,
         proxy((host, 0), lambda: ("127.0.0.1", int(plain.address.rpartition(":")[2])), tls) as port,
     ):
         api.environment = {"KUBERNETES_SERVICE_HOST": host, "KUBERNETES_SERVICE_PORT": str(port)}

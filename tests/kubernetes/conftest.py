@@ -12,7 +12,7 @@ def _outside_any_cluster(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Non
     """Keep tests away from the cluster in which they may be running."""
     for name in kubernetes_client.HOST_VARIABLES:
         monkeypatch.delenv(name, raising=False)
-    monkeypatch.setattr(kubernetes_client, "POD_FOLDER", tmp_path)
+    monkeypatch.setattr(kubernetes_client, "POD_DIRECTORY", tmp_path)
 
 
 @pytest.fixture

@@ -17,9 +17,9 @@ def proxy(at: Address, choose: Callable[[], Address | None], tls: ssl.SSLContext
         with contextlib.suppress(OSError, asyncio.CancelledError), contextlib.ExitStack() as stack:
             stack.callback(writer.transport.abort)
             if target := choose():
-                answers, requests = await asyncio.open_connection(*target)
+                responses, requests = await asyncio.open_connection(*target)
                 stack.callback(requests.transport.abort)
-                await asyncio.gather(_copy(reader, requests), _copy(answers, writer))
+                await asyncio.gather(_copy(reader, requests), _copy(responses, writer))
 
     with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
         server = runner.run(asyncio.start_server(serve, *at, ssl=tls))

@@ -12,10 +12,10 @@ from conclave.cli.commands.bootstrap import bootstrap
 from conclave.cli.flags import parse_flags
 from conclave.client.errors import CommandError
 from tests.kubernetes.api_server import ApiServer
-from tests.support.outside import Answer, Asked, OutsideServer, outside_server
+from tests.support.outside import Asked, HttpResponse, OutsideServer, outside_server
 
 
-def new_member(asked: Asked) -> Answer:
+def new_member(asked: Asked) -> HttpResponse:
     return 200, {
         "/v1/sys/seal-status": {"initialized": False, "sealed": True},
         "/v1/sys/init": {"keys_base64": ["share-1", "share-2"], "root_token": "hvs.root"},
@@ -44,11 +44,11 @@ def writes(member: OutsideServer) -> list[str]:
 def test_the_keys_outlast_an_outage_of_the_api_server_and_are_never_shown(
     api: ApiServer, member: OutsideServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def answer(asked: Asked) -> Answer:
+    def respond(asked: Asked) -> HttpResponse:
         api.failing = {"PATCH"} if asked.path == "/v1/sys/init" else set()
         return new_member(asked)
 
-    member.answer = answer
+    member.respond = respond
     monkeypatch.setattr("time.sleep", lambda _: api.failing.clear())
 
     output = run(member)

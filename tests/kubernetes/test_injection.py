@@ -156,7 +156,7 @@ def test_a_native_sidecar_revokes_the_tokens_that_exist_and_succeeds(tmp_path: P
             script = script.replace(mount["mountPath"], mount["name"])
     for home in homes:
         (tmp_path / f"home-{home}" / ".vault-token").write_text(f"{home}\n")
-    # The agent runs until it is stopped, and each revocation is refused, as that of an expired token is.
+    # The agent runs until it is stopped, and each revocation is rejected, as that of an expired token is.
     (tmp_path / "vault").write_text('#!/bin/sh\n[ $1 = token ] || exec sleep 60\ncat "$HOME/.vault-token"; exit 2\n')
     (tmp_path / "vault").chmod(0o700)
     stopped = script.replace("; wait $!", "; kill $$; wait $!")
@@ -192,7 +192,7 @@ def test_other_pods_pass_unchanged() -> None:
     assert [response(pod, "kube-system") for pod in pods] == [{"uid": "1234", "allowed": True}] * 3
 
 
-def test_system_namespaces_are_refused() -> None:
+def test_system_namespaces_are_rejected() -> None:
     assert "system namespaces" in response(annotated_pod(), "kube-system")["status"]["message"]
 
 
@@ -217,7 +217,7 @@ DOUBLING = json.dumps([{"op": "copy", "from": "/env", "path": "/env/-"}] * 60)
         ({"auth-min-backoff": "soon"}, {}, "must be a duration"),
         ({"secret-volume-path": "here"}, {}, "absolute path"),
         ({"agent-inject-secret-a": "x", "agent-inject-secret-A": "y"}, {}, "two secrets"),
-        ({"agent-inject-secret-a": "x", "agent-inject-file-a": "../a"}, {}, "within the folder"),
+        ({"agent-inject-secret-a": "x", "agent-inject-file-a": "../a"}, {}, "within the directory"),
         ({"agent-inject-template-a": "x" * 100_000}, {}, "longer than"),
         ({f"x{number}": "" for number in range(1000)}, {}, "at most 1000"),
         ({"agent-json-patch": "{"}, {}, "a JSON patch"),
@@ -232,7 +232,7 @@ DOUBLING = json.dumps([{"op": "copy", "from": "/env", "path": "/env/-"}] * 60)
         ({}, {"volumes": [{"name": "vault-secrets", "emptyDir": {}}]}, "reserved"),
     ],
 )
-def test_a_faulty_pod_is_refused_with_the_reason(annotations: dict[str, str], spec: Json, reason: str) -> None:
+def test_a_faulty_pod_is_rejected_with_the_reason(annotations: dict[str, str], spec: Json, reason: str) -> None:
     found = response(annotated_pod(annotations, **spec))
 
     assert not found["allowed"]

@@ -88,8 +88,8 @@ def test_a_bad_setting_is_named(flags: dict[str, str], defaults: dict[str, str],
 class Injector:
     """The client of an injector whose certificate is in a file."""
 
-    def __init__(self, folder: Path) -> None:
-        self.file, self.port = folder / "pair.pem", free_ports(1)[0]
+    def __init__(self, directory: Path) -> None:
+        self.file, self.port = directory / "pair.pem", free_ports(1)[0]
         self.renew()
 
     def renew(self) -> None:
@@ -108,10 +108,10 @@ class Injector:
 
 @pytest.fixture(scope="module")
 def injector(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Injector]:
-    folder = tmp_path_factory.mktemp("injector")
-    injector = Injector(folder)
+    directory = tmp_path_factory.mktemp("injector")
+    injector = Injector(directory)
     flags = (f"-listen=127.0.0.1:{injector.port}", f"-tls-cert-file={injector.file}", "-telemetry-path=/metrics")
-    variables = environment(folder, AGENT_INJECT_VAULT_ADDR="https://vault", AGENT_INJECT_VAULT_IMAGE="own:1")
+    variables = environment(directory, AGENT_INJECT_VAULT_ADDR="https://vault", AGENT_INJECT_VAULT_IMAGE="own:1")
     process = subprocess.Popen(conclave("injector", *flags), env=variables, stderr=subprocess.PIPE, text=True)
     try:
         wait_until(injector.is_ready, "the injector is ready")
@@ -126,23 +126,23 @@ def test_a_review_is_answered_in_its_version_and_counted(injector: Injector) -> 
     review = review_of(annotated_pod()) | {"apiVersion": "admission.k8s.io/v1beta1"}
 
     with injector.client() as client:
-        answer, metrics = client.post("/mutate", json=review).json(), client.get("/metrics").text
+        response, metrics = client.post("/mutate", json=review).json(), client.get("/metrics").text
 
-    assert answer["apiVersion"] == review["apiVersion"]
-    assert patched(annotated_pod(), answer["response"])["spec"]["containers"][1]["image"] == "own:1"
+    assert response["apiVersion"] == review["apiVersion"]
+    assert patched(annotated_pod(), response["response"])["spec"]["containers"][1]["image"] == "own:1"
     assert '\nvault_agent_injector_injections_by_namespace_total{namespace="shop"} 1\n' in metrics
 
 
-def test_requests_that_are_no_reviews_are_refused(injector: Injector) -> None:
+def test_requests_that_are_no_reviews_are_rejected(injector: Injector) -> None:
     bodies = [b"", b"{}", b'{"request": {"uid": "\xff"}}', b'{"a":' * 100_000, b" " * (BODY_BYTES_MAX + 1)]
 
     with injector.client() as client:
-        answers = [client.post("/mutate"), client.post("/mutate", json=review_of(annotated_pod(containers=[1])))]
-        answers += [
+        responses = [client.post("/mutate"), client.post("/mutate", json=review_of(annotated_pod(containers=[1])))]
+        responses += [
             client.post("/mutate", content=body, headers={"Content-Type": "application/json"}) for body in bodies
         ]
 
-    assert [each.status_code for each in answers] == [400] * 6 + [413]
+    assert [each.status_code for each in responses] == [400] * 6 + [413]
 
 
 def test_a_new_certificate_file_is_used_without_a_restart(injector: Injector) -> None:

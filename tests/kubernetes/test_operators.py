@@ -32,9 +32,9 @@ class Session:
 
     def __call__(self, request: str, status: int = 0, /, **body: Any) -> Any:
         method, path = request.split()
-        answer = self.client.request(method, path, json=body or None, headers={"X-Vault-Token": self.token})
-        assert answer.status_code == status if status else answer.is_success, answer.text
-        return answer.json() if answer.content else None
+        response = self.client.request(method, path, json=body or None, headers={"X-Vault-Token": self.token})
+        assert response.status_code == status if status else response.is_success, response.text
+        return response.json() if response.content else None
 
     def login(self, method: str = "PUT") -> "Session":
         anonymous = Session(self.client, self.api, "")

@@ -63,7 +63,7 @@ def test_a_leader_clears_the_label_of_a_dead_leader_but_not_of_another_cluster(a
     assert [api.labels(pod)[ACTIVE] for pod in ("vault-0", "vault-test-1")] == ["true", "true"]
 
 
-def test_a_refused_token_is_read_again(
+def test_a_rejected_token_is_read_again(
     api: ApiServer, member: Member, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     api.accounts.clear()

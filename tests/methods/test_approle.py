@@ -109,7 +109,7 @@ async def test_a_secret_id_ends_with_its_time() -> None:
         ({"role_id": "wrong", "secret_id": "wrong"}, "invalid role or secret ID"),
     ],
 )
-def test_a_wrong_login_is_refused(fields: dict[str, str], message: str) -> None:
+def test_a_wrong_login_is_rejected(fields: dict[str, str], message: str) -> None:
     @on_loop
     async def run() -> None:
         async with started_vault() as vault:
@@ -141,7 +141,7 @@ async def test_a_secret_id_of_another_role_does_not_fit() -> None:
 
 
 @on_loop
-async def test_a_login_from_elsewhere_is_refused() -> None:
+async def test_a_login_from_elsewhere_is_rejected() -> None:
     async with started_vault() as vault:
         role_id = await _with_role(vault, secret_id_bound_cidrs=["10.0.0.0/8"])
         secret = await _secret_id(vault)
@@ -250,8 +250,8 @@ async def test_ids_that_an_earlier_version_kept_with_their_spaces_still_log_in()
     async with started_vault() as vault:
         await _with_role(vault, role_id="mine")
         await vault.write("auth/approle/role/app/custom-secret-id", {"secret_id": "s3"})
-        services = vault.services()
-        storage = services.mount_storage(data_of(await vault.read("sys/auth"))["approle/"]["uuid"])
+        view = vault.view()
+        storage = view.mount_storage(data_of(await vault.read("sys/auth"))["approle/"]["uuid"])
         role = storage.get("role/app", Role)
         assert role is not None
         for directory, clean, spoilt in (
@@ -262,7 +262,7 @@ async def test_ids_that_an_earlier_version_kept_with_their_spaces_still_log_in()
             assert kept is not None
             storage.put(f"{directory}/{spoilt}", kept)
             storage.delete(f"{directory}/{clean}")
-        await vault.commit(services)
+        await vault.commit(view)
 
         assert isinstance(await _login(vault, "mine\n", "s3\n"), Response)
 
@@ -286,10 +286,10 @@ async def test_a_default_type_of_a_mount_is_taken_for_the_type_itself(token_type
     async with started_vault() as vault:
         await _with_role(vault)
 
-        answer = await vault.write("auth/approle/role/app", {"token_type": f"default-{token_type}"})
+        response = await vault.write("auth/approle/role/app", {"token_type": f"default-{token_type}"})
 
-        assert isinstance(answer, Response)
-        assert answer.warnings == [f"default-{token_type} has no useful meaning; adjusting to {token_type}"]
+        assert isinstance(response, Response)
+        assert response.warnings == [f"default-{token_type} has no useful meaning; adjusting to {token_type}"]
         assert data_of(await vault.read("auth/approle/role/app"))["token_type"] == token_type
 
 
@@ -381,13 +381,13 @@ async def test_secret_ids_of_a_removed_role_go_by_themselves() -> None:
         await _secret_id(vault)
         uuid = data_of(await vault.read("sys/auth"))["approle/"]["uuid"]
         await vault.delete("auth/approle/role/app")
-        assert vault.services().mount_storage(uuid).list()
+        assert vault.view().mount_storage(uuid).list()
         vault.clock.advance(SWEEP_PAUSE_SECONDS + 1)
 
         while await vault.vault.background.step():
             pass
 
-        assert vault.services().mount_storage(uuid).list() == []
+        assert vault.view().mount_storage(uuid).list() == []
 
 
 @on_loop

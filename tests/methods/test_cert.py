@@ -14,7 +14,7 @@ from cryptography.x509.oid import AuthorityInformationAccessOID, ExtendedKeyUsag
 
 from conclave.core.request.outcomes import Outcome, decode, encode
 from conclave.sdk.errors import InvalidRequest
-from tests.clients import Client, auth_of, client, is_done, refusal
+from tests.clients import Client, auth_of, client, is_done, rejection
 from tests.support.certificates import CA, HOUR, NOW, Holder, issue
 from tests.support.outside import outside_server
 from tests.support.provider_reports import unhealthy
@@ -76,10 +76,10 @@ def test_an_intermediate_comes_from_the_client_or_from_the_role(vault: Client) -
     own = issue("CN=job", TEAM)
 
     assert auth_of(login(vault, own, TEAM))
-    assert "invalid certificate" in refusal(login(vault, own))
+    assert "invalid certificate" in rejection(login(vault, own))
     role(vault, certificate=TEAM.pem)
     assert auth_of(login(vault, own))
-    assert "invalid certificate" in refusal(login(vault, WEB, TEAM))
+    assert "invalid certificate" in rejection(login(vault, WEB, TEAM))
 
 
 SHALLOW = issue("CN=Shallow", ROOT, x509.BasicConstraints(ca=True, path_length=0))
@@ -101,18 +101,18 @@ UNTRUSTED = {
 
 
 @pytest.mark.parametrize("case", UNTRUSTED)
-def test_an_invalid_chain_is_refused(vault: Client, case: str) -> None:
+def test_an_invalid_chain_is_rejected(vault: Client, case: str) -> None:
     assert isinstance(login(vault, *UNTRUSTED[case]), InvalidRequest)
 
 
 @pytest.mark.filterwarnings("ignore::UserWarning")  # The library warns of some defects.
-def test_a_certificate_with_any_changed_byte_is_refused(vault: Client) -> None:
+def test_a_certificate_with_any_changed_byte_is_rejected(vault: Client) -> None:
     random = Random(1)
     for position in range(len(WEB.der)):
-        damaged = bytearray(WEB.der)
-        damaged[position] ^= random.randrange(8, 256)
+        corrupt = bytearray(WEB.der)
+        corrupt[position] ^= random.randrange(8, 256)
 
-        outcome = vault.write("auth/cert/login", token="", client_certificates=(bytes(damaged),))
+        outcome = vault.write("auth/cert/login", token="", client_certificates=(bytes(corrupt),))
 
         assert isinstance(outcome, InvalidRequest), position
 
@@ -135,14 +135,14 @@ def test_a_constraint_admits_only_matching_certificates(vault: Client, field: st
     role(vault, **{field: pattern})
 
     assert auth_of(login(vault, WEB))
-    assert NO_MATCH in refusal(login(vault, MAIL))
+    assert NO_MATCH in rejection(login(vault, MAIL))
 
 
 def test_a_role_with_a_clients_certificate_accepts_only_that_one(vault: Client) -> None:
     role(vault, "One", certificate="\ufeff" + WEB.pem.replace("\n", "\r\n  "), token_policies="one")
 
     assert auth_of(login(vault, WEB)).policies == ["default", "one"]
-    assert "invalid certificate" in refusal(login(vault, *below(WEB), name="one"))
+    assert "invalid certificate" in rejection(login(vault, *below(WEB), name="one"))
 
 
 @pytest.mark.parametrize(
@@ -156,16 +156,16 @@ def test_a_role_with_a_clients_certificate_accepts_only_that_one(vault: Client) 
         ({"ocsp_max_retries": -1}, "between 0 and"),
     ],
 )
-def test_an_invalid_role_is_refused(vault: Client, fields: dict[str, Any], cause: str) -> None:
-    assert cause in refusal(role(vault, **fields))
+def test_an_invalid_role_is_rejected(vault: Client, fields: dict[str, Any], cause: str) -> None:
+    assert cause in rejection(role(vault, **fields))
 
 
 def test_a_renewal_needs_the_same_certificate_unless_binding_is_off(vault: Client) -> None:
     token = auth_of(login(vault, WEB)).client_token
 
     assert auth_of(renew(vault, token, WEB))
-    assert "no client certificate" in refusal(renew(vault, token))
-    assert "not matching client identity" in refusal(renew(vault, token, MAIL))
+    assert "no client certificate" in rejection(renew(vault, token))
+    assert "not matching client identity" in rejection(renew(vault, token, MAIL))
     vault.write("auth/cert/config", {"disable_binding": True})
     assert auth_of(renew(vault, token))
 
@@ -174,9 +174,9 @@ def test_a_renewal_needs_the_role_with_the_same_policies(vault: Client) -> None:
     token = auth_of(login(vault, WEB)).client_token
 
     role(vault, token_policies="other")
-    assert "policies have changed" in refusal(renew(vault, token, WEB))
+    assert "policies have changed" in rejection(renew(vault, token, WEB))
     vault.delete("auth/cert/certs/staff")
-    assert "role staff does not exist" in refusal(renew(vault, token, WEB))
+    assert "role staff does not exist" in rejection(renew(vault, token, WEB))
 
 
 def test_a_crl_stops_logins_and_renewals_until_it_is_deleted(vault: Client) -> None:
@@ -185,9 +185,9 @@ def test_a_crl_stops_logins_and_renewals_until_it_is_deleted(vault: Client) -> N
     vault.write("auth/cert/crls/root", {"crl": ROOT.revocation_list(WEB, TEAM).decode()})
 
     assert str(WEB.certificate.serial_number) in vault.data("auth/cert/crls/root")["serials"]
-    assert NO_MATCH in refusal(login(vault, WEB))
-    assert NO_MATCH in refusal(login(vault, *below(TEAM)))
-    assert NO_MATCH in refusal(renew(vault, token, WEB))
+    assert NO_MATCH in rejection(login(vault, WEB))
+    assert NO_MATCH in rejection(login(vault, *below(TEAM)))
+    assert NO_MATCH in rejection(renew(vault, token, WEB))
     assert auth_of(login(vault, MAIL))
     vault.delete("auth/cert/crls/root")
     assert auth_of(login(vault, WEB))
@@ -196,9 +196,9 @@ def test_a_crl_stops_logins_and_renewals_until_it_is_deleted(vault: Client) -> N
 @pytest.mark.parametrize("bad", [b"<html>", ROOT.revocation_list(issued=NOW - HOUR)], ids=["nonsense", "older"])
 def test_a_fetched_crl_stays_in_force_until_a_valid_one_replaces_it(vault: Client, bad: bytes) -> None:
     def refresh(content: bytes, expected: list[str]) -> None:
-        server.answer = lambda _: (200, content)
+        server.respond = lambda _: (200, content)
         vault.fake.clock.advance(3601)
-        vault.fake.vault.errands._wake.set()  # The runner sleeps by the real clock.
+        vault.fake.vault.jobs._wake.set()  # The runner sleeps by the real clock.
         while unhealthy(vault) != expected:
             vault.turn()
         vault.turn(50)
@@ -207,17 +207,17 @@ def test_a_fetched_crl_stays_in_force_until_a_valid_one_replaces_it(vault: Clien
         assert is_done(vault.write("auth/cert/crls/root", {"url": f"{server.address}/root.crl"}))
 
         refresh(bad, ["cert"])
-        assert NO_MATCH in refusal(login(vault, WEB))
+        assert NO_MATCH in rejection(login(vault, WEB))
         refresh(ROOT.revocation_list(MAIL), [])
-        assert NO_MATCH in refusal(login(vault, MAIL))
+        assert NO_MATCH in rejection(login(vault, MAIL))
         assert vault.data("auth/cert/crls/root")["cdp"]["url"].endswith("/root.crl")
         refresh(bad, ["cert"])
 
 
-def test_the_responder_in_the_certificate_is_asked_once_until_its_answer_expires(vault: Client) -> None:
+def test_the_responder_in_the_certificate_is_asked_once_until_its_response_expires(vault: Client) -> None:
     role(vault, ocsp_enabled=True)
     delegate = issue("CN=Responder", ROOT, OCSP_SIGNING)
-    with outside_server(lambda _: (200, ROOT.ocsp_answer(own, signer=delegate))) as server:
+    with outside_server(lambda _: (200, ROOT.ocsp_response(own, signer=delegate))) as server:
         place = x509.AccessDescription(
             AuthorityInformationAccessOID.OCSP, x509.UniformResourceIdentifier(server.address)
         )
@@ -226,53 +226,53 @@ def test_the_responder_in_the_certificate_is_asked_once_until_its_answer_expires
         assert auth_of(login(vault, own))
         assert auth_of(login(vault, own))
         assert len(server.asked) == 1
-        server.answer = lambda _: (200, ROOT.ocsp_answer(own, "REVOKED", issued=NOW + HOUR))
+        server.respond = lambda _: (200, ROOT.ocsp_response(own, "REVOKED", issued=NOW + HOUR))
         vault.fake.clock.advance(3601)
-        assert "OCSP status is revoked" in refusal(login(vault, own))
+        assert "OCSP status is revoked" in rejection(login(vault, own))
 
 
-INVALID_ANSWERS = {
+INVALID_RESPONSES = {
     "nonsense": b"<html>",
     "try later": bytes.fromhex("30030a0103"),
-    "revoked, by a stranger": ROOT.ocsp_answer(WEB, "REVOKED", signer=MAIL),
-    "about another certificate": ROOT.ocsp_answer(MAIL),
-    "signed by the client": ROOT.ocsp_answer(WEB, signer=WEB),
-    "signed by a stranger": ROOT.ocsp_answer(WEB, signer=issue("CN=Root", None, CA, OCSP_SIGNING)),
-    "expired": ROOT.ocsp_answer(WEB, issued=NOW - 2 * HOUR),
-    "too old": ROOT.ocsp_answer(WEB, issued=NOW - HOUR / 2),
-    "from the future": ROOT.ocsp_answer(WEB, issued=NOW + HOUR),
+    "revoked, by a stranger": ROOT.ocsp_response(WEB, "REVOKED", signer=MAIL),
+    "about another certificate": ROOT.ocsp_response(MAIL),
+    "signed by the client": ROOT.ocsp_response(WEB, signer=WEB),
+    "signed by a stranger": ROOT.ocsp_response(WEB, signer=issue("CN=Root", None, CA, OCSP_SIGNING)),
+    "expired": ROOT.ocsp_response(WEB, issued=NOW - 2 * HOUR),
+    "too old": ROOT.ocsp_response(WEB, issued=NOW - HOUR / 2),
+    "from the future": ROOT.ocsp_response(WEB, issued=NOW + HOUR),
 }
 
 
-@pytest.mark.parametrize("case", INVALID_ANSWERS)
-def test_an_invalid_ocsp_answer_admits_nobody_even_if_the_role_fails_open(vault: Client, case: str) -> None:
-    with outside_server(lambda _: (200, INVALID_ANSWERS[case])) as server:
+@pytest.mark.parametrize("case", INVALID_RESPONSES)
+def test_an_invalid_ocsp_response_admits_nobody_even_if_the_role_fails_open(vault: Client, case: str) -> None:
+    with outside_server(lambda _: (200, INVALID_RESPONSES[case])) as server:
         role(vault, ocsp_enabled=True, ocsp_servers_override=server.address)
         role(vault, ocsp_max_retries=0, ocsp_this_update_max_age="10m")
 
-        assert "OCSP status is unavailable" in refusal(login(vault, WEB))
+        assert "OCSP status is unavailable" in rejection(login(vault, WEB))
         assert unhealthy(vault) == ["cert"]
         role(vault, ocsp_fail_open=True)
-        assert "OCSP status is unavailable" in refusal(login(vault, WEB))
+        assert "OCSP status is unavailable" in rejection(login(vault, WEB))
 
 
 def test_a_role_fails_open_only_for_an_unknown_certificate_or_an_unreachable_responder(vault: Client) -> None:
     role(vault, ocsp_enabled=True, ocsp_fail_open=True, ocsp_max_retries=0)
-    assert NO_MATCH in refusal(login(vault, WEB))  # It names no responder.
-    with outside_server(lambda _: (200, ROOT.ocsp_answer(WEB, "UNKNOWN"))) as server:
+    assert NO_MATCH in rejection(login(vault, WEB))  # It names no responder.
+    with outside_server(lambda _: (200, ROOT.ocsp_response(WEB, "UNKNOWN"))) as server:
         role(vault, ocsp_servers_override=server.address)
         assert auth_of(login(vault, WEB))
-        server.answer = lambda _: (500, b"")
-        assert NO_MATCH in refusal(login(vault, WEB))
+        server.respond = lambda _: (500, b"")
+        assert NO_MATCH in rejection(login(vault, WEB))
     assert auth_of(login(vault, WEB))
 
 
 def test_a_revocation_does_not_grow_stale(vault: Client) -> None:
-    with outside_server(lambda _: (200, ROOT.ocsp_answer(WEB, "REVOKED", issued=NOW - 2 * HOUR))) as server:
+    with outside_server(lambda _: (200, ROOT.ocsp_response(WEB, "REVOKED", issued=NOW - 2 * HOUR))) as server:
         role(vault, ocsp_enabled=True, ocsp_fail_open=True, ocsp_max_retries=0, ocsp_servers_override=server.address)
 
-        assert "OCSP status is revoked" in refusal(login(vault, WEB))
-    assert "OCSP status is revoked" in refusal(login(vault, WEB))
+        assert "OCSP status is revoked" in rejection(login(vault, WEB))
+    assert "OCSP status is revoked" in rejection(login(vault, WEB))
 
 
 def test_a_token_outlives_a_renewal_without_its_responder(vault: Client) -> None:
@@ -280,37 +280,37 @@ def test_a_token_outlives_a_renewal_without_its_responder(vault: Client) -> None
     with outside_server(lambda _: (200, b"")) as server:
         role(vault, ocsp_enabled=True, ocsp_max_retries=0, ocsp_servers_override=server.address)
 
-    assert "OCSP status is unavailable" in refusal(renew(vault, token, WEB))
+    assert "OCSP status is unavailable" in rejection(renew(vault, token, WEB))
     assert vault.data("auth/token/lookup-self", token=token)["ttl"] > 0
     role(vault, ocsp_fail_open=True)
     assert auth_of(renew(vault, token, WEB))
 
 
 def test_one_revocation_counts_if_all_responders_are_asked(vault: Client) -> None:
-    with outside_server(lambda asked: (200, ROOT.ocsp_answer(WEB, asked.path[1:]))) as server:
+    with outside_server(lambda asked: (200, ROOT.ocsp_response(WEB, asked.path[1:]))) as server:
         addresses = [f"{server.address}/{status}" for status in ("UNKNOWN", "GOOD", "REVOKED")]
         role(vault, ocsp_enabled=True, ocsp_servers_override=addresses)
 
         assert auth_of(login(vault, WEB))
         role(vault, ocsp_query_all_servers=True, ocsp_fail_open=True)
-        assert "OCSP status is revoked" in refusal(login(vault, WEB))
+        assert "OCSP status is revoked" in rejection(login(vault, WEB))
 
 
 def test_only_authorities_of_a_bundle_may_sign(vault: Client) -> None:
     signer = issue("CN=Signer", None, x509.KeyUsage(*(bit == 5 for bit in range(9))))  # only keyCertSign
     role(vault, certificate=ROOT.pem + signer.pem)
 
-    assert "invalid certificate" in refusal(login(vault, issue("CN=web", signer)))
-    assert "invalid certificate" in refusal(login(vault, *below(signer)))
+    assert "invalid certificate" in rejection(login(vault, issue("CN=web", signer)))
+    assert "invalid certificate" in rejection(login(vault, *below(signer)))
     assert auth_of(login(vault, WEB))
 
 
-def test_an_unknown_critical_extension_is_refused_also_in_a_pinned_certificate(vault: Client) -> None:
+def test_an_unknown_critical_extension_is_rejected_also_in_a_pinned_certificate(vault: Client) -> None:
     own = issue("CN=web", ROOT, critical=[TIER])
 
-    assert "invalid certificate" in refusal(login(vault, own))
+    assert "invalid certificate" in rejection(login(vault, own))
     role(vault, certificate=own.pem)
-    assert "invalid certificate" in refusal(login(vault, own))
+    assert "invalid certificate" in rejection(login(vault, own))
 
 
 def loosened(holder: Holder, issuer: Holder) -> bytes:
@@ -332,13 +332,13 @@ def test_certificates_need_not_be_strict_der(vault: Client) -> None:
         return vault.write("auth/cert/login", token="", client_certificates=(der,))
 
     assert (auth_of(login_with(own)).metadata or {})["common_name"] == "Müller"
-    assert "invalid certificate" in refusal(login_with(own.replace(b"Corp", b"Carp")))
+    assert "invalid certificate" in rejection(login_with(own.replace(b"Corp", b"Carp")))
 
 
 def test_a_role_that_older_nodes_cannot_read_waits_for_them(vault: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(vault.fake.replica, "cluster_version", lambda: 3)
 
-    assert "not strict DER" in refusal(role(vault, certificate=ssl.DER_cert_to_PEM_cert(loosened(ROOT, ROOT))))
+    assert "not strict DER" in rejection(role(vault, certificate=ssl.DER_cert_to_PEM_cert(loosened(ROOT, ROOT))))
 
 
 def test_a_crl_need_not_be_strict_der(vault: Client) -> None:
@@ -349,9 +349,9 @@ def test_a_crl_need_not_be_strict_der(vault: Client) -> None:
         return vault.write("auth/cert/crls/root", {"crl": text})
 
     assert is_done(write(der))
-    assert NO_MATCH in refusal(login(vault, WEB))
-    assert "failed to parse CRL" in refusal(write(der[:-1]))
-    assert "failed to parse CRL" in refusal(write(WEB.der))
+    assert NO_MATCH in rejection(login(vault, WEB))
+    assert "failed to parse CRL" in rejection(write(der[:-1]))
+    assert "failed to parse CRL" in rejection(write(WEB.der))
 
 
 def test_the_configuration_is_returned_as_it_was_written(vault: Client) -> None:
@@ -361,10 +361,10 @@ def test_the_configuration_is_returned_as_it_was_written(vault: Client) -> None:
     assert (fields | {"ocsp_cache_size": 0}).items() <= vault.data("auth/cert/config").items()
     vault.write("auth/cert/config", {"ocsp_cache_size": 100})
     assert vault.data("auth/cert/config")["ocsp_cache_size"] == 100
-    assert "role cache size" in refusal(vault.write("auth/cert/config", {"role_cache_size": -2}))
+    assert "role cache size" in rejection(vault.write("auth/cert/config", {"role_cache_size": -2}))
 
 
-def test_a_refusal_names_the_certificate_if_the_configuration_asks_for_it(vault: Client) -> None:
+def test_a_rejection_names_the_certificate_if_the_configuration_asks_for_it(vault: Client) -> None:
     stranger = issue("CN=stranger", None)
 
     def data_of(outcome: Outcome) -> Any:

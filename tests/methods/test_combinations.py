@@ -9,7 +9,7 @@ import pytest
 
 from conclave.core.request.outcomes import Outcome
 from conclave.sdk.engine import Response
-from tests.clients import Client, auth_of, client, refusal
+from tests.clients import Client, auth_of, client, rejection
 from tests.engines.identity.company import code_at, request_id
 from tests.support.certificates import CA, issue
 from tests.support.fakes import data_of
@@ -40,7 +40,7 @@ def records() -> Iterator[dict[str, Any]]:
     """Yield the settings of each method by path, while the providers run."""
     with ExitStack() as stack:
         slapd, radius = stack.enter_context(slapd_server()), stack.enter_context(radius_server())
-        api = stack.enter_context(outside_server(Cluster().answer))
+        api = stack.enter_context(outside_server(Cluster().respond))
         slapd.add_group("ops", slapd.add_person("ann lee"))
         radius.passwords["ann"] = PASSWORD
         cluster = {"kubernetes_host": api.address, "kubernetes_ca_cert": ROOT.pem, "token_reviewer_jwt": "reviewer"}
@@ -119,7 +119,7 @@ def test_a_wrapped_login_with_a_code_can_be_renewed_and_logs_no_secret(user: Use
     token = auth_of(user.send("sys/wrapping/unwrap", token=wrapped.wrap_info.token)).client_token
 
     assert auth_of(user.send("auth/token/renew-self", token=token)).renewable
-    assert refusal(user.login(passed_headers=headers)) == "PermissionDenied: permission denied"
+    assert rejection(user.login(passed_headers=headers)) == "PermissionDenied: permission denied"
     text = (tmp_path / "log").read_text()
     assert [secret for secret in (token, user.code, PASSWORD, "c2VjcmV0") if secret in text] == []
 
@@ -142,7 +142,7 @@ def test_deleting_a_role_user_or_group_ends_an_unfinished_login(user: User, path
 
     user.vault.delete(f"auth/m/{path}")
 
-    assert CHANGED in refusal(user.validate(begun))
+    assert CHANGED in rejection(user.validate(begun))
 
 
 @pytest.mark.parametrize("method", ["ldap", "radius"])
@@ -152,7 +152,7 @@ def test_a_new_configuration_ends_an_unfinished_login(user: User) -> None:
 
     user.put("auth/m/config", token_bound_cidrs="127.0.0.2")
 
-    assert CHANGED in refusal(user.validate(begun))
+    assert CHANGED in rejection(user.validate(begun))
 
 
 @pytest.mark.parametrize("method", ["ldap"])
@@ -173,8 +173,8 @@ def test_a_roles_full_quota_spends_neither_the_login_nor_the_code(user: User) ->
     user.put(QUOTA, path="auth/m", role="app", max_leases=1)
     begun = request_id(user.login())
 
-    assert "quota exceeded" in refusal(user.validate(begun))
-    assert "quota exceeded" in refusal(user.login(passed_headers={"x-vault-mfa": [user.code]}))
+    assert "quota exceeded" in rejection(user.validate(begun))
+    assert "quota exceeded" in rejection(user.login(passed_headers={"x-vault-mfa": [user.code]}))
     user.put(QUOTA, path="auth/m", role="app", max_leases=2)
     auth_of(user.send("auth/token/renew-self", token=auth_of(user.validate(begun)).client_token))
     assert user.vault.data(QUOTA)["counter"] == 2
@@ -191,13 +191,13 @@ def test_a_rate_limit_applies_to_its_role_only(user: User) -> None:
 
 
 @pytest.mark.parametrize("method", WITH_ROLES)
-def test_an_odd_role_is_refused_under_a_rate_limit(user: User) -> None:
+def test_an_odd_role_is_rejected_under_a_rate_limit(user: User) -> None:
     user.put("sys/quotas/rate-limit/r", path="auth/m", role="app", rate=100)
 
     for role in ("a" * 5000, "app/", "/", "..", "\0", {"a": 1}, 5):
         fields = LOGINS[user.method][1] | dict.fromkeys(("role", "role_id", "name"), role)
 
-        assert refusal(user.send("auth/m/login", fields)).startswith(("Invalid", "TooLarge", "PermissionDenied"))
+        assert rejection(user.send("auth/m/login", fields)).startswith(("Invalid", "TooLarge", "PermissionDenied"))
 
 
 @pytest.mark.parametrize("method", ["cert"])
@@ -207,4 +207,4 @@ def test_a_new_crl_ends_an_unfinished_login(user: User) -> None:
 
     user.put("auth/m/crls/root", crl=ROOT.revocation_list(WEB).decode())
 
-    assert CHANGED in refusal(user.validate(begun))
+    assert CHANGED in rejection(user.validate(begun))

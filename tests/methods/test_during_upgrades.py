@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from tests.clients import Client, client, is_done, refusal
+from tests.clients import Client, client, is_done, rejection
 from tests.support.certificates import CA, issue
 from tests.support.identity_provider import RSA, pem
 
@@ -34,10 +34,10 @@ def vault(monkeypatch: pytest.MonkeyPatch) -> Iterator[Client]:
     ],
 )
 def test_a_new_setting_waits(vault: Client, path: str, fields: dict[str, Any]) -> None:
-    answer = refusal(vault.write(f"auth/{path}", fields))
+    response = rejection(vault.write(f"auth/{path}", fields))
 
-    assert answer.startswith("Unavailable")
-    assert "upgrade" in answer
+    assert response.startswith("Unavailable")
+    assert "upgrade" in response
 
 
 @pytest.mark.parametrize(

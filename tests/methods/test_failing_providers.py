@@ -71,11 +71,11 @@ async def provider(method: str, fault: str) -> AsyncIterator[int]:
         with socket.socket(type=socket.SOCK_DGRAM if method == "radius" else socket.SOCK_STREAM) as reserved:
             reserved.bind(("127.0.0.1", 0))
             if method == "radius":
-                reserved.connect(reserved.getsockname())  # The kernel then refuses datagrams of all other sockets.
+                reserved.connect(reserved.getsockname())  # The kernel then rejects datagrams of all other sockets.
             yield reserved.getsockname()[1]
     elif method == "radius":
         with radius_server() as server:
-            server.answer = lambda request: [b"\2" + request[1:]] if fault == "nonsense" else []
+            server.respond = lambda request: [b"\2" + request[1:]] if fault == "nonsense" else []
             yield server.config["port"]
     else:
         async with listening(serve) as url:

@@ -9,7 +9,7 @@ import pytest
 from conclave.core.request.outcomes import Outcome
 from conclave.methods.kubernetes.roles import Role
 from conclave.sdk.connectors import kubernetes_client, kubernetes_objects
-from tests.clients import Client, auth_of, client, is_done, refusal
+from tests.clients import Client, auth_of, client, is_done, rejection
 from tests.kubernetes.rights import REVIEW_TOKENS
 from tests.support.identity_provider import NOW, OTHER_RSA, RSA, pem, sign
 from tests.support.kubernetes_cluster import AUTHORITY, ISSUER, Cluster
@@ -49,15 +49,15 @@ class World:
 
     def store_role(self, role: Role) -> None:
         """Store the role `app` as it is."""
-        services = self.vault.fake.services()
-        services.mount_storage(self.vault.data("sys/auth/kubernetes")["uuid"]).put("role/app", role)
-        self.vault.commit(services)
+        view = self.vault.fake.view()
+        view.mount_storage(self.vault.data("sys/auth/kubernetes")["uuid"]).put("role/app", role)
+        self.vault.commit(view)
 
 
 @pytest.fixture
 def world() -> Iterator[World]:
     cluster = Cluster()
-    with outside_server(cluster.answer) as server, client() as vault:
+    with outside_server(cluster.respond) as server, client() as vault:
         vault.write("sys/auth/kubernetes", {"type": "kubernetes"})
         world = World(vault, cluster, server)
         assert is_done(world.configure())
@@ -97,13 +97,13 @@ def test_a_pod_gets_a_token(world: World) -> None:
         ("shop/cart", {"aud": 5}, "permission denied"),
     ],
 )
-def test_another_account_is_refused(world: World, account: str, claims: dict[str, Any], reason: str) -> None:
-    assert refusal(world.login(world.cluster.token(account, **claims))) == f"PermissionDenied: {reason}"
+def test_another_account_is_rejected(world: World, account: str, claims: dict[str, Any], reason: str) -> None:
+    assert rejection(world.login(world.cluster.token(account, **claims))) == f"PermissionDenied: {reason}"
 
 
-def test_what_the_cluster_has_not_signed_is_refused(world: World) -> None:
+def test_what_the_cluster_has_not_signed_is_rejected(world: World) -> None:
     for token in (world.cluster.token(key=OTHER_RSA), "junk", "a.b.c"):
-        assert refusal(world.login(token)) == DENIED
+        assert rejection(world.login(token)) == DENIED
 
 
 @pytest.mark.parametrize(
@@ -120,7 +120,7 @@ def test_what_the_cluster_has_not_signed_is_refused(world: World) -> None:
 def test_the_cluster_has_to_speak_of_the_same_account(world: World, lies: dict[str, Any]) -> None:
     world.cluster.lies = lies
 
-    assert refusal(world.login()) == DENIED
+    assert rejection(world.login()) == DENIED
 
 
 @pytest.mark.parametrize(
@@ -129,19 +129,19 @@ def test_the_cluster_has_to_speak_of_the_same_account(world: World, lies: dict[s
 def test_a_cluster_that_answers_nonsense_lets_nobody_in(world: World, broken: Any) -> None:
     world.cluster.broken = broken
 
-    assert refusal(world.login()) == DENIED
+    assert rejection(world.login()) == DENIED
 
 
 def test_a_cluster_that_is_away_lets_nobody_in(world: World, caplog: pytest.LogCaptureFixture) -> None:
     world.server.stop()
 
-    assert refusal(world.login()) == DENIED
+    assert rejection(world.login()) == DENIED
     assert "a login provider is unhealthy" in caplog.text
 
 
 def test_what_is_missing_is_named(world: World) -> None:
     def login(**fields: str) -> str:
-        return refusal(world.vault.write("auth/kubernetes/login", fields, token=""))
+        return rejection(world.vault.write("auth/kubernetes/login", fields, token=""))
 
     assert login(jwt="x") == "InvalidRequest: missing role"
     assert login(role="app") == "InvalidRequest: missing jwt"
@@ -152,10 +152,10 @@ def test_what_is_missing_is_named(world: World) -> None:
 def test_names_and_namespaces_can_be_patterns(world: World) -> None:
     world.role(bound_service_account_names="c*t,audit-*", bound_service_account_namespaces="shop*")
     assert auth_of(world.login(world.cluster.token("shop-test/cart")))
-    assert "name not" in refusal(world.login(world.cluster.token("shop/mail")))
+    assert "name not" in rejection(world.login(world.cluster.token("shop/mail")))
     world.role(bound_service_account_names="*", bound_service_account_namespaces="*")
     assert auth_of(world.login(world.cluster.legacy_token("shop/mail")))
-    assert "name not" in refusal(world.login(sign({"exp": NOW + 90}, RSA)))
+    assert "name not" in rejection(world.login(sign({"exp": NOW + 90}, RSA)))
 
 
 def test_namespaces_can_be_chosen_by_their_labels(world: World) -> None:
@@ -164,14 +164,14 @@ def test_namespaces_can_be_chosen_by_their_labels(world: World) -> None:
     )
 
     assert auth_of(world.login(world.cluster.token("bank/cart")))
-    assert refusal(world.login()) == "PermissionDenied: namespace not authorized"
+    assert rejection(world.login()) == "PermissionDenied: namespace not authorized"
 
 
 def test_the_keys_of_a_selector_may_have_any_case(world: World) -> None:
     world.role(**FRONT | {"bound_service_account_namespace_selector": '{"matchlabels": {"tier": "back"}}'})
 
     assert auth_of(world.login(world.cluster.token("bank/cart")))
-    assert refusal(world.login()) == "PermissionDenied: namespace not authorized"
+    assert rejection(world.login()) == "PermissionDenied: namespace not authorized"
 
 
 def test_a_selector_that_older_members_would_misread_waits_for_them(
@@ -180,7 +180,9 @@ def test_a_selector_that_older_members_would_misread_waits_for_them(
     monkeypatch.setattr(world.vault.fake.replica, "cluster_version", lambda: 3)
 
     assert is_done(world.role(**FRONT))
-    assert refusal(world.role(bound_service_account_namespace_selector="MatchLabels: {a: b}")).startswith("Unavailable")
+    assert rejection(world.role(bound_service_account_namespace_selector="MatchLabels: {a: b}")).startswith(
+        "Unavailable"
+    )
 
 
 def test_a_login_does_not_parse_the_selector(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -198,17 +200,17 @@ def test_a_login_does_not_parse_the_selector(world: World, monkeypatch: pytest.M
 def test_a_selector_of_an_older_version_admits_no_other_namespace(world: World, text: str, reason: str) -> None:
     world.store_role(Role(["cart"], namespace_selector=text))
 
-    assert refusal(world.login()).startswith(f"PermissionDenied: namespace not authorized{reason}")
+    assert rejection(world.login()).startswith(f"PermissionDenied: namespace not authorized{reason}")
 
 
 def test_a_missing_right_of_the_reviewer_is_named(world: World) -> None:
     world.cluster.rules = [REVIEW_TOKENS]
     world.configure(use_annotations_as_alias_metadata=True)
-    assert "permission denied: reading the service account failed: 403" in refusal(world.login())
+    assert "permission denied: reading the service account failed: 403" in rejection(world.login())
 
     world.role(**FRONT)
 
-    assert "PermissionDenied: namespace not authorized: reading the namespace failed: 403" in refusal(world.login())
+    assert "PermissionDenied: namespace not authorized: reading the namespace failed: 403" in rejection(world.login())
 
 
 def test_a_token_has_to_be_for_the_audience_of_the_role(world: World) -> None:
@@ -216,7 +218,7 @@ def test_a_token_has_to_be_for_the_audience_of_the_role(world: World) -> None:
 
     assert auth_of(world.login(world.cluster.token(aud=["vault", "x"])))
     assert world.server.asked[-1].body["spec"]["audiences"] == ["vault"]
-    assert "invalid audience (aud) claim" in refusal(world.login())
+    assert "invalid audience (aud) claim" in rejection(world.login())
 
 
 def test_the_alias_can_be_the_name(world: World) -> None:
@@ -251,7 +253,7 @@ def test_the_alias_gets_the_metadata_of_the_role(world: World) -> None:
 def test_known_keys_are_checked_before_the_cluster_is_asked(world: World) -> None:
     world.configure(pem_keys=pem(OTHER_RSA))
     before = len(world.server.asked)
-    assert refusal(world.login()) == DENIED
+    assert rejection(world.login()) == DENIED
     assert len(world.server.asked) == before
 
     world.configure(pem_keys=[pem(OTHER_RSA), pem(RSA)])
@@ -262,13 +264,13 @@ def test_the_issuer_is_checked_where_that_is_configured(world: World) -> None:
     world.configure(disable_iss_validation=False, issuer=ISSUER)
     assert auth_of(world.login())
     world.configure(disable_iss_validation=False)
-    assert "invalid issuer" in refusal(world.login())
+    assert "invalid issuer" in rejection(world.login())
 
 
 def test_without_a_reviewer_an_account_asks_about_itself(world: World) -> None:
     world.configure(token_reviewer_jwt="", disable_local_ca_jwt=True)
     token = world.cluster.token()
-    assert refusal(world.login(token)) == DENIED
+    assert rejection(world.login(token)) == DENIED
 
     world.cluster.reviewers = {token}
 
@@ -278,8 +280,8 @@ def test_without_a_reviewer_an_account_asks_about_itself(world: World) -> None:
 def test_a_node_in_a_pod_uses_what_the_pod_is_given(
     world: World, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    monkeypatch.setattr(kubernetes_client, "POD_FOLDER", tmp_path)
-    assert "no credentials of a pod" in refusal(world.configure(kubernetes_ca_cert=""))
+    monkeypatch.setattr(kubernetes_client, "POD_DIRECTORY", tmp_path)
+    assert "no credentials of a pod" in rejection(world.configure(kubernetes_ca_cert=""))
     (tmp_path / "ca.crt").write_text(AUTHORITY)
     (tmp_path / "token").write_text("of the pod\n")
 
@@ -295,13 +297,13 @@ def test_a_renewal_asks_the_cluster_again(world: World) -> None:
     assert auth_of(world.vault.write("auth/token/renew-self", token=token)).lease_duration == 300
 
     uid = world.cluster.uids.pop("shop/cart")
-    answer = refusal(world.vault.write("auth/token/renew-self", token=token))
-    assert 'PermissionDenied: failed to validate token and secret still exist for "cart" during renewal' in answer
+    response = rejection(world.vault.write("auth/token/renew-self", token=token))
+    assert 'PermissionDenied: failed to validate token and secret still exist for "cart" during renewal' in response
 
     world.cluster.uids["shop/cart"] = uid
     assert auth_of(world.vault.write("auth/token/renew-self", token=token))
     world.vault.delete("auth/kubernetes/role/app")
-    assert "does not exist during renewal" in refusal(world.vault.write("auth/token/renew-self", token=token))
+    assert "does not exist during renewal" in rejection(world.vault.write("auth/token/renew-self", token=token))
 
 
 @pytest.mark.parametrize("is_reachable", [True, False])
@@ -321,9 +323,9 @@ def test_a_renewal_follows_the_role(world: World, fields: dict[str, str], reason
 
     world.role(**fields)
 
-    answer = refusal(world.renew(token))
-    assert answer.startswith("PermissionDenied")
-    assert reason in answer
+    response = rejection(world.renew(token))
+    assert response.startswith("PermissionDenied")
+    assert reason in response
 
 
 def test_a_renewal_follows_the_labels_of_the_namespace(world: World) -> None:
@@ -333,7 +335,7 @@ def test_a_renewal_follows_the_labels_of_the_namespace(world: World) -> None:
 
     world.cluster.labels["shop"] = {}
 
-    assert "namespace not authorized" in refusal(world.renew(token))
+    assert "namespace not authorized" in rejection(world.renew(token))
 
 
 def test_a_renewal_follows_the_issuer_of_the_configuration(world: World) -> None:
@@ -341,7 +343,7 @@ def test_a_renewal_follows_the_issuer_of_the_configuration(world: World) -> None
 
     world.configure(disable_iss_validation=False, issuer="https://other")
 
-    assert "invalid issuer" in refusal(world.renew(token))
+    assert "invalid issuer" in rejection(world.renew(token))
 
 
 @pytest.mark.parametrize("broken", [None, (500, None), (429, None), (401, None), (201, b"<html>")])
@@ -353,10 +355,10 @@ def test_a_token_is_renewed_while_the_cluster_cannot_be_asked(world: World, brok
     if broken is None:
         world.server.stop()
 
-    answer = world.renew(token)
+    response = world.renew(token)
 
-    assert auth_of(answer).lease_duration == 7200
-    assert "could not be asked" in str(answer)
+    assert auth_of(response).lease_duration == 7200
+    assert "could not be asked" in str(response)
 
 
 def test_a_client_that_may_no_longer_ask_about_itself_is_not_renewed(world: World) -> None:
@@ -366,7 +368,7 @@ def test_a_client_that_may_no_longer_ask_about_itself_is_not_renewed(world: Worl
 
     world.cluster.broken = (401, None)
 
-    assert refusal(world.renew(token)).startswith("PermissionDenied")
+    assert rejection(world.renew(token)).startswith("PermissionDenied")
 
 
 def test_a_cluster_with_a_public_certificate_needs_no_ca(world: World) -> None:
@@ -391,8 +393,8 @@ def test_pasted_tokens_are_trimmed(world: World) -> None:
         ({"pem_keys": "junk"}, "data does not contain any valid public keys"),
     ],
 )
-def test_a_configuration_that_cannot_work_is_refused(world: World, fields: dict[str, Any], reason: str) -> None:
-    assert reason in refusal(world.configure(**fields))
+def test_a_configuration_that_cannot_work_is_rejected(world: World, fields: dict[str, Any], reason: str) -> None:
+    assert reason in rejection(world.configure(**fields))
 
 
 def test_the_configuration_reads_back_without_the_reviewer(world: World) -> None:
@@ -421,8 +423,8 @@ def test_the_configuration_reads_back_without_the_reviewer(world: World) -> None
         ({"bound_service_account_names": [str(number) for number in range(300)]}, "at most 256"),
     ],
 )
-def test_a_role_that_makes_no_sense_is_refused(world: World, fields: dict[str, Any], reason: str) -> None:
-    assert reason in refusal(world.role("bad", **fields))
+def test_a_role_that_makes_no_sense_is_rejected(world: World, fields: dict[str, Any], reason: str) -> None:
+    assert reason in rejection(world.role("bad", **fields))
 
 
 def test_a_role_reads_back_as_it_was_written(world: World) -> None:

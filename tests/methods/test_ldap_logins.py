@@ -15,14 +15,14 @@ from conclave.methods.ldap.connection import Connection
 from conclave.methods.ldap.settings import Config
 from conclave.sdk.connectors.ldap_client import Directory, EntryChange, connected
 from conclave.sdk.errors import InvalidRequest, Unavailable
-from tests.clients import Client, auth_of, client, is_done, refusal
+from tests.clients import Client, auth_of, client, is_done, rejection
 from tests.support.certificates import CA, LOOPBACK, issue
 from tests.support.fakes import data_of
 from tests.support.provider_reports import unhealthy
 from tests.support.slapd import CONFIG, GROUPS, PEOPLE, Slapd, listening, relay, slapd_server
 
 AUTHORITY = issue("CN=Directory", None, CA)
-REFUSED = "InvalidCredentials: ldap operation failed: failed to bind as user"
+REJECTED = "InvalidCredentials: ldap operation failed: failed to bind as user"
 NO_READER = {"binddn": "", "bindpass": ""}
 ODD_NAME = "o'neil, jörg (r&d/2)"
 SID = "\x01\x05\x00*)\\"
@@ -100,7 +100,7 @@ def test_each_way_to_find_users_and_groups_checks_the_password(vault: Client, na
     assert not isinstance(configure(vault, **fields), InvalidRequest)
 
     assert auth_of(login(vault, name)).policies == ["default", "ops"]
-    assert refusal(login(vault, name, "wrong")) == REFUSED
+    assert rejection(login(vault, name, "wrong")) == REJECTED
 
 
 def test_without_a_reader_a_user_binds_by_principal_name(vault: Client, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -109,7 +109,7 @@ def test_without_a_reader_a_user_binds_by_principal_name(vault: Client, monkeypa
     configure(vault, upndomain="corp.example", **NO_READER)
 
     assert auth_of(login(vault, "a.smith")).policies == ["default", "ops"]
-    assert refusal(login(vault, "a.smith", "wrong")) == REFUSED
+    assert rejection(login(vault, "a.smith", "wrong")) == REJECTED
 
 
 @pytest.mark.parametrize("fields", [{}, NO_READER])
@@ -117,7 +117,7 @@ def test_special_characters_are_part_of_a_name(vault: Client, fields: Any) -> No
     configure(vault, **fields)
 
     assert auth_of(login(vault, ODD_NAME, f"{ODD_NAME}-0")).policies == ["default", "ops"]
-    assert {refusal(login(vault, name)) for name in ("ali*", "alice)(cn=*", "\\61lice", "nobody")} == {REFUSED}
+    assert {rejection(login(vault, name)) for name in ("ali*", "alice)(cn=*", "\\61lice", "nobody")} == {REJECTED}
     assert unhealthy(vault) == []
 
 
@@ -126,18 +126,18 @@ def test_the_user_filter_excludes_users(vault: Client, fields: Any) -> None:
     configure(vault, userfilter="(&({{.UserAttr}}={{.Username}})(title=engineer))", **fields)
 
     assert auth_of(login(vault))
-    assert refusal(login(vault, "bob", "bob-0")) == REFUSED
+    assert rejection(login(vault, "bob", "bob-0")) == REJECTED
 
 
-def test_an_ambiguous_name_is_refused(vault: Client) -> None:
+def test_an_ambiguous_name_is_rejected(vault: Client) -> None:
     configure(vault, userattr="title")
 
-    assert refusal(login(vault, "engineer")) == REFUSED
+    assert rejection(login(vault, "engineer")) == REJECTED
 
 
-def test_an_empty_password_is_always_refused(vault: Client) -> None:
+def test_an_empty_password_is_always_rejected(vault: Client) -> None:
     assert "has no effect" in str(configure(vault, deny_null_bind=False))
-    assert "password cannot be of zero length" in refusal(login(vault, password=""))
+    assert "password cannot be of zero length" in rejection(login(vault, password=""))
 
 
 @pytest.mark.parametrize("starts_tls", [False, True])
@@ -147,22 +147,22 @@ def test_tls_needs_the_directorys_authority(vault: Client, slapd: Slapd, starts_
     configure(vault, url=url, starttls=starts_tls, certificate=AUTHORITY.pem.replace("\n", " "))
     assert auth_of(login(vault))
     configure(vault, certificate=issue("CN=Other", None, CA).pem)
-    assert "no valid answer" in refusal(login(vault))
+    assert "no valid answer" in rejection(login(vault))
     configure(vault, insecure_tls=True)
     assert auth_of(login(vault))
 
 
 def test_failures_with_any_spelling_lock_the_user(vault: Client) -> None:
     for name in ("alice", "ALICE", " alice", "Alice ", "\uff41lice"):
-        assert refusal(login(vault, name, "wrong")) == REFUSED
+        assert rejection(login(vault, name, "wrong")) == REJECTED
 
-    assert refusal(login(vault)) == "PermissionDenied: permission denied"
+    assert rejection(login(vault)) == "PermissionDenied: permission denied"
 
 
 def test_a_wrong_password_of_the_reader_is_reported_and_locks_nobody(vault: Client, slapd: Slapd) -> None:
     configure(vault, bindpass="wrong")
 
-    assert all("failed to bind" in refusal(login(vault)) for _ in range(6))
+    assert all("failed to bind" in rejection(login(vault)) for _ in range(6))
     assert unhealthy(vault) == ["ldap"]
     configure(vault, **slapd.login_config)
     assert auth_of(login(vault))
@@ -181,9 +181,9 @@ def test_a_renewal_follows_the_directory(vault: Client, slapd: Slapd) -> None:
     slapd.delete(external)
     assert auth_of(vault.write("auth/token/renew-self", token=token)).policies == ["default", "mapped"]
     slapd.delete(mapped)
-    assert "policies have changed" in refusal(vault.write("auth/token/renew-self", token=token))
+    assert "policies have changed" in rejection(vault.write("auth/token/renew-self", token=token))
     slapd.delete(carol)
-    assert "failed to bind as user" in refusal(vault.write("auth/token/renew-self", token=token))
+    assert "failed to bind as user" in rejection(vault.write("auth/token/renew-self", token=token))
 
 
 def test_many_logins_wait_for_the_directory_at_the_same_time(vault: Client, slapd: Slapd) -> None:
@@ -197,19 +197,19 @@ def test_many_logins_wait_for_the_directory_at_the_same_time(vault: Client, slap
     assert len({auth_of(outcome).client_token for outcome in vault.run(burst())}) == 24
 
 
-def test_damaged_answers_admit_nobody_and_the_next_address_is_tried(vault: Client, slapd: Slapd) -> None:
+def test_corrupt_answers_admit_nobody_and_the_next_address_is_tried(vault: Client, slapd: Slapd) -> None:
     random = Random(1)
-    answers = [b"", b"\x30\x84\x7f\xff\xff\xff", BOUND * 2, BOUND + BOUND.replace(b"\x01\x61", b"\x02\x61")]
-    answers += [BOUND[:at] + random.randbytes(1) + BOUND[at + 1 :] for at in range(len(BOUND)) for _ in range(8)]
+    responses = [b"", b"\x30\x84\x7f\xff\xff\xff", BOUND * 2, BOUND + BOUND.replace(b"\x01\x61", b"\x02\x61")]
+    responses += [BOUND[:at] + random.randbytes(1) + BOUND[at + 1 :] for at in range(len(BOUND)) for _ in range(8)]
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await reader.read(1000)
-        writer.write(answers.pop() if answers else b"junk")
+        writer.write(responses.pop() if responses else b"junk")
 
     async def attempts() -> Outcome:
         async with listening(serve) as url:
             await vault.fake.write("auth/ldap/config", {"url": url})
-            while answers:
+            while responses:
                 assert type(await vault.fake.write("auth/ldap/login/alice", {"password": "x"})) is InvalidRequest
             await vault.fake.write("auth/ldap/config", {"url": f"{url},{slapd.url}"})
             return await vault.fake.write("auth/ldap/login/alice", {"password": "alice-0"})
@@ -229,8 +229,8 @@ def test_damaged_answers_admit_nobody_and_the_next_address_is_tried(vault: Clien
         ({"userdn": "x" * 5000}, "at most 4096"),
     ],
 )
-def test_an_invalid_configuration_is_refused(vault: Client, fields: Any, cause: str) -> None:
-    assert cause in refusal(configure(vault, **fields))
+def test_an_invalid_configuration_is_rejected(vault: Client, fields: Any, cause: str) -> None:
+    assert cause in rejection(configure(vault, **fields))
 
 
 @pytest.mark.parametrize(
@@ -245,7 +245,7 @@ def test_several_values_of_the_naming_attribute_give_no_alias(vault: Client, sla
     slapd.add_person("twice", uid=["boss", "twice"])
     configure(vault, userattr="uid")
 
-    assert "the server's log has the reason" in refusal(login(vault, "twice", "twice-0"))
+    assert "the server's log has the reason" in rejection(login(vault, "twice", "twice-0"))
     configure(vault, username_as_alias=True)
     assert auth_of(login(vault, "twice", "twice-0"))
 
@@ -267,14 +267,14 @@ def test_groups_may_keep_the_names_of_old_versions_of_vault(vault: Client) -> No
     assert auth_of(login(vault)).policies == ["default", "old"]
 
 
-def test_the_settings_of_a_rotation_are_returned_and_a_schedule_is_refused(vault: Client, slapd: Slapd) -> None:
+def test_the_settings_of_a_rotation_are_returned_and_a_schedule_is_rejected(vault: Client, slapd: Slapd) -> None:
     fields = {"schema": "ad", "password_policy": "long", "rotation_url": slapd.url, "rotation_period": 0}
 
     assert is_done(configure(vault, disable_automated_rotation=True, **fields))
 
     assert (fields | {"disable_automated_rotation": True}).items() <= vault.data("auth/ldap/config").items()
-    assert "community edition" in refusal(configure(vault, rotation_period="24h"))
-    assert "'schema' must be" in refusal(configure(vault, schema="other"))
+    assert "community edition" in rejection(configure(vault, rotation_period="24h"))
+    assert "'schema' must be" in rejection(configure(vault, schema="other"))
 
 
 def with_reader(vault: Client, slapd: Slapd, name: str) -> str:
@@ -302,19 +302,19 @@ def test_a_rotation_gives_the_reader_a_password_that_only_the_method_knows(vault
     assert auth_of(login(vault)).policies == ["default", "ops"]
 
 
-def test_a_refused_rotation_changes_nothing(vault: Client, slapd: Slapd) -> None:
+def test_a_rejected_rotation_changes_nothing(vault: Client, slapd: Slapd) -> None:
     dn = with_reader(vault, slapd, "reader2")
     configure(vault, schema="ad")
 
-    assert "LDAP Result Code" in refusal(vault.write("auth/ldap/config/rotate-root"))
+    assert "LDAP Result Code" in rejection(vault.write("auth/ldap/config/rotate-root"))
 
     assert password_of(slapd, dn) == "reader2-0"
     assert auth_of(login(vault))
     configure(vault, **NO_READER)
-    assert "no root to rotate" in refusal(vault.write("auth/ldap/config/rotate-root"))
+    assert "no root to rotate" in rejection(vault.write("auth/ldap/config/rotate-root"))
 
 
-def test_a_rotation_whose_answer_is_lost_keeps_logins_working_and_is_finished_later(
+def test_a_rotation_whose_response_is_lost_keeps_logins_working_and_is_finished_later(
     vault: Client, slapd: Slapd, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     dn, change = with_reader(vault, slapd, "reader3"), Directory.change
@@ -325,14 +325,14 @@ def test_a_rotation_whose_answer_is_lost_keeps_logins_working_and_is_finished_la
 
     with monkeypatch.context() as patched:
         patched.setattr(Directory, "change", change_and_fail)
-        assert "connection is lost" in refusal(vault.write("auth/ldap/config/rotate-root"))
+        assert "connection is lost" in rejection(vault.write("auth/ldap/config/rotate-root"))
     password = password_of(slapd, dn)
     assert auth_of(login(vault)).policies == ["default", "ops"]
 
-    mount = next(each for each in vault.fake.services().router.mounts if each.path == "auth/ldap/")
+    mount = next(each for each in vault.fake.view().router.mounts if each.path == "auth/ldap/")
     vault.fake.clock.advance(60)
-    vault.fake.vault.errands._wake.set()  # The runner sleeps by the real clock.
-    while (vault.fake.services().mount_storage(mount.uuid).get("config", Config) or Config()).bindpass != password:
+    vault.fake.vault.jobs._wake.set()  # The runner sleeps by the real clock.
+    while (vault.fake.view().mount_storage(mount.uuid).get("config", Config) or Config()).bindpass != password:
         vault.turn()
     assert password_of(slapd, dn) == password != "reader3-0"
 
@@ -346,7 +346,7 @@ def test_a_token_and_its_groups_outlive_a_renewal_without_the_directory(vault: C
     with socket.socket() as deaf:
         deaf.bind(("127.0.0.1", 0))
         configure(vault, url=f"ldap://127.0.0.1:{deaf.getsockname()[1]}")
-        assert "no valid answer" in refusal(vault.write("auth/token/renew-self", token=token))
+        assert "no valid answer" in rejection(vault.write("auth/token/renew-self", token=token))
 
     assert vault.data("auth/token/lookup-self", token=token)["identity_policies"] == ["outer"]
     configure(vault, url=slapd.url, groupdn="", token_policies="ops")

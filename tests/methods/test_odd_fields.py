@@ -1,4 +1,4 @@
-"""Any value in any field of the methods cert, ldap and radius is accepted or refused; none causes an internal error."""
+"""Any value in any field of the methods cert, ldap and radius is accepted or rejected; none causes an internal error."""
 
 from typing import Any
 

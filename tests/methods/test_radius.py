@@ -7,7 +7,7 @@ import pytest
 
 from conclave.core.request.outcomes import Outcome
 from conclave.methods.radius import exchange
-from tests.clients import Client, auth_of, client, is_done, refusal
+from tests.clients import Client, auth_of, client, is_done, rejection
 from tests.support.provider_reports import unhealthy
 from tests.support.radius_server import (
     ACCEPT,
@@ -50,7 +50,7 @@ def test_a_users_policies_replace_those_for_unregistered_users(vault: Client) ->
 
     assert (before.policies, after.policies) == (["base", "default", "guest"], ["base", "default", "ops"])
     assert before.entity_id == after.entity_id
-    assert "policies have changed" in refusal(vault.write("auth/token/renew-self", token=before.client_token))
+    assert "policies have changed" in rejection(vault.write("auth/token/renew-self", token=before.client_token))
 
 
 def test_the_request_has_the_configured_attributes_and_a_long_password(vault: Client, server: RadiusServer) -> None:
@@ -59,7 +59,7 @@ def test_the_request_has_the_configured_attributes_and_a_long_password(vault: Cl
 
     assert auth_of(login(vault, "ä" * 64))
     assert (server.last_request[NAS_IDENTIFIER], server.last_request[NAS_PORT]) == (b"vault", b"\0\0\0\7")
-    assert "at most 128 bytes" in refusal(login(vault, "ä" * 65))
+    assert "at most 128 bytes" in rejection(login(vault, "ä" * 65))
     assert "secret" not in vault.data("auth/radius/config")
 
 
@@ -69,8 +69,8 @@ def test_a_changed_password_stops_logins_and_renewals(vault: Client, server: Rad
 
     server.passwords["alice"] = "alice-1"
 
-    assert DENIED in refusal(login(vault))
-    assert DENIED in refusal(vault.write("auth/token/renew-self", token=token))
+    assert DENIED in rejection(login(vault))
+    assert DENIED in rejection(vault.write("auth/token/renew-self", token=token))
     assert unhealthy(vault) == []
 
 
@@ -88,15 +88,15 @@ def test_only_an_authentic_acceptance_admits(
     vault: Client, server: RadiusServer, first: Callable[[bytes], bytes]
 ) -> None:
     vault.write("auth/radius/config", {"require_message_authenticator": True})
-    server.answer = lambda request: [first(request), reply(request, REJECT)]
+    server.respond = lambda request: [first(request), reply(request, REJECT)]
 
-    assert DENIED in refusal(login(vault))
+    assert DENIED in rejection(login(vault))
 
 
 def test_a_lost_request_is_sent_again(vault: Client, server: RadiusServer, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(exchange, "RESEND_SECONDS", 0.01)
     losses = iter([True])
-    server.answer = lambda request: [] if next(losses, False) else [reply(request, ACCEPT, is_signed=False)]
+    server.respond = lambda request: [] if next(losses, False) else [reply(request, ACCEPT, is_signed=False)]
 
     assert auth_of(login(vault))
 
@@ -105,7 +105,7 @@ def test_a_lost_request_is_sent_again(vault: Client, server: RadiusServer, monke
     "fields", [{"host": ""}, {"host": "radius:1812"}, {"secret": ""}, {"port": 0}, {"nas_port": -1}]
 )
 def test_an_invalid_setting_is_named(vault: Client, fields: dict[str, Any]) -> None:
-    assert next(iter(fields)) in refusal(vault.write("auth/radius/config", fields))
+    assert next(iter(fields)) in rejection(vault.write("auth/radius/config", fields))
 
 
 def test_the_policies_of_unregistered_users_are_returned_as_they_were_written(vault: Client) -> None:
@@ -120,6 +120,6 @@ def test_a_token_outlives_a_renewal_without_the_server(vault: Client, server: Ra
     with radius_server() as stopped:
         vault.write("auth/radius/config", stopped.config)
 
-    assert "no valid answer" in refusal(vault.write("auth/token/renew-self", token=token))
+    assert "no valid answer" in rejection(vault.write("auth/token/renew-self", token=token))
     vault.write("auth/radius/config", server.config)
     assert auth_of(vault.write("auth/token/renew-self", token=token))

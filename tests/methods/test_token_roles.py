@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from conclave.sdk.engine import Auth
-from tests.clients import auth_of, client, is_done, refusal
+from tests.clients import auth_of, client, is_done, rejection
 from tests.methods.test_tokens import creator, role_token, warnings_of
 from tests.support.fakes import data_of
 
@@ -63,8 +63,8 @@ def test_a_deleted_role_gives_no_tokens() -> None:
 
         assert is_done(vault.delete("auth/token/roles/r"))
 
-        assert refusal(vault.read("auth/token/roles/r")) == "NotFound"
-        assert refusal(vault.write("auth/token/create/r")) == "InvalidRequest: unknown role r"
+        assert rejection(vault.read("auth/token/roles/r")) == "NotFound"
+        assert rejection(vault.write("auth/token/create/r")) == "InvalidRequest: unknown role r"
 
 
 @pytest.mark.parametrize(
@@ -84,9 +84,9 @@ def test_a_deleted_role_gives_no_tokens() -> None:
         ),
     ],
 )
-def test_a_role_that_makes_no_sense_is_refused(fields: dict[str, Any], message: str) -> None:
+def test_a_role_that_makes_no_sense_is_rejected(fields: dict[str, Any], message: str) -> None:
     with client() as vault:
-        assert refusal(vault.write("auth/token/roles/r", fields)) == f"InvalidRequest: {message}"
+        assert rejection(vault.write("auth/token/roles/r", fields)) == f"InvalidRequest: {message}"
 
 
 @pytest.mark.parametrize(
@@ -136,11 +136,11 @@ def test_a_role_says_which_policies_its_tokens_have(
         ({"allowed_policies": "root"}, "root", "root tokens may not be created without parent token being root"),
     ],
 )
-def test_a_role_refuses_other_policies(role: dict[str, Any], policy: str, message: str) -> None:
+def test_a_role_rejects_other_policies(role: dict[str, Any], policy: str, message: str) -> None:
     with client() as vault:
-        refused = role_token(vault, role, creator(vault), policies=[policy])
+        rejected = role_token(vault, role, creator(vault), policies=[policy])
 
-        assert refusal(refused) == f"InvalidRequest: {message}"
+        assert rejection(rejected) == f"InvalidRequest: {message}"
 
 
 def test_whether_a_token_of_a_role_has_a_parent_is_for_the_role_to_say() -> None:
@@ -225,9 +225,9 @@ def test_a_token_can_be_used_only_from_where_its_role_says() -> None:
     with client() as vault:
         token = auth_of(role_token(vault, {"token_bound_cidrs": "10.0.0.0/8"}, policies=["default"])).client_token
 
-        refused = vault.read("auth/token/lookup-self", token=token, remote_address="192.0.2.1")
+        rejected = vault.read("auth/token/lookup-self", token=token, remote_address="192.0.2.1")
 
-        assert refusal(refused) == "PermissionDenied: permission denied"
+        assert rejection(rejected) == "PermissionDenied: permission denied"
         assert vault.data("auth/token/lookup-self", token=token, remote_address="10.1.2.3")["bound_cidrs"]
 
 
@@ -235,11 +235,11 @@ def test_a_role_can_make_tokens_for_somebody() -> None:
     with client() as vault:
         role = {"allowed_entity_aliases": "Bob, team-*"}
 
-        refused = role_token(vault, role, policies=["default"], entity_alias="eve")
+        rejected = role_token(vault, role, policies=["default"], entity_alias="eve")
         bob = auth_of(role_token(vault, role, policies=["default"], entity_alias="BOB"))
         again = auth_of(role_token(vault, role, policies=["default"], entity_alias="bob"))
 
-        assert refusal(refused) == "InvalidRequest: invalid 'entity_alias' value"
+        assert rejection(rejected) == "InvalidRequest: invalid 'entity_alias' value"
         assert bob.entity_id == again.entity_id != ""
 
 

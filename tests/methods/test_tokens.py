@@ -9,7 +9,7 @@ from conclave.core.node.execution import Execution
 from conclave.sdk.engine import Response
 from conclave.sdk.errors import PermissionDenied
 from conclave.sdk.listing import PIECE_NAMES
-from tests.clients import DEAD_TOKEN, Client, auth_of, client, is_done, refusal
+from tests.clients import DEAD_TOKEN, Client, auth_of, client, is_done, rejection
 from tests.support.fakes import data_of
 
 MAY_CREATE = 'path "auth/token/create*" { capabilities = ["create", "update"] }'
@@ -42,7 +42,7 @@ def test_nobody_makes_a_wrapping_token_by_hand(name: str) -> None:
     with client() as vault:
         outcome = vault.write("auth/token/create", {"policies": [name], "no_default_policy": True})
 
-        assert refusal(outcome) == 'InvalidRequest: cannot assign policy "response-wrapping"'
+        assert rejection(outcome) == 'InvalidRequest: cannot assign policy "response-wrapping"'
 
 
 def test_a_child_of_root_is_root_without_an_end() -> None:
@@ -89,7 +89,7 @@ def test_uses_are_counted_down_and_then_over() -> None:
 
         assert vault.data("auth/token/lookup-self", token=token)["num_uses"] == 1
         assert vault.data("auth/token/lookup-self", token=token)["num_uses"] == -1
-        assert refusal(vault.read("auth/token/lookup-self", token=token)) == DEAD_TOKEN
+        assert rejection(vault.read("auth/token/lookup-self", token=token)) == DEAD_TOKEN
 
 
 def test_a_batch_token_has_no_accessor_and_cannot_be_renewed_or_revoked() -> None:
@@ -98,8 +98,8 @@ def test_a_batch_token_has_no_accessor_and_cannot_be_renewed_or_revoked() -> Non
 
         assert (auth.accessor, auth.token_type, auth.renewable, auth.lease_duration) == ("", "batch", False, 600)
         for path, word in (("renew-self", "renewed"), ("revoke-self", "revoked")):
-            refused = vault.write(f"auth/token/{path}", token=auth.client_token)
-            assert refusal(refused) == f"InvalidRequest: batch tokens cannot be {word}"
+            rejected = vault.write(f"auth/token/{path}", token=auth.client_token)
+            assert rejection(rejected) == f"InvalidRequest: batch tokens cannot be {word}"
 
 
 @pytest.mark.parametrize(
@@ -121,9 +121,9 @@ def test_a_batch_token_has_no_accessor_and_cannot_be_renewed_or_revoked() -> Non
         ({"entity_alias": "bob"}, "'entity_alias' is only allowed in combination with token role"),
     ],
 )
-def test_a_token_that_cannot_be_is_refused(fields: dict[str, Any], message: str) -> None:
+def test_a_token_that_cannot_be_is_rejected(fields: dict[str, Any], message: str) -> None:
     with client() as vault:
-        assert refusal(vault.write("auth/token/create", fields)) == f"InvalidRequest: {message}"
+        assert rejection(vault.write("auth/token/create", fields)) == f"InvalidRequest: {message}"
 
 
 # -- lifetimes --
@@ -156,7 +156,7 @@ def test_a_token_ends_when_its_time_is_over() -> None:
 
         vault.fake.clock.advance(3)
 
-        assert refusal(vault.read("auth/token/lookup-self", token=token)) == DEAD_TOKEN
+        assert rejection(vault.read("auth/token/lookup-self", token=token)) == DEAD_TOKEN
 
 
 def test_renewing_gives_what_is_asked_for_up_to_the_maximum() -> None:
@@ -215,18 +215,18 @@ def test_an_explicit_maximum_holds_against_renewals() -> None:
         ("revoke-orphan", {"token": "none"}, "token to revoke not found"),
     ],
 )
-def test_a_token_that_is_not_there_is_refused(path: str, fields: dict[str, Any], message: str) -> None:
+def test_a_token_that_is_not_there_is_rejected(path: str, fields: dict[str, Any], message: str) -> None:
     with client() as vault:
-        assert refusal(vault.write(f"auth/token/{path}", fields)) == f"InvalidRequest: {message}"
+        assert rejection(vault.write(f"auth/token/{path}", fields)) == f"InvalidRequest: {message}"
 
 
 def test_what_is_not_renewable_is_not_renewed() -> None:
     with client() as vault:
         token = vault.new_token(policies=["default"], renewable=False).client_token
 
-        refused = vault.write("auth/token/renew-self", token=token)
+        rejected = vault.write("auth/token/renew-self", token=token)
 
-        assert refusal(refused) == "InvalidRequest: lease is not renewable"
+        assert rejection(rejected) == "InvalidRequest: lease is not renewable"
 
 
 def test_nobody_uses_a_token_up_from_where_it_is_worth_nothing() -> None:
@@ -235,8 +235,8 @@ def test_nobody_uses_a_token_up_from_where_it_is_worth_nothing() -> None:
         token = auth_of(role_token(vault, role, policies=["default"])).client_token
 
         for _ in range(3):
-            refused = vault.write("cubbyhole/a", {"a": 1}, token=token, remote_address="127.0.0.2")
-            assert isinstance(refused, PermissionDenied)
+            rejected = vault.write("cubbyhole/a", {"a": 1}, token=token, remote_address="127.0.0.2")
+            assert isinstance(rejected, PermissionDenied)
 
         assert is_done(vault.write("cubbyhole/a", {"a": 1}, token=token, remote_address="127.0.0.1"))
 
@@ -245,9 +245,9 @@ def test_the_last_use_of_a_token_does_not_renew_it() -> None:
     with client() as vault:
         token = vault.new_token(num_uses=1, ttl="1h").client_token
 
-        refused = vault.write("auth/token/renew-self", token=token)
+        rejected = vault.write("auth/token/renew-self", token=token)
 
-        assert refusal(refused) == "InvalidRequest: token not found"
+        assert rejection(rejected) == "InvalidRequest: token not found"
 
 
 # -- rights --
@@ -261,7 +261,7 @@ def test_a_child_has_no_policy_that_its_parent_has_not() -> None:
         other = vault.write("auth/token/create", {"policies": ["other"]}, token=maker)
 
         assert auth_of(same).policies == ["default", "maker"]
-        assert refusal(other) == "InvalidRequest: child policies must be subset of parent"
+        assert rejection(other) == "InvalidRequest: child policies must be subset of parent"
 
 
 def test_with_sudo_it_may_have_any_but_root() -> None:
@@ -272,7 +272,7 @@ def test_with_sudo_it_may_have_any_but_root() -> None:
         root = vault.write("auth/token/create", {"policies": ["root"]}, token=maker)
 
         assert auth_of(other).policies == ["default", "other"]
-        assert refusal(root) == "InvalidRequest: root tokens may not be created without parent token being root"
+        assert rejection(root) == "InvalidRequest: root tokens may not be created without parent token being root"
 
 
 @pytest.mark.parametrize(
@@ -285,10 +285,10 @@ def test_with_sudo_it_may_have_any_but_root() -> None:
 )
 def test_some_fields_take_sudo(fields: dict[str, Any], what: str) -> None:
     with client() as vault:
-        refused = vault.write("auth/token/create", fields, token=creator(vault))
+        rejected = vault.write("auth/token/create", fields, token=creator(vault))
         allowed = vault.write("auth/token/create", fields, token=creator(vault, MAY_CREATE_ALL))
 
-        assert refusal(refused) == f"InvalidRequest: root or sudo privileges required to {what}"
+        assert rejection(rejected) == f"InvalidRequest: root or sudo privileges required to {what}"
         assert auth_of(allowed)
 
 
@@ -308,9 +308,9 @@ def test_the_default_policy_comes_only_from_a_parent_that_has_it() -> None:
 )
 def test_some_tokens_make_no_others(fields: dict[str, Any], message: str) -> None:
     with client() as vault:
-        refused = vault.write("auth/token/create", token=creator(vault, **fields))
+        rejected = vault.write("auth/token/create", token=creator(vault, **fields))
 
-        assert refusal(refused) == f"InvalidRequest: {message}"
+        assert rejection(rejected) == f"InvalidRequest: {message}"
 
 
 def test_no_token_is_made_for_an_entity_that_is_disabled() -> None:
@@ -319,9 +319,9 @@ def test_no_token_is_made_for_an_entity_that_is_disabled() -> None:
         made = auth_of(role_token(vault, role, policies=["default"], entity_alias="al"))
         vault.write(f"identity/entity/id/{made.entity_id}", {"disabled": True})
 
-        refused = role_token(vault, role, policies=["default"], entity_alias="al")
+        rejected = role_token(vault, role, policies=["default"], entity_alias="al")
 
-        assert refusal(refused) == "PermissionDenied: entity from given entity alias is disabled"
+        assert rejection(rejected) == "PermissionDenied: entity from given entity alias is disabled"
 
 
 @pytest.mark.parametrize(("length", "is_made"), [(40, True), (80, False)])
@@ -335,17 +335,17 @@ def test_each_batch_token_that_is_made_can_be_used(length: int, is_made: bool) -
         if is_made:
             assert vault.data("auth/token/lookup-self", token=auth_of(made).client_token)["type"] == "batch"
         else:
-            assert "so make a service token" in refusal(made)
+            assert "so make a service token" in rejection(made)
 
 
 @pytest.mark.parametrize(
     "fields", [{"meta": {"a": "x" * 40_000}}, {"policies": ["x" * 40_000]}, {"display_name": "x" * 40_000}]
 )
-def test_a_token_that_carries_too_much_text_is_refused(fields: dict[str, Any]) -> None:
+def test_a_token_that_carries_too_much_text_is_rejected(fields: dict[str, Any]) -> None:
     with client() as vault:
-        refused = vault.write("auth/token/create", {"policies": ["default"]} | fields)
+        rejected = vault.write("auth/token/create", {"policies": ["default"]} | fields)
 
-        assert "have at most 32768 characters together" in refusal(refused)
+        assert "have at most 32768 characters together" in rejection(rejected)
 
 
 def test_a_token_from_a_file_is_found_and_comes_back_clean() -> None:
@@ -371,8 +371,8 @@ def test_a_root_token_that_ends_makes_none_without_an_end() -> None:
             ("create/r", {"policies": ["root"]}),
         ):
             vault.write("auth/token/roles/r", {"allowed_policies": ["root"], "orphan": True})
-            refused = vault.write(f"auth/token/{path}", fields, token=lent)
-            assert refusal(refused) == "InvalidRequest: expiring root tokens cannot create non-expiring root tokens"
+            rejected = vault.write(f"auth/token/{path}", fields, token=lent)
+            assert rejection(rejected) == "InvalidRequest: expiring root tokens cannot create non-expiring root tokens"
         assert auth_of(vault.write("auth/token/create", {"ttl": "1h"}, token=lent)).lease_duration == 3600
 
 
@@ -434,9 +434,9 @@ def test_revoke_orphan_brings_nothing_back_to_life(dead_by: str) -> None:
         else:
             vault.write("auth/token/revoke", {"token": top if dead_by == "its parent" else middle})
 
-        refused = vault.write("auth/token/revoke-orphan", {"token": middle})
+        rejected = vault.write("auth/token/revoke-orphan", {"token": middle})
 
-        assert refusal(refused) == "InvalidRequest: token to revoke not found"
+        assert rejection(rejected) == "InvalidRequest: token to revoke not found"
         assert isinstance(vault.read("auth/token/lookup-self", token=child), PermissionDenied)
 
 
@@ -448,7 +448,7 @@ def test_children_end_with_their_parent_and_orphans_do_not() -> None:
 
         assert is_done(vault.write("auth/token/revoke", {"token": maker}))
 
-        assert refusal(vault.read("auth/token/lookup-self", token=child)).startswith("PermissionDenied")
+        assert rejection(vault.read("auth/token/lookup-self", token=child)).startswith("PermissionDenied")
         assert vault.data("auth/token/lookup-self", token=orphan)["orphan"] is True
 
 
@@ -467,9 +467,9 @@ def test_the_chosen_text_of_an_ended_token_can_be_chosen_again(end: str, child_l
         vault.fake.clock.advance(1)
 
         again = vault.new_token(id="mine", policies=["root"], ttl="1h")
-        services = vault.fake.services()
-        clear_step(services)
-        vault.commit(services)
+        view = vault.fake.view()
+        clear_step(view)
+        vault.commit(view)
 
         assert vault.data("auth/token/lookup-self", token="mine")["accessor"] == again.accessor
         alive = [isinstance(vault.read("auth/token/lookup-self", token=child), Response) for child in children]
@@ -483,7 +483,7 @@ def test_revoke_orphan_spares_the_children() -> None:
 
         assert is_done(vault.write("auth/token/revoke-orphan", {"token": maker}))
 
-        assert refusal(vault.read("auth/token/lookup-self", token=maker)).startswith("PermissionDenied")
+        assert rejection(vault.read("auth/token/lookup-self", token=maker)).startswith("PermissionDenied")
         assert vault.data("auth/token/lookup-self", token=child)["policies"] == ["default", "maker"]
 
 
@@ -512,8 +512,8 @@ def test_a_token_is_revoked_by_its_accessor() -> None:
 
         assert is_done(vault.write("auth/token/revoke-accessor", {"accessor": made.accessor}))
 
-        refused = vault.write("auth/token/lookup", {"token": made.client_token})
-        assert refusal(refused) == "PermissionDenied: bad token"
+        rejected = vault.write("auth/token/lookup", {"token": made.client_token})
+        assert rejection(rejected) == "PermissionDenied: bad token"
 
 
 def test_accessors_are_listed_to_sudo() -> None:
@@ -521,15 +521,15 @@ def test_accessors_are_listed_to_sudo() -> None:
         made = vault.new_token(policies=["default"])
 
         assert made.accessor in vault.keys("auth/token/accessors")
-        assert refusal(vault.list("auth/token/accessors", token=made.client_token)).startswith("PermissionDenied")
+        assert rejection(vault.list("auth/token/accessors", token=made.client_token)).startswith("PermissionDenied")
 
 
 def test_tidying_is_accepted() -> None:
     with client() as vault:
-        answer = vault.write("auth/token/tidy")
+        response = vault.write("auth/token/tidy")
 
-        assert isinstance(answer, Response)
-        assert answer.status == 202
+        assert isinstance(response, Response)
+        assert response.status == 202
 
 
 # -- upgrades --

@@ -9,7 +9,7 @@ from conclave.core.request.outcomes import Outcome
 from conclave.crypto.primitives import hash_password
 from conclave.sdk.engine import Operation, Response
 from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, RequestError
-from tests.clients import auth_of, client, refusal
+from tests.clients import auth_of, client, rejection
 from tests.support.fakes import FakeVault, data_of, on_loop, request_for, started_vault
 
 
@@ -40,7 +40,7 @@ async def test_a_login_gives_a_token_with_the_users_policies() -> None:
 
 
 @on_loop
-async def test_a_wrong_password_and_an_unknown_name_get_the_same_answer() -> None:
+async def test_a_wrong_password_and_an_unknown_name_get_the_same_response() -> None:
     async with started_vault() as vault:
         await _with_bob(vault)
 
@@ -89,13 +89,13 @@ _HASH = "$10$wZ1IWsW38Yja5hGYOx8gqeHwa15y6icPZlMGiXwFKICAjLBPSbjoi"
         ("$2b" + _HASH + "\n", "password_hash is not a valid bcrypt hash"),
     ],
 )
-def test_a_hash_that_no_login_could_bear_is_refused_at_once(given: str, message: str) -> None:
+def test_a_hash_that_no_login_could_bear_is_rejected_at_once(given: str, message: str) -> None:
     with client() as vault:
         vault.write("sys/auth/userpass", {"type": "userpass"})
 
-        refused = vault.write("auth/userpass/users/ann", {"password_hash": given})
+        rejected = vault.write("auth/userpass/users/ann", {"password_hash": given})
 
-        assert refusal(refused) == f"InvalidRequest: {message}"
+        assert rejection(rejected) == f"InvalidRequest: {message}"
 
 
 @on_loop
@@ -135,7 +135,7 @@ async def test_who_gets_a_name_that_was_tried_in_vain_can_log_in() -> None:
 
 
 @on_loop
-async def test_guesses_that_were_begun_before_the_lock_are_refused_right_or_wrong() -> None:
+async def test_guesses_that_were_begun_before_the_lock_are_rejected_right_or_wrong() -> None:
     async with started_vault() as vault:
         await _with_bob(vault)
         guesses = ["no"] * (DEFAULTS.threshold + 4) + ["pw"]
@@ -177,8 +177,8 @@ async def test_a_disabled_method_ends_the_tokens_it_gave() -> None:
 
         await vault.delete("sys/auth/userpass")
 
-        refused = await vault.read("auth/token/lookup-self", token=token)
-        assert isinstance(refused, PermissionDenied)
+        rejected = await vault.read("auth/token/lookup-self", token=token)
+        assert isinstance(rejected, PermissionDenied)
 
 
 @on_loop

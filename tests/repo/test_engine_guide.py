@@ -13,7 +13,7 @@ import pytest
 from conclave.engines import REGISTRY as ENGINES
 from conclave.methods import REGISTRY as METHODS
 from conclave.sdk.engine import Engine, Response
-from tests.clients import auth_of, client, refusal
+from tests.clients import auth_of, client, rejection
 from tests.support.fakes import data_of
 from tests.support.source import PACKAGE, source_files
 
@@ -59,10 +59,10 @@ def test_the_example_that_waits_answers_with_its_last_step() -> None:
     with client() as vault:
         vault.write("sys/mounts/fingerprints", {"type": "fingerprints"})
 
-        answer = data_of(vault.write("fingerprints/texts/a", {"text": "x"}))
+        response = data_of(vault.write("fingerprints/texts/a", {"text": "x"}))
         wrapped = vault.write("fingerprints/texts/a", {"text": "x"}, wrap_ttl_seconds=60)
 
-    assert len(answer["fingerprint"]) == 128
+    assert len(response["fingerprint"]) == 128
     assert isinstance(wrapped, Response)
     assert wrapped.data is None
     assert wrapped.wrap_info is not None
@@ -114,7 +114,7 @@ def test_the_example_of_an_auth_method_gives_tokens_that_can_be_renewed_while_th
 
         assert auth.policies == ["default", "reader"]
         assert auth_of(vault.write("auth/token/renew-self", token=auth.client_token)).lease_duration == 3600
-        assert "unknown badge" in refusal(vault.write("auth/badge/login", {"number": "8"}, token=""))
+        assert "unknown badge" in rejection(vault.write("auth/badge/login", {"number": "8"}, token=""))
 
 
 def test_every_example_of_python_is_a_file_that_is_tried() -> None:

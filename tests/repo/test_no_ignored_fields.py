@@ -11,7 +11,7 @@ from msgspec import Struct, structs
 from conclave.engines import REGISTRY as ENGINES
 from conclave.methods import REGISTRY as METHODS
 from conclave.sdk.engine import Engine
-from conclave.sdk.fields.ignored import idle, idle_fields, idle_warnings
+from conclave.sdk.fields.ignored import ignored, ignored_fields, ignored_warnings
 from conclave.system.routes import System
 from tests.clients import client
 from tests.support.source import source_files
@@ -50,7 +50,7 @@ def test_no_field_is_taken_and_ignored(engine: type[Engine]) -> None:
         f"{fields.__name__}.{field.name}"
         for fields in taken_fields(engine)
         for field in structs.fields(fields)
-        if field.name not in names | set(WITHOUT_ITS_CASE) | {marked[0] for marked in idle_fields(fields)}
+        if field.name not in names | set(WITHOUT_ITS_CASE) | {marked[0] for marked in ignored_fields(fields)}
     }
 
     assert idle_here == set()
@@ -58,12 +58,12 @@ def test_no_field_is_taken_and_ignored(engine: type[Engine]) -> None:
 
 class Fields(Struct):
     used: str = ""
-    other: Annotated[bool, idle("nobody looks at it")] = False
+    other: Annotated[bool, ignored("nobody looks at it")] = False
 
 
 def test_a_field_without_effect_is_named_only_if_it_is_set() -> None:
-    assert list(idle_warnings(Fields("x"))) == []
-    assert list(idle_warnings(Fields("x", other=True))) == ["'other' has no effect: nobody looks at it"]
+    assert list(ignored_warnings(Fields("x"))) == []
+    assert list(ignored_warnings(Fields("x", other=True))) == ["'other' has no effect: nobody looks at it"]
 
 
 @pytest.mark.parametrize(

@@ -27,7 +27,7 @@ def project() -> dict[str, Any]:
     return tomllib.loads((ROOT / "pyproject.toml").read_text())
 
 
-def test_each_linked_package_is_a_folder_and_a_link_to_it() -> None:
+def test_each_linked_package_is_a_directory_and_a_link_to_it() -> None:
     links = {entry.name: entry.readlink() for entry in (ROOT / "conclave").iterdir() if entry.is_symlink()}
 
     assert links == {name: Path("..") / name for name in LINKED}

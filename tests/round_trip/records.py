@@ -1,6 +1,6 @@
 """The records of all engines, auth methods and `sys/`, by the declaration that writes them.
 
-A new field needs an entry here only if no guess from its type is valid. `refused`, `unread` and `shown` are for
+A new field needs an entry here only if no guess from its type is valid. `rejected`, `unread` and `shown` are for
 what Vault does likewise, and for fields that only steer the write.
 """
 
@@ -96,7 +96,7 @@ ENGINE_RECORDS = {
         | dict.fromkeys(("plugin_name", "tls_server_name", "tls_skip_verify"), MYSQL)
         | dict.fromkeys(("host", "port", "tls", "insecure_tls", "ca_cert"), REDIS),
         shown={"root_rotation_statements": {"root_credentials_rotate_statements": ["SELECT 2"]}},
-        refused=ROOT_ROTATION | {"auth_type", "self_managed"},
+        rejected=ROOT_ROTATION | {"auth_type", "self_managed"},
         unread={"plugin_version"},
     ),
     "database: roles/{name}": Record(
@@ -111,7 +111,7 @@ ENGINE_RECORDS = {
             "rotation_schedule": {"rotation_period": None},
             "rotation_window": {"rotation_period": None, "rotation_schedule": "0 3 * * 6"},
         },
-        refused={"self_managed_password"},
+        rejected={"self_managed_password"},
     ),
     "kubernetes: config": Record("config", KUBERNETES),
     "kubernetes: roles/{name}": Record(
@@ -134,7 +134,7 @@ ENGINE_RECORDS = {
         LDAP,
         samples=LDAP_SAMPLES | {"schema": "ad", "length": 20},
         companions=LDAP_COMPANIONS,
-        refused=ROOT_ROTATION | {"ttl", "max_ttl"},
+        rejected=ROOT_ROTATION | {"ttl", "max_ttl"},
     ),
     "ldap: library/{name...}": Record(
         "library/a",
@@ -230,7 +230,7 @@ ENGINE_RECORDS = {
         {"key_type": "ed25519"},
         samples={"public_key": SSH_PUBLIC_KEY},
         companions={"public_key": {"private_key": OTHER.key_pem, "key_type": None}},
-        refused=MANAGED_KEY,
+        rejected=MANAGED_KEY,
         unread={"issuer_name", "generate_signing_key", "key_type", "key_bits"},
     ),
     "ssh: issuer/{issuer_ref}": setting("issuer/default", {"issuer_name": "a"}, before=SSH_CA),
@@ -251,7 +251,7 @@ ENGINE_RECORDS = {
         "keys/a",
         samples=PERMANENT | {"type": "ed25519", "key_size": 48, "derived": True, "convergent_encryption": True},
         companions={"convergent_encryption": {"derived": True}, "key_size": {"type": "hmac"}},
-        refused=MANAGED_KEY | {"external_key_ref"},
+        rejected=MANAGED_KEY | {"external_key_ref"},
         unread={"context"},
     ),
     "transit: keys/{name}/config": setting(
@@ -274,11 +274,11 @@ ENGINE_RECORDS = {
 # -- identity --
 
 SCIM = {"scim_client_id"}
-ENTITY = Record("entity/name/a", refused=SCIM, unread={"id", "name"})
+ENTITY = Record("entity/name/a", rejected=SCIM, unread={"id", "name"})
 GROUP = Record(
     "group/name/a",
     samples={"type": "external", "member_entity_ids": ["$entity"], "member_group_ids": ["$group"]},
-    refused=SCIM,
+    rejected=SCIM,
     unread={"id", "name"},
 )
 ALIAS = Record(
@@ -304,7 +304,7 @@ TOTP_METHOD = setting(
     read_path="mfa/method/totp/$written",
     samples={"digits": 8, "skew": 0, "key_size": 32, "qr_size": 300},
     shown={"method_name": {"name": "sample"}},
-    refused={"enable_self_enrollment"},
+    rejected={"enable_self_enrollment"},
 )
 BY_ID: dict[str, Any] = {"unread": {"id"}, "is_deletable": False}
 
@@ -313,11 +313,11 @@ IDENTITY_RECORDS = {
     "identity: entity/id/{entity_id}": replace(ENTITY, path="entity/id/$entity", **BY_ID),
     "identity: entity/name/{name...}": ENTITY,
     "identity: group": replace(GROUP, path="group", read_path="group/id/$written", **BY_ID),
-    "identity: group/id/{group_id}": replace(GROUP, path="group/id/$internal_group", refused=SCIM | {"type"}, **BY_ID),
+    "identity: group/id/{group_id}": replace(GROUP, path="group/id/$internal_group", rejected=SCIM | {"type"}, **BY_ID),
     "identity: group/name/{name...}": GROUP,
     "identity: entity-alias": ALIAS,
     "identity: entity-alias/id/{alias_id}": replace(
-        ALIAS, path="entity-alias/id/$alias", read_path="", refused={"external_id", "issuer"}
+        ALIAS, path="entity-alias/id/$alias", read_path="", rejected={"external_id", "issuer"}
     ),
     "identity: group-alias": GROUP_ALIAS,
     "identity: group-alias/id/{alias_id}": replace(GROUP_ALIAS, path="group-alias/id/$group_alias", read_path=""),
@@ -415,7 +415,7 @@ METHOD_RECORDS = {
         companions=dict.fromkeys(("jwks_url", "jwks_pairs", "oidc_discovery_url"), NO_KEYS)
         | {"oidc_client_id": DISCOVERY | {"oidc_client_secret": "a"}, "oidc_discovery_ca_pem": DISCOVERY}
         | {"jwks_ca_pem": NO_KEYS | {"jwks_url": "$outside/keys"}},
-        refused={"override_allowed_server_names"},
+        rejected={"override_allowed_server_names"},
         unread={"skip_jwks_validation"},
     ),
     "auth/kubernetes: role/{name}": Record(
@@ -433,7 +433,7 @@ METHOD_RECORDS = {
         LDAP,
         samples=LDAP_SAMPLES | {"schema": "ad", "rotation_url": "ldaps://$endpoint"},
         companions=LDAP_COMPANIONS,
-        refused=ROOT_ROTATION,
+        rejected=ROOT_ROTATION,
     ),
     "auth/ldap: groups/{name...}": Record("groups/a"),
     "auth/ldap: users/{name...}": Record("users/a"),
@@ -472,7 +472,7 @@ SYSTEM_RECORDS = {
         {"type": "transit"},
         samples=CONFIGURED | {"type": "totp"},
         nested={"config": NewSettings},
-        refused=VERSIONS | {"config.user_lockout_config"},
+        rejected=VERSIONS | {"config.user_lockout_config"},
         unread=TYPE_NAMES | {"config.token_type"},
     ),
     "sys: auth/{path...}": Record(
@@ -481,21 +481,21 @@ SYSTEM_RECORDS = {
         samples=CONFIGURED | {"type": "approle"},
         nested={"config": NewSettings},
         shown={"config.user_lockout_config": {"config.user_lockout_config": SHOWN_LOCKOUT}},
-        refused=VERSIONS,
+        rejected=VERSIONS,
         unread=TYPE_NAMES,
     ),
     "sys: mounts/{path...}/tune": setting(
         "mounts/a/tune",
         before={"mounts/a": {"type": "transit"}},
         samples=TUNED,
-        refused={"plugin_version", "token_type", "user_lockout_config"},
+        rejected={"plugin_version", "token_type", "user_lockout_config"},
     ),
     "sys: auth/{path...}/tune": setting(
         "auth/a/tune",
         before=APPROLE,
         samples=TUNED,
         shown={"user_lockout_config": SHOWN_LOCKOUT},
-        refused={"plugin_version"},
+        rejected={"plugin_version"},
     ),
     "sys: config/auditing/request-headers/{header}": setting(
         "config/auditing/request-headers/x-a", samples={"hmac": True}, shown={"hmac": {"x-a": {"hmac": True}}}
@@ -540,7 +540,7 @@ SYSTEM_RECORDS = {
         APPROLE,
         samples={"path": "auth/a/", "type": "rate-limit", "interval": "2h", "block_interval": "2h", "group_by": "ip"},
         companions=QUOTA_PATH,
-        refused={"secondary_rate"},
+        rejected={"secondary_rate"},
     ),
     "sys: quotas/lease-count/{name}": Record(
         "quotas/lease-count/a",

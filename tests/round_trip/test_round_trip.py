@@ -35,7 +35,7 @@ PATCHES = {
 @pytest.fixture(scope="module")
 def outside() -> Iterator[str]:
     provider = IdentityProvider()
-    with outside_server(provider.answer) as server:
+    with outside_server(provider.respond) as server:
         provider.address = server.address
         yield server.address
 
@@ -120,7 +120,7 @@ def test_the_exceptions_of_a_record_name_its_fields() -> None:
     unknown = {
         (name, field)
         for name, record in RECORDS.items()
-        for field in {*record.refused, *record.unread, *record.shown, *record.companions}
+        for field in {*record.rejected, *record.unread, *record.shown, *record.companions}
         if field not in record.types(WRITES[name])
     }
 

@@ -44,7 +44,7 @@ class Record(Struct):
         companions: by field, further fields that it needs; None leaves one out.
         shown: by field, what the read has in its place, as in Vault.
         nested: the declarations of fields that are objects; their fields have names such as "config.max_lease_ttl".
-        refused: fields that take no value but their default.
+        rejected: fields that take no value but their default.
         unread: fields that only steer the write, or that Vault does not return either.
         only: the fields to try, where each has a path of its own: `$field`.
         is_deletable: whether each field is tried in a new record, and then in an existing one.
@@ -58,7 +58,7 @@ class Record(Struct):
     companions: dict[str, dict[str, Any]] = {}
     shown: dict[str, dict[str, Any]] = {}
     nested: dict[str, type[Struct]] = {}
-    refused: set[str] = set()
+    rejected: set[str] = set()
     unread: set[str] = set()
     only: set[str] = set()
     is_deletable: bool = True
@@ -99,8 +99,8 @@ def is_same(written: Any, read: Any) -> bool:
     return bool(written == read) and isinstance(written, bool) == isinstance(read, bool)
 
 
-def is_refusal(outcome: Outcome) -> bool:
-    """Whether a value was refused on purpose. Vault answers some bad values with status 500 and a list of errors."""
+def is_rejection(outcome: Outcome) -> bool:
+    """Whether a value was rejected on purpose. Vault answers some bad values with status 500 and a list of errors."""
     return isinstance(outcome, InvalidRequest) or (isinstance(outcome, InternalError) and "occurred:" in str(outcome))
 
 
@@ -134,51 +134,51 @@ class Trial:
         """
         record, outcome, is_accepted = self._record, None, False
         self.field = name.replace("_", "-")
-        for value in [each for each in values if each or name not in record.refused]:
+        for value in [each for each in values if each or name not in record.rejected]:
             fields = record.companions.get(name, {}) | {name: value}
             outcome = self._write(fields)
-            if is_refusal(outcome):
+            if is_rejection(outcome):
                 continue
-            if name in record.refused:
-                return f"{value!r} is not refused: {outcome!r}"
+            if name in record.rejected:
+                return f"{value!r} is not rejected: {outcome!r}"
             if found := self._difference(name, value, outcome) or self._fault_of_change(name, fields):
                 return found
             is_accepted = True
             if not isinstance(value, bool):
                 break
-        is_refused = outcome is not None and name in record.refused
-        return "" if is_accepted or is_refused else f"no value is accepted: {outcome!r}"
+        is_rejected = outcome is not None and name in record.rejected
+        return "" if is_accepted or is_rejected else f"no value is accepted: {outcome!r}"
 
     def fault_of_patch(self, name: str, values: list[Any]) -> str:
         """Patch one field of an existing record; return what went wrong, if anything."""
         outcome = None
-        for value in [each for each in values if each or name not in self._record.refused]:
+        for value in [each for each in values if each or name not in self._record.rejected]:
             self._delete()
             created = self._write({})
             assert isinstance(created, Response), created
             fields = self._record.companions.get(name, {}) | {name: value}
             outcome = self._vault.patch(self._read_path(), self._filled(fields))
-            if not is_refusal(outcome):
+            if not is_rejection(outcome):
                 return (
-                    f"{value!r} is not refused"
-                    if name in self._record.refused
+                    f"{value!r} is not rejected"
+                    if name in self._record.rejected
                     else self._difference(name, value, outcome)
                 )
-        return "" if name in self._record.refused else f"no value is accepted: {outcome!r}"
+        return "" if name in self._record.rejected else f"no value is accepted: {outcome!r}"
 
     def _delete(self) -> None:
         if self._record.is_deletable:
             self._vault.delete(self._read_path())
 
     def _fault_of_change(self, name: str, fields: dict[str, Any]) -> str:
-        """Create the record without the field, and then set it; that may be refused, but not ignored."""
+        """Create the record without the field, and then set it; that may be rejected, but not ignored."""
         if not self._record.is_deletable:
             return ""
         self._delete()
         created = self._write({})
         assert isinstance(created, Response), created
         outcome = self._write(fields)
-        found = "" if is_refusal(outcome) else self._difference(name, fields[name], outcome)
+        found = "" if is_rejection(outcome) else self._difference(name, fields[name], outcome)
         self._delete()
         return found and f"in an existing record, {found}"
 

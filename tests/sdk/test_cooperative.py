@@ -6,7 +6,7 @@ from collections.abc import Iterator
 import pytest
 
 from conclave.sdk import cooperative
-from conclave.sdk.cooperative import in_turns
+from conclave.sdk.cooperative import cooperatively
 from tests.support.fakes import Clock, on_loop
 
 
@@ -20,7 +20,7 @@ async def turns_of_others(items: Iterator[int], at_once: int) -> list[int]:
             await asyncio.sleep(0)
 
     task = asyncio.create_task(other())
-    async for _ in in_turns(items, at_once):
+    async for _ in cooperatively(items, at_once):
         seen += 1
     task.cancel()
     return others

@@ -1,4 +1,4 @@
-"""What the engine contract refuses while an engine is being declared, instead of at its first request."""
+"""What the engine contract rejects while an engine is being declared, instead of at its first request."""
 
 from typing import Any
 

@@ -9,7 +9,7 @@ from conclave.cluster.features import PROTOCOL, Feature
 from conclave.sdk.engine import Context, Engine, Response, operation
 from conclave.sdk.errors import Unavailable
 from conclave.sdk.fields.marks import needs
-from tests.clients import client, refusal
+from tests.clients import client, rejection
 
 
 class Settings(Struct):
@@ -71,7 +71,7 @@ def test_features_of_the_previous_release_work_during_an_upgrade_from_it(path, f
     with client() as vault:
         vault.write("sys/auth/approle", {"type": "approle"})
         set_version(vault, 0)
-        assert "upgraded" in refusal(vault.write(path, fields))
+        assert "upgraded" in rejection(vault.write(path, fields))
 
         set_version(vault, 3)
 

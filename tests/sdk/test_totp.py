@@ -51,6 +51,6 @@ def test_a_qr_code_has_the_requested_size(pixels: int) -> None:
 
 
 @pytest.mark.parametrize(("length", "pixels"), [(10, 5), (10, QR_PIXELS_MAX + 1), (5000, 200)])
-def test_an_impossible_qr_code_is_refused(length: int, pixels: int) -> None:
+def test_an_impossible_qr_code_is_rejected(length: int, pixels: int) -> None:
     with pytest.raises(InvalidRequest):
         qr_png("x" * length, pixels)

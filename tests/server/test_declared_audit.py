@@ -8,23 +8,25 @@ import pytest
 from msgspec import structs
 
 from conclave.core.audit.broker import AuditDevice
-from conclave.core.state.state_machine import settlement_of
+from conclave.core.state.state_machine import result_of
 from conclave.sdk.engine import Operation, Response
 from conclave.sdk.errors import InvalidRequest
 from conclave.server.declared_audit import Changes, DeclaredAudit, changes, check
 from tests.support.fakes import FakeVault, data_of, on_loop, request_for, started_standby, started_vault, until
 
 
-def declared(name: str, folder: Path | str = "/log", **options: str) -> AuditDevice:
-    return AuditDevice(f"{name}/", "file", "", {"file_path": f"{folder}/{name}.log", **options}, b"", is_declared=True)
+def declared(name: str, directory: Path | str = "/log", **options: str) -> AuditDevice:
+    return AuditDevice(
+        f"{name}/", "file", "", {"file_path": f"{directory}/{name}.log", **options}, b"", is_declared=True
+    )
 
 
 def audit_of(fake: FakeVault, devices: Sequence[AuditDevice]) -> DeclaredAudit:
     return DeclaredAudit(fake.vault, devices, lambda count: b"k" * count)
 
 
-def recorded(folder: Path, name: str) -> list[str]:
-    return [json.loads(line)["request"]["path"] for line in (folder / f"{name}.log").read_text().splitlines()]
+def recorded(directory: Path, name: str) -> list[str]:
+    return [json.loads(line)["request"]["path"] for line in (directory / f"{name}.log").read_text().splitlines()]
 
 
 def test_new_changed_and_gone_blocks_are_told_apart_and_other_devices_left_alone() -> None:
@@ -41,7 +43,7 @@ def test_new_changed_and_gone_blocks_are_told_apart_and_other_devices_left_alone
     )
 
     changed = structs.replace(declared("changed", log_raw="true"), key=b"2")
-    assert found == Changes(removed=("gone/",), put=(changed, declared("new")), refused=("taken/",))
+    assert found == Changes(removed=("gone/",), put=(changed, declared("new")), rejected=("taken/",))
 
 
 @on_loop
@@ -52,7 +54,7 @@ async def test_the_first_request_after_the_change_is_recorded(tmp_path: Path) ->
         await fake.read("sys/mounts")
 
         assert recorded(tmp_path, "file") == ["sys/mounts", "sys/mounts"]
-        await settlement_of(fake.store.settled)
+        await result_of(fake.store.settled)
         listed = data_of(await fake.read("sys/audit"))
         assert listed["file/"]["options"] == {"file_path": f"{tmp_path}/file.log"}
 
@@ -65,7 +67,7 @@ async def test_a_device_goes_with_its_block(tmp_path: Path) -> None:
 
         audit.declare([declared("two", tmp_path)])
 
-        await settlement_of(fake.store.settled)
+        await result_of(fake.store.settled)
         assert list(data_of(await fake.read("sys/audit"))) == ["two/"]
         assert recorded(tmp_path, "one") == []
 
@@ -75,10 +77,10 @@ async def test_a_declared_device_cannot_be_removed_by_a_request(tmp_path: Path) 
     async with started_vault() as fake:
         audit_of(fake, [declared("file", tmp_path)]).settle()
 
-        refused = await fake.start(request_for(Operation.DELETE, "sys/audit/file", token=fake.root))
+        rejected = await fake.start(request_for(Operation.DELETE, "sys/audit/file", token=fake.root))
 
-        assert isinstance(refused, InvalidRequest)
-        assert refused.messages[0].startswith(
+        assert isinstance(rejected, InvalidRequest)
+        assert rejected.messages[0].startswith(
             "cannot disable configuration-managed audit device; remove its audit block"
         )
 
@@ -101,11 +103,11 @@ async def test_what_cannot_be_proposed_now_is_proposed_later(tmp_path: Path, mon
     async with started_vault() as fake:
         freeze = fake.vault.store.freeze()
         audit_of(fake, [declared("file", tmp_path)]).settle()
-        assert fake.vault.auditor.is_idle
+        assert fake.vault.audit_broker.is_idle
 
         fake.vault.store.thaw(freeze)
 
-        await until(lambda: not fake.vault.auditor.is_idle)
+        await until(lambda: not fake.vault.audit_broker.is_idle)
 
 
 @pytest.mark.parametrize(
@@ -121,6 +123,6 @@ async def test_what_cannot_be_proposed_now_is_proposed_later(tmp_path: Path, mon
         ),
     ],
 )
-def test_blocks_that_cannot_stand_side_by_side_are_refused(blocks: list[AuditDevice], complaint: str) -> None:
+def test_blocks_that_cannot_stand_side_by_side_are_rejected(blocks: list[AuditDevice], complaint: str) -> None:
     with pytest.raises(ValueError, match=complaint):
         check(blocks)

@@ -47,7 +47,7 @@ async def test_the_first_root_token_does_not_outlive_the_wanted_one() -> None:
 
 
 @on_loop
-async def test_a_node_that_is_initialized_already_is_refused() -> None:
+async def test_a_node_that_is_initialized_already_is_rejected() -> None:
     fake = FakeVault()
     await prepare(fake.vault, DevOptions())
 
@@ -101,7 +101,7 @@ def test_the_notice_names_address_key_token_and_authority() -> None:
         text = notice(MADE, options, "https://127.0.0.1:8200")
 
     assert all(part in text for part in ("'https://127.0.0.1:8200'", MADE.unseal_key, MADE.root_token))
-    assert f"export VAULT_CACERT='{options.tls_folder}/vault-ca.pem'" in text
+    assert f"export VAULT_CACERT='{options.tls_directory}/vault-ca.pem'" in text
 
 
 def test_development_mode_listens_where_it_is_told() -> None:
@@ -119,13 +119,13 @@ def test_certificates_are_good_for_strict_clients_and_go_with_the_server() -> No
         assert isinstance(listener, Listener)
         server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         server.load_cert_chain(listener.tls_cert_file, listener.tls_key_file)
-        client = ssl.create_default_context(cafile=Path(options.tls_folder) / "vault-ca.pem")
+        client = ssl.create_default_context(cafile=Path(options.tls_directory) / "vault-ca.pem")
         client.verify_flags |= ssl.VerifyFlags.VERIFY_X509_STRICT
 
         for name in ("127.0.0.1", "127.0.0.2", "localhost", "vault.test"):
             shake_hands(client, server, name)
 
-    assert not Path(options.tls_folder).exists()
+    assert not Path(options.tls_directory).exists()
 
 
 def shake_hands(client: ssl.SSLContext, server: ssl.SSLContext, name: str) -> None:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from conclave.core.leases.jobs import FAILING_ATTEMPTS, Errand, ErrandKind, Errands
+from conclave.core.leases.jobs import FAILING_ATTEMPTS, Job, JobKind, Jobs
 from conclave.server.gauges import Measuring
 from conclave.telemetry.metrics import Metrics
 from tests.support.fakes import on_loop, started_vault, until
@@ -39,10 +39,10 @@ async def test_leases_that_fail_to_end_are_counted(monkeypatch: pytest.MonkeyPat
     monkeypatch.setattr("conclave.server.gauges.LOOK_SECONDS", 0.0)
     async with started_vault() as fake:
         metrics = Metrics()
-        services = fake.services()
-        errand = Errand(ErrandKind.LEASE, "database/creds/app/x", "a mount", 0, attempts=FAILING_ATTEMPTS - 1)
-        Errands(services).failed(errand, "connection refused", 3600)
-        await fake.commit(services)
+        view = fake.view()
+        job = Job(JobKind.LEASE, "database/creds/app/x", "a mount", 0, attempts=FAILING_ATTEMPTS - 1)
+        Jobs(view).failed(job, "connection refused", 3600)
+        await fake.commit(view)
 
         Measuring(fake.vault, metrics).start()
 

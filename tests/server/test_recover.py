@@ -58,7 +58,7 @@ def told(members: Sequence[Member], commit_index: int, entries: Sequence[EntryTu
 
 
 def test_the_dry_run_names_the_members_that_would_be_removed() -> None:
-    assert told(MEMBERS, 10, [])["Removed"] == "b, c; the cluster refuses them afterwards"
+    assert told(MEMBERS, 10, [])["Removed"] == "b, c; the cluster rejects them afterwards"
 
 
 def test_the_dry_run_says_how_far_nothing_can_be_lost() -> None:
@@ -85,7 +85,7 @@ def test_the_dry_run_names_also_those_whose_removal_would_be_committed() -> None
     # As a recovery leaves it that is broken off before the state has it.
     shown = told(MEMBERS, 11, [write(11), removal(12, MEMBERS[1]), removal(13, MEMBERS[2])])
 
-    assert shown["Removed"] == "b, c; the cluster refuses them afterwards"
+    assert shown["Removed"] == "b, c; the cluster rejects them afterwards"
     assert "only the removed members hold" in shown["Lost"]
 
 

@@ -85,7 +85,7 @@ async def test_keys_that_wait_for_a_restart_are_named(caplog: pytest.LogCaptureF
 
 
 @on_loop
-async def test_one_subsystem_is_reloaded_and_an_unknown_one_is_refused() -> None:
+async def test_one_subsystem_is_reloaded_and_an_unknown_one_is_rejected() -> None:
     steps = Steps()
     reloader = Reloader(CONFIG, lambda: CONFIG, steps.all())
 

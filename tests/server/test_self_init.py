@@ -18,7 +18,7 @@ from conclave.server.startup import StartFailed
 from conclave.system.join.requests import JoinTarget
 from conclave.system.seals import load_seals
 from tests.support.fakes import FakeVault, data_of, on_loop
-from tests.support.outside import Answer, Asked, outside_server
+from tests.support.outside import Asked, HttpResponse, outside_server
 
 SEAL = f'seal "static" {{ current_key = "{"ab" * 32}", current_key_id = "a" }}\n'
 SETUP = """
@@ -57,13 +57,13 @@ initialize "secrets" {
 """
 
 
-def configured(folder: Path, blocks: str) -> ServerConfig:
-    (folder / "count").write_text("7\n")
-    (folder / "a.hcl").write_text(
-        f'storage "raft" {{ path = "{folder}" }}\nlistener "tcp" {{ tls_disable = true }}\n'
-        + blocks.replace("FOLDER", str(folder))
+def configured(directory: Path, blocks: str) -> ServerConfig:
+    (directory / "count").write_text("7\n")
+    (directory / "a.hcl").write_text(
+        f'storage "raft" {{ path = "{directory}" }}\nlistener "tcp" {{ tls_disable = true }}\n'
+        + blocks.replace("FOLDER", str(directory))
     )
-    return load([folder], {}).config
+    return load([directory], {}).config
 
 
 @asynccontextmanager
@@ -138,11 +138,11 @@ async def test_a_node_with_key_shares_waits_for_its_operator(tmp_path: Path) -> 
 async def test_a_node_founds_no_cluster_beside_one_that_is_sealed_or_has_no_leader(
     tmp_path: Path, has_cluster: bool
 ) -> None:
-    def answer(asked: Asked) -> Answer:
+    def respond(asked: Asked) -> HttpResponse:
         return (200, {"initialized": has_cluster}) if asked.path == "/v1/sys/init" else (503, {"errors": ["sealed"]})
 
     config = configured(tmp_path, SEAL + SETUP)
-    with outside_server(answer) as peer:
+    with outside_server(respond) as peer:
         async with node(config) as fake:
             await initialize(config, fake.lifecycle, [JoinTarget(peer.address)], {"ADMIN": "admin-token"})
 

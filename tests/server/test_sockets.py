@@ -20,9 +20,9 @@ from conclave.config.schema import (
     UnixListener,
 )
 from conclave.server import sockets
-from conclave.server.sockets import allowances, join_targets, listener_settings, node_addresses, own_host
+from conclave.server.sockets import join_targets, listener_settings, node_addresses, own_host, unsafe_options
 from conclave.server.startup import StartFailed
-from conclave.system.lifecycle import Allowances
+from conclave.system.lifecycle import UnsafeOptions
 
 OTHER_VALUES: dict[str, Any] = {
     "disable_unauthed_generate_root_endpoints": False,
@@ -64,7 +64,7 @@ def other_value(field: structs.FieldInfo) -> Any:
 def made(listener: Listener | UnixListener) -> str:
     """Return what a server makes of a listener, as text that can be compared."""
     config = ServerConfig(storage=RaftStorage("/d"), listener=(listener,), api_addr="http://127.0.0.1:8200")
-    return repr((listener_settings(config), allowances(config), node_addresses(config)))
+    return repr((listener_settings(config), unsafe_options(config), node_addresses(config)))
 
 
 @pytest.mark.parametrize("kind", [Listener, UnixListener])
@@ -88,7 +88,7 @@ def test_a_ceremony_without_a_token_is_closed_where_only_another_listener_allows
         listener=(Listener(), Listener(disable_unauthed_rekey_endpoints=False)),
     )
 
-    assert allowances(config).unauthed_rekey
+    assert unsafe_options(config).unauthed_rekey
     assert [each.rules.closed_prefixes for each in listener_settings(config)] == [("sys/rekey",), ()]
 
 
@@ -99,7 +99,7 @@ def test_unauthenticated_access_opens_every_listener_that_does_not_forbid_it() -
         enable_unauthenticated_access=("generate-root",),
     )
 
-    assert allowances(config) == Allowances(unauthed_root_generation=True)
+    assert unsafe_options(config) == UnsafeOptions(unauthed_root_generation=True)
     assert [each.rules.closed_prefixes for each in listener_settings(config)] == [(), ("sys/generate-root",)]
 
 

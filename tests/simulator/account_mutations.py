@@ -1,4 +1,4 @@
-"""Rules of leases and errands, deliberately broken: seeds of vaults with accounts elsewhere must notice each of them.
+"""Rules of leases and jobs, deliberately broken: seeds of vaults with accounts elsewhere must notice each of them.
 
 As in `tests/simulator/nodes/mutations.py`: each is a context manager, and its docstring says what the broken code would do.
 """
@@ -9,12 +9,12 @@ from typing import Any, Final
 
 from msgspec import structs
 
-from conclave.core.background.job_runner import ErrandRunner
+from conclave.core.background.job_runner import JobRunner
 from conclave.core.leases import secret_leases
-from conclave.core.leases.jobs import Errand, Errands
+from conclave.core.leases.jobs import Job, Jobs
 from conclave.core.leases.store import LeaseRecord
 from conclave.core.node import execution
-from conclave.core.state.view import Services
+from conclave.core.state.view import StateView
 from conclave.sdk.engine import Lease
 from tests.simulator.accounts import play
 from tests.simulator.mutations import Mutation, replaced
@@ -27,22 +27,22 @@ def what_was_begun_is_forgotten() -> AbstractContextManager[None]:
     """Nobody looks for leases that were begun and never answered."""
 
     async def blind(self: Any) -> None:
-        self._has_unborn = False
+        self._has_pending = False
 
-    return replaced(ErrandRunner, "_plan_unborn", blind)
+    return replaced(JobRunner, "_plan_unborn", blind)
 
 
 @contextmanager
 def the_account_comes_before_its_lease() -> Iterator[None]:
-    """Nothing is written down until there is an account, and an answer for the client."""
+    """Nothing is written down until there is an account, and a response for the client."""
     begun: dict[str, LeaseRecord] = {}
 
-    def remember(services: Services, record: LeaseRecord) -> None:
-        del services
+    def remember(view: StateView, record: LeaseRecord) -> None:
+        del view
         begun[record.id] = record
 
-    def write_down(services: Services, lease: Lease) -> None:
-        secret_leases.register(services, begun[lease.lease_id])
+    def write_down(view: StateView, lease: Lease) -> None:
+        secret_leases.register(view, begun[lease.lease_id])
 
     with replaced(secret_leases, "begin", remember), replaced(execution, "make_live", write_down):
         yield
@@ -52,8 +52,8 @@ def the_account_comes_before_its_lease() -> Iterator[None]:
 def a_lease_lives_before_its_account() -> Iterator[None]:
     """A lease counts from its beginning, whatever becomes of the request."""
 
-    def let_live(services: Services, lease: Lease) -> None:
-        del services, lease
+    def let_live(view: StateView, lease: Lease) -> None:
+        del view, lease
 
     with replaced(secret_leases, "begin", secret_leases.register), replaced(execution, "make_live", let_live):
         yield
@@ -61,21 +61,21 @@ def a_lease_lives_before_its_account() -> Iterator[None]:
 
 def only_the_own_requests_are_undone() -> AbstractContextManager[None]:
     """A leader undoes what its own requests left, but not what its predecessor did."""
-    stop = ErrandRunner.stop
+    stop = JobRunner.stop
 
     def forgetful(self: Any) -> None:
         stop(self)
-        self._has_unborn = False
+        self._has_pending = False
 
-    return replaced(ErrandRunner, "stop", forgetful)
+    return replaced(JobRunner, "stop", forgetful)
 
 
 def late_orders_are_not_thought_of() -> AbstractContextManager[None]:
     """What a dead leader was about to make is undone once, though its order may still be under way."""
     begin = secret_leases.begin
 
-    def hasty(services: Services, record: LeaseRecord) -> None:
-        begin(services, structs.replace(record, settles_ns=0))
+    def hasty(view: StateView, record: LeaseRecord) -> None:
+        begin(view, structs.replace(record, settles_ns=0))
 
     return replaced(secret_leases, "begin", hasty)
 
@@ -83,36 +83,36 @@ def late_orders_are_not_thought_of() -> AbstractContextManager[None]:
 def a_failure_is_taken_for_the_end() -> AbstractContextManager[None]:
     """A revocation that fails is not tried again."""
 
-    async def resigned(self: Any, errand: Errand, error: str, unreachable: Any = None) -> str:
+    async def resigned(self: Any, job: Job, error: str, unreachable: Any = None) -> str:
         del unreachable
-        services = self._writing()
-        self._conclude(errand, services)
-        await self._commit(services)
+        view = self._writing()
+        self._conclude(job, view)
+        await self._commit(view)
         return error
 
-    return replaced(ErrandRunner, "_failed", resigned)
+    return replaced(JobRunner, "_failed", resigned)
 
 
-def errands_of_earlier_leaders_are_not_found() -> AbstractContextManager[None]:
-    """A new leader knows only of the errands that are planned while it leads."""
+def jobs_of_earlier_leaders_are_not_found() -> AbstractContextManager[None]:
+    """A new leader knows only of the jobs that are planned while it leads."""
 
     async def blind(self: Any) -> None:
         del self
 
-    return replaced(ErrandRunner, "_find_queues", blind)
+    return replaced(JobRunner, "_find_queues", blind)
 
 
-def the_errand_goes_before_the_work() -> AbstractContextManager[None]:
+def the_job_goes_before_the_work() -> AbstractContextManager[None]:
     """A revocation is written down as done before it is."""
-    attempt = ErrandRunner._attempt
+    attempt = JobRunner._attempt
 
-    async def hasty(self: Any, errand: Errand) -> None:
-        services = self._writing()
-        Errands(services).remove(errand)
-        await self._commit(services)
-        await attempt(self, errand)
+    async def hasty(self: Any, job: Job) -> None:
+        view = self._writing()
+        Jobs(view).remove(job)
+        await self._commit(view)
+        await attempt(self, job)
 
-    return replaced(ErrandRunner, "_attempt", hasty)
+    return replaced(JobRunner, "_attempt", hasty)
 
 
 MUTATIONS: Final[dict[str, Mutation]] = {
@@ -124,8 +124,8 @@ MUTATIONS: Final[dict[str, Mutation]] = {
         only_the_own_requests_are_undone,
         late_orders_are_not_thought_of,
         a_failure_is_taken_for_the_end,
-        errands_of_earlier_leaders_are_not_found,
-        the_errand_goes_before_the_work,
+        jobs_of_earlier_leaders_are_not_found,
+        the_job_goes_before_the_work,
     )
 }
 

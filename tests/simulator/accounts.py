@@ -1,7 +1,7 @@
-"""Whole vaults under virtual time that manage accounts in another system, while leaders die and that system fails.
+"""Whole vaults under virtual time that manage accounts in an external system, while leaders die and that system fails.
 
-The other system is slow, cannot be reached for seconds, or does what it is asked for and loses the answer. Clients ask for
-accounts through any node, renew and revoke them. What must hold, whatever goes wrong:
+The external system is slow, cannot be reached for seconds, or does what it is asked for and loses the response. Clients
+ask for accounts through any node, renew and revoke them. What must hold, whatever goes wrong:
 
 * credentials that a client received work, until their lease ends;
 * at the end, when everything is well again, there is an account for each lease, and no other;
@@ -33,11 +33,11 @@ SETTLE_SECONDS: Final = 40.0
 
 
 class Directory:
-    """The other system; it belongs to the world, and not to any node.
+    """The external system; it belongs to the world, and not to any node.
 
     Attributes:
         accounts: the names of those that there are.
-        is_down: whether it refuses everybody.
+        is_down: whether it rejects everybody.
     """
 
     def __init__(self, world: "AccountWorld") -> None:
@@ -49,11 +49,11 @@ class Directory:
         """Have something done; for a node."""
         world, process = self._world, current_process()
         assert process is not None, "a node asks"
-        answer: asyncio.Future[None] = world.loop.create_future()
+        response: asyncio.Future[None] = world.loop.create_future()
 
         def tell(error: Exception | None) -> None:
-            if not answer.done():
-                answer.set_exception(error) if error is not None else answer.set_result(None)
+            if not response.done():
+                response.set_exception(error) if error is not None else response.set_result(None)
 
         def do() -> None:
             if self.is_down:
@@ -69,7 +69,7 @@ class Directory:
                 world.loop.in_world(world.latency(), lambda: process.post(tell, None))
 
         world.loop.in_world(world.latency(), do)
-        await answer
+        await response
 
 
 class Account(Struct, frozen=True, array_like=True):
@@ -98,7 +98,7 @@ class Accounts(Engine):
     async def credentials(self, ctx: MountContext, body: Want) -> Response:
         """Make an account."""
         account = Account(new_base62(ctx.random, 8), body.ttl)
-        target = account.name[0]  # many, so that few errands wait in the same queue
+        target = account.name[0]  # many, so that few jobs wait in the same queue
         lease = await ctx.begin_lease(account, ttl_seconds=body.ttl, max_ttl_seconds=2 * body.ttl, target=target)
         await self._directory.order("create", account.name)
         return Response({"username": account.name}, lease=lease)
@@ -147,7 +147,7 @@ class AccountWorld(VaultWorld):
         return made
 
     def latency(self) -> float:
-        """Return how long an order, or its answer, is on its way: now and then for longer than anybody waits."""
+        """Return how long an order, or its response, is on its way: now and then for longer than anybody waits."""
         if self.random.random() < 0.05 and not self.is_healing:
             return self.random.uniform(1.0, 11.0)
         return self.random.uniform(0.001, 0.05)
@@ -187,7 +187,7 @@ class AccountWorld(VaultWorld):
         leader = next((server.vault for server in self.servers if server.is_up and server.vault.is_active), None)
         if leader is None or leader.keys is None:
             return None
-        leases = leases_of(leader.services(leader.keys, leader.store.reading()))
+        leases = leases_of(leader.view(leader.keys, leader.store.reading()))
         return [lease.id for lease in leases.secrets("accounts", leader.store.now_ns(), 10_000)]
 
     def is_balanced(self) -> bool:

@@ -42,18 +42,18 @@ STEPS_MAX: Final = 8
 """A process dies within so many steps of a transaction, or after it."""
 DEATH_IN_RECOVERY: Final = 0.1
 
-_FOLDER: Final = Path("log")
+_DIRECTORY: Final = Path("log")
 
 
 class AuditedLog(FileLog):
     """The real log, some of whose reads are compared with what is on the disk."""
 
     def __init__(self, files: SimulatedFiles) -> None:
-        self.is_damaged = False
+        self.is_corrupt = False
         self._simulated = files
         self._reads = 0
         super().__init__(
-            _FOLDER, segment_bytes_max=SEGMENT_BYTES_MAX, fill_bytes=FILL_BYTES, fill_ahead_bytes=0, files=files
+            _DIRECTORY, segment_bytes_max=SEGMENT_BYTES_MAX, fill_bytes=FILL_BYTES, fill_ahead_bytes=0, files=files
         )
 
     def read(self, low: int, high: int, bytes_max: int) -> list[EntryTuple]:
@@ -69,8 +69,8 @@ class AuditedLog(FileLog):
             stored = self._read_disk(self._contents.view, low, high, bytes_max)
         except Corrupt as error:
             if not self._simulated.are_rotten:
-                raise Violation(f"an undamaged log cannot be read: {error}") from error
-            self.is_damaged = True
+                raise Violation(f"an intact log cannot be read: {error}") from error
+            self.is_corrupt = True
             return
         if stored != entries:
             raise Violation(f"the log holds {stored} where it should hold {entries}")
@@ -86,9 +86,9 @@ class Disk:
 
     Attributes:
         files: what the log is in.
-        log: the log; after the damage that could not be opened, the one before.
+        log: the log; after the corruption that could not be opened, the one before.
         state: what stands for the state that is durable.
-        is_damaged: whether the log could not be opened, after a bit was flipped.
+        is_corrupt: whether the log could not be opened, after a bit was flipped.
         waiting: jobs that were handed over and are not under way yet.
         writing: the jobs of the transaction under way.
         busy_since: when that transaction began.
@@ -97,7 +97,7 @@ class Disk:
     def __init__(self, node_id: int, snapshot: Snapshot | None, random: Random) -> None:
         self.files = SimulatedFiles(random)
         self.state = snapshot or Snapshot(SnapshotMeta())
-        self.is_damaged = False
+        self.is_corrupt = False
         self.waiting: list[AppendJob | Compact] = []
         self.writing: list[AppendJob | Compact] = []
         self.busy_since = 0.0
@@ -211,8 +211,8 @@ class Disk:
                 continue
             except Corrupt as error:
                 if not self.files.are_rotten:
-                    raise Violation(f"a crash was taken for damage: {error}") from error
-                self.is_damaged = True
+                    raise Violation(f"a crash was taken for corruption: {error}") from error
+                self.is_corrupt = True
             self.files.steps_left = None
             return
 

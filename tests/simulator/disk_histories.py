@@ -86,7 +86,7 @@ def flipped_bit() -> None:
 
         disk.end_process(loses_power=False)
 
-        assert disk.is_damaged or disk.log.last_index == LAST_INDEX, "damage was taken for a crash"
+        assert disk.is_corrupt or disk.log.last_index == LAST_INDEX, "corruption was taken for a crash"
 
 
 def _disk_of_several_segments(seed: int) -> Disk:

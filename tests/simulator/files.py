@@ -1,10 +1,10 @@
-"""A simulated folder on a simulated disk, behind the port that the real log writes through.
+"""A simulated directory on a simulated disk, behind the port that the real log writes through.
 
 What is written is seen at once, and is durable by the sector: after a sync, or by the kernel's own choice if the power
 fails first. Each unsynced sector is then there or not, whatever became of its neighbours. Names are durable after a sync
-of the folder; of the changes since then the first few survive, in their order, as in a journal. After a sync that failed
-the kernel takes the sectors for written, whether the disk has them or not; a folder's sync does not fail, since a journal
-that fails ends the whole file system. A file that grows may be refused, in part or altogether. Ending a process loses
+of the directory; of the changes since then the first few survive, in their order, as in a journal. After a sync that failed
+the kernel takes the sectors for written, whether the disk has them or not; a directory's sync does not fail, since a journal
+that fails ends the whole file system. A file that grows may be rejected, in part or altogether. Ending a process loses
 nothing that was written.
 """
 
@@ -48,7 +48,7 @@ class _File:
 
 
 class SimulatedFiles:
-    """`Files` in one folder, whatever it is called.
+    """`Files` in one directory, whatever it is called.
 
     Attributes:
         limit_bytes: how much room there is; None: more than enough.
@@ -120,16 +120,16 @@ class SimulatedFiles:
 
     # -- what the log does with them --
 
-    def own(self, folder: Path) -> int:
+    def own(self, directory: Path) -> int:
         """See `Files`."""
         if self._owner:
-            raise InUse(f"{folder.name}: another process has this folder open")
+            raise InUse(f"{directory.name}: another process has this directory open")
         self._owner = self._descriptor()
         return self._owner
 
-    def names(self, folder: Path) -> list[str]:
+    def names(self, directory: Path) -> list[str]:
         """See `Files`."""
-        del folder
+        del directory
         return sorted(self._names)
 
     def read(self, path: Path) -> bytes:
@@ -204,9 +204,9 @@ class SimulatedFiles:
             self._step()
             self._rename(path.name, "", self._names[path.name])
 
-    def sync_folder(self, folder: Path) -> None:
+    def sync_directory(self, directory: Path) -> None:
         """See `Files`."""
-        del folder
+        del directory
         self._step()
         self._durable_names = dict(self._names)
         self._renamings.clear()

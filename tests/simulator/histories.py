@@ -169,8 +169,8 @@ def promise_outlives_the_term() -> None:
     assert not granted, "the leader's lease was broken"
 
 
-def storage_answers_for_what_it_no_longer_holds() -> None:
-    """Entries are overwritten while their first write is under way; its answer must not vouch for the second (ABA)."""
+def storage_responses_for_what_it_no_longer_holds() -> None:
+    """Entries are overwritten while their first write is under way; its response must not vouch for the second (ABA)."""
     cluster = Cluster()
     member = cluster.members[1]
     member.disk_is_stuck = True
@@ -284,8 +284,8 @@ def waiting_for_each_others_configuration() -> None:
     assert Role.LEADER in (cluster.role(1), cluster.role(2)), "two of three members wait for ever"
 
 
-def late_refusal() -> None:
-    """A refusal comes twice, the second time when the follower has everything: nothing of that may be forgotten."""
+def late_rejection() -> None:
+    """A rejection comes twice, the second time when the follower has everything: nothing of that may be forgotten."""
     cluster = Cluster()
     give_log(cluster.members[1], 2, 2, 2)
     cluster[1].campaign()
@@ -294,15 +294,15 @@ def late_refusal() -> None:
     cluster.deliver(*cluster.take(MessageKind.HEARTBEAT, to=2))
     cluster.deliver(*cluster.take(MessageKind.HEARTBEAT_RESPONSE, source=2))
     cluster.deliver(*cluster.take(MessageKind.APPEND, to=2))
-    refusals = cluster.take(MessageKind.APPEND_RESPONSE, source=2)
-    assert refusals
-    assert all(refusal.reject for refusal in refusals)
-    cluster.deliver(*refusals)
+    rejections = cluster.take(MessageKind.APPEND_RESPONSE, source=2)
+    assert rejections
+    assert all(rejection.reject for rejection in rejections)
+    cluster.deliver(*rejections)
     cluster.settle()
     known = cluster[1].log.last_index()
     assert cluster[1].tracker.progress[2].match == known
 
-    cluster.deliver(*refusals)
+    cluster.deliver(*rejections)
     cluster.propose(1, b"next")
 
     assert cluster[1].tracker.progress[2].match == known, "what is known to be stored was forgotten"
@@ -354,13 +354,13 @@ HISTORIES: Final[tuple[Callable[[], None], ...]] = (
     vote_for_a_log_that_is_forgotten,
     vote_kept_on_stepping_down,
     promise_outlives_the_term,
-    storage_answers_for_what_it_no_longer_holds,
+    storage_responses_for_what_it_no_longer_holds,
     commit_index_beyond_the_append,
     old_heartbeats_answered_late,
     reads_before_the_first_commit,
     minority_behind_a_snapshot,
     waiting_for_each_others_configuration,
-    late_refusal,
+    late_rejection,
     snapshot_lost_on_the_way,
     stuck_in_a_later_term,
 )

@@ -117,7 +117,7 @@ def lease_against_its_own_end() -> None:
 
 
 def lease_against_a_freeze() -> None:
-    """The leader is frozen while an answer to its heartbeats is on the way, and counts from when it hears it."""
+    """The leader is frozen while a response to its heartbeats is on the way, and counts from when it hears it."""
     stage = _rival_that_heard_nothing()
     rounds = stage.leader.raft.heartbeat_sequence
     stage.go_on(PROMISE_MS, lambda: stage.leader.raft.heartbeat_sequence > rounds)

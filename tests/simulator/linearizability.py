@@ -2,7 +2,7 @@
 
 The search of Wing and Gong ("Testing and verifying concurrent objects", 1993) with the memory of Lowe ("Testing for
 linearizability", 2017), key by key, since a history is linearizable if its part of every key is. An operation whose outcome
-nobody knows (the answer was lost) may have happened at any time after it began, or never.
+nobody knows (the response was lost) may have happened at any time after it began, or never.
 
 The search is exponential at worst. Keep to `OPERATIONS_MAX` operations and about eight clients a key, and write a
 different value each time: values that come again make histories ambiguous, and the search long.
@@ -36,7 +36,7 @@ class Operation(Struct, frozen=True):
 
     Attributes:
         begin: before the request left, in seconds of a clock that all clients share.
-        end: after the answer came; `UNKNOWN` if it never did.
+        end: after the response came; `UNKNOWN` if it never did.
     """
 
     key: str

@@ -111,12 +111,12 @@ def vote_by_length_of_the_log() -> AbstractContextManager[None]:
 
 def vote_twice() -> AbstractContextManager[None]:
     """A vote is given to whoever asks."""
-    answer = follower.answer_vote
+    respond = follower.respond_to_vote
 
     def generous(raft: Raft, message: Message) -> None:
         raft.vote = NO_NODE
         raft.leader = NO_NODE
-        answer(raft, message)
+        respond(raft, message)
 
     return replaced(follower, "answer_vote", generous)
 
@@ -254,7 +254,7 @@ def no_look_at_the_entry_before() -> AbstractContextManager[None]:
 # -- what is durable --
 
 
-def answers_before_the_sync() -> AbstractContextManager[None]:
+def responses_before_the_sync() -> AbstractContextManager[None]:
     """Promises leave before what they promise is durable."""
     return replaced(Node, "answers_before_durable", True)
 
@@ -304,12 +304,12 @@ def batch_checksum_not_checked() -> AbstractContextManager[None]:
     return replaced(file_log, "open_batch", open_batch)
 
 
-def damage_taken_for_a_torn_batch() -> AbstractContextManager[None]:
+def corruption_taken_for_a_torn_batch() -> AbstractContextManager[None]:
     """Whatever does not fit is cut off, with all that is behind it."""
     return replaced(file_log, "is_torn", lambda content, offset, sequence: True)  # noqa: ARG005  (as above)
 
 
-def torn_batch_taken_for_damage() -> AbstractContextManager[None]:
+def torn_batch_taken_for_corruption() -> AbstractContextManager[None]:
     """A node whose power failed in the middle of a batch never starts again."""
     return replaced(file_log, "is_torn", lambda content, offset, sequence: False)  # noqa: ARG005  (as above)
 
@@ -325,13 +325,13 @@ def torn_batch_not_blanked() -> AbstractContextManager[None]:
     return replaced(file_log, "_write_zeros", write_at_the_end)
 
 
-def folder_not_synced_after_a_rename() -> AbstractContextManager[None]:
+def directory_not_synced_after_a_rename() -> AbstractContextManager[None]:
     """A new segment may be gone after the power has failed, with the batches in it."""
-    sync = SimulatedFiles.sync_folder
+    sync = SimulatedFiles.sync_directory
 
-    def only_once(self: SimulatedFiles, folder: Path) -> None:
+    def only_once(self: SimulatedFiles, directory: Path) -> None:
         if not self._durable_names:
-            sync(self, folder)
+            sync(self, directory)
 
     return replaced(SimulatedFiles, "sync_folder", only_once)
 
@@ -367,8 +367,8 @@ def full_disk_ignored() -> AbstractContextManager[None]:
     return replaced(persistence, "perform", lenient)
 
 
-def storage_answer_of_another_term() -> AbstractContextManager[None]:
-    """The answer of a write vouches for entries that have replaced what it wrote (ABA)."""
+def storage_response_of_another_term() -> AbstractContextManager[None]:
+    """The response of a write vouches for entries that have replaced what it wrote (ABA)."""
 
     def appended(self: Raft, message: Message) -> None:
         if message.index:
@@ -399,7 +399,7 @@ def read_without_a_quorum() -> AbstractContextManager[None]:
     """A read is answered from the commit index of whoever thinks that it leads."""
 
     def read_index(raft: Raft, request: Message) -> None:
-        raft.answer_read(request, raft.log.committed)
+        raft.respond_to_read(request, raft.log.committed)
 
     return replaced(leader, "read_index", read_index)
 
@@ -410,7 +410,7 @@ def read_before_the_first_commit() -> AbstractContextManager[None]:
 
 
 def read_confirmed_by_an_old_round() -> AbstractContextManager[None]:
-    """An answer to heartbeats that were sent before the read confirms it."""
+    """A response to heartbeats that were sent before the read confirms it."""
     add = Reads.add
 
     def too_early(self: Reads, request: Message, index: int, needed_sequence: int) -> bool:
@@ -423,12 +423,12 @@ def read_confirmed_by_an_old_round() -> AbstractContextManager[None]:
 def read_of_what_is_not_applied() -> AbstractContextManager[None]:
     """A read index is answered at once, from a state that has not reached it."""
 
-    def answer(self: Node) -> None:
+    def respond(self: Node) -> None:
         due, self.reads_due = self.reads_due, []
         for _, floor in due:
             self.world.checkers.read_answered(floor, self.applied, f"read on node {self.id}")
 
-    return replaced(Node, "_answer_reads", answer)
+    return replaced(Node, "_answer_reads", respond)
 
 
 def no_promise() -> AbstractContextManager[None]:
@@ -462,7 +462,7 @@ def lease_after_a_transfer() -> AbstractContextManager[None]:
     return replaced(Raft, "lease_usable", property(usable))
 
 
-def lease_counted_from_the_answer() -> AbstractContextManager[None]:
+def lease_counted_from_the_response() -> AbstractContextManager[None]:
     """The lease begins when a heartbeat is acknowledged instead of when it was sent."""
 
     def has_lease(self: Node) -> bool:
@@ -536,7 +536,7 @@ def proposal_told_by_its_index_alone() -> AbstractContextManager[None]:
 
 
 def lost_message_never_made_good() -> AbstractContextManager[None]:
-    """A full window, or a probe under way, waits for an answer for ever."""
+    """A full window, or a probe under way, waits for a response for ever."""
     heartbeat = leader._heartbeat_answered
 
     def unforgiving(raft: Raft, message: Message) -> None:
@@ -567,8 +567,8 @@ def uncommitted_bytes_never_freed() -> AbstractContextManager[None]:
     return replaced(leader, "applied", lambda raft, entries: None)  # noqa: ARG005  (as above)
 
 
-def next_falls_behind_a_late_refusal() -> AbstractContextManager[None]:
-    """A refusal moves `next` wherever it points, even behind what is known to match, and never ahead again."""
+def next_falls_behind_a_late_rejection() -> AbstractContextManager[None]:
+    """A rejection moves `next` wherever it points, even behind what is known to match, and never ahead again."""
 
     def decrease(self: Progress, rejected: int, hint: int) -> bool:
         del rejected
@@ -628,19 +628,19 @@ MUTATIONS: Final[dict[str, Mutation]] = {
         commit_lost_with_its_entries,
         truncation_by_a_shorter_append,
         no_look_at_the_entry_before,
-        answers_before_the_sync,
+        responses_before_the_sync,
         failed_sync_tried_again,
         sync_skipped,
         last_batch_not_written_again_at_open,
         batch_checksum_not_checked,
-        damage_taken_for_a_torn_batch,
-        torn_batch_taken_for_damage,
+        corruption_taken_for_a_torn_batch,
+        torn_batch_taken_for_corruption,
         torn_batch_not_blanked,
-        folder_not_synced_after_a_rename,
+        directory_not_synced_after_a_rename,
         segment_named_before_it_is_synced,
         segments_removed_before_the_compaction_is_durable,
         full_disk_ignored,
-        storage_answer_of_another_term,
+        storage_response_of_another_term,
         unstable_tail_not_rewound,
         old_snapshot_installed,
         read_without_a_quorum,
@@ -651,7 +651,7 @@ MUTATIONS: Final[dict[str, Mutation]] = {
         promise_forgotten_at_a_restart,
         promise_forgotten_with_the_term,
         lease_after_a_transfer,
-        lease_counted_from_the_answer,
+        lease_counted_from_the_response,
         lease_longer_than_the_promise,
         lease_kept_on_resigning,
         campaign_over_an_unapplied_change,
@@ -662,7 +662,7 @@ MUTATIONS: Final[dict[str, Mutation]] = {
         later_term_kept_secret,
         uncommitted_bytes_never_freed,
         commit_not_told_with_votes,
-        next_falls_behind_a_late_refusal,
+        next_falls_behind_a_late_rejection,
         snapshot_report_ignored,
     )
 }

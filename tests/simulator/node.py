@@ -48,7 +48,7 @@ STARTUP_PROMISE_TICKS = LEASE_TICKS + 2
 class Node:
     """One process, and its disk, which outlives it."""
 
-    answers_before_durable: ClassVar[bool] = False
+    responses_before_durable: ClassVar[bool] = False
     compares_terms_of_proposals: ClassVar[bool] = True
     has_startup_promise: ClassVar[bool] = True
 
@@ -94,7 +94,7 @@ class Node:
         self._schedule_tick()
 
     def crash(self) -> None:
-        """End the process, or the power: a transaction under way may have happened or not, its answer is never heard."""
+        """End the process, or the power: a transaction under way may have happened or not, its response is never heard."""
         self.is_up = False
         self.generation += 1
         self.disk.end_process(loses_power=self.world.random.random() < 0.5)
@@ -122,7 +122,7 @@ class Node:
         self._schedule_tick()
 
     def _is_fenced(self) -> bool:
-        """Whether the disk owes an answer for too long; a leader resigns then, and nobody's time goes on."""
+        """Whether the disk owes a response for too long; a leader resigns then, and nobody's time goes on."""
         if not self.disk.writing or self.world.now - self.disk.busy_since < FENCE_MS:
             return False
         if self.raft.role is Role.LEADER:
@@ -154,9 +154,9 @@ class Node:
         """Do all that the core wants done."""
         while self.is_up and self.raft.has_ready():
             self._perform(self.raft.ready())
-        self._answer_reads()
-        if self.is_up and self.disk.log.is_damaged:
-            self.world.damaged(self)
+        self._respond_to_reads()
+        if self.is_up and self.disk.log.is_corrupt:
+            self.world.corrupt(self)
 
     def _perform(self, ready: Ready) -> None:
         raft, checkers = self.raft, self.world.checkers
@@ -201,8 +201,8 @@ class Node:
 
     def _append(self, job: AppendJob) -> None:
         self._hand_over(job)
-        if self.answers_before_durable:
-            self._answer(job)
+        if self.responses_before_durable:
+            self._respond(job)
 
     def _hand_over(self, job: AppendJob | Compact) -> None:
         self.disk.waiting.append(job)
@@ -261,13 +261,13 @@ class Node:
             if job.snapshot is not None and job.snapshot.meta.index > self.applied:
                 self.applied = job.snapshot.meta.index
                 self.conf_at_applied = self.conf_before = job.snapshot.meta.conf_state
-            if not self.answers_before_durable:
-                self._answer(job)
+            if not self.responses_before_durable:
+                self._respond(job)
         if self.disk.waiting:
             self._write()
         self.turn()
 
-    def _answer(self, job: AppendJob) -> None:
+    def _respond(self, job: AppendJob) -> None:
         for response in job.responses:
             if response.kind is MessageKind.VOTE_RESPONSE and not response.reject:
                 self.world.checkers.voted(self.id, response.term, response.to)
@@ -341,7 +341,7 @@ class Node:
         self.raft.read_index(context)
         self.turn()
 
-    def _answer_reads(self) -> None:
+    def _respond_to_reads(self) -> None:
         due = [read for read in self.reads_due if read[0] <= self.applied]
         self.reads_due = [read for read in self.reads_due if read[0] > self.applied]
         for _, floor in due:

@@ -1,4 +1,4 @@
-"""Accounts in another system: some seeds in every run; more by `python -m tests.simulator --accounts --seeds 300`."""
+"""Accounts in an external system: some seeds in every run; more by `python -m tests.simulator --accounts --seeds 300`."""
 
 import pytest
 

@@ -8,24 +8,24 @@ import pytest
 
 from tests.simulator.files import Died, SimulatedFiles
 
-FOLDER = Path("log")
+DIRECTORY = Path("log")
 OLD, NEW = b"a" * 2048, b"b" * 2048
 SECTORS = 4
 
 
 def with_a_file(seed: int) -> tuple[SimulatedFiles, int]:
     files = SimulatedFiles(Random(seed))
-    file = files.create(FOLDER / "x")
+    file = files.create(DIRECTORY / "x")
     files.pwrite(file, OLD, 0)
     files.sync(file)
-    files.sync_folder(FOLDER)
+    files.sync_directory(DIRECTORY)
     return files, file
 
 
 def after_a_power_failure(files: SimulatedFiles) -> bytes:
     files.end_process()
     files.lose_power()
-    return files.read(FOLDER / "x")
+    return files.read(DIRECTORY / "x")
 
 
 def test_what_was_synced_outlives_the_power() -> None:
@@ -55,7 +55,7 @@ def test_the_end_of_a_process_loses_nothing() -> None:
 
     files.end_process()
 
-    assert files.read(FOLDER / "x") == NEW
+    assert files.read(DIRECTORY / "x") == NEW
 
 
 def test_a_sync_after_one_that_failed_keeps_nothing_more() -> None:
@@ -68,7 +68,7 @@ def test_a_sync_after_one_that_failed_keeps_nothing_more() -> None:
             files.sync_data(file)
         assert failed.value.errno == errno.EIO
         files.sync_data(file)
-        assert files.read(FOLDER / "x") == NEW
+        assert files.read(DIRECTORY / "x") == NEW
         seen.add(after_a_power_failure(files))
 
     assert len(seen) > 1
@@ -78,12 +78,12 @@ def test_names_that_were_not_synced_survive_from_the_first_on() -> None:
     seen = set()
     for seed in range(50):
         files, _ = with_a_file(seed)
-        files.create(FOLDER / "draft")
-        files.rename(FOLDER / "draft", FOLDER / "y")
-        files.unlink(FOLDER / "x")
+        files.create(DIRECTORY / "draft")
+        files.rename(DIRECTORY / "draft", DIRECTORY / "y")
+        files.unlink(DIRECTORY / "x")
         files.end_process()
         files.lose_power()
-        seen.add(tuple(files.names(FOLDER)))
+        seen.add(tuple(files.names(DIRECTORY)))
 
     assert seen == {("x",), ("draft", "x"), ("x", "y"), ("y",)}
 
@@ -93,9 +93,9 @@ def test_a_full_disk_takes_what_fits_and_then_nothing() -> None:
     files.limit_bytes = files.used_bytes + 100
 
     assert files.pwrite(file, NEW, len(OLD)) == 100
-    with pytest.raises(OSError, match="space") as refused:
+    with pytest.raises(OSError, match="space") as rejected:
         files.pwrite(file, NEW, len(OLD) + 100)
-    assert refused.value.errno == errno.ENOSPC
+    assert rejected.value.errno == errno.ENOSPC
     assert files.pwrite(file, NEW, 0) == len(NEW)
 
 
@@ -107,7 +107,7 @@ def test_a_process_dies_after_so_many_steps_and_leaves_whole_sectors() -> None:
     with pytest.raises(Died):
         files.pwrite(file, NEW, 0)
 
-    content = files.read(FOLDER / "x")
+    content = files.read(DIRECTORY / "x")
     assert content == NEW[: content.count(b"b")] + OLD[content.count(b"b") :]
     assert content.count(b"b") % 512 == 0
 
@@ -117,8 +117,8 @@ def test_a_flipped_bit_is_one_bit_and_is_remembered_as_long_as_its_file_is_there
 
     assert files.flip_bit()
 
-    content = files.read(FOLDER / "x")
+    content = files.read(DIRECTORY / "x")
     assert sum((a ^ b).bit_count() for a, b in zip(content, OLD, strict=True)) == 1
     assert files.are_rotten
-    files.unlink(FOLDER / "x")
+    files.unlink(DIRECTORY / "x")
     assert not files.are_rotten

@@ -81,7 +81,7 @@ def test_a_history_with_an_explanation_is_accepted(history: list[Operation]) -> 
 
 
 @pytest.mark.parametrize("history", NOT_LINEARIZABLE.values(), ids=NOT_LINEARIZABLE.keys())
-def test_a_history_without_an_explanation_is_refused(history: list[Operation]) -> None:
+def test_a_history_without_an_explanation_is_rejected(history: list[Operation]) -> None:
     with pytest.raises(NotLinearizable, match="key 'k'"):
         check(history)
 

@@ -6,7 +6,7 @@ was restarted, writers write a counter each through any node. What must hold, wh
 * the operator can always unseal every node, in the end also after all have been off at once;
 * a thief who gives earlier key shares to a node, cut off or not, is never served by a state that these shares do not open;
 * a counter never goes back, and no unsealed node fails otherwise than by asking for patience;
-* no node logs damage.
+* no node logs corruption.
 
 One node dies at a time, and the next one when all are unsealed again: a leader that alone has new shares can take them along.
 """
@@ -15,11 +15,11 @@ import asyncio
 from collections.abc import Callable
 from typing import Any, Final
 
-from conclave.cluster.replica import Standing, StateMachine
+from conclave.cluster.replica import NodeState, StateMachine
 from conclave.core.node.vault import Vault
 from conclave.core.request.outcomes import Outcome
 from conclave.core.request.pipeline import Pipeline
-from conclave.core.state.state_machine import Store
+from conclave.core.state.state_machine import ReplicatedState
 from conclave.engines import REGISTRY as ENGINES
 from conclave.methods import REGISTRY as METHODS
 from conclave.sdk.engine import Engine, Operation, Response
@@ -54,11 +54,11 @@ DISTURBANCES: Final = {
 }
 
 
-class InlineStore(Store):
+class InlineStore(ReplicatedState):
     """A store that flushes on the event loop."""
 
     async def flush(self) -> None:
-        """See `Store.flush`."""
+        """See `ReplicatedState.flush`."""
         job = None if self._is_being_replaced else self.overlay.begin_flush()
         if job is not None:
             job.run()
@@ -107,7 +107,7 @@ class VaultWorld(World):
         share: by which the operator unseals.
         earlier: those by which he did before, which somebody has stolen.
         stolen: the node that the thief is at.
-        unanswered: nonce and share of a change whose answer is still to be had.
+        unanswered: nonce and share of a change whose response is still to be had.
     """
 
     machines = VaultServer
@@ -125,14 +125,14 @@ class VaultWorld(World):
         self.acknowledged = [0] * WRITERS
 
     async def ask(self, server: VaultServer, operation: Operation, path: str, fields: Any = None) -> Outcome | None:
-        """Return a node's answer; None if there is none."""
+        """Return a node's response; None if there is none."""
         if not server.is_up:
             return None
-        answer: asyncio.Future[Outcome] = self.loop.create_future()
+        response: asyncio.Future[Outcome] = self.loop.create_future()
 
         def arrived(outcome: Outcome) -> None:
-            if not answer.done():
-                answer.set_result(outcome)
+            if not response.done():
+                response.set_result(outcome)
 
         request = request_for(operation, path, fields, token=self.token)
         server.process.post(
@@ -140,7 +140,7 @@ class VaultWorld(World):
         )
         try:
             async with asyncio.timeout(PATIENCE_SECONDS):
-                outcome = await answer
+                outcome = await response
         except TimeoutError:
             return None
         if not isinstance(outcome, (Response, Unavailable, Sealed, InvalidRequest)):
@@ -179,7 +179,7 @@ class VaultWorld(World):
         while True:
             await asyncio.sleep(0.2)
             for server in self.servers:
-                is_his = server is not self.stolen and server.standing is not Standing.DETACHED
+                is_his = server is not self.stolen and server.node_state is not NodeState.DETACHED
                 if is_his and server.is_up and server.vault.is_sealed:
                     await self.ask(server, Operation.UPDATE, "sys/unseal", {"key": self.share})
 
@@ -211,7 +211,7 @@ class VaultWorld(World):
             self.share = data_of(outcome)["keys"][0]
             self.changes += 1
             self.note("new share", self.unanswered and "in force")
-        if isinstance(outcome, (Response, InvalidRequest)):  # refused: its leader is gone, and nothing has changed
+        if isinstance(outcome, (Response, InvalidRequest)):  # rejected: its leader is gone, and nothing has changed
             self.unanswered = ""
 
     # -- what goes wrong --
@@ -301,7 +301,7 @@ class VaultWorld(World):
             await self.look(self.any_server(), number)
 
     async def look(self, server: VaultServer, number: int) -> bool:
-        """Read a counter, and compare it with what was acknowledged before; return whether there was an answer."""
+        """Read a counter, and compare it with what was acknowledged before; return whether there was a response."""
         least = self.acknowledged[number]
         if not least:
             return True

@@ -151,8 +151,8 @@ class World:
 
     def restart(self, node: Node) -> None:
         """Start a process that is down, unless its disk is gone."""
-        if node.disk.is_damaged and not node.is_lost:
-            self.damaged(node)
+        if node.disk.is_corrupt and not node.is_lost:
+            self.corrupt(node)
         if not node.is_up and not node.is_lost:
             self.note(f"restart {node.id}")
             node.start(is_restart=True)
@@ -163,9 +163,9 @@ class World:
         if node.is_up:
             node.crash()
 
-    def damaged(self, node: Node) -> None:
-        """Give a node up whose log has been found damaged; it is as good as lost, and says so."""
-        self.note(f"damaged {node.id}")
+    def corrupt(self, node: Node) -> None:
+        """Give a node up whose log has been found corrupt; it is as good as lost, and says so."""
+        self.note(f"corrupt {node.id}")
         self.lose(node)
 
     def new_node(self) -> int:

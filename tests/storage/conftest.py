@@ -14,8 +14,8 @@ MAP_BYTES = 1 << 28
 
 
 OPEN: dict[str, Callable[[Path], LogStore]] = {
-    "file": lambda folder: FileLog(folder, segment_bytes_max=20_000),
-    "lmdb": lambda folder: LmdbLog(folder, map_bytes=MAP_BYTES),
+    "file": lambda directory: FileLog(directory, segment_bytes_max=20_000),
+    "lmdb": lambda directory: LmdbLog(directory, map_bytes=MAP_BYTES),
 }
 
 
@@ -35,7 +35,7 @@ def state(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[StateStore
 
 @pytest.fixture(params=list(OPEN))
 def open_log(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Callable[[], LogStore]]:
-    """Open the log of one folder again and again; each open closes the one before."""
+    """Open the log of one directory again and again; each open closes the one before."""
     opened: list[LogStore] = []
 
     def reopen() -> LogStore:

@@ -8,7 +8,7 @@ import lmdb
 import pytest
 
 from conclave.storage import environment as environment_module
-from conclave.storage.environment import Environment, make_folder
+from conclave.storage.environment import Environment, make_directory
 from conclave.storage.errors import Fenced, Full
 
 MAP_BYTES = 1 << 24
@@ -28,11 +28,11 @@ def environment(tmp_path: Path) -> Environment:
 def fail(environment: Environment, patch: pytest.MonkeyPatch, *, free_bytes: int) -> None:
     """Let the next commit fail as a short write does, on a disk with so much room."""
 
-    def refuse(transaction: object) -> None:
+    def reject(transaction: object) -> None:
         del transaction
         raise Failure("mdb_txn_commit: Input/output error")
 
-    patch.setattr(environment, "_commit", refuse)
+    patch.setattr(environment, "_commit", reject)
     room = os.statvfs_result((4096, 4096, 1000, free_bytes // 4096, free_bytes // 4096, 0, 0, 0, 0, 255))
     patch.setattr(os, "statvfs", lambda _: room)
 
@@ -65,27 +65,29 @@ def test_an_error_of_a_disk_with_room_forbids_every_other_write(
     environment.close()
 
 
-def synced_folders(patch: pytest.MonkeyPatch) -> list[Path]:
-    """Return the list of folders whose names have been made durable from now on."""
+def synced_directories(patch: pytest.MonkeyPatch) -> list[Path]:
+    """Return the list of directories whose names have been made durable from now on."""
     synced: list[Path] = []
-    patch.setattr(environment_module, "sync_folder", synced.append)
+    patch.setattr(environment_module, "sync_directory", synced.append)
     return synced
 
 
-def test_folders_that_are_made_are_there_after_a_power_loss(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    synced = synced_folders(monkeypatch)
+def test_directories_that_are_made_are_there_after_a_power_loss(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    synced = synced_directories(monkeypatch)
 
-    make_folder(tmp_path / "a" / "b" / "c")
+    make_directory(tmp_path / "a" / "b" / "c")
 
     assert synced == [tmp_path, tmp_path / "a", tmp_path / "a" / "b"]
-    make_folder(tmp_path / "a" / "b" / "c")
+    make_directory(tmp_path / "a" / "b" / "c")
     assert len(synced) == 3
 
 
 def test_the_file_of_an_environment_is_there_after_a_power_loss(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    synced = synced_folders(monkeypatch)
+    synced = synced_directories(monkeypatch)
 
     Environment(tmp_path / "env", ("table",), map_bytes=MAP_BYTES).close()
 

@@ -1,4 +1,4 @@
-"""An engine that manages accounts in another system, and that system: slow, down, or losing its answers."""
+"""An engine that manages accounts in an external system, and that system: slow, down, or losing its responses."""
 
 import asyncio
 from collections.abc import Callable
@@ -11,13 +11,13 @@ from conclave.sdk.errors import InvalidRequest, NotFound, Unavailable
 
 
 class Outside:
-    """The other system. It belongs to no node: all that reach it see the same accounts.
+    """The external system. It belongs to no node: all that reach it see the same accounts.
 
     Attributes:
         accounts: the end of each, by its name.
         is_down: whether nobody reaches it.
-        refuses: names of operations that it refuses.
-        loses_answers: whether it does what it is asked for, and nobody hears of it.
+        rejects: names of operations that it rejects.
+        loses_responses: whether it does what it is asked for, and nobody hears of it.
         calls: the names of what it has done.
         gates: what an operation waits for before it is done, by its name.
         reached: how often it was asked for an operation.
@@ -30,8 +30,8 @@ class Outside:
     def __init__(self) -> None:
         self.accounts: dict[str, int] = {}
         self.is_down = False
-        self.refuses: set[str] = set()
-        self.loses_answers = False
+        self.rejects: set[str] = set()
+        self.loses_responses = False
         self.calls: list[str] = []
         self.gates: dict[str, asyncio.Event] = {}
         self.reached: dict[str, int] = {}
@@ -59,18 +59,18 @@ class Outside:
                 raise ConnectionRefusedError(111, "connection refused")
             if operation in self.gates:
                 await self.gates[operation].wait()
-            if operation in self.refuses:
+            if operation in self.rejects:
                 raise InvalidRequest(f"{operation}: syntax error")
             work()
             self.calls.append(operation)
-            if self.loses_answers:
+            if self.loses_responses:
                 raise Unavailable("the connection broke")
         finally:
             self.at_once -= 1
 
 
 class Settings(Struct, frozen=True, array_like=True):
-    """How the other system is reached."""
+    """How the external system is reached."""
 
     address: str = "one"
 
@@ -116,7 +116,7 @@ class WriteSettings(Struct):
 
 
 class Accounts(Engine):
-    """Accounts in another system."""
+    """Accounts in an external system."""
 
     type = "accounts"
     calls_outside = True
@@ -130,7 +130,7 @@ class Accounts(Engine):
 
     @operation("config", update=WriteSettings)
     def configure(self, ctx: Context, body: WriteSettings) -> Response:
-        """Say how the other system is reached."""
+        """Say how the external system is reached."""
         ctx.storage.put("config", Settings(body.address))
         return Response()
 

@@ -52,10 +52,10 @@ class Holder(NamedTuple):
             builder = builder.add_revoked_certificate(entry.build())
         return builder.sign(self.key, hashes.SHA256()).public_bytes(encoding)
 
-    def ocsp_answer(
+    def ocsp_response(
         self, about: "Holder", status: str = "GOOD", *, signer: "Holder | None" = None, issued: datetime = NOW
     ) -> bytes:
-        """Return an answer that is valid for an hour."""
+        """Return a response that is valid for an hour."""
         signer, revoked = signer or self, issued if status == "REVOKED" else None
         named = about.certificate, self.certificate, hashes.SHA1()
         return (

@@ -37,7 +37,7 @@ class MariaDbServer(Server):
         # Without InnoDB, the data is ready within a second.
         self._options = (
             "--no-defaults",
-            f"--datadir={self.folder}/data",
+            f"--datadir={self.directory}/data",
             "--skip-innodb",
             "--default-storage-engine=Aria",
         )
@@ -57,7 +57,7 @@ class MariaDbServer(Server):
             tls = [f"--ssl-{name}={self.write(name, text)}" for name, text in files.items()]
         self.start(
             "/usr/sbin/mariadbd", *self._options, f"--port={self.port}", "--bind-address=127.0.0.1", "--skip-name-resolve",
-            f"--socket={self.folder}/socket", f"--init-file={self.folder}/first.sql", *tls,
+            f"--socket={self.directory}/socket", f"--init-file={self.directory}/first.sql", *tls,
         )  # fmt: skip
         assert self.ask("SELECT 1") == "1"
 

@@ -10,7 +10,7 @@ from contextlib import contextmanager
 
 from conclave.sdk.connectors.ldap_client import (
     Directory,
-    DirectoryRefusal,
+    DirectoryRejection,
     DirectorySettings,
     Entry,
     EntryChange,
@@ -26,8 +26,8 @@ class MemoryDirectory:
 
     Attributes:
         is_away: it cannot be reached.
-        loses_answers: it does what it is asked, and nobody hears of it.
-        refusals: how many new passwords it refuses from now on.
+        loses_responses: it does what it is asked, and nobody hears of it.
+        rejections: how many new passwords it rejects from now on.
         logins: the user of each connection.
     """
 
@@ -37,8 +37,8 @@ class MemoryDirectory:
             name, _, value = dn.partition(",")[0].partition("=")
             self.entries[dn.lower()] = {name: [value.encode()], "userPassword": [password.encode()]}
         self.is_away = False
-        self.loses_answers = False
-        self.refusals = 0
+        self.loses_responses = False
+        self.rejections = 0
         self.logins: list[str] = []
 
     def opens(self, dn: str, password: str) -> bool:
@@ -51,7 +51,7 @@ class MemoryDirectory:
         self.logins.append(settings.user)
         valid = [password for password in settings.passwords if password and self.opens(settings.user, password)]
         if not valid:
-            raise DirectoryRefusal(f"failed to bind as {settings.user}", WRONG_LOGIN, is_login=True)
+            raise DirectoryRejection(f"failed to bind as {settings.user}", WRONG_LOGIN, is_login=True)
         yield _Connection(self, valid[0])
 
 
@@ -77,31 +77,31 @@ class _Connection(Directory):
         entries, dn = self._directory.entries, change.dn.lower()
         if change.kind == "add":
             if dn in entries:
-                raise DirectoryRefusal('LDAP Result Code 68 "Entry Already Exists"', ALREADY_EXISTS)
+                raise DirectoryRejection('LDAP Result Code 68 "Entry Already Exists"', ALREADY_EXISTS)
             if dn.partition(",")[2].startswith("ou=nowhere"):
-                raise DirectoryRefusal('LDAP Result Code 32 "No Such Object"', NO_SUCH_OBJECT)
+                raise DirectoryRejection('LDAP Result Code 32 "No Such Object"', NO_SUCH_OBJECT)
             entries[dn] = {each.attribute: list(each.values) for each in change.changes}
         elif dn not in entries:
-            raise DirectoryRefusal('LDAP Result Code 32 "No Such Object"', NO_SUCH_OBJECT)
+            raise DirectoryRejection('LDAP Result Code 32 "No Such Object"', NO_SUCH_OBJECT)
         elif change.kind == "delete":
             del entries[dn]
         else:
             self._modify(entries[dn], change)
-        if self._directory.loses_answers:
+        if self._directory.loses_responses:
             self._directory.is_away = True
             raise Unavailable("the connection broke")
 
     def _modify(self, entry: dict[str, list[bytes]], change: EntryChange) -> None:
         for each in change.changes:
-            if self._directory.refusals and each.attribute == "userPassword":
-                self._directory.refusals -= 1
+            if self._directory.rejections and each.attribute == "userPassword":
+                self._directory.rejections -= 1
                 said = each.values[0].decode()  # as careless servers do it
-                raise DirectoryRefusal(f'LDAP Result Code 19 "Constraint Violation": {said} is too old', CONSTRAINT)
+                raise DirectoryRejection(f'LDAP Result Code 19 "Constraint Violation": {said} is too old', CONSTRAINT)
             if each.kind == "replace":
                 entry[each.attribute] = list(each.values)
             elif each.kind == "add":
                 entry.setdefault(each.attribute, []).extend(each.values)
             elif not set(each.values) <= set(entry.get(each.attribute, [])):
-                raise DirectoryRefusal('LDAP Result Code 16 "No Such Attribute"', NO_SUCH_ATTRIBUTE)
+                raise DirectoryRejection('LDAP Result Code 16 "No Such Attribute"', NO_SUCH_ATTRIBUTE)
             else:
                 entry[each.attribute] = [value for value in entry[each.attribute] if value not in each.values]

@@ -18,21 +18,21 @@ from conclave.cluster.errors import NoQuorum, NotAlone, NotLeader, Overloaded, U
 from conclave.cluster.features import PROTOCOL
 from conclave.cluster.replica import (
     AutopilotRules,
-    Finding,
+    Discovery,
     JoinRequest,
     JoinTicket,
+    LogPosition,
+    NodeState,
     Peer,
-    Standing,
     StateMachine,
-    Ticket,
 )
 from conclave.core.node.vault import Vault
 from conclave.core.policy.acl import Acl
 from conclave.core.request.outcomes import Outcome
 from conclave.core.request.pipeline import Pipeline
 from conclave.core.routing.mounts import MountTable, new_mount
-from conclave.core.state.state_machine import Settlement, Store
-from conclave.core.state.view import AREA_MOUNTS, Services
+from conclave.core.state.state_machine import ProposalResult, ReplicatedState
+from conclave.core.state.view import AREA_MOUNTS, StateView
 from conclave.core.tokens.store import TokenRecord
 from conclave.engines import REGISTRY as ENGINES
 from conclave.methods import REGISTRY as METHODS
@@ -45,7 +45,7 @@ from conclave.storage.barrier.tree import Directory
 from conclave.storage.state.memory import MemoryState
 from conclave.storage.state.overlay import Overlay
 from conclave.storage.state.transaction import Transaction
-from conclave.system.lifecycle import Allowances, Initialized, Lifecycle, NodeInfo
+from conclave.system.lifecycle import Initialized, Lifecycle, NodeInfo, UnsafeOptions
 from conclave.system.routes import System
 from conclave.system.seals.choice import Seals
 
@@ -77,7 +77,7 @@ class FakeReplica:
     def __init__(self, node_id: str = "n1") -> None:
         self.node_id = node_id
         self.machine: StateMachine | None = None
-        self.standing = Standing.DETACHED
+        self.node_state = NodeState.DETACHED
         self.term = 0
         self.holds = False
         self.is_leased = True
@@ -92,7 +92,7 @@ class FakeReplica:
         self.announced: dict[str, Any] = {}
         self.unsealing = 0
         self.protocol: int | None = PROTOCOL
-        self.is_reachable = True  # for `ask_member`
+        self.is_reachable = True  # for `call_member`
         self.barriers = 0
         self.admitted: list[str] = []
         self.non_voters: set[str] = set()
@@ -100,8 +100,8 @@ class FakeReplica:
         self.rules = AutopilotRules()
         self.authority_key: Callable[[], bytes | None] = lambda: None
         self.authority = b"authority key"
-        self.loses_answers = False
-        self.broken = asyncio.Event()  # set: whoever waits for an answer of this node learns that there will be none
+        self.loses_responses = False
+        self.broken = asyncio.Event()  # set: whoever waits for a response of this node learns that there will be none
         self.asked: list[asyncio.Future[bytes]] = []
 
     # -- what tests do --
@@ -110,18 +110,18 @@ class FakeReplica:
         """Become leader of a new term."""
         assert self.machine is not None
         self.term += 1
-        self.standing = Standing.LEADER
+        self.node_state = NodeState.LEADER
         for replica in self.network.values():
             replica.leader_id = self.node_id
         self._apply(self.index + 1, self.term, b"")
-        self.machine.standing_changed(Standing.LEADER, self.term)
+        self.machine.node_state_changed(NodeState.LEADER, self.term)
 
     def follow(self, term: int | None = None) -> None:
         """Stop leading; what is held stays undecided."""
         assert self.machine is not None
         self.term = term if term is not None else self.term
-        self.standing = Standing.FOLLOWER
-        self.machine.standing_changed(Standing.FOLLOWER, self.term)
+        self.node_state = NodeState.FOLLOWER
+        self.machine.node_state_changed(NodeState.FOLLOWER, self.term)
 
     def commit(self, count: int | None = None) -> None:
         """Commit held entries, on every node of the network."""
@@ -155,20 +155,20 @@ class FakeReplica:
     def leader(self) -> Peer | None:
         return next((peer for peer in self.peers() if peer.is_leader), None)
 
-    def propose(self, data: bytes) -> Ticket:
-        if self.standing is not Standing.LEADER:
+    def propose(self, data: bytes) -> LogPosition:
+        if self.node_state is not NodeState.LEADER:
             raise NotLeader
         if self.is_overloaded:
             raise Overloaded
         self.index += 1
-        ticket = Ticket(self.term, self.index)
+        ticket = LogPosition(self.term, self.index)
         self.waiting.append((self.term, self.index, data))
         if not self.holds:
             asyncio.get_running_loop().call_soon(self.commit)
         return ticket
 
     def has_lease(self) -> bool:
-        return self.standing is Standing.LEADER and self.is_leased
+        return self.node_state is NodeState.LEADER and self.is_leased
 
     async def read_barrier(self) -> int:
         await asyncio.sleep(0)
@@ -179,24 +179,24 @@ class FakeReplica:
 
     # -- Peers --
 
-    async def ask_leader(self, body: bytes, *, timeout_seconds: float) -> bytes:
+    async def call_leader(self, body: bytes, *, timeout_seconds: float) -> bytes:
         del timeout_seconds
         leader = self.network.get(self.leader_id)
-        if leader is None or leader is self or leader.standing is not Standing.LEADER or leader.handler is None:
+        if leader is None or leader is self or leader.node_state is not NodeState.LEADER or leader.handler is None:
             raise NotLeader
         answering = asyncio.ensure_future(leader.handler(body, self.node_id))
         leader.asked.append(answering)
         breaking = asyncio.ensure_future(leader.broken.wait())
         await asyncio.wait({answering, breaking}, return_when=asyncio.FIRST_COMPLETED)
         breaking.cancel()
-        if leader.loses_answers or not answering.done():
+        if leader.loses_responses or not answering.done():
             raise Unreachable("the connection broke")
         return answering.result()
 
     def serve(self, handler: Callable[[bytes, str], Awaitable[bytes]]) -> None:
         self.handler = handler
 
-    async def ask_member(self, node_id: str, body: bytes, *, timeout_seconds: float) -> bytes:
+    async def call_member(self, node_id: str, body: bytes, *, timeout_seconds: float) -> bytes:
         del timeout_seconds
         await asyncio.sleep(0)
         asked = self.network.get(node_id)
@@ -210,7 +210,7 @@ class FakeReplica:
         self.member_handler = handler
 
     def announce(
-        self, *, is_sealed: bool, api_address: str, version: str, hostname: str, is_damaged: bool = False
+        self, *, is_sealed: bool, api_address: str, version: str, hostname: str, is_corrupt: bool = False
     ) -> None:
         was_sealed = self.announced.get("is_sealed", True)
         self.unsealing = next(_ids) if was_sealed and not is_sealed else self.unsealing
@@ -219,7 +219,7 @@ class FakeReplica:
             "api_address": api_address,
             "version": version,
             "hostname": hostname,
-            "is_damaged": is_damaged,
+            "is_damaged": is_corrupt,
         }
 
     # -- Membership --
@@ -236,7 +236,7 @@ class FakeReplica:
                 api_address=f"http://127.0.0.1:{8200 + number}",
                 is_voter=name not in self.non_voters,
                 may_vote=name not in self.non_voters,
-                is_leader=self.network[name].standing is Standing.LEADER,
+                is_leader=self.network[name].node_state is NodeState.LEADER,
                 is_healthy=True,
                 last_contact_seconds=0.0,
                 is_sealed=self.network[name].announced.get("is_sealed"),
@@ -246,7 +246,7 @@ class FakeReplica:
             for number, name in enumerate(sorted(self.network))
         ]
 
-    finding: Finding | None = None
+    discovery: Discovery | None = None
 
     @property
     def committed_index(self) -> int:
@@ -280,8 +280,8 @@ class FakeReplica:
         assert ticket.raft_id == 7
         assert private_key_pem == b"private key"
         assert self.machine is not None
-        self.standing = Standing.FOLLOWER
-        self.machine.standing_changed(Standing.FOLLOWER, self.term)
+        self.node_state = NodeState.FOLLOWER
+        self.machine.node_state_changed(NodeState.FOLLOWER, self.term)
 
     async def remove(self, node_id: str) -> bool:
         return self.network.pop(node_id, None) is not None
@@ -321,7 +321,7 @@ class FakeVault:
         self.clock = Clock()
         self.replica = FakeReplica(node_id)
         self.overlay = Overlay(MemoryState())
-        self.store = Store(
+        self.store = ReplicatedState(
             self.overlay, wall_clock_ns=self.clock.wall_ns, monotonic_seconds=self.clock.monotonic_seconds
         )
         self.replica.machine = self.store
@@ -334,7 +334,7 @@ class FakeVault:
         self.lifecycle = Lifecycle(
             self.vault,
             NodeInfo(node_id, "http://127.0.0.1:8200", cluster_name="test"),
-            allowances=Allowances(audit_creation=True),
+            unsafe_options=UnsafeOptions(audit_creation=True),
             seals=seals,
         )
         self.pipeline.install_system(System(self.lifecycle))
@@ -355,22 +355,22 @@ class FakeVault:
         await self.vault.stop()
         await self.store.stop()
 
-    def services(self) -> Services:
+    def view(self) -> StateView:
         """Return the records in a transaction that sees everything and may write; see `commit`."""
         assert self.vault.keys is not None
-        return self.pipeline.services(self.store.writing(), self.vault.keys.barrier, self.store.now_ns())
+        return self.pipeline.view(self.store.writing(), self.vault.keys.barrier, self.store.now_ns())
 
-    async def commit(self, services: Services) -> None:
-        settled: asyncio.Future[Settlement] = asyncio.get_running_loop().create_future()
-        self.store.commit(services.transaction, settled.set_result)
-        assert await settled in (Settlement.COMMITTED, Settlement.NOTHING)
+    async def commit(self, view: StateView) -> None:
+        settled: asyncio.Future[ProposalResult] = asyncio.get_running_loop().create_future()
+        self.store.commit(view.transaction, settled.set_result)
+        assert await settled in (ProposalResult.COMMITTED, ProposalResult.NOTHING)
 
     async def mount(self, path: str, kind: str) -> None:
         """Mount an engine, as sys/mounts would."""
-        services = self.services()
-        mount = new_mount(path, kind, services.random, services.now_ns)
-        MountTable(services.area(AREA_MOUNTS)).enable(mount)
-        await self.commit(services)
+        view = self.view()
+        mount = new_mount(path, kind, view.random, view.now_ns)
+        MountTable(view.area(AREA_MOUNTS)).enable(mount)
+        await self.commit(view)
 
     def start(self, request: Request) -> "asyncio.Future[Outcome]":
         future: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
@@ -401,7 +401,7 @@ def request_for(operation: Operation, path: str, fields: Any = None, **more: Any
 
 
 def data_of(outcome: Outcome) -> Any:
-    """Return the data of an answer as plain values."""
+    """Return the data of a response as plain values."""
     assert isinstance(outcome, Response), outcome
     return outcome.data if not isinstance(outcome.data, msgspec.Raw) else msgspec.json.decode(outcome.data)
 
@@ -429,7 +429,7 @@ async def started_standby(
     standby = FakeVault(node_id, engines)
     standby.replica.network = leader.replica.network
     standby.replica.network[node_id] = standby.replica
-    standby.replica.standing = Standing.FOLLOWER
+    standby.replica.node_state = NodeState.FOLLOWER
     standby.replica.leader_id = leader.replica.node_id
     await leader.store.flush()
     standby.overlay._state = leader.overlay._state

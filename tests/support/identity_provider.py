@@ -12,7 +12,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding, rsa
 from cryptography.hazmat.primitives.asymmetric.utils import decode_dss_signature
 
 from tests.support.fakes import START_NS
-from tests.support.outside import Answer, Asked
+from tests.support.outside import Asked, HttpResponse
 
 PrivateKey = rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey | ed25519.Ed25519PrivateKey
 
@@ -101,8 +101,8 @@ class IdentityProvider:
         self.user: dict[str, Any] = {"sub": "alice", "email": "alice@corp.example"}
         self.forger: PrivateKey | None = None
         self.lies: dict[str, Any] = {}
-        self.broken: Answer | None = None
-        self.more: dict[str, Answer] = {}
+        self.broken: HttpResponse | None = None
+        self.more: dict[str, HttpResponse] = {}
         self.discovered: dict[str, str] = {}
         self._numbers = itertools.count()
         self._codes: dict[str, dict[str, str]] = {}
@@ -114,7 +114,7 @@ class IdentityProvider:
         kid = kid or next(iter(self.keys))
         return sign(named, key or self.forger or self.keys[kid], kid)
 
-    def answer(self, asked: Asked) -> Answer:
+    def respond(self, asked: Asked) -> HttpResponse:
         if self.broken is not None:
             return self.broken
         if asked.path in self.more:
@@ -143,7 +143,7 @@ class IdentityProvider:
         self._codes[code] = query
         return {"code": code, "state": query["state"]}
 
-    def _exchange(self, asked: Asked) -> Answer:
+    def _exchange(self, asked: Asked) -> HttpResponse:
         form = dict(parse_qsl(asked.body))
         begun = self._codes.pop(form["code"], None)
         challenge = packed(hashlib.sha256(form["code_verifier"].encode()).digest())

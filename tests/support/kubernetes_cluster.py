@@ -6,7 +6,7 @@ from conclave.crypto.jwt import BadToken, read_public_key, read_token, verified_
 from tests.cli.authority import certificate
 from tests.kubernetes.rights import REVIEW_TOKENS, allows_request, documented_rules
 from tests.support.identity_provider import NOW, RSA, PrivateKey, pem, sign
-from tests.support.outside import Answer, Asked
+from tests.support.outside import Asked, HttpResponse
 
 ISSUER = "https://kubernetes.default.svc"
 AUTHORITY = certificate("Cluster")
@@ -30,7 +30,7 @@ class Cluster:
         self.reviewers = {"reviewer"}
         self.rules = [REVIEW_TOKENS, *_DOCUMENTED]
         self.lies: dict[str, Any] = {}
-        self.broken: Answer | None = None
+        self.broken: HttpResponse | None = None
 
     def token(self, account: str = "shop/cart", key: PrivateKey = RSA, **claims: Any) -> str:
         """Return a token that is bound to a pod, as the cluster gives it."""
@@ -48,7 +48,7 @@ class Cluster:
         named = {"iss": "kubernetes/serviceaccount", "sub": f"system:serviceaccount:{namespace}:{name}"}
         return sign(named | claims, RSA)
 
-    def answer(self, asked: Asked) -> Answer:
+    def respond(self, asked: Asked) -> HttpResponse:
         if self.broken is not None:
             return self.broken
         if asked.headers["authorization"].removeprefix("Bearer ") not in self.reviewers:

@@ -1,4 +1,4 @@
-"""Other systems that speak HTTP, for tests: a small server on a loopback port, in a thread, whose answers a test decides."""
+"""An external system that speaks HTTP: a small server on a loopback port, whose responses a test decides."""
 
 import base64
 import json
@@ -30,7 +30,7 @@ class Asked(NamedTuple):
         return name, password
 
 
-Answer = tuple[int, Any] | tuple[int, Any, dict[str, str]]
+HttpResponse = tuple[int, Any] | tuple[int, Any, dict[str, str]]
 
 
 class OutsideServer:
@@ -42,8 +42,8 @@ class OutsideServer:
         answer: what is answered; a test may replace it.
     """
 
-    def __init__(self, answer: Callable[[Asked], Answer], tls: ssl.SSLContext | None = None) -> None:
-        self.answer = answer
+    def __init__(self, response: Callable[[Asked], HttpResponse], tls: ssl.SSLContext | None = None) -> None:
+        self.respond = response
         self.asked: list[Asked] = []
         outer = self
 
@@ -64,7 +64,7 @@ class OutsideServer:
                     self.command, unquote(parts.path), parts.path, dict(parse_qsl(parts.query)), headers, value
                 )
                 outer.asked.append(asked)
-                status, reply, *more = outer.answer(asked)
+                status, reply, *more = outer.respond(asked)
                 content = reply if isinstance(reply, bytes) else b"" if reply is None else json.dumps(reply).encode()
                 self.send_response(status)
                 for name, text in (more[0] if more else {}).items():
@@ -91,7 +91,7 @@ class OutsideServer:
         self._thread.start()
 
     def stop(self) -> None:
-        """Refuse connections from now on."""
+        """Reject connections from now on."""
         if self._thread.is_alive():
             self._server.shutdown()
             self._thread.join()
@@ -99,9 +99,9 @@ class OutsideServer:
 
 
 @contextmanager
-def outside_server(answer: Callable[[Asked], Answer]) -> Iterator[OutsideServer]:
-    """Yield a server that gives these answers, and stop it."""
-    server = OutsideServer(answer)
+def outside_server(response: Callable[[Asked], HttpResponse]) -> Iterator[OutsideServer]:
+    """Yield a server that gives these responses, and stop it."""
+    server = OutsideServer(response)
     try:
         yield server
     finally:

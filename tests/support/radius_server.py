@@ -24,7 +24,7 @@ class RadiusServer(socketserver.UDPServer):
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), socketserver.BaseRequestHandler)
         self.passwords = {"alice": "alice-0"}
-        self.answer: Callable[[bytes], list[bytes]] = self.decide
+        self.respond: Callable[[bytes], list[bytes]] = self.decide
         self.last_request: dict[int, bytes] = {}
 
     @property
@@ -33,7 +33,7 @@ class RadiusServer(socketserver.UDPServer):
         return {"host": "127.0.0.1", "port": self.server_address[1], "secret": SECRET}
 
     def finish_request(self, request: Any, client_address: Any) -> None:
-        for datagram in self.answer(request[0]):
+        for datagram in self.respond(request[0]):
             self.socket.sendto(datagram, client_address)
 
     def decide(self, request: bytes) -> list[bytes]:
@@ -52,7 +52,7 @@ class RadiusServer(socketserver.UDPServer):
 
 
 def reply(request: bytes, code: int, secret: str = SECRET, *, is_signed: bool = True) -> bytes:
-    """Return an answer; a signed one has a Message-Authenticator."""
+    """Return a response; a signed one has a Message-Authenticator."""
     body = bytes([MESSAGE_AUTHENTICATOR, 18, *bytes(16)]) if is_signed else b""
     head = bytes([code, request[1], 0, 20 + len(body)])
     if is_signed:

@@ -1,4 +1,4 @@
-"""Servers that tests start for themselves: processes of unprivileged users on loopback ports, each in a folder of its own.
+"""Servers that tests start for themselves: processes of unprivileged users on loopback ports, each in a directory of its own.
 
 `scripts/servers` installs the programs.
 """
@@ -29,18 +29,18 @@ class Server:
     """A server process.
 
     Args:
-        user: who runs it where the tests run as root; servers of databases refuse root.
+        user: who runs it where the tests run as root; servers of databases reject root.
     """
 
     def __init__(self, user: str) -> None:
-        self.folder = Path(tempfile.mkdtemp(prefix=f"conclave-{user}-"))
+        self.directory = Path(tempfile.mkdtemp(prefix=f"conclave-{user}-"))
         self.port = free_port()
         self._account = pwd.getpwnam(user) if os.getuid() == 0 else None
         self._process: subprocess.Popen[bytes] | None = None
 
     def write(self, name: str, text: str) -> Path:
-        """Write a file into the server's folder."""
-        file = self.folder / name
+        """Write a file into the server's directory."""
+        file = self.directory / name
         file.write_text(text)
         self._own(file)
         return file
@@ -50,7 +50,7 @@ class Server:
             os.chown(path, self._account.pw_uid, self._account.pw_gid)
 
     def _identity(self) -> dict[str, object]:
-        self._own(self.folder)
+        self._own(self.directory)
         if self._account is None:
             return {}
         return {"user": self._account.pw_uid, "group": self._account.pw_gid, "extra_groups": []}
@@ -59,7 +59,7 @@ class Server:
         """Run a command of the server's user to its end."""
         environment = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL": "C.UTF-8"}
         done = subprocess.run(  # type: ignore[call-overload]
-            [*map(str, command)], cwd=self.folder, env=environment, capture_output=True, text=True, check=False,
+            [*map(str, command)], cwd=self.directory, env=environment, capture_output=True, text=True, check=False,
             **self._identity(),
         )  # fmt: skip
         assert done.returncode == 0, done.stderr or done.stdout
@@ -67,15 +67,15 @@ class Server:
     def start(self, *command: str | Path) -> None:
         """Start the server, and wait until its port answers."""
         environment = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL": "C.UTF-8"}
-        with (self.folder / "log").open("ab") as log:
+        with (self.directory / "log").open("ab") as log:
             self._process = subprocess.Popen(  # type: ignore[call-overload]
-                [*map(str, command)], cwd=self.folder, env=environment, stdout=log, stderr=log, start_new_session=True,
+                [*map(str, command)], cwd=self.directory, env=environment, stdout=log, stderr=log, start_new_session=True,
                 **self._identity(),
             )  # fmt: skip
         assert self._process is not None
         end = time.monotonic() + START_SECONDS_MAX
         while True:
-            assert self._process.poll() is None, (self.folder / "log").read_text()
+            assert self._process.poll() is None, (self.directory / "log").read_text()
             assert time.monotonic() < end, "the server does not answer"
             with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", self.port), 1):
                 return
@@ -106,7 +106,7 @@ class Server:
     def remove(self) -> None:
         """End the process and remove its data."""
         self.stop()
-        shutil.rmtree(self.folder, ignore_errors=True)
+        shutil.rmtree(self.directory, ignore_errors=True)
 
 
 class PostgresServer(Server):
@@ -125,22 +125,22 @@ class PostgresServer(Server):
         self.programs = programs[0]
         password = self.write("password", self.ADMIN[1])
         self.run(
-            self.programs / "initdb", "-D", self.folder / "data", "-U", self.ADMIN[0], "--auth=scram-sha-256",
+            self.programs / "initdb", "-D", self.directory / "data", "-U", self.ADMIN[0], "--auth=scram-sha-256",
             f"--pwfile={password}", "--no-sync", "-E", "UTF8", "--locale=C.UTF-8",
         )  # fmt: skip
         if tls is not None:
             for name, text in zip(("server.crt", "server.key", "root.crt"), tls, strict=True):
                 self.write(f"data/{name}", text).chmod(0o600)
             self.write("data/postgresql.auto.conf", "ssl = on\nssl_ca_file = 'root.crt'\n")
-            rules = (self.folder / "data/pg_hba.conf").read_text()
+            rules = (self.directory / "data/pg_hba.conf").read_text()
             self.write("data/pg_hba.conf", f"hostssl all holder 127.0.0.1/32 cert\n{rules}")
         self.resume()
 
     def resume(self) -> None:
         """Start the server on its data."""
         self.start(
-            self.programs / "postgres", "-D", self.folder / "data", "-p", str(self.port), "-h", "127.0.0.1",
-            "-k", self.folder, "-c", "fsync=off", "-c", "max_connections=150",
+            self.programs / "postgres", "-D", self.directory / "data", "-p", str(self.port), "-h", "127.0.0.1",
+            "-k", self.directory, "-c", "fsync=off", "-c", "max_connections=150",
         )  # fmt: skip
         end = time.monotonic() + START_SECONDS_MAX
         while self.ask("SELECT 1") is None:  # its port answers before it takes logins

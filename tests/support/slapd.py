@@ -1,6 +1,6 @@
 """A directory server that tests start for themselves: Debian's slapd, with ldap:// and ldaps:// on loopback ports.
 
-Where AppArmor confines slapd, its profile has to allow the folders of temporary files.
+Where AppArmor confines slapd, its profile has to allow the directories of temporary files.
 """
 
 import asyncio
@@ -33,7 +33,7 @@ maxsize 16777216
 suffix {base}
 rootdn {admin}
 rootpw {password}
-directory {folder}/data
+directory {directory}/data
 dbnosync
 """
 
@@ -53,7 +53,7 @@ class Slapd(Server):
         if certificate is not None:
             pem, key = (self.write(name, text) for name, text in zip(("pem", "key"), certificate, strict=True))
             tls = f"TLSCertificateFile {pem}\nTLSCertificateKeyFile {key}"
-        text = CONFIG.format(tls=tls, base=BASE, admin=ADMIN[0], password=ADMIN[1], folder=self.folder)
+        text = CONFIG.format(tls=tls, base=BASE, admin=ADMIN[0], password=ADMIN[1], directory=self.directory)
         config = self.write("slapd.conf", text)
         self.run("/bin/mkdir", "data")
         urls = f"{self.url}/ ldaps://127.0.0.1:{self.secure_port}/" if certificate else f"{self.url}/"
@@ -148,8 +148,8 @@ async def relay(port: int, delay: Callable[[], Awaitable[object]]) -> AsyncItera
                 writer.write(data)
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        answers, requests = await asyncio.open_connection("127.0.0.1", port)
-        await asyncio.gather(copy(reader, requests, is_delayed=True), copy(answers, writer, is_delayed=False))
+        responses, requests = await asyncio.open_connection("127.0.0.1", port)
+        await asyncio.gather(copy(reader, requests, is_delayed=True), copy(responses, writer, is_delayed=False))
 
     async with listening(serve) as url:
         yield url

@@ -1,4 +1,4 @@
-"""Namespaces with administrators and accounts in another system, for tests."""
+"""Namespaces with administrators and accounts in an external system, for tests."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -56,10 +56,10 @@ class Teams(World):
             data_of(self.vault.write(f"sys/namespaces/{name}/unseal", {"key": share}))
 
     def lease(self, namespace: str, **more: Any) -> str:
-        answer = self.vault.read(f"{namespace}outside/creds/app", **more)
-        assert isinstance(answer, Response), answer
-        assert answer.lease is not None
-        return answer.lease.lease_id
+        response = self.vault.read(f"{namespace}outside/creds/app", **more)
+        assert isinstance(response, Response), response
+        assert response.lease is not None
+        return response.lease.lease_id
 
     def settle(self) -> None:
         super().settle()

@@ -68,7 +68,7 @@ async def test_what_is_given_changes_and_the_rest_stays() -> None:
         ({"max_trailing_logs": -1}, "max_trailing_logs must not be negative"),
     ],
 )
-def test_rules_that_make_no_sense_are_refused_and_change_nothing(fields: dict[str, Any], text: str) -> None:
+def test_rules_that_make_no_sense_are_rejected_and_change_nothing(fields: dict[str, Any], text: str) -> None:
     @on_loop
     async def play() -> None:
         async with started_vault() as fake:

@@ -28,7 +28,7 @@ def test_health_has_the_code_that_the_query_wants(condition: str, query: dict[st
 
 
 @pytest.mark.parametrize("code", ["abc", "100", "999"])
-def test_a_code_that_is_no_final_status_is_refused(code: str) -> None:
+def test_a_code_that_is_no_final_status_is_rejected(code: str) -> None:
     with pytest.raises(InvalidRequest):
         status_of("active", {"activecode": code})
 

@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from conclave.cluster.replica import JoinRequest, JoinTicket, Standing
+from conclave.cluster.replica import JoinRequest, JoinTicket, NodeState
 from conclave.core.request.outcomes import Outcome
 from conclave.core.seal import unsealing
 from conclave.sdk.engine import Response
@@ -46,7 +46,7 @@ async def test_numbers_that_make_no_sense_found_nothing(shares: int, threshold: 
     outcome = await fake.write("sys/init", {"secret_shares": shares, "secret_threshold": threshold}, token="")
 
     assert message_of(outcome) == f"invalid seal configuration: {problem}"
-    assert fake.replica.standing is Standing.DETACHED
+    assert fake.replica.node_state is NodeState.DETACHED
     await fake.stop()
 
 
@@ -143,8 +143,8 @@ async def test_health_in_each_state() -> None:
     assert (await look())["replication_performance_mode"] == "disabled"
     fake.replica.follow()
     assert (await look())["standby"] is True
-    fake.store.standing_changed(Standing.REMOVED, 9)
-    fake.replica.standing = Standing.REMOVED
+    fake.store.node_state_changed(NodeState.REMOVED, 9)
+    fake.replica.node_state = NodeState.REMOVED
     await look()
 
     assert codes == [501, 503, 200, 429, 530]
@@ -202,7 +202,7 @@ async def test_reset_forgets_what_was_given() -> None:
     ],
 )
 @on_loop
-async def test_what_is_no_share_is_refused(key: str, problem: str) -> None:
+async def test_what_is_no_share_is_rejected(key: str, problem: str) -> None:
     fake = FakeVault()
     await fake.initialize()
 
@@ -225,7 +225,7 @@ async def test_shares_of_another_key_are_told_at_the_last_one_and_forgotten() ->
 
 
 @on_loop
-async def test_shares_that_cannot_belong_together_are_refused() -> None:
+async def test_shares_that_cannot_belong_together_are_rejected() -> None:
     fake = FakeVault()
     made = await fake.initialize(3, 2)
     await fake.lifecycle.unseal(made.shares_hex[0])
@@ -442,7 +442,7 @@ async def test_the_right_key_makes_a_member_that_opens_its_state_when_it_comes(
 ) -> None:
     async with waiting_for_its_state(leader, monkeypatch) as (first, fake):
         assert len(leader.proofs) == 1
-        assert fake.replica.standing is Standing.FOLLOWER
+        assert fake.replica.node_state is NodeState.FOLLOWER
         assert fake.vault.is_sealed
 
         await bring_state(first, fake)
@@ -476,7 +476,7 @@ async def test_another_node_of_the_cluster_is_asked_if_the_first_is_down(leader:
 
     await fake.lifecycle._joiner.prove(leader.unseal_key)
 
-    assert fake.replica.standing is Standing.FOLLOWER
+    assert fake.replica.node_state is NodeState.FOLLOWER
     await fake.stop()
 
 
@@ -489,7 +489,7 @@ async def test_the_wrong_key_joins_nothing(leader: FakeLeader) -> None:
 
     assert message_of(outcome) == WRONG_KEY
     assert leader.proofs == []
-    assert fake.replica.standing is Standing.DETACHED
+    assert fake.replica.node_state is NodeState.DETACHED
     await fake.stop()
 
 
@@ -499,9 +499,9 @@ async def test_a_leader_admits_whoever_has_opened_its_challenge() -> None:
         assert fake.made is not None
         asked = data_of(await fake.write("sys/storage/raft/bootstrap/challenge", {"server_id": "n2"}, token=""))
         sealed = base64.b64decode(asked["challenge"])
-        answer = unsealing.open_challenge(unsealing.join_key(fake.made.shares[0]), "n2", sealed)
-        assert answer is not None
-        proof = unsealing.prove(answer, unsealing.Petition("127.0.0.1:8211", b"", b"", is_voter=True))
+        response = unsealing.open_challenge(unsealing.join_key(fake.made.shares[0]), "n2", sealed)
+        assert response is not None
+        proof = unsealing.prove(response, unsealing.JoinClaims("127.0.0.1:8211", b"", b"", is_voter=True))
         fields = {"server_id": "n2", "cluster_addr": "127.0.0.1:8211", "answer": base64.b64encode(proof).decode()}
 
         ticket = data_of(await fake.write("sys/storage/raft/bootstrap/answer", fields, token=""))

@@ -112,9 +112,9 @@ async def test_the_path_of_a_mount_can_be_a_parameter() -> None:
 
 def test_a_listener_can_hide_the_version_from_clients_without_a_token() -> None:
     with client() as vault:
-        answers: list[Any] = [
+        responses: list[Any] = [
             vault.read("sys/internal/specs/openapi", token=token, redacted=("version",))
             for token in ("", vault.fake.root)
         ]
 
-        assert [bool(msgspec.json.decode(each.raw)["info"]["version"]) for each in answers] == [False, True]
+        assert [bool(msgspec.json.decode(each.raw)["info"]["version"]) for each in responses] == [False, True]

@@ -16,9 +16,11 @@ class Clock:
         return self.seconds
 
 
-def lines_by_file(folder: Path) -> list[str]:
+def lines_by_file(directory: Path) -> list[str]:
     """Return what the files hold: the older ones in their order, then the one in use."""
-    return [file.read_text() for file in sorted(folder.iterdir(), key=lambda file: (file.name == "a.log", file.name))]
+    return [
+        file.read_text() for file in sorted(directory.iterdir(), key=lambda file: (file.name == "a.log", file.name))
+    ]
 
 
 def test_a_file_that_has_grown_is_followed_by_a_new_one(tmp_path: Path) -> None:
@@ -62,11 +64,11 @@ def test_only_the_newest_of_the_older_files_are_kept(tmp_path: Path, kept_max: i
 
 
 def test_a_file_that_cannot_be_moved_goes_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    def refuse(*_: object) -> None:
+    def reject(*_: object) -> None:
         raise PermissionError
 
     log = LogFile(tmp_path / "a.log", Rotation(bytes_max=1), Clock())
-    monkeypatch.setattr(Path, "rename", refuse)
+    monkeypatch.setattr(Path, "rename", reject)
 
     log.write("one\n")
     log.write("two\n")

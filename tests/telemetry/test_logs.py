@@ -56,7 +56,7 @@ class Stuck(io.StringIO):
 def test_a_line_for_people_has_time_level_module_message_and_fields() -> None:
     line = TextFormatter().format(record("became leader", raft_term=3, why="no leader"))
 
-    assert line == '2026-01-31T12:00:00.125Z [INFO]  core.vault: became leader: raft_term=3 why="no leader"'
+    assert line == '2026-01-31T12:00:00.125Z [INFO]  core.node.vault: became leader: raft_term=3 why="no leader"'
 
 
 def test_an_object_for_machines_has_the_same() -> None:
@@ -65,7 +65,7 @@ def test_an_object_for_machines_has_the_same() -> None:
     assert json.loads(line) == {
         "@level": "info",
         "@message": "became leader",
-        "@module": "core.vault",
+        "@module": "core.node.vault",
         "@timestamp": "2026-01-31T12:00:00.125000Z",
         "raft_term": 3,
     }
@@ -175,7 +175,7 @@ def test_what_an_operator_asks_for_is_logged_at_any_level(monkeypatch: pytest.Mo
     monkeypatch.setattr(sys, "stderr", stream)
     configure("error", "standard")
 
-    say(logging.getLogger("conclave.test"), "asked for", answer=1)
+    say(logging.getLogger("conclave.test"), "asked for", response=1)
     flush()
 
     assert stream.getvalue().endswith("[INFO]  test: asked for: answer=1\n")

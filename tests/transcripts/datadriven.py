@@ -15,7 +15,9 @@ from pathlib import Path
 
 from msgspec import Struct
 
-ABSENT = "the judge etcd-io/raft is absent: set RAFT_TESTDATA to the testdata folders of a checkout of that repository"
+ABSENT = (
+    "the judge etcd-io/raft is absent: set RAFT_TESTDATA to the testdata directories of a checkout of that repository"
+)
 _ARGUMENT = re.compile(r"([^\s=]+)(?:=(\([^)]*\)|\S*))?")
 
 
@@ -51,15 +53,15 @@ class Case(Struct, frozen=True):
         return f"{self.file}:{self.line}"
 
 
-def folder(name: str) -> Path | None:
-    """Return a folder of the judge's files, or None where the judge is absent."""
+def directory(name: str) -> Path | None:
+    """Return a directory of the judge's files, or None where the judge is absent."""
     root = Path(os.environ.get("RAFT_TESTDATA", Path(__file__).parents[3] / "shared" / "raft-testdata"))
     return root / name if (root / name).is_dir() else None
 
 
 def files(name: str) -> list[Path]:
     """Return the judge's files of one kind; none where the judge is absent."""
-    found = folder(name)
+    found = directory(name)
     return sorted(found.glob("*.txt")) if found else []
 
 

@@ -1,7 +1,7 @@
 """Our own transcripts: a cluster played by commands, told in our own words.
 
 A file is a list of cases as in `datadriven`. What a command prints is what the members reported meanwhile (changes of role
-and leader, votes, configurations, ignored messages), and then its own answer. `python -m tests.transcripts.own FILE...`
+and leader, votes, configurations, ignored messages), and then its own response. `python -m tests.transcripts.own FILE...`
 writes what is printed now into the files; read the difference before you commit it.
 
     cluster voters=3 [learners=N] [SETTING=N ...]    begin with so many members; settings are those of RaftConfig
@@ -40,13 +40,13 @@ from conclave.cluster.raft import (
     ProposalDropped,
     StepError,
     VoteGranted,
-    VoteRefused,
+    VoteRejected,
     decode_conf_change,
 )
 from tests.cluster.raft.harness import Cluster
 from tests.transcripts.datadriven import Case, read
 
-FOLDER: Final = Path(__file__).parent
+DIRECTORY: Final = Path(__file__).parent
 CHANGES: Final = {
     "add": ConfChangeKind.ADD_VOTER,
     "learner": ConfChangeKind.ADD_LEARNER,
@@ -56,7 +56,7 @@ CHANGES: Final = {
 
 def files() -> list[Path]:
     """Return our transcripts."""
-    return sorted(FOLDER.glob("*.txt"))
+    return sorted(DIRECTORY.glob("*.txt"))
 
 
 class Play:
@@ -68,9 +68,9 @@ class Play:
     def run(self, case: Case) -> str:
         """Do what a case says; return what is to be printed."""
         command: Callable[[Case], list[str]] = getattr(self, "do_" + case.command.replace("-", "_"))
-        answer = command(case)
+        response = command(case)
         self._collect()
-        return "\n".join([*self._news(), *answer])
+        return "\n".join([*self._news(), *response])
 
     def _collect(self) -> None:
         """Let everybody do what there is to do, and tell of what led to nothing as well."""
@@ -145,7 +145,7 @@ class Play:
         try:
             return [f"taken at index {propose()}"]
         except ProposalDropped as dropped:
-            return [f"refused: {dropped}"]
+            return [f"rejected: {dropped}"]
 
     def do_transfer(self, case: Case) -> list[str]:
         self.cluster[_member(case)].transfer_leader(int(case.flag("to")))
@@ -167,7 +167,7 @@ class Play:
             try:
                 self.cluster.deliver(message)
             except StepError as error:
-                lines.append(f"{message.to} refuses: {error}")
+                lines.append(f"{message.to} rejects: {error}")
         return lines
 
     def do_drop(self, case: Case) -> list[str]:
@@ -218,7 +218,7 @@ class Play:
             for peer in self.cluster[_member(case)].status().peers
         ]
 
-    def do_answers(self, case: Case) -> list[str]:
+    def do_responses(self, case: Case) -> list[str]:
         self.cluster.collect()
         reads = self.cluster.members[_member(case)].reads
         lines = [f"read {read.context} may be answered from index {read.index} on" for read in reads]
@@ -252,7 +252,7 @@ def event_text(event: Event) -> str:
             return f"leads term {term}"
         case VoteGranted(candidate=candidate, term=term, pre_vote=is_pre):
             return f"{'would vote' if is_pre else 'votes'} for {candidate} in term {term}"
-        case VoteRefused(candidate=candidate, term=term, pre_vote=is_pre):
+        case VoteRejected(candidate=candidate, term=term, pre_vote=is_pre):
             return f"{'would not vote' if is_pre else 'does not vote'} for {candidate} in term {term}"
         case ConfigurationSwitched(conf_state=state):
             return f"configuration is {configuration_text(state)}"
@@ -292,7 +292,7 @@ def message_text(message: Message) -> str:
     if message.sequence:
         text += f" number={message.sequence}"
     if message.reject:
-        text += f" refused hint={message.reject_hint}"
+        text += f" rejected hint={message.reject_hint}"
     if message.forced:
         text += " forced"
     return text + "".join(f" {entry_text(entry)}" for entry in message.entries)

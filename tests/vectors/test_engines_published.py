@@ -21,7 +21,7 @@ from conclave.core.request.outcomes import Outcome
 from conclave.crypto.key_wrapping import wrap_key
 from conclave.engines.transit import imports, primitives
 from conclave.formats.base64_text import encode
-from tests.clients import Client, client, is_done, refusal
+from tests.clients import Client, client, is_done, rejection
 from tests.support import fakes
 from tests.support.fakes import data_of
 
@@ -190,7 +190,7 @@ def test_known_answers_of_ml_dsa(transit: Transit, level: int) -> None:
 
 
 def test_key_unwrapping_of_sp_800_38f(transit: Transit) -> None:
-    """Only the longest plaintexts are valid keys; for the others, the refusal tells the unwrapped length."""
+    """Only the longest plaintexts are valid keys; for the others, the rejection tells the unwrapped length."""
     published = vectors("keywrap/kwtestvectors/KWP_AD_256.txt", "P", "FAIL")
     assert len(published) == 500
     oaep = padding.OAEP(padding.MGF1(hashes.SHA256()), hashes.SHA256(), None)
@@ -200,11 +200,11 @@ def test_key_unwrapping_of_sp_800_38f(transit: Transit) -> None:
         name, outcome = transit.try_import("hmac", ciphertext=b64(ephemeral.hex() + vector["C"]))
 
         if vector["last"] == "FAIL":
-            assert "cannot unwrap" in refusal(outcome)
+            assert "cannot unwrap" in rejection(outcome)
         elif vector["PLAINTEXT LENGTH"] == "4096":
             assert transit.vault.data(f"transit/export/hmac-key/{name}")["keys"] == {"1": b64(vector["P"])}
         else:
-            assert f"invalid key size {len(vector['P']) // 2} bytes" in refusal(outcome)
+            assert f"invalid key size {len(vector['P']) // 2} bytes" in rejection(outcome)
 
 
 def test_key_wrapping_of_sp_800_38f_and_rfc_5649(transit: Transit) -> None:
@@ -236,6 +236,6 @@ def test_aes_gcm_of_sp_800_38d(transit: Transit, bits: int) -> None:
         )
 
         if vector["last"] == "FAIL":
-            assert "authentication failed" in refusal(outcome)
+            assert "authentication failed" in rejection(outcome)
         else:
             assert data_of(outcome) == {"plaintext": b64(vector["PT"])}

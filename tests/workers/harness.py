@@ -20,7 +20,7 @@ from conclave.workers.pool.host import Host
 from conclave.workers.pool.validation import Validation
 from conclave.workers.worker.mirror import Mirror
 from conclave.workers.worker.serving import Serving
-from conclave.workers.worker.view import View
+from conclave.workers.worker.view import LocalState
 from tests.clients import Client, client
 from tests.support.fakes import request_for, until
 
@@ -69,12 +69,14 @@ class Worker(Client):
         pipeline = Pipeline(fake.pipeline.engines, fake.pipeline.methods)
         pipeline.install_system(PolicyOperations())
         mirror = Mirror(memory, lambda: fake.overlay._state)
-        self.view = View(mirror, pipeline, fake.clock.wall_ns, lambda number: self.view.use(number, self._rules))
+        self.local = LocalState(
+            mirror, pipeline, fake.clock.wall_ns, lambda number: self.local.use(number, self._rules)
+        )
         self.channel, theirs = Channel(), Channel()
         self.wire = Wire(theirs)
         self.channel.connection_made(self.wire)
         theirs.connection_made(Wire(self.channel))
-        self.serving = Serving(self.view, self.channel)
+        self.serving = Serving(self.local, self.channel)
         metrics_page = partial(render_metrics, fake.pipeline.metrics)
         Host(fake.vault, self.feed, Validation(fake.vault, self.feed), theirs, metrics_page)
         fake.store.on_applied = self._applied

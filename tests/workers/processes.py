@@ -50,18 +50,18 @@ class Line:
         self.connection.request(method, f"/v1/{path}", data, {"X-Vault-Token": token, **dict(headers)})
 
     def receive(self):
-        answer = self.connection.getresponse()
-        text, self.headers = answer.read(), answer.headers
-        return answer.status, json.loads(text) if text.startswith(b"{") else text
+        response = self.connection.getresponse()
+        text, self.headers = response.read(), response.headers
+        return response.status, json.loads(text) if text.startswith(b"{") else text
 
     def ask(self, *arguments, **named):
         self.send(*arguments, **named)
         return self.receive()
 
     def ok(self, *arguments, **named):
-        status, answer = self.ask(*arguments, **named)
-        assert status in (200, 204), answer
-        return answer
+        status, response = self.ask(*arguments, **named)
+        assert status in (200, 204), response
+        return response
 
 
 def _socket_between(local, remote):
@@ -89,9 +89,9 @@ def lines_to(node, token, count):
 
 
 @contextlib.contextmanager
-def cluster_with(folder, *, workers, nodes=1):
+def cluster_with(directory, *, workers, nodes=1):
     """Yield a running cluster."""
-    cluster = Cluster(folder)
+    cluster = Cluster(directory)
     del cluster.nodes[nodes:]
     for node in cluster.nodes:
         node.config.write_text(node.config.read_text() + f"workers = {workers}\n")

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.clients import auth_of, refusal
+from tests.clients import auth_of, rejection
 from tests.support.fakes import data_of
 from tests.workers.harness import PREPARED, REDONE, started_worker
 
@@ -46,14 +46,14 @@ def test_a_cached_login_does_not_get_a_deleted_entity(worker, namespace, entity_
     assert worker.sent == PREPARED
 
 
-def test_a_cached_login_of_a_disabled_entity_is_refused(worker, namespace, entity_id):
+def test_a_cached_login_of_a_disabled_entity_is_rejected(worker, namespace, entity_id):
     worker.main.write(f"{namespace}identity/entity/id/{entity_id}", {"disabled": True})
 
-    assert "permission denied" in refusal(worker.finish())
+    assert "permission denied" in rejection(worker.finish())
 
 
 @pytest.mark.usefixtures("entity_id")
-def test_a_cached_secret_id_is_refused_once_it_is_destroyed(worker, namespace):
+def test_a_cached_secret_id_is_rejected_once_it_is_destroyed(worker, namespace):
     worker.main.write(f"{namespace}auth/approle/role/r/secret-id/destroy", {"secret_id": "s"})
 
-    assert "invalid" in refusal(worker.finish())
+    assert "invalid" in rejection(worker.finish())

@@ -11,7 +11,7 @@ from conclave.storage.barrier.tree import Directory
 from conclave.storage.state.memory import MemoryState
 from conclave.storage.state.overlay import Overlay
 from conclave.storage.state.transaction import Transaction
-from conclave.workers.ipc.read_set import PremiseCheck, Premises, WatchedOverlay
+from conclave.workers.ipc.read_set import ReadSet, ReadSetCheck, WatchedOverlay
 from tests.storage.barrier.test_tree import ROOT, DictView
 
 BARRIER = Barrier(Keyring.generate(0))
@@ -32,13 +32,13 @@ def new_step(random):
     return random.choices(list(weights), list(weights.values()))[0]
 
 
-def perform(steps, view):
-    tree = Directory(view, BARRIER, ROOT)
+def perform(steps, local):
+    tree = Directory(local, BARRIER, ROOT)
     return [step(tree) for step in steps]
 
 
-def content(view):
-    tree = Directory(view, BARRIER, ROOT)
+def content(local):
+    tree = Directory(local, BARRIER, ROOT)
     for directory in DIRECTORIES[1:]:
         assert tree.exists(directory) == bool(tree.list(directory)), directory
     return [tree.get(path) for path in PATHS]
@@ -50,7 +50,7 @@ class Leader:
     def __init__(self, random):
         self.random = random
         self.main, self.worker, self.serial = Overlay(MemoryState()), WatchedOverlay(MemoryState()), DictView()
-        self.check = PremiseCheck(self.main)
+        self.check = ReadSetCheck(self.main)
         self.log = []
         self.prepared = deque(maxlen=4)
         self.accepted = 0
@@ -59,21 +59,21 @@ class Leader:
         return [new_step(self.random) for _ in range(self.random.randint(1, 3))]
 
     def prepare(self):
-        self.worker.premises = Premises(self.worker.applied_index)
-        steps, view = self.new_steps(), Transaction(self.worker, uncommitted=True)
-        self.prepared.append((self.worker.premises, steps, perform(steps, view), view.write_set(0)))
+        self.worker.read_set = ReadSet(self.worker.applied_index)
+        steps, local = self.new_steps(), Transaction(self.worker, uncommitted=True)
+        self.prepared.append((self.worker.read_set, steps, perform(steps, local), local.write_set(0)))
 
     def validate(self):
         self.random.shuffle(self.prepared)
         if self.prepared:
-            premises, *write = self.prepared.pop()
-            if self.check.holds(premises):
+            read_set, *write = self.prepared.pop()
+            if self.check.holds(read_set):
                 self.accepted += 1
                 self.propose(*write)
 
     def write(self):
-        steps, view = self.new_steps(), Transaction(self.main, uncommitted=True)
-        self.propose(steps, perform(steps, view), view.write_set(0))
+        steps, local = self.new_steps(), Transaction(self.main, uncommitted=True)
+        self.propose(steps, perform(steps, local), local.write_set(0))
 
     def propose(self, steps, results, changes):
         if changes is not None:

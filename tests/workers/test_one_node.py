@@ -102,7 +102,7 @@ def test_failed_logins_in_several_workers_lock_a_role_in_all(lines):
     assert {line.ask("POST", "auth/approle/login", right)[0] for line in lines * 12} == {403}
 
 
-def test_the_audit_log_has_both_records_before_each_answer(lines, tmp_path):
+def test_the_audit_log_has_both_records_before_each_response(lines, tmp_path):
     file = tmp_path / "audit.log"
     lines[1].ok("POST", "sys/audit/file", {"type": "file", "options": {"file_path": str(file)}})
 
@@ -197,7 +197,7 @@ def test_workers_leave_sigterm_to_the_main_process(node, lines):
 
 def test_the_template_outlasts_a_lack_of_descriptors(cluster, node, lines):
     main = node.process.pid
-    template, limits = children(main, "conclave-fork"), resource.prlimit(main, resource.RLIMIT_NOFILE)
+    fork_server, limits = children(main, "conclave-fork"), resource.prlimit(main, resource.RLIMIT_NOFILE)
 
     resource.prlimit(main, resource.RLIMIT_NOFILE, (3, limits[1]))
     os.kill(lines[2].pid, signal.SIGKILL)
@@ -206,7 +206,7 @@ def test_the_template_outlasts_a_lack_of_descriptors(cluster, node, lines):
 
     with lines_to(node, cluster.token, 3) as again:
         assert reads(again) == [200] * 3
-    assert children(main, "conclave-fork") == template
+    assert children(main, "conclave-fork") == fork_server
 
 
 def test_workers_follow_the_rules_for_proxies(tmp_path):
@@ -247,8 +247,8 @@ def test_no_secret_is_in_files_arguments_environments_or_shared_memory(cluster, 
     assert shared == {"memfd:conclave-feed (deleted)", "lock.mdb"}
 
 
-def keys_in(folder, unseal_key):
-    with contextlib.closing(LmdbState(folder / "state")) as state:
+def keys_in(directory, unseal_key):
+    with contextlib.closing(LmdbState(directory / "state")) as state:
         root_key = unwrap_root_key(unseal_key, state.get(ROOT_KEY_KEY))
         keyring = unwrap_keyring(root_key, state.get(KEYRING_KEY))
     return root_key, keyring.name_key, keyring.terms[keyring.active].key
@@ -281,7 +281,7 @@ def test_a_stop_ends_open_log_streams_without_a_traceback(node, lines):
     assert node.log.read_text().count("a download was interrupted") == 2
 
 
-def test_a_template_of_another_version_refuses_to_start():
+def test_a_template_of_another_version_rejects_to_start():
     command = [sys.executable, "-m", "conclave.workers.pool.fork_server", "0.0.1"]
 
     ended = subprocess.run(command, capture_output=True, text=True, check=False)

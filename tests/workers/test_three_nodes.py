@@ -16,7 +16,7 @@ def cluster(tmp_path_factory):
 
 
 @pytest.mark.timeout(120 + ROUNDS // 10)
-def test_a_revoked_token_is_dead_in_every_worker_before_the_answer(cluster):
+def test_a_revoked_token_is_dead_in_every_worker_before_the_response(cluster):
     with contextlib.ExitStack() as stack:
         lines = [line for node in cluster.nodes for line in stack.enter_context(lines_to(node, cluster.token, 2))]
 
@@ -35,5 +35,5 @@ def test_the_worker_of_a_frozen_leader_returns_no_old_data(cluster):
         cluster.read(others[1], "a")
         leader.send(signal.SIGCONT)
 
-        status, answer = worker.receive()
-    assert status == 503 or answer["data"]["data"] == {"v": "new"}
+        status, response = worker.receive()
+    assert status == 503 or response["data"]["data"] == {"v": "new"}

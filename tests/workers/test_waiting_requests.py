@@ -28,16 +28,16 @@ def worker():
 
 async def read_during_a_commit(worker, token, path, fields, *, keeps_lease=True):
     """Start a read while a write is committed but not applied; then apply the write."""
-    fake, answer = worker.fake, asyncio.get_running_loop().create_future()
+    fake, response = worker.fake, asyncio.get_running_loop().create_future()
     fake.replica.holds = True
     fake.start(request_for(Operation.UPDATE, path, fields, token=fake.root))
     await until(lambda: fake.replica.waiting)
     worker.feed.show_lease(FOREVER, fake.replica.index)
 
-    worker.serving.handle(request_for(Operation.READ, PATH, token=token), answer.set_result)
+    worker.serving.handle(request_for(Operation.READ, PATH, token=token), response.set_result)
     fake.replica.is_leased = keeps_lease
     fake.replica.commit()
-    return await asyncio.wait_for(answer, 10)
+    return await asyncio.wait_for(response, 10)
 
 
 @pytest.mark.parametrize(("keeps_lease", "messages"), [(True, []), (False, ["Barrier"])])
@@ -84,14 +84,14 @@ def burst(request, worker):
     handler = worker.serving if request.param == "worker" else worker.fake.vault
 
     async def run(token, change):
-        answers, answered = [[] for _ in range(BURST)], asyncio.Semaphore(0)
-        for number, outcomes in enumerate(answers):
+        responses, answered = [[] for _ in range(BURST)], asyncio.Semaphore(0)
+        for number, outcomes in enumerate(responses):
             write = request_for(Operation.UPDATE, f"secret/data/{number}", VALUE, token=token)
             handler.handle(write, lambda outcome, to=outcomes: (to.append(outcome), answered.release()))
         change()
-        for _ in answers:
+        for _ in responses:
             await asyncio.wait_for(answered.acquire(), 10)
-        return [outcome for (outcome,) in answers]
+        return [outcome for (outcome,) in responses]
 
     return run
 
@@ -101,7 +101,7 @@ def commit_now(fake, path, fields):
     fake.replica.commit()
 
 
-def test_waiting_writes_are_refused_after_the_revocation_of_their_token(worker, burst):
+def test_waiting_writes_are_rejected_after_the_revocation_of_their_token(worker, burst):
     token = worker.main.new_token().client_token
 
     outcomes = worker.run(burst(token, partial(commit_now, worker.fake, "auth/token/revoke", {"token": token})))
@@ -109,7 +109,7 @@ def test_waiting_writes_are_refused_after_the_revocation_of_their_token(worker, 
     assert set(map(type, outcomes[SLICE_WRITES:])) == {PermissionDenied}
 
 
-def test_waiting_writes_are_refused_after_a_seal(worker, burst):
+def test_waiting_writes_are_rejected_after_a_seal(worker, burst):
     outcomes = worker.run(burst(worker.fake.root, worker.fake.vault.seal))
 
     assert set(map(type, outcomes[SLICE_WRITES:])) == {Sealed}

@@ -71,7 +71,7 @@ class AutoAuth(Worker):
         return min(retry_at, self._look_at, self.lease.due_at if self.lease else NEVER)
 
     def _is_revoked(self, token: str) -> bool:
-        """Tell a revoked token from one that lacks a permission. Older servers refuse both in the same words.
+        """Tell a revoked token from one that lacks a permission. Older servers reject both in the same words.
 
         The second path needs no policy at all.
         """
@@ -90,11 +90,11 @@ class AutoAuth(Worker):
     def _log_in(self) -> None:
         method, now = self._settings.method, time.time()
         try:
-            answer = self._login.perform()
-            auth = answer.get("auth") or {}
-            token = wrapping_text(answer) if method.wrap_seconds else auth.get("client_token")
+            response = self._login.perform()
+            auth = response.get("auth") or {}
+            token = wrapping_text(response) if method.wrap_seconds else auth.get("client_token")
             if not token:
-                raise AgentError("the answer has no token; the login may need a second factor")  # noqa: TRY301  (one more failure)
+                raise AgentError("the response has no token; the login may need a second factor")  # noqa: TRY301  (one more failure)
         except AgentError as error:
             self._metrics.count("auth.failure")
             self._metrics.is_authenticated = False
@@ -107,7 +107,7 @@ class AutoAuth(Worker):
             return
         log.info("authentication successful", extra={"method": method.type})
         self._metrics.count("auth.success")
-        self._adopt(token, auth.get("accessor") or "", lease_of(answer, token, now))
+        self._adopt(token, auth.get("accessor") or "", lease_of(response, token, now))
 
     def _adopt(self, token: str, accessor: str, lease: Lease | None) -> None:
         self.token, self.accessor, self.lease = token, accessor, lease
@@ -117,13 +117,13 @@ class AutoAuth(Worker):
             follower()
 
 
-def wrapping_text(answer: Document) -> str:
-    """Return the wrapping information of an answer as a sink holds it.
+def wrapping_text(response: Document) -> str:
+    """Return the wrapping information of a response as a sink holds it.
 
     Raises:
-        AgentError: the answer is not wrapped.
+        AgentError: the response is not wrapped.
     """
-    if not answer.get("wrap_info"):
-        raise AgentError("the server did not wrap its answer")
+    if not response.get("wrap_info"):
+        raise AgentError("the server did not wrap its response")
     names = ("token", "accessor", "ttl", "creation_time", "creation_path", "wrapped_accessor")
-    return json.dumps({name: answer["wrap_info"].get(name, "") for name in names}, separators=(",", ":")) + "\n"
+    return json.dumps({name: response["wrap_info"].get(name, "") for name in names}, separators=(",", ":")) + "\n"

@@ -46,9 +46,9 @@ def decrypt(key: bytes, sealed: bytes, aad: bytes) -> bytes:
     """Decrypt a nonce followed by its ciphertext.
 
     Raises:
-        AgentError: the key is wrong, or the data are damaged.
+        AgentError: the key is wrong, or the data are corrupt.
     """
     try:
         return AESGCM(key).decrypt(sealed[:NONCE_BYTES], sealed[NONCE_BYTES:], aad)
     except (InvalidTag, ValueError):
-        raise AgentError("it is damaged, or was encrypted with another key") from None
+        raise AgentError("it is corrupt, or was encrypted with another key") from None

@@ -104,7 +104,7 @@ class Login:
                 self.period_seconds = given.period_seconds if given.reload else NEVER
 
     def perform(self) -> Document:
-        """Log in, and return the server's answer.
+        """Log in, and return the server's response.
 
         Raises:
             AgentError: a credential is missing, or the login failed.
@@ -136,12 +136,12 @@ class Login:
             raise AgentError(f"the secret id was wrapped at {found.get('creation_path')}, not at {wrapping_path}")
         data = self._upstream.ask("PUT", "sys/wrapping/unwrap", content, {}).get("data") or {}
         if not data.get("secret_id"):
-            raise AgentError("the wrapped answer has no secret_id")
+            raise AgentError("the wrapped response has no secret_id")
         return str(data["secret_id"])
 
 
 def look_up(upstream: Upstream, token: str) -> Document:
-    """Describe an existing token in the form of a login's answer."""
+    """Describe an existing token in the form of a login's response."""
     data = upstream.ask("GET", "auth/token/lookup-self", token).get("data") or {}
     seconds = data.get("ttl") or (1 if data.get("expire_time") else 0)  # 0 also stands for its last second
     auth = {"client_token": token, "accessor": data.get("accessor"), "renewable": data.get("renewable")}

@@ -27,7 +27,7 @@ class Sink(Worker):
     """One file for the token.
 
     Raises:
-        AgentError: its folder, owner or variable does not exist.
+        AgentError: its directory, owner or variable does not exist.
     """
 
     def __init__(self, settings: config.Sink, auth: AutoAuth, upstream: Upstream) -> None:
@@ -43,7 +43,7 @@ class Sink(Worker):
         if settings.aad_env_var and not self._aad:
             raise AgentError(f"sink {self._path}: the variable {settings.aad_env_var} is empty")
         if not os.access(self._path.parent, os.W_OK):
-            raise AgentError(f"sink {self._path}: its folder does not exist or is not writable")
+            raise AgentError(f"sink {self._path}: its directory does not exist or is not writable")
         files.owner_ids(settings.config.owner, settings.config.group)
         auth.followers.append(self.wake)
 

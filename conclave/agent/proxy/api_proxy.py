@@ -21,7 +21,7 @@ LOGIN_WAIT_SECONDS_MAX: Final = 5.0
 _JSON: Final = (("Content-Type", "application/json"),)
 
 
-def refusal(status: int, *messages: str) -> Reply:
+def rejection(status: int, *messages: str) -> Reply:
     """Return an error in Vault's format."""
     return Reply(status, _JSON, json.dumps({"errors": messages}, separators=(",", ":")).encode() + b"\n")
 
@@ -52,23 +52,23 @@ class ApiProxy:
         if auth:
             auth.followers.append(self._has_token.set)
 
-    def answer(self, listener: Listener, request: Request) -> Reply:
+    def respond(self, listener: Listener, request: Request) -> Reply:
         """Answer a request that arrived at a listener."""
         path, _, query = request.target.partition("?")
         endpoint = path.removeprefix(self._prefix)
         if endpoint == "metrics":
-            return self._report(request, query) if request.method == "GET" else refusal(405)
+            return self._report(request, query) if request.method == "GET" else rejection(405)
         if listener.role == "metrics_only" or (endpoint == "quit" and not listener.agent_api.enable_quit):
-            return refusal(404)
+            return rejection(404)
         if endpoint == "quit":
             if request.method != "POST":
-                return refusal(405)
+                return rejection(405)
             self._quit()
             return Reply(200)
         if endpoint == "cache-clear":
-            return self._clear(request) if request.method in ("PUT", "POST") else refusal(405)
+            return self._clear(request) if request.method in ("PUT", "POST") else rejection(405)
         if listener.require_request_header and request.headers.get("x-vault-request") != "true":
-            return refusal(412, 'missing "X-Vault-Request" header')
+            return rejection(412, 'missing "X-Vault-Request" header')
         return self._forward(request)
 
     def _report(self, request: Request, query: str) -> Reply:
@@ -78,7 +78,7 @@ class ApiProxy:
             return Reply(200, (("Content-Type", "text/plain; version=0.0.4"),), self._metrics.prometheus().encode())
         if form == "json":
             return Reply(200, _JSON, json.dumps(self._metrics.summary()).encode())
-        return refusal(400, "format must be json or prometheus")
+        return rejection(400, "format must be json or prometheus")
 
     def _clear(self, request: Request) -> Reply:
         fields = document(request.body)
@@ -86,7 +86,7 @@ class ApiProxy:
             if self._cache:
                 self._cache.clear(*(str(fields.get(name) or "") for name in ("type", "value", "namespace")))
         except AgentError as error:
-            return refusal(400, str(error))
+            return rejection(400, str(error))
         return Reply(200)
 
     def _forward(self, request: Request) -> Reply:
@@ -97,7 +97,7 @@ class ApiProxy:
         is_lent = self._lending == "force" or (self._lending == "true" and not token)
         if self._auth and is_lent:
             if not self._has_token.wait(LOGIN_WAIT_SECONDS_MAX):
-                return refusal(503, "auto-auth has not logged in yet")
+                return rejection(503, "auto-auth has not logged in yet")
             token = self._auth.token
         if token:
             headers["x-vault-token"] = token
@@ -108,7 +108,7 @@ class ApiProxy:
         except AgentError as error:
             self._metrics.count("proxy.error")
             log.warning("cannot forward a request", extra={"reason": str(error)})
-            return refusal(500, f"failed to get the response: {error}")
+            return rejection(500, f"failed to get the response: {error}")
         self._metrics.count("proxy.success" if reply.status < 400 else "proxy.client_error")
         if self._auth and token and reply.status == 403:
             self._auth.doubt(token)
@@ -116,13 +116,13 @@ class ApiProxy:
 
 
 def _without_token(reply: Reply, token: str) -> Reply:
-    """Remove the agent's token and its accessor from the answers of lookup-self and renew-self."""
-    answer = document(reply.body)
-    data, auth = answer.get("data") or {}, answer.get("auth") or {}
+    """Remove the agent's token and its accessor from the responses of lookup-self and renew-self."""
+    response = document(reply.body)
+    data, auth = response.get("data") or {}, response.get("auth") or {}
     if data.get("id") == token and "accessor" in data:
         del data["id"], data["accessor"]
     elif auth.get("client_token") == token:
         auth.update(client_token="", accessor="")
     else:
         return reply
-    return reply._replace(body=json.dumps(answer, separators=(",", ":")).encode() + b"\n")
+    return reply._replace(body=json.dumps(response, separators=(",", ":")).encode() + b"\n")

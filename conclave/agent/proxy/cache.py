@@ -1,7 +1,8 @@
 """Caches answers with a new renewable token or lease, and renews these for as long as possible.
 
-Only an identical request with the same token gets a cached answer. A lease or child token is cached only if the agent manages
-the token that obtained it, because it ends with that token. Revocations that pass through the agent evict their entries.
+Only an identical request with the same token gets a cached response. A lease or child token is cached only if the agent
+manages the token that obtained it, because it ends with that token. Revocations that pass through the agent evict their
+entries.
 Source: Vault's page "Agent caching".
 """
 
@@ -42,14 +43,14 @@ _NOT_IN_KEY: Final = (
 
 
 class Entry(Struct, frozen=True):
-    """A cached answer.
+    """A cached response.
 
     Attributes:
         key: the hash of its request.
         path: of its request, from /v1/ on.
         parent: the token whose end also ends this entry; "" for an orphan token.
         requester: the token of its request.
-        accessor: of the token in the answer.
+        accessor: of the token in the response.
     """
 
     key: bytes
@@ -166,11 +167,11 @@ class Cache(Worker):
         return reply._replace(headers=(*reply.headers, ("X-Cache", "MISS")))
 
     def _store(self, key: bytes, path: str, request: Request, body: bytes, now: float) -> None:
-        answer, token = document(body), request.headers.get("x-vault-token", "")
-        lease = lease_of(answer, token, now, request.headers.get("x-vault-namespace", ""))
+        response, token = document(body), request.headers.get("x-vault-token", "")
+        lease = lease_of(response, token, now, request.headers.get("x-vault-namespace", ""))
         if lease is None or not lease.is_renewable:
             return
-        auth = answer.get("auth") or {}
+        auth = response.get("auth") or {}
         parent = "" if auth.get("orphan") else token
         with self._lock:
             if lease.token and self._manages(parent) and self._has_room_for(body):
@@ -178,7 +179,7 @@ class Cache(Worker):
                 self.wake()
 
     def _has_room_for(self, body: bytes) -> bool:
-        """Tell whether an answer fits. The warning is repeated only after the cache was half empty."""
+        """Tell whether a response fits. The warning is repeated only after the cache was half empty."""
         size = len(body) + sum(len(entry.body) for entry in self._entries.values())
         if len(self._entries) < ENTRIES_MAX and size <= BYTES_MAX:
             self._has_warned &= 2 * len(self._entries) >= ENTRIES_MAX or 2 * size >= BYTES_MAX
@@ -202,8 +203,10 @@ class Cache(Worker):
         area, variant, rest = found.groups("")
         fields = document(request.body)
         if variant in ("-prefix", "-force"):
-            folder = rest.rstrip("/") + "/"
-            self._evict(lambda entry: f"{entry.lease.lease_id or entry.path.removeprefix('/v1/')}/".startswith(folder))
+            directory = rest.rstrip("/") + "/"
+            self._evict(
+                lambda entry: f"{entry.lease.lease_id or entry.path.removeprefix('/v1/')}/".startswith(directory)
+            )
             return
         if area != "auth/token":
             kind, value = "lease", rest or fields.get("lease_id")

@@ -15,7 +15,7 @@ import h11
 
 from conclave.agent import config
 from conclave.agent.errors import AgentError
-from conclave.agent.proxy.api_proxy import refusal
+from conclave.agent.proxy.api_proxy import rejection
 from conclave.agent.threads import described
 from conclave.agent.upstream import Reply, Request
 from conclave.api.sockets.listening import BACKLOG, UnixSocket, remove_socket, tcp_sockets, unix_socket
@@ -33,7 +33,7 @@ _NOT_FORWARDED: Final = frozenset(
     {"accept-encoding", "connection", "content-length", "expect", "host", "keep-alive", "proxy-authorization", "te",
      "trailer", "transfer-encoding", "upgrade"}
 )  # fmt: skip
-"""Headers of a single connection. Compression is off because the cache reads the answers."""
+"""Headers of a single connection. Compression is off because the cache reads the responses."""
 
 
 class Listener:
@@ -43,9 +43,9 @@ class Listener:
         AgentError: the address or the certificate cannot be used.
     """
 
-    def __init__(self, settings: config.Listener, answer: Callable[[config.Listener, Request], Reply]) -> None:
+    def __init__(self, settings: config.Listener, response: Callable[[config.Listener, Request], Reply]) -> None:
         self._settings = settings
-        self._answer = answer
+        self._respond = response
         self._address = settings.place or "127.0.0.1:8200"
         self._tls: ssl.SSLContext | None = None
         self._slots = threading.Semaphore(CONNECTIONS_MAX)
@@ -88,7 +88,7 @@ class Listener:
         log.info("listening", extra={"address": name if isinstance(name, str) else f"{name[0]}:{name[1]}"})
 
     def close(self) -> None:
-        """Refuse new connections, and give running requests some time to finish."""
+        """Reject new connections, and give running requests some time to finish."""
         for bound in self._sockets:
             with suppress(OSError):
                 bound.shutdown(socket.SHUT_RDWR)
@@ -142,14 +142,14 @@ class Listener:
         try:
             while request := connection.receive():
                 self._busy.add(line)
-                reply = self._answer(self._settings, request)
+                reply = self._respond(self._settings, request)
                 if reply.stream:  # it may never end, so `close` does not wait for it
                     self._busy.discard(line)
                 connection.send(reply, has_body=request.method != "HEAD")
                 self._busy.discard(line)
         except h11.RemoteProtocolError as error:
             status = error.error_status_hint
-            reply = refusal(status, "the request is too large" if status in (413, 431) else "malformed HTTP request")
+            reply = rejection(status, "the request is too large" if status in (413, 431) else "malformed HTTP request")
             connection.send(reply)
             connection.discard_input()
 
@@ -188,7 +188,7 @@ class _Connection:
         return Request(head.method.decode(), head.target.decode(), forwarded, bytes(body))
 
     def send(self, reply: Reply, *, has_body: bool = True) -> None:
-        """Send an answer; a stream is passed on as it arrives."""
+        """Send a response; a stream is passed on as it arrives."""
         headers = [
             (name.encode(), value.strip().encode("latin-1"))
             for name, value in reply.headers
@@ -207,7 +207,7 @@ class _Connection:
         self._put(h11.EndOfMessage())
 
     def discard_input(self) -> None:
-        """Read on for a moment: closing with unread input would reset the connection before the client sees the answer."""
+        """Read on for a moment: closing with unread input would reset the connection before the client sees the response."""
         deadline = time.monotonic() + 1
         self._line.settimeout(1)
         while time.monotonic() < deadline and self._line.recv(HEAD_BYTES_MAX):

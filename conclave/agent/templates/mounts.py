@@ -12,9 +12,9 @@ class Mount(NamedTuple):
     is_versioned: bool = False
 
     @classmethod
-    def of(cls, answer: Mapping[str, Any]) -> "Mount":
-        """Read the answer of sys/internal/ui/mounts/PATH."""
-        data = answer.get("data") or {}
+    def of(cls, response: Mapping[str, Any]) -> "Mount":
+        """Read the response of sys/internal/ui/mounts/PATH."""
+        data = response.get("data") or {}
         is_kv = data.get("type") in ("kv", "generic")
         return cls(data.get("path", ""), is_kv, is_kv and (data.get("options") or {}).get("version") == "2")
 
@@ -23,7 +23,7 @@ class Mount(NamedTuple):
         return self._completed(path, "data/", ("data/", "metadata/", "subkeys/"))
 
     def list_path(self, path: str) -> str:
-        """Return the path that lists a folder."""
+        """Return the path that lists a directory."""
         return self._completed(path, "metadata/", ("metadata/",), end="/")
 
     def _completed(self, path: str, section: str, complete: tuple[str, ...], end: str = "") -> str:

@@ -9,7 +9,7 @@ import time
 from pathlib import Path
 from typing import Final, Literal
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from conclave.agent.config import TemplateConfig
 from conclave.agent.errors import AgentError, Rejected, is_final
@@ -42,9 +42,9 @@ class Query(Struct, frozen=True):
 
 
 class Result(Struct, frozen=True):
-    """The answer to a query; at `due_at` its lease is renewed, or else it is fetched again."""
+    """The response to a query; at `due_at` its lease is renewed, or else it is fetched again."""
 
-    answer: Document
+    response: Document = field(name="answer")  # the name in the persistent cache
     due_at: float
     lease: Lease | None = None
 
@@ -68,14 +68,14 @@ class Fetcher:
         if is_first and query.destination and (rendered := self._rendered(query, now)):
             return rendered
         mount = Mount() if query.kind == "certificate" else self._mount(query.path.partition("?")[0], token)
-        answer = self._ask(query, mount, token)
-        for warning in answer.get("warnings") or ():
+        response = self._ask(query, mount, token)
+        for warning in response.get("warnings") or ():
             log.warning("the server warns", extra={"path": query.path, "warning": warning})
-        lease = lease_of(answer, token, now)
+        lease = lease_of(response, token, now)
         if lease and lease.is_renewable:
-            return Result(answer, lease.due_at, lease)
+            return Result(response, lease.due_at, lease)
         is_static = mount.is_kv and query.kind != "write"
-        return Result(answer, now + current_seconds(answer, self._settings, now, is_static=is_static), lease)
+        return Result(response, now + current_seconds(response, self._settings, now, is_static=is_static), lease)
 
     def _rendered(self, query: Query, now: float) -> Result | None:
         found = rendered_certificate(query.destination)
@@ -114,14 +114,14 @@ class Fetcher:
             raise AgentError(f"no secret exists at {target}") from error
 
 
-def current_seconds(answer: Document, settings: TemplateConfig, now: float, *, is_static: bool) -> float:
+def current_seconds(response: Document, settings: TemplateConfig, now: float, *, is_static: bool) -> float:
     """Return the time until a secret that cannot be renewed is fetched again; `is_static` is for key/value secrets."""
-    data = answer.get("data") or {}
+    data = response.get("data") or {}
     numbers = {name: float(value) for name, value in data.items() if isinstance(value, int | float)}
-    seconds = float((answer.get("auth") or answer).get("lease_duration") or 0)
+    seconds = float((response.get("auth") or response).get("lease_duration") or 0)
     if is_static:  # version 1 answers with 32 days, which nobody wants to wait for
         seconds = min(seconds, settings.static_seconds)
-    elif not answer.get("lease_id"):
+    elif not response.get("lease_id"):
         if "ttl" in numbers and ("rotation_period" in data or "rotation_schedule" in data):
             return max(numbers["ttl"], 0) + 1
         if "certificate" in data and "expiration" in numbers:

@@ -88,7 +88,7 @@ class Rendering:
                 before = path.read_bytes() if file.is_appended and path.is_file() else b""
             except OSError as error:
                 raise AgentError(f"cannot append to {path}: {error.strerror}") from error
-            is_new = files.write(path, before + file.content, file.mode, file.user, file.group, makes_folders=True)
+            is_new = files.write(path, before + file.content, file.mode, file.user, file.group, makes_directories=True)
             has_changed |= is_new and not file.is_appended
         return has_changed
 
@@ -107,17 +107,17 @@ class Rendering:
         denied = self._settings.function_denylist
         return functions | {name: _denied for pattern in denied for name in functions if fnmatchcase(name, pattern)}
 
-    def _answer(self, query: Query) -> Document:
+    def _respond(self, query: Query) -> Document:
         if not query.path:
             raise ValueError("the path is empty")
         self.used.add(query)
         return self._get(query)
 
     def _secret(self, path: str, *pairs: str) -> Record:
-        return _secret_record(self._answer(Query("write" if pairs else "read", _clean(path), _fields(pairs))))
+        return _secret_record(self._respond(Query("write" if pairs else "read", _clean(path), _fields(pairs))))
 
     def _secrets(self, path: str) -> list[str]:
-        data = self._answer(Query("list", _clean(path))).get("data") if path else None
+        data = self._respond(Query("list", _clean(path))).get("data") if path else None
         return sorted((data or {}).get("keys") or ())
 
     def _certificate(self, path: str, *pairs: str) -> Record:
@@ -128,9 +128,9 @@ class Rendering:
         )
         destination = self._settings.destination if is_first and isinstance(self._settings, FileTemplate) else ""
         query = Query("certificate", _clean(path), _fields(pairs), destination, needs_key=".Key" in self._text)
-        data = self._answer(query).get("data") or {}
+        data = self._respond(query).get("data") or {}
         if not data.get("certificate"):
-            raise ValueError("the answer has no certificate")
+            raise ValueError("the response has no certificate")
         return _Certificate(
             Cert=_pem(data["certificate"]),
             Key=_pem(data.get("private_key")),
@@ -139,7 +139,7 @@ class Rendering:
         )
 
     def _file(self, path: str) -> str:
-        return str(self._answer(Query("file", self._in_sandbox(path.strip())))["text"]) if path else ""
+        return str(self._respond(Query("file", self._in_sandbox(path.strip())))["text"]) if path else ""
 
     def _write_to_file(self, path: str, user: str, group: str, mode: str, first: str, *rest: str) -> str:
         flags, text = (first, rest[-1]) if rest else ("", first)
@@ -183,18 +183,18 @@ def _fields(pairs: tuple[str, ...]) -> tuple[tuple[str, str], ...]:
     return tuple(sorted({name.strip(): value.strip() for name, _, value in parts}.items()))
 
 
-def _secret_record(answer: Document) -> Record:
+def _secret_record(response: Document) -> Record:
     secret = Record(
-        RequestID=answer.get("request_id", ""),
-        LeaseID=answer.get("lease_id", ""),
-        LeaseDuration=answer.get("lease_duration", 0),
-        Renewable=answer.get("renewable", False),
-        Data=_with_numbers(answer.get("data") or {}),
-        Warnings=answer.get("warnings") or [],
+        RequestID=response.get("request_id", ""),
+        LeaseID=response.get("lease_id", ""),
+        LeaseDuration=response.get("lease_duration", 0),
+        Renewable=response.get("renewable", False),
+        Data=_with_numbers(response.get("data") or {}),
+        Warnings=response.get("warnings") or [],
         Auth=None,
         WrapInfo=None,
     )
-    if auth := answer.get("auth"):
+    if auth := response.get("auth"):
         secret["Auth"] = Record(
             ClientToken=auth.get("client_token"),
             Accessor=auth.get("accessor"),
@@ -203,7 +203,7 @@ def _secret_record(answer: Document) -> Record:
             LeaseDuration=auth.get("lease_duration"),
             Renewable=auth.get("renewable"),
         )
-    if wrapping := answer.get("wrap_info"):
+    if wrapping := response.get("wrap_info"):
         secret["WrapInfo"] = Record(
             Token=wrapping.get("token"),
             TTL=wrapping.get("ttl"),

@@ -120,7 +120,7 @@ class Templates(Worker):
         if isinstance(to, FileTemplate):
             path = Path(to.destination)
             return files.write(
-                path, output, to.perms, to.user, to.group, makes_folders=to.create_dest_dirs, keeps_backup=to.backup
+                path, output, to.perms, to.user, to.group, makes_directories=to.create_dest_dirs, keeps_backup=to.backup
             )
         if b"\0" in output:
             raise AgentError("an environment variable cannot hold a zero byte")

@@ -55,7 +55,7 @@ class Sources:
         return next((entry.fault for entry in self._entries.values() if entry.failures > self._retries_max), "")
 
     def get(self, query: Query) -> Document:
-        """Return the answer to a query; the first call fetches it.
+        """Return the response to a query; the first call fetches it.
 
         Raises:
             Unavailable: there is none yet.
@@ -65,7 +65,7 @@ class Sources:
         result = self._entries[query].result
         if result is None:
             raise Unavailable
-        return result.answer
+        return result.response
 
     def refresh(self) -> set[Query]:
         """Renew or fetch the results that are due; return the queries with a new answer."""
@@ -77,7 +77,7 @@ class Sources:
             has_old_token = entry.token != self._auth.token and not outlives_token
             if has_old_token or (time.time() >= entry.due_at and not self._renew(entry)):
                 self._fetch(query, entry)
-                if entry.result and (old is None or entry.result.answer != old.answer):
+                if entry.result and (old is None or entry.result.response != old.response):
                     changed.add(query)
         return changed
 
@@ -107,7 +107,7 @@ class Sources:
             return False
         lease = renewed(entry.result.lease, self._upstream)
         if lease:
-            entry.result, entry.due_at = Result(entry.result.answer, lease.due_at, lease), lease.due_at
+            entry.result, entry.due_at = Result(entry.result.response, lease.due_at, lease), lease.due_at
         return lease is not None
 
     def _fetch(self, query: Query, entry: _Entry) -> None:

@@ -6,7 +6,7 @@ from conclave.cli.command import Call, command
 from conclave.cli.flags import Flag, Kind
 
 _FLAGS: Final = (
-    Flag("config", "File or folder (.hcl, .json) of the configuration. Can be repeated.", Kind.TEXTS),
+    Flag("config", "File or directory (.hcl, .json) of the configuration. Can be repeated.", Kind.TEXTS),
     Flag("exit-after-auth", "Exit as soon as all sinks and templates are written.", Kind.BOOLEAN),
     Flag("log-level", "trace, debug, info, warn or error; overrides the configuration.", variable="LOG_LEVEL"),
     Flag("log-format", "standard or json; overrides the configuration.", variable="LOG_FORMAT"),

@@ -50,7 +50,7 @@ exec {{
 @command(
     "agent generate-config [options] [FILE]",
     Flag("type", "The kind of configuration; only env-template exists."),
-    Flag("path", "A key/value secret, or all secrets below a folder: secret/app/*. Can be repeated.", Kind.TEXTS),
+    Flag("path", "A key/value secret, or all secrets below a directory: secret/app/*. Can be repeated.", Kind.TEXTS),
     Flag("exec", "The program and its arguments.", default="env"),
     arguments=(0, 1),
 )
@@ -96,9 +96,9 @@ def _variables(call: Call, path: str) -> Iterator[tuple[str, str]]:
     start = path.removesuffix("/*")
     mount = Mount.of(call.client.fetch("GET", f"sys/internal/ui/mounts/{start}"))
 
-    def below(folder: str) -> Iterator[str]:
-        for name in sorted(call.client.fetch("LIST", mount.list_path(folder))["data"]["keys"]):
-            yield from below(f"{folder}/{name[:-1]}") if name.endswith("/") else [f"{folder}/{name}"]
+    def below(directory: str) -> Iterator[str]:
+        for name in sorted(call.client.fetch("LIST", mount.list_path(directory))["data"]["keys"]):
+            yield from below(f"{directory}/{name[:-1]}") if name.endswith("/") else [f"{directory}/{name}"]
 
     for each in [start] if start == path else below(start):
         full = mount.data_path(each)

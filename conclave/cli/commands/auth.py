@@ -69,7 +69,7 @@ def list_methods(call: Call) -> int:
 _HELP: Final = {
     "approle": "role_id=... secret_id=...: login of machines.",
     "cert": "[name=ROLE]: login with the client certificate of -client-cert and -client-key.",
-    "jwt": "role=... jwt=...: login with a signed token of another system.",
+    "jwt": "role=... jwt=...: login with a signed token of an external system.",
     "kubernetes": "role=... jwt=@/var/run/secrets/kubernetes.io/serviceaccount/token: login of pods.",
     "ldap": "username=... [password=...]: login with a directory account; prompts for a missing password.",
     "oidc": "[role=...] [port=8250] [skip_browser=true]: login at an identity provider, in a browser.",

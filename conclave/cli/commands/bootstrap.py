@@ -67,7 +67,7 @@ def bootstrap(call: Call) -> int:
 
 
 def _is_initialized(members: Sequence["Client"]) -> bool:
-    """Tell whether any member is initialized. "No" needs an answer from all, because a silent one may have the data."""
+    """Tell whether any member is initialized. "No" needs a response from all, because a silent one may have the data."""
     failure = None
     for member in members:
         try:

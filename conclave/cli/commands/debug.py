@@ -39,7 +39,7 @@ _FILES: Final = {"server-status": "server_status"}
 
 @command(
     "debug [options]",
-    Flag("compress", "Write a .tar.gz file instead of a folder.", Kind.BOOLEAN, default=True),
+    Flag("compress", "Write a .tar.gz file instead of a directory.", Kind.BOOLEAN, default=True),
     Flag("duration", "Duration of the collection.", Kind.DURATION, default=parse_duration("2m")),
     Flag("interval", "Interval for the state of the server.", Kind.DURATION, default=parse_duration("30s")),
     Flag("metrics-interval", "Interval for metrics.", Kind.DURATION, default=parse_duration("10s")),
@@ -132,13 +132,13 @@ class _Collector:
         place, _, query = path.partition("?")
         params = dict(part.split("=") for part in query.split("&")) if query else None
         try:
-            answer = self._client.fetch("GET", place, params=params)
+            response = self._client.fetch("GET", place, params=params)
         except ServerError as error:
             self._errors.setdefault(f"{target}: {place}", str(error))
             return
         if target == "requests":
-            answer = {name: _without_path(each, self._mounts) for name, each in answer.items()}
-        sample = {"timestamp": _moment(time.time()), "path": place, "answer": answer.get("data") or answer}
+            response = {name: _without_path(each, self._mounts) for name, each in response.items()}
+        sample = {"timestamp": _moment(time.time()), "path": place, "answer": response.get("data") or response}
         self._samples.setdefault(target, []).append(sample)
 
     def _find_mounts(self) -> frozenset[str]:
@@ -205,11 +205,11 @@ def _moment(seconds: float) -> str:
 
 
 def _pack(target: Path, files: dict[str, bytes]) -> None:
-    folder = target.name.removesuffix(".tar.gz")
+    directory = target.name.removesuffix(".tar.gz")
     descriptor = os.open(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     with os.fdopen(descriptor, "wb") as file, tarfile.open(fileobj=file, mode="w:gz") as archive:
         for name, content in sorted(files.items()):
-            member = tarfile.TarInfo(f"{folder}/{name}")
+            member = tarfile.TarInfo(f"{directory}/{name}")
             member.size, member.mode, member.mtime = len(content), 0o600, int(time.time())
             archive.addfile(member, io.BytesIO(content))
 

@@ -14,7 +14,7 @@ EXIT_USAGE: Final = 3
 @command(
     "operator diagnose [options]",
     FORMAT,
-    Flag("config", "File or folder of the configuration. Can be repeated.", Kind.TEXTS, variable="CONFIG_PATH"),
+    Flag("config", "File or directory of the configuration. Can be repeated.", Kind.TEXTS, variable="CONFIG_PATH"),
     Flag("skip", "listener, storage, autounseal, or the name of a check. Can be repeated.", Kind.TEXTS),
     Flag("debug", "Also print the effective configuration, without secrets, to standard error.", Kind.BOOLEAN),
     is_http=False,

@@ -33,8 +33,8 @@ _LETTERS: Final = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz012345678
     Flag("otp", "The one-time password to start with, or to decode with."),
     Flag("pgp-key", "File with a PGP public key that encrypts the token instead."),
     Flag("nonce", "Nonce of the ceremony."),
-    Flag("dr-token", "Refused: there is no replication between clusters.", Kind.BOOLEAN),
-    Flag("recovery-token", "Refused: there is no recovery mode.", Kind.BOOLEAN),
+    Flag("dr-token", "Rejected: there is no replication between clusters.", Kind.BOOLEAN),
+    Flag("recovery-token", "Rejected: there is no recovery mode.", Kind.BOOLEAN),
     arguments=(0, 1),
 )
 def generate_root(call: Call) -> int:

@@ -99,7 +99,7 @@ def list_names(call: Call) -> int:
 
 @command("scan [options] PATH", FORMAT, *_PAGE, arguments=(1, 1))
 def scan(call: Call) -> int:
-    """List the names at a path, including those in all folders below.
+    """List the names at a path, including those in all directories below.
 
     $ conclave scan secret/metadata
     """
@@ -118,7 +118,7 @@ def _list(call: Call, verb: str) -> int:
 
 @command("unwrap [options] [TOKEN]", *OUTPUT_FLAGS, arguments=(0, 1))
 def unwrap(call: Call) -> int:
-    """Unwrap the answer in a wrapping token. This works only once.
+    """Unwrap the response in a wrapping token. This works only once.
 
     Without TOKEN, the client's own token is used.
 
@@ -142,10 +142,10 @@ def path_help(call: Call) -> int:
     """
     path = call.path_argument()
     with doing("Error retrieving help"):
-        answer = call.client.fetch("GET", path, params={"help": "1"})
-    text = answer.get("help")
+        response = call.client.fetch("GET", path, params={"help": "1"})
+    text = response.get("help")
     if not isinstance(text, str):
         raise CommandError(f"there is no help for {path}")
-    if not show_document(call, answer.get("openapi")):
+    if not show_document(call, response.get("openapi")):
         call.out(text.strip("\n"))
     return EXIT_OK

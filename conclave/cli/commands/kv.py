@@ -18,7 +18,7 @@ from conclave.cli.output import (
 )
 from conclave.cli.table import data_width, heading, key_value_table, rows_of
 from conclave.cli.values import parse_data
-from conclave.client.errors import EXIT_OK, Refused, ServerError, UsageError
+from conclave.client.errors import EXIT_OK, Rejected, ServerError, UsageError
 from conclave.client.responses import Secret
 
 _VERSIONS: Final = Flag("versions", "The versions, separated by commas.", Kind.TEXTS)
@@ -152,7 +152,7 @@ def _merge_there(call: Call, place: KvPath, data: dict[str, Any]) -> Secret | No
     try:
         with doing(f"Error writing data to {place.api_path()}"):
             return call.client.patch(place.api_path(), {"data": data, "options": options})
-    except Refused as error:
+    except Rejected as error:
         # Older servers, and policies without the capability "patch", still allow a read followed by a write.
         if error.status not in (403, 405) or call.flags.text("method") == "patch":
             raise
@@ -175,7 +175,7 @@ def _merge_here(call: Call, place: KvPath, data: dict[str, Any]) -> Secret | Non
 
 @command("kv list [options] PATH", FORMAT, MOUNT, arguments=(0, 1))
 def list_names(call: Call) -> int:
-    """List the names of secrets; folders end in a slash.
+    """List the names of secrets; directories end in a slash.
 
     $ conclave kv list -mount=secret team/
     """
@@ -184,7 +184,7 @@ def list_names(call: Call) -> int:
 
 @command("kv scan [options] PATH", FORMAT, MOUNT, arguments=(0, 1))
 def scan(call: Call) -> int:
-    """List the names of secrets, including those in folders.
+    """List the names of secrets, including those in directories.
 
     $ conclave kv scan -mount=secret team/
     """

@@ -34,7 +34,7 @@ def get(call: Call) -> int:
     if show_document(call, secret.document()):
         return EXIT_OK
     if not isinstance(secret.data, dict):
-        raise ServerError(f"The answer for {path} holds no metadata")
+        raise ServerError(f"The response for {path} holds no metadata")
     versions = secret.data.get("versions") or {}
     call.out(path_heading("Metadata Path", path))
     call.out(section("Metadata", {name: value for name, value in secret.data.items() if name != "versions"}))

@@ -135,7 +135,7 @@ def delete(call: Call) -> int:
     arguments=(1, 1),
 )
 def delete_sealed(call: Call) -> int:
-    """Delete a sealed namespace without its key. Its accounts in other systems are not revoked."""
+    """Delete a sealed namespace without its key. Its accounts in external systems are not revoked."""
     return _delete(call, "/delete-sealed", {"force": "true"} if call.flags.boolean("force") else None)
 
 
@@ -152,7 +152,7 @@ def _delete(call: Call, suffix: str, query: dict[str, str] | None = None) -> int
 
 @command("namespace lock [options] [PATH]", *OUTPUT_FLAGS, arguments=(0, 1))
 def lock(call: Call) -> int:
-    """Refuse all requests to a namespace and those below it; without PATH, the request's namespace."""
+    """Reject all requests to a namespace and those below it; without PATH, the request's namespace."""
     with doing("Error locking namespace"):
         secret = call.client.write(f"sys/namespaces/api-lock/lock/{call.path_argument()}".rstrip("/"))
     if call.format != "table" or call.flags.text("field") or not _data(secret):
@@ -218,7 +218,7 @@ def _data(secret: Secret | None) -> dict[str, Any]:
 
 
 def _show(call: Call, secret: Secret | None) -> int:
-    """Print an answer; unlike other commands, JSON and YAML have only its data."""
+    """Print a response; unlike other commands, JSON and YAML have only its data."""
     if _data(secret) and not call.flags.text("field") and show_document(call, _data(secret)):
         return EXIT_OK
     return show_written(call, secret, "Success!")

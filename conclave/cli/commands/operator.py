@@ -58,12 +58,12 @@ def init(call: Call) -> int:
     with doing("Error initializing"):
         if _seal_is_automatic(call):
             body |= {name: flags.integer(flag) for name, flag in _RECOVERY_NUMBERS.items()}
-            # The server refuses these; dropping them would create other shares than the operator expects.
+            # The server rejects these; dropping them would create other shares than the operator expects.
             body |= {name: flags.integer(flag) for name, flag in _KEY_NUMBERS.items() if flags.is_given(flag)}
         else:
             body |= {name: flags.integer(flag) for name, flag in _KEY_NUMBERS.items()}
-        answer = call.client.fetch("PUT", "sys/init", {name: value for name, value in body.items() if value})
-    return _show_init(call, answer, body)
+        response = call.client.fetch("PUT", "sys/init", {name: value for name, value in body.items() if value})
+    return _show_init(call, response, body)
 
 
 def _init_status(call: Call) -> int:
@@ -79,17 +79,17 @@ def _seal_is_automatic(call: Call) -> bool:
     return not call.client.settings.show and bool(call.client.fetch("GET", "sys/seal-status").get("recovery_seal"))
 
 
-def _show_init(call: Call, answer: dict[str, Any], sent: dict[str, Any]) -> int:
+def _show_init(call: Call, response: dict[str, Any], sent: dict[str, Any]) -> int:
     shown = record(
-        unseal_keys_b64=answer.get("keys_base64") or [],
-        unseal_keys_hex=answer.get("keys") or [],
+        unseal_keys_b64=response.get("keys_base64") or [],
+        unseal_keys_hex=response.get("keys") or [],
         unseal_shares=sent.get("secret_shares", 1),
         unseal_threshold=sent.get("secret_threshold", 1),
-        recovery_keys_b64=answer.get("recovery_keys_base64"),
-        recovery_keys_hex=answer.get("recovery_keys"),
+        recovery_keys_b64=response.get("recovery_keys_base64"),
+        recovery_keys_hex=response.get("recovery_keys"),
         recovery_keys_shares=sent.get("recovery_shares", 0),
         recovery_keys_threshold=sent.get("recovery_threshold", 0),
-        root_token=answer.get("root_token", ""),
+        root_token=response.get("root_token", ""),
     )
     if show_document(call, shown):
         return EXIT_OK
@@ -146,8 +146,8 @@ def unseal(call: Call) -> int:
         key = clean_value(key) or call.ask_hidden("Unseal Key (will be hidden): ")
         body = {"key": key, "migrate": call.flags.boolean("migrate")}
     with doing("Error unsealing"):
-        answer = call.client.fetch("PUT", "sys/unseal", body)
-    show_seal_status(call, answer)
+        response = call.client.fetch("PUT", "sys/unseal", body)
+    show_seal_status(call, response)
     return EXIT_OK
 
 
@@ -175,8 +175,8 @@ def step_down(call: Call) -> int:
 def key_status(call: Call) -> int:
     """Print the term and age of the current encryption key."""
     with doing("Error reading key status"):
-        answer = call.client.fetch("GET", "sys/key-status")
-    return _show_key_status(call, answer.get("data") or answer)
+        response = call.client.fetch("GET", "sys/key-status")
+    return _show_key_status(call, response.get("data") or response)
 
 
 def _show_key_status(call: Call, data: dict[str, Any]) -> int:
@@ -210,18 +210,18 @@ def rotate(call: Call) -> int:
     with doing("Error rotating key"):
         call.client.request("POST", "sys/rotate")
     with doing("Error reading key status"):
-        answer = call.client.fetch("GET", "sys/key-status")
+        response = call.client.fetch("GET", "sys/key-status")
     if call.format == "table":
         call.out("Success! Rotated key\n")
-    return _show_key_status(call, answer.get("data") or answer)
+    return _show_key_status(call, response.get("data") or response)
 
 
 @command("operator members [options]", FORMAT)
 def members(call: Call) -> int:
     """List the unsealed nodes of the cluster."""
     with doing("Error reading the cluster's nodes"):
-        answer = call.client.fetch("GET", "sys/ha-status")
-    content = answer.get("data") or answer
+        response = call.client.fetch("GET", "sys/ha-status")
+    content = response.get("data") or response
     if show_document(call, {"Nodes": content.get("nodes") or []}):
         return EXIT_OK
     titles = ["Host Name", "API Address", "Cluster Address", "Active Node", "Version", "Upgrade Version", "Last Echo"]

@@ -58,10 +58,10 @@ def info(call: Call) -> int:
     version, field = call.flags.text("version"), call.flags.text("field")
     path = f"sys/plugins/catalog/{_type(call.argument(0))}/{call.path_argument(1)}"
     with doing(f"Error reading plugin named {call.argument(1)}"):
-        answer = call.client.fetch("GET", path, params={"version": version} if version else None)
+        response = call.client.fetch("GET", path, params={"version": version} if version else None)
     if field:
-        return show_field(call, field_of(secret_of(answer), field), missing=f'Field "{field}" not present in secret')
-    data = answer.get("data") or {}
+        return show_field(call, field_of(secret_of(response), field), missing=f'Field "{field}" not present in secret')
+    data = response.get("data") or {}
     return EXIT_OK if show_document(call, data) else show_rows(call, rows_of(data))
 
 
@@ -73,7 +73,7 @@ def info(call: Call) -> int:
     Flag("scope", "global: on all nodes."),
 )
 def reload(call: Call) -> int:
-    """Reload the mounts of a plugin: their connections to other systems are opened again.
+    """Reload the mounts of a plugin: their connections to external systems are opened again.
 
     $ conclave plugin reload -plugin=database
     """

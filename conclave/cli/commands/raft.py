@@ -43,8 +43,8 @@ def join(call: Call) -> int:
     }
     with doing("Error joining the node to the Raft cluster"):
         given = {name: value for name, value in body.items() if value or not name.startswith("auto_")}
-        answer = call.client.fetch("POST", "sys/storage/raft/join", given)
-    shown = record(joined=bool(answer.get("joined")))
+        response = call.client.fetch("POST", "sys/storage/raft/join", given)
+    shown = record(joined=bool(response.get("joined")))
     return EXIT_OK if show_document(call, shown) else show_rows(call, [["Joined", scalar(shown["joined"], none="")]])
 
 

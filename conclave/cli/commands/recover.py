@@ -7,7 +7,7 @@ from conclave.client.errors import UsageError
 
 @command(
     "operator raft recover [options]",
-    Flag("path", "The data folder: `path` of the storage block in the node's configuration."),
+    Flag("path", "The data directory: `path` of the storage block in the node's configuration."),
     Flag("apply", "Make this node the only member, instead of only showing what it holds.", Kind.BOOLEAN),
     is_http=False,
 )
@@ -16,8 +16,9 @@ def recover(call: Call) -> int:
 
     Stop all nodes that are left. Without -apply this changes nothing. It shows what a survivor holds, and what would be
     kept, committed and lost: run it on every survivor, and choose the one with the highest last term and, among those, the
-    highest last index. With -apply that node becomes the only member. Wipe the data folders of all others before they join
-    again: the cluster refuses them with their old data.
+    highest last index. With -apply that node becomes the only member. Wipe the data directories of all others before
+    they join
+    again: the cluster rejects them with their old data.
 
         $ conclave operator raft recover -path=/var/lib/conclave
 
@@ -25,9 +26,9 @@ def recover(call: Call) -> int:
     """
     from pathlib import Path
 
-    from conclave.server.assembly import recover_folder
+    from conclave.server.assembly import recover_directory
 
     path = call.flags.text("path")
     if not path:
-        raise UsageError("Name the data folder with -path")
-    return recover_folder(Path(path), is_dry=not call.flags.boolean("apply"))
+        raise UsageError("Name the data directory with -path")
+    return recover_directory(Path(path), is_dry=not call.flags.boolean("apply"))

@@ -9,7 +9,7 @@ from conclave.cli.commands.operator import PGP_KEYS, SHARES, THRESHOLD
 from conclave.cli.flags import Flag, Kind
 from conclave.cli.output import record, show_document, show_rows, show_secret
 from conclave.cli.public_keys import public_keys
-from conclave.client.errors import EXIT_OK, Refused, UsageError
+from conclave.client.errors import EXIT_OK, Rejected, UsageError
 from conclave.client.responses import secret_of
 from conclave.formats.documents import Fields, cell, scalar
 
@@ -122,7 +122,7 @@ def _cancel_body(call: Call, state: Paths) -> dict[str, Any] | None:
     """Return the nonce, without which Vault does not cancel a recent rekeying."""
     nonce = call.flags.text("nonce")
     if not nonce and not call.client.settings.show:
-        with contextlib.suppress(Refused):  # a policy may allow only the cancellation
+        with contextlib.suppress(Rejected):  # a policy may allow only the cancellation
             nonce = fetch_data(call, "GET", state).get("nonce", "")
     return {"nonce": nonce} if nonce else None
 

@@ -45,7 +45,7 @@ def save(call: Call) -> int:
     """
     target = Path(call.argument(0)).expanduser()
     if target.is_dir():
-        raise CommandError(f"Error writing the snapshot: {target} is a folder")
+        raise CommandError(f"Error writing the snapshot: {target} is a directory")
     try:
         if target.is_symlink() or (target.exists() and not target.is_file()):
             with _downloaded(call, None) as whole, whole.open("rb") as source, target.open("wb") as opened:
@@ -64,10 +64,10 @@ def _downloaded(call: Call, target: Path | None) -> Iterator[Path]:
 
     Args:
         call: the command's call, with its client.
-        target: the final file, whose folder is used; None: a temporary folder.
+        target: the final file, whose directory is used; None: a temporary directory.
     """
-    folder, name = (None, "snapshot") if target is None else (target.parent, target.name)
-    descriptor, partial = tempfile.mkstemp(".incomplete", f"{name}.", folder)
+    directory, name = (None, "snapshot") if target is None else (target.parent, target.name)
+    descriptor, partial = tempfile.mkstemp(".incomplete", f"{name}.", directory)
     try:
         with os.fdopen(descriptor, "wb") as file, doing("Error taking the snapshot"):
             call.client.download("sys/storage/raft/snapshot", file)
@@ -136,11 +136,11 @@ def inspect(call: Call) -> int:
 
 
 def _details(file: Path, depth: int, prefix: str) -> dict[str, Any]:
-    from conclave.storage.snapshot.verify import DamagedSnapshot, count_records
+    from conclave.storage.snapshot.verify import CorruptSnapshot, count_records
 
     try:
         counted = count_records(file, is_by_directory=depth == 1, prefix=prefix)
-    except DamagedSnapshot as error:
+    except CorruptSnapshot as error:
         raise CommandError(f"{file} is not a valid snapshot: {error}") from error
     return {
         "StatsKV": [record(Name=name, Count=count, Size=size) for name, count, size in counted],
@@ -157,12 +157,12 @@ def verify(call: Call) -> int:
 
         $ conclave operator raft snapshot verify backup.snap
     """
-    from conclave.storage.snapshot.verify import DamagedSnapshot, verify_snapshot
+    from conclave.storage.snapshot.verify import CorruptSnapshot, verify_snapshot
 
     file = Path(call.argument(0)).expanduser()
     try:
         found = verify_snapshot(file)
-    except DamagedSnapshot as error:
+    except CorruptSnapshot as error:
         raise CommandError(f"{file} is not a valid snapshot: {error}") from error
     except OSError as error:
         raise CommandError(f"Error opening snapshot file: open {file}: {(error.strerror or '').lower()}") from error
@@ -195,7 +195,7 @@ def _check(file: Path) -> dict[str, object]:
     wrong = [name for name, digest in sums.items() if digests.get(name) != digest]
     if wrong or not sums:
         raise CommandError(
-            f"{file} is damaged: the checksums of {', '.join(wrong) or 'its parts'} are wrong or missing"
+            f"{file} is corrupt: the checksums of {', '.join(wrong) or 'its parts'} are wrong or missing"
         )
     return manifest
 

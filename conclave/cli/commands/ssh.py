@@ -15,7 +15,7 @@ from conclave.cli.command import ANY_NUMBER, OUTPUT_FLAGS, Call, command, doing
 from conclave.cli.flags import Flag, Kind
 from conclave.cli.output import show_secret, show_warnings
 from conclave.cli.ssh_arguments import Destination, destination_of
-from conclave.client.errors import CommandError, Refused, ServerError, UsageError
+from conclave.client.errors import CommandError, Rejected, ServerError, UsageError
 from conclave.client.responses import Secret
 
 _KEY_NAMES: Final = ("id_ed25519", "id_ecdsa", "id_rsa")
@@ -64,11 +64,11 @@ def ssh(call: Call) -> int:
     if call.flags.boolean("no-exec") or secret.wrap_info:
         return show_secret(call, secret)
     show_warnings(call, secret.warnings)
-    with tempfile.TemporaryDirectory(prefix="conclave-ssh-") as folder:
+    with tempfile.TemporaryDirectory(prefix="conclave-ssh-") as directory:
         if is_ca:
-            return _connect_with_certificate(call, secret, Path(folder))
+            return _connect_with_certificate(call, secret, Path(directory))
         try:
-            return _connect_with_password(call, secret, destination, Path(folder))
+            return _connect_with_password(call, secret, destination, Path(directory))
         finally:
             _discard(call, secret)
 
@@ -76,7 +76,7 @@ def ssh(call: Call) -> int:
 def _mode(call: Call) -> str:
     mode, role = call.flags.text("mode").lower(), call.flags.text("role")
     if not mode and role:
-        with suppress(Refused):
+        with suppress(Rejected):
             found = call.client.read(_path(call, f"roles/{role}"))
             mode = found.data.get("key_type", "") if found and found.data else ""
     if mode not in ("", "ca", "otp"):
@@ -111,7 +111,7 @@ def _key_files(call: Call) -> tuple[str, str]:
 
 
 def _certificate(call: Call, destination: Destination) -> Secret:
-    """Ask for the permissions that a plain key has; if the role refuses them, take its defaults."""
+    """Ask for the permissions that a plain key has; if the role rejects them, take its defaults."""
     _, file = _key_files(call)
     public_key = reading.document(file, call.stdin)
     if "PRIVATE KEY" in public_key:
@@ -122,17 +122,17 @@ def _certificate(call: Call, destination: Destination) -> Secret:
     with doing(f"failed to sign public key {file}"):
         try:
             return _write(call, path, {**fields, "extensions": {f"permit-{name}": "" for name in _PERMISSIONS}})
-        except Refused as error:
+        except Rejected as error:
             if not any("are not on allowed list" in message for message in error.messages):
                 raise
         return _write(call, path, fields)
 
 
-def _connect_with_certificate(call: Call, secret: Secret, folder: Path) -> int:
+def _connect_with_certificate(call: Call, secret: Secret, directory: Path) -> int:
     private, _ = _key_files(call)
-    certificate = folder / "key-cert.pub"
+    certificate = directory / "key-cert.pub"
     certificate.write_text(secret.data["signed_key"], encoding="ascii")
-    return _run(call, [*_ssh(call, folder), "-i", private, "-o", f'CertificateFile="{certificate}"'])
+    return _run(call, [*_ssh(call, directory), "-i", private, "-o", f'CertificateFile="{certificate}"'])
 
 
 # -- one-time passwords --
@@ -156,8 +156,8 @@ def _only_role(call: Call, ip: str) -> str:
     return roles[0]
 
 
-def _connect_with_password(call: Call, secret: Secret, destination: Destination, folder: Path) -> int:
-    words = _ssh(call, folder) + ([] if destination.port else ["-p", str(secret.data["port"])])
+def _connect_with_password(call: Call, secret: Secret, destination: Destination, directory: Path) -> int:
+    words = _ssh(call, directory) + ([] if destination.port else ["-p", str(secret.data["port"])])
     sshpass = shutil.which("sshpass", path=call.environment.get("PATH"))
     if sshpass is not None:
         return _run(call, [sshpass, "-e", *words], SSHPASS=secret.data["key"])
@@ -178,13 +178,13 @@ def _discard(call: Call, secret: Secret) -> None:
 # -- the ssh program --
 
 
-def _ssh(call: Call, folder: Path) -> list[str]:
+def _ssh(call: Call, directory: Path) -> list[str]:
     """Return the program with its options for host keys."""
     checking, known_hosts = call.flags.text("strict-host-key-checking"), call.flags.text("user-known-hosts-file")
     if mount := call.flags.text("host-key-mount-point").strip("/"):
         with doing("failed to get host signing key"):
             issuer = call.client.request("GET", f"{mount}/public_key").body.decode()
-        file = folder / "known_hosts"
+        file = directory / "known_hosts"
         file.write_text(f"@cert-authority {call.flags.text('host-key-hostnames')} {issuer}\n", encoding="utf-8")
         checking, known_hosts = "yes", f'"{file}"'
     words = [call.flags.text("ssh-executable")]

@@ -5,7 +5,7 @@ from typing import Any
 from conclave.cli.command import FORMAT, OUTPUT_FLAGS, Call, command
 from conclave.cli.output import record, show_document, show_field, show_rows, show_warnings
 from conclave.cli.table import table
-from conclave.client.errors import EXIT_LOCAL, EXIT_OK, EXIT_SERVER, Refused, ServerError, UsageError
+from conclave.client.errors import EXIT_LOCAL, EXIT_OK, EXIT_SERVER, Rejected, ServerError, UsageError
 from conclave.formats.documents import Fields, cell, scalar
 
 
@@ -45,7 +45,7 @@ def _leadership(call: Call) -> dict[str, Any]:
     """A sealed node does not report the leader; that is not an error here."""
     try:
         return call.client.fetch("GET", "sys/leader")
-    except Refused:
+    except Rejected:
         return {"ha_enabled": True}
 
 
@@ -126,9 +126,9 @@ def _leader_rows(shown: dict[str, Any]) -> list[list[str]]:
 @command("version-history [options]", FORMAT)
 def version_history(call: Call) -> int:
     """Print the versions that this server's data has been used with."""
-    answer = call.client.fetch("GET", "sys/version-history", params={"list": "true"})
-    data = answer.get("data") or {}
-    if show_document(call, answer):
+    response = call.client.fetch("GET", "sys/version-history", params={"list": "true"})
+    data = response.get("data") or {}
+    if show_document(call, response):
         return EXIT_OK
     infos = data.get("key_info") or {}
     fields = ("timestamp_installed", "commit_date")

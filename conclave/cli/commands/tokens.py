@@ -184,14 +184,14 @@ def capabilities(call: Call) -> int:
         raise UsageError("Not enough arguments with -accessor (expected 2, got 1)")
     with doing("Error listing capabilities"):
         if call.flags.boolean("accessor"):
-            answer = call.client.fetch(
+            response = call.client.fetch(
                 "POST", "sys/capabilities-accessor", {"accessor": call.argument(0).strip(), "path": path}
             )
         elif len(call.arguments) == 1:
-            answer = call.client.fetch("POST", "sys/capabilities-self", {"path": path})
+            response = call.client.fetch("POST", "sys/capabilities-self", {"path": path})
         else:
-            answer = call.client.fetch("POST", "sys/capabilities", {"token": call.argument(0).strip(), "path": path})
-    data = answer.get("data") or answer
+            response = call.client.fetch("POST", "sys/capabilities", {"token": call.argument(0).strip(), "path": path})
+    data = response.get("data") or response
     granted = sorted(map(str, data.get("capabilities") or data.get(path) or []))
     if not show_document(call, granted):
         call.out(", ".join(granted))

@@ -53,8 +53,8 @@ def _import(call: Call, endpoint: str) -> int:
     wrapped = wrap_key(key, receiver, hashes.SHA256(), os.urandom)
     call.out("Submitting wrapped key.")
     with doing("failed to call import"):
-        answer = call.client.write(f"{path}/{endpoint}", fields | {"ciphertext": base64.b64encode(wrapped).decode()})
-    show_warnings(call, answer.warnings if answer else None)
+        response = call.client.write(f"{path}/{endpoint}", fields | {"ciphertext": base64.b64encode(wrapped).decode()})
+    show_warnings(call, response.warnings if response else None)
     call.out("Success!")
     return EXIT_OK
 
@@ -73,8 +73,8 @@ def _material(text: str) -> bytes:
 
 def _wrapping_key(call: Call, mount: str) -> rsa.RSAPublicKey:
     with doing("failed to fetch wrapping key"):
-        answer = call.client.replaced(wrap_ttl="").read(f"{mount}/wrapping_key")
-    text = (answer.data or {}).get("public_key") if answer else None
+        response = call.client.replaced(wrap_ttl="").read(f"{mount}/wrapping_key")
+    text = (response.data or {}).get("public_key") if response else None
     key = serialization.load_pem_public_key(text.encode()) if text else None
     if not isinstance(key, rsa.RSAPublicKey):
         raise ServerError(f"failed to fetch wrapping key: no transit engine is mounted at {mount}/")

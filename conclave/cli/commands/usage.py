@@ -33,17 +33,17 @@ def usage(call: Call) -> int:
     given = {name: clean_value(call.flags.text(name)) for name in ("start-time", "end-time")}
     period = {name.replace("-", "_"): _time(name, text) for name, text in given.items() if text}
     with doing("Error retrieving client counts"):
-        answer = call.client.fetch("GET", "sys/internal/counters/activity", params=period)
-    if show_document(call, answer):
+        response = call.client.fetch("GET", "sys/internal/counters/activity", params=period)
+    if show_document(call, response):
         return EXIT_OK
-    data = answer.get("data")
+    data = response.get("data")
     if not data:
         call.warn("No data is available for the given time range.")
         return EXIT_OK
     call.out(f"Period start: {data.get('start_time')}\nPeriod end: {data.get('end_time')}\n")
     rows = [_row(each.get("namespace_path") or "[root]", each.get("counts")) for each in data.get("by_namespace") or []]
     call.out(table(["Namespace path", *_COLUMNS], [*sorted(rows), _row("Total", data.get("total"))], gap="   "))
-    show_warnings(call, answer.get("warnings"))
+    show_warnings(call, response.get("warnings"))
     return EXIT_OK
 
 

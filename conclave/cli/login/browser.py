@@ -56,7 +56,7 @@ def browser_login(call: Call, path: str, given: dict[str, Any]) -> Secret:
 
     Raises:
         CommandError: a pair is unknown, the port is in use, or the time is up.
-        ServerError: the server or the provider refuses the login.
+        ServerError: the server or the provider rejects the login.
     """
     unknown = sorted(given.keys() - _DEFAULTS)
     if unknown:
@@ -80,8 +80,8 @@ def browser_login(call: Call, path: str, given: dict[str, Any]) -> Secret:
 def _login_page(client: Client, path: str, role: str, redirect_uri: str, nonce: str) -> str:
     body = {"role": role, "redirect_uri": redirect_uri, "client_nonce": nonce}
     with doing("Error authenticating"):
-        answer = client.replaced(wrap_ttl="").write(f"auth/{path}/oidc/auth_url", body)
-    page = (answer.data or {}).get("auth_url") if answer is not None else ""
+        response = client.replaced(wrap_ttl="").write(f"auth/{path}/oidc/auth_url", body)
+    page = (response.data or {}).get("auth_url") if response is not None else ""
     if not page:
         raise ServerError(
             f'Error authenticating: the role "{role}" does not allow the address {redirect_uri}: '
@@ -114,7 +114,7 @@ class _Listener(HTTPServer):
         self.error: ServerError | None = None
 
     def awaited(self) -> Secret:
-        """Wait for the redirect, and return the server's answer."""
+        """Wait for the redirect, and return the server's response."""
         ends_seconds = time.monotonic() + LOGIN_SECONDS_MAX
         while self.secret is None and self.error is None:
             self.timeout = ends_seconds - time.monotonic()
@@ -173,15 +173,15 @@ class _Return(BaseHTTPRequestHandler):
         if urlsplit(self.path).path != _PATH or not secrets.compare_digest(
             query.get("state", "").encode(), self.server.state.encode()
         ):
-            self._answer(404, "Not found", "This address only accepts the redirect of the current login.")
+            self._respond(404, "Not found", "This address only accepts the redirect of the current login.")
             return
         self.server.finish(query)
         if self.server.error is None:
-            self._answer(200, "Signed in", "You can close this window and return to the terminal.")
+            self._respond(200, "Signed in", "You can close this window and return to the terminal.")
         else:
-            self._answer(400, "The login failed", "See the terminal for the reason.")
+            self._respond(400, "The login failed", "See the terminal for the reason.")
 
-    def _answer(self, status: int, title: str, text: str) -> None:
+    def _respond(self, status: int, title: str, text: str) -> None:
         body = _PAGE.format(title=title, text=text).encode()
         self.send_response(status)
         self.send_header("Content-Type", "text/html; charset=utf-8")

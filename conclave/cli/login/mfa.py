@@ -10,12 +10,12 @@ from conclave.client.responses import Secret
 
 
 def requirement_of(secret: Secret) -> Mapping[str, Any]:
-    """Return the MFA requirement in an answer; empty if it has none."""
+    """Return the MFA requirement in a response; empty if it has none."""
     return (secret.auth or {}).get("mfa_requirement") or {}
 
 
 def with_codes(call: Call, secret: Secret) -> Secret:
-    """Finish a login with codes from the terminal. Without a requirement or a terminal, return the answer unchanged."""
+    """Finish a login with codes from the terminal. Without a requirement or a terminal, return the response unchanged."""
     requirement = requirement_of(secret)
     if not requirement or call.flags.boolean("non-interactive") or not call.stdin.isatty():
         return secret

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple, TypeAlias
 
 from conclave.cli.pki.issuers import data_of, has_signed, parse_certificate
 from conclave.client.connection import Client
-from conclave.client.errors import Refused
+from conclave.client.errors import Rejected
 from conclave.formats.x509.reader import Certificate
 
 
@@ -53,7 +53,7 @@ class Mount:
         self.path = path
         self.tuning = f"/sys/mounts/{path}/tune"
         self.now = dt.datetime.now(dt.UTC)
-        self._answers: dict[str, dict[str, Any]] = {}
+        self._responses: dict[str, dict[str, Any]] = {}
 
     def absolute(self, endpoint: str) -> str:
         """Return the whole path of an endpoint, with a leading slash."""
@@ -72,19 +72,19 @@ class Mount:
 
     def find(self, endpoint: str, *, is_listing: bool = False) -> dict[str, Any]:
         """Return the data of an endpoint; empty if there is none."""
-        if endpoint not in self._answers:
+        if endpoint not in self._responses:
             path = self.absolute(endpoint)[1:]
             try:
                 secret = self.client.list_names(path) if is_listing else self.client.read(path)
-            except Refused as error:
+            except Rejected as error:
                 if error.status != 403:
                     raise
                 message = (
                     f"The check is incomplete: the token may not {'list' if is_listing else 'read'} this endpoint."
                 )
                 raise Unreadable(Finding(Status.INSUFFICIENT_PERMISSIONS, endpoint, message)) from error
-            self._answers[endpoint] = data_of(secret)
-        return self._answers[endpoint]
+            self._responses[endpoint] = data_of(secret)
+        return self._responses[endpoint]
 
     @cached_property
     def issuers(self) -> dict[str, Certificate]:

@@ -10,7 +10,7 @@ from cryptography import x509
 
 from conclave.cli.pki.findings import Finding, Findings, Mount, Options, Status, Unreadable, severity, thresholds
 from conclave.cli.pki.issuers import has_signed, is_authority, parse_certificate
-from conclave.client.errors import Refused
+from conclave.client.errors import Rejected
 
 
 def ca_validity_period(mount: Mount, options: Options) -> Findings:
@@ -48,7 +48,7 @@ def crl_validity_period(mount: Mount, options: Options) -> Findings:
 def _crl(mount: Mount, endpoint: str) -> x509.CertificateRevocationList | None:
     try:
         return x509.load_pem_x509_crl(str(mount.find(endpoint).get("crl")).encode())
-    except (Refused, ValueError):  # An issuer without a key has no list.
+    except (Rejected, ValueError):  # An issuer without a key has no list.
         return None
 
 

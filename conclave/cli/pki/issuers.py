@@ -12,7 +12,7 @@ from cryptography import x509
 
 from conclave.cli.command import doing
 from conclave.client.connection import Client
-from conclave.client.errors import Refused, ServerError
+from conclave.client.errors import Rejected, ServerError
 from conclave.client.responses import Secret
 from conclave.formats.x509.reader import Certificate, read_certificates
 
@@ -20,7 +20,7 @@ E = TypeVar("E", bound=x509.ExtensionType)
 
 
 class Issuer(NamedTuple):
-    """An issuer, with its path and the fields of the server's answer."""
+    """An issuer, with its path and the fields of the server's response."""
 
     path: str
     certificate: Certificate
@@ -29,7 +29,7 @@ class Issuer(NamedTuple):
 
 
 def data_of(secret: Secret | None) -> dict[str, Any]:
-    """Return the data of an answer; empty if there is none."""
+    """Return the data of a response; empty if there is none."""
     return secret.data if secret is not None and isinstance(secret.data, dict) else {}
 
 
@@ -46,15 +46,15 @@ def read(client: Client, path: str) -> Issuer:
 
 
 def parse_certificate(pem: object) -> Certificate:
-    """Parse a certificate in an answer.
+    """Parse a certificate in a response.
 
     Raises:
         ServerError: it is missing or invalid.
     """
     try:
-        return read_certificates(str(pem).encode(), "the answer")[0]
+        return read_certificates(str(pem).encode(), "the response")[0]
     except ValueError:
-        raise ServerError("the answer contains no valid certificate") from None
+        raise ServerError("the response contains no valid certificate") from None
 
 
 def find(client: Client, places: Sequence[str], *, use_names: bool) -> Iterator[str]:
@@ -101,15 +101,15 @@ def _import_chain(client: Client, mount: str, parent: Issuer, *, reserved_name: 
     name = parent.fields.get("issuer_name")
     for path in _import(client, mount, parent.fields["certificate"]):
         if name and name != reserved_name:
-            with suppress(Refused):  # The mount may use the name already, and the chain works without it.
+            with suppress(Rejected):  # The mount may use the name already, and the chain works without it.
                 client.patch(path, {"issuer_name": name})
     if len(parent.chain) > 1:
         _import(client, mount, "\n".join(parent.fields["ca_chain"]))
 
 
 def _import(client: Client, mount: str, pem: object) -> list[str]:
-    answer = data_of(client.write(f"{mount}/issuers/import/cert", {"pem_bundle": pem}))
-    return [f"{mount}/issuer/{issuer_id}" for issuer_id in answer.get("imported_issuers") or []]
+    response = data_of(client.write(f"{mount}/issuers/import/cert", {"pem_bundle": pem}))
+    return [f"{mount}/issuer/{issuer_id}" for issuer_id in response.get("imported_issuers") or []]
 
 
 def relation(parent: Issuer, child: Issuer) -> dict[str, bool]:

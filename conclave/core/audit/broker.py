@@ -1,8 +1,8 @@
 """Audit devices: their configuration, and the rule that every answered request must be recorded.
 
 The devices are replicated records. Each node opens them itself, so a standby that answers a read records it, too. A request
-is recorded before it is served, and its answer before it is sent. If there are devices, but none accepts a record, the
-request is refused: an unrecorded answer would be worse than none.
+is recorded before it is served, and its response before it is sent. If there are devices, but none accepts a record, the
+request is rejected: an unrecorded answer would be worse than none.
 
 Area `audit`: `<path>`, one record per device. Source: Vault's page "Audit devices".
 """
@@ -31,7 +31,7 @@ from conclave.telemetry.metrics import Counter, Metrics, Summary
 log = logging.getLogger(__name__)
 
 Lines: TypeAlias = Mapping[Style, bytes]
-"""The record of an answer in the format of each device."""
+"""The record of a response in the format of each device."""
 
 KEY_BYTES: Final = 32
 DEVICES_MAX: Final = 16
@@ -39,11 +39,11 @@ DEVICES_MAX: Final = 16
 LOG_SECONDS: Final = 10.0
 """How often a permanently failing device is logged."""
 REOPEN_SECONDS: Final = 5.0
-"""How often an unavailable device is opened again: its folder may be mounted later, or its daemon started."""
+"""How often an unavailable device is opened again: its directory may be mounted later, or its daemon started."""
 PROBE_SECONDS_MAX: Final = 5.0
 """Time limit for the first connection to a new device."""
 TEST_PATH: Final = "sys/audit/test"
-UNKNOWN_DEVICES: Final = "this node cannot read the list of audit devices, so it refuses requests that it cannot record"
+UNKNOWN_DEVICES: Final = "this node cannot read the list of audit devices, so it rejects requests that it cannot record"
 
 
 class AuditDevice(Struct, array_like=True, frozen=True):
@@ -122,11 +122,11 @@ class _Open(Struct, frozen=True):
         self.device.write(line)
 
 
-class Auditor:
+class AuditBroker:
     """The audit devices of one node.
 
     Args:
-        forbidden: folders where audit logs are not allowed.
+        forbidden: directories where audit logs are not allowed.
         now_ns: the time.
         seconds: a clock that never goes back.
     """
@@ -150,8 +150,8 @@ class Auditor:
         """The devices in use; None if their list cannot be read."""
         return None if self._is_list_unknown else [opened.record for opened in self._open.values()]
 
-    def refuse_all(self) -> None:
-        """Refuse every request until the next call of `use`, because the list of devices cannot be read."""
+    def reject_all(self) -> None:
+        """Reject every request until the next call of `use`, because the list of devices cannot be read."""
         self._is_list_unknown = True
         self.is_idle = False
 
@@ -189,7 +189,7 @@ class Auditor:
             if before.record.type == "file":
                 # A hanging disk blocks here, in a thread. Otherwise, the file would be created on the event loop at the next
                 # write.
-                await asyncio.to_thread(_look_at_folder, before.record)
+                await asyncio.to_thread(_look_at_directory, before.record)
                 device = self._try_open(before.record)
             else:
                 device = await asyncio.to_thread(self._try_open, before.record)
@@ -213,7 +213,7 @@ class Auditor:
         return not self.is_idle and self._hashed.is_wanted(request)
 
     def hash_ahead(self, request: Request) -> None:
-        """Hash a large request, in a thread; call `forget` after its answer."""
+        """Hash a large request, in a thread; call `forget` after its response."""
         self._hashed.add(request, [opened.style for opened in list(self._open.values())])
 
     def forget(self, request: Request) -> None:
@@ -221,15 +221,15 @@ class Auditor:
         self._hashed.forget(request)
 
     def response_lines(self, subject: Subject, outcome: Response) -> Lines:
-        """Return the records of a large answer, in a thread, for `response`."""
+        """Return the records of a large response, in a thread, for `response`."""
         now_ns = self._now_ns()
         styles = [opened.style for opened in list(self._open.values())]
         return {style: style.line(response_record(subject, now_ns, style, outcome)) for style in styles}
 
     # -- recording --
 
-    def refused(self, subject: Subject, error: RequestError) -> None:
-        """Record a refused request and its answer.
+    def rejected(self, subject: Subject, error: RequestError) -> None:
+        """Record a rejected request and its response.
 
         Raises:
             InternalError, Unavailable: as for `request`.
@@ -238,7 +238,7 @@ class Auditor:
         self.response(subject, error, is_admitted=False)
 
     def request(self, subject: Subject, error: RequestError | None = None) -> None:
-        """Record a request before it is served, or after it was refused.
+        """Record a request before it is served, or after it was rejected.
 
         Raises:
             InternalError: there are devices, but none has accepted the record.
@@ -261,7 +261,7 @@ class Auditor:
         is_admitted: bool = True,
         lines: Lines = MappingProxyType({}),
     ) -> None:
-        """Record an answer before it is sent; `lines` contains precomputed records.
+        """Record a response before it is sent; `lines` contains precomputed records.
 
         Raises:
             InternalError, Unavailable: as for `request`.
@@ -280,7 +280,7 @@ class Auditor:
         """Do the same as `request` with a worker's records, by the paths of their devices."""
         self._write(lambda path, _style: lines[path], self.metrics.audit_request, self.metrics.audit_request_failure)
 
-    def answer_lines(self, lines: Mapping[str, bytes]) -> None:
+    def write_response_lines(self, lines: Mapping[str, bytes]) -> None:
         """Do the same as `response` with a worker's records."""
 
         def line(path: str, _style: Style) -> bytes:
@@ -307,7 +307,7 @@ class Auditor:
                 self._log_failure(path, error)
         times.observe((time.perf_counter() - began_seconds) * 1e3)
         if not has_been_taken:
-            raise InternalError("no audit device has recorded this request, so it was refused")
+            raise InternalError("no audit device has recorded this request, so it was rejected")
 
     def _log_failure(self, path: str, error: DeviceFailed) -> None:
         """Log a failing device, but not for every request, because the log may be on the same full disk."""
@@ -317,13 +317,13 @@ class Auditor:
             log.error("an audit device failed", extra={"device": path, "reason": str(error)})
 
 
-def _look_at_folder(record: AuditDevice) -> None:
+def _look_at_directory(record: AuditDevice) -> None:
     with contextlib.suppress(OSError):
         os.listdir(Path(record.options.get("file_path", "")).parent)  # noqa: PTH208  (its names do not matter)
 
 
 def probe(record: AuditDevice, subject: Subject, forbidden: Sequence[Path], now_ns: int) -> None:
-    """Open a new device and write a test record, so that wrong options are refused at once. It may block.
+    """Open a new device and write a test record, so that wrong options are rejected at once. It may block.
 
     Raises:
         InvalidRequest: it cannot be opened or written.

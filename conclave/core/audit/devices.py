@@ -74,7 +74,7 @@ class FileDevice:
         path: of the file; "stdout" and "discard" are special, as in Vault.
         mode: permissions of a new file.
         prefix: the text before each record.
-        forbidden: folders where audit logs are not allowed.
+        forbidden: directories where audit logs are not allowed.
 
     Raises:
         InvalidRequest: the file is forbidden or unusable.
@@ -154,8 +154,8 @@ class FileDevice:
 
     def _check_place(self, path: Path) -> None:
         resolved = path.resolve()
-        for folder in self._forbidden:
-            if resolved.is_relative_to(folder.resolve()):
+        for directory in self._forbidden:
+            if resolved.is_relative_to(directory.resolve()):
                 raise InvalidRequest("an audit log must not be in the server's data directory")
 
     def _is_torn_log(self, descriptor: int) -> bool:

@@ -1,7 +1,7 @@
 """Slow hashes for the audit log, computed in a thread before the record is written.
 
 A batch has tens of thousands of texts, and each hash takes two microseconds, which would block the event loop. So a large
-request waits for its hashes before it is served, and a large answer before it is sent. Small ones are hashed when they are
+request waits for its hashes before it is served, and a large response before it is sent. Small ones are hashed when they are
 recorded. This module defines which requests are large, and stores the hashes of large requests in progress.
 """
 
@@ -16,7 +16,7 @@ from conclave.sdk.engine import Request, Response
 LARGE_BODY_BYTES: Final = 64 << 10
 """Hashing this much takes about 3 ms."""
 LARGE_MEMBERS: Final = 500
-"""The same, as the number of members of a list or object in an answer."""
+"""The same, as the number of members of a list or object in a response."""
 
 
 class HashedRequests:
@@ -43,8 +43,8 @@ class HashedRequests:
         self._fields.pop(request.id, None)
 
 
-def is_large_answer(response: Response) -> bool:
-    """Whether an answer must be hashed in a thread."""
+def is_large_response(response: Response) -> bool:
+    """Whether a response must be hashed in a thread."""
     data = response.data
     if isinstance(data, Raw):
         return memoryview(data).nbytes > LARGE_BODY_BYTES

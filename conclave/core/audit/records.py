@@ -46,7 +46,7 @@ Hashed = Mapping[str, Raw] | Converted
 """The fields of a request, with every text hashed, and encoded for one device."""
 
 PREFIX: Final = "hmac-sha256:"
-BEARERS_CACHED_MAX: Final = 1024
+TOKENS_CACHED_MAX: Final = 1024
 """Tokens whose hashed data each device caches."""
 _BLOCK_BYTES: Final = 64
 """The block size of SHA-256."""
@@ -62,7 +62,7 @@ _ACCESSORS: Final = frozenset({"accessor", "wrapped_accessor", "secret_id_access
 encode: Final = msgspec.json.Encoder().encode
 
 
-class Bearer(Struct, frozen=True):
+class AuditedToken(Struct, frozen=True):
     """The data of a permitted token, as one device writes it."""
 
     record: TokenRecord | None
@@ -88,7 +88,9 @@ class Style(Struct, frozen=True, eq=False):
     hide_accessor: Hide
     elides_lists: bool = False
     is_jsonx: bool = False
-    bearers: RepeatCache[str, Bearer] = msgspec.field(default_factory=lambda: RepeatCache(BEARERS_CACHED_MAX))
+    audited_tokens: RepeatCache[str, AuditedToken] = msgspec.field(
+        default_factory=lambda: RepeatCache(TOKENS_CACHED_MAX)
+    )
 
     def line(self, record: dict[str, Any]) -> bytes:
         """Encode a record, without the line break."""
@@ -151,13 +153,13 @@ def client_id(token: TokenRecord) -> str:
 def request_record(
     subject: Subject, now_ns: int, style: Style, error: RequestError | None = None, hashed: Hashed | None = None
 ) -> dict[str, Any]:
-    """Return the record of a request before it is served, or after it was refused.
+    """Return the record of a request before it is served, or after it was rejected.
 
     Args:
         subject: the request.
         now_ns: the time.
         style: how the device writes.
-        error: why it was refused.
+        error: why it was rejected.
         hashed: its fields as hashed for this device, if already computed.
     """
     shown = _shown(subject, style, hashed, is_allowed=error is None)
@@ -175,7 +177,7 @@ def request_record(
 def response_record(
     subject: Subject, now_ns: int, style: Style, outcome: Response | RequestError, *, is_admitted: bool = True
 ) -> dict[str, Any]:
-    """Return the record of an answer before it is sent."""
+    """Return the record of a response before it is sent."""
     response: dict[str, Any] = {}
     given: dict[str, Any] | None = None
     clear = subject.mount.audit_non_hmac_response_keys if subject.mount is not None else ()
@@ -214,7 +216,7 @@ def _is_nothing(outcome: RequestError) -> bool:
 
 
 _OF_OUR_WORDS: Final = (PermissionDenied, Sealed, TooManyRequests, UnsupportedOperation)
-"""Refusals whose messages contain only data that the record shows anyway. `Unavailable` may quote another system."""
+"""Rejections whose messages contain only data that the record shows anyway. `Unavailable` may quote an external system."""
 _WRAP_CLEAR: Final = frozenset({"creation_path", "creation_time"})
 
 
@@ -223,7 +225,7 @@ def _error_text(error: RequestError) -> str:
 
 
 def _legible_error(error: RequestError, style: Style) -> str:
-    """Return a readable reason for a refusal; other messages may quote the client's data."""
+    """Return a readable reason for a rejection; other messages may quote the client's data."""
     text = _error_text(error)
     if not error.messages or isinstance(error, _OF_OUR_WORDS):
         return text
@@ -234,32 +236,34 @@ def _legible_error(error: RequestError, style: Style) -> str:
 def _shown(subject: Subject, style: Style, hashed: Hashed | None = None, *, is_allowed: bool = True) -> Shown:
     shown = subject.shown.get((style, is_allowed))
     if shown is None:
-        bearer = _bearer(subject, style) if is_allowed else _new_bearer(subject, style, is_allowed=False)
-        request = _request(subject, style, bearer, hashed)
+        audited = _audited_token(subject, style) if is_allowed else _new_audited_token(subject, style, is_allowed=False)
+        request = _request(subject, style, audited, hashed)
         shown = subject.shown[style, is_allowed] = Shown(
-            bearer.auth, request if style.is_jsonx else Raw(encode(request))
+            audited.auth, request if style.is_jsonx else Raw(encode(request))
         )
     return shown
 
 
-def _bearer(subject: Subject, style: Style) -> Bearer:
+def _audited_token(subject: Subject, style: Style) -> AuditedToken:
     record = subject.token
     name = record.name if record is not None else ""  # a batch token has none, and is decoded for each request
-    known = style.bearers.get(name)
+    known = style.audited_tokens.get(name)
     if known is not None and known.record is record and known.policies == subject.policies:
         return known
-    bearer = _new_bearer(subject, style, is_allowed=True)
+    audited = _new_audited_token(subject, style, is_allowed=True)
     if name:
-        style.bearers.offer(name, bearer)
-    return bearer
+        style.audited_tokens.offer(name, audited)
+    return audited
 
 
-def _new_bearer(subject: Subject, style: Style, *, is_allowed: bool) -> Bearer:
+def _new_audited_token(subject: Subject, style: Style, *, is_allowed: bool) -> AuditedToken:
     record = subject.token
     token = style.hide(subject.request.token) if subject.request.token else ""
     accessor = style.hide_accessor(record.accessor) if record is not None and record.accessor else ""
     auth = Raw(encode(_auth(subject, token, accessor, is_allowed=is_allowed)))
-    return Bearer(record, subject.policies, token, accessor, client_id(record) if record is not None else "", auth)
+    return AuditedToken(
+        record, subject.policies, token, accessor, client_id(record) if record is not None else "", auth
+    )
 
 
 def _auth(subject: Subject, hidden_token: str, hidden_accessor: str, *, is_allowed: bool) -> dict[str, Any]:
@@ -315,16 +319,16 @@ def _given_auth(auth: Auth, style: Style) -> dict[str, Any]:
     return given
 
 
-def _request(subject: Subject, style: Style, bearer: Bearer, hashed: Hashed | None) -> dict[str, Any]:
+def _request(subject: Subject, style: Style, audited: AuditedToken, hashed: Hashed | None) -> dict[str, Any]:
     request = subject.request
     shown: dict[str, Any] = {"id": request.id, "operation": subject.operation.value}
-    if bearer.client_id:
-        shown["client_id"] = bearer.client_id
+    if audited.client_id:
+        shown["client_id"] = audited.client_id
     shown |= _mount(subject.mount, "mount_running_version")
-    if bearer.token:
-        shown["client_token"] = bearer.token
-    if bearer.accessor:
-        shown["client_token_accessor"] = bearer.accessor
+    if audited.token:
+        shown["client_token"] = audited.token
+    if audited.accessor:
+        shown["client_token_accessor"] = audited.accessor
     namespace = subject.namespace
     shown["namespace"] = {"id": namespace.id, "path": namespace.path} if namespace.id else {"id": ROOT_NAME}
     is_list = subject.operation.is_listing

@@ -1,11 +1,11 @@
-"""Runs the errands of engines (`core/leases/jobs.py`) on the leader, and manages the resources that they need.
+"""Runs the jobs of engines (`core/leases/jobs.py`) on the leader, and manages the resources that they need.
 
-* Each errand is a task with a time limit of `CALL_SECONDS_MAX`. Their number is limited, in total and per mount.
-* An unreachable system is tried again with one errand at a time, within seconds. Its other errands wait, without writes.
-* If a system refuses an errand, that errand is retried after 1, 2, 4 … seconds, at most ten minutes.
-* The entry that removes an errand also records its result. If that entry is lost, the errand is run again.
+* Each job is a task with a time limit of `CALL_SECONDS_MAX`. Their number is limited, in total and per mount.
+* An unreachable system is tried again with one job at a time, within seconds. Its other jobs wait, without writes.
+* If a system rejects a job, that job is retried after 1, 2, 4 … seconds, at most ten minutes.
+* The entry that removes a job also records its result. If that entry is lost, the job is run again.
 
-The runner knows when the first errand of each queue is due, initially from the state, then from the feed. It stops when this
+The runner knows when the first job of each queue is due, initially from the state, then from the feed. It stops when this
 node loses leadership; the next leader continues from the state, and reverts operations that were begun but never answered.
 """
 
@@ -20,23 +20,23 @@ import msgspec
 from msgspec import Struct
 
 from conclave.cluster.errors import ClusterError, NotLeader
-from conclave.core.background.job_context import ErrandContext
+from conclave.core.background.job_context import JobContext
 from conclave.core.leases import secret_leases
-from conclave.core.leases.disabled_mounts import closing_mount, closing_mounts
-from conclave.core.leases.jobs import TABLE_ERRANDS, Errand, ErrandKind, Errands
-from conclave.core.leases.secret_leases import AREA_UNBORN
+from conclave.core.leases.disabled_mounts import disabled_mount, disabled_mounts
+from conclave.core.leases.jobs import TABLE_JOBS, Job, JobKind, Jobs
+from conclave.core.leases.secret_leases import AREA_PENDING_LEASES
 from conclave.core.leases.store import LeaseRecord, leases_of
 from conclave.core.request.pacing import Throttle
-from conclave.core.request.pipeline import NO_ANSWER
+from conclave.core.request.pipeline import NO_RESPONSE
 from conclave.core.routing.mounts import Mount
 from conclave.core.routing.namespaces import namespace_id_in
-from conclave.core.state.mount_index import AREA_HOMES, home_of_mount
+from conclave.core.state.mount_index import AREA_MOUNT_INDEX, view_of_mount
 from conclave.core.state.namespace_view import NAMESPACE_SEALED
-from conclave.core.state.state_machine import Settlement, settlement_of
-from conclave.core.state.view import AREA_CLOSING, AREA_MOUNTS, AREA_UNSEALED, Services, area_id
+from conclave.core.state.state_machine import ProposalResult, result_of
+from conclave.core.state.view import AREA_DISABLED_MOUNTS, AREA_MOUNTS, AREA_UNSEALED, StateView, area_id
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.redaction import redacted
-from conclave.sdk.connectors.resources import BlockingCalls, Copy, OpenThings
+from conclave.sdk.connectors.resources import BlockingCalls, Copy, ResourcePool
 from conclave.sdk.engine import (
     CALL_SECONDS_MAX,
     Ending,
@@ -59,21 +59,21 @@ R = TypeVar("R", bound=Open)
 T = TypeVar("T")
 
 RUNNING_MAX: Final = 64
-"""Limit of simultaneous errands."""
+"""Limit of simultaneous jobs."""
 MOUNT_RUNNING_MAX: Final = 16
 """The same, per mount."""
 UNREACHABLE_SECONDS: Final = (1, 2, 4, 5)
 """Pauses after the first, second … failure to reach a system; the last value is repeated."""
 SLEEP_SECONDS_MAX: Final = 60.0
 FROZEN_SECONDS: Final = 1.0
-UNBORN_MAX: Final = 64
+PENDING_MAX: Final = 64
 """Unanswered leases whose reversal one step schedules."""
 FINISHED_MAX: Final = 64
 """Leases that a revocation by prefix reverts at the same time."""
 CLEARING_SECONDS: Final = 0.01
 """Pause while a revocation by prefix waits for the leases to be marked."""
 READ_AHEAD: Final = 96
-"""Errands of a queue that are read together."""
+"""Jobs of a queue that are read together."""
 QUEUES_MAX: Final = 256
 """How many queues are looked up between two requests."""
 NOT_WRITTEN: Final = "leadership was lost, or too much is in flight; it is tried again by itself"
@@ -84,11 +84,11 @@ class _Queue:
     """The state of one queue.
 
     Attributes:
-        due_ns: when the first errand that is not running is due; may be too early.
+        due_ns: when the first job that is not running is due; may be too early.
         failures: number of consecutive failures to reach its system.
-        closed_until_ns: no errand starts before this time.
-        ready: paths of due errands, read in advance.
-        running: number of running errands.
+        closed_until_ns: no job starts before this time.
+        ready: paths of due jobs, read in advance.
+        running: number of running jobs.
     """
 
     __slots__ = ("closed_until_ns", "due_ns", "failures", "ready", "running")
@@ -117,16 +117,16 @@ class _Queue:
         return max(self.due_ns, self.closed_until_ns)
 
 
-class ErrandRunner:
-    """Runs the errands of one node.
+class JobRunner:
+    """Runs the jobs of one node.
 
     Args:
-        vault: the owner of the errands.
+        vault: the owner of the jobs.
     """
 
     def __init__(self, vault: "Vault") -> None:
         self._vault = vault
-        self._open_things = OpenThings(vault.spawn)
+        self._resources = ResourcePool(vault.spawn)
         self._calls = BlockingCalls()
         self._task: asyncio.Task[None] | None = None
         self._term = 0
@@ -134,12 +134,12 @@ class ErrandRunner:
         self._wake = asyncio.Event()
         self._unsubscribe: list[Callable[[], None]] = []
         self._queues: dict[bytes, _Queue] = {}
-        self._running: dict[str, asyncio.Task[str]] = {}  # by the path of the errand
+        self._running: dict[str, asyncio.Task[str]] = {}  # by the path of the job
         self._running_by_mount: Counter[str] = Counter()
         self._expected: dict[str, tuple[asyncio.Task[Any] | None, float]] = {}  # by lease: who has begun it, and when
-        self._has_unborn = True
+        self._has_pending = True
         self._has_left = False  # an ended mount may have open resources
-        self._crowded: list[_Queue] = []  # queues with due errands that could not start yet
+        self._crowded: list[_Queue] = []  # queues with due jobs that could not start yet
 
     # -- leadership --
 
@@ -151,10 +151,10 @@ class ErrandRunner:
         self._term = self._vault.leading_term
         subscribe, barrier = self._vault.store.overlay.subscribe, keys.barrier
         self._unsubscribe = [
-            subscribe(area_id(barrier, TABLE_ERRANDS), self._errand_changed),
+            subscribe(area_id(barrier, TABLE_JOBS), self._job_changed),
             subscribe(area_id(barrier, AREA_MOUNTS), self._mounts_changed),
-            subscribe(area_id(barrier, AREA_CLOSING), self._mounts_changed),
-            subscribe(area_id(barrier, AREA_HOMES), self._mounts_changed),
+            subscribe(area_id(barrier, AREA_DISABLED_MOUNTS), self._mounts_changed),
+            subscribe(area_id(barrier, AREA_MOUNT_INDEX), self._mounts_changed),
             subscribe(area_id(barrier, AREA_UNSEALED), self._mounts_changed),
         ]
         self._task = self._vault.spawn(self._run())
@@ -171,11 +171,11 @@ class ErrandRunner:
         self._task = None
         self._queues, self._running, self._running_by_mount = {}, {}, Counter()
         self._expected = {}
-        self._has_unborn = True
+        self._has_pending = True
         self._crowded = []
-        self._open_things.close()
+        self._resources.close()
 
-    def _errand_changed(self, _index: int, key: bytes) -> None:
+    def _job_changed(self, _index: int, key: bytes) -> None:
         due_ns = time_of(key)
         queue = self._queues.setdefault(queue_of(key), _Queue(due_ns))
         queue.due_ns = min(queue.due_ns, due_ns)
@@ -187,12 +187,12 @@ class ErrandRunner:
 
     def _close_what_is_over(self) -> None:
         """Close the resources of removed mounts, and of those in sealed namespaces."""
-        if self._has_left and (opened := self._open_things.mounts()):
-            services = self._services()
+        if self._has_left and (opened := self._resources.mounts()):
+            view = self._view()
             for mount_uuid in opened:
-                home = home_of_mount(services, mount_uuid)
-                if home.is_sealed or self._mount(mount_uuid, home) is None:
-                    self._open_things.close(mount_uuid)
+                owner = view_of_mount(view, mount_uuid)
+                if owner.is_sealed or self._mount(mount_uuid, owner) is None:
+                    self._resources.close(mount_uuid)
         self._has_left = False
 
     # -- services for engines (Helper) --
@@ -206,7 +206,7 @@ class ErrandRunner:
         for lease_id in lease_ids:
             self._expected.pop(lease_id, None)
         if {*lease_ids} != {handed_out}:
-            self._has_unborn = True
+            self._has_pending = True
             self._wake.set()
 
     async def undo(self, lease_ids: Sequence[str], seconds: float) -> None:
@@ -216,9 +216,9 @@ class ErrandRunner:
         """
         with contextlib.suppress(TimeoutError, ClusterError, RequestError, StorageError):
             async with asyncio.timeout(seconds):
-                services = self._writing()
-                planned = secret_leases.undo_unborn(services, map(secret_leases.last_part, lease_ids))
-                await self._commit(services)
+                view = self._writing()
+                planned = secret_leases.roll_back_pending(view, map(secret_leases.last_part, lease_ids))
+                await self._commit(view)
                 await asyncio.gather(*map(self.finish, planned))
 
     def resource(self, mount: MountInfo, name: str, settings: S, make: Callable[[S], R]) -> R:
@@ -229,20 +229,20 @@ class ErrandRunner:
         """
         task, latest = asyncio.current_task(), self._vault.store.monotonic_seconds() - CALL_SECONDS_MAX
         if any(began < latest for holder, began in self._expected.values() if holder is task):
-            raise Unavailable(NO_ANSWER)
-        return self._open_things.get(mount.uuid, name, settings, make)
+            raise Unavailable(NO_RESPONSE)
+        return self._resources.get(mount.uuid, name, settings, make)
 
     def copy_of(self, mount_uuid: str, name: str) -> Copy | None:
         """Return a worker's substitute for an open resource, if it has one."""
-        return self._open_things.copy_of(mount_uuid, name)
+        return self._resources.copy_of(mount_uuid, name)
 
     def resources(self, kind: type[R]) -> list[R]:
         """Return the open resources of one type, of all mounts."""
-        return self._open_things.of_type(kind)
+        return self._resources.of_type(kind)
 
     def reopen(self, mount_uuid: str) -> None:
         """Close the connections of a mount; the next request opens them again."""
-        self._open_things.reopen(mount_uuid)
+        self._resources.reopen(mount_uuid)
 
     async def call(self, mount: MountInfo, work: Callable[[], T]) -> T:
         """Run a blocking call; see `MountContext.call`."""
@@ -258,8 +258,8 @@ class ErrandRunner:
                 if is_new:
                     await self._find_queues()
                     is_new = False
-                while self._has_unborn:
-                    await self._plan_unborn()
+                while self._has_pending:
+                    await self._plan_pending()
                 self._close_what_is_over()
                 pause_seconds = self._begin_due()
                 if not self._running:
@@ -267,10 +267,10 @@ class ErrandRunner:
                 elif self._throttle.pause_seconds:
                     await asyncio.sleep(self._throttle.pause_seconds)
             except (ClusterError, StorageError, RequestError) as error:
-                log.warning("errands are delayed", extra={"reason": str(error)})
+                log.warning("jobs are delayed", extra={"reason": str(error)})
                 pause_seconds = 1.0
-            except Exception:  # the edge of the loop: errands must continue whatever happens to one record
-                log.exception("errands failed")
+            except Exception:  # the edge of the loop: jobs must continue whatever happens to one record
+                log.exception("jobs failed")
                 pause_seconds = 1.0
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(pause_seconds):
@@ -278,29 +278,29 @@ class ErrandRunner:
 
     async def _find_queues(self) -> None:
         after = b""
-        while found := Errands(self._services()).next_times(after, QUEUES_MAX):
+        while found := Jobs(self._view()).next_times(after, QUEUES_MAX):
             for queue, due_ns in found:
                 self._queues.setdefault(queue, _Queue(due_ns))
             after = found[-1][0]
             await asyncio.sleep(0)
 
-    async def _plan_unborn(self) -> None:
+    async def _plan_pending(self) -> None:
         """Schedule the reversal of leases that no request will answer."""
-        services = self._writing()
-        unborn = services.area(AREA_UNBORN)
+        view = self._writing()
+        pending = view.area(AREA_PENDING_LEASES)
         cursor = b""
         left: list[str] = []
-        while len(left) < UNBORN_MAX:
-            names, cursor = unborn.directory.list_piece("", cursor, limit=UNBORN_MAX)
+        while len(left) < PENDING_MAX:
+            names, cursor = pending.directory.list_piece("", cursor, limit=PENDING_MAX)
             expected = set(map(secret_leases.last_part, self._expected))
             left += [name for name in names if name not in expected]
             if not cursor:
                 break
         if not left:
-            self._has_unborn = False
+            self._has_pending = False
             return
-        secret_leases.undo_unborn(services, left)
-        await self._commit(services)
+        secret_leases.roll_back_pending(view, left)
+        await self._commit(view)
 
     def _begin_due(self) -> float:
         """Begin the tasks that are due, up to the limit; return the time until the next one."""
@@ -308,22 +308,22 @@ class ErrandRunner:
             return FROZEN_SECONDS
         now_ns = self._vault.store.now_ns()
         share = self._throttle.share(MOUNT_RUNNING_MAX, now_ns)
-        errands: Errands | None = None
+        jobs: Jobs | None = None
         for queue_id, queue in list(self._queues.items()):
             if queue.next_ns > now_ns or len(self._running) >= RUNNING_MAX:
                 continue
-            errands = errands or Errands(self._services())
-            self._begin_in(queue_id, queue, errands, now_ns, share)
+            jobs = jobs or Jobs(self._view())
+            self._begin_in(queue_id, queue, jobs, now_ns, share)
         next_ns = min((queue.next_ns for queue in self._queues.values()), default=now_ns + 2**62)
         if len(self._running) >= RUNNING_MAX:
-            return SLEEP_SECONDS_MAX  # the end of an errand wakes it
+            return SLEEP_SECONDS_MAX  # the end of a job wakes it
         return min(SLEEP_SECONDS_MAX, max(0.0, (next_ns - now_ns) / NANOSECONDS))
 
-    def _begin_in(self, queue_id: bytes, queue: _Queue, errands: Errands, now_ns: int, share: int) -> None:
-        """Start up to `share` due errands of one queue, within the limits."""
-        queue.due_ns = now_ns + int(SLEEP_SECONDS_MAX) * NANOSECONDS  # the end of an errand checks it again
+    def _begin_in(self, queue_id: bytes, queue: _Queue, jobs: Jobs, now_ns: int, share: int) -> None:
+        """Start up to `share` due jobs of one queue, within the limits."""
+        queue.due_ns = now_ns + int(SLEEP_SECONDS_MAX) * NANOSECONDS  # the end of a job checks it again
         while not queue.ready:
-            rows = errands.first(queue_id, READ_AHEAD)
+            rows = jobs.first(queue_id, READ_AHEAD)
             if not rows:
                 del self._queues[queue_id]
                 return
@@ -334,9 +334,9 @@ class ErrandRunner:
                 return
         room = 1 if queue.failures else MOUNT_RUNNING_MAX
         while queue.ready:
-            errand = errands.at(queue.ready[0])
-            if errand is not None and errand.due_ns <= now_ns and errand.path not in self._running:
-                is_full = self._running_by_mount[errand.mount_uuid] >= MOUNT_RUNNING_MAX
+            job = jobs.at(queue.ready[0])
+            if job is not None and job.due_ns <= now_ns and job.path not in self._running:
+                is_full = self._running_by_mount[job.mount_uuid] >= MOUNT_RUNNING_MAX
                 if is_full or queue.running >= room or len(self._running) >= RUNNING_MAX:
                     self._crowded.append(queue)
                     return
@@ -344,21 +344,21 @@ class ErrandRunner:
                     queue.due_ns = now_ns
                     return
                 share -= 1
-                self._begin(errand, queue)
+                self._begin(job, queue)
             queue.ready.popleft()
         if not queue.running:  # none was due any more
             queue.due_ns = now_ns
 
-    def _begin(self, errand: Errand, queue: _Queue) -> asyncio.Task[str]:
-        task = self._vault.spawn(self._do(errand, queue))
-        self._running[errand.path] = task
-        self._running_by_mount[errand.mount_uuid] += 1
+    def _begin(self, job: Job, queue: _Queue) -> asyncio.Task[str]:
+        task = self._vault.spawn(self._do(job, queue))
+        self._running[job.path] = task
+        self._running_by_mount[job.mount_uuid] += 1
         queue.running += 1
 
         def ended(_: object) -> None:
-            if self._running.get(errand.path) is task:
-                del self._running[errand.path]
-                self._running_by_mount[errand.mount_uuid] -= 1
+            if self._running.get(job.path) is task:
+                del self._running[job.path]
+                self._running_by_mount[job.mount_uuid] -= 1
                 queue.running -= 1
                 for each in (queue, *self._crowded):
                     each.due_ns = 0
@@ -368,11 +368,11 @@ class ErrandRunner:
         task.add_done_callback(ended)
         return task
 
-    async def finish(self, errand: Errand) -> str:
-        """Run an errand now, regardless of its system's pause; return the reason of a failure, or an empty text."""
-        running = self._running.get(errand.path)
+    async def finish(self, job: Job) -> str:
+        """Run a job now, regardless of its system's pause; return the reason of a failure, or an empty text."""
+        running = self._running.get(job.path)
         if running is None:
-            found = Errands(self._services()).at(errand.path)
+            found = Jobs(self._view()).at(job.path)
             if found is None:
                 return ""
             running = self._begin(found, _Queue(0))
@@ -386,10 +386,10 @@ class ErrandRunner:
         """
         count = 0
         while True:
-            services = self._services().of(namespace_id)
-            below = [] if services is None else leases_of(services).secrets(prefix, until_ns, FINISHED_MAX)
+            view = self._view().of(namespace_id)
+            below = [] if view is None else leases_of(view).secrets(prefix, until_ns, FINISHED_MAX)
             ending = [lease for lease in below if lease.is_ending]
-            errors = await asyncio.gather(*(self.finish(secret_leases.errand_of(lease)) for lease in ending))
+            errors = await asyncio.gather(*(self.finish(secret_leases.job_of(lease)) for lease in ending))
             failed = [(lease.id, error) for lease, error in zip(ending, errors, strict=True) if error]
             count += len(ending)
             if failed or not below:
@@ -397,139 +397,139 @@ class ErrandRunner:
             if not ending:
                 await asyncio.sleep(CLEARING_SECONDS)  # the background work revokes them step by step
 
-    # -- one errand --
+    # -- one job --
 
-    async def _do(self, errand: Errand, queue: _Queue) -> str:
-        """Run an errand; return the reason of a failure, or an empty text."""
+    async def _do(self, job: Job, queue: _Queue) -> str:
+        """Run a job; return the reason of a failure, or an empty text."""
         try:
             async with asyncio.timeout(CALL_SECONDS_MAX):
-                await self._attempt(errand)
+                await self._attempt(job)
         except ClusterError as error:  # it is done again: by the next leader, or when less is in flight
-            log.info("an errand could not be written down", extra={"reason": str(error)})
+            log.info("a job could not be written down", extra={"reason": str(error)})
             queue.unreachable(self._vault.store.now_ns())
             return NOT_WRITTEN
         except Sealed:  # it waits, without writes
             queue.unreachable(self._vault.store.now_ns())
             return NAMESPACE_SEALED
         except Unavailable as error:
-            return await self._failed(errand, ", ".join(error.messages), queue)
+            return await self._failed(job, ", ".join(error.messages), queue)
         except OSError as error:
-            reason = NO_ANSWER if isinstance(error, TimeoutError) else str(error) or type(error).__name__
-            return await self._failed(errand, reason, queue)
+            reason = NO_RESPONSE if isinstance(error, TimeoutError) else str(error) or type(error).__name__
+            return await self._failed(job, reason, queue)
         except RequestError as error:
             queue.reached()
-            return await self._failed(errand, ", ".join(error.messages))
-        except Exception as error:  # noqa: BLE001  # the edge of an engine: the errand is tried again, and others go on
+            return await self._failed(job, ", ".join(error.messages))
+        except Exception as error:  # noqa: BLE001  # the edge of an engine: the job is tried again, and others go on
             self._vault.failure(error)
-            return await self._failed(errand, f"internal error ({type(error).__name__})")
+            return await self._failed(job, f"internal error ({type(error).__name__})")
         queue.reached()
         return ""
 
-    async def _attempt(self, errand: Errand) -> None:
-        services = self._writing()
-        context = self._context(errand, services)
-        if context is None:  # its mount was disabled, and had nothing in other systems
-            self._conclude(errand, services)
-            await self._commit(services)
+    async def _attempt(self, job: Job) -> None:
+        view = self._writing()
+        context = self._context(job, view)
+        if context is None:  # its mount was disabled, and had nothing in external systems
+            self._conclude(job, view)
+            await self._commit(view)
             return
-        work = self._work(errand, context)
-        if work is None:  # an ordinary function: its changes share the errand's entry
-            self._conclude(errand, services)
-            await self._commit(services)
+        work = self._work(job, context)
+        if work is None:  # an ordinary function: its changes share the job's entry
+            self._conclude(job, view)
+            await self._commit(view)
             return
         step = await work
-        services = self._writing()
-        self._conclude(errand, services)
+        view = self._writing()
+        self._conclude(job, view)
         if step is not None:
-            later = self._context(errand, services)
-            assert later is not None, "a mount's records are kept while it has errands"
+            later = self._context(job, view)
+            assert later is not None, "a mount's records are kept while it has jobs"
             step(later)
-        await self._commit(services)
+        await self._commit(view)
 
     @staticmethod
-    def _work(errand: Errand, context: ErrandContext) -> Ending:
+    def _work(job: Job, context: JobContext) -> Ending:
         engine = context.engine
-        if errand.kind is ErrandKind.TASK:
-            Errands(context.services).remove(errand)  # the task may schedule itself again
-            return engine.run_task(context, errand.name)
-        record = _record_of(errand, context.services)
-        if record is not None and errand.kind is ErrandKind.UNBORN:
-            record = secret_leases.opened(context.services, record)
+        if job.kind is JobKind.TASK:
+            Jobs(context.view).remove(job)  # the task may schedule itself again
+            return engine.run_task(context, job.name)
+        record = _record_of(job, context.view)
+        if record is not None and job.kind is JobKind.PENDING:
+            record = secret_leases.opened(context.view, record)
         return None if record is None else engine.end_lease(context, secret_leases.as_held(record))
 
     @staticmethod
-    def _conclude(errand: Errand, services: Services) -> None:
-        """Remove a completed errand."""
-        if errand.kind is ErrandKind.LEASE:
-            record = _record_of(errand, services)
+    def _conclude(job: Job, view: StateView) -> None:
+        """Remove a completed job."""
+        if job.kind is JobKind.LEASE:
+            record = _record_of(job, view)
             if record is not None:
-                secret_leases.forget(services.above(namespace_id_in(record.id)), record)
+                secret_leases.forget(view.above(namespace_id_in(record.id)), record)
             else:
-                Errands(services).remove(errand)
-        elif errand.kind is ErrandKind.UNBORN:
-            record = _record_of(errand, services)
-            assert record is not None, "an unborn lease's errand holds its record"
-            is_wanted = Errands(services).remove(errand)  # else somebody has forced its end
+                Jobs(view).remove(job)
+        elif job.kind is JobKind.PENDING:
+            record = _record_of(job, view)
+            assert record is not None, "a pending lease's job holds its record"
+            is_wanted = Jobs(view).remove(job)  # else somebody has forced its end
             settles_ns = record.settles_ns
-            if errand.attempts:  # the system was away: what it had received before, it may carry out only now
-                settles_ns = services.now_ns + secret_leases.SETTLE_SECONDS * NANOSECONDS
-            if is_wanted and services.now_ns < settles_ns:  # an order may still be on its way
-                Errands(services).plan(msgspec.structs.replace(errand, due_ns=settles_ns, attempts=0, error=""))
-        elif Errands(services).at(errand.path) == errand:  # else it has planned itself again
-            Errands(services).remove(errand)
+            if job.attempts:  # the system was away: what it had received before, it may carry out only now
+                settles_ns = view.now_ns + secret_leases.SETTLE_SECONDS * NANOSECONDS
+            if is_wanted and view.now_ns < settles_ns:  # an order may still be on its way
+                Jobs(view).plan(msgspec.structs.replace(job, due_ns=settles_ns, attempts=0, error=""))
+        elif Jobs(view).at(job.path) == job:  # else it has planned itself again
+            Jobs(view).remove(job)
 
-    async def _failed(self, errand: Errand, error: str, unreachable: _Queue | None = None) -> str:
+    async def _failed(self, job: Job, error: str, unreachable: _Queue | None = None) -> str:
         """Record a failure, and return its reason."""
         error = redacted(error)
         retry_seconds = None if unreachable is None else unreachable.unreachable(self._vault.store.now_ns())
-        fields = {"kind": errand.kind.value, "target": errand.target, "attempts": errand.attempts + 1, "reason": error}
-        log.info("an errand failed and will be retried", extra=fields)
+        fields = {"kind": job.kind.value, "target": job.target, "attempts": job.attempts + 1, "reason": error}
+        log.info("a job failed and will be retried", extra=fields)
         try:
-            services = self._writing()
-            errands = Errands(services)
-            if errands.at(errand.path) is not None:  # otherwise its removal was forced
-                errands.failed(errand, error, retry_seconds)
-                await self._commit(services)
+            view = self._writing()
+            jobs = Jobs(view)
+            if jobs.at(job.path) is not None:  # otherwise its removal was forced
+                jobs.failed(job, error, retry_seconds)
+                await self._commit(view)
         except (ClusterError, RequestError, StorageError) as problem:
-            log.warning("cannot record the failure of an errand", extra={"reason": str(problem)})
+            log.warning("cannot record the failure of a job", extra={"reason": str(problem)})
         return error
 
     # -- contexts and steps --
 
-    def _services(self) -> Services:
+    def _view(self) -> StateView:
         keys = self._vault.keys
         if keys is None or self._vault.leading_term != self._term:
             raise NotLeader
-        return self._vault.services(keys, self._vault.store.reading())
+        return self._vault.view(keys, self._vault.store.reading())
 
-    def _writing(self) -> Services:
+    def _writing(self) -> StateView:
         keys = self._vault.keys
         if keys is None or self._vault.leading_term != self._term:
             raise NotLeader
-        return self._vault.services(keys, self._vault.store.writing())
+        return self._vault.view(keys, self._vault.store.writing())
 
-    async def _commit(self, services: Services) -> None:
-        if not services.transaction.has_changes:
+    async def _commit(self, view: StateView) -> None:
+        if not view.transaction.has_changes:
             return
-        settlement = await settlement_of(lambda done: self._vault.store.commit(services.transaction, done))
-        if settlement is not Settlement.COMMITTED:
+        result = await result_of(lambda done: self._vault.store.commit(view.transaction, done))
+        if result is not ProposalResult.COMMITTED:
             raise NotLeader
 
-    async def step(self, context: ErrandContext, step: Step) -> Response:
-        """Run one atomic step of an engine that does an errand."""
-        services = self._writing()
-        response = step(context.within(home_of_mount(services, context.mount.uuid)))
-        await self._commit(services)
+    async def step(self, context: JobContext, step: Step) -> Response:
+        """Run one atomic step of an engine that does a job."""
+        view = self._writing()
+        response = step(context.within(view_of_mount(view, context.mount.uuid)))
+        await self._commit(view)
         return response
 
-    def _context(self, errand: Errand, services: Services) -> ErrandContext | None:
-        services = home_of_mount(services, errand.mount_uuid)
-        if services.is_sealed:
+    def _context(self, job: Job, view: StateView) -> JobContext | None:
+        view = view_of_mount(view, job.mount_uuid)
+        if view.is_sealed:
             raise Sealed(NAMESPACE_SEALED)
-        mount = self._mount(errand.mount_uuid, services)
-        return None if mount is None else self.context(mount, services)
+        mount = self._mount(job.mount_uuid, view)
+        return None if mount is None else self.context(mount, view)
 
-    def context(self, mount: Mount, services: Services) -> ErrandContext:
+    def context(self, mount: Mount, view: StateView) -> JobContext:
         """Return the context in which an engine works for a mount without a request.
 
         Raises:
@@ -539,30 +539,30 @@ class ErrandRunner:
         engine = pipeline.engine_of(mount)
         if engine is None:
             raise InternalError(f"no engine of type {mount.type!r}")
-        return ErrandContext.of(self._vault, self.step, engine, mount, services)
+        return JobContext.of(self._vault, self.step, engine, mount, view)
 
-    def context_of(self, mount_uuid: str, services: Services) -> ErrandContext:
+    def context_of(self, mount_uuid: str, view: StateView) -> JobContext:
         """Return the context in which the engine of a mount works for a request to `sys/`.
 
         Raises:
             RequestError: the mount no longer exists, or has no such engine.
         """
-        mount = self._mount(mount_uuid, services)
+        mount = self._mount(mount_uuid, view)
         if mount is None:
             raise InvalidRequest(GONE)
-        return self.context(mount, services)
+        return self.context(mount, view)
 
-    def mounts(self, services: Services) -> Mapping[str, Mount]:
+    def mounts(self, view: StateView) -> Mapping[str, Mount]:
         """Return the mounts by their ids, including closing ones."""
-        return {**services.router.by_uuid} | {mount.uuid: mount for mount in closing_mounts(services)}
+        return {**view.router.by_uuid} | {mount.uuid: mount for mount in disabled_mounts(view)}
 
     @staticmethod
-    def _mount(mount_uuid: str, services: Services) -> Mount | None:
-        return services.router.by_uuid.get(mount_uuid) or closing_mount(services, mount_uuid)
+    def _mount(mount_uuid: str, view: StateView) -> Mount | None:
+        return view.router.by_uuid.get(mount_uuid) or disabled_mount(view, mount_uuid)
 
 
-def _record_of(errand: Errand, services: Services) -> LeaseRecord | None:
-    if errand.kind is ErrandKind.UNBORN:
-        return msgspec.msgpack.decode(errand.data, type=LeaseRecord)
-    home = services.home_of(errand.name)  # not that of the mount, if the mount has moved
-    return None if home is None else leases_of(home).lookup(errand.name)
+def _record_of(job: Job, view: StateView) -> LeaseRecord | None:
+    if job.kind is JobKind.PENDING:
+        return msgspec.msgpack.decode(job.data, type=LeaseRecord)
+    owner = view.view_of_id(job.name)  # not that of the mount, if the mount has moved
+    return None if owner is None else leases_of(owner).lookup(job.name)

@@ -7,7 +7,7 @@ so the next leader continues there. A sealed namespace is visited again until it
 from typing import Final
 
 from conclave.core.identity.groups import Groups
-from conclave.core.state.view import AREA_IDENTITY, AREA_NAMESPACES, Services
+from conclave.core.state.view import AREA_IDENTITY, AREA_NAMESPACES, StateView
 from conclave.formats.durations import NANOSECONDS
 
 INDEXED_MAX: Final = 128
@@ -27,22 +27,22 @@ class MemberIndexing:
         self._sealed: list[str] = []
         self._again_ns = 0
 
-    def step(self, root: Services, limit: int) -> int:
+    def step(self, root: StateView, limit: int) -> int:
         """Index about `limit` memberships; return 0 if nothing is left to do now."""
         for _ in range(VISITED_MAX):
             self._waiting = self._waiting or self._next_namespaces(root)
             if not self._waiting:
                 return 0
-            services = root.of(self._waiting[-1])
-            if services is not None and services.is_sealed:
-                self._sealed.append(services.namespace.id)
+            view = root.of(self._waiting[-1])
+            if view is not None and view.is_sealed:
+                self._sealed.append(view.namespace.id)
                 self._again_ns = root.now_ns + PAUSE_SECONDS * NANOSECONDS
-            elif services is not None and _work(services, limit):
+            elif view is not None and _work(view, limit):
                 break
             self._waiting.pop()
         return 1
 
-    def _next_namespaces(self, root: Services) -> list[str]:
+    def _next_namespaces(self, root: StateView) -> list[str]:
         if self._cursor is not None:
             ids, cursor = root.area(AREA_NAMESPACES).directory.list_piece("id", self._cursor, limit=VISITED_MAX)
             self._cursor = cursor or None
@@ -53,6 +53,6 @@ class MemberIndexing:
         return ids
 
 
-def _work(services: Services, limit: int) -> bool:
-    groups = Groups(services.area(AREA_IDENTITY), services.random, services.now_ns)
-    return not services.namespace.is_deleting and groups.index_step(limit)
+def _work(view: StateView, limit: int) -> bool:
+    groups = Groups(view.area(AREA_IDENTITY), view.random, view.now_ns)
+    return not view.namespace.is_deleting and groups.index_step(limit)

@@ -7,7 +7,7 @@ namespaces cost nothing and a busy one does not delay the others. A sealed names
 from typing import Final
 
 from conclave.core.background.namespace_lifecycle import deletion_step
-from conclave.core.leases.disabled_mounts import closing_mounts
+from conclave.core.leases.disabled_mounts import disabled_mounts
 from conclave.core.leases.revocation import (
     CLEARED_MAX,
     CLOSED_MAX,
@@ -18,13 +18,13 @@ from conclave.core.leases.revocation import (
     next_clearing_ns,
     overdue_step,
 )
-from conclave.core.state.view import AREA_BUSY, Services
+from conclave.core.state.view import AREA_BUSY, StateView
 
 VISITED_MAX: Final = 16
 """Waiting namespaces that one step passes over."""
 
 
-class NamespaceChores:
+class NamespaceCleanup:
     """The current round through the busy namespaces.
 
     Attributes:
@@ -36,42 +36,42 @@ class NamespaceChores:
         self._cursor = b""
         self._has_worked = False
 
-    def step(self, root: Services, limit: int) -> int:
+    def step(self, root: StateView, limit: int) -> int:
         """Do one step in the next namespace with work; return 0 after a whole round without any."""
         busy = root.area(AREA_BUSY)
         if not self._cursor:
             self.due_ns, self._has_worked = None, False
         for _ in range(VISITED_MAX):
-            # The cursor moves first, so that a namespace with a damaged record does not block the others.
+            # The cursor moves first, so that a namespace with a corrupt record does not block the others.
             names, self._cursor = busy.directory.list_piece("", self._cursor, limit=1)
             if not names:
                 return int(self._has_worked)
-            services = root.of(names[0])
-            if services is not None and _work(services, limit):
+            view = root.of(names[0])
+            if view is not None and _work(view, limit):
                 self._has_worked = True
                 break
-            if services is None or not self._is_waiting(services):
+            if view is None or not self._is_waiting(view):
                 busy.delete(names[0])
                 break
         return 1
 
-    def _is_waiting(self, services: Services) -> bool:
-        if services.is_sealed:
+    def _is_waiting(self, view: StateView) -> bool:
+        if view.is_sealed:
             return True
-        due_ns = next_clearing_ns(services)
+        due_ns = next_clearing_ns(view)
         if due_ns is not None:
             self.due_ns = min(due_ns, self.due_ns or due_ns)
-        return due_ns is not None or services.namespace.is_deleting or bool(closing_mounts(services))
+        return due_ns is not None or view.namespace.is_deleting or bool(disabled_mounts(view))
 
 
-def _work(services: Services, limit: int) -> bool:
-    if services.is_sealed:
-        return services.namespace.is_abandoned and bool(empty_step(services, limit) or deletion_step(services, limit))
+def _work(view: StateView, limit: int) -> bool:
+    if view.is_sealed:
+        return view.namespace.is_abandoned and bool(empty_step(view, limit) or deletion_step(view, limit))
     return bool(
-        overdue_step(services, min(limit, EXPIRED_MAX))
-        or clear_step(services, min(limit, CLEARED_MAX))
-        or close_step(services, CLOSED_MAX)
-        or empty_step(services, limit)
-        or (services.namespace.is_deleting and deletion_step(services, limit))
-        or services.transaction.has_changes  # a closing mount has dropped tasks
+        overdue_step(view, min(limit, EXPIRED_MAX))
+        or clear_step(view, min(limit, CLEARED_MAX))
+        or close_step(view, CLOSED_MAX)
+        or empty_step(view, limit)
+        or (view.namespace.is_deleting and deletion_step(view, limit))
+        or view.transaction.has_changes  # a closing mount has dropped tasks
     )

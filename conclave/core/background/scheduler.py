@@ -26,9 +26,9 @@ import conclave
 from conclave.cluster.errors import ClusterError
 from conclave.cluster.features import Feature
 from conclave.core.background.member_indexing import INDEXED_MAX, MemberIndexing
-from conclave.core.background.namespace_cleanup import NamespaceChores
+from conclave.core.background.namespace_cleanup import NamespaceCleanup
 from conclave.core.background.sweeper import SWEPT_MAX, Sweeper
-from conclave.core.leases.jobs import AREA_ERRANDS
+from conclave.core.leases.jobs import AREA_JOBS
 from conclave.core.leases.revocation import (
     CLEARED_MAX,
     CLOSED_MAX,
@@ -45,20 +45,20 @@ from conclave.core.quotas.lease_counts import RULES
 from conclave.core.request.pacing import Throttle
 from conclave.core.seal.keys import Keys
 from conclave.core.seal.rotation import restore_count, rotation_step
-from conclave.core.state.state_machine import Settlement, settlement_of
+from conclave.core.state.state_machine import ProposalResult, result_of
 from conclave.core.state.versions import note_version
 from conclave.core.state.view import (
     AREA_BUSY,
-    AREA_DOOMED,
     AREA_LEASE_QUOTAS,
+    AREA_PENDING_DELETIONS,
     AREA_TOKENS,
     TABLE_EXPIRY,
-    Services,
+    StateView,
     area_id,
 )
 from conclave.core.tokens.store import ENDED_PREFIXES
 from conclave.formats.durations import NANOSECONDS
-from conclave.storage.errors import Corrupt, LimitExceeded, StorageError, is_damage
+from conclave.storage.errors import Corrupt, LimitExceeded, StorageError, is_corruption
 from conclave.storage.state.transaction import Transaction
 
 if TYPE_CHECKING:
@@ -75,12 +75,12 @@ SKIPPED_MAX: Final = 256
 _TIME_BYTES: Final = slice(16, 24)  # of the key in an ordered table
 
 
-Work: TypeAlias = Callable[[Services, Keys, int, int], int]
+Work: TypeAlias = Callable[[StateView, Keys, int, int], int]
 """One step of a duty, with limits for the records to process and the failed items to skip; returns the amount of work
 done."""
 
 
-class _Duty:
+class _CleanupStep:
     """One kind of work, and its progress.
 
     If a step fails, because a record does not open or a change is too large, the rest of the work must continue. After a
@@ -133,31 +133,31 @@ class Background:
         self._waking_keys: tuple[bytes, ...] = ()
         self._unsubscribe: list[Callable[[], None]] = []
         self._sweeper = Sweeper(0)
-        self._chores = NamespaceChores()
+        self._namespace_cleanup = NamespaceCleanup()
         self._indexing = MemberIndexing()
-        self._duties = self._new_duties()
+        self._steps = self._new_steps()
 
-    def _new_duties(self) -> tuple[_Duty, ...]:
+    def _new_steps(self) -> tuple[_CleanupStep, ...]:
         return (
-            _Duty(self._expire, EXPIRED_MAX),
-            _Duty(_clear, CLEARED_MAX),
-            _Duty(_count_leases, COUNTED_MAX),
-            _Duty(_close, CLOSED_MAX),
-            _Duty(_empty, EMPTIED_MAX),
-            _Duty(_rotate, 1),
-            _Duty(_note_version, 1),
-            _Duty(self._sweep, SWEPT_MAX),
-            _Duty(self._do_chores, EMPTIED_MAX),
-            _Duty(self._index_members, INDEXED_MAX),
+            _CleanupStep(self._expire, EXPIRED_MAX),
+            _CleanupStep(_clear, CLEARED_MAX),
+            _CleanupStep(_count_leases, COUNTED_MAX),
+            _CleanupStep(_close, CLOSED_MAX),
+            _CleanupStep(_empty, EMPTIED_MAX),
+            _CleanupStep(_rotate, 1),
+            _CleanupStep(_note_version, 1),
+            _CleanupStep(self._sweep, SWEPT_MAX),
+            _CleanupStep(self._clean_namespaces, EMPTIED_MAX),
+            _CleanupStep(self._index_members, INDEXED_MAX),
         )
 
     def start(self) -> None:
         """Start, after this node has become active."""
         self.stop()
         self._sweeper = Sweeper(self._vault.store.now_ns())
-        self._chores = NamespaceChores()
+        self._namespace_cleanup = NamespaceCleanup()
         self._indexing = MemberIndexing()
-        self._duties = self._new_duties()
+        self._steps = self._new_steps()
         keys = self._vault.keys
         assert keys is not None, "an active node is unsealed"
         overlay = self._vault.store.overlay
@@ -169,17 +169,15 @@ class Background:
         )
         self._unsubscribe = [
             overlay.subscribe(area_id(keys.barrier, TABLE_EXPIRY), self._lease_changed),
-            overlay.subscribe(area_id(keys.barrier, AREA_DOOMED), self._something_to_clear),
+            overlay.subscribe(area_id(keys.barrier, AREA_PENDING_DELETIONS), self._something_to_clear),
             overlay.subscribe(area_id(keys.barrier, AREA_BUSY), self._something_to_clear),
-            overlay.subscribe(
-                area_id(keys.barrier, AREA_ERRANDS), self._something_to_clear
-            ),  # of a mount's first or last
+            overlay.subscribe(area_id(keys.barrier, AREA_JOBS), self._something_to_clear),  # of a mount's first or last
             overlay.subscribe(keys.barrier.descend(tokens, "ending/"), self._something_to_clear),
             overlay.subscribe(tokens, self._record_changed),
             overlay.subscribe(quotas, self._record_changed),
         ]
         try:
-            restore_count(self._vault.pipeline.services(self._vault.store.reading(), keys.barrier, 0), keys)
+            restore_count(self._vault.pipeline.view(self._vault.store.reading(), keys.barrier, 0), keys)
         except StorageError as error:  # called while this node becomes active, which must not be delayed
             self._vault.failure(error)
         self._task = self._vault.spawn(self._run())
@@ -218,8 +216,8 @@ class Background:
                 pause_seconds = self._pause_seconds()
             except (ClusterError, StorageError) as error:
                 log.warning("background work is delayed", extra={"reason": str(error)})
-                if is_damage(error):
-                    self._vault.store.note_damage(error)
+                if is_corruption(error):
+                    self._vault.store.note_corruption(error)
                 pause_seconds = RETRY_SECONDS
             except Exception:  # the edge of the loop: expiry must continue whatever happens to one record
                 log.exception("background work failed")
@@ -242,38 +240,38 @@ class Background:
             return False
         if vault.store.has_leftovers:
             return await self._settled(vault.store.abandon)
-        for duty in self._next_duties():
-            if duty.has_given_up:
+        for step in self._next_steps():
+            if step.has_given_up:
                 continue
             try:
-                done = await self._piece(duty, keys)
+                done = await self._piece(step, keys)
             except StorageError as error:
-                duty.failed(error)
+                step.failed(error)
                 return True
             if done is not None:
-                duty.succeeded()
+                step.succeeded()
                 return done
-        for failure in [duty.begin_again() for duty in self._duties]:
+        for failure in [step.begin_again() for step in self._steps]:
             if failure is not None:
                 raise failure
         return False
 
-    def _next_duties(self) -> tuple[_Duty, ...]:
+    def _next_steps(self) -> tuple[_CleanupStep, ...]:
         """Return the duties by priority. Slowed expiry comes last in every second step, or it would block the others."""
         self._is_expiry_last = self._throttle.pause_seconds > 0 and not self._is_expiry_last
-        return (*self._duties[1:], self._duties[0]) if self._is_expiry_last else self._duties
+        return (*self._steps[1:], self._steps[0]) if self._is_expiry_last else self._steps
 
-    async def _piece(self, duty: _Duty, keys: Keys) -> bool | None:
+    async def _piece(self, step: _CleanupStep, keys: Keys) -> bool | None:
         """Do one step of a duty; return whether there may be more work, None if nothing was due."""
         vault = self._vault
         transaction = vault.store.writing()
-        services = vault.pipeline.services(transaction, keys.barrier, vault.store.now_ns())
-        if not duty.work(services, keys, duty.size, duty.skip):
+        view = vault.pipeline.view(transaction, keys.barrier, vault.store.now_ns())
+        if not step.work(view, keys, step.size, step.skip):
             return None
         return await self._commit(transaction) if transaction.has_changes else True
 
-    def _expire(self, services: Services, _keys: Keys, size: int, skip: int) -> int:
-        count = expire_due(services, self._throttle.share(size, services.now_ns), skip)
+    def _expire(self, view: StateView, _keys: Keys, size: int, skip: int) -> int:
+        count = expire_due(view, self._throttle.share(size, view.now_ns), skip)
         if count:
             self.on_expired(count)
         return count
@@ -282,20 +280,20 @@ class Background:
         return await self._settled(lambda done: self._vault.store.commit(transaction, done))
 
     @staticmethod
-    async def _settled(propose: Callable[[Callable[[Settlement], None]], None]) -> bool:
-        return await settlement_of(propose) is Settlement.COMMITTED
+    async def _settled(propose: Callable[[Callable[[ProposalResult], None]], None]) -> bool:
+        return await result_of(propose) is ProposalResult.COMMITTED
 
-    def _sweep(self, services: Services, _keys: Keys, size: int, _skip: int) -> int:
-        return self._sweeper.step(services, size)
+    def _sweep(self, view: StateView, _keys: Keys, size: int, _skip: int) -> int:
+        return self._sweeper.step(view, size)
 
-    def _do_chores(self, services: Services, _keys: Keys, size: int, _skip: int) -> int:
-        return self._chores.step(services, size)
+    def _clean_namespaces(self, view: StateView, _keys: Keys, size: int, _skip: int) -> int:
+        return self._namespace_cleanup.step(view, size)
 
-    def _index_members(self, services: Services, _keys: Keys, size: int, skip: int) -> int:
+    def _index_members(self, view: StateView, _keys: Keys, size: int, skip: int) -> int:
         if self._vault.execution.cluster_version < Feature.LARGE_GROUPS.version:
             self._indexing = MemberIndexing()  # until the upgrade ends, any namespace can get such groups
             return 0
-        return 0 if skip else self._indexing.step(services, size)
+        return 0 if skip else self._indexing.step(view, size)
 
     def _pause_seconds(self) -> float:
         """Return the time until something is due."""
@@ -304,32 +302,32 @@ class Background:
         if keys is None:
             return SLEEP_SECONDS_MAX
         now_ns = vault.store.now_ns()
-        services = vault.pipeline.services(vault.store.reading(), keys.barrier, now_ns)
+        view = vault.pipeline.view(vault.store.reading(), keys.barrier, now_ns)
         latest_ns = now_ns + int(SLEEP_SECONDS_MAX * NANOSECONDS)
-        due_ns = (leases_of(services).next_expiry_ns(), next_clearing_ns(services), self._chores.due_ns, latest_ns)
+        due_ns = (leases_of(view).next_expiry_ns(), next_clearing_ns(view), self._namespace_cleanup.due_ns, latest_ns)
         self._sleeps_until_ns = min(each_ns for each_ns in due_ns if each_ns is not None)
         return max(0.0, (self._sleeps_until_ns - now_ns) / NANOSECONDS)
 
 
-def _clear(services: Services, _keys: Keys, size: int, skip: int) -> int:
-    return clear_step(services, size, skip)
+def _clear(view: StateView, _keys: Keys, size: int, skip: int) -> int:
+    return clear_step(view, size, skip)
 
 
-def _count_leases(services: Services, _keys: Keys, size: int, skip: int) -> int:
-    return 0 if skip else leases_of(services).count_step(size)
+def _count_leases(view: StateView, _keys: Keys, size: int, skip: int) -> int:
+    return 0 if skip else leases_of(view).count_step(size)
 
 
-def _close(services: Services, _keys: Keys, size: int, skip: int) -> int:
-    return close_step(services, size, skip)
+def _close(view: StateView, _keys: Keys, size: int, skip: int) -> int:
+    return close_step(view, size, skip)
 
 
-def _empty(services: Services, _keys: Keys, size: int, skip: int) -> int:
-    return empty_step(services, size, skip)
+def _empty(view: StateView, _keys: Keys, size: int, skip: int) -> int:
+    return empty_step(view, size, skip)
 
 
-def _rotate(services: Services, keys: Keys, _size: int, skip: int) -> int:
-    return 0 if skip else rotation_step(services, keys)
+def _rotate(view: StateView, keys: Keys, _size: int, skip: int) -> int:
+    return 0 if skip else rotation_step(view, keys)
 
 
-def _note_version(services: Services, _keys: Keys, _size: int, skip: int) -> int:
-    return 0 if skip else note_version(services, conclave.SERVED_VERSION)
+def _note_version(view: StateView, _keys: Keys, _size: int, skip: int) -> int:
+    return 0 if skip else note_version(view, conclave.SERVED_VERSION)

@@ -1,6 +1,6 @@
-"""Reads every record of the state in turn, so that disk damage is detected before a client needs the data.
+"""Reads every record of the state in turn, so that disk corruption is detected before a client needs the data.
 
-LMDB has no checksums, and unread records could be damaged on two disks of three without notice. A record opens only if every
+LMDB has no checksums, and unread records could be corrupt on two disks of three without notice. A record opens only if every
 bit of it, and of its storage key, is unchanged.
 """
 
@@ -9,7 +9,7 @@ import logging
 from typing import TYPE_CHECKING, Final
 
 from conclave.storage.barrier.seal import CLEAR_KEYS
-from conclave.storage.errors import is_damage
+from conclave.storage.errors import is_corruption
 
 if TYPE_CHECKING:
     from conclave.core.node.vault import Vault
@@ -57,7 +57,7 @@ class Scrubber:
         """Open the next records; return False if the round is complete, and the next step starts a new one.
 
         Raises:
-            Corrupt: a record cannot be decrypted, or LMDB's structure is damaged.
+            Corrupt: a record cannot be decrypted, or LMDB's structure is corrupt.
         """
         vault = self._vault
         assert vault.keys is not None, "only an unsealed node can open records"
@@ -87,7 +87,7 @@ class Scrubber:
                 pause_seconds = STEP_SECONDS if self.step() else ROUND_SECONDS
             except Exception as error:  # noqa: BLE001  # the loop's edge: what it cannot look at now it looks at later
                 self._vault.failure(error)
-                if is_damage(error):
+                if is_corruption(error):
                     return  # one is enough: the advice in the fault replaces the whole state
                 pause_seconds = RETRY_SECONDS
             await asyncio.sleep(pause_seconds)

@@ -2,12 +2,12 @@
 
 Each cache derives from one area: the router and request plans from the mounts, compiled policies from the policies, token
 records from the tokens, and the state of entities from the identities. Only the feed invalidates them: an entry that changes
-a record drops the derived data before the entry's own answer is sent.
+a record drops the derived data before the entry's own response is sent.
 
 They contain committed state only. A transaction that may see more (a proposed change of the same area, or its own) reads the
 records itself; `usable` decides that.
 
-Compiled policies, the most expensive ones, are also cached by their input (`Grounds`), which any transaction may use. So a
+Compiled policies, the most expensive ones, are also cached by their input (`AclInputs`), which any transaction may use. So a
 change of one policy or one entity does not affect the permissions of others.
 
 Other namespaces than the root use only that cache, their routers, and the barrier's cache of decoded records.
@@ -18,13 +18,13 @@ from typing import Final, TypeVar, overload
 
 from msgspec import Struct
 
-from conclave.core.context.system_context import Grounds, acl_within, grounds_of, policies_of, rights_of
+from conclave.core.context.system_context import AclInputs, acl_inputs_of, acl_within, policies_of, rights_of
 from conclave.core.identity.entities import NOBODY, EntityRights
 from conclave.core.policy.acl import Acl
 from conclave.core.routing.router import Router
 from conclave.core.state.doorkeeper import RepeatCache
 from conclave.core.state.router_cache import NamespaceRoutes, Routes, new_router
-from conclave.core.state.view import AREA_IDENTITY, AREA_MOUNTS, AREA_POLICIES, AREA_TOKENS, Services, area_id
+from conclave.core.state.view import AREA_IDENTITY, AREA_MOUNTS, AREA_POLICIES, AREA_TOKENS, StateView, area_id
 from conclave.core.tokens.store import ENDED_PREFIXES, TokenRecord
 from conclave.sdk.records import Records
 from conclave.storage.barrier.cipher import Barrier
@@ -53,7 +53,7 @@ class Caches:
         self._routes = Routes()
         self._namespace_routes = NamespaceRoutes()
         self._acls: dict[tuple[tuple[str, ...], str], Acl] = {}
-        self._compiled: dict[Grounds, Acl] = {}
+        self._compiled: dict[AclInputs, Acl] = {}
         self._compiled_rules = 0
         self._personal_acls: dict[tuple[tuple[str, ...], str], Acl] = {}  # for tokens with an entity
         self._rights: dict[str, EntityRights] = {}
@@ -122,84 +122,84 @@ class Caches:
 
     # -- cached data --
 
-    def usable(self, services: Services, area: str) -> bool:
+    def usable(self, view: StateView, area: str) -> bool:
         """Whether a transaction sees exactly the committed records of an area of the root namespace."""
-        if self._overlay is None or services.namespace.id:
+        if self._overlay is None or view.namespace.id:
             return False
-        transaction = services.transaction
+        transaction = view.transaction
         if not transaction.is_writable:
             return True
         return not transaction.has_changes and not self._overlay.proposes_under(self._area_ids[area])
 
-    def router(self, services: Services) -> Router:
+    def router(self, view: StateView) -> Router:
         """Return the router of the mounts as seen by this transaction."""
         if self._overlay is None:
-            return new_router(services)
-        if services.namespace.id:
-            return self._namespace_routes.router(services, self._overlay)
-        return self._routes.router(services)
+            return new_router(view)
+        if view.namespace.id:
+            return self._namespace_routes.router(view, self._overlay)
+        return self._routes.router(view)
 
-    def rights(self, services: Services, entity_id: str) -> EntityRights:
+    def rights(self, view: StateView, entity_id: str) -> EntityRights:
         """Return the present state of an entity, for its tokens."""
         if not entity_id:
             return NOBODY
-        if not self.usable(services, AREA_IDENTITY):
-            return rights_of(services, entity_id)
+        if not self.usable(view, AREA_IDENTITY):
+            return rights_of(view, entity_id)
         found = self._rights.get(entity_id)
         if found is None:
-            found = rights_of(services, entity_id)
+            found = rights_of(view, entity_id)
             bounded_put(self._rights, entity_id, found, CACHED_RIGHTS_MAX)
         return found
 
-    def policies(self, services: Services, record: TokenRecord) -> tuple[str, ...]:
+    def policies(self, view: StateView, record: TokenRecord) -> tuple[str, ...]:
         """Return the effective policies of a token."""
         if not record.entity_id:
             return tuple(record.policies)
-        return policies_of(record, self.rights_of_token(services, record))
+        return policies_of(record, self.rights_of_token(view, record))
 
-    def rights_of_token(self, services: Services, record: TokenRecord) -> EntityRights:
+    def rights_of_token(self, view: StateView, record: TokenRecord) -> EntityRights:
         """Return the present state of a token's entity, which is in the token's namespace."""
-        if record.namespace_id != services.namespace.id:
-            services = services.above(record.namespace_id)
-        return self.rights(services, record.entity_id)
+        if record.namespace_id != view.namespace.id:
+            view = view.above(record.namespace_id)
+        return self.rights(view, record.entity_id)
 
-    def acl(self, services: Services, record: TokenRecord) -> Acl:
-        """Return the permissions of a token in the namespace of `services`."""
-        if record.namespace_id != services.namespace.id:
-            home = services.above(record.namespace_id)
-            return acl_within(self.acl(home, record), home.namespace, services.namespace)
-        policies = self.policies(services, record)
+    def acl(self, view: StateView, record: TokenRecord) -> Acl:
+        """Return the permissions of a token in the namespace of `view`."""
+        if record.namespace_id != view.namespace.id:
+            owner = view.above(record.namespace_id)
+            return acl_within(self.acl(owner, record), owner.namespace, view.namespace)
+        policies = self.policies(view, record)
         entity_id = record.entity_id
-        if not self.usable(services, AREA_POLICIES) or (entity_id and not self.usable(services, AREA_IDENTITY)):
-            return self._compile(grounds_of(services, policies, entity_id), services.now_ns)
+        if not self.usable(view, AREA_POLICIES) or (entity_id and not self.usable(view, AREA_IDENTITY)):
+            return self._compile(acl_inputs_of(view, policies, entity_id), view.now_ns)
         acls = self._personal_acls if entity_id else self._acls
         key = (policies, entity_id)
         found = acls.get(key)
-        if found is None or 0 < found.ends_ns <= services.now_ns:
-            found = self._compile(grounds_of(services, policies, entity_id), services.now_ns)
+        if found is None or 0 < found.ends_ns <= view.now_ns:
+            found = self._compile(acl_inputs_of(view, policies, entity_id), view.now_ns)
             bounded_put(acls, key, found, CACHED_ACLS_MAX)
         return found
 
-    def _compile(self, grounds: Grounds, now_ns: int) -> Acl:
+    def _compile(self, acl_inputs: AclInputs, now_ns: int) -> Acl:
         """Return the permissions for this input, compiled only once."""
-        found = self._compiled.get(grounds)
+        found = self._compiled.get(acl_inputs)
         if found is not None and 0 < found.ends_ns <= now_ns:
-            self._compiled_rules -= self._compiled.pop(grounds).size
+            self._compiled_rules -= self._compiled.pop(acl_inputs).size
             found = None
         if found is None:
-            found = grounds.compile(now_ns)
+            found = acl_inputs.compile(now_ns)
             if len(self._compiled) >= CACHED_ACLS_MAX or self._compiled_rules + found.size > CACHED_RULES_MAX:
                 self._compiled.clear()
                 self._compiled_rules = 0
-            self._compiled[grounds] = found
+            self._compiled[acl_inputs] = found
             self._compiled_rules += found.size
         return found
 
-    def tokens(self, services: Services) -> "TokenRecords | Records":
+    def tokens(self, view: StateView) -> "TokenRecords | Records":
         """Return the directory of tokens, with cached records where these are valid."""
-        if not self.usable(services, AREA_TOKENS):
-            return services.area(AREA_TOKENS)
-        return TokenRecords(services, self._tokens, self.remember_token_record)
+        if not self.usable(view, AREA_TOKENS):
+            return view.area(AREA_TOKENS)
+        return TokenRecords(view, self._tokens, self.remember_token_record)
 
     def remember_token_record(self, name: str, record: object) -> None:
         """Cache a committed record; None means that there is none."""
@@ -214,18 +214,18 @@ class Caches:
 class TokenRecords:
     """The directory of tokens for `Tokens.lookup`, with cached reads. Writes go to the directory itself."""
 
-    __slots__ = ("_remember", "_remembered", "_services")
+    __slots__ = ("_remember", "_remembered", "_view")
 
     def __init__(
-        self, services: Services, remembered: Mapping[str, object], remember: Callable[[str, object], None]
+        self, view: StateView, remembered: Mapping[str, object], remember: Callable[[str, object], None]
     ) -> None:
-        self._services = services
+        self._view = view
         self._remembered = remembered
         self._remember = remember
 
     @property
     def _records(self) -> Records:
-        return self._services.area(AREA_TOKENS)
+        return self._view.area(AREA_TOKENS)
 
     @overload
     def get(self, path: str) -> bytes | None: ...

@@ -1,14 +1,14 @@
-"""The common part of engine contexts: leases, tasks, open resources, other systems (`contract.MountContext`)."""
+"""The common part of engine contexts: leases, tasks, open resources, external systems (`contract.MountContext`)."""
 
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Protocol, TypeVar, cast
 
 from msgspec import Struct
 
-from conclave.core.identity.templates import Person, fill_text, person_of
+from conclave.core.identity.templates import TemplateEntity, fill_text, template_entity_of
 from conclave.core.leases import secret_leases
-from conclave.core.leases.jobs import Errand, ErrandKind, Errands
-from conclave.core.leases.secret_leases import Terms
+from conclave.core.leases.jobs import Job, JobKind, Jobs
+from conclave.core.leases.secret_leases import LeaseOptions
 from conclave.core.leases.store import LeaseRecord
 from conclave.core.policy.passwords import DEFAULT_POLICY, generate_password, parse_password_policy, stored_policy
 from conclave.core.routing.locations import Location
@@ -19,7 +19,7 @@ from conclave.sdk.errors import InvalidRequest
 
 if TYPE_CHECKING:
     from conclave.core.context.request_context import Attempt
-    from conclave.core.state.view import Services
+    from conclave.core.state.view import StateView
     from conclave.core.tokens.store import TokenRecord
 
 S = TypeVar("S", bound=Struct)
@@ -27,7 +27,7 @@ R = TypeVar("R", bound=Open)
 T = TypeVar("T")
 
 
-class Helper(Protocol):
+class LeaderServices(Protocol):
     """The services of the leader for its engines."""
 
     def expect(self, lease_id: str) -> None:
@@ -44,7 +44,7 @@ class Tooled(Protocol):
     """The attributes of a context that these methods need."""
 
     @property
-    def services(self) -> "Services":
+    def view(self) -> "StateView":
         """The vault's records."""
 
     @property
@@ -68,14 +68,14 @@ class Tooled(Protocol):
         """The engine's mount."""
 
     @property
-    def helper(self) -> Helper:
+    def leader_services(self) -> LeaderServices:
         """The node's resources and threads for engines."""
 
-    def person(self) -> Person | None:
+    def person(self) -> TemplateEntity | None:
         """Return the entity of the request's token."""
 
     def warn(self, text: str) -> None:
-        """Add a warning to the answer."""
+        """Add a warning to the response."""
 
     async def atomically(self, step: Step) -> Response:
         """Run one atomic step."""
@@ -102,10 +102,10 @@ class MountTools:
             return text
         return fill_text(text, self.person(), forbidden)
 
-    def person(self: Tooled) -> Person | None:
+    def person(self: Tooled) -> TemplateEntity | None:
         """Return the entity of the request's token; None if it has none."""
         record = self.token_record
-        return person_of(self.services, record.entity_id) if record else None
+        return template_entity_of(self.view, record.entity_id) if record else None
 
     # -- leases --
 
@@ -118,14 +118,14 @@ class MountTools:
         is_renewable: bool = True,
         target: str = "",
     ) -> Lease:
-        """Begin a lease before creating anything in another system; see `MountContext.begin_lease`."""
-        record = _new_lease(self, data, Terms(ttl_seconds, max_ttl_seconds, is_renewable, target))
+        """Begin a lease before creating anything in an external system; see `MountContext.begin_lease`."""
+        record = _new_lease(self, data, LeaseOptions(ttl_seconds, max_ttl_seconds, is_renewable, target))
         assert self.attempt is not None, "a lease is begun by an operation with writes=True"
         self.attempt.lease_ids.append(record.id)
-        self.helper.expect(record.id)
+        self.leader_services.expect(record.id)
 
         def begin(step: MountContext) -> Response:
-            secret_leases.begin(cast("Tooled", step).services, record)
+            secret_leases.begin(cast("Tooled", step).view, record)
             return Response()
 
         await self.atomically(begin)
@@ -141,13 +141,13 @@ class MountTools:
         target: str = "",
     ) -> Lease:
         """Create a lease for something stored in the vault itself; see `MountContext.lease`."""
-        record = _new_lease(self, data, Terms(ttl_seconds, max_ttl_seconds, is_renewable, target))
-        secret_leases.register(self.services, record)
+        record = _new_lease(self, data, LeaseOptions(ttl_seconds, max_ttl_seconds, is_renewable, target))
+        secret_leases.register(self.view, record)
         return secret_leases.as_answered(record, record.issued_ns)
 
     def renewed(self: Tooled, lease: HeldLease, *, ttl_seconds: int = 0, max_ttl_seconds: int = 0) -> Lease:
         """Return a lease after a renewal; see `MountContext.renewed`."""
-        lives = secret_leases.renewed(lease, self.mount, Terms(ttl_seconds, max_ttl_seconds), self.services.now_ns)
+        lives = secret_leases.renewed(lease, self.mount, LeaseOptions(ttl_seconds, max_ttl_seconds), self.view.now_ns)
         for text in lives.warnings:
             self.warn(text)
         return Lease(lease.id, lives.ttl_seconds, renewable=True, expires_ns=lives.expires_ns)
@@ -156,42 +156,42 @@ class MountTools:
 
     def schedule(self: Tooled, task: str, due_ns: int, *, target: str = "") -> None:
         """Schedule a task; see `MountContext.schedule`."""
-        Errands(self.services).plan(Errand(ErrandKind.TASK, task, self.mount.uuid, due_ns, target))
+        Jobs(self.view).plan(Job(JobKind.TASK, task, self.mount.uuid, due_ns, target))
 
     def unschedule(self: Tooled, task: str) -> None:
         """Cancel a task; see `MountContext.unschedule`."""
-        Errands(self.services).remove(Errand(ErrandKind.TASK, task, self.mount.uuid, 0))
+        Jobs(self.view).remove(Job(JobKind.TASK, task, self.mount.uuid, 0))
 
     def planned(self: Tooled, task: str) -> int | None:
         """Return when a task is due; see `MountContext.planned`."""
-        errand = Errands(self.services).find(ErrandKind.TASK, task, self.mount.uuid)
-        return None if errand is None else errand.due_ns
+        job = Jobs(self.view).find(JobKind.TASK, task, self.mount.uuid)
+        return None if job is None else job.due_ns
 
-    # -- other systems --
+    # -- external systems --
 
     def resource(self: Tooled, name: str, settings: S, make: Callable[[S], R]) -> R:
         """Return a resource that stays open between requests; see `MountContext.resource`."""
-        return self.helper.resource(self.mount, name, settings, make)
+        return self.leader_services.resource(self.mount, name, settings, make)
 
     async def call(self: Tooled, work: Callable[[], T]) -> T:
         """Run a blocking call in a thread; see `MountContext.call`."""
-        return await self.helper.call(self.mount, work)
+        return await self.leader_services.call(self.mount, work)
 
     def password(self: Tooled, policy: str = "") -> str:
         """Return a new password; see `MountContext.password`."""
         if not policy:
-            return generate_password(DEFAULT_POLICY, self.services.random)
-        system = MountTable(self.services.area(AREA_MOUNTS)).at(SYSTEM_PATH)
+            return generate_password(DEFAULT_POLICY, self.view.random)
+        system = MountTable(self.view.area(AREA_MOUNTS)).at(SYSTEM_PATH)
         assert system is not None, "sys/ is always mounted"
-        stored = stored_policy(self.services.mount_storage(system.uuid), policy)
+        stored = stored_policy(self.view.mount_storage(system.uuid), policy)
         if stored is None:
             raise InvalidRequest(f"unknown password policy {policy!r}")
-        return generate_password(parse_password_policy(stored.text), self.services.random)
+        return generate_password(parse_password_policy(stored.text), self.view.random)
 
 
-def _new_lease(context: Tooled, data: Struct, terms: Terms) -> LeaseRecord:
+def _new_lease(context: Tooled, data: Struct, options: LeaseOptions) -> LeaseRecord:
     record, lives = secret_leases.new_lease(
-        context.services, context.mount, context.token_record, context.location, data, terms
+        context.view, context.mount, context.token_record, context.location, data, options
     )
     for text in lives.warnings:
         context.warn(text)

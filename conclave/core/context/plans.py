@@ -23,7 +23,7 @@ class Plan(Struct, frozen=True):
         engine, declaration, arguments: the handler and the values of its path's placeholders; None if there is none.
         location: the mount, and the path in it.
         info: what the engine may know of the mount.
-        refusal: creates the refusal for permitted clients, if the request cannot be served.
+        rejection: creates the rejection for permitted clients, if the request cannot be served.
         writes: whether only the leader can serve it.
         only_creates: whether it writes only if the named record does not exist; checked after the token, so that invalid
             tokens learn nothing.
@@ -38,7 +38,7 @@ class Plan(Struct, frozen=True):
     arguments: Mapping[str, str]
     location: Location
     info: MountInfo | None = None
-    refusal: Callable[[], RequestError] | None = None
+    rejection: Callable[[], RequestError] | None = None
     writes: bool = False
     only_creates: bool = False
     times: Times | None = None

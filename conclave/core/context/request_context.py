@@ -10,11 +10,11 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Protocol, TypeVar
 
 from conclave.core.context.caches import Caches
-from conclave.core.context.mount_context import Helper, MountTools
-from conclave.core.identity.templates import Person
+from conclave.core.context.mount_context import LeaderServices, MountTools
+from conclave.core.identity.templates import TemplateEntity
 from conclave.core.policy.acl import Acl
 from conclave.core.routing.locations import Location
-from conclave.core.state.view import Services
+from conclave.core.state.view import StateView
 from conclave.core.threads.pool import NODE, Requester
 from conclave.core.tokens.store import TokenRecord
 from conclave.sdk.engine import MountInfo, Request, Response, Step, Storage, TokenView
@@ -35,9 +35,9 @@ class Attempt:
         is_concluded: whether its last step was run.
         has_committed: whether a part of it is in the log, so that it must not be restarted.
         lease_ids: the leases that it has begun (`core/leases/secret_leases.py`).
-        handed_out: the lease in the answer of its last step.
+        handed_out: the lease in the response of its last step.
         is_uncertain: whether the outcome of a step is unknown; it may still be committed.
-        is_confidential: whether its answer must stay out of the log, which a namespace's key does not encrypt.
+        is_confidential: whether its response must stay out of the log, which a namespace's key does not encrypt.
     """
 
     __slots__ = (
@@ -66,7 +66,7 @@ class Runtime(Protocol):
     """The services of the vault for handlers."""
 
     @property
-    def helper(self) -> Helper:
+    def leader_services(self) -> LeaderServices:
         """The node's resources and threads for engines."""
 
     @property
@@ -81,12 +81,12 @@ class Runtime(Protocol):
         """Run a computation in a thread."""
 
     async def atomically(self, context: "RequestContext", step: Step, *, is_last: bool = False) -> Response:
-        """Run a step in a transaction of its own, and return its answer after the commit.
+        """Run a step in a transaction of its own, and return its response after the commit.
 
         Args:
             context: of the coroutine.
             step: called with a context of that transaction.
-            is_last: whether its answer is the request's.
+            is_last: whether its response is the request's.
         """
 
 
@@ -96,7 +96,7 @@ class RequestContext(MountTools, FeatureGates):
     Args:
         plan: the handler and mount of the request.
         request: the request.
-        services: the vault's records within the request's transaction.
+        view: the vault's records within the request's transaction.
         token_record: the token's record after this use; None for an unauthenticated operation.
         caches: compiled policies.
         runtime: runs the steps of a coroutine.
@@ -112,8 +112,8 @@ class RequestContext(MountTools, FeatureGates):
         "now_ns",
         "plan",
         "request",
-        "services",
         "token_record",
+        "view",
         "warnings",
     )
 
@@ -121,7 +121,7 @@ class RequestContext(MountTools, FeatureGates):
         self,
         plan: "Plan",
         request: Request,
-        services: Services,
+        view: StateView,
         token_record: TokenRecord | None,
         caches: Caches,
         runtime: Runtime,
@@ -129,21 +129,21 @@ class RequestContext(MountTools, FeatureGates):
     ) -> None:
         self.plan = plan
         self.request = request
-        self.services = services
+        self.view = view
         self.token_record = token_record
-        self.now_ns = services.now_ns
+        self.now_ns = view.now_ns
         self.attempt = attempt
         self.warnings: list[str] = []
         self._caches = caches
         self._runtime = runtime
         self._storage: Storage | None = None
-        self._person: Person | None = None
+        self._person: TemplateEntity | None = None
 
     @property
     def storage(self) -> Storage:
         """This mount's storage."""
         if self._storage is None:
-            self._storage = self.services.mount_storage(self.mount.uuid)
+            self._storage = self.view.mount_storage(self.mount.uuid)
         return self._storage
 
     @property
@@ -159,9 +159,9 @@ class RequestContext(MountTools, FeatureGates):
         return info
 
     @property
-    def helper(self) -> Helper:
+    def leader_services(self) -> LeaderServices:
         """The node's resources and threads for engines."""
-        return self._runtime.helper
+        return self._runtime.leader_services
 
     @property
     def leader_address(self) -> str:
@@ -176,7 +176,7 @@ class RequestContext(MountTools, FeatureGates):
     @property
     def acl(self) -> Acl | None:
         """The permissions of that token."""
-        return None if self.token_record is None else self._caches.acl(self.services, self.token_record)
+        return None if self.token_record is None else self._caches.acl(self.view, self.token_record)
 
     @property
     def cluster_version(self) -> int:
@@ -185,32 +185,32 @@ class RequestContext(MountTools, FeatureGates):
 
     def random(self, length: int) -> bytes:
         """Return random bytes."""
-        return self.services.random(length)
+        return self.view.random(length)
 
     def warn(self, text: str) -> None:
-        """Add a warning to the answer."""
+        """Add a warning to the response."""
         self.warnings.append(text)
 
     async def in_thread(self, work: Callable[[], T]) -> T:
         """Run a computation in a thread."""
         request, is_anonymous = self.request, not self.plan.is_authenticated
         requester = Requester(
-            self.services.namespace.id, self.mount.uuid, request.remote_address, request.path, is_anonymous
+            self.view.namespace.id, self.mount.uuid, request.remote_address, request.path, is_anonymous
         )
         return await self._runtime.in_thread(work, requester)
 
-    def person(self) -> Person | None:
+    def person(self) -> TemplateEntity | None:
         """Return the entity of the request's token; it is read once, however many templates there are."""
         if self._person is None:
             self._person = super().person()
         return self._person
 
     async def atomically(self, step: Step) -> Response:
-        """Run one atomic step, and return its answer after the commit."""
+        """Run one atomic step, and return its response after the commit."""
         return await self._runtime.atomically(self, step)
 
-    def keep_answer_out_of_log(self) -> None:
-        """Do not record the answer for the node that has forwarded the request; it is lost if this leader fails."""
+    def keep_response_out_of_log(self) -> None:
+        """Do not record the response for the node that has forwarded the request; it is lost if this leader fails."""
         assert self.attempt is not None, "only answers of writes are recorded"
         self.attempt.is_confidential = True
 
@@ -261,7 +261,7 @@ class NodeContext(FeatureGates):
         return os.urandom(length)
 
     def warn(self, text: str) -> None:
-        """Add a warning to the answer."""
+        """Add a warning to the response."""
         self.warnings.append(text)
 
     async def in_thread(self, work: Callable[[], T]) -> T:

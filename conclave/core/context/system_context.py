@@ -8,14 +8,14 @@ from typing import Final, Protocol
 
 from msgspec import Struct
 
-from conclave.core.context.mount_context import Helper
+from conclave.core.context.mount_context import LeaderServices
 from conclave.core.identity.entities import NOBODY, EntityRights, Identities
-from conclave.core.identity.templates import ForbiddenValue, fill_all, person_of
+from conclave.core.identity.templates import ForbiddenValue, fill_all, template_entity_of
 from conclave.core.policy.acl import Acl, AclBelow
 from conclave.core.policy.policies import Policy, PolicyStore, Rule
 from conclave.core.routing.locations import Location
 from conclave.core.routing.namespaces import Namespace
-from conclave.core.state.view import AREA_IDENTITY, AREA_POLICIES, AREA_TOKENS, Services
+from conclave.core.state.view import AREA_IDENTITY, AREA_POLICIES, AREA_TOKENS, StateView
 from conclave.core.tokens.store import BarrierSealer, TokenRecord, Tokens
 from conclave.formats.text import clean_value
 from conclave.sdk.engine import MountContext, Response, Step
@@ -38,7 +38,7 @@ class VaultContext(MountContext, Protocol):
     """A context with the vault's records, within the request's transaction."""
 
     @property
-    def services(self) -> Services:
+    def view(self) -> StateView:
         """Mounts, policies, tokens, leases."""
 
     @property
@@ -46,7 +46,7 @@ class VaultContext(MountContext, Protocol):
         """The mount and path of the request."""
 
     @property
-    def helper(self) -> Helper:
+    def leader_services(self) -> LeaderServices:
         """The node's resources and threads for engines."""
 
     @property
@@ -61,18 +61,18 @@ class VaultContext(MountContext, Protocol):
     def acl(self) -> Acl | None:
         """The permissions of that token; None in an unauthenticated operation."""
 
-    def keep_answer_out_of_log(self) -> None:
-        """See `RequestContext.keep_answer_out_of_log`."""
+    def keep_response_out_of_log(self) -> None:
+        """See `RequestContext.keep_response_out_of_log`."""
 
     async def conclude(self, step: Step) -> Response:
         """Run the last step now; see `RequestContext.conclude`."""
 
 
-def rights_of(services: Services, entity_id: str) -> EntityRights:
+def rights_of(view: StateView, entity_id: str) -> EntityRights:
     """Return the present state of an entity, for its tokens."""
     if not entity_id:
         return NOBODY
-    return Identities(services.area(AREA_IDENTITY), services.random, services.now_ns).rights(entity_id)
+    return Identities(view.area(AREA_IDENTITY), view.random, view.now_ns).rights(entity_id)
 
 
 def policies_of(record: TokenRecord, rights: EntityRights) -> tuple[str, ...]:
@@ -83,7 +83,7 @@ def policies_of(record: TokenRecord, rights: EntityRights) -> tuple[str, ...]:
 
 
 def check_bearer(record: TokenRecord, remote_address: str, rights: EntityRights) -> None:
-    """Refuse a valid token from a forbidden address, or of a disabled entity.
+    """Reject a valid token from a forbidden address, or of a disabled entity.
 
     Raises:
         PermissionDenied: the address is not allowed, or the entity is disabled or removed.
@@ -92,7 +92,7 @@ def check_bearer(record: TokenRecord, remote_address: str, rights: EntityRights)
         raise PermissionDenied("permission denied")
 
 
-class Grounds(Struct, frozen=True):
+class AclInputs(Struct, frozen=True):
     """The complete input of a token's permissions, except the time.
 
     Attributes:
@@ -112,43 +112,43 @@ def _templates(policies: Iterable[Policy]) -> list[str]:
     return [path for policy in policies for path in policy.templates]
 
 
-def grounds_of(services: Services, policies: tuple[str, ...], entity_id: str) -> Grounds:
+def acl_inputs_of(view: StateView, policies: tuple[str, ...], entity_id: str) -> AclInputs:
     """Return the input of the permissions that these policies give an entity, in the present state.
 
     Raises:
         PermissionDenied: a value of the entity is not allowed in a policy's path.
     """
     if policies == (RESPONSE_WRAPPING,):
-        return Grounds((_WRAPPING_POLICY,))
-    found = tuple(PolicyStore(services.area(AREA_POLICIES)).load_all(policies))
+        return AclInputs((_WRAPPING_POLICY,))
+    found = tuple(PolicyStore(view.area(AREA_POLICIES)).load_all(policies))
     templates = _templates(found)
     if not templates:
-        return Grounds(found)
-    person = person_of(services, entity_id)
+        return AclInputs(found)
+    person = template_entity_of(view, entity_id)
     try:
-        return Grounds(found, fill_all(templates, person))
+        return AclInputs(found, fill_all(templates, person))
     except ForbiddenValue as error:
         raise PermissionDenied(f"1 error occurred:\n\t* error parsing templated policy: {error}\n\n") from None
 
 
-def acl_of(services: Services, record: TokenRecord, rights: EntityRights) -> Acl:
-    """Return the present permissions of a token in the namespace of `services`, for this state of its entity."""
-    home = services.above(record.namespace_id)
-    acl = grounds_of(home, policies_of(record, rights), record.entity_id).compile(services.now_ns)
-    return acl_within(acl, home.namespace, services.namespace)
+def acl_of(view: StateView, record: TokenRecord, rights: EntityRights) -> Acl:
+    """Return the present permissions of a token in the namespace of `view`, for this state of its entity."""
+    owner = view.above(record.namespace_id)
+    acl = acl_inputs_of(owner, policies_of(record, rights), record.entity_id).compile(view.now_ns)
+    return acl_within(acl, owner.namespace, view.namespace)
 
 
-def acl_within(acl: Acl, home: Namespace, namespace: Namespace) -> Acl:
-    """Return the permissions in a namespace of a token from `home`: none above or beside it."""
-    if not namespace.is_within(home.id):
+def acl_within(acl: Acl, owner: Namespace, namespace: Namespace) -> Acl:
+    """Return the permissions in a namespace of a token from `owner`: none above or beside it."""
+    if not namespace.is_within(owner.id):
         return Acl.compile(())
-    return acl if namespace.id == home.id else AclBelow(acl, namespace.path.removeprefix(home.path))
+    return acl if namespace.id == owner.id else AclBelow(acl, namespace.path.removeprefix(owner.path))
 
 
 def is_known_to_caller(ctx: VaultContext, record: TokenRecord) -> bool:
     """Whether the client may ask about a token: one from the namespace of its own token, or from below."""
     own = ctx.token_record
-    return own is not None and ctx.services.above(record.namespace_id).namespace.is_within(own.namespace_id)
+    return own is not None and ctx.view.above(record.namespace_id).namespace.is_within(own.namespace_id)
 
 
 def has_sudo(ctx: VaultContext) -> bool:
@@ -157,7 +157,7 @@ def has_sudo(ctx: VaultContext) -> bool:
     return acl is not None and not {"root", "sudo"}.isdisjoint(acl.capabilities(ctx.request.path))
 
 
-def acl_of_caller(ctx: VaultContext, below: Services | None = None) -> Acl | None:
+def acl_of_caller(ctx: VaultContext, below: StateView | None = None) -> Acl | None:
     """Return the permissions of the token that was sent with an unauthenticated operation; None without one.
 
     They are those in the request's namespace, or in the one of `below`.
@@ -167,31 +167,31 @@ def acl_of_caller(ctx: VaultContext, below: Services | None = None) -> Acl | Non
     """
     if not ctx.request.token:
         return None
-    services = below or ctx.services
-    record = find_token(services, ctx.request.token)
+    view = below or ctx.view
+    record = find_token(view, ctx.request.token)
     if record is None:
-        raise refusal_of_unknown(services, ctx.request.token)
-    if not services.namespace.is_within(record.namespace_id):
+        raise rejection_of_unknown(view, ctx.request.token)
+    if not view.namespace.is_within(record.namespace_id):
         raise PermissionDenied("permission denied")
-    rights = rights_of(ctx.services.above(record.namespace_id), record.entity_id)
+    rights = rights_of(ctx.view.above(record.namespace_id), record.entity_id)
     check_bearer(record, ctx.request.remote_address, rights)
-    return acl_of(services, record, rights)
+    return acl_of(view, record, rights)
 
 
-def find_token(services: Services, text: str) -> TokenRecord | None:
+def find_token(view: StateView, text: str) -> TokenRecord | None:
     """Return the record of a valid token of any namespace that is neither sealed nor being deleted; otherwise None."""
-    home = services.home_of(clean_value(text))
-    if home is None or home.is_sealed or home.namespace.is_deleting:
+    owner = view.view_of_id(clean_value(text))
+    if owner is None or owner.is_sealed or owner.namespace.is_deleting:
         return None
-    return Tokens(home.random, BarrierSealer(home.barrier)).lookup(home.area(AREA_TOKENS), text, home.now_ns)
+    return Tokens(owner.random, BarrierSealer(owner.barrier)).lookup(owner.area(AREA_TOKENS), text, owner.now_ns)
 
 
-def refusal_of_unknown(services: Services, text: str) -> PermissionDenied:
-    """Return the refusal of a request whose token `find_token` does not find.
+def rejection_of_unknown(view: StateView, text: str) -> PermissionDenied:
+    """Return the rejection of a request whose token `find_token` does not find.
 
     Clients discard a token that is called invalid. One of a sealed namespace cannot be checked, and may be valid.
     """
-    home = services.home_of(clean_value(text))
-    if not text or (home is not None and home.is_sealed):
+    owner = view.view_of_id(clean_value(text))
+    if not text or (owner is not None and owner.is_sealed):
         return PermissionDenied("permission denied")
     return invalid_token()

@@ -33,7 +33,7 @@ class Alias(Struct, array_like=True, frozen=True):
     issuer: str = ""  # that provider
 
 
-class Traits(Protocol):
+class Attributes(Protocol):
     """The common fields of entities and groups."""
 
     @property
@@ -54,7 +54,7 @@ def name_key(name: str) -> str:
     return quote(name[: NAME_BYTES_MAX + 1].lower(), safe="")  # longer names are not allowed
 
 
-def check_traits(after: Traits, before: Traits | None) -> None:
+def check_attributes(after: Attributes, before: Attributes | None) -> None:
     """Check the changed fields; unchanged ones may exceed limits of later versions.
 
     Raises:

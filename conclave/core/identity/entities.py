@@ -21,7 +21,7 @@ from urllib.parse import quote
 import msgspec
 from msgspec import Struct
 
-from conclave.core.identity.attributes import ENTRIES_MAX, Alias, check_metadata, check_name, check_traits, name_key
+from conclave.core.identity.attributes import ENTRIES_MAX, Alias, check_attributes, check_metadata, check_name, name_key
 from conclave.core.identity.group_aliases import GroupAliases
 from conclave.core.identity.groups import EXTERNAL, GENERATION, GroupHead, Groups, free_name, is_id
 from conclave.core.identity.mfa import MfaRecords
@@ -47,7 +47,7 @@ class Entity(Struct, array_like=True, frozen=True):
     is_disabled: bool = False
     alias_ids: list[str] = []
     merged_entity_ids: list[str] = []
-    external_id: str = ""  # its id in another system; unique
+    external_id: str = ""  # its id in an external system; unique
 
 
 class EntityRights(Struct, frozen=True):
@@ -133,7 +133,7 @@ class Identities:
         return None if entity_id is None else self.entity(entity_id.decode())
 
     def entity_by_external_id(self, external_id: str) -> Entity | None:
-        """Return an entity by its id in another system."""
+        """Return an entity by its id in an external system."""
         entity_id = self._storage.get(_external_key(external_id)) if external_id else None
         return None if entity_id is None else self.entity(entity_id.decode())
 
@@ -158,7 +158,7 @@ class Identities:
             InvalidRequest: its name or external id is taken, or a field exceeds its limit.
         """
         before = self.entity(entity.id)
-        check_traits(entity, before)
+        check_attributes(entity, before)
         other = self._storage.get(f"entity_name/{name_key(entity.name)}")
         if other is not None and other.decode() != entity.id:
             raise InvalidRequest("entity name is already in use")
@@ -199,7 +199,7 @@ class Identities:
             source: the entity to remove.
             target: the remaining entity.
             kept_alias_ids: if both have an alias at the same mount, the ones to keep; the others are removed.
-            is_forced: if both have an authenticator for the same MFA method, keep the target's instead of refusing.
+            is_forced: if both have an authenticator for the same MFA method, keep the target's instead of rejecting.
 
         Raises:
             InvalidRequest: it is unclear which of two aliases to keep, or the result exceeds a limit.

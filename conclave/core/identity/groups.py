@@ -24,7 +24,7 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
-from conclave.core.identity.attributes import ENTRIES_MAX, check_traits, name_key
+from conclave.core.identity.attributes import ENTRIES_MAX, check_attributes, name_key
 from conclave.core.identity.member_index import MemberIndex
 from conclave.core.routing.namespaces import qualified
 from conclave.core.state.namespace_view import namespace_id_of
@@ -173,7 +173,7 @@ class Groups:
 
     def _checked(self, group: Group, before: Group | None) -> tuple["_Change", "_Change"]:
         """Check a group, and return the changes of its entities and of its groups."""
-        check_traits(group, before)
+        check_attributes(group, before)
         other = self._storage.get(f"group_name/{name_key(group.name)}")
         if other is not None and other.decode() != group.id:
             raise InvalidRequest("group name is already in use")

@@ -6,10 +6,10 @@
     identity.groups.names.<name>.id | name | metadata.<key>
 
 If a template has no value for an entity, the rule does not apply. The people who create entities may not be those who write
-policies. So a value that could widen the path (a slash, a `*`, a lone `+`) is refused, and with it each request of that
+policies. So a value that could widen the path (a slash, a `*`, a lone `+`) is rejected, and with it each request of that
 entity: omitting only that rule could omit a `deny`.
 
-Source: Vault's page "ACL policy path templating"; refusals measured on a real server, which also refuses a `+` within a
+Source: Vault's page "ACL policy path templating"; rejections measured on a real server, which also rejects a `+` within a
 value, where it is an ordinary character.
 """
 
@@ -21,7 +21,7 @@ from typing import Final
 from conclave.core.identity.attributes import NAME_CHARACTERS_MAX, Alias
 from conclave.core.identity.entities import Entity, Identities
 from conclave.core.identity.groups import GroupHead
-from conclave.core.state.view import AREA_IDENTITY, Services
+from conclave.core.state.view import AREA_IDENTITY, StateView
 from conclave.sdk.errors import InvalidRequest
 
 _TEMPLATE: Final = re.compile(r"\{\{([^{}]*(?:(?:\{(?!\{)|\}(?!\}))[^{}]*)*)\}\}")
@@ -32,7 +32,7 @@ VALUES_CHARACTERS_MAX: Final = 1 << 20
 """Limit of all values in the policies of a token, because a short policy can name a long value many times."""
 
 
-class Person:
+class TemplateEntity:
     """The entity of a token; aliases and groups are read at most once, and only if a template needs them.
 
     Args:
@@ -74,7 +74,7 @@ def check_template(path: str) -> None:
         raise ValueError("unbalanced templating characters")
 
 
-def fill_all(paths: Iterable[str], person: Person | None) -> tuple[str | None, ...]:
+def fill_all(paths: Iterable[str], person: TemplateEntity | None) -> tuple[str | None, ...]:
     """Return the result of `fill` for each of a token's paths; they share one limit."""
     found, left = [], VALUES_CHARACTERS_MAX
     for path in paths:
@@ -83,7 +83,7 @@ def fill_all(paths: Iterable[str], person: Person | None) -> tuple[str | None, .
     return tuple(found)
 
 
-def fill(path: str, person: Person | None, characters_max: int = VALUES_CHARACTERS_MAX) -> str | None:
+def fill(path: str, person: TemplateEntity | None, characters_max: int = VALUES_CHARACTERS_MAX) -> str | None:
     """Return a rule's path for an entity; None if the rule does not apply.
 
     Args:
@@ -113,7 +113,7 @@ def fill(path: str, person: Person | None, characters_max: int = VALUES_CHARACTE
     return "".join([*parts, path[end:]])
 
 
-def fill_text(text: str, person: Person | None, forbidden: str) -> str | None:
+def fill_text(text: str, person: TemplateEntity | None, forbidden: str) -> str | None:
     """Return a text of an engine's role for an entity; None if a template has no value.
 
     Raises:
@@ -130,16 +130,16 @@ def fill_text(text: str, person: Person | None, forbidden: str) -> str | None:
     return "".join(parts)
 
 
-def person_of(services: Services, entity_id: str) -> Person | None:
+def template_entity_of(view: StateView, entity_id: str) -> TemplateEntity | None:
     """Return the entity with this id, with its aliases and groups; None if there is none."""
-    identities = Identities(services.area(AREA_IDENTITY), services.random, services.now_ns)
+    identities = Identities(view.area(AREA_IDENTITY), view.random, view.now_ns)
     entity = identities.bearer(entity_id)
     if entity is None:
         return None
-    return Person(entity, lambda: identities.aliases_of(entity), lambda: identities.groups_of(entity.id))
+    return TemplateEntity(entity, lambda: identities.aliases_of(entity), lambda: identities.groups_of(entity.id))
 
 
-def _value(name: str, person: Person) -> str | None:
+def _value(name: str, person: TemplateEntity) -> str | None:
     match name.split(".", 3):
         case ["identity", "entity", "aliases", rest]:
             return _of_alias(person, rest)
@@ -152,7 +152,7 @@ def _value(name: str, person: Person) -> str | None:
     return None
 
 
-def _of_alias(person: Person, rest: str) -> str | None:
+def _of_alias(person: TemplateEntity, rest: str) -> str | None:
     accessor, _, attribute = rest.partition(".")
     alias = next((alias for alias in person.aliases() if alias.mount_accessor == accessor), None)
     if alias is None:

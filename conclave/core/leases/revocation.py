@@ -12,20 +12,20 @@ from msgspec import Struct, structs
 from conclave.core.identity.entities import Identities
 from conclave.core.identity.member_index import MemberIndex
 from conclave.core.leases import secret_leases
-from conclave.core.leases.disabled_mounts import close, closed, closing_mounts, has_to_undo
-from conclave.core.leases.jobs import ErrandKind, Errands
+from conclave.core.leases.disabled_mounts import close, closed, disabled_mounts, has_pending_jobs
+from conclave.core.leases.jobs import JobKind, Jobs
 from conclave.core.leases.store import LeaseKind, LeaseRecord, leases_of, postpone
 from conclave.core.routing.mounts import CUBBYHOLE_PATH, Mount, MountTable
 from conclave.core.routing.namespaces import namespace_id_in, qualified
-from conclave.core.state.mount_index import forget_home
+from conclave.core.state.mount_index import unindex_mount
 from conclave.core.state.view import (
-    AREA_DOOMED,
     AREA_IDENTITY,
     AREA_LEASES,
     AREA_MOUNTS,
     AREA_OVERDUE,
+    AREA_PENDING_DELETIONS,
     AREA_TOKENS,
-    Services,
+    StateView,
 )
 from conclave.core.tokens.cubbyholes import cubbyhole_of
 from conclave.core.tokens.store import (
@@ -48,7 +48,7 @@ CLOSED_MAX: Final = 16
 EMPTIED_MAX: Final = 512
 """Records of doomed directories that one background step deletes."""
 REVOKED_AT_ONCE_MAX: Final = 32
-"""Leases that a revocation by prefix deletes before its answer; the others are already invalid, and deleted later."""
+"""Leases that a revocation by prefix deletes before its response; the others are already invalid, and deleted later."""
 ENDED_PREFIXES_MAX: Final = 64
 """Limit of revoked prefixes that wait for deletion; each lookup of a token is compared with all of them."""
 
@@ -61,7 +61,7 @@ AREA_MOVED: Final = "moved-mounts"
 _CUBBYHOLE: Final = "cubbyhole-"
 
 
-class Doomed(Struct, array_like=True, frozen=True):
+class PendingDeletion(Struct, array_like=True, frozen=True):
     """Data to delete in steps: a mount's whole storage, a part of it, an auth mount's aliases, or a group's members.
 
     New fields go last, with defaults.
@@ -79,24 +79,24 @@ class _Origins(Struct, array_like=True, frozen=True):
     places: list[tuple[str, str]] = []
 
 
-def tokens_of(services: Services) -> Tokens:
+def tokens_of(view: StateView) -> Tokens:
     """Return the tokens of the vault, within this transaction."""
-    return Tokens(services.random, BarrierSealer(services.barrier))
+    return Tokens(view.random, BarrierSealer(view.barrier))
 
 
 # -- tokens and leases --
 
 
-def register_token(services: Services, record: TokenRecord, role: str = "") -> None:
+def register_token(view: StateView, record: TokenRecord, role: str = "") -> None:
     """Create the lease of a new token; a token without an expiry also has one, so that it can be revoked.
 
     `role` is that of a login.
 
     Raises:
-        TooManyRequests: the lease-count quota is full. It also refuses batch tokens, which have no lease.
+        TooManyRequests: the lease-count quota is full. It also rejects batch tokens, which have no lease.
     """
     if record.is_batch:
-        leases_of(services).quotas.check_room(record.path, role)
+        leases_of(view).quotas.check_capacity(record.path, role)
     lease_id = record.lease_id
     if not lease_id:
         return
@@ -111,116 +111,116 @@ def register_token(services: Services, record: TokenRecord, role: str = "") -> N
         role=role,
     )
     if lease.expires_ns:
-        leases_of(services).register(lease)
+        leases_of(view).register(lease)
     else:
-        leases_of(services).keep(lease)
+        leases_of(view).keep(lease)
 
 
-def renew_token(services: Services, record: TokenRecord, expires_ns: int) -> TokenRecord:
+def renew_token(view: StateView, record: TokenRecord, expires_ns: int) -> TokenRecord:
     """Change the expiry of a token and its lease."""
-    leases = leases_of(services)
+    leases = leases_of(view)
     lease = leases.lookup(record.lease_id)
     if lease is not None:
-        leases.renew(lease, expires_ns, services.now_ns)
-    return tokens_of(services).renew(services.area(AREA_TOKENS), record, expires_ns, services.now_ns)
+        leases.renew(lease, expires_ns, view.now_ns)
+    return tokens_of(view).renew(view.area(AREA_TOKENS), record, expires_ns, view.now_ns)
 
 
-def revoke_token(services: Services, record: TokenRecord) -> None:
+def revoke_token(view: StateView, record: TokenRecord) -> None:
     """Revoke a token and its children."""
-    _forget(services, record)
-    tokens_of(services).remove(services.area(AREA_TOKENS), record)
-    _note_held(services, record)
+    _forget(view, record)
+    tokens_of(view).remove(view.area(AREA_TOKENS), record)
+    _note_held(view, record)
 
 
-def release_token(services: Services, record: TokenRecord) -> None:
+def release_token(view: StateView, record: TokenRecord) -> None:
     """Revoke a token; its children become orphans."""
-    _forget(services, record)
-    tokens_of(services).release(services.area(AREA_TOKENS), record)
-    _note_held(services, record)
+    _forget(view, record)
+    tokens_of(view).release(view.area(AREA_TOKENS), record)
+    _note_held(view, record)
 
 
-def _note_held(services: Services, record: TokenRecord) -> None:
+def _note_held(view: StateView, record: TokenRecord) -> None:
     """Revoke the leases of secrets that belong to a token."""
-    if secret_leases.holds_leases(services, record.name):
-        services.area(AREA_TOKENS).put(f"ending/{record.name}", b"")
-    if services.namespace.id and services.area(AREA_TOKENS).exists(f"ending/{record.name}"):
-        services.note_chores()
+    if secret_leases.holds_leases(view, record.name):
+        view.area(AREA_TOKENS).put(f"ending/{record.name}", b"")
+    if view.namespace.id and view.area(AREA_TOKENS).exists(f"ending/{record.name}"):
+        view.note_cleanup()
 
 
-def use_token(services: Services, record: TokenRecord) -> TokenRecord:
+def use_token(view: StateView, record: TokenRecord) -> TokenRecord:
     """Count one use of a token of any namespace, and return its new record."""
-    home = services.above(record.namespace_id)
+    owner = view.above(record.namespace_id)
     if record.num_uses == 1:
-        home.note_chores()
-    return tokens_of(home).use(home.area(AREA_TOKENS), record)
+        owner.note_cleanup()
+    return tokens_of(owner).use(owner.area(AREA_TOKENS), record)
 
 
-def note_cubbyhole(services: Services, record: TokenRecord) -> None:
+def note_cubbyhole(view: StateView, record: TokenRecord) -> None:
     """List the cubbyhole of a token from above among that token's children, so that it is deleted with the token."""
-    name = qualified(_CUBBYHOLE + cubbyhole_of(record.accessor), services.namespace.id)
-    services.above(record.namespace_id).area(AREA_TOKENS).put(f"child/{record.name}/{name}", b"")
+    name = qualified(_CUBBYHOLE + cubbyhole_of(record.accessor), view.namespace.id)
+    view.above(record.namespace_id).area(AREA_TOKENS).put(f"child/{record.name}/{name}", b"")
 
 
-def revoke_lease(services: Services, lease: LeaseRecord) -> None:
-    """Revoke a lease and its token or secret; secrets in other systems are revoked as soon as possible."""
+def revoke_lease(view: StateView, lease: LeaseRecord) -> None:
+    """Revoke a lease and its token or secret; secrets in external systems are revoked as soon as possible."""
     if lease.kind is LeaseKind.SECRET:
-        secret_leases.end(services, lease)
+        secret_leases.end(view, lease)
         return
-    record = services.area(AREA_TOKENS).get(lease.token, TokenRecord)
+    record = view.area(AREA_TOKENS).get(lease.token, TokenRecord)
     if record is not None:
-        revoke_token(services, record)
-    leases_of(services).remove(lease.id)
+        revoke_token(view, record)
+    leases_of(view).remove(lease.id)
 
 
-def lookup_lease(services: Services, lease_id: str) -> LeaseRecord | None:
+def lookup_lease(view: StateView, lease_id: str) -> LeaseRecord | None:
     """Return a lease that has not expired; None if there is none."""
-    lease = leases_of(services).lookup(lease_id)
+    lease = leases_of(view).lookup(lease_id)
     if lease is None or lease.kind is LeaseKind.SECRET:  # these exist until the secret is revoked
         return lease
-    ended = services.area(AREA_TOKENS).get(ENDED_PREFIXES, EndedPrefixes)
-    if 0 < lease.expires_ns <= services.now_ns:
+    ended = view.area(AREA_TOKENS).get(ENDED_PREFIXES, EndedPrefixes)
+    if 0 < lease.expires_ns <= view.now_ns:
         return None
     return None if ended is not None and ended.cover(lease.id, lease.issued_ns) else lease
 
 
-def revoke_prefix(services: Services, prefix: str, *, is_forced: bool = False) -> None:
+def revoke_prefix(view: StateView, prefix: str, *, is_forced: bool = False) -> None:
     """Revoke all leases below a prefix: they become invalid at once; the first few are also deleted.
 
     Args:
-        services: in a transaction that writes.
+        view: in a transaction that writes.
         prefix: with or without a trailing slash; may also be the id of a single lease.
         is_forced: whether to remove leases of secrets even if the secrets cannot be revoked.
 
     Raises:
         TooManyRequests: too many revoked prefixes wait for deletion.
     """
-    lease = leases_of(services).lookup(prefix)
+    lease = leases_of(view).lookup(prefix)
     if lease is not None:
-        _end_lease(services, lease, is_forced=is_forced)
+        _end_lease(view, lease, is_forced=is_forced)
     prefix = prefix.rstrip("/") + "/"
     if is_forced:
-        forget_unborn(services, prefix)
-    if services.area(AREA_LEASES).directory.exists(prefix):
-        _end_prefix(services, EndedPrefix(prefix, services.now_ns, [(prefix, b"")], is_forced=is_forced))
-        _clear_prefix(services, REVOKED_AT_ONCE_MAX)
+        forget_pending(view, prefix)
+    if view.area(AREA_LEASES).directory.exists(prefix):
+        _end_prefix(view, EndedPrefix(prefix, view.now_ns, [(prefix, b"")], is_forced=is_forced))
+        _clear_prefix(view, REVOKED_AT_ONCE_MAX)
 
 
-def _end_lease(services: Services, lease: LeaseRecord, *, is_forced: bool) -> None:
+def _end_lease(view: StateView, lease: LeaseRecord, *, is_forced: bool) -> None:
     if is_forced and lease.kind is LeaseKind.SECRET:
-        secret_leases.forget(services, lease)
+        secret_leases.forget(view, lease)
     else:
-        revoke_lease(services, lease)
+        revoke_lease(view, lease)
 
 
-def forget_unborn(services: Services, prefix: str) -> None:
+def forget_pending(view: StateView, prefix: str) -> None:
     """Drop the pending reversals of unanswered requests below a prefix."""
-    mounts = MountTable(services.area(AREA_MOUNTS)).all() + closing_mounts(services)
+    mounts = MountTable(view.area(AREA_MOUNTS)).all() + disabled_mounts(view)
     for mount in mounts:
         if mount.overlaps(prefix):
-            Errands(services).drop(mount.uuid, ErrandKind.UNBORN, prefix)
+            Jobs(view).drop(mount.uuid, JobKind.PENDING, prefix)
 
 
-def revoke_moved(services: Services, mount: Mount) -> None:
+def revoke_moved(view: StateView, mount: Mount) -> None:
     """Revoke all leases of a mount that has moved: they become invalid at once, and are deleted a little later.
 
     `mount` is its previous record. `is_clearing` returns True until then, even without any leases.
@@ -229,90 +229,90 @@ def revoke_moved(services: Services, mount: Mount) -> None:
         TooManyRequests: too many revoked prefixes wait for deletion.
     """
     prefix = mount.path
-    if not mount.is_auth and services.area(AREA_LEASES).directory.exists(prefix):
-        places = {*_uncleared_origins(services, mount), (services.namespace.id, prefix)}
-        services.root.area(AREA_MOVED).put(mount.uuid, _Origins(sorted(places)))
-    _end_prefix(services, EndedPrefix(prefix, services.now_ns, [(prefix, b"")], services.now_ns + MOVE_PAUSE_NS))
+    if not mount.is_auth and view.area(AREA_LEASES).directory.exists(prefix):
+        places = {*_uncleared_origins(view, mount), (view.namespace.id, prefix)}
+        view.root.area(AREA_MOVED).put(mount.uuid, _Origins(sorted(places)))
+    _end_prefix(view, EndedPrefix(prefix, view.now_ns, [(prefix, b"")], view.now_ns + MOVE_PAUSE_NS))
 
 
-def _uncleared_origins(services: Services, mount: Mount) -> list[tuple[str, str]]:
-    origins = services.root.area(AREA_MOVED).get(mount.uuid, _Origins) or _Origins()
-    homes = ((services.of(namespace_id), path) for namespace_id, path in origins.places)
-    return [(home.namespace.id, path) for home, path in homes if home is not None and is_clearing(home, path)]
+def _uncleared_origins(view: StateView, mount: Mount) -> list[tuple[str, str]]:
+    origins = view.root.area(AREA_MOVED).get(mount.uuid, _Origins) or _Origins()
+    homes = ((view.of(namespace_id), path) for namespace_id, path in origins.places)
+    return [(owner.namespace.id, path) for owner, path in homes if owner is not None and is_clearing(owner, path)]
 
 
-def revoke_all(services: Services) -> None:
+def revoke_all(view: StateView) -> None:
     """Revoke all leases of a namespace; raises like `revoke_prefix`."""
-    _end_prefix(services, EndedPrefix("", services.now_ns, [("", b"")]))
+    _end_prefix(view, EndedPrefix("", view.now_ns, [("", b"")]))
 
 
-def is_clearing(services: Services, prefix: str) -> bool:
+def is_clearing(view: StateView, prefix: str) -> bool:
     """Return whether leases below exactly this prefix still wait for deletion."""
-    ended = services.area(AREA_TOKENS).get(ENDED_PREFIXES, EndedPrefixes)
+    ended = view.area(AREA_TOKENS).get(ENDED_PREFIXES, EndedPrefixes)
     return ended is not None and any(each.prefix == prefix for each in ended.prefixes)
 
 
-def next_clearing_ns(services: Services) -> int | None:
+def next_clearing_ns(view: StateView) -> int | None:
     """Return when the next deletion of revoked leases is due; None if there is none."""
-    ended = services.area(AREA_TOKENS).get(ENDED_PREFIXES, EndedPrefixes)
+    ended = view.area(AREA_TOKENS).get(ENDED_PREFIXES, EndedPrefixes)
     return min((each.clearing_ns for each in ended.prefixes), default=None) if ended is not None else None
 
 
-def _end_prefix(services: Services, ending: EndedPrefix) -> None:
-    storage = services.area(AREA_TOKENS)
+def _end_prefix(view: StateView, ending: EndedPrefix) -> None:
+    storage = view.area(AREA_TOKENS)
     ended = storage.get(ENDED_PREFIXES, EndedPrefixes) or EndedPrefixes()
     others = [each for each in ended.prefixes if each.prefix != ending.prefix]
     if len(others) >= ENDED_PREFIXES_MAX:
         raise TooManyRequests("too many revocations by prefix are in progress; try again later")
     storage.put(ENDED_PREFIXES, EndedPrefixes([ending, *others]))
-    services.note_chores()
+    view.note_cleanup()
 
 
-def _forget(services: Services, record: TokenRecord) -> None:
+def _forget(view: StateView, record: TokenRecord) -> None:
     """Remove the data of a token other than its record."""
-    leases_of(services).remove(record.lease_id)
+    leases_of(view).remove(record.lease_id)
     if record.accessor:
-        _doom_cubbyhole(services, cubbyhole_of(record.accessor))
+        _delete_cubbyhole_later(view, cubbyhole_of(record.accessor))
 
 
-def _doom_cubbyhole(services: Services, directory: str) -> None:
-    mount = MountTable(services.area(AREA_MOUNTS)).at(CUBBYHOLE_PATH)
+def _delete_cubbyhole_later(view: StateView, directory: str) -> None:
+    mount = MountTable(view.area(AREA_MOUNTS)).at(CUBBYHOLE_PATH)
     if mount is not None:
-        doom(services, mount.uuid, directory + "/")
+        delete_later(view, mount.uuid, directory + "/")
 
 
-def doom(services: Services, mount_uuid: str, path: str = "") -> None:
+def delete_later(view: StateView, mount_uuid: str, path: str = "") -> None:
     """Mark a mount's storage, or a directory in it, for deletion in the background; an empty one is not marked."""
-    if path and not services.mount_storage(mount_uuid).directory.exists(path):
+    if path and not view.mount_storage(mount_uuid).directory.exists(path):
         return
     name = mount_uuid + "." + path.rstrip("/").replace("/", ".")
-    services.area(AREA_DOOMED).put(name, Doomed(mount_uuid, path))
-    services.note_chores()
+    view.area(AREA_PENDING_DELETIONS).put(name, PendingDeletion(mount_uuid, path))
+    view.note_cleanup()
     if not path:
-        forget_home(services, mount_uuid)
-        services.root.area(AREA_MOVED).delete(mount_uuid)
+        unindex_mount(view, mount_uuid)
+        view.root.area(AREA_MOVED).delete(mount_uuid)
 
 
-def doom_aliases(services: Services, mount_accessor: str) -> None:
+def delete_aliases_later(view: StateView, mount_accessor: str) -> None:
     """Mark the aliases of a removed auth mount for deletion in the background."""
-    services.area(AREA_DOOMED).put(mount_accessor, Doomed("", alias_accessor=mount_accessor))
-    services.note_chores()
+    view.area(AREA_PENDING_DELETIONS).put(mount_accessor, PendingDeletion("", alias_accessor=mount_accessor))
+    view.note_cleanup()
 
 
-def doom_members(services: Services, group_id: str) -> None:
+def delete_members_later(view: StateView, group_id: str) -> None:
     """Mark the indexed memberships of a deleted group for deletion in the background, if it has any."""
-    if MemberIndex(services.area(AREA_IDENTITY)).has_any(group_id):
-        services.area(AREA_DOOMED).put(group_id, Doomed("", group_id=group_id))
-        services.note_chores()
+    if MemberIndex(view.area(AREA_IDENTITY)).has_any(group_id):
+        view.area(AREA_PENDING_DELETIONS).put(group_id, PendingDeletion("", group_id=group_id))
+        view.note_cleanup()
 
 
-def is_clearing_token(services: Services, name: str) -> bool:
+def is_clearing_token(view: StateView, name: str) -> bool:
     """Return whether an ended token still has data; until it has none, its text cannot be chosen again."""
-    storage = services.area(AREA_TOKENS)
+    storage = view.area(AREA_TOKENS)
     record = storage.get(name, TokenRecord)
     if record is None:
         return storage.get(f"ending/{name}") is not None
-    return not is_good(storage, record, services.now_ns)
+    return not is_good(storage, record, view.now_ns)
 
 
 # -- background steps; each returns the amount of work done, 0 if there is none --
@@ -321,81 +321,81 @@ def is_clearing_token(services: Services, name: str) -> bool:
 # cannot be opened, or that are too large for one step.
 
 
-def expire_due(services: Services, limit: int = EXPIRED_MAX, skip: int = 0) -> int:
+def expire_due(view: StateView, limit: int = EXPIRED_MAX, skip: int = 0) -> int:
     """End expired leases."""
-    over, looked_at = leases_of(services).due(services.now_ns, limit, skip)
+    over, looked_at = leases_of(view).due(view.now_ns, limit, skip)
     for lease in over:
-        home = services.above(namespace_id_in(lease.id))
-        if home.is_sealed:
-            leases_of(home).unschedule(lease)
-            postpone(home, lease.id)
+        owner = view.above(namespace_id_in(lease.id))
+        if owner.is_sealed:
+            leases_of(owner).unschedule(lease)
+            postpone(owner, lease.id)
         else:
-            revoke_lease(home, lease)
+            revoke_lease(owner, lease)
     return looked_at
 
 
-def overdue_step(services: Services, limit: int) -> int:
+def overdue_step(view: StateView, limit: int) -> int:
     """Revoke the leases and tokens that have ended while their namespace was sealed."""
-    overdue = services.area(AREA_OVERDUE)
+    overdue = view.area(AREA_OVERDUE)
     names, _ = overdue.directory.list_piece(limit=limit)
     for name in names:
-        if (lease := leases_of(services).lookup((overdue.get(name) or b"").decode())) is not None:
-            revoke_lease(services, lease)
-        elif (token := services.area(AREA_TOKENS).get(name, TokenRecord)) is not None:
-            revoke_token(services, token)
+        if (lease := leases_of(view).lookup((overdue.get(name) or b"").decode())) is not None:
+            revoke_lease(view, lease)
+        elif (token := view.area(AREA_TOKENS).get(name, TokenRecord)) is not None:
+            revoke_token(view, token)
         overdue.delete(name)
     return len(names)
 
 
-def clear_step(services: Services, limit: int = CLEARED_MAX, skip: int = 0) -> int:
+def clear_step(view: StateView, limit: int = CLEARED_MAX, skip: int = 0) -> int:
     """Delete the remaining data of an ended token, or else leases below a revoked prefix."""
-    names = tokens_of(services).ending(services.area(AREA_TOKENS), skip + 1)
+    names = tokens_of(view).ending(view.area(AREA_TOKENS), skip + 1)
     if len(names) > skip:
-        return clear_token(services, names[skip], limit)
-    return _clear_prefix(services, limit, skip - len(names))
+        return clear_token(view, names[skip], limit)
+    return _clear_prefix(view, limit, skip - len(names))
 
 
-def clear_token(services: Services, name: str, limit: int = CLEARED_MAX) -> int:
+def clear_token(view: StateView, name: str, limit: int = CLEARED_MAX) -> int:
     """Delete an ended token's record, if it still exists, and some of its children."""
-    held = secret_leases.end_held(services, name, limit)
+    held = secret_leases.end_held(view, name, limit)
     if held == limit:
         return held
-    tokens = tokens_of(services)
-    storage = services.area(AREA_TOKENS)
+    tokens = tokens_of(view)
+    storage = view.area(AREA_TOKENS)
     record = storage.get(name, TokenRecord)
     if record is not None and not record.is_released:  # used up or expired
-        revoke_token(services, record)
+        revoke_token(view, record)
     children = tokens.children(storage, name, limit)
     for child in children.names:
-        _end_child(services, child, name, is_spared=record is not None and record.is_released)
+        _end_child(view, child, name, is_spared=record is not None and record.is_released)
     if not children.has_more:
         storage.delete(name)
         tokens.ended(storage, name)
     return len(children.names) + 1
 
 
-def _end_child(services: Services, name: str, parent: str, *, is_spared: bool) -> None:
-    services.area(AREA_TOKENS).delete(f"child/{parent}/{name}")
-    home = services.home_of(name)
-    if home is None:
+def _end_child(view: StateView, name: str, parent: str, *, is_spared: bool) -> None:
+    view.area(AREA_TOKENS).delete(f"child/{parent}/{name}")
+    owner = view.view_of_id(name)
+    if owner is None:
         return
     if name.startswith(_CUBBYHOLE):
-        _doom_cubbyhole(home, name.removeprefix(_CUBBYHOLE).partition(".")[0])
-    elif home.is_sealed:  # its record cannot be changed, so it cannot become an orphan
-        postpone(home, name)
+        _delete_cubbyhole_later(owner, name.removeprefix(_CUBBYHOLE).partition(".")[0])
+    elif owner.is_sealed:  # its record cannot be changed, so it cannot become an orphan
+        postpone(owner, name)
     elif is_spared:
-        tokens_of(home).make_orphan(home.area(AREA_TOKENS), name, parent)
-    elif (child := home.area(AREA_TOKENS).get(name, TokenRecord)) is not None:
-        revoke_token(home, child)
+        tokens_of(owner).make_orphan(owner.area(AREA_TOKENS), name, parent)
+    elif (child := owner.area(AREA_TOKENS).get(name, TokenRecord)) is not None:
+        revoke_token(owner, child)
 
 
-def _clear_prefix(services: Services, limit: int, skip: int = 0) -> int:
+def _clear_prefix(view: StateView, limit: int, skip: int = 0) -> int:
     """Revoke some leases below a revoked prefix; remove the prefix at the end of its listing."""
-    storage = services.area(AREA_TOKENS)
+    storage = view.area(AREA_TOKENS)
     ended = storage.get(ENDED_PREFIXES, EndedPrefixes)
     if ended is None:
         return 0
-    first = next((each for each in ended.prefixes[skip:] if each.clearing_ns <= services.now_ns), None)
+    first = next((each for each in ended.prefixes[skip:] if each.clearing_ns <= view.now_ns), None)
     if first is None:
         return 0
     others = [each for each in ended.prefixes if each is not first]
@@ -403,15 +403,15 @@ def _clear_prefix(services: Services, limit: int, skip: int = 0) -> int:
     looked_at = 0
     while walk and looked_at < limit:
         path, cursor = walk.pop()
-        names, cursor = services.area(AREA_LEASES).directory.list_piece(path, cursor, limit=limit - looked_at)
+        names, cursor = view.area(AREA_LEASES).directory.list_piece(path, cursor, limit=limit - looked_at)
         looked_at += max(1, len(names))
         if cursor:
             walk.append((path, cursor))
         walk.extend((path + name, b"") for name in names if name.endswith("/"))
         for name in names:
-            lease = None if name.endswith("/") else leases_of(services).lookup(path + name)
+            lease = None if name.endswith("/") else leases_of(view).lookup(path + name)
             if lease is not None and lease.issued_ns <= first.time_ns:
-                _end_lease(services, lease, is_forced=first.is_forced)
+                _end_lease(view, lease, is_forced=first.is_forced)
     left = [structs.replace(first, walk=walk), *others] if walk else others
     if left:
         storage.put(ENDED_PREFIXES, EndedPrefixes(left))
@@ -420,54 +420,52 @@ def _clear_prefix(services: Services, limit: int, skip: int = 0) -> int:
     return looked_at
 
 
-def empty_step(services: Services, limit: int = EMPTIED_MAX, skip: int = 0) -> int:
+def empty_step(view: StateView, limit: int = EMPTIED_MAX, skip: int = 0) -> int:
     """Delete records of doomed data."""
-    doomed_area = services.area(AREA_DOOMED)
-    for name in doomed_area.directory.list_piece(limit=skip + 1)[0][skip:]:
-        doomed = doomed_area.get(name, Doomed)
-        assert doomed is not None, "it was just listed"
-        if _is_emptied(services, doomed, limit):
-            doomed_area.delete(name)
+    deletions_area = view.area(AREA_PENDING_DELETIONS)
+    for name in deletions_area.directory.list_piece(limit=skip + 1)[0][skip:]:
+        deletion = deletions_area.get(name, PendingDeletion)
+        assert deletion is not None, "it was just listed"
+        if _is_emptied(view, deletion, limit):
+            deletions_area.delete(name)
         return limit
     return 0
 
 
-def _is_emptied(services: Services, doomed: Doomed, limit: int) -> bool:
+def _is_emptied(view: StateView, deletion: PendingDeletion, limit: int) -> bool:
     """Delete some records, and return whether none is left."""
-    if doomed.group_id:
-        index = MemberIndex(services.area(AREA_IDENTITY))
-        return services.namespace.is_deleting or index.clear(doomed.group_id, min(limit, CLEARED_MAX))
-    if doomed.alias_accessor:
-        identities = Identities(services.area(AREA_IDENTITY), services.random, services.now_ns)
+    if deletion.group_id:
+        index = MemberIndex(view.area(AREA_IDENTITY))
+        return view.namespace.is_deleting or index.clear(deletion.group_id, min(limit, CLEARED_MAX))
+    if deletion.alias_accessor:
+        identities = Identities(view.area(AREA_IDENTITY), view.random, view.now_ns)
         return (
-            services.namespace.is_deleting
-            or identities.mount_removed(doomed.alias_accessor, min(limit, CLEARED_MAX)) == 0
+            view.namespace.is_deleting
+            or identities.mount_removed(deletion.alias_accessor, min(limit, CLEARED_MAX)) == 0
         )
-    return services.mount_storage(doomed.mount_uuid).directory.walk_delete(doomed.path, limit=limit)
+    return view.mount_storage(deletion.mount_uuid).directory.walk_delete(deletion.path, limit=limit)
 
 
-def end_mount(services: Services, mount: Mount) -> None:
+def end_mount(view: StateView, mount: Mount) -> None:
     """End the leases of a removed mount, and delete its storage once nothing needs it."""
-    revoke_prefix(services, mount.path)
-    if _is_needed(services, mount):
-        close(services, mount)
+    revoke_prefix(view, mount.path)
+    if _is_needed(view, mount):
+        close(view, mount)
     else:
-        doom(services, mount.uuid)
+        delete_later(view, mount.uuid)
 
 
-def _is_needed(services: Services, mount: Mount) -> bool:
+def _is_needed(view: StateView, mount: Mount) -> bool:
     """Whether a removed mount still has leases to revoke, also from before a move."""
-    return bool(
-        is_clearing(services, mount.path) or _uncleared_origins(services, mount) or has_to_undo(services, mount)
-    )
+    return bool(is_clearing(view, mount.path) or _uncleared_origins(view, mount) or has_pending_jobs(view, mount))
 
 
-def close_step(services: Services, limit: int, skip: int = 0) -> int:
-    """Delete the storage of disabled mounts without pending work in other systems; return their number."""
+def close_step(view: StateView, limit: int, skip: int = 0) -> int:
+    """Delete the storage of disabled mounts without pending work in external systems; return their number."""
     count = 0
-    for mount in closing_mounts(services)[skip : skip + limit]:
-        if not _is_needed(services, mount):
-            closed(services, mount)
-            doom(services, mount.uuid)
+    for mount in disabled_mounts(view)[skip : skip + limit]:
+        if not _is_needed(view, mount):
+            closed(view, mount)
+            delete_later(view, mount.uuid)
             count += 1
     return count

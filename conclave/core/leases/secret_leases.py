@@ -1,16 +1,16 @@
 """Leases of secrets, such as accounts, which an engine creates and must revoke.
 
-    begun    before the secret is created: the record is in the area `unborn-leases`, invisible to clients
-    live     the entry with the client's answer moves it to the leases
-    ending   it expired or was revoked, or its token or mount has ended: an errand revokes the secret
-    gone     the entry with the result of the errand removes the record
+    begun    before the secret is created: the record is in the area `pending-leases`, invisible to clients
+    live     the entry with the client's response moves it to the leases
+    ending   it expired or was revoked, or its token or mount has ended: a job revokes the secret
+    gone     the entry with the result of the job removes the record
 
-Each transition is one atomic step, so whichever node fails, no account is left without a lease or an errand. A lease that was
-begun but not answered is revoked at once, and again when no operation can be in progress any more: the other system may
+Each transition is one atomic step, so whichever node fails, no account is left without a lease or a job. A lease that was
+begun but not answered is revoked at once, and again when no operation can be in progress any more: the external system may
 execute a failed leader's request late.
 
 Area `held-leases`: `<name of a token>/<last part of a lease id>` the ids of the leases that end with a token.
-It is in the token's namespace, which may be above that of the lease. All namespaces share `unborn-leases`.
+It is in the token's namespace, which may be above that of the lease. All namespaces share `pending-leases`.
 """
 
 from collections.abc import Iterable
@@ -19,11 +19,11 @@ from typing import Final, TypeVar
 import msgspec
 from msgspec import Struct
 
-from conclave.core.leases.jobs import Errand, ErrandKind, Errands
+from conclave.core.leases.jobs import Job, JobKind, Jobs
 from conclave.core.leases.store import ID_CHARACTERS, LeaseKind, LeaseRecord, leases_of, postpone
 from conclave.core.routing.locations import Location
 from conclave.core.routing.namespaces import namespace_id_in, qualified
-from conclave.core.state.view import AREA_HELD, Services
+from conclave.core.state.view import AREA_HELD, StateView
 from conclave.core.tokens.store import USES_SPENT, TokenRecord
 from conclave.core.tokens.ttl import Lifetime, lifetime
 from conclave.crypto.primitives import new_base62
@@ -32,7 +32,7 @@ from conclave.sdk.engine import CALL_SECONDS_MAX, HeldLease, Lease, MountInfo, T
 from conclave.sdk.errors import InvalidRequest, Unavailable
 from conclave.sdk.records import Records
 
-AREA_UNBORN: Final = "unborn-leases"
+AREA_PENDING_LEASES: Final = "unborn-leases"
 SETTLE_SECONDS: Final = CALL_SECONDS_MAX + 2
 """How long after its beginning the secret of a lease can still be created."""
 LAST_USE: Final = "a token with one use left cannot get credentials, because they would end with it"
@@ -41,7 +41,7 @@ LOST: Final = "the secret of this request was revoked, because its mount or the 
 T = TypeVar("T")
 
 
-class Terms(Struct, frozen=True):
+class LeaseOptions(Struct, frozen=True):
     """An engine's settings for a lease; 0: the mount's."""
 
     ttl_seconds: int = 0
@@ -54,92 +54,97 @@ class Terms(Struct, frozen=True):
 
 
 def new_lease(
-    services: Services, mount: MountInfo, token: TokenRecord | None, location: Location, data: Struct, terms: Terms
+    view: StateView,
+    mount: MountInfo,
+    token: TokenRecord | None,
+    location: Location,
+    data: Struct,
+    options: LeaseOptions,
 ) -> tuple[LeaseRecord, Lifetime]:
     """Return the record and the lifetime of a new lease.
 
     Args:
-        services: for the time, and for randomness.
+        view: for the time, and for randomness.
         mount: of the engine.
         token: the client's token, with which the lease ends; None if there is none.
         location: of the request; the lease id starts with its path.
         data: the engine's data for the revocation.
-        terms: the engine's settings.
+        options: the engine's settings.
 
     Raises:
         InvalidRequest: the token ends with this request.
     """
     if token is not None and token.num_uses == USES_SPENT:
         raise InvalidRequest(LAST_USE)
-    now_ns = services.now_ns
-    said = TokenParameters(ttl_seconds=terms.ttl_seconds, max_ttl_seconds=terms.max_ttl_seconds)
+    now_ns = view.now_ns
+    said = TokenParameters(ttl_seconds=options.ttl_seconds, max_ttl_seconds=options.max_ttl_seconds)
     lives = lifetime(said, mount, created_ns=now_ns, now_ns=now_ns)
     if token is not None and token.is_batch and token.expires_ns:  # it has no lease of its own that would end others
         expires_ns = min(lives.expires_ns, token.expires_ns)
         lives = Lifetime((expires_ns - now_ns) // NANOSECONDS, expires_ns, lives.warnings)
     record = LeaseRecord(
-        id=qualified(f"{location.path}/{new_base62(services.random, ID_CHARACTERS)}", services.namespace.id),
+        id=qualified(f"{location.path}/{new_base62(view.random, ID_CHARACTERS)}", view.namespace.id),
         kind=LeaseKind.SECRET,
         issued_ns=now_ns,
         expires_ns=lives.expires_ns,
         token="" if token is None else token.name or token.parent,
-        is_renewable=terms.is_renewable,
+        is_renewable=options.is_renewable,
         ttl_seconds=lives.ttl_seconds,
-        max_ttl_seconds=terms.max_ttl_seconds,
+        max_ttl_seconds=options.max_ttl_seconds,
         mount_uuid=mount.uuid,
         data=msgspec.msgpack.encode(data),
-        target=terms.target,
+        target=options.target,
         settles_ns=now_ns + SETTLE_SECONDS * NANOSECONDS,
     )
     return record, lives
 
 
-def begin(services: Services, record: LeaseRecord) -> None:
+def begin(view: StateView, record: LeaseRecord) -> None:
     """Store a lease before its secret is created.
 
     Raises:
         TooManyRequests: its quota is full.
     """
-    leases_of(services).quotas.check_room(record.path)
-    if services.cipher is not None:
-        record = msgspec.structs.replace(record, data=services.cipher.encrypt(record.id.encode(), record.data))
-    services.root.area(AREA_UNBORN).put(last_part(record.id), record)
+    leases_of(view).quotas.check_capacity(record.path)
+    if view.cipher is not None:
+        record = msgspec.structs.replace(record, data=view.cipher.encrypt(record.id.encode(), record.data))
+    view.root.area(AREA_PENDING_LEASES).put(last_part(record.id), record)
 
 
-def make_live(services: Services, lease: Lease) -> None:
-    """Activate a lease, together with the answer that contains it. The answer may set an earlier expiry.
+def make_live(view: StateView, lease: Lease) -> None:
+    """Activate a lease, together with the response that contains it. The response may set an earlier expiry.
 
     Raises:
         Unavailable: it no longer exists.
         TooManyRequests: other requests have filled its quota since it was begun.
     """
-    unborn = services.root.area(AREA_UNBORN)
-    record = unborn.get(last_part(lease.lease_id), LeaseRecord)
+    pending = view.root.area(AREA_PENDING_LEASES)
+    record = pending.get(last_part(lease.lease_id), LeaseRecord)
     if record is None or record.id != lease.lease_id:
         raise Unavailable(LOST)
-    unborn.delete(last_part(lease.lease_id))
+    pending.delete(last_part(lease.lease_id))
     if lease.expires_ns < record.expires_ns:
         seconds = max(0, lease.expires_ns - record.issued_ns) // NANOSECONDS
         record = msgspec.structs.replace(record, expires_ns=lease.expires_ns, ttl_seconds=seconds)
-    register(services, opened(services, record))
+    register(view, opened(view, record))
 
 
-def opened(services: Services, unborn: LeaseRecord) -> LeaseRecord:
+def opened(view: StateView, pending: LeaseRecord) -> LeaseRecord:
     """Return a lease that was begun with the engine's data in clear."""
-    if services.cipher is None:
-        return unborn
-    return msgspec.structs.replace(unborn, data=services.cipher.decrypt(unborn.id.encode(), unborn.data))
+    if view.cipher is None:
+        return pending
+    return msgspec.structs.replace(pending, data=view.cipher.decrypt(pending.id.encode(), pending.data))
 
 
-def register(services: Services, record: LeaseRecord) -> None:
+def register(view: StateView, record: LeaseRecord) -> None:
     """Store an active lease."""
-    leases_of(services).register(record)
+    leases_of(view).register(record)
     if record.token:
-        _held(services, record).put(f"{record.token}/{last_part(record.id)}", record.id.encode())
+        _held(view, record).put(f"{record.token}/{last_part(record.id)}", record.id.encode())
 
 
 def as_answered(record: LeaseRecord, now_ns: int) -> Lease:
-    """Return a lease in the form for an answer."""
+    """Return a lease in the form for a response."""
     seconds = -((now_ns - record.expires_ns) // NANOSECONDS)
     return Lease(record.id, seconds, record.is_renewable, record.expires_ns)
 
@@ -152,89 +157,89 @@ def as_held(record: LeaseRecord, increment_seconds: int = 0) -> HeldLease:
 # -- ending --
 
 
-def end(services: Services, record: LeaseRecord) -> None:
+def end(view: StateView, record: LeaseRecord) -> None:
     """End a lease: its secret is revoked as soon as possible."""
     if record.is_ending:
         return
-    leases = leases_of(services)
+    leases = leases_of(view)
     leases.remove(record.id)
-    ending = msgspec.structs.replace(record, is_ending=True, expires_ns=min(record.expires_ns, services.now_ns))
+    ending = msgspec.structs.replace(record, is_ending=True, expires_ns=min(record.expires_ns, view.now_ns))
     leases.keep(ending)
-    _let_go(services, record)
-    Errands(services).plan(errand_of(record, services.now_ns))
+    _let_go(view, record)
+    Jobs(view).plan(job_of(record, view.now_ns))
 
 
-def errand_of(record: LeaseRecord, due_ns: int = 0) -> Errand:
-    """Return the errand that revokes a lease's secret."""
-    return Errand(ErrandKind.LEASE, record.id, record.mount_uuid, due_ns, record.target)
+def job_of(record: LeaseRecord, due_ns: int = 0) -> Job:
+    """Return the job that revokes a lease's secret."""
+    return Job(JobKind.LEASE, record.id, record.mount_uuid, due_ns, record.target)
 
 
-def forget(services: Services, record: LeaseRecord) -> None:
-    """Remove a lease and its errand, even if its secret was not revoked."""
-    leases_of(services).remove(record.id)
-    _let_go(services, record)
-    Errands(services).remove(errand_of(record))
+def forget(view: StateView, record: LeaseRecord) -> None:
+    """Remove a lease and its job, even if its secret was not revoked."""
+    leases_of(view).remove(record.id)
+    _let_go(view, record)
+    Jobs(view).remove(job_of(record))
 
 
-def end_held(services: Services, token: str, limit: int) -> int:
+def end_held(view: StateView, token: str, limit: int) -> int:
     """End some leases of an ended token; return their number."""
-    held = services.area(AREA_HELD)
+    held = view.area(AREA_HELD)
     names, _ = held.directory.list_piece(token, limit=limit)
     for name in names:
         lease_id = (held.get(f"{token}/{name}") or b"").decode()
-        home = services.home_of(lease_id)
-        if home is not None and home.is_sealed:
-            postpone(home, lease_id)
-        elif home is not None and (record := leases_of(home).lookup(lease_id)) is not None:
-            end(home, record)
+        owner = view.view_of_id(lease_id)
+        if owner is not None and owner.is_sealed:
+            postpone(owner, lease_id)
+        elif owner is not None and (record := leases_of(owner).lookup(lease_id)) is not None:
+            end(owner, record)
         held.delete(f"{token}/{name}")
     return len(names)
 
 
-def holds_leases(services: Services, token: str) -> bool:
+def holds_leases(view: StateView, token: str) -> bool:
     """Whether a token has leases."""
-    return services.area(AREA_HELD).exists(f"{token}/")
+    return view.area(AREA_HELD).exists(f"{token}/")
 
 
-def undo_unborn(services: Services, names: Iterable[str]) -> list[Errand]:
-    """Schedule the revocation of leases that were begun but will never be answered; return the errands.
+def roll_back_pending(view: StateView, names: Iterable[str]) -> list[Job]:
+    """Schedule the revocation of leases that were begun but will never be answered; return the jobs.
 
     Args:
-        services: in a transaction that writes.
+        view: in a transaction that writes.
         names: the last parts of the leases' ids; active leases are ignored.
     """
-    unborn = services.root.area(AREA_UNBORN)
-    planned: list[Errand] = []
+    pending = view.root.area(AREA_PENDING_LEASES)
+    planned: list[Job] = []
     for name in names:
-        record = unborn.get(name, LeaseRecord)
+        record = pending.get(name, LeaseRecord)
         if record is not None:
-            unborn.delete(name)
+            pending.delete(name)
             data = msgspec.msgpack.encode(record)
-            errand = Errand(ErrandKind.UNBORN, record.id, record.mount_uuid, services.now_ns, record.target, data=data)
-            Errands(services).plan(errand)
-            planned.append(errand)
+            job = Job(JobKind.PENDING, record.id, record.mount_uuid, view.now_ns, record.target, data=data)
+            Jobs(view).plan(job)
+            planned.append(job)
     return planned
 
 
-def renewed(lease: HeldLease, mount: MountInfo, terms: Terms, now_ns: int) -> Lifetime:
+def renewed(lease: HeldLease, mount: MountInfo, options: LeaseOptions, now_ns: int) -> Lifetime:
     """Return the new lifetime of a lease after a renewal.
 
     Raises:
         InvalidRequest: it has reached its maximum age.
     """
-    said = TokenParameters(ttl_seconds=terms.ttl_seconds, max_ttl_seconds=terms.max_ttl_seconds)
+    said = TokenParameters(ttl_seconds=options.ttl_seconds, max_ttl_seconds=options.max_ttl_seconds)
     increment = lease.increment_seconds
     return lifetime(said, mount, created_ns=lease.issued_ns, now_ns=now_ns, increment_seconds=increment)
 
 
-def _let_go(services: Services, record: LeaseRecord) -> None:
+def _let_go(view: StateView, record: LeaseRecord) -> None:
     if record.token:
-        _held(services, record).delete(f"{record.token}/{last_part(record.id)}")
+        _held(view, record).delete(f"{record.token}/{last_part(record.id)}")
 
 
-def _held(services: Services, record: LeaseRecord) -> Records:
-    home = services.above(namespace_id_in(record.token)) if services.namespace.id else services
-    return home.area(AREA_HELD)
+def _held(view: StateView, record: LeaseRecord) -> Records:
+    owner = view.above(namespace_id_in(record.token)) if view.namespace.id else view
+    return owner.area(AREA_HELD)
 
 
 def last_part(lease_id: str) -> str:

@@ -21,7 +21,7 @@ from msgspec import Struct
 
 from conclave.core.quotas.lease_counts import LeaseQuotas
 from conclave.core.routing.namespaces import namespace_id_in
-from conclave.core.state.view import AREA_LEASE_QUOTAS, AREA_LEASES, AREA_OVERDUE, Services
+from conclave.core.state.view import AREA_LEASE_QUOTAS, AREA_LEASES, AREA_OVERDUE, StateView
 from conclave.formats.durations import NANOSECONDS
 from conclave.sdk.records import Records
 from conclave.storage.barrier.tables import OrderedTable
@@ -57,9 +57,9 @@ class LeaseRecord(Struct, array_like=True, frozen=True):
     max_ttl_seconds: int = 0
     mount_uuid: str = ""
     data: bytes = b""  # the engine's data for the revocation
-    target: str = ""  # the engine's other system
-    is_ending: bool = False  # an errand (`core/leases/jobs.py`) is revoking it
-    settles_ns: int = 0  # before this time, the secret may still be in creation in the other system
+    target: str = ""  # the engine's external system
+    is_ending: bool = False  # a job (`core/leases/jobs.py`) is revoking it
+    settles_ns: int = 0  # before this time, the secret may still be in creation in the external system
     role: str = ""  # of the login that created its token, for quotas
 
     @property
@@ -83,15 +83,15 @@ class Leases:
         storage: the directory of their records.
         expiry: the table of leases ordered by expiry.
         quotas: the limits on their number.
-        services: of that namespace, to find the others; None if there are no others.
+        view: of that namespace, to find the others; None if there are no others.
     """
 
-    __slots__ = ("_expiry", "_services", "_storage", "quotas")
+    __slots__ = ("_expiry", "_storage", "_view", "quotas")
 
     def __init__(
-        self, storage: Records, expiry: OrderedTable, quotas: LeaseQuotas, services: Services | None = None
+        self, storage: Records, expiry: OrderedTable, quotas: LeaseQuotas, view: StateView | None = None
     ) -> None:
-        self._services = services
+        self._view = view
         self._storage = storage
         self._expiry = expiry
         self.quotas = quotas
@@ -106,7 +106,7 @@ class Leases:
         Raises:
             TooManyRequests: its quota is full.
         """
-        self.quotas.check_room(lease.path, lease.role)
+        self.quotas.check_capacity(lease.path, lease.role)
         self._schedule(lease)
 
     def _schedule(self, lease: LeaseRecord) -> None:
@@ -151,12 +151,12 @@ class Leases:
         """
         lease_id, _, role = row.decode().partition("\0")
         leases = self
-        if self._services is not None and namespace_id_in(lease_id):
-            home = self._services.home_of(lease_id)
-            if home is None:
+        if self._view is not None and namespace_id_in(lease_id):
+            owner = self._view.view_of_id(lease_id)
+            if owner is None:
                 return None
-            leases = leases_of(home)
-            if home.is_sealed:
+            leases = leases_of(owner)
+            if owner.is_sealed:
                 return LeaseRecord(lease_id, LeaseKind.SECRET, 0, time_ns, role=role), leases.quotas
         lease = leases.lookup(lease_id)
         return None if lease is None or lease.expires_ns != time_ns else (lease, leases.quotas)
@@ -227,13 +227,13 @@ class Leases:
         return self._expiry.next_time()
 
 
-def leases_of(services: Services) -> Leases:
+def leases_of(view: StateView) -> Leases:
     """Return the leases of a namespace, within this transaction."""
-    quotas = LeaseQuotas(services.root.area(AREA_LEASE_QUOTAS), services.namespace.path)
-    return Leases(services.area(AREA_LEASES), services.expiry, quotas, services)
+    quotas = LeaseQuotas(view.root.area(AREA_LEASE_QUOTAS), view.namespace.path)
+    return Leases(view.area(AREA_LEASES), view.expiry, quotas, view)
 
 
-def postpone(services: Services, name: str) -> None:
+def postpone(view: StateView, name: str) -> None:
     """Note the id of a lease, or the name of a token, that must end once its sealed namespace is unsealed."""
-    services.area(AREA_OVERDUE).put(name.rpartition("/")[2], name.encode())
-    services.note_chores()
+    view.area(AREA_OVERDUE).put(name.rpartition("/")[2], name.encode())
+    view.note_cleanup()

@@ -19,7 +19,7 @@ from conclave.core.identity.groups import GENERATION
 from conclave.core.leases.revocation import register_token, tokens_of
 from conclave.core.policy.policies import ROOT
 from conclave.core.routing.mounts import table_path_of
-from conclave.core.state.view import AREA_IDENTITY, AREA_TOKENS, Services
+from conclave.core.state.view import AREA_IDENTITY, AREA_TOKENS, StateView
 from conclave.core.tokens.store import BATCH, SERVICE, TokenRecord, with_default
 from conclave.core.tokens.ttl import least, lifetime
 from conclave.sdk.engine import Auth, Login, MountInfo, TokenParameters
@@ -52,7 +52,7 @@ _AS_THE_MOUNT_SAYS = ("", "default")
 
 
 def complete_login(
-    services: Services,
+    view: StateView,
     mount: MountInfo,
     mount_token_type: str,
     login: Login,
@@ -65,7 +65,7 @@ def complete_login(
     """Create the token of a login; return its `auth` block and warnings.
 
     Args:
-        services: in a transaction that writes.
+        view: in a transaction that writes.
         mount: the auth method's.
         mount_token_type: the mount's token type for roles without one; may be empty.
         login: the result of the auth method.
@@ -86,11 +86,11 @@ def complete_login(
     if RESPONSE_WRAPPING in policies:
         raise InvalidRequest(f'cannot assign policy "{RESPONSE_WRAPPING}"')
     is_batch = token_type == BATCH
-    lived = lifetime(parameters, mount, created_ns=services.now_ns, now_ns=services.now_ns)
-    entity_id, rights, groups = entity_of(services, mount.accessor, login, rights_of)
-    text, record = tokens_of(services).create(
-        services.area(AREA_TOKENS),
-        now_ns=services.now_ns,
+    lived = lifetime(parameters, mount, created_ns=view.now_ns, now_ns=view.now_ns)
+    entity_id, rights, groups = entity_of(view, mount.accessor, login, rights_of)
+    text, record = tokens_of(view).create(
+        view.area(AREA_TOKENS),
+        now_ns=view.now_ns,
         policies=policies,
         path=path,
         ttl_seconds=lived.ttl_seconds,
@@ -108,7 +108,7 @@ def complete_login(
         bound_cidrs=_bound_cidrs(parameters, remote_address),
         is_direct=is_direct,
     )
-    register_token(services, record, login.role)
+    register_token(view, record, login.role)
     return auth_of(record, text, lived.ttl_seconds, rights), list(lived.warnings)
 
 
@@ -135,7 +135,7 @@ def _longest(parameters: TokenParameters, mount: MountInfo) -> int:
 
 
 def entity_of(
-    services: Services, mount_accessor: str, login: Login, rights_of: Callable[[str], EntityRights]
+    view: StateView, mount_accessor: str, login: Login, rights_of: Callable[[str], EntityRights]
 ) -> LoginEntity:
     """Return the entity of a login, a new one for an unknown name, and set its external groups at the mount.
 
@@ -143,14 +143,14 @@ def entity_of(
     """
     if not login.alias_name:
         return LoginEntity("", NOBODY, None)
-    storage = services.area(AREA_IDENTITY)
+    storage = view.area(AREA_IDENTITY)
     told = login.metadata if login.alias_metadata is None else dict(login.alias_metadata)
     is_resumed = isinstance(login, ResumedLogin)
     key = blake2b(_encode((mount_accessor, login.alias_name, told, login.groups, is_resumed)), digest_size=32).digest()
     known = _known_logins(storage)
     if key in known:
         return known[key]
-    identities = Identities(storage, services.random, services.now_ns)
+    identities = Identities(storage, view.random, view.now_ns)
     entity = identities.logged_in(mount_accessor, login.alias_name, told, login.parameters.alias_metadata)
     names = login.groups if is_resumed else identities.follow_groups(mount_accessor, entity.id, login.groups or ())
     rights = rights_of(entity.id)

@@ -1,4 +1,4 @@
-"""Lockout: after too many failed logins, a user name is refused for a while, even with the right password.
+"""Lockout: after too many failed logins, a user name is rejected for a while, even with the right password.
 
 A method gets it by implementing `Engine.login_alias`.
 
@@ -139,7 +139,7 @@ class Lockouts:
         return self._failures.get(accessor, _key(name)) is not None
 
     def is_locked(self, accessor: str, name: str, now_ns: int, rules: LockoutSettings = DEFAULTS) -> bool:
-        """Whether logins with this name are refused at the mount with this accessor."""
+        """Whether logins with this name are rejected at the mount with this accessor."""
         found = self._failures.get(accessor, _key(name))
         return found is not None and _locks(found, now_ns, rules)
 

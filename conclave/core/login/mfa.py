@@ -5,7 +5,7 @@ The code comes with the login (`X-Vault-MFA`), or in a second request (`sys/mfa/
 * Every matching enforcement must be satisfied, each by one of its methods.
 * The use of a code shares a log entry with the token, so a code works once in the whole cluster.
 * The second request checks the mount, the user, the entity and the enforcements again.
-* Wrong codes are counted in the leader's memory, like failed logins (`core/login/lockout.py`), because a refusal writes
+* Wrong codes are counted in the leader's memory, like failed logins (`core/login/lockout.py`), because a rejection writes
   nothing.
 
 Source: Vault's page "Login MFA"; JSON measured on a real server.
@@ -25,7 +25,7 @@ from conclave.core.login import issue, tickets
 from conclave.core.routing.mounts import Mount
 from conclave.core.state.http_settings import MFA_HEADER
 from conclave.core.state.shared_table import SharedTable
-from conclave.core.state.view import AREA_IDENTITY, Services
+from conclave.core.state.view import AREA_IDENTITY, StateView
 from conclave.crypto.primitives import new_uuid
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.text import clean_value, one_word
@@ -62,9 +62,9 @@ class _BadCode(Exception):
     """A method is not satisfied; the message says why."""
 
 
-def is_enforced(services: Services) -> bool:
+def is_enforced(view: StateView) -> bool:
     """Whether the vault has any enforcement."""
-    return bool(_records(services).enforcements())
+    return bool(_records(view).enforcements())
 
 
 def parse_codes(texts: Iterable[str]) -> Codes:
@@ -80,9 +80,7 @@ class SecondFactors:
         # By namespace and hash of a secret: the wrong codes in a row, and the end of the pause.
         self._failures = SharedTable[bytes, tuple[int, int]](COUNTERS_MAX)
 
-    def challenge(
-        self, services: Services, mount: Mount, login: Login, request: Request
-    ) -> tuple[Auth, list[str]] | None:
+    def challenge(self, view: StateView, mount: Mount, login: Login, request: Request) -> tuple[Auth, list[str]] | None:
         """Confirm a login and apply the enforcements.
 
         Returns:
@@ -91,13 +89,13 @@ class SecondFactors:
         Raises:
             PermissionDenied: the codes in the header do not suffice, or the login has no valid entity.
         """
-        storage = _WatchedRecords(services.mount_storage(mount.uuid))
+        storage = _WatchedRecords(view.mount_storage(mount.uuid))
         if login.confirm is not None:
             login.confirm(storage)
-        if not any(each.is_personal or each.covers(mount) for each in _records(services).enforcements().values()):
+        if not any(each.is_personal or each.covers(mount) for each in _records(view).enforcements().values()):
             return None
-        entity_id, _, groups = issue.entity_of(services, mount.accessor, login, partial(rights_of, services))
-        demands = _demands(services, mount, entity_id)
+        entity_id, _, groups = issue.entity_of(view, mount.accessor, login, partial(rights_of, view))
+        demands = _demands(view, mount, entity_id)
         if not demands:
             return None
         if not entity_id:
@@ -105,41 +103,41 @@ class SecondFactors:
         codes = parse_codes(request.passed_headers.get(MFA_HEADER, ()))
         if codes:
             try:
-                self._satisfy(services, entity_id, demands, codes)
+                self._satisfy(view, entity_id, demands, codes)
             except PermissionDenied:
                 raise PermissionDenied("permission denied") from None
             return None
         kept = structs.replace(login, confirm=None, groups=groups)
-        digests = _digests(services, mount, storage.paths)
+        digests = _digests(view, mount, storage.paths)
         unfinished = UnfinishedLogin(kept, mount.accessor, request.path, request.remote_address, entity_id, digests)
-        request_id = new_uuid(services.random)
-        tickets.issue(services, _TICKET, request_id, unfinished)
+        request_id = new_uuid(view.random)
+        tickets.issue(view, _TICKET, request_id, unfinished)
         return _requirement(request_id, demands), [_UNFINISHED]
 
-    def finish(self, services: Services, request_id: str, codes: Codes) -> tuple[Mount, UnfinishedLogin]:
-        """Check the codes of an unfinished login, and return it with its mount. After a refusal, it stays unfinished.
+    def finish(self, view: StateView, request_id: str, codes: Codes) -> tuple[Mount, UnfinishedLogin]:
+        """Check the codes of an unfinished login, and return it with its mount. After a rejection, it stays unfinished.
 
         Raises:
             InvalidRequest: there is no such login.
             PermissionDenied: the codes do not suffice, or the login is no longer valid.
         """
-        unfinished = tickets.redeem(services, _TICKET, request_id, UnfinishedLogin)
+        unfinished = tickets.redeem(view, _TICKET, request_id, UnfinishedLogin)
         if unfinished is None:
             raise InvalidRequest("invalid request ID")
-        mount = services.router.auth_mounts.get(unfinished.mount_accessor)
-        if mount is None or not _is_current(services, mount, unfinished):
+        mount = view.router.auth_mounts.get(unfinished.mount_accessor)
+        if mount is None or not _is_current(view, mount, unfinished):
             raise PermissionDenied("the auth method, role or user of this login has changed; log in again")
-        self._satisfy(services, unfinished.entity_id, _demands(services, mount, unfinished.entity_id), codes)
+        self._satisfy(view, unfinished.entity_id, _demands(view, mount, unfinished.entity_id), codes)
         return mount, structs.replace(unfinished, login=issue.ResumedLogin(**structs.asdict(unfinished.login)))
 
-    def _satisfy(self, services: Services, entity_id: str, demands: Demands, codes: Codes) -> None:
+    def _satisfy(self, view: StateView, entity_id: str, demands: Demands, codes: Codes) -> None:
         if len(codes) > RECORDS_MAX:
             raise InvalidRequest(f"a login has at most {RECORDS_MAX} codes")
         passed, problems = set(), {}
         for method in {method for methods in demands.values() for method in methods}:
             given = [code for name, code in codes if name and name in (method.id, method.name)]
             try:
-                self._spend(services, entity_id, method, given)
+                self._spend(view, entity_id, method, given)
                 passed.add(method)
             except _BadCode as error:
                 problems[method] = f'method "{method.name or method.id}": {error}'
@@ -148,46 +146,46 @@ class SecondFactors:
                 reasons = "; ".join(problems[method] for method in methods)
                 raise PermissionDenied(f"failed to satisfy enforcement {name}. error: {reasons}")
 
-    def _spend(self, services: Services, entity_id: str, method: Method, given: Sequence[str]) -> None:
+    def _spend(self, view: StateView, entity_id: str, method: Method, given: Sequence[str]) -> None:
         if len(given) != 1:
             raise _BadCode("found multiple passcodes" if given else "MFA credentials not supplied")
-        records = _records(services)
+        records = _records(view)
         authenticator = records.authenticators(entity_id).get(method.id)
         if authenticator is None:
             raise _BadCode(f'MFA secret not present in entity "{entity_id}"')
-        key, now_ns = authenticator.key, services.now_ns
+        key, now_ns = authenticator.key, view.now_ns
         counter = hashlib.sha256(key.secret).digest()
-        _, paused_until_ns = self._failures.get(services.namespace.id, counter) or (0, 0)
+        _, paused_until_ns = self._failures.get(view.namespace.id, counter) or (0, 0)
         if now_ns < paused_until_ns:
             seconds = -((now_ns - paused_until_ns) // NANOSECONDS)
             raise _BadCode(f"maximum TOTP validation attempts exceeded; try again in {seconds} seconds")
         step = key.matching_step(one_word(given[0]).removeprefix("passcode="), now_ns, method.skew)
         if step is None:
-            self._count_failure(services, counter, method)
+            self._count_failure(view, counter, method)
             raise _BadCode("failed to validate TOTP passcode")
         if step in authenticator.used_steps:
             raise _BadCode("code already used; wait for the next one")
-        self._failures.remove(services.namespace.id, counter)
+        self._failures.remove(view.namespace.id, counter)
         used_steps = sorted([*authenticator.used_steps, step])[-_VALID_STEPS_MAX:]
         records.set_authenticator(entity_id, method.id, Authenticator(key, used_steps))
 
-    def _count_failure(self, services: Services, counter: bytes, method: Method) -> None:
-        count = (self._failures.get(services.namespace.id, counter) or (0, 0))[0] + 1
+    def _count_failure(self, view: StateView, counter: bytes, method: Method) -> None:
+        count = (self._failures.get(view.namespace.id, counter) or (0, 0))[0] + 1
         rounds, rest = divmod(count, method.max_validation_attempts)
         pause_seconds = 0 if rest else min(method.period_seconds << (rounds - 1), PAUSE_SECONDS_MAX)
-        self._failures.put(services.namespace.id, counter, (count, services.now_ns + pause_seconds * NANOSECONDS))
+        self._failures.put(view.namespace.id, counter, (count, view.now_ns + pause_seconds * NANOSECONDS))
 
 
-def _records(services: Services) -> MfaRecords:
-    return MfaRecords(services.area(AREA_IDENTITY))
+def _records(view: StateView) -> MfaRecords:
+    return MfaRecords(view.area(AREA_IDENTITY))
 
 
-def _identities(services: Services) -> Identities:
-    return Identities(services.area(AREA_IDENTITY), services.random, services.now_ns)
+def _identities(view: StateView) -> Identities:
+    return Identities(view.area(AREA_IDENTITY), view.random, view.now_ns)
 
 
-def _demands(services: Services, mount: Mount, entity_id: str) -> Demands:
-    identities, records = _identities(services), _records(services)
+def _demands(view: StateView, mount: Mount, entity_id: str) -> Demands:
+    identities, records = _identities(view), _records(view)
     entity = identities.entity(entity_id)
     ids = set() if entity is None else identities.ids_of(entity)
     methods = records.methods()
@@ -219,19 +217,19 @@ def _requirement(request_id: str, demands: Demands) -> Auth:
     )
 
 
-def _is_current(services: Services, mount: Mount, unfinished: UnfinishedLogin) -> bool:
+def _is_current(view: StateView, mount: Mount, unfinished: UnfinishedLogin) -> bool:
     """Whether the mount's path, the alias and the auth method's records are the same as in the first request."""
-    alias = _identities(services).alias_named(mount.accessor, unfinished.login.alias_name)
+    alias = _identities(view).alias_named(mount.accessor, unfinished.login.alias_name)
     return (
         unfinished.path.startswith(mount.path)
         and alias is not None
         and alias.entity_id == unfinished.entity_id
-        and _digests(services, mount, unfinished.digests) == unfinished.digests
+        and _digests(view, mount, unfinished.digests) == unfinished.digests
     )
 
 
-def _digests(services: Services, mount: Mount, paths: Iterable[str]) -> dict[str, bytes]:
-    storage = services.mount_storage(mount.uuid)
+def _digests(view: StateView, mount: Mount, paths: Iterable[str]) -> dict[str, bytes]:
+    storage = view.mount_storage(mount.uuid)
 
     def content(path: str) -> bytes:
         return "\0".join(storage.list(path)).encode() if path.endswith("/") else storage.get(path) or b""

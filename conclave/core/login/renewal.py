@@ -8,8 +8,9 @@
 Each renewal sets the entity's external groups at the token's mount again: to those that the method reports, or else to those
 whose present aliases have the names from the login.
 
-A method that asks another system uses a coroutine; afterwards, the token is looked up again, because it may have ended. The
-token's record contains all necessary data: the path of its login identifies the mount, and its metadata the user or role.
+A method that asks an external system uses a coroutine; afterwards, the token is looked up again, because it may have
+ended. The token's record contains all necessary data: the path of its login identifies the mount, and its metadata the
+user or role.
 Source: Vault's page "Tokens"; messages measured on a real server.
 """
 
@@ -18,14 +19,14 @@ from typing import Any, TypeAlias, TypeVar, cast
 
 from msgspec import structs
 
-from conclave.core.context.mount_context import Helper, MountTools
+from conclave.core.context.mount_context import LeaderServices, MountTools
 from conclave.core.context.system_context import VaultContext, rights_of
 from conclave.core.identity.entities import Identities
 from conclave.core.leases.revocation import renew_token, tokens_of
 from conclave.core.login.issue import auth_of, kept_names
 from conclave.core.routing.locations import Location
 from conclave.core.routing.mounts import TOKEN_PATH, Mount
-from conclave.core.state.view import AREA_IDENTITY, AREA_TOKENS, Services
+from conclave.core.state.view import AREA_IDENTITY, AREA_TOKENS, StateView
 from conclave.core.tokens.roles import TokenRole
 from conclave.core.tokens.store import FIRST_ROOT_PATH, USES_SPENT, TokenRecord
 from conclave.core.tokens.ttl import least, lifetime
@@ -46,11 +47,11 @@ from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.feature_gates import FeatureGates
 
 T = TypeVar("T")
-Answer: TypeAlias = Response | Coroutine[Any, Any, Step]
-"""The return value of a handler: the answer, or a coroutine with a last step."""
+Confirmation: TypeAlias = Response | Coroutine[Any, Any, Step]
+"""The return value of a handler: the response, or a coroutine with a last step."""
 
 
-def renew(ctx: VaultContext, record: TokenRecord, text: str, increment_seconds: int) -> Answer:
+def renew(ctx: VaultContext, record: TokenRecord, text: str, increment_seconds: int) -> Confirmation:
     """Renew a token, if its origin confirms it.
 
     Args:
@@ -74,23 +75,23 @@ def renew(ctx: VaultContext, record: TokenRecord, text: str, increment_seconds: 
         giver = _giver_of(ctx, record)
         said = _own_terms(ctx, record) if giver is None else giver.ask(record)
     except InvalidRequest as error:
-        raise _refused(error) from None
+        raise _rejected(error) from None
     if isinstance(said, Awaitable):
         return _renew_later(said, record, text, increment_seconds)
     return _prolonged(ctx, ctx.mount if giver is None else giver.mount, said, record, text, increment_seconds)
 
 
 async def _renew_later(
-    answer: Awaitable[TokenParameters | None], record: TokenRecord, text: str, increment_seconds: int
+    response: Awaitable[TokenParameters | None], record: TokenRecord, text: str, increment_seconds: int
 ) -> Step:
     try:
-        said = await answer
+        said = await response
     except InvalidRequest as error:
-        raise _refused(error) from None
+        raise _rejected(error) from None
 
     def step(inner: Context) -> Response:
         vault = cast("VaultContext", inner)  # all contexts of the token method have this type
-        tokens, storage = tokens_of(vault.services), vault.services.area(AREA_TOKENS)
+        tokens, storage = tokens_of(vault.view), vault.view.area(AREA_TOKENS)
         current = tokens.lookup_accessor(storage, record.accessor, vault.now_ns)
         if current is None:
             raise InvalidRequest("token not found")
@@ -121,14 +122,14 @@ def _prolonged(
         increment_seconds=increment_seconds,
     )
     groups = _follow_groups(ctx, mount, said, record)
-    renewed = renew_token(ctx.services, structs.replace(record, groups=groups), left.expires_ns)
-    rights = rights_of(ctx.services, renewed.entity_id)
+    renewed = renew_token(ctx.view, structs.replace(record, groups=groups), left.expires_ns)
+    rights = rights_of(ctx.view, renewed.entity_id)
     return Response(auth=auth_of(renewed, text, left.ttl_seconds, rights), warnings=list(left.warnings))
 
 
 def _follow_groups(ctx: VaultContext, mount: MountInfo, said: TokenParameters, record: TokenRecord) -> list[str] | None:
     """Set the external groups of a token's entity at its mount again, and return the names for the next renewal."""
-    identities = Identities(ctx.services.area(AREA_IDENTITY), ctx.random, ctx.now_ns)
+    identities = Identities(ctx.view.area(AREA_IDENTITY), ctx.random, ctx.now_ns)
     entity = identities.bearer(record.entity_id)
     if entity is None:
         return record.groups
@@ -167,8 +168,8 @@ def _own_terms(ctx: VaultContext, record: TokenRecord) -> TokenParameters:
     )
 
 
-def _refused(error: InvalidRequest) -> InvalidRequest:
-    """Return the refusal of a token's origin, in Vault's words."""
+def _rejected(error: InvalidRequest) -> InvalidRequest:
+    """Return the rejection of a token's origin, in Vault's words."""
     return InvalidRequest(f"1 error occurred:\n\t* failed to renew entry: {', '.join(error.messages)}\n\n")
 
 
@@ -178,7 +179,7 @@ def _giver_of(ctx: VaultContext, record: TokenRecord) -> "_Giver | None":
     Raises:
         InvalidRequest: it no longer exists.
     """
-    mount = ctx.services.router.locate(record.path).mount
+    mount = ctx.view.router.locate(record.path).mount
     if mount is None or not mount.is_auth:
         raise InvalidRequest("the auth method of this token no longer exists")
     return None if mount.path == TOKEN_PATH else _Giver(ctx, mount)
@@ -200,9 +201,9 @@ class _Giver(MountTools, FeatureGates):
         """Return the token's present settings, or a coroutine for them; None if the method cannot renew it.
 
         Raises:
-            InvalidRequest: the method refused.
+            InvalidRequest: the method rejected.
         """
-        method = self._outer.services.methods.get(self._mount.engine_key)
+        method = self._outer.view.methods.get(self._mount.engine_key)
         if method is None:
             raise InvalidRequest(f"no auth method of type {self._mount.type!r}")
         path = record.path.removeprefix(self._mount.path)
@@ -211,7 +212,7 @@ class _Giver(MountTools, FeatureGates):
     @property
     def storage(self) -> Storage:
         """The storage of the method's mount."""
-        return self._outer.services.mount_storage(self._mount.uuid)
+        return self._outer.view.mount_storage(self._mount.uuid)
 
     @property
     def request(self) -> Request:
@@ -221,7 +222,7 @@ class _Giver(MountTools, FeatureGates):
     @property
     def mount(self) -> MountInfo:
         """The method's mount."""
-        limits = self._outer.services.limits
+        limits = self._outer.view.limits
         return self._mount.info(limits.default_lease_ttl_seconds, limits.max_lease_ttl_seconds)
 
     @property
@@ -230,9 +231,9 @@ class _Giver(MountTools, FeatureGates):
         return self._outer.token
 
     @property
-    def services(self) -> Services:
+    def view(self) -> StateView:
         """The vault's records."""
-        return self._outer.services
+        return self._outer.view
 
     @property
     def token_record(self) -> TokenRecord | None:
@@ -250,9 +251,9 @@ class _Giver(MountTools, FeatureGates):
         return self._outer.location
 
     @property
-    def helper(self) -> Helper:
+    def leader_services(self) -> LeaderServices:
         """The node's resources and threads for engines."""
-        return self._outer.helper
+        return self._outer.leader_services
 
     @property
     def now_ns(self) -> int:
@@ -269,7 +270,7 @@ class _Giver(MountTools, FeatureGates):
         return self._outer.random(length)
 
     def warn(self, text: str) -> None:
-        """Add a warning to the answer."""
+        """Add a warning to the response."""
         self._outer.warn(text)
 
     async def in_thread(self, work: Callable[[], T]) -> T:

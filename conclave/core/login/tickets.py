@@ -10,7 +10,7 @@ import msgspec
 from msgspec import Struct
 
 from conclave.core.routing.mounts import IDENTITY_PATH
-from conclave.core.state.view import Services
+from conclave.core.state.view import StateView
 from conclave.crypto.primitives import hash_text
 from conclave.formats.durations import NANOSECONDS
 from conclave.sdk.engine import Storage
@@ -27,17 +27,17 @@ class _Ticket(Struct, frozen=True, array_like=True):
     content: bytes
 
 
-def issue(services: Services, kind: str, text: str, content: Struct) -> None:
+def issue(view: StateView, kind: str, text: str, content: Struct) -> None:
     """Store a record for the holder of a random text; `kind` has at most 16 characters."""
-    ticket = _Ticket(services.now_ns + LIFETIME_SECONDS * NANOSECONDS, msgspec.msgpack.encode(content))
-    _storage(services).put(DIRECTORY + hash_text(text, kind), ticket)
+    ticket = _Ticket(view.now_ns + LIFETIME_SECONDS * NANOSECONDS, msgspec.msgpack.encode(content))
+    _storage(view).put(DIRECTORY + hash_text(text, kind), ticket)
 
 
-def redeem(services: Services, kind: str, text: str, as_type: type[S]) -> S | None:
+def redeem(view: StateView, kind: str, text: str, as_type: type[S]) -> S | None:
     """Remove a ticket and return its record; None if it is unknown, used or expired."""
-    storage, path = _storage(services), DIRECTORY + hash_text(text, kind)
+    storage, path = _storage(view), DIRECTORY + hash_text(text, kind)
     ticket = storage.get(path, _Ticket)
-    if ticket is None or ticket.expires_ns <= services.now_ns:
+    if ticket is None or ticket.expires_ns <= view.now_ns:
         return None
     storage.delete(path)
     return msgspec.msgpack.decode(ticket.content, type=as_type)
@@ -50,7 +50,7 @@ def sweep(storage: Storage, path: str, now_ns: int) -> None:
         storage.delete(path)
 
 
-def _storage(services: Services) -> Storage:
-    mount = services.router.locate(IDENTITY_PATH).mount
+def _storage(view: StateView) -> Storage:
+    mount = view.router.locate(IDENTITY_PATH).mount
     assert mount is not None, "identity/ is always mounted"
-    return services.mount_storage(mount.uuid)
+    return view.mount_storage(mount.uuid)

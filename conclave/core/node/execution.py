@@ -1,11 +1,11 @@
-"""Execution of writing requests on the leader: one atomic step, one entry, one answer.
+"""Execution of writing requests on the leader: one atomic step, one entry, one response.
 
-`execute` runs a local operation within one transaction, proposes its changes, and sends the answer, even a refusal, after
+`execute` runs a local operation within one transaction, proposes its changes, and sends the response, even a rejection, after
 everything that it saw is committed. A coroutine runs step by step; each step is a separate transaction (`atomically`), so
 nothing is locked while it waits.
 
 The entries of a forwarded request contain its id, for the node that forwarded it: if this node fails, the next leader reports
-the outcome. Only the entry of the last step has the answer, complete and wrapped. Those of earlier steps have
+the outcome. Only the entry of the last step has the response, complete and wrapped. Those of earlier steps have
 `LOST_IN_THE_MIDST` instead. All steps belong to one term, because another leader may have reported an outcome since.
 
 A request has one of three results: an outcome; `NOT_HAPPENED`, confirmed by the log, so it may be sent again; `UNKNOWN`, if
@@ -19,16 +19,16 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from conclave.cluster.errors import ClusterError, NoQuorum, NotLeader, Overloaded
-from conclave.core.context.mount_context import Helper
+from conclave.core.context.mount_context import LeaderServices
 from conclave.core.context.request_context import Attempt, RequestContext
 from conclave.core.leases.secret_leases import make_live
 from conclave.core.node.forwarding import LOST_IN_THE_MIDST, UNKNOWN_OUTCOME, Reply
-from conclave.core.node.response_cache import Unlogged
+from conclave.core.node.response_cache import ResponseCache
 from conclave.core.request import outcomes, wrapping
 from conclave.core.request.outcomes import Outcome
-from conclave.core.request.request_audit import Trail, hash_first
+from conclave.core.request.request_audit import RequestAudit, hash_first
 from conclave.core.seal.keys import Keys
-from conclave.core.state.state_machine import Settlement, settlement_of
+from conclave.core.state.state_machine import ProposalResult, result_of
 from conclave.core.threads.pool import NODE, Requester, Threads
 from conclave.sdk.engine import CALL_SECONDS_MAX, Later, MountContext, Operation, Request, Response, Step
 from conclave.sdk.errors import RequestError, TooLarge, Unavailable
@@ -45,9 +45,11 @@ Settled = Callable[[Outcome | Reply], None]
 """Called once with the result of a request."""
 
 OVERLOADED: Final = "too many writes are in flight; try again"
-ANSWER_LOST: Final = "this request was carried out, but its answer was lost with the leader; read before you repeat it"
-UNDO_SECONDS_MAX: Final = 3.0
-"""How long a refusal waits until the request's work in other systems is reverted; after that, this continues by itself."""
+RESPONSE_LOST: Final = (
+    "this request was carried out, but its response was lost with the leader; read before you repeat it"
+)
+ROLLBACK_SECONDS_MAX: Final = 3.0
+"""How long an error response waits for the rollback in external systems, which then continues by itself."""
 
 
 class Execution:
@@ -59,7 +61,7 @@ class Execution:
 
     def __init__(self, vault: "Vault") -> None:
         self._vault = vault
-        self._unlogged = Unlogged(vault.store.monotonic_seconds)
+        self._response_cache = ResponseCache(vault.store.monotonic_seconds)
         self._threads = Threads()
 
     def stop(self) -> None:
@@ -67,8 +69,8 @@ class Execution:
         self._threads.stop()
 
     def forget(self) -> None:
-        """Drop the answers in memory, when the node is sealed."""
-        self._unlogged.clear()
+        """Drop the responses in memory, when the node is sealed."""
+        self._response_cache.clear()
 
     # -- requests --
 
@@ -81,40 +83,40 @@ class Execution:
             done: gets the outcome once it is certain, or the reason for its absence.
         """
         vault = self._vault
-        if request_id and vault.auditor.has_to_hash(request):  # forwarded by another node
+        if request_id and vault.audit_broker.has_to_hash(request):  # forwarded by another node
             serve = partial(self.execute, request, request_id)
-            vault.spawn(hash_first(vault.auditor, self.in_thread, request, serve, done, Reply.NOT_HAPPENED))
+            vault.spawn(hash_first(vault.audit_broker, self.in_thread, request, serve, done, Reply.NOT_HAPPENED))
             return
         self._guard(request, lambda: self._execute(request, request_id, done), done)
 
     def wrap(self, request: Request, response: Response, request_id: bytes, done: Settled) -> None:
-        """Wrap another node's answer about itself, which that node has already recorded.
+        """Wrap another node's response about itself, which that node has already recorded.
 
         Args:
             request: the original request.
-            response: the answer.
+            response: the response.
             request_id: as for `execute`.
-            done: gets the location of the wrapped answer.
+            done: gets the location of the wrapped response.
         """
         self._guard(request, lambda: self._wrap(request, response, request_id, done), done)
 
     def _guard(self, request: Request, work: Callable[[], None], done: Settled) -> None:
-        began = self._vault.slowness.now()
+        began = self._vault.slow_log.now()
         try:
             work()
         except RequestError as error:
             done(error)
         except NotLeader:
             done(Reply.NOT_HAPPENED)
-        except Exception as error:  # noqa: BLE001  # the edge of a request: its client gets an answer and the server goes on
+        except Exception as error:  # noqa: BLE001  # the edge of a request: its client gets a response and the server goes on
             done(self._vault.failure(error))
         if request.forwarded_by:  # else the vault measures the whole turn
-            self._vault.slowness.ended(request, began)
+            self._vault.slow_log.ended(request, began)
 
     def _wrap(self, request: Request, response: Response, request_id: bytes, done: Settled) -> None:
         vault, transaction = self._vault, self._vault.store.writing()
-        services = vault.services(self._leading_keys(), transaction)
-        wrapped = Response(wrap_info=wrapping.wrap(services, response, request))
+        view = vault.view(self._leading_keys(), transaction)
+        wrapped = Response(wrap_info=wrapping.wrap(view, response, request))
         attempt = Attempt(request_id, vault.leading_term)
         self._commit(transaction, self._when_settled(wrapped, attempt, done), attempt, wrapped)
 
@@ -122,27 +124,27 @@ class Execution:
         vault = self._vault
         keys = self._leading_keys()
         transaction = vault.store.writing()
-        plan, request, services = vault.pipeline.route(request, vault.services(keys, transaction))
-        trail = Trail(vault.auditor, vault.pipeline, plan, request, services)
-        done = self._recorded(request, trail, done)
+        plan, request, view = vault.pipeline.route(request, vault.view(keys, transaction))
+        audit = RequestAudit(vault.audit_broker, vault.pipeline, plan, request, view)
+        done = self._recorded(request, audit, done)
         attempt = Attempt(request_id, vault.leading_term)
-        if services.namespace.seal_ids:
+        if view.namespace.seal_ids:
             attempt.is_confidential = True
         outcome: Outcome
         try:
-            result = vault.pipeline.perform(plan, request, services, trail.admit(), attempt)
+            result = vault.pipeline.perform(plan, request, view, audit.admit(), attempt)
             if not isinstance(result, Response):
                 later = self._execute_later(result, attempt, transaction, self._kept(request, request_id, done))
-                vault.spawn(vault.slowness.watch(later, request))
+                vault.spawn(vault.slow_log.watch(later, request))
                 return
             outcome = result
         except RequestError as error:
             outcome = error
-        except Exception as error:  # noqa: BLE001  # as in execute(), but with the token's use counted and the answer recorded
+        except Exception as error:  # noqa: BLE001  # as in execute(), but with the token's use counted and the response recorded
             outcome = self._vault.failure(error)
         if not isinstance(outcome, Response):  # its changes are dropped, but it still counts as a use of its token
             transaction = vault.store.writing()
-            vault.pipeline.admission.count_use(plan, request, vault.services(keys, transaction))
+            vault.pipeline.authorizer.count_use(plan, request, vault.view(keys, transaction))
         if not transaction.has_changes:
             done = self._kept(request, request_id, done)
         try:
@@ -155,23 +157,23 @@ class Execution:
             raise NotLeader
         return self._vault.serving_keys()
 
-    def _recorded(self, request: Request, trail: Trail, done: Settled) -> Settled:
+    def _recorded(self, request: Request, audit: RequestAudit, done: Settled) -> Settled:
         """Pass on an outcome only after it is in the audit log; a request that did not happen has no record."""
-        slowness = self._vault.slowness
+        slow_log = self._vault.slow_log
 
         def recorded(outcome: Outcome | Reply) -> None:
-            if not isinstance(outcome, Reply) and trail.has_to_hash(outcome):
-                self._vault.spawn(self._record_later(outcome, trail, done))
+            if not isinstance(outcome, Reply) and audit.has_to_hash(outcome):
+                self._vault.spawn(self._record_later(outcome, audit, done))
                 return
-            began = slowness.now()
-            done(outcome if isinstance(outcome, Reply) else trail.answered(outcome))
-            slowness.ended(request, began)
+            began = slow_log.now()
+            done(outcome if isinstance(outcome, Reply) else audit.answered(outcome))
+            slow_log.ended(request, began)
 
         return recorded
 
-    async def _record_later(self, outcome: Outcome, trail: Trail, done: Settled) -> None:
+    async def _record_later(self, outcome: Outcome, audit: RequestAudit, done: Settled) -> None:
         try:
-            recorded = await trail.answered_later(outcome, self.in_thread)
+            recorded = await audit.answered_later(outcome, self.in_thread)
         except asyncio.CancelledError:
             done(Reply.UNKNOWN)
             raise
@@ -184,15 +186,15 @@ class Execution:
 
         def kept(outcome: Outcome | Reply) -> None:
             if not isinstance(outcome, Reply):
-                self._unlogged.add(request_id, outcomes.encode(outcome))
+                self._response_cache.add(request_id, outcomes.encode(outcome))
             done(outcome)
 
         return kept
 
     def _commit(
-        self, transaction: Transaction, settled: Callable[[Settlement], None], attempt: Attempt, outcome: Outcome
+        self, transaction: Transaction, settled: Callable[[ProposalResult], None], attempt: Attempt, outcome: Outcome
     ) -> None:
-        """Propose a transaction; if that fails, the request is refused.
+        """Propose a transaction; if that fails, the request is rejected.
 
         Args:
             transaction: the changes.
@@ -202,16 +204,16 @@ class Execution:
         """
         commit, request_id = self._vault.store.commit, attempt.request_id
         if attempt.is_confidential and isinstance(outcome, Response) and outcome != Response():
-            outcome = Unavailable(ANSWER_LOST)
+            outcome = Unavailable(RESPONSE_LOST)
         try:
             if not request_id:
                 commit(transaction, settled)
                 return
             try:
-                commit(transaction, settled, request_id=request_id, answer=self._sealed(request_id, outcome))
-            except LimitExceeded:  # a long answer must not prevent an operation that would work without a standby
-                lost = self._sealed(request_id, Unavailable(ANSWER_LOST))
-                commit(transaction, settled, request_id=request_id, answer=lost)
+                commit(transaction, settled, request_id=request_id, response=self._sealed(request_id, outcome))
+            except LimitExceeded:  # a long response must not prevent an operation that would work without a standby
+                lost = self._sealed(request_id, Unavailable(RESPONSE_LOST))
+                commit(transaction, settled, request_id=request_id, response=lost)
         except Overloaded as error:
             raise Unavailable(OVERLOADED) from error
         except LimitExceeded as error:
@@ -222,13 +224,13 @@ class Execution:
     def _sealed(self, request_id: bytes, outcome: Outcome) -> bytes:
         return self._vault.serving_keys().seal_outcome(request_id, outcomes.encode(outcome))
 
-    def _when_settled(self, outcome: Outcome, attempt: Attempt, done: Settled) -> Callable[[Settlement], None]:
-        def settled(settlement: Settlement) -> None:
-            if settlement is Settlement.LOST:
+    def _when_settled(self, outcome: Outcome, attempt: Attempt, done: Settled) -> Callable[[ProposalResult], None]:
+        def settled(result: ProposalResult) -> None:
+            if result is ProposalResult.LOST:
                 done(Reply.NOT_HAPPENED)
-            elif settlement is Settlement.UNKNOWN:
+            elif result is ProposalResult.UNKNOWN:
                 done(Reply.UNKNOWN)
-            elif settlement is Settlement.COMMITTED or self._vault.replica.has_lease():
+            elif result is ProposalResult.COMMITTED or self._vault.replica.has_lease():
                 done(outcome)
             else:
                 self._vault.spawn(self._confirm(outcome, attempt, done))
@@ -236,7 +238,7 @@ class Execution:
         return settled
 
     async def _confirm(self, outcome: Outcome, attempt: Attempt, done: Settled) -> None:
-        """Send the answer of a transaction without changes only after a quorum has confirmed this node's leadership."""
+        """Send the response of a transaction without changes only after a quorum has confirmed this node's leadership."""
         try:
             await self._check_led(attempt)
         except NotLeader:
@@ -266,19 +268,19 @@ class Execution:
     # -- coroutines --
 
     async def _execute_later(self, work: Later, attempt: Attempt, transaction: Transaction, done: Settled) -> None:
-        """Run a coroutine to its end; if its client does not get the answer, revert its work in other systems."""
+        """Run a coroutine to its end; if its client does not get the response, revert its work in external systems."""
         began_seconds = self._vault.store.monotonic_seconds()
         try:
             outcome = await self._outcome_of(work, attempt, transaction)
             if attempt.lease_ids and isinstance(outcome, RequestError):
                 left_seconds = CALL_SECONDS_MAX - (self._vault.store.monotonic_seconds() - began_seconds)
-                await self._vault.errands.undo(attempt.lease_ids, min(UNDO_SECONDS_MAX, left_seconds))
+                await self._vault.jobs.undo(attempt.lease_ids, min(ROLLBACK_SECONDS_MAX, left_seconds))
         except asyncio.CancelledError:
             done(Reply.UNKNOWN)
             raise
         finally:
             if attempt.lease_ids:
-                self._vault.errands.settle(attempt.lease_ids, attempt.handed_out if attempt.is_concluded else "")
+                self._vault.jobs.settle(attempt.lease_ids, attempt.handed_out if attempt.is_concluded else "")
         done(outcome)
 
     async def _outcome_of(self, work: Later, attempt: Attempt, transaction: Transaction) -> Outcome | Reply:
@@ -288,7 +290,7 @@ class Execution:
                 await self._settle(transaction, attempt, Unavailable(LOST_IN_THE_MIDST))
             return await work
         except RequestError as error:
-            return await self._refusal(error, attempt)
+            return await self._rejection(error, attempt)
         except NotLeader:
             return Unavailable(LOST_IN_THE_MIDST) if attempt.has_committed else Reply.NOT_HAPPENED
         except ClusterError as error:
@@ -298,8 +300,8 @@ class Execution:
         finally:
             work.close()
 
-    async def _refusal(self, error: RequestError, attempt: Attempt) -> Outcome | Reply:
-        """Return what a coroutine's refusal means: nothing if another leader may know better than what it has read."""
+    async def _rejection(self, error: RequestError, attempt: Attempt) -> Outcome | Reply:
+        """Return what a coroutine's rejection means: nothing if another leader may know better than what it has read."""
         if attempt.is_uncertain:
             return Reply.UNKNOWN
         if not attempt.has_committed and not self._vault.replica.has_lease():
@@ -310,9 +312,9 @@ class Execution:
         return error
 
     @property
-    def helper(self) -> Helper:
+    def leader_services(self) -> LeaderServices:
         """The node's resources and threads for engines."""
-        return self._vault.errands
+        return self._vault.jobs
 
     @property
     def leader_address(self) -> str:
@@ -332,11 +334,11 @@ class Execution:
         return await self._threads.run(work, requester)
 
     async def atomically(self, context: RequestContext, step: Step, *, is_last: bool = False) -> Response:
-        """Run a step in a transaction of its own, and return its answer after the commit.
+        """Run a step in a transaction of its own, and return its response after the commit.
 
         Raises:
             NotLeader: nothing of this request has happened yet; another node may restart it.
-            RequestError: the step refused, or it failed after an earlier one was committed.
+            RequestError: the step rejected, or it failed after an earlier one was committed.
         """
         attempt = context.attempt
         assert attempt is not None, "a coroutine that changes state is declared with writes=True"
@@ -344,10 +346,10 @@ class Execution:
         try:
             self._check_leads(attempt)
             vault, transaction = self._vault, self._vault.store.writing()
-            services = vault.services(self._leading_keys(), transaction)
+            view = vault.view(self._leading_keys(), transaction)
             if is_last and attempt.lease_ids:
                 step = _handing_out(step, attempt)
-            response = vault.pipeline.perform_step(step, context, services, is_last=is_last)
+            response = vault.pipeline.perform_step(step, context, view, is_last=is_last)
             await self._settle(transaction, attempt, response if is_last else Unavailable(LOST_IN_THE_MIDST))
         except NotLeader:
             if attempt.has_committed:
@@ -369,13 +371,13 @@ class Execution:
             RequestError: it could not be proposed, or its outcome is unknown.
         """
         has_changes = transaction.has_changes
-        settlement = await settlement_of(lambda done: self._commit(transaction, done, attempt, outcome))
-        if settlement is Settlement.UNKNOWN:
+        result = await result_of(lambda done: self._commit(transaction, done, attempt, outcome))
+        if result is ProposalResult.UNKNOWN:
             attempt.is_uncertain = True
             raise Unavailable(UNKNOWN_OUTCOME)
-        if settlement is Settlement.LOST:
+        if result is ProposalResult.LOST:
             raise NotLeader
-        if settlement is Settlement.NOTHING and not self._vault.replica.has_lease():
+        if result is ProposalResult.NOTHING and not self._vault.replica.has_lease():
             await self._check_led(attempt)
         attempt.has_committed = attempt.has_committed or has_changes
 
@@ -392,9 +394,9 @@ class Execution:
         overlay = vault.store.overlay
         if not vault.is_active or vault.keys is None:
             return Reply.UNKNOWN
-        unlogged = self._unlogged.get(request_id)
-        if unlogged is not None:
-            return unlogged
+        response_cache = self._response_cache.get(request_id)
+        if response_cache is not None:
+            return response_cache
         found = overlay.outcome(request_id)
         if found is not None:
             return vault.keys.open_outcome(request_id, found[1]) or Reply.UNKNOWN
@@ -403,13 +405,13 @@ class Execution:
 
 
 def _handing_out(step: Step, attempt: Attempt) -> Step:
-    """Activate the lease in the answer of a last step, if this request has begun it."""
+    """Activate the lease in the response of a last step, if this request has begun it."""
 
     def last(context: MountContext) -> Response:
         response = step(context)
         if response.lease is not None and response.lease.lease_id in attempt.lease_ids:
             assert isinstance(context, RequestContext), "a step of a request"
-            make_live(context.services, response.lease)
+            make_live(context.view, response.lease)
             attempt.handed_out = response.lease.lease_id
         return response
 

@@ -1,13 +1,14 @@
 """Forwarding: requests that another node must answer are sent to the leader once, and never blindly repeated.
 
-A standby sends each request with an id. If there is no answer (the leader failed, the connection broke), the outcome is
+A standby sends each request with an id. If there is no response (the leader failed, the connection broke), the outcome is
 unknown, and the log decides. The next leader has applied every committed entry. Either it finds the id among the recent
-outcomes and returns the recorded answer, or it reports that the request did not happen, and refuses this id from then on, so
-that a delayed copy cannot be executed. Only then is the request sent again. A leader may also answer that it does not know:
-if it does not remember outcomes that far back (after a restart or a snapshot), which it sees from the index in the question;
-if it is sealed and cannot read the outcome; or if it gave up waiting for the request's entry, which may still be committed.
+outcomes and returns the recorded response, or it reports that the request did not happen, and rejects this id from then
+on, so that a delayed copy cannot be executed. Only then is the request sent again. A leader may also answer that it
+does not know: if it does not remember outcomes that far back (after a restart or a snapshot), which it sees from the
+index in the question; if it is sealed and cannot read the outcome; or if it gave up waiting for the request's entry,
+which may still be committed.
 
-A frame contains the term of the intended leader (`Peers.ask_leader`), so a deposed leader never processes it. See
+A frame contains the term of the intended leader (`Peers.call_leader`), so a deposed leader never processes it. See
 docs/internals/adr/0004-execution-on-the-leader.md.
 """
 
@@ -34,25 +35,25 @@ log = logging.getLogger(__name__)
 
 HOLD_SECONDS_MAX: Final = 12.0
 """How long a request waits for a leader and for its outcome."""
-ANSWER_SECONDS_MAX: Final = 11.0
-"""Time limit for the leader's answer; longer than the store's deadline, so that the leader reports that first."""
+RESPONSE_SECONDS_MAX: Final = 11.0
+"""Time limit for the leader's response; longer than the store's deadline, so that the leader reports that first."""
 RETRY_SECONDS: Final = 0.01
 """Pause before looking for a leader again."""
 FORWARDED_BYTES_MAX: Final = 34 << 20
-"""Limit of the body sent to the leader, and of its answer: above the default limit of a request, and below that of a frame,
+"""Limit of the body sent to the leader, and of its response: above the default limit of a request, and below that of a frame,
 which would break the connection for entries."""
 REMEMBERED_MAX: Final = 65_536
 """Limit of ids that a leader has reported as not happened, and of unknown ones."""
 
 NO_LEADER: Final = "local node not active but active cluster node not found"
-ANSWER_TOO_LARGE: Final = "the answer is too large to come through a standby; ask the active node"
+RESPONSE_TOO_LARGE: Final = "the response is too large to come through a standby; ask the active node"
 LOST_IN_THE_MIDST: Final = "leadership was lost during this request; check its effects before you repeat it"
 UNKNOWN_OUTCOME: Final = (
     "the outcome of this request is unknown: the cluster did not settle it in time; read before you repeat it"
 )
 
 
-class Ask(IntEnum):
+class RpcKind(IntEnum):
     """The kind of a question to the leader."""
 
     EXECUTE = 0
@@ -64,12 +65,12 @@ class Ask(IntEnum):
 class Reply(IntEnum):
     """The leader's reply."""
 
-    ANSWER = 0
+    RESPONSE = 0
     NOT_HAPPENED = 1
     UNKNOWN = 2
 
 
-class Question(Struct, array_like=True, frozen=True):
+class RpcRequest(Struct, array_like=True, frozen=True):
     """One frame to the leader.
 
     Attributes:
@@ -78,7 +79,7 @@ class Question(Struct, array_like=True, frozen=True):
     """
 
     version: int
-    ask: Ask
+    ask: RpcKind
     request_id: bytes
     request: Request | None = None
     after_index: int = 0
@@ -86,7 +87,7 @@ class Question(Struct, array_like=True, frozen=True):
 
 
 class LeaderReply(Struct, array_like=True, frozen=True):
-    """The answer frame."""
+    """The response frame."""
 
     version: int
     reply: Reply
@@ -94,8 +95,8 @@ class LeaderReply(Struct, array_like=True, frozen=True):
 
 
 VERSION: Final = 1
-_question = msgspec.msgpack.Decoder(Question)
-_answer = msgspec.msgpack.Decoder(LeaderReply)
+_question = msgspec.msgpack.Decoder(RpcRequest)
+_response = msgspec.msgpack.Decoder(LeaderReply)
 
 
 class Executor(Protocol):
@@ -107,7 +108,7 @@ class Executor(Protocol):
     def wrap(
         self, request: Request, response: Response, request_id: bytes, done: Callable[[Outcome | Reply], None]
     ) -> None:
-        """Wrap another node's answer about itself."""
+        """Wrap another node's response about itself."""
 
     def outcome(self, request_id: bytes, after_index: int) -> bytes | Reply:
         """Return the encoded outcome of a committed forwarded request, or the reason for its absence.
@@ -123,7 +124,7 @@ class Executor(Protocol):
 class Takes(Protocol):
     """The interface for receiving uploads."""
 
-    async def serve(self, question: Question, asker: str) -> LeaderReply:
+    async def serve(self, question: RpcRequest, asker: str) -> LeaderReply:
         """Receive one piece."""
 
 
@@ -137,19 +138,19 @@ class Forwarder:
         self._executor = executor
         self._now = monotonic_seconds
         self._in_flight: dict[bytes, asyncio.Future[Outcome | Reply]] = {}
-        self._refused: OrderedDict[bytes, None] = OrderedDict()
+        self._rejected: OrderedDict[bytes, None] = OrderedDict()
         self._given_up: OrderedDict[bytes, None] = OrderedDict()
 
     # -- the forwarding node --
 
     async def forward(
-        self, request: Request, *, retry_here: Callable[[], bool], answer: Response | None = None
+        self, request: Request, *, retry_here: Callable[[], bool], response: Response | None = None
     ) -> Outcome | None:
         """Let the leader answer `request`.
 
         Args:
             request: the client's request.
-            answer: this node's own answer, if the leader only has to wrap it.
+            response: this node's own response, if the leader only has to wrap it.
             retry_here: called before each attempt; True if this node has become the leader.
 
         Returns:
@@ -161,8 +162,8 @@ class Forwarder:
         """
         if len(request.body) > FORWARDED_BYTES_MAX:
             raise TooLarge("http: request body too large")
-        asked = Ask.EXECUTE if answer is None else Ask.WRAP
-        piece = b"" if answer is None else outcomes.encode(answer)
+        asked = RpcKind.EXECUTE if response is None else RpcKind.WRAP
+        piece = b"" if response is None else outcomes.encode(response)
         request_id, after_index = uuid.uuid4().bytes, self._executor.applied_index
         deadline = self._now() + HOLD_SECONDS_MAX
         is_uncertain = False
@@ -171,14 +172,14 @@ class Forwarder:
             if leads and not is_uncertain:
                 return None
             if is_uncertain:
-                question = Question(VERSION, Ask.OUTCOME, request_id, None, after_index)
+                question = RpcRequest(VERSION, RpcKind.OUTCOME, request_id, None, after_index)
             else:
-                question = Question(VERSION, asked, request_id, request, after_index, piece)
+                question = RpcRequest(VERSION, asked, request_id, request, after_index, piece)
             try:
                 if leads:
                     reply = await self._find(question)
                 else:
-                    reply = await self._ask(question, timeout_seconds=min(ANSWER_SECONDS_MAX, deadline - self._now()))
+                    reply = await self._ask(question, timeout_seconds=min(RESPONSE_SECONDS_MAX, deadline - self._now()))
             except NotLeader:
                 await asyncio.sleep(RETRY_SECONDS)
                 continue
@@ -186,36 +187,36 @@ class Forwarder:
                 is_uncertain = True
                 await asyncio.sleep(RETRY_SECONDS)
                 continue
-            if reply.reply is Reply.ANSWER:
+            if reply.reply is Reply.RESPONSE:
                 return _for_client(outcomes.decode(reply.outcome), request)
             if reply.reply is Reply.NOT_HAPPENED and is_uncertain:
-                # The leader refuses the old id from now on.
+                # The leader rejects the old id from now on.
                 request_id, after_index = uuid.uuid4().bytes, self._executor.applied_index
             is_uncertain = reply.reply is Reply.UNKNOWN
             await asyncio.sleep(RETRY_SECONDS)
         raise Unavailable(UNKNOWN_OUTCOME if is_uncertain else NO_LEADER)
 
-    async def _ask(self, question: Question, *, timeout_seconds: float) -> LeaderReply:
+    async def _ask(self, question: RpcRequest, *, timeout_seconds: float) -> LeaderReply:
         body = msgspec.msgpack.encode(question)
-        return _answer.decode(await self._peers.ask_leader(body, timeout_seconds=timeout_seconds))
+        return _response.decode(await self._peers.call_leader(body, timeout_seconds=timeout_seconds))
 
     # -- the leader (the node has checked that it leads the requested term) --
 
     async def serve(self, body: bytes, asker: str) -> bytes:
         """Answer one frame of another node."""
         question = _question.decode(body)
-        if question.ask is Ask.UPLOAD:
+        if question.ask is RpcKind.UPLOAD:
             return msgspec.msgpack.encode(await self.uploads.serve(question, asker))
-        if question.ask in (Ask.EXECUTE, Ask.WRAP) and question.request is not None:
+        if question.ask in (RpcKind.EXECUTE, RpcKind.WRAP) and question.request is not None:
             question.request.forwarded_by = asker
-            answer = await self._execute(question, question.request)
+            response = await self._execute(question, question.request)
         else:
-            answer = await self._find(question)
-        return msgspec.msgpack.encode(answer)
+            response = await self._find(question)
+        return msgspec.msgpack.encode(response)
 
-    async def _execute(self, question: Question, request: Request) -> LeaderReply:
+    async def _execute(self, question: RpcRequest, request: Request) -> LeaderReply:
         request_id = question.request_id
-        if request_id in self._refused:
+        if request_id in self._rejected:
             return LeaderReply(VERSION, Reply.NOT_HAPPENED)
         if request_id in self._in_flight:
             return await self._wait(self._in_flight[request_id])
@@ -229,25 +230,25 @@ class Forwarder:
             if not future.done():
                 future.set_result(outcome)
 
-        if question.ask is Ask.WRAP:
+        if question.ask is RpcKind.WRAP:
             response = outcomes.decode(question.piece)
-            assert isinstance(response, Response), "a refusal is not wrapped"
+            assert isinstance(response, Response), "a rejection is not wrapped"
             self._executor.wrap(request, response, request_id, done)
         else:
             self._executor.execute(request, request_id, done)
         return await self._wait(future)
 
-    async def _find(self, question: Question) -> LeaderReply:
+    async def _find(self, question: RpcRequest) -> LeaderReply:
         """Report the outcome of a request. If it would be known but is not, it has not happened, and will not."""
         request_id = question.request_id
         if request_id in self._in_flight:
             return await self._wait(self._in_flight[request_id])
         found = self._executor.outcome(request_id, question.after_index)
         if isinstance(found, bytes):
-            return LeaderReply(VERSION, Reply.ANSWER, found)
+            return LeaderReply(VERSION, Reply.RESPONSE, found)
         if found is Reply.UNKNOWN or request_id in self._given_up:
             return LeaderReply(VERSION, Reply.UNKNOWN)
-        _remember(self._refused, request_id)
+        _remember(self._rejected, request_id)
         return LeaderReply(VERSION, Reply.NOT_HAPPENED)
 
     @staticmethod
@@ -257,14 +258,14 @@ class Forwarder:
             return LeaderReply(VERSION, outcome)
         encoded = outcomes.encode(outcome)
         if len(encoded) > FORWARDED_BYTES_MAX:  # it would break the connection, and the request would be sent again
-            encoded = outcomes.encode(TooLarge(ANSWER_TOO_LARGE))
-        return LeaderReply(VERSION, Reply.ANSWER, encoded)
+            encoded = outcomes.encode(TooLarge(RESPONSE_TOO_LARGE))
+        return LeaderReply(VERSION, Reply.RESPONSE, encoded)
 
 
 def _for_client(outcome: Outcome, request: Request) -> Outcome:
     """Return an outcome for the client: never unwrapped if wrapping was requested.
 
-    A leader of release 0.1.0 records an answer before wrapping it; if it fails in between, its successor finds that answer.
+    A leader of release 0.1.0 records a response before wrapping it; if it fails in between, its successor finds that answer.
     """
     if request.wrap_ttl_seconds and isinstance(outcome, Response) and is_wrappable(outcome):
         return Unavailable(LOST_IN_THE_MIDST)

@@ -22,7 +22,7 @@ from conclave.cluster.errors import ClusterError, NotLeader
 from conclave.core.seal.keys import Keys
 from conclave.core.seal.unsealing import Progress
 from conclave.core.state.view import AREA_UNSEALED
-from conclave.sdk.cooperative import in_turns
+from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.records import Records
 from conclave.storage.errors import StorageError
 
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 MESSAGE_PREFIX: Final = b"namespace keys 1:"
 """Starts a message between members. One with keys offers them; one without asks for all keys."""
-ANSWER_SECONDS_MAX: Final = 3.0
+RESPONSE_SECONDS_MAX: Final = 3.0
 RETRY_SECONDS_MIN: Final = 0.1
 RETRY_SECONDS_MAX: Final = 10.0
 ADOPTED_AT_ONCE: Final = 128
@@ -119,8 +119,8 @@ class NamespaceKeys:
 
     async def _ask(self, node_id: str, message: bytes) -> None:
         with contextlib.suppress(ClusterError):  # the member that lacks a key asks again
-            answer = await self._vault.peers.ask_member(node_id, message, timeout_seconds=ANSWER_SECONDS_MAX)
-            await self._adopt(self._decrypted(answer))
+            response = await self._vault.peers.call_member(node_id, message, timeout_seconds=RESPONSE_SECONDS_MAX)
+            await self._adopt(self._decrypted(response))
 
     async def serve(self, message: bytes) -> bytes:
         """Answer the message of another member.
@@ -136,7 +136,7 @@ class NamespaceKeys:
         return self._encrypted({})
 
     async def _adopt(self, keys: Mapping[str, bytes]) -> None:
-        async for namespace_id in in_turns(keys.keys() - self._held.keys(), ADOPTED_AT_ONCE):
+        async for namespace_id in cooperatively(keys.keys() - self._held.keys(), ADOPTED_AT_ONCE):
             records = self._records()
             if records.get(namespace_id) == fingerprint(keys[namespace_id]):
                 self._held[namespace_id] = keys[namespace_id]
@@ -150,7 +150,7 @@ class NamespaceKeys:
         return self._vault.keys
 
     def _records(self) -> Records:
-        return self._vault.services(self._keys(), self._vault.store.reading()).area(AREA_UNSEALED)
+        return self._vault.view(self._keys(), self._vault.store.reading()).area(AREA_UNSEALED)
 
     def _encrypted(self, keys: Mapping[str, bytes]) -> bytes:
         return self._keys().barrier.seal_record(_LOCATION, msgspec.msgpack.encode(keys))

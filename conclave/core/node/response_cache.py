@@ -1,10 +1,10 @@
 """Answers to forwarded requests without a log entry, kept in case the forwarding node did not get them.
 
 A request that changes no record is not in the log, but may have had an effect: it entered a key share, or unlocked a user. If
-the connection breaks before its answer arrives, the forwarding node asks for the outcome. The leader must not report that it
-did not happen, because the request would be sent again.
+the connection breaks before its response arrives, the forwarding node asks for the outcome. The leader must not report
+that it did not happen, because the request would be sent again.
 
-These answers are only in the leader's memory, like the effects themselves. Answers of reads are not kept, because reads may
+These responses are only in the leader's memory, like the effects themselves. Answers of reads are not kept, because reads may
 be repeated.
 """
 
@@ -13,14 +13,14 @@ from collections.abc import Callable
 from typing import Final
 
 KEPT_SECONDS: Final = 15.0
-"""How long an answer is kept: longer than a standby holds a request (`forwarding.HOLD_SECONDS_MAX`)."""
-ANSWERS_MAX: Final = 1024
-ANSWER_BYTES_MAX: Final = 64 * 1024
-"""With `ANSWERS_MAX`, this limits the memory; requests that change no record have short answers."""
+"""How long a response is kept: longer than a standby holds a request (`forwarding.HOLD_SECONDS_MAX`)."""
+RESPONSES_MAX: Final = 1024
+RESPONSE_BYTES_MAX: Final = 64 * 1024
+"""With `RESPONSES_MAX`, this limits the memory; requests that change no record have short answers."""
 
 
-class Unlogged:
-    """The latest of these answers.
+class ResponseCache:
+    """The latest of these responses.
 
     Args:
         monotonic_seconds: for their age.
@@ -28,23 +28,23 @@ class Unlogged:
 
     def __init__(self, monotonic_seconds: Callable[[], float]) -> None:
         self._now = monotonic_seconds
-        self._answers: OrderedDict[bytes, tuple[float, bytes]] = OrderedDict()
+        self._responses: OrderedDict[bytes, tuple[float, bytes]] = OrderedDict()
 
-    def add(self, request_id: bytes, answer: bytes) -> None:
+    def add(self, request_id: bytes, response: bytes) -> None:
         """Add an encoded outcome."""
         now = self._now()
-        while self._answers and next(iter(self._answers.values()))[0] < now:
-            self._answers.popitem(last=False)
-        if len(answer) <= ANSWER_BYTES_MAX:
-            self._answers[request_id] = (now + KEPT_SECONDS, answer)
-        if len(self._answers) > ANSWERS_MAX:
-            self._answers.popitem(last=False)
+        while self._responses and next(iter(self._responses.values()))[0] < now:
+            self._responses.popitem(last=False)
+        if len(response) <= RESPONSE_BYTES_MAX:
+            self._responses[request_id] = (now + KEPT_SECONDS, response)
+        if len(self._responses) > RESPONSES_MAX:
+            self._responses.popitem(last=False)
 
     def get(self, request_id: bytes) -> bytes | None:
         """Return an outcome; None if there is none."""
-        until, answer = self._answers.get(request_id, (0.0, b""))
-        return answer if answer and self._now() <= until else None
+        until, response = self._responses.get(request_id, (0.0, b""))
+        return response if response and self._now() <= until else None
 
     def clear(self) -> None:
         """Remove all answers."""
-        self._answers.clear()
+        self._responses.clear()

@@ -22,7 +22,7 @@ from msgspec import structs
 
 from conclave.cluster.errors import NotLeader, Unreachable
 from conclave.cluster.replica import Peers
-from conclave.core.node.forwarding import NO_LEADER, UNKNOWN_OUTCOME, VERSION, Ask, LeaderReply, Question, Reply
+from conclave.core.node.forwarding import NO_LEADER, UNKNOWN_OUTCOME, VERSION, LeaderReply, Reply, RpcKind, RpcRequest
 from conclave.core.request.outcomes import Outcome, decode, encode
 from conclave.sdk.engine import Request
 from conclave.sdk.errors import InvalidRequest, Unavailable
@@ -43,7 +43,7 @@ TOO_MANY: Final = "too many uploads are in progress; try again"
 Handle = Callable[[Request, Callable[[Outcome], None]], None]
 
 _encode = msgspec.msgpack.Encoder().encode
-_decode_answer = msgspec.msgpack.Decoder(LeaderReply).decode
+_decode_response = msgspec.msgpack.Decoder(LeaderReply).decode
 
 
 class Uploads:
@@ -71,40 +71,42 @@ class Uploads:
         upload_id = urandom(UPLOAD_ID_BYTES)
         first: Request | None = structs.replace(request, upload=None)
         async for piece in _regular(request.upload):
-            outcome = await self._ask(Question(VERSION, Ask.UPLOAD, upload_id, first, piece=piece), PIECE_SECONDS_MAX)
+            outcome = await self._ask(
+                RpcRequest(VERSION, RpcKind.UPLOAD, upload_id, first, piece=piece), PIECE_SECONDS_MAX
+            )
             if outcome is not None:
                 return outcome
             first = None
-        outcome = await self._ask(Question(VERSION, Ask.UPLOAD, upload_id, first), END_SECONDS_MAX)
+        outcome = await self._ask(RpcRequest(VERSION, RpcKind.UPLOAD, upload_id, first), END_SECONDS_MAX)
         return outcome if outcome is not None else Unavailable(UNKNOWN_OUTCOME)
 
-    async def _ask(self, question: Question, seconds_max: float) -> Outcome | None:
+    async def _ask(self, question: RpcRequest, seconds_max: float) -> Outcome | None:
         is_last = not question.piece
         try:
-            answer = _decode_answer(await self._peers.ask_leader(_encode(question), timeout_seconds=seconds_max))
+            response = _decode_response(await self._peers.call_leader(_encode(question), timeout_seconds=seconds_max))
         except NotLeader:
             raise Unavailable(BROKEN_OFF if question.request is None else NO_LEADER) from None
         except Unreachable:
             raise Unavailable(UNKNOWN_OUTCOME if is_last else BROKEN_OFF) from None
-        return decode(answer.outcome) if answer.outcome else None
+        return decode(response.outcome) if response.outcome else None
 
     # -- the leader --
 
-    async def serve(self, question: Question, asker: str) -> LeaderReply:
-        """Receive one piece; the answer contains the outcome, if it is known."""
+    async def serve(self, question: RpcRequest, asker: str) -> LeaderReply:
+        """Receive one piece; the response contains the outcome, if it is known."""
         upload_id, request = question.request_id, question.request
         arriving = self._arriving.get(upload_id)
         if arriving is None:
             if request is None:
-                return _answer(Unavailable(BROKEN_OFF))  # it began under another leader
+                return _respond(Unavailable(BROKEN_OFF))  # it began under another leader
             if len(self._arriving) >= ARRIVING_MAX:
-                return _answer(Unavailable(TOO_MANY))
+                return _respond(Unavailable(TOO_MANY))
             arriving = self._begin(upload_id, request, asker)
         outcome = await arriving.take(question.piece)
         if outcome is None:
-            return LeaderReply(VERSION, Reply.ANSWER)
+            return LeaderReply(VERSION, Reply.RESPONSE)
         self._arriving.pop(upload_id, None)
-        return _answer(outcome)
+        return _respond(outcome)
 
     def _begin(self, upload_id: bytes, request: Request, asker: str) -> "_Arriving":
         loop = asyncio.get_running_loop()
@@ -172,5 +174,5 @@ async def _regular(upload: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
         yield bytes(collected)
 
 
-def _answer(outcome: Outcome) -> LeaderReply:
-    return LeaderReply(VERSION, Reply.ANSWER, encode(outcome))
+def _respond(outcome: Outcome) -> LeaderReply:
+    return LeaderReply(VERSION, Reply.RESPONSE, encode(outcome))

@@ -6,7 +6,7 @@
 * Operations that sealed nodes support: on this node, in any state.
 * Operations that cannot write: on this node, from the committed state, once it is certain that nothing newer was acknowledged
   (by the leader's lease, or one read-index round for all waiting reads).
-* All others: on the leader, as one atomic step on the event loop; the answer is sent after everything that it saw is
+* All others: on the leader, as one atomic step on the event loop; the response is sent after everything that it saw is
   committed.
 
 `core/request/pipeline.py` has the steps of a request, `system/lifecycle.py` init, unseal and join,
@@ -24,9 +24,9 @@ from typing import Any, Final
 from urllib.parse import quote, urlencode
 
 from conclave.cluster.errors import ClusterError, NoQuorum, NotLeader
-from conclave.cluster.replica import Membership, Peers, Replica, Standing
-from conclave.core.audit.broker import Auditor, AuditTable
-from conclave.core.background.job_runner import ErrandRunner
+from conclave.cluster.replica import Membership, NodeState, Peers, Replica
+from conclave.core.audit.broker import AuditBroker, AuditTable
+from conclave.core.background.job_runner import JobRunner
 from conclave.core.background.scheduler import Background
 from conclave.core.background.scrubber import Scrubber
 from conclave.core.context.plans import Plan
@@ -39,13 +39,13 @@ from conclave.core.request.authorization import NeedsLeader
 from conclave.core.request.outcomes import Outcome
 from conclave.core.request.pacing import Pacer
 from conclave.core.request.pipeline import Pipeline
-from conclave.core.request.request_audit import Trail, hash_first
-from conclave.core.request.slow_log import Place, Slowness
+from conclave.core.request.request_audit import RequestAudit, hash_first
+from conclave.core.request.slow_log import Place, SlowLog
 from conclave.core.request.wrapping import is_wrappable
 from conclave.core.seal.keys import Keys
 from conclave.core.state.cluster_settings import Settings
 from conclave.core.state.http_settings import OWN_HEADERS, HttpRules
-from conclave.core.state.state_machine import Store
+from conclave.core.state.state_machine import ReplicatedState
 from conclave.core.state.view import (
     AREA_AUDIT,
     AREA_MOUNTS,
@@ -53,7 +53,7 @@ from conclave.core.state.view import (
     AREA_QUOTAS,
     AREA_SETTINGS,
     AREA_UNSEALED,
-    Services,
+    StateView,
     area_id,
 )
 from conclave.sdk.engine import Feature, Later, Operation, Request, Response
@@ -67,7 +67,7 @@ from conclave.sdk.errors import (
     Unavailable,
 )
 from conclave.sdk.fields.bodies import FIELDS_BYTES_MAX
-from conclave.storage.errors import StorageError, is_damage
+from conclave.storage.errors import StorageError, is_corruption
 from conclave.storage.state.transaction import Transaction
 
 log = logging.getLogger(__name__)
@@ -81,7 +81,7 @@ SEAL_PATH: Final = "sys/seal"
 CUT_OFF: Final = "this node cannot reach a majority of the cluster, and can only be sealed until it does"
 OLDER_LEADER: Final = "the active node has an older version, which cannot do this; try again once it is upgraded"
 STOPPING: Final = "this node is stopping"
-DAMAGED: Final = "the state of this node is damaged; if there are other nodes, try again: they have the same data"
+CORRUPT: Final = "the state of this node is corrupt; if there are other nodes, try again: they have the same data"
 NOT_WITH_A_USE_LIMIT: Final = (
     "an operation on one node needs a token without a use limit, because only the leader counts uses"
 )
@@ -94,17 +94,17 @@ class Vault:
         store: the replicated state, connected to `replica`.
         replica, peers, membership: this node's part in the cluster (one object in practice).
         pipeline: engines, methods and caches.
-        forbidden_folders: folders where audit logs are not allowed.
+        forbidden_directories: directories where audit logs are not allowed.
     """
 
     def __init__(
         self,
-        store: Store,
+        store: ReplicatedState,
         replica: Replica,
         peers: Peers,
         membership: Membership,
         pipeline: Pipeline,
-        forbidden_folders: Sequence[Path] = (),
+        forbidden_directories: Sequence[Path] = (),
     ) -> None:
         self.store = store
         self.replica = replica
@@ -115,17 +115,17 @@ class Vault:
         self.active_since_ns: int | None = None
         self.leading_term = 0  # the term in which this node leads; 0: it does not
         self.admitting = 0  # number of nodes that are being admitted
-        self.slowness = Slowness(store.monotonic_seconds, self._place_of)
+        self.slow_log = SlowLog(store.monotonic_seconds, self._place_of)
         self.execution = Execution(self)
         self.forwarder = Forwarder(peers, self.execution, time.monotonic)
         self.uploads = self.forwarder.uploads = Uploads(peers, self.handle)
         self.http_rules = HttpRules()
-        self.pacer = Pacer(self.http_rules.send_answers)
+        self.pacer = Pacer(self.http_rules.send_responses)
         self.background = Background(self)
-        self.errands = ErrandRunner(self)
+        self.jobs = JobRunner(self)
         self.scrubber = Scrubber(self)
         self.namespace_keys = NamespaceKeys(self)
-        self.auditor = Auditor(forbidden_folders, store.now_ns)
+        self.audit_broker = AuditBroker(forbidden_directories, store.now_ns)
         self.rate_limiter = RateLimiter()
         self._unsubscribe: list[Callable[[], None]] = []
         self.on_active: Callable[[], None] = lambda: None
@@ -139,7 +139,7 @@ class Vault:
         self._reads: list[tuple[Request, Done]] = []
         self._barrier_task: asyncio.Task[None] | None = None
         pipeline.connect(self.execution)
-        store.on_standing = self._standing_changed
+        store.on_node_state = self._node_state_changed
         store.on_replaced = self._state_replaced
         peers.serve(self.forwarder.serve)
 
@@ -153,7 +153,7 @@ class Vault:
     @property
     def is_active(self) -> bool:
         """Whether this node is the active one."""
-        return self.keys is not None and self.replica.standing is Standing.LEADER
+        return self.keys is not None and self.replica.node_state is NodeState.LEADER
 
     def unseal_with(self, keys: Keys) -> None:
         """Start to serve with these keys."""
@@ -179,7 +179,7 @@ class Vault:
         if self.keys is None:
             return
         self.background.stop()
-        self.errands.stop()
+        self.jobs.stop()
         self.scrubber.stop()
         self.namespace_keys.forget()
         self.active_since_ns = None
@@ -190,7 +190,7 @@ class Vault:
         for unsubscribe in self._unsubscribe:
             unsubscribe()
         self._unsubscribe = []
-        self.auditor.close()
+        self.audit_broker.close()
         self.on_rules_changed()
         log.info("sealed")
         self.on_sealed_changed()
@@ -206,23 +206,23 @@ class Vault:
         use(keys)
 
     def _use_audit_devices(self, keys: Keys) -> None:
-        services = self.services(keys, self.store.reading())
+        view = self.view(keys, self.store.reading())
         try:
-            self.auditor.use(AuditTable(services.area(AREA_AUDIT)).all())
+            self.audit_broker.use(AuditTable(view.area(AREA_AUDIT)).all())
         except StorageError as error:  # called by the feed, which must not be blocked
             self.failure(error)
-            if self.auditor.is_idle:  # otherwise, the open ones remain in use
-                self.auditor.refuse_all()
+            if self.audit_broker.is_idle:  # otherwise, the open ones remain in use
+                self.audit_broker.reject_all()
 
     def _use_rate_limits(self, keys: Keys) -> None:
-        services = self.services(keys, self.store.reading())
+        view = self.view(keys, self.store.reading())
         try:
-            self.rate_limiter.use(RateLimitTable(services.area(AREA_QUOTAS)).all())
+            self.rate_limiter.use(RateLimitTable(view.area(AREA_QUOTAS)).all())
         except StorageError as error:  # see above; the old limits remain
             self.failure(error)
 
     def _use_settings(self, keys: Keys) -> None:
-        settings = Settings(self.services(keys, self.store.reading()).area(AREA_SETTINGS))
+        settings = Settings(self.view(keys, self.store.reading()).area(AREA_SETTINGS))
         try:
             self.rate_limiter.configure(settings.quotas)
             settings.show(self.http_rules)
@@ -231,8 +231,8 @@ class Vault:
 
     def _use_mounts(self, keys: Keys) -> None:
         try:
-            services = self.services(keys, self.store.reading())
-            router, below = services.router, services.namespaces
+            view = self.view(keys, self.store.reading())
+            router, below = view.router, view.namespaces
             self.http_rules.passed_headers = OWN_HEADERS | router.passed_headers() | below.passed_headers()
             engines = filter(None, map(self.pipeline.engine_of, router.mounts))
             self.http_rules.wants_certificates = below.wants_certificates or any(
@@ -242,7 +242,7 @@ class Vault:
             self.failure(error)
 
     async def stop(self) -> None:
-        """Seal, and end all tasks of this vault; waiting requests are refused."""
+        """Seal, and end all tasks of this vault; waiting requests are rejected."""
         self._is_stopping = True
         self.pacer.start_all()
         await asyncio.sleep(0)  # A task that is cancelled before its first step would not answer its request.
@@ -250,15 +250,15 @@ class Vault:
         for task in list(self._tasks):
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
-        self.errands.stop()
+        self.jobs.stop()
         await asyncio.gather(*self._tasks, return_exceptions=True)  # these close the resources of engines
         self.execution.stop()
         self.seal()
 
-    def _standing_changed(self, standing: Standing, term: int) -> None:
-        log.info("standing changed", extra={"standing": standing.value, "raft_term": term})
-        self.leading_term = term if standing is Standing.LEADER else 0
-        if standing is Standing.REMOVED:
+    def _node_state_changed(self, node_state: NodeState, term: int) -> None:
+        log.info("standing changed", extra={"standing": node_state.value, "raft_term": term})
+        self.leading_term = term if node_state is NodeState.LEADER else 0
+        if node_state is NodeState.REMOVED:
             self.seal()
         self._consider_activity()
 
@@ -278,21 +278,21 @@ class Vault:
             self.scrubber.start()
         if self.active_since_ns is not None:
             self.background.start()  # restart, because the next expiry belongs to the old state
-            self.errands.start()
+            self.jobs.start()
         self.on_state_replaced()
 
     def _consider_activity(self) -> None:
         if self.is_active and self.active_since_ns is None:
             self.active_since_ns = self.store.now_ns()
             self.background.start()
-            self.errands.start()
+            self.jobs.start()
             self.namespace_keys.fetch()
             log.info("active")
             self.on_active()
         elif not self.is_active and self.active_since_ns is not None:
             self.active_since_ns = None
             self.background.stop()
-            self.errands.stop()
+            self.jobs.stop()
             self.on_standby()
             log.info("standby")
 
@@ -300,25 +300,25 @@ class Vault:
 
     def handle(self, request: Request, done: Done) -> None:
         """Answer a request: `done` gets its outcome exactly once, before this returns or later on the event loop."""
-        if not self.auditor.is_idle and self.auditor.has_to_hash(request):
+        if not self.audit_broker.is_idle and self.audit_broker.has_to_hash(request):
             self._hash_first(self.handle, request, done)
             return
-        began = self.slowness.now()
+        began = self.slow_log.now()
         try:
             self._dispatch(request, done)
         except RequestError as error:
             done(error)
-        except Exception as error:  # noqa: BLE001  # the edge of a request: its client gets an answer and the server goes on
+        except Exception as error:  # noqa: BLE001  # the edge of a request: its client gets a response and the server goes on
             done(self.failure(error))
-        self.slowness.ended(request, began)
+        self.slow_log.ended(request, began)
 
     def _hash_first(self, step: Callable[[Request, Done], None], request: Request, done: Done) -> None:
         serve = partial(step, request)
-        self.spawn(hash_first(self.auditor, self.execution.in_thread, request, serve, done, Unavailable(STOPPING)))
+        self.spawn(hash_first(self.audit_broker, self.execution.in_thread, request, serve, done, Unavailable(STOPPING)))
 
     def _place_of(self, request: Request) -> Place:
-        services = self.services(self.keys, self.store.reading()) if self.keys is not None else None
-        return self.pipeline.place_of(request, services)
+        view = self.view(self.keys, self.store.reading()) if self.keys is not None else None
+        return self.pipeline.place_of(request, view)
 
     def _dispatch(self, request: Request, done: Done) -> None:
         local = self.pipeline.plan_sealed(request)
@@ -327,27 +327,27 @@ class Vault:
             if isinstance(result, Response):
                 done(result)
             else:
-                self._answer(request, result, done)
+                self._respond(request, result, done)
             return
         keys = self.serving_keys()
-        plan, routed, services = self.pipeline.route(request, self.services(keys, self.store.reading()))
+        plan, routed, view = self.pipeline.route(request, self.view(keys, self.store.reading()))
         if self.rate_limiter.has_limits and not request.is_counted:
-            done = with_headers(done, self._within_limits(plan, routed, services))
+            done = with_headers(done, self._within_limits(plan, routed, view))
         if plan.is_local and not plan.is_authenticated:
-            result = self.pipeline.perform(plan, request, services, None)
+            result = self.pipeline.perform(plan, request, view, None)
             assert isinstance(result, Response), "unauthenticated operations on a node never wait"
             done(result)
         elif plan.is_local:
-            self._answer(request, self._run_local(request), done)
+            self._respond(request, self._run_local(request), done)
         elif plan.writes:
             self._pace(plan, request, done)
         elif self.replica.has_lease():
             self.pacer.read_count += 1
-            outcome = self._try_read(plan, routed, services)
+            outcome = self._try_read(plan, routed, view)
             if outcome is None:
                 self._write(request, done)
             elif not isinstance(outcome, (Response, RequestError)):
-                self._answer(request, outcome, self._if_led(request, done))
+                self._respond(request, outcome, self._if_led(request, done))
             elif self.replica.has_lease():
                 done(outcome)
             else:
@@ -357,26 +357,26 @@ class Vault:
 
     def count(self, request: Request) -> Mapping[str, str]:
         """Count a request that a worker answers; see `_within_limits`."""
-        services = self.services(self.serving_keys(), self.store.reading())
-        return self._within_limits(*self.pipeline.route(request, services))
+        view = self.view(self.serving_keys(), self.store.reading())
+        return self._within_limits(*self.pipeline.route(request, view))
 
-    def _within_limits(self, plan: Plan, request: Request, services: Services) -> Mapping[str, str]:
+    def _within_limits(self, plan: Plan, request: Request, view: StateView) -> Mapping[str, str]:
         """Count a request, and return headers with the client's remaining rate.
 
         Raises:
             TooManyRequests: the address has exceeded its limit.
         """
-        role = self.pipeline.login_role(plan, request, services) if self.rate_limiter.has_roles else ""
+        role = self.pipeline.login_role(plan, request, view) if self.rate_limiter.has_roles else ""
         try:
-            return self.rate_limiter.admit(request, services.now_ns, role)
+            return self.rate_limiter.admit(request, view.now_ns, role)
         except TooManyRequests as error:
-            if self.rate_limiter.settings.is_refusal_audited and not self.auditor.is_idle:
-                token = self.pipeline.admission.known_token(plan, request, services)
-                self.auditor.request(self.pipeline.admission.subject(plan, request, services, token), error)
+            if self.rate_limiter.settings.is_rejection_audited and not self.audit_broker.is_idle:
+                token = self.pipeline.authorizer.known_token(plan, request, view)
+                self.audit_broker.request(self.pipeline.authorizer.subject(plan, request, view, token), error)
             raise
 
     def _if_led(self, request: Request, done: Done) -> Done:
-        """Send the answer of a read only if this node has led without interruption; otherwise, read again after a barrier."""
+        """Respond to a read only if this node has led without interruption; otherwise, read again after a barrier."""
         term = self.leading_term
 
         def answered(outcome: Outcome) -> None:
@@ -397,21 +397,21 @@ class Vault:
         except (NoQuorum, NotLeader):
             if request.path != SEAL_PATH:
                 raise Unavailable(CUT_OFF) from None
-        services = self.services(self.serving_keys(), self.store.reading())
-        plan = self.pipeline.plan(request, services)
-        trail = Trail(self.auditor, self.pipeline, plan, request, services)
+        view = self.view(self.serving_keys(), self.store.reading())
+        plan = self.pipeline.plan(request, view)
+        audit = RequestAudit(self.audit_broker, self.pipeline, plan, request, view)
         try:
-            token = trail.admit()
+            token = audit.admit()
         except NeedsLeader:
             raise PermissionDenied(NOT_WITH_A_USE_LIMIT) from None
         try:
-            result = self.pipeline.perform(plan, request, services, token)
+            result = self.pipeline.perform(plan, request, view, token)
             response = result if isinstance(result, Response) else await result
             if request.wrap_ttl_seconds and is_wrappable(response):
                 response = await self._wrap(request, response)
         except RequestError as error:
-            raise trail.answered(error) from error  # type: ignore[misc]  # an error in, an error out
-        recorded = trail.answered(response)
+            raise audit.answered(error) from error  # type: ignore[misc]  # an error in, an error out
+        recorded = audit.answered(response)
         if isinstance(recorded, RequestError):
             if response.download is not None:
                 response.download.close()
@@ -419,10 +419,10 @@ class Vault:
         return recorded
 
     async def _wrap(self, request: Request, response: Response) -> Response:
-        """Let the leader wrap this node's answer about itself, and return the location of the wrapped answer."""
+        """Let the leader wrap this node's response about itself, and return the location of the wrapped response."""
         self._check_leader_knows(Feature.FORWARDING_EXTENSIONS)
         outcome: Outcome | Reply | None
-        outcome = await self.forwarder.forward(request, retry_here=lambda: self.is_active, answer=response)
+        outcome = await self.forwarder.forward(request, retry_here=lambda: self.is_active, response=response)
         if outcome is None:
             settled: asyncio.Future[Outcome | Reply] = asyncio.get_running_loop().create_future()
             self.execution.wrap(request, response, b"", settled.set_result)
@@ -440,15 +440,15 @@ class Vault:
             Sealed: it has none.
             Unavailable: it is no longer a member.
         """
-        if self.replica.standing is Standing.REMOVED:
+        if self.replica.node_state is NodeState.REMOVED:
             raise Unavailable(REMOVED)
         if self.keys is None:
             raise Sealed(VAULT_IS_SEALED)
         return self.keys
 
-    def services(self, keys: Keys, transaction: Transaction) -> Services:
+    def view(self, keys: Keys, transaction: Transaction) -> StateView:
         """Return the vault's records within a transaction, at the present time."""
-        return self.pipeline.services(transaction, keys.barrier, self.store.now_ns())
+        return self.pipeline.view(transaction, keys.barrier, self.store.now_ns())
 
     async def _await(self, work: Coroutine[Any, Any, Response], done: Done) -> None:
         try:
@@ -468,11 +468,11 @@ class Vault:
     def failure(self, error: Exception) -> RequestError:
         """Return the client's error for an unexpected exception, without the exception's message.
 
-        For a damaged state, the advice is to try again, because other nodes have the same data.
+        For a corrupt state, the advice is to try again, because other nodes have the same data.
         """
-        if is_damage(error):
-            self.store.note_damage(error)
-            return Unavailable(DAMAGED)
+        if is_corruption(error):
+            self.store.note_corruption(error)
+            return Unavailable(CORRUPT)
         log.error("a request failed", exc_info=error)
         return InternalError("internal error")
 
@@ -485,17 +485,17 @@ class Vault:
 
     # -- reads --
 
-    def _try_read(self, plan: Plan, request: Request, services: Services) -> Outcome | Later | None:
-        """Answer with the data that `services` sees, at once, or with a coroutine for long computations.
+    def _try_read(self, plan: Plan, request: Request, view: StateView) -> Outcome | Later | None:
+        """Answer with the data that `view` sees, at once, or with a coroutine for long computations.
 
         None if the token counts its uses, which only the leader can do.
         """
-        trail = Trail(self.auditor, self.pipeline, plan, request, services)
+        audit = RequestAudit(self.audit_broker, self.pipeline, plan, request, view)
         outcome: Outcome
         try:
-            result = self.pipeline.perform(plan, request, services, trail.admit())
+            result = self.pipeline.perform(plan, request, view, audit.admit())
             if not isinstance(result, Response):
-                return self._recorded(result, trail)
+                return self._recorded(result, audit)
             outcome = result
         except NeedsLeader:
             return None
@@ -503,12 +503,12 @@ class Vault:
             outcome = error
         except Exception as error:  # noqa: BLE001  # as in handle()
             outcome = self.failure(error)
-            if is_damage(error) and not self.is_active:
+            if is_corruption(error) and not self.is_active:
                 return None  # the leader has the same data
-        return self._record(outcome, trail) if trail.has_to_hash(outcome) else trail.answered(outcome)
+        return self._record(outcome, audit) if audit.has_to_hash(outcome) else audit.answered(outcome)
 
-    async def _recorded(self, work: Later, trail: Trail) -> Response:
-        """Return the answer of a slow read after it is in the audit log."""
+    async def _recorded(self, work: Later, audit: RequestAudit) -> Response:
+        """Return the response of a slow read after it is in the audit log."""
         outcome: Outcome
         try:
             outcome = await work
@@ -516,22 +516,22 @@ class Vault:
             outcome = error
         except Exception as error:  # noqa: BLE001  # as in handle()
             outcome = self.failure(error)
-        return await self._record(outcome, trail)
+        return await self._record(outcome, audit)
 
-    async def _record(self, outcome: Outcome, trail: Trail) -> Response:
-        """Return an answer after it is in the audit log."""
+    async def _record(self, outcome: Outcome, audit: RequestAudit) -> Response:
+        """Return a response after it is in the audit log."""
         recorded = (
-            await trail.answered_later(outcome, self.execution.in_thread)
-            if trail.has_to_hash(outcome)
-            else trail.answered(outcome)
+            await audit.answered_later(outcome, self.execution.in_thread)
+            if audit.has_to_hash(outcome)
+            else audit.answered(outcome)
         )
         if isinstance(recorded, RequestError):
             raise recorded
         return recorded
 
-    def _answer(self, request: Request, outcome: Outcome | Later, done: Done) -> None:
+    def _respond(self, request: Request, outcome: Outcome | Later, done: Done) -> None:
         if isinstance(outcome, Coroutine):
-            self.spawn(self.slowness.watch(self._await(outcome, done), request))
+            self.spawn(self.slow_log.watch(self._await(outcome, done), request))
         else:
             done(outcome)
 
@@ -543,19 +543,19 @@ class Vault:
     def _read_now(self, request: Request, done: Done) -> None:
         """Answer after a barrier; plan again, because mounts and tokens may have changed."""
         try:
-            services = self.services(self.serving_keys(), self.store.reading())
-            plan, routed, services = self.pipeline.route(request, services)
+            view = self.view(self.serving_keys(), self.store.reading())
+            plan, routed, view = self.pipeline.route(request, view)
         except RequestError as error:
             done(error)
             return
-        except Exception as error:  # noqa: BLE001  # as in handle(): the other reads that wait must get their answers, too
+        except Exception as error:  # noqa: BLE001  # as in handle(): the other reads that wait must get their responses, too
             done(self.failure(error))
             return
-        outcome = None if plan.writes else self._try_read(plan, routed, services)
+        outcome = None if plan.writes else self._try_read(plan, routed, view)
         if outcome is None:
             self._write(request, done)
         else:
-            self._answer(request, outcome, done)
+            self._respond(request, outcome, done)
 
     async def _pass_barriers(self) -> None:
         """Run read-index rounds: one for all waiting reads; later ones share the next."""
@@ -574,9 +574,9 @@ class Vault:
                         done(Unavailable(STOPPING))
                     raise
                 for request, done in waiting:
-                    began = self.slowness.now()
+                    began = self.slow_log.now()
                     self._read_now(request, done)
-                    self.slowness.ended(request, began)
+                    self.slow_log.ended(request, began)
         finally:
             self._barrier_task = None
 
@@ -594,7 +594,7 @@ class Vault:
             done(Unavailable(STOPPING))
         elif self.is_active:
             self.execution.execute(request, b"", lambda outcome: self._deliver(request, outcome, done))
-        elif request.is_forwarding_refused:
+        elif request.is_forwarding_rejected:
             done(self.redirect(request))
         else:
             self.spawn(self._forward(request, done))
@@ -603,12 +603,12 @@ class Vault:
         """Start a write that has waited; the node's state and its audit devices may have changed."""
         if self.is_sealed:
             done(Sealed(VAULT_IS_SEALED))
-        elif not self.auditor.is_idle and self.auditor.has_to_hash(request):
+        elif not self.audit_broker.is_idle and self.audit_broker.has_to_hash(request):
             self._hash_first(self._write_in_turn, request, done)
         else:
-            began = self.slowness.now()
+            began = self.slow_log.now()
             self._write(request, done)
-            self.slowness.ended(request, began)
+            self.slow_log.ended(request, began)
 
     def redirect(self, request: Request) -> RequestError:
         """Redirect a client to the leader, if it does not want this node to forward its request."""
@@ -621,7 +621,7 @@ class Vault:
 
     def _deliver(self, request: Request, outcome: Outcome | Reply, done: Done) -> None:
         """Pass a request's outcome to its client; if it did not happen here, the present leader tries again."""
-        if outcome is Reply.NOT_HAPPENED and request.is_forwarding_refused and not self.is_active:
+        if outcome is Reply.NOT_HAPPENED and request.is_forwarding_rejected and not self.is_active:
             done(self.redirect(request))
         elif outcome is Reply.NOT_HAPPENED:
             self.spawn(self._forward(request, done))
@@ -632,7 +632,7 @@ class Vault:
             done(outcome)
 
     def _check_leader_knows(self, feature: Feature) -> None:
-        """Refuse a request that an older leader does not support, instead of repeating it.
+        """Reject a request that an older leader does not support, instead of repeating it.
 
         Raises:
             Unavailable: such a node leads.
@@ -648,7 +648,7 @@ class Vault:
             if request.needs_token:  # an older leader with an open listener would accept any token
                 self._check_leader_knows(Feature.CEREMONY_TOKENS)
             if len(request.body) > FIELDS_BYTES_MAX:
-                self.pipeline.refuse_long(request, self.services(self.serving_keys(), self.store.reading()))
+                self.pipeline.reject_long(request, self.view(self.serving_keys(), self.store.reading()))
             outcome = await self.forwarder.forward(request, retry_here=lambda: self.is_active)
             if request.path.startswith(QUOTAS_PREFIX) and isinstance(outcome, Response):
                 # Requests are counted before any barrier, so this node must know the change before its client does.
@@ -670,7 +670,7 @@ class Vault:
 
 
 def with_headers(done: Done, headers: Mapping[str, str]) -> Done:
-    """Add headers to an answer, if there are any."""
+    """Add headers to a response, if there are any."""
     if not headers:
         return done
 

@@ -1,4 +1,4 @@
-"""Why a request is allowed or refused: the rule that decides, the ones that lose to it, and what would grant access.
+"""Why a request is allowed or rejected: the rule that decides, the ones that lose to it, and what would grant access.
 
 It works on the same policies as `acl.py` and asks it for the result, so both always agree. Pure.
 """
@@ -124,7 +124,7 @@ def _reason(question: Question, asked: str, deciding: list[tuple[Policy, Rule]],
     missing = [each for each in (needed, "sudo") if each not in granted and (each == needed or question.sudo_needed)]
     if missing:
         return f"the deciding rule ({where}) lacks {' and '.join(map(repr, missing))}"
-    return f"a condition on parameters or wrapping refuses the request ({where})"
+    return f"a condition on parameters or wrapping rejects the request ({where})"
 
 
 # -- what would grant access --

@@ -1,6 +1,6 @@
 """Warnings about policy rules that no request can match. Pure.
 
-Such a rule is valid, so it is never refused: its mount may be enabled later.
+Such a rule is valid, so it is never rejected: its mount may be enabled later.
 """
 
 from collections.abc import Iterator
@@ -12,7 +12,16 @@ from conclave.core.policy.policies import Policy, Rule
 from conclave.core.routing.router import Router
 
 WARNINGS_MAX: Final = 20
-KV_V2_FOLDERS: Final = ("config", "data", "delete", "destroy", "detailed-metadata", "metadata", "subkeys", "undelete")
+KV_V2_DIRECTORIES: Final = (
+    "config",
+    "data",
+    "delete",
+    "destroy",
+    "detailed-metadata",
+    "metadata",
+    "subkeys",
+    "undelete",
+)
 """The first segments of all paths in a kv-v2 mount."""
 _API_PREFIX: Final = "v1/"
 
@@ -56,8 +65,8 @@ def _cause(rule: Rule, router: Router, within: str, *, needs_mounts: bool) -> st
     if location.mount.engine_key != "kv-v2" or _may_be_kv_path(location.relative_path, is_open=is_open):
         return ""
     mount_path = literal.removesuffix(within) + location.mount.path
-    folder = "metadata" if rule.capabilities <= {"list", "scan"} else "data"
-    return f'{mount_path} is a kv-v2 mount; write "{mount_path}{folder}/{rule.path[len(mount_path) :]}"'
+    directory = "metadata" if rule.capabilities <= {"list", "scan"} else "data"
+    return f'{mount_path} is a kv-v2 mount; write "{mount_path}{directory}/{rule.path[len(mount_path) :]}"'
 
 
 def _literal_start(pattern: str) -> str:
@@ -70,5 +79,5 @@ def _literal_start(pattern: str) -> str:
 def _may_be_kv_path(start: str, *, is_open: bool) -> bool:
     first, slash, _ = start.partition("/")
     if is_open and not slash:
-        return any(folder.startswith(first) for folder in KV_V2_FOLDERS)
-    return first in KV_V2_FOLDERS
+        return any(directory.startswith(first) for directory in KV_V2_DIRECTORIES)
+    return first in KV_V2_DIRECTORIES

@@ -28,7 +28,7 @@ CHARSET_CHARACTERS_MAX: Final = 10_000
 _SPARE_BYTES: Final = 8
 
 
-FOLDER: Final = "password-policy"
+DIRECTORY: Final = "password-policy"
 """The directory of the policies in the storage of `sys/`."""
 
 
@@ -72,7 +72,7 @@ DEFAULT_POLICY: Final = PasswordPolicy(
 
 def stored_policy(storage: Storage, name: str) -> StoredPasswordPolicy | None:
     """Return a policy from the storage of `sys/`; None if it does not exist."""
-    return storage.get(f"{FOLDER}/{name}", StoredPasswordPolicy)
+    return storage.get(f"{DIRECTORY}/{name}", StoredPasswordPolicy)
 
 
 @lru_cache(maxsize=32)
@@ -145,21 +145,21 @@ def _whole_number(body: hcl.Object, key: str) -> int:
 
 def _check(policy: PasswordPolicy) -> None:
     if policy.length <= 0:
-        _refuse("length must be > 0")
+        _reject("length must be > 0")
     if not any(rule.charset for rule in policy.rules):
-        _refuse("no charset specified")
+        _reject("no charset specified")
     if any(rule.count_min and not rule.charset for rule in policy.rules):
-        _refuse("a rule requires characters, but has none")
+        _reject("a rule requires characters, but has none")
     if sum(len(rule.charset) for rule in policy.rules) > CHARSET_CHARACTERS_MAX:
-        _refuse(f"the rules have more than {CHARSET_CHARACTERS_MAX} characters")
+        _reject(f"the rules have more than {CHARSET_CHARACTERS_MAX} characters")
     needed = sum(rule.count_min for rule in policy.rules)
     if needed > policy.length:
-        _refuse(f"specified rules require at least {needed} characters but {policy.length} is specified")
+        _reject(f"specified rules require at least {needed} characters but {policy.length} is specified")
     if not LENGTH_MIN <= policy.length <= LENGTH_MAX:
         raise InvalidRequest(_one_error(f"passwords must be between {LENGTH_MIN} and {LENGTH_MAX} characters"))
 
 
-def _refuse(problem: str) -> None:
+def _reject(problem: str) -> None:
     raise InvalidRequest(_one_error(f"invalid password policy: {_one_error(problem)}"))
 
 

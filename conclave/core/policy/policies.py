@@ -9,7 +9,7 @@ A document is HCL or JSON, possibly in base64. The parser is pure and strict: un
 Vault's messages. `core/policy/acl.py` combines the rules. A document is parsed when it is written, and once by each
 node that needs it.
 
-Vault's words for features that this server lacks are stored if they only grant something, and refused if they restrict.
+Vault's words for features that this server lacks are stored if they only grant something, and rejected if they restrict.
 
 `root` has no document and cannot be changed. A new namespace gets `default` and `default-ceiling`, which can be changed, but
 not deleted. Names are lower case. Source: Vault's page "Policies"; features measured on a real server.
@@ -237,9 +237,9 @@ def _parse_rule(block: hcl.Item) -> Rule:
         try:
             check_template(path)
         except ValueError as error:
-            _refuse(path, f"failed to validate policy templating: {error}")
+            _reject(path, f"failed to validate policy templating: {error}")
     if "+*" in path:
-        _refuse(path, f"path \"{path}\": invalid use of wildcards ('+*' is forbidden)")
+        _reject(path, f"path \"{path}\": invalid use of wildcards ('+*' is forbidden)")
     capabilities: frozenset[str] = _one_of_each(())
     allowed: dict[str, list[Scalar]] | None = None
     denied: dict[str, list[Scalar]] | None = None
@@ -267,9 +267,9 @@ def _parse_rule(block: hcl.Item) -> Rule:
             case "expiration":
                 ends_ns = _point_in_time(path, item)
             case _:
-                _refuse(path, _invalid_keys([item]))
+                _reject(path, _invalid_keys([item]))
     if wrapping["max_wrapping_ttl"] and wrapping["max_wrapping_ttl"] < wrapping["min_wrapping_ttl"]:
-        _refuse(path, "max_wrapping_ttl cannot be less than min_wrapping_ttl")
+        _reject(path, "max_wrapping_ttl cannot be less than min_wrapping_ttl")
     has_unused_words |= not capabilities.isdisjoint(UNUSED_CAPABILITIES)
     if "deny" in capabilities:
         capabilities = frozenset({"deny"})
@@ -288,14 +288,14 @@ def _parse_rule(block: hcl.Item) -> Rule:
 
 
 def _is_unused(path: str, item: hcl.Item) -> bool:
-    """Tell whether a key of a rule changes nothing on this server; refuse one that would have to restrict the rule."""
+    """Tell whether a key of a rule changes nothing on this server; reject one that would have to restrict the rule."""
     if item.key == "subscribe_event_types":
         _strings(path, item)
         return True
     if item.key not in _RESTRICTIONS:
         return False
     if item.value not in ([], "", 0):
-        _refuse(
+        _reject(
             path,
             f'"{item.key}" on line {item.line} is not supported: {_RESTRICTIONS[item.key]}. '
             "Without it, the rule would grant more than it says",
@@ -303,12 +303,12 @@ def _is_unused(path: str, item: hcl.Item) -> bool:
     return True
 
 
-def _refuse(path: str, what: str) -> NoReturn:
+def _reject(path: str, what: str) -> NoReturn:
     raise _failure(f'path "{path}": {what}')
 
 
 def _failure(problem: str) -> InvalidRequest:
-    """Return the refusal of a document; the middle of a long quotation is omitted."""
+    """Return the rejection of a document; the middle of a long quotation is omitted."""
     if len(problem) > QUOTED_CHARACTERS_MAX:
         half = QUOTED_CHARACTERS_MAX // 2
         problem = f"{problem[:half]}…{problem[-half:]}"
@@ -322,7 +322,7 @@ def _strings(path: str, item: hcl.Item) -> list[str]:
 def _scalars(path: str, item: hcl.Item) -> list[Scalar]:
     values = item.value
     if not isinstance(values, list) or not all(isinstance(value, str | int | float) for value in values):
-        _refuse(path, f'path "{path}": "{item.key}" must be a list of strings, on line {item.line}')
+        _reject(path, f'path "{path}": "{item.key}" must be a list of strings, on line {item.line}')
     return values
 
 
@@ -334,7 +334,7 @@ def _text(value: hcl.Value) -> str:
 
 def _legacy(path: str, item: hcl.Item) -> frozenset[str]:
     if item.value not in _LEGACY:
-        _refuse(path, f'path "{path}": invalid policy "{_text(item.value)}"')
+        _reject(path, f'path "{path}": invalid policy "{_text(item.value)}"')
     return _LEGACY[str(item.value)]
 
 
@@ -342,7 +342,7 @@ def _capabilities(path: str, item: hcl.Item) -> frozenset[str]:
     found = _strings(path, item)
     wrong = next((each for each in found if each not in CAPABILITIES and each not in UNUSED_CAPABILITIES), None)
     if wrong is not None:
-        _refuse(path, f'path "{path}": invalid capability "{wrong}"')
+        _reject(path, f'path "{path}": invalid capability "{wrong}"')
     return _one_of_each(tuple(found))
 
 
@@ -362,7 +362,7 @@ def _parameters(path: str, item: hcl.Item) -> dict[str, list[Scalar]]:
     found: dict[str, list[Scalar]] = {}
     for each in objects:
         if not isinstance(each, hcl.Object):
-            _refuse(path, f'path "{path}": "{item.key}" must be a map of lists, on line {item.line}')
+            _reject(path, f'path "{path}": "{item.key}" must be a map of lists, on line {item.line}')
         for inner in each.items:
             name, values = inner.key.lower(), _scalars(path, inner)
             before = found.get(name, values)
@@ -374,13 +374,13 @@ def _parameters(path: str, item: hcl.Item) -> dict[str, list[Scalar]]:
 def _seconds(path: str, item: hcl.Item) -> int:
     value = item.value
     if not isinstance(value, (str, int, float)):
-        _refuse(path, f'"{item.key}" must be a duration, on line {item.line}')
+        _reject(path, f'"{item.key}" must be a duration, on line {item.line}')
     try:
         seconds = parse_seconds(value)
     except ValueError as error:
-        _refuse(path, f"error parsing {item.key}: {error}")
+        _reject(path, f"error parsing {item.key}: {error}")
     if seconds < 0:
-        _refuse(path, f"{item.key} must not be negative")
+        _reject(path, f"{item.key} must not be negative")
     return seconds
 
 
@@ -388,7 +388,7 @@ def _point_in_time(path: str, item: hcl.Item) -> int:
     try:
         return parse_time_ns(_text(item.value))
     except ValueError as error:
-        _refuse(path, f'path "{path}": invalid expiration time: {error}')
+        _reject(path, f'path "{path}": invalid expiration time: {error}')
 
 
 def parse_time_ns(text: str) -> int:

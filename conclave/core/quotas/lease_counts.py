@@ -74,7 +74,7 @@ class LeaseQuotas:
         """Return the quota for the leases of a request."""
         return None if self._rules is _NO_RULES else self._rules.scopes.narrowest(path, role, self._namespace)
 
-    def check_room(self, path: str, role: str = "") -> None:
+    def check_capacity(self, path: str, role: str = "") -> None:
         """Check that a request may create a lease.
 
         Raises:

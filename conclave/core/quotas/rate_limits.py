@@ -35,7 +35,7 @@ class RateLimit(Struct, array_like=True, frozen=True):
     path: str
     rate: float  # requests per address within `interval_seconds`
     interval_seconds: int = 1
-    block_interval_seconds: int = 0  # how long an address is refused after exceeding it
+    block_interval_seconds: int = 0  # how long an address is rejected after exceeding it
     role: str = ""
     inheritable: bool | None = None
     revision: int = 0  # differs after each write, so that its count starts again

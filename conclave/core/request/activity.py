@@ -13,7 +13,7 @@ from typing import Final
 from msgspec import Struct
 
 from conclave.core.routing.mounts import Mount
-from conclave.core.state.view import Services
+from conclave.core.state.view import StateView
 from conclave.crypto.primitives import hash_text
 from conclave.formats.durations import NANOSECONDS
 from conclave.sdk.auth.clients import client_id
@@ -53,22 +53,22 @@ class Activity(Struct, array_like=True, frozen=True):
 _DEFAULTS: Final = ActivityConfig()
 
 
-def read_config(services: Services) -> ActivityConfig:
+def read_config(view: StateView) -> ActivityConfig:
     """Return the settings of the cluster."""
-    return services.root.area(AREA_ACTIVITY).recall(_CONFIG, ActivityConfig) or _DEFAULTS
+    return view.root.area(AREA_ACTIVITY).recall(_CONFIG, ActivityConfig) or _DEFAULTS
 
 
-def write_config(services: Services, config: ActivityConfig) -> None:
+def write_config(view: StateView, config: ActivityConfig) -> None:
     """Replace the settings of the cluster."""
-    services.root.area(AREA_ACTIVITY).put(_CONFIG, config)
+    view.root.area(AREA_ACTIVITY).put(_CONFIG, config)
 
 
-def note_client(services: Services, mount: Mount, auth: Auth) -> None:
+def note_client(view: StateView, mount: Mount, auth: Auth) -> None:
     """Record that the client of a new or renewed token is active in this month."""
-    config = read_config(services)
+    config = read_config(view)
     if not config.is_enabled:
         return
-    area, namespace, month = services.root.area(AREA_ACTIVITY), services.namespace, month_of(services.now_ns)
+    area, namespace, month = view.root.area(AREA_ACTIVITY), view.namespace, month_of(view.now_ns)
     client = client_id(auth.entity_id, namespace.path, auth.token_policies or ())
     path = f"{MONTHS}{month_name(month)}/{hash_text(client, 'activity')[:32]}"
     if area.exists(path):

@@ -12,13 +12,13 @@ from conclave.core.audit.records import Subject
 from conclave.core.context.caches import Caches
 from conclave.core.context.plans import Plan
 from conclave.core.context.request_context import RequestContext, Runtime
-from conclave.core.context.system_context import check_bearer, find_token, refusal_of_unknown
+from conclave.core.context.system_context import check_bearer, find_token, rejection_of_unknown
 from conclave.core.leases.revocation import note_cubbyhole, tokens_of, use_token
 from conclave.core.request import wrapping
 from conclave.core.request.namespace_routing import UNWRAPPING_PATHS
 from conclave.core.routing.mounts import CUBBYHOLE_PATH
 from conclave.core.routing.namespaces import namespace_id_in
-from conclave.core.state.view import AREA_TOKENS, Services
+from conclave.core.state.view import AREA_TOKENS, StateView
 from conclave.core.tokens.store import TokenRecord, is_good
 from conclave.sdk.engine import (
     Operation,
@@ -39,7 +39,7 @@ class NeedsLeader(Exception):
     """
 
 
-class Admission:
+class Authorizer:
     """Admits the requests of one node.
 
     Args:
@@ -51,7 +51,7 @@ class Admission:
         self._caches = caches
         self._runtime = runtime
 
-    def admit(self, plan: Plan, request: Request, services: Services) -> TokenRecord | None:
+    def admit(self, plan: Plan, request: Request, view: StateView) -> TokenRecord | None:
         """Check the token, and count its use if the transaction writes; return its record, or None if no token is needed.
 
         Raises:
@@ -61,21 +61,21 @@ class Admission:
         """
         if not plan.is_authenticated:
             return None
-        record = self._identify(request, services)
-        if record.num_uses > 0 and not services.transaction.is_writable:
+        record = self._identify(request, view)
+        if record.num_uses > 0 and not view.transaction.is_writable:
             raise NeedsLeader
-        self._authorize(plan, request, services, record)
-        is_left = plan.only_creates and not services.transaction.is_writable
-        if is_left and not self._exists(plan, request, services, record):
+        self._authorize(plan, request, view, record)
+        is_left = plan.only_creates and not view.transaction.is_writable
+        if is_left and not self._exists(plan, request, view, record):
             raise NeedsLeader
-        if record.namespace_id != services.namespace.id and record.name and _fills_cubbyhole(plan):
-            note_cubbyhole(services, record)
+        if record.namespace_id != view.namespace.id and record.name and _fills_cubbyhole(plan):
+            note_cubbyhole(view, record)
         if record.num_uses > 0:
-            record = use_token(services, record)
+            record = use_token(view, record)
         return record
 
     def readmit(
-        self, plan: Plan, request: Request, services: Services, admitted: TokenRecord | None
+        self, plan: Plan, request: Request, view: StateView, admitted: TokenRecord | None
     ) -> TokenRecord | None:
         """Check a token again in a later step of the same request, without counting another use.
 
@@ -87,57 +87,57 @@ class Admission:
         if not plan.is_authenticated:
             return None
         if admitted is None or admitted.num_uses >= 0:
-            record = self._identify(request, services)
+            record = self._identify(request, view)
         else:
             # This is its last use. Its record may already be deleted, but its parents must still be valid.
             record = admitted
             unspent = structs.replace(admitted, num_uses=0)
-            if not is_good(services.above(record.namespace_id).area(AREA_TOKENS), unspent, services.now_ns):
+            if not is_good(view.above(record.namespace_id).area(AREA_TOKENS), unspent, view.now_ns):
                 raise invalid_token()
-            self._check_bearer(request, services, record)
-        self._authorize(plan, request, services, record)
+            self._check_bearer(request, view, record)
+        self._authorize(plan, request, view, record)
         return record
 
-    def count_use(self, plan: Plan, request: Request, services: Services) -> None:
-        """Count the use of a refused request's token.
+    def count_use(self, plan: Plan, request: Request, view: StateView) -> None:
+        """Count the use of a rejected request's token.
 
         Requests that need no token do not count, and neither do attempts from forbidden addresses: otherwise others could use
         it up.
         """
-        record = self.known_token(plan, request, services)
+        record = self.known_token(plan, request, view)
         if record is None:
             return
         with contextlib.suppress(PermissionDenied):
-            self._check_bearer(request, services, record)
-            use_token(services, record)
+            self._check_bearer(request, view, record)
+            use_token(view, record)
 
-    def _find_token(self, request: Request, services: Services) -> TokenRecord | None:
-        if services.namespace.id:
-            return find_token(services, request.token)
-        record = tokens_of(services).lookup(self._caches.tokens(services), request.token, services.now_ns)
+    def _find_token(self, request: Request, view: StateView) -> TokenRecord | None:
+        if view.namespace.id:
+            return find_token(view, request.token)
+        record = tokens_of(view).lookup(self._caches.tokens(view), request.token, view.now_ns)
         if record is None and namespace_id_in(
             request.token
-        ):  # its policies will refuse, and the audit log will name it
-            return find_token(services, request.token)
+        ):  # its policies will reject, and the audit log will name it
+            return find_token(view, request.token)
         return record
 
-    def _identify(self, request: Request, services: Services) -> TokenRecord:
-        record = self._find_token(request, services) if request.token else None
+    def _identify(self, request: Request, view: StateView) -> TokenRecord:
+        record = self._find_token(request, view) if request.token else None
         if record is None:
             if request.path in UNWRAPPING_PATHS and request.token:
                 raise InvalidRequest(wrapping.NOT_VALID)
             if request.path in UNWRAPPING_PATHS and not request.parameters().get("token"):
                 raise PermissionDenied(wrapping.NOTHING_GIVEN)
-            raise refusal_of_unknown(services, request.token)
-        self._check_bearer(request, services, record)
+            raise rejection_of_unknown(view, request.token)
+        self._check_bearer(request, view, record)
         return record
 
-    def _check_bearer(self, request: Request, services: Services, record: TokenRecord) -> None:
+    def _check_bearer(self, request: Request, view: StateView, record: TokenRecord) -> None:
         if record.entity_id or record.bound_cidrs:  # any other token is good in all hands
-            check_bearer(record, request.remote_address, self._caches.rights_of_token(services, record))
+            check_bearer(record, request.remote_address, self._caches.rights_of_token(view, record))
 
-    def _authorize(self, plan: Plan, request: Request, services: Services, record: TokenRecord) -> None:
-        acl = self._caches.acl(services, record)
+    def _authorize(self, plan: Plan, request: Request, view: StateView, record: TokenRecord) -> None:
+        acl = self._caches.acl(view, record)
         if acl.is_root:
             return
         is_allowed = acl.check(
@@ -145,29 +145,29 @@ class Admission:
             request.operation,
             parameters=request.parameters,
             sudo_needed=plan.declaration is not None and plan.declaration.sudo,
-            exists=partial(self._exists, plan, request, services, record),
+            exists=partial(self._exists, plan, request, view, record),
             wrap_ttl_seconds=request.wrap_ttl_seconds or None,
         )
         if not is_allowed:
             raise permission_denied()
 
-    def _exists(self, plan: Plan, request: Request, services: Services, record: TokenRecord) -> bool | None:
+    def _exists(self, plan: Plan, request: Request, view: StateView, record: TokenRecord) -> bool | None:
         """Distinguish create from update for policies; None if the engine does not."""
         if request.operation is not Operation.UPDATE or plan.engine is None or plan.declaration is None:
             return None
-        context = RequestContext(plan, request, services, record, self._caches, self._runtime)
+        context = RequestContext(plan, request, view, record, self._caches, self._runtime)
         return plan.engine.exists(context, plan.location.relative_path)
 
-    def known_token(self, plan: Plan, request: Request, services: Services) -> TokenRecord | None:
-        """Return the record of a refused request's token, if it is valid."""
-        return self._find_token(request, services) if plan.is_authenticated and request.token else None
+    def known_token(self, plan: Plan, request: Request, view: StateView) -> TokenRecord | None:
+        """Return the record of a rejected request's token, if it is valid."""
+        return self._find_token(request, view) if plan.is_authenticated and request.token else None
 
-    def subject(self, plan: Plan, request: Request, services: Services, token: TokenRecord | None) -> Subject:
+    def subject(self, plan: Plan, request: Request, view: StateView, token: TokenRecord | None) -> Subject:
         """Return the data of a request for the audit log, in addition to the request itself."""
         operation = request.operation
-        if token is not None and self._exists(plan, request, services, token) is False:
+        if token is not None and self._exists(plan, request, view, token) is False:
             operation = Operation.CREATE
-        policies = () if token is None else self._caches.policies(services, token)
+        policies = () if token is None else self._caches.policies(view, token)
         return Subject(
             request, operation, plan.location.mount, token, policies, plan.is_authenticated, plan.location.namespace
         )

@@ -1,4 +1,4 @@
-"""Finds the namespace of a request, and refuses requests that a namespace cannot serve.
+"""Finds the namespace of a request, and rejects requests that a namespace cannot serve.
 
 The namespace is that of the header, followed by the leading segments of the path. Two kinds of requests then move on:
 
@@ -15,7 +15,7 @@ from msgspec import structs
 from conclave.core.routing.mounts import is_system_path
 from conclave.core.routing.namespaces import ROOT_NAMESPACE, namespace_id_in
 from conclave.core.state.namespace_view import NAMESPACE_SEALED
-from conclave.core.state.view import Services
+from conclave.core.state.view import StateView
 from conclave.formats.text import clean_value
 from conclave.sdk.engine import Request
 from conclave.sdk.errors import InvalidRequest, NotFound, Sealed, Unavailable
@@ -55,7 +55,7 @@ def may_move(path: str) -> bool:
     return path in _OWN_PATHS or path in _OBJECT_FIELDS or path.startswith(_LEASE_PREFIXES)
 
 
-def locate(request: Request, root: Services) -> tuple[Request, Services]:
+def locate(request: Request, root: StateView) -> tuple[Request, StateView]:
     """Return the request with its path within its namespace, and the records of that namespace.
 
     Raises:
@@ -88,12 +88,12 @@ def target_id(request: Request, path: str) -> str:
         return ""
     try:
         text = request.parameters().get(field)
-    except InvalidRequest:  # the handler refuses it, after the check of the token
+    except InvalidRequest:  # the handler rejects it, after the check of the token
         return ""
     return namespace_id_in(clean_value(text)) if isinstance(text, str) else ""
 
 
-def check_open(services: Services, path: str = "") -> None:
+def check_open(view: StateView, path: str = "") -> None:
     """Check that a namespace serves requests to a path.
 
     During a deletion, operators from above can still see and force the leases that delay it.
@@ -104,10 +104,10 @@ def check_open(services: Services, path: str = "") -> None:
         Sealed: it or an ancestor is sealed.
         InvalidRequest: only the root namespace has this path.
     """
-    namespace = services.namespace
+    namespace = view.namespace
     if not namespace.id:
         return
-    for each in services.namespaces.lineage(namespace):
+    for each in view.namespaces.lineage(namespace):
         if each.is_abandoned or (each.is_deleting and not path.startswith(_LEASES_PATHS)):
             raise NotFound(NOT_FOUND)
         if each.lock and not (each is namespace and path.rstrip("/") == _UNLOCK_PATH):
@@ -115,17 +115,17 @@ def check_open(services: Services, path: str = "") -> None:
                 "API access to this namespace has been locked by an administrator - "
                 f'"{each.path}" must be unlocked to gain access.'
             )
-    if services.is_sealed:
+    if view.is_sealed:
         raise Sealed(NAMESPACE_SEALED)
     if is_system_path(path) and not _IN_NAMESPACES.match(path):
         raise InvalidRequest(ONLY_IN_ROOT)
 
 
-def open_namespaces(services: Services) -> Iterator[Services]:
+def open_namespaces(view: StateView) -> Iterator[StateView]:
     """Yield the records of a namespace and of all below it, except those that are sealed or being deleted."""
-    yield services
-    for namespace in services.namespaces.descendants(services.namespace):
-        below = services.within(namespace)
+    yield view
+    for namespace in view.namespaces.descendants(view.namespace):
+        below = view.within(namespace)
         if not (below.is_sealed or namespace.is_deleting):
             yield below
 
@@ -144,9 +144,9 @@ def selected(header: str, path: str) -> str:
     return name + "/"
 
 
-def descend(services: Services, path: str) -> tuple[Services, str]:
+def descend(view: StateView, path: str) -> tuple[StateView, str]:
     """Return the namespace of a path in a request's fields, and the path within it; raises like `check_open`."""
-    namespace, rest = services.namespaces.descend(services.namespace, path)
-    found = services.within(namespace)
+    namespace, rest = view.namespaces.descend(view.namespace, path)
+    found = view.within(namespace)
     check_open(found)
     return found, rest

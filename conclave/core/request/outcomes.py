@@ -1,4 +1,4 @@
-"""The encoding of outcomes: for the leader's answers to standbys, and for log entries.
+"""The encoding of outcomes: for the leader's responses to standbys, and for log entries.
 
 An outcome is a `Response` or a `RequestError`. Its data is encoded as JSON text, so numbers keep their form.
 """
@@ -122,5 +122,5 @@ def decode(encoded: bytes) -> Outcome:
 
 
 def json_text(data: Any) -> bytes:
-    """Return the JSON text of an answer's data, with sorted keys as in Vault; Raw stays unchanged."""
+    """Return the JSON text of a response's data, with sorted keys as in Vault; Raw stays unchanged."""
     return bytes(data) if isinstance(data, msgspec.Raw) else msgspec.json.encode(data, order="sorted")

@@ -39,27 +39,27 @@ class Pacer:
     """Decides when the writes of one process start.
 
     Args:
-        send_answers: sends finished answers, which would otherwise wait behind a costly write.
+        send_responses: sends finished answers, which would otherwise wait behind a costly write.
 
     Attributes:
         read_count: the number of reads that it has answered.
     """
 
-    def __init__(self, send_answers: Callable[[], None]) -> None:
+    def __init__(self, send_responses: Callable[[], None]) -> None:
         self.read_count = 0
         self._usual = _Queue(self, _UsualPace())
-        self._costly = _Queue(self, _CostlyPace(send_answers))
+        self._costly = _Queue(self, _CostlyPace(send_responses))
 
     def admit(self, *, is_costly: bool) -> bool:
         """Count a write for this turn's slice; return False if it has to be deferred."""
         return (self._costly if is_costly else self._usual).admit()
 
     def defer(self, write: Callable[[], None], *, is_costly: bool) -> None:
-        """Start a write in a later turn, after `admit` has just refused it. It must not raise."""
+        """Start a write in a later turn, after `admit` has just rejected it. It must not raise."""
         (self._costly if is_costly else self._usual).defer(write)
 
     def start_all(self) -> None:
-        """Start all waiting writes at once, so that a node that stops can refuse them."""
+        """Start all waiting writes at once, so that a node that stops can reject them."""
         self._usual.start_all()
         self._costly.start_all()
 
@@ -77,12 +77,12 @@ class _UsualPace:
 class _CostlyPace:
     """The slices of costly writes, and the rests between their bursts."""
 
-    def __init__(self, send_answers: Callable[[], None]) -> None:
-        self._send_answers = send_answers
+    def __init__(self, send_responses: Callable[[], None]) -> None:
+        self._send_responses = send_responses
         self._burst_slices = self._burst_reads = 0
 
     def begin_slice(self, reads: int) -> int:
-        self._send_answers()
+        self._send_responses()
         self._burst_slices += 1
         self._burst_reads += reads
         return SLICE_COSTLY_WRITES

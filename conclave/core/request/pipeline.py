@@ -5,12 +5,12 @@
     admit       the token, and whether its policies        Admission
                 permit the request
     perform     the engine's handler, with its fields        Engine
-    complete    a login's token, a wrapped answer            second_factors, logins, wrapping
+    complete    a login's token, a wrapped response            second_factors, logins, wrapping
 
 The steps run within one transaction and without waiting, so they see a single state. They do not know where the transaction's
 effects go (`core/node/vault.py`), and nothing of HTTP. `core/context/caches.py` holds data between requests.
 
-Refusals have the same order as Vault's: a client without a valid token learns nothing, not even whether a path exists.
+Rejections have the same order as Vault's: a client without a valid token learns nothing, not even whether a path exists.
 Messages and order recorded from a real server.
 """
 
@@ -32,13 +32,13 @@ from conclave.core.login.lockout import DEFAULTS, NAME_UNKNOWN, Lockouts, Lockou
 from conclave.core.login.mfa import SecondFactors, is_enforced
 from conclave.core.policy.acl import CACHED_PATH_CHARACTERS_MAX
 from conclave.core.request import activity, namespace_routing, wrapping
-from conclave.core.request.authorization import Admission, NeedsLeader
+from conclave.core.request.authorization import Authorizer, NeedsLeader
 from conclave.core.routing.locations import Location
 from conclave.core.routing.mounts import IDENTITY_PATH, SYSTEM_PATH, TOKEN_PATH, Mount, MountTable
 from conclave.core.routing.namespaces import ROOT_NAME
 from conclave.core.routing.router import no_handler
 from conclave.core.state.router_cache import router_for
-from conclave.core.state.view import AREA_MOUNTS, Limits, Services
+from conclave.core.state.view import AREA_MOUNTS, Limits, StateView
 from conclave.core.tokens.store import TokenRecord
 from conclave.sdk.engine import (
     CALL_SECONDS_MAX,
@@ -66,8 +66,8 @@ from conclave.sdk.errors import (
     UnsupportedOperation,
     unsupported_path,
 )
-from conclave.sdk.fields.bodies import bounded, decode_fields, refuse_long
-from conclave.sdk.fields.ignored import idle_warnings
+from conclave.sdk.fields.bodies import bounded, decode_fields, reject_long
+from conclave.sdk.fields.ignored import ignored_warnings
 from conclave.sdk.fields.marks import needed_features
 from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.errors import LimitExceeded, StorageError
@@ -77,7 +77,7 @@ from conclave.telemetry.metrics import Metrics, Times, ttl_label
 SYSTEM_ENGINE: Final = "system"
 DEFAULT_LEASE_TTL_SECONDS: Final = 2_764_800
 """32 days: Vault's default for both lifetimes."""
-NO_ANSWER: Final = f"the other system did not answer within {CALL_SECONDS_MAX} seconds"
+NO_RESPONSE: Final = f"the external system did not answer within {CALL_SECONDS_MAX} seconds"
 
 
 class Pipeline:
@@ -113,7 +113,7 @@ class Pipeline:
     def connect(self, runtime: Runtime) -> None:
         """Set the runtime for coroutines; once, before the first request."""
         self._runtime = runtime
-        self.admission = Admission(self.caches, runtime)
+        self.authorizer = Authorizer(self.caches, runtime)
 
     def install_system(self, system: Engine) -> None:
         """Add the engine of `sys/`, which needs the vault and this pipeline."""
@@ -131,9 +131,9 @@ class Pipeline:
         assert self._runtime is not None, "connect() comes first"
         return self._runtime
 
-    def services(self, transaction: Transaction, barrier: Barrier, now_ns: int) -> Services:
+    def view(self, transaction: Transaction, barrier: Barrier, now_ns: int) -> StateView:
         """Return the vault's records within a transaction."""
-        return Services(
+        return StateView(
             transaction,
             barrier,
             now_ns=now_ns,
@@ -166,56 +166,58 @@ class Pipeline:
         context = NodeContext(request, now_ns, self.runtime)
         result = _call(self.engines[SYSTEM_ENGINE], match.declaration, match.arguments, request, context)
         return (
-            _warned(result, context.warnings) if isinstance(result, Response) else _answer_of(result, context.warnings)
+            _warned(result, context.warnings)
+            if isinstance(result, Response)
+            else _response_of(result, context.warnings)
         )
 
     # -- plan --
 
-    def route(self, request: Request, root: Services) -> tuple[Plan, Request, Services]:
+    def route(self, request: Request, root: StateView) -> tuple[Plan, Request, StateView]:
         """Return the plan of a request, the request with its path within its namespace, and that namespace's records."""
         if not request.namespace:
             plan = self.plan(request, root)
             if not plan.may_leave or (plan.location.mount and not namespace_routing.target_id(request, request.path)):
                 return plan, _as_planned(request, plan), root
-        services = root
+        view = root
         try:
-            request, services = namespace_routing.locate(request, root)
-            namespace_routing.check_open(services, request.path)
+            request, view = namespace_routing.locate(request, root)
+            namespace_routing.check_open(view, request.path)
         except RequestError as error:
-            location, refusal = (
-                Location(request.path, namespace=services.namespace),
+            location, rejection = (
+                Location(request.path, namespace=view.namespace),
                 partial(type(error), *error.messages),
             )
             is_for_leader = isinstance(error, Sealed)  # it may have a key that this node still lacks
-            plan = Plan(None, None, {}, location, refusal=refusal, writes=is_for_leader, is_authenticated=False)
-            return plan, request, services
-        plan = self.plan(request, services)
-        return plan, _as_planned(request, plan), services
+            plan = Plan(None, None, {}, location, rejection=rejection, writes=is_for_leader, is_authenticated=False)
+            return plan, request, view
+        plan = self.plan(request, view)
+        return plan, _as_planned(request, plan), view
 
-    def plan(self, request: Request, services: Services) -> Plan:
-        """Return the plan of a request. Impossible ones are planned as refusals, because the token is checked first."""
+    def plan(self, request: Request, view: StateView) -> Plan:
+        """Return the plan of a request. Impossible ones are planned as rejections, because the token is checked first."""
         key = (request.operation, request.path)
-        usable = self.caches.usable(services, AREA_MOUNTS)
+        usable = self.caches.usable(view, AREA_MOUNTS)
         plan = self.caches.plans.get(key) if usable else None
         if plan is None:
-            plan = self._plan(request, services)
+            plan = self._plan(request, view)
             if usable and len(request.path) <= CACHED_PATH_CHARACTERS_MAX:
                 self.caches.plans.offer(key, plan)
         assert isinstance(plan, Plan), "the cache contains only plans"
-        if request.path in self.open_paths and not (request.needs_token or services.namespace.id):
+        if request.path in self.open_paths and not (request.needs_token or view.namespace.id):
             plan = structs.replace(plan, is_authenticated=False)
         if (request.wrap_ttl_seconds or request.is_for_leader) and not plan.is_local:
             return structs.replace(plan, writes=True, only_creates=False)
         return plan
 
-    def _plan(self, request: Request, services: Services) -> Plan:
-        router = router_for(services, request.path) if services.namespace.id else services.router
-        location = router.locate(request.path, services.namespace)
+    def _plan(self, request: Request, view: StateView) -> Plan:
+        router = router_for(view, request.path) if view.namespace.id else view.router
+        location = router.locate(request.path, view.namespace)
         if _is_trimmed(request, location):
-            location = router.locate(request.path.rstrip("/"), services.namespace)
+            location = router.locate(request.path.rstrip("/"), view.namespace)
         mount, relative_path = location.mount, location.relative_path
         if mount is None:
-            return Plan(None, None, {}, location, refusal=partial(no_handler, location.path), may_leave=True)
+            return Plan(None, None, {}, location, rejection=partial(no_handler, location.path), may_leave=True)
         engine = self.engine_of(mount)
         info = router.info(mount, self.limits.default_lease_ttl_seconds, self.limits.max_lease_ttl_seconds)
         if engine is None:
@@ -250,33 +252,33 @@ class Pipeline:
             may_leave=namespace_routing.may_move(request.path),
         )
 
-    def place_of(self, request: Request, services: Services | None) -> tuple[str, str, str]:
+    def place_of(self, request: Request, view: StateView | None) -> tuple[str, str, str]:
         """Describe a request for logs, without any data of the client: mount, pattern and operation.
 
         Args:
             request: the request.
-            services: None on a sealed node.
+            view: None on a sealed node.
         """
         operation = request.operation.value
         by_operation = self._while_sealed.get(request.path)
         if by_operation is not None:
             return SYSTEM_PATH, by_operation[next(iter(by_operation))].pattern, operation
         try:
-            plan = self.route(request, services)[0] if services is not None else None
-        except StorageError:  # the request itself has reported the damage
+            plan = self.route(request, view)[0] if view is not None else None
+        except StorageError:  # the request itself has reported the corruption
             plan = None
         if plan is None or plan.location.mount is None:
             return "", "", operation
         return plan.location.mount.path, plan.declaration.pattern if plan.declaration is not None else "", operation
 
-    def login_role(self, plan: Plan, request: Request, services: Services) -> str:
+    def login_role(self, plan: Plan, request: Request, view: StateView) -> str:
         """Return the role that a login asks for; empty for other requests."""
         if plan.is_authenticated or plan.engine is None or not plan.engine.has_roles:
             return ""
-        context = RequestContext(plan, request, services, None, self.caches, self.runtime)
+        context = RequestContext(plan, request, view, None, self.caches, self.runtime)
         try:
             return plan.engine.login_role(context, plan.location.relative_path)
-        except RequestError:  # the handler refuses it for the same reason, with an audit record
+        except RequestError:  # the handler rejects it for the same reason, with an audit record
             return ""
 
     def engine_of(self, mount: Mount) -> Engine | None:
@@ -284,21 +286,21 @@ class Pipeline:
         registry = self.methods if mount.is_auth else self.engines
         return registry.get(mount.engine_key)
 
-    def refuse_long(self, request: Request, services: Services) -> None:
-        """Refuse a long body that the leader would refuse, instead of forwarding it.
+    def reject_long(self, request: Request, view: StateView) -> None:
+        """Reject a long body that the leader would reject, instead of forwarding it.
 
         Clients without a valid token learn nothing from this.
 
         Raises:
             TooLarge: the operation does not accept such a body.
         """
-        plan, request, services = self.route(request, services)
+        plan, request, view = self.route(request, view)
         declared = plan.declaration
-        if declared is None or self.admission.known_token(plan, request, services) is None:
+        if declared is None or self.authorizer.known_token(plan, request, view) is None:
             return
         _check_size(declared, request.body)
         if declared.fields is not None:
-            refuse_long(request.body, declared.fields)
+            reject_long(request.body, declared.fields)
 
     # -- perform --
 
@@ -306,7 +308,7 @@ class Pipeline:
         self,
         plan: Plan,
         request: Request,
-        services: Services,
+        view: StateView,
         token: TokenRecord | None,
         attempt: Attempt | None = None,
     ) -> Response | Later:
@@ -315,7 +317,7 @@ class Pipeline:
         Args:
             plan: the request's handler and mount.
             request: the request.
-            services: the vault's records within its transaction.
+            view: the vault's records within its transaction.
             token: the result of `admit`.
             attempt: the attempt of a coroutine's steps; None if nothing may be changed.
 
@@ -323,16 +325,16 @@ class Pipeline:
             the complete answer, or a coroutine that returns it.
 
         Raises:
-            RequestError: the request was refused.
+            RequestError: the request was rejected.
         """
-        if plan.refusal is not None:
-            raise plan.refusal()
-        assert plan.engine is not None, "a plan without an engine has a refusal"
-        assert plan.declaration is not None, "a plan without a handler has a refusal"
-        context = RequestContext(plan, request, services, token, self.caches, self.runtime, attempt)
+        if plan.rejection is not None:
+            raise plan.rejection()
+        assert plan.engine is not None, "a plan without an engine has a rejection"
+        assert plan.declaration is not None, "a plan without a handler has a rejection"
+        context = RequestContext(plan, request, view, token, self.caches, self.runtime, attempt)
         claimed = "" if plan.is_authenticated or self.lockouts.is_empty else self._claimed_name(plan, context)
         if claimed:
-            self._refuse_locked(claimed, context)
+            self._reject_locked(claimed, context)
         times, began_seconds = plan.times, time.perf_counter()
         try:
             result = _call(plan.engine, plan.declaration, plan.arguments, request, context)
@@ -340,7 +342,7 @@ class Pipeline:
                 times = None  # the coroutine measures the time
                 later = self._perform_later(result, context, self._claimed_name(plan, context))
                 return _timed(later, plan.times, began_seconds)
-            response = self.complete(_warned(result, context.warnings), plan, request, services)
+            response = self.complete(_warned(result, context.warnings), plan, request, view)
         except InvalidCredentials:
             self._count_login(self._claimed_name(plan, context), context, has_failed=True)
             raise
@@ -354,58 +356,58 @@ class Pipeline:
         return response
 
     def prepare(
-        self, plan: Plan, request: Request, services: Services, token: TokenRecord | None
+        self, plan: Plan, request: Request, view: StateView, token: TokenRecord | None
     ) -> tuple[Response, tuple[str, str] | None]:
         """Do the same as `perform` for a preparable write, without using this process's memory of other requests.
 
         Returns:
-            the answer; and for a login that can be locked, the mount's accessor and the user's name.
+            the response; and for a login that can be locked, the mount's accessor and the user's name.
 
         Raises:
             NeedsLeader: the handler has to wait, or the login may need a second factor.
-            RequestError: the request was refused.
+            RequestError: the request was rejected.
         """
         assert plan.engine is not None, "a preparable plan has an engine"
         assert plan.declaration is not None, "and a handler"
-        context = RequestContext(plan, request, services, token, self.caches, self.runtime)
+        context = RequestContext(plan, request, view, token, self.caches, self.runtime)
         result = _call(plan.engine, plan.declaration, plan.arguments, request, context)
         if not isinstance(result, Response):
             result.close()
             raise NeedsLeader
-        if result.login is not None and is_enforced(services):
+        if result.login is not None and is_enforced(view):
             raise NeedsLeader
         claimed = self._claimed_name(plan, context)
-        response = self.complete(_warned(result, context.warnings), plan, request, services)
+        response = self.complete(_warned(result, context.warnings), plan, request, view)
         return response, (context.mount.accessor, claimed) if claimed else None
 
     async def _perform_later(
         self, work: Coroutine[Any, Any, Response | Step], context: RequestContext, claimed: str
     ) -> Response:
-        """Run a coroutine and its last step, whose answer is recorded in the same entry, and wrapped on request."""
+        """Run a coroutine and its last step, whose response is recorded in the same entry, and wrapped on request."""
         try:
             async with asyncio.timeout(_seconds_for(context)):
-                answer = await work
+                response = await work
         except TimeoutError:
-            raise Unavailable(NO_ANSWER) from None
+            raise Unavailable(NO_RESPONSE) from None
         except OSError as error:
             if context.plan.engine is None or not context.plan.engine.calls_outside:
                 raise
-            raise Unavailable(f"the other system cannot be reached: {error}") from None
+            raise Unavailable(f"the external system cannot be reached: {error}") from None
         except InvalidCredentials:
-            self._refuse_locked(claimed, context)
+            self._reject_locked(claimed, context)
             self._count_login(claimed, context, has_failed=True)
             raise
         # Many guesses may have started before the first one failed: a result does not count if the name is locked by then.
-        self._refuse_locked(claimed, context)
+        self._reject_locked(claimed, context)
         self._count_login(claimed, context, has_failed=False)
-        if not isinstance(answer, Response):
-            return await self.runtime.atomically(context, answer, is_last=True)
+        if not isinstance(response, Response):
+            return await self.runtime.atomically(context, response, is_last=True)
         if context.attempt is not None and context.attempt.is_concluded:
-            return answer
-        if context.attempt is None or not _tells_something(answer):
-            return _typed(_warned(answer, context.warnings), context.plan)
-        # The answer may depend on uncommitted changes. A step waits for these, and completes the answer.
-        return await self.runtime.atomically(context, lambda _: answer, is_last=True)
+            return response
+        if context.attempt is None or not _tells_something(response):
+            return _typed(_warned(response, context.warnings), context.plan)
+        # The response may depend on uncommitted changes. A step waits for these, and completes the response.
+        return await self.runtime.atomically(context, lambda _: response, is_last=True)
 
     @staticmethod
     def _claimed_name(plan: Plan, context: RequestContext) -> str:
@@ -414,7 +416,7 @@ class Pipeline:
             return ""
         return plan.engine.login_alias(context, plan.location.relative_path)
 
-    def _refuse_locked(self, claimed: str, context: RequestContext) -> None:
+    def _reject_locked(self, claimed: str, context: RequestContext) -> None:
         accessor = context.mount.accessor
         for name in (claimed, claimed + NAME_UNKNOWN) if claimed else ():
             if not self.lockouts.has_failures(accessor, name):
@@ -437,58 +439,58 @@ class Pipeline:
     def _lockout_rules(self, mount: Mount | None) -> LockoutSettings:
         return DEFAULTS if mount is None else self.lockouts.rules(mount.type, mount.lockout)
 
-    def locked_names(self, services: Services) -> dict[str, list[str]]:
+    def locked_names(self, view: StateView) -> dict[str, list[str]]:
         """Return the locked names of a namespace by their mount's accessor, sorted."""
-        mounts = {mount.accessor: mount for mount in MountTable(services.area(AREA_MOUNTS)).all()}
-        locked = self.lockouts.locked(services.now_ns, lambda accessor: self._lockout_rules(mounts.get(accessor)))
+        mounts = {mount.accessor: mount for mount in MountTable(view.area(AREA_MOUNTS)).all()}
+        locked = self.lockouts.locked(view.now_ns, lambda accessor: self._lockout_rules(mounts.get(accessor)))
         return {accessor: names for accessor, names in locked.items() if accessor in mounts}
 
-    def perform_step(self, step: Step, context: RequestContext, services: Services, *, is_last: bool) -> Response:
+    def perform_step(self, step: Step, context: RequestContext, view: StateView, *, is_last: bool) -> Response:
         """Run one atomic step of a coroutine in a transaction of its own.
 
         Args:
             step: called with a context of that transaction.
             context: of the coroutine.
-            services: in that transaction.
-            is_last: whether its answer is the request's, and must be completed.
+            view: in that transaction.
+            is_last: whether its response is the request's, and must be completed.
 
         Raises:
-            RequestError: its token or mount has ended in the meantime, or the step refused.
+            RequestError: its token or mount has ended in the meantime, or the step rejected.
         """
         request = context.request
-        plan, services = self._replan(context, services)
-        record = self.admission.readmit(plan, request, services, context.token_record)
-        inner = RequestContext(plan, request, services, record, self.caches, self.runtime, context.attempt)
+        plan, view = self._replan(context, view)
+        record = self.authorizer.readmit(plan, request, view, context.token_record)
+        inner = RequestContext(plan, request, view, record, self.caches, self.runtime, context.attempt)
         inner.warnings = context.warnings  # of the whole request
         try:
             response = step(inner)
-            return self.complete(_warned(response, inner.warnings), plan, request, services) if is_last else response
+            return self.complete(_warned(response, inner.warnings), plan, request, view) if is_last else response
         except LimitExceeded as error:
             raise TooLarge(str(error)) from error
 
-    def _replan(self, context: RequestContext, root: Services) -> tuple[Plan, Services]:
+    def _replan(self, context: RequestContext, root: StateView) -> tuple[Plan, StateView]:
         """Plan a coroutine's request again, with the present mounts.
 
         Raises:
             RequestError: its mount no longer exists, or its namespace no longer serves requests.
         """
-        plan, _, services = self.route(context.request, root)
-        if plan.refusal is not None and plan.location.mount is None:
-            raise plan.refusal()
+        plan, _, view = self.route(context.request, root)
+        if plan.rejection is not None and plan.location.mount is None:
+            raise plan.rejection()
         before = context.plan.location.mount
         if before is not None and (plan.location.mount is None or plan.location.mount.uuid != before.uuid):
             raise no_handler(context.request.path)
-        return plan, services
+        return plan, view
 
     # -- complete --
 
-    def _count_token(self, auth: Auth, mount: Mount, services: Services) -> None:
+    def _count_token(self, auth: Auth, mount: Mount, view: StateView) -> None:
         lifetime = ttl_label(auth.lease_duration)
-        namespace = services.namespace.path.rstrip("/") or ROOT_NAME
+        namespace = view.namespace.path.rstrip("/") or ROOT_NAME
         self.metrics.token_creation.add(mount.type, lifetime, mount.path, namespace, auth.token_type)
 
-    def complete(self, response: Response, plan: Plan, request: Request, services: Services) -> Response:
-        """Complete an answer: create the token of a login, and wrap the answer on request."""
+    def complete(self, response: Response, plan: Plan, request: Request, view: StateView) -> Response:
+        """Complete a response: create the token of a login, and wrap the response on request."""
         mount = plan.location.mount
         if response.headers and plan.info is not None and plan.info.path != IDENTITY_PATH:  # OAuth prescribes some
             allowed = plan.info.response_headers
@@ -496,40 +498,38 @@ class Pipeline:
                 allowed |= {"retry-after"}
             response.headers = {name: text for name, text in response.headers.items() if name.lower() in allowed}
         if response.login is not None:
-            self._complete_login(response, response.login, plan, request, services)
+            self._complete_login(response, response.login, plan, request, view)
         elif response.auth is not None and mount is not None and mount.path == TOKEN_PATH:
-            activity.note_client(services, mount, response.auth)
+            activity.note_client(view, mount, response.auth)
             if plan.location.relative_path.startswith("create"):
-                self._count_token(response.auth, mount, services)
+                self._count_token(response.auth, mount, view)
         _typed(response, plan)
         if plan.is_local or not request.wrap_ttl_seconds or not wrapping.is_wrappable(response):
-            return response  # the leader wraps another node's answer about itself later
-        return Response(wrap_info=wrapping.wrap(services, response, request))
+            return response  # the leader wraps another node's response about itself later
+        return Response(wrap_info=wrapping.wrap(view, response, request))
 
-    def _complete_login(
-        self, response: Response, login: Login, plan: Plan, request: Request, services: Services
-    ) -> None:
-        """Replace the login in an answer by its token, or by the demand for a second factor."""
+    def _complete_login(self, response: Response, login: Login, plan: Plan, request: Request, view: StateView) -> None:
+        """Replace the login in a response by its token, or by the demand for a second factor."""
         mount, demand = plan.location.mount, None
         assert plan.info is not None, "a login comes from an auth method's mount"
         assert mount is not None, "as above"
-        if is_enforced(services):
-            demand = self.second_factors.challenge(services, mount, login, request)  # this confirms it, too
+        if is_enforced(view):
+            demand = self.second_factors.challenge(view, mount, login, request)  # this confirms it, too
         elif login.confirm is not None:
-            login.confirm(services.mount_storage(mount.uuid))
+            login.confirm(view.mount_storage(mount.uuid))
         response.auth, warnings = demand or self.issue_token(
-            services, mount, plan.info, login, plan.location.path, request.remote_address
+            view, mount, plan.info, login, plan.location.path, request.remote_address
         )
         response.login = None
         response.warnings = [*response.warnings, *warnings]
 
     def issue_token(
-        self, services: Services, mount: Mount, info: MountInfo, login: Login, path: str, remote_address: str
+        self, view: StateView, mount: Mount, info: MountInfo, login: Login, path: str, remote_address: str
     ) -> tuple[Auth, list[str]]:
         """Create the token of a login that has passed all checks; see `logins.complete_login`."""
-        rights_of = partial(self.caches.rights, services)
+        rights_of = partial(self.caches.rights, view)
         auth, warnings = issue.complete_login(
-            services,
+            view,
             info,
             mount.token_type,
             login,
@@ -538,8 +538,8 @@ class Pipeline:
             rights_of,
             is_direct=self.runtime.cluster_version >= Feature.DIRECT_TOKENS.version,
         )
-        self._count_token(auth, mount, services)
-        activity.note_client(services, mount, auth)
+        self._count_token(auth, mount, view)
+        activity.note_client(view, mount, auth)
         return auth, warnings
 
 
@@ -556,7 +556,7 @@ def _as_planned(request: Request, plan: Plan) -> Request:
 
 
 def _typed(response: Response, plan: Plan) -> Response:
-    """Give an answer the type of its mount. As in Vault, those without a token or with a status of their own have none."""
+    """Give a response the type of its mount. As in Vault, those without a token or with a status of their own have none."""
     if not plan.is_authenticated or response.status or plan.location.mount is None:
         return response
     is_unwrapped = plan.location.path in namespace_routing.UNWRAPPING_PATHS  # it keeps the type that it had
@@ -613,15 +613,15 @@ def _call(
         context.warn(f"Endpoint ignored these unrecognized parameters: [{' '.join(unknown)}]")
     for name, feature in needed_features(body):
         context.require(feature, f"'{name}'")
-    for text in idle_warnings(body):
+    for text in ignored_warnings(body):
         context.warn(text)
     return handler(context, **arguments, body=body)  # type: ignore[no-any-return]  # as above
 
 
-async def _answer_of(work: Coroutine[Any, Any, Response | Step], warnings: list[str]) -> Response:
-    answer = await work
-    assert isinstance(answer, Response), "operations of sealed nodes have no steps"
-    return _warned(answer, warnings)
+async def _response_of(work: Coroutine[Any, Any, Response | Step], warnings: list[str]) -> Response:
+    response = await work
+    assert isinstance(response, Response), "operations of sealed nodes have no steps"
+    return _warned(response, warnings)
 
 
 def _warned(response: Response, warnings: list[str]) -> Response:

@@ -2,7 +2,7 @@
 
 A node serves all requests, and leads the cluster, on one event loop, so no turn may take long: a handler has 5 ms
 (`sdk/engine.py`). All of the vault's work for a request counts: planning, policies, the handler, the audit log, the
-answer. Each turn of a coroutine is measured separately.
+response. Each turn of a coroutine is measured separately.
 """
 
 import logging
@@ -30,7 +30,7 @@ Place = tuple[str, str, str]
 """Mount, pattern and operation."""
 
 
-class Slowness:
+class SlowLog:
     """Measures turns of the event loop.
 
     Args:

@@ -1,8 +1,8 @@
-"""Response wrapping: an answer is stored in a token's cubbyhole, and the client gets this single-use token instead.
+"""Response wrapping: a response is stored in a token's cubbyhole, and the client gets this single-use token instead.
 
-The token's policy only allows unwrapping. As in Vault, its cubbyhole has two records: `response`, the whole answer as JSON
-text, and `wrapinfo`, the time and path of its creation. Unwrapping returns the answer and ends the token in one atomic step,
-so if two clients try, one gets the answer, and the other an error.
+The token's policy only allows unwrapping. As in Vault, its cubbyhole has two records: `response`, the whole response as JSON
+text, and `wrapinfo`, the time and path of its creation. Unwrapping returns the response and ends the token in one
+atomic step, so if two clients try, one gets the response, and the other an error.
 
 Source: Vault's pages "Response wrapping" and "sys/wrapping"; messages and JSON recorded from a real server.
 """
@@ -18,7 +18,7 @@ from conclave.core.leases.revocation import register_token, revoke_token, tokens
 from conclave.core.request.namespace_routing import UNWRAPPING_PATHS, check_open
 from conclave.core.request.outcomes import json_text
 from conclave.core.routing.mounts import CUBBYHOLE_PATH, MountTable
-from conclave.core.state.view import AREA_MOUNTS, AREA_TOKENS, Services
+from conclave.core.state.view import AREA_MOUNTS, AREA_TOKENS, StateView
 from conclave.core.tokens.cubbyholes import cubbyhole_of
 from conclave.core.tokens.store import TokenRecord
 from conclave.formats.timestamps import rfc3339
@@ -34,7 +34,7 @@ _APPROLE_ACCESSOR: Final = "secret_id_accessor"
 
 
 class _Wrapped(Struct):
-    """A stored answer, in the order of an envelope; unset fields are omitted."""
+    """A stored response, in the order of an envelope; unset fields are omitted."""
 
     request_id: str = ""
     lease_id: str = ""
@@ -64,15 +64,15 @@ class _Envelope(Struct):
 
 
 def is_wrappable(response: Response) -> bool:
-    """Whether an answer has content to wrap."""
+    """Whether a response has content to wrap."""
     if response.wrap_info is not None or response.is_bare:
         return False
     return response.data is not None or response.auth is not None
 
 
-def wrap(services: Services, response: Response, request: Request) -> WrapInfo:
-    """Store the answer of a request for the requested lifetime, and return its location."""
-    if services.namespace.is_deleting:  # the deletion would wait for the new token
+def wrap(view: StateView, response: Response, request: Request) -> WrapInfo:
+    """Store the response of a request for the requested lifetime, and return its location."""
+    if view.namespace.is_deleting:  # the deletion would wait for the new token
         raise InvalidRequest("a namespace that is being deleted cannot wrap responses")
     lease = response.lease or Lease("", 0, renewable=False)
     wrapped = _Wrapped(
@@ -89,50 +89,48 @@ def wrap(services: Services, response: Response, request: Request) -> WrapInfo:
     )
     text = msgspec.json.encode(wrapped).decode()
     is_directory = request.operation.is_listing and not request.path.endswith("/")
-    info = _put_away(
-        services, text, ttl_seconds=request.wrap_ttl_seconds, creation_path=request.path + "/" * is_directory
-    )
+    info = _put_away(view, text, ttl_seconds=request.wrap_ttl_seconds, creation_path=request.path + "/" * is_directory)
     return structs.replace(info, wrapped_accessor=_accessor_in(response))
 
 
 def _accessor_in(response: Response) -> str:
-    """Return the accessor in an answer: of a token, or of an AppRole's secret id."""
+    """Return the accessor in a response: of a token, or of an AppRole's secret id."""
     if response.auth is not None:
         return response.auth.accessor
     return str(response.data.get(_APPROLE_ACCESSOR, "")) if isinstance(response.data, dict) else ""
 
 
-def _put_away(services: Services, text: str, *, ttl_seconds: int, creation_path: str) -> WrapInfo:
-    token, record = tokens_of(services).create(
-        services.area(AREA_TOKENS),
-        now_ns=services.now_ns,
+def _put_away(view: StateView, text: str, *, ttl_seconds: int, creation_path: str) -> WrapInfo:
+    token, record = tokens_of(view).create(
+        view.area(AREA_TOKENS),
+        now_ns=view.now_ns,
         policies=[RESPONSE_WRAPPING],
         path=creation_path,
         ttl_seconds=ttl_seconds,
         explicit_max_ttl_seconds=ttl_seconds,
         num_uses=1,
     )
-    register_token(services, record)
-    created = rfc3339(services.now_ns)
+    register_token(view, record)
+    created = rfc3339(view.now_ns)
     place = cubbyhole_of(record.accessor)
-    storage = _cubbyholes(services)
+    storage = _cubbyholes(view)
     storage.put(f"{place}/response", msgspec.json.encode(_Envelope(text)))
     storage.put(f"{place}/wrapinfo", msgspec.json.encode(_Info(creation_path, created, ttl_seconds)))
     return WrapInfo(token, record.accessor, ttl_seconds, created, creation_path)
 
 
 def unwrap(ctx: VaultContext, text: str = "") -> Response:
-    """Return a wrapped answer, only once.
+    """Return a wrapped response, only once.
 
     Args:
         ctx: of the request, in a transaction that writes.
         text: the wrapping token; empty for the client's own token.
 
     Raises:
-        InvalidRequest: it is not a wrapping token, or the answer was already unwrapped.
+        InvalidRequest: it is not a wrapping token, or the response was already unwrapped.
     """
-    home, record = _find(ctx, text)
-    wrapped = msgspec.json.decode(_take(home, record), type=_Wrapped)
+    owner, record = _find(ctx, text)
+    wrapped = msgspec.json.decode(_take(owner, record), type=_Wrapped)
     lease = Lease(wrapped.lease_id, wrapped.lease_duration, wrapped.renewable)
     return Response(
         data=None if bytes(wrapped.data) == b"null" else wrapped.data,
@@ -151,15 +149,15 @@ def _status_of(wrapped: _Wrapped) -> int:
 
 
 def rewrap(ctx: VaultContext, text: str = "") -> Response:
-    """Move a wrapped answer to a new token with the same lifetime, and end the old one.
+    """Move a wrapped response to a new token with the same lifetime, and end the old one.
 
     Raises:
         InvalidRequest: as for `unwrap`.
     """
-    home, record = _find(ctx, text)
-    info = _info(home, record)
-    text_of_answer = _take(home, record)
-    moved = _put_away(home, text_of_answer, ttl_seconds=info.creation_ttl, creation_path=info.creation_path)
+    owner, record = _find(ctx, text)
+    info = _info(owner, record)
+    text_of_response = _take(owner, record)
+    moved = _put_away(owner, text_of_response, ttl_seconds=info.creation_ttl, creation_path=info.creation_path)
     return Response(wrap_info=moved)
 
 
@@ -175,40 +173,40 @@ def lookup(ctx: VaultContext, text: str = "") -> dict[str, Any]:
     return msgspec.to_builtins(_info(*_find(ctx, text)))  # type: ignore[no-any-return]  # a Struct gives a dict
 
 
-def _find(ctx: VaultContext, text: str) -> tuple[Services, TokenRecord]:
+def _find(ctx: VaultContext, text: str) -> tuple[StateView, TokenRecord]:
     """Return the namespace and the record of a wrapping token; its holder can open it from any namespace."""
     used = ctx.token_record
     if used is not None and text in ("", ctx.request.token):
         record: TokenRecord | None = used  # its only use is in progress
     else:
         wanted = text or ctx.request.token
-        record = find_token(ctx.services, wanted)
+        record = find_token(ctx.view, wanted)
     if record is None or record.policies != [RESPONSE_WRAPPING]:
         raise InvalidRequest(NOT_VALID)
-    home = ctx.services.above(record.namespace_id)
-    check_open(home)
-    if home.namespace.seal_ids and ctx.request.path in UNWRAPPING_PATHS:
-        ctx.keep_answer_out_of_log()
-    return home, record
+    owner = ctx.view.above(record.namespace_id)
+    check_open(owner)
+    if owner.namespace.seal_ids and ctx.request.path in UNWRAPPING_PATHS:
+        ctx.keep_response_out_of_log()
+    return owner, record
 
 
-def _take(services: Services, record: TokenRecord) -> str:
-    """Return the JSON text of an answer, and end its token, whose cubbyhole is then deleted."""
-    stored = _cubbyholes(services).get(f"{cubbyhole_of(record.accessor)}/response")
+def _take(view: StateView, record: TokenRecord) -> str:
+    """Return the JSON text of a response, and end its token, whose cubbyhole is then deleted."""
+    stored = _cubbyholes(view).get(f"{cubbyhole_of(record.accessor)}/response")
     if stored is None:
         raise InvalidRequest(NOT_VALID)
-    revoke_token(services, record)
+    revoke_token(view, record)
     return msgspec.json.decode(stored, type=_Envelope).response
 
 
-def _info(services: Services, record: TokenRecord) -> _Info:
-    stored = _cubbyholes(services).get(f"{cubbyhole_of(record.accessor)}/wrapinfo")
+def _info(view: StateView, record: TokenRecord) -> _Info:
+    stored = _cubbyholes(view).get(f"{cubbyhole_of(record.accessor)}/wrapinfo")
     if stored is None:
         raise InvalidRequest(NOT_VALID)
     return msgspec.json.decode(stored, type=_Info)
 
 
-def _cubbyholes(services: Services) -> Records:
-    mount = MountTable(services.area(AREA_MOUNTS)).at(CUBBYHOLE_PATH)
+def _cubbyholes(view: StateView) -> Records:
+    mount = MountTable(view.area(AREA_MOUNTS)).at(CUBBYHOLE_PATH)
     assert mount is not None, "the cubbyhole mount always exists"
-    return services.mount_storage(mount.uuid)
+    return view.mount_storage(mount.uuid)

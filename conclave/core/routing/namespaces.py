@@ -68,7 +68,7 @@ class Namespace(Struct, array_like=True, frozen=True):
 
     @property
     def shown_id(self) -> str:
-        """Its id in answers and logs."""
+        """Its id in responses and logs."""
         return self.id or ROOT_NAME
 
     def is_within(self, namespace_id: str) -> bool:

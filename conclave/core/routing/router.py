@@ -80,5 +80,5 @@ class Router:
 
 
 def no_handler(path: str) -> NotFound:
-    """Return the refusal of a path without a mount."""
+    """Return the rejection of a path without a mount."""
     return NotFound(f'no handler for route "{path}". route entry not found.')

@@ -5,7 +5,7 @@ import logging
 from collections.abc import Callable
 from typing import Final, Protocol
 
-from conclave.core.seal.unseal_public_key import UnsealLock
+from conclave.core.seal.unseal_public_key import UnsealPublicKey
 from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.keyring import Keyring, unwrap_keyring
 from conclave.storage.barrier.seal import KEYRING_KEY
@@ -39,7 +39,7 @@ class Keys:
 
     __slots__ = ("_others", "barrier", "lock", "on_changed", "root_key")
 
-    def __init__(self, root_key: bytes, barrier: Barrier, lock: UnsealLock | None = None) -> None:
+    def __init__(self, root_key: bytes, barrier: Barrier, lock: UnsealPublicKey | None = None) -> None:
         self.root_key = root_key
         self.barrier = barrier
         self.lock = lock

@@ -15,9 +15,9 @@ from typing import Final
 from msgspec import Struct
 
 from conclave.core.seal.keys import Keys
-from conclave.core.seal.rekey_results import forget_answer
+from conclave.core.seal.rekey_results import forget_result
 from conclave.core.seal.unseal_public_key import keep_lock
-from conclave.core.state.view import AREA_CLUSTER, Services
+from conclave.core.state.view import AREA_CLUSTER, StateView
 from conclave.formats.durations import NANOSECONDS
 from conclave.sdk.records import Records
 from conclave.storage.barrier.keyring import wrap_keyring
@@ -50,62 +50,62 @@ class EncryptionCount(Struct, array_like=True, frozen=True):
     count: int
 
 
-def read_config(services: Services) -> RotationConfig:
+def read_config(view: StateView) -> RotationConfig:
     """Return the settings of automatic rotation."""
-    return _cluster(services).get(_CONFIG, RotationConfig) or RotationConfig()
+    return _cluster(view).get(_CONFIG, RotationConfig) or RotationConfig()
 
 
-def write_config(services: Services, config: RotationConfig) -> None:
+def write_config(view: StateView, config: RotationConfig) -> None:
     """Configure the automatic rotation of the encryption key."""
-    _cluster(services).put(_CONFIG, config)
+    _cluster(view).put(_CONFIG, config)
 
 
-def rotate(services: Services, keys: Keys, new_root_key: bytes | None = None) -> bytes:
+def rotate(view: StateView, keys: Keys, new_root_key: bytes | None = None) -> bytes:
     """Store a keyring with a new key term, and return the root key that wrapped the previous one.
 
     Args:
-        services: in the transaction of the change.
+        view: in the transaction of the change.
         keys: the keys of this leader.
         new_root_key: wraps the new keyring. Then `keys` uses the new key term at once, also for the rest of the transaction;
             if the transaction is not proposed, the caller must revert that (`Keys.refresh`).
     """
-    wrapped = services.transaction.get(KEYRING_KEY)
+    wrapped = view.transaction.get(KEYRING_KEY)
     assert wrapped is not None, "an unsealed vault has a keyring"
     root_key, keyring = keys.open_keyring(wrapped)
-    keyring = keyring.rotate(services.now_ns)
-    services.transaction.put(KEYRING_KEY, wrap_keyring(new_root_key or root_key, keyring))
+    keyring = keyring.rotate(view.now_ns)
+    view.transaction.put(KEYRING_KEY, wrap_keyring(new_root_key or root_key, keyring))
     if new_root_key is not None:
         keys.use(new_root_key, keyring)
-    _cluster(services).put(_COUNT, EncryptionCount(keyring.active, 0))
+    _cluster(view).put(_COUNT, EncryptionCount(keyring.active, 0))
     return root_key
 
 
-def restore_count(services: Services, keys: Keys) -> None:
+def restore_count(view: StateView, keys: Keys) -> None:
     """Continue the barrier's count from the stored one, when a node becomes active."""
-    written = _cluster(services).get(_COUNT, EncryptionCount)
+    written = _cluster(view).get(_COUNT, EncryptionCount)
     barrier = keys.barrier
     if written is not None and written.key_term == barrier.keyring.active:
         barrier.encryption_count = max(barrier.encryption_count, written.count)
 
 
-def rotation_step(services: Services, keys: Keys) -> int:
+def rotation_step(view: StateView, keys: Keys) -> int:
     """Rotate if it is due, or store the count; return whether anything was done (0 or 1). A background step."""
-    config = read_config(services)
+    config = read_config(view)
     barrier = keys.barrier
-    age_seconds = (services.now_ns - barrier.keyring.terms[barrier.keyring.active].install_time_ns) // NANOSECONDS
+    age_seconds = (view.now_ns - barrier.keyring.terms[barrier.keyring.active].install_time_ns) // NANOSECONDS
     is_old = 0 < config.interval_seconds <= age_seconds
     if config.enabled and (is_old or barrier.encryption_count >= config.max_operations):
-        rotate(services, keys)
+        rotate(view, keys)
         return 1
-    if keep_lock(services, keys.lock) or forget_answer(services):
+    if keep_lock(view, keys.lock) or forget_result(view):
         return 1
-    written = _cluster(services).get(_COUNT, EncryptionCount)
+    written = _cluster(view).get(_COUNT, EncryptionCount)
     known = written.count if written is not None and written.key_term == barrier.keyring.active else 0
     if barrier.encryption_count - known < COUNT_STEP:
         return 0
-    _cluster(services).put(_COUNT, EncryptionCount(barrier.keyring.active, barrier.encryption_count))
+    _cluster(view).put(_COUNT, EncryptionCount(barrier.keyring.active, barrier.encryption_count))
     return 1
 
 
-def _cluster(services: Services) -> Records:
-    return services.area(AREA_CLUSTER)
+def _cluster(view: StateView) -> Records:
+    return view.area(AREA_CLUSTER)

@@ -11,52 +11,52 @@ from typing import Final
 from msgspec import Struct
 
 from conclave.core.seal.unsealing import JOIN_KEY, join_key
-from conclave.core.state.view import AREA_CLUSTER, Services
+from conclave.core.state.view import AREA_CLUSTER, StateView
 from conclave.storage.barrier.seal import lock_of
 
 UNSEAL_LOCK: Final = "unseal-lock"
 
 
-class UnsealLock(Struct, array_like=True, frozen=True):
+class UnsealPublicKey(Struct, array_like=True, frozen=True):
     """A lock, and the identifier of its unseal key. New fields go last, with defaults."""
 
     lock: bytes
     join_key_hash: bytes
 
 
-def lock_for(unseal_key: bytes) -> UnsealLock:
+def lock_for(unseal_key: bytes) -> UnsealPublicKey:
     """Return the lock of an unseal key."""
-    return UnsealLock(lock_of(unseal_key), _hash(join_key(unseal_key)))
+    return UnsealPublicKey(lock_of(unseal_key), _hash(join_key(unseal_key)))
 
 
-def put_unseal_key(services: Services, unseal_key: bytes) -> None:
+def put_unseal_key(view: StateView, unseal_key: bytes) -> None:
     """Store the data derived from the unseal key: the join key for the proofs of joining nodes, and the lock."""
-    cluster = services.area(AREA_CLUSTER)
+    cluster = view.area(AREA_CLUSTER)
     cluster.put(JOIN_KEY, join_key(unseal_key))
     cluster.put(UNSEAL_LOCK, lock_for(unseal_key))
 
 
-def present_lock(services: Services, known: UnsealLock | None = None) -> bytes | None:
+def present_lock(view: StateView, known: UnsealPublicKey | None = None) -> bytes | None:
     """Return the lock of the present unseal key; None if neither the state nor this node has it.
 
     Args:
-        services: with the state.
+        view: with the state.
         known: the lock of the unseal key with which this node was unsealed.
     """
-    stored = services.area(AREA_CLUSTER).get(UNSEAL_LOCK, UnsealLock)
-    return next((each.lock for each in (stored, known) if each is not None and _is_present(services, each)), None)
+    stored = view.area(AREA_CLUSTER).get(UNSEAL_LOCK, UnsealPublicKey)
+    return next((each.lock for each in (stored, known) if each is not None and _is_present(view, each)), None)
 
 
-def keep_lock(services: Services, known: UnsealLock | None) -> int:
+def keep_lock(view: StateView, known: UnsealPublicKey | None) -> int:
     """Store the lock if the state has none, or an outdated one; return whether it did (0 or 1)."""
-    if known is None or present_lock(services) is not None or not _is_present(services, known):
+    if known is None or present_lock(view) is not None or not _is_present(view, known):
         return 0
-    services.area(AREA_CLUSTER).put(UNSEAL_LOCK, known)
+    view.area(AREA_CLUSTER).put(UNSEAL_LOCK, known)
     return 1
 
 
-def _is_present(services: Services, lock: UnsealLock) -> bool:
-    present = services.area(AREA_CLUSTER).get(JOIN_KEY)
+def _is_present(view: StateView, lock: UnsealPublicKey) -> bool:
+    present = view.area(AREA_CLUSTER).get(JOIN_KEY)
     return present is not None and lock.join_key_hash == _hash(present)
 
 

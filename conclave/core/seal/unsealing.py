@@ -69,7 +69,7 @@ def encode_share(share: bytes) -> str:
     return base64.b64encode(share).decode()
 
 
-class Petition(Struct, frozen=True, array_like=True):
+class JoinClaims(Struct, frozen=True, array_like=True):
     """A joining node's petition, which its proof covers, apart from its node id. The order of fields never changes."""
 
     cluster_address: str
@@ -123,7 +123,7 @@ def join_key(unseal_key: bytes) -> bytes:
     return HKDF(algorithm=SHA256(), length=32, salt=None, info=b"conclave join challenge v1").derive(unseal_key)
 
 
-def expected_answer(key: bytes, node_id: str, slot: int) -> bytes:
+def expected_response(key: bytes, node_id: str, slot: int) -> bytes:
     """Return the secret in the challenge of a time slot for a node."""
     return hmac.digest(
         key, b"conclave join answer v1\0" + slot.to_bytes(8, "big", signed=True) + node_id.encode(), "sha256"
@@ -133,8 +133,8 @@ def expected_answer(key: bytes, node_id: str, slot: int) -> bytes:
 def make_challenge(key: bytes, node_id: str, *, now_seconds: int, random: Callable[[int], bytes]) -> bytes:
     """Return a challenge that only a holder of the unseal key can open."""
     nonce = random(_NONCE_BYTES)
-    answer = expected_answer(key, node_id, now_seconds // CHALLENGE_SLOT_SECONDS)
-    return nonce + AESGCM(key).encrypt(nonce, answer, node_id.encode())
+    response = expected_response(key, node_id, now_seconds // CHALLENGE_SLOT_SECONDS)
+    return nonce + AESGCM(key).encrypt(nonce, response, node_id.encode())
 
 
 def open_challenge(key: bytes, node_id: str, challenge: bytes) -> bytes | None:
@@ -145,13 +145,13 @@ def open_challenge(key: bytes, node_id: str, challenge: bytes) -> bytes | None:
         return None
 
 
-def prove(answer: bytes, petition: Petition) -> bytes:
-    """Return the proof that the sender of this petition has opened the challenge with `answer`."""
-    return hmac.digest(answer, b"conclave join proof v1\0" + msgspec.msgpack.encode(petition), "sha256")
+def prove(response: bytes, claims: JoinClaims) -> bytes:
+    """Return the proof that the sender of this petition has opened the challenge with `response`."""
+    return hmac.digest(response, b"conclave join proof v1\0" + msgspec.msgpack.encode(claims), "sha256")
 
 
-def is_proof(key: bytes, node_id: str, proof: bytes, petition: Petition, *, now_seconds: int) -> bool:
+def is_proof(key: bytes, node_id: str, proof: bytes, claims: JoinClaims, *, now_seconds: int) -> bool:
     """Whether a proof is valid for this petition, in the present time slot or the previous one."""
     slot = now_seconds // CHALLENGE_SLOT_SECONDS
-    answers = (expected_answer(key, node_id, each) for each in (slot, slot - 1))
-    return any(hmac.compare_digest(proof, prove(answer, petition)) for answer in answers)
+    responses = (expected_response(key, node_id, each) for each in (slot, slot - 1))
+    return any(hmac.compare_digest(proof, prove(response, claims)) for response in responses)

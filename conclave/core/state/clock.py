@@ -5,8 +5,9 @@ permanently and on all nodes, because the vault's time never goes back; after a 
 clock runs at a steady rate, and approaches the wall clock by at most a tenth of the elapsed time. Only at the start of the
 process does it adopt the wall clock directly.
 
-It does not synchronise the clocks of several nodes; the log's own time does that (`Store.now_ns`). If that is ahead, this
-clock continues from there instead of standing still, because otherwise nothing would expire until it has caught up.
+It does not synchronise the clocks of several nodes; the log's own time does that (`ReplicatedState.now_ns`). If that is
+ahead, this clock continues from there instead of standing still, because otherwise nothing would expire until it has
+caught up.
 """
 
 import logging
@@ -21,7 +22,7 @@ TOLD_NS_MIN: Final = 60 * 10**9
 """Smaller deviations are not logged."""
 
 
-class WalkingClock:
+class SlewedClock:
     """A clock that follows the wall clock slowly.
 
     Args:

@@ -52,7 +52,7 @@ class HeaderNames(Struct, array_like=True, frozen=True):
 
 
 class UiHeaders(Struct, array_like=True, frozen=True):
-    """Headers of answers below `/ui/`."""
+    """Headers of responses below `/ui/`."""
 
     values: dict[str, list[str]] = {}
 
@@ -60,7 +60,7 @@ class UiHeaders(Struct, array_like=True, frozen=True):
 class QuotaSettings(Struct, array_like=True, frozen=True):
     """Settings for all rate limits. New fields go last, with defaults."""
 
-    is_refusal_audited: bool = False
+    is_rejection_audited: bool = False
     has_response_headers: bool = False
     exempt_paths: list[str] = field(default_factory=lambda: list(ALWAYS_EXEMPT))  # within any namespace
     absolute_exempt_paths: list[str] = []  # from the root namespace
@@ -98,7 +98,7 @@ class Settings:
 
     @property
     def ui_headers(self) -> UiHeaders:
-        """Headers of answers below `/ui/`."""
+        """Headers of responses below `/ui/`."""
         return self._storage.get("ui-headers", UiHeaders) or UiHeaders()
 
     @ui_headers.setter

@@ -27,7 +27,7 @@ class CorsRules(Struct, frozen=True):
 
 
 class InFlight(Struct, frozen=True):
-    """A request that waits for its answer."""
+    """A request that waits for its response."""
 
     request: Request
     method: str
@@ -51,10 +51,10 @@ class HttpRules:
         cors: None where requests of web pages are treated like any other.
         audited_headers: names in lower case; whether their values are hashed.
         passed_headers: names in lower case of those that some mount lets through to its engine.
-        ui_headers: of answers below `/ui/`, with their values.
+        ui_headers: of responses below `/ui/`, with their values.
         wants_certificates: whether a mounted auth method reads client certificates.
         listeners: each returns its requests under way; listeners add themselves.
-        senders: each sends the answers that its listener has collected in this turn of the event loop.
+        senders: each sends the responses that its listener has collected in this turn of the event loop.
         ask_workers: updates the requests of worker processes among these; None without workers.
     """
 
@@ -89,11 +89,11 @@ class HttpRules:
         self.cors, self.audited_headers, self.passed_headers, self.ui_headers, self.wants_certificates = settings
 
     def in_flight(self) -> Iterator[InFlight]:
-        """Yield the requests that wait for their answers."""
+        """Yield the requests that wait for their responses."""
         for listener in self.listeners:
             yield from listener()
 
-    def send_answers(self) -> None:
-        """Send the collected answers of all listeners."""
+    def send_responses(self) -> None:
+        """Send the collected responses of all listeners."""
         for send in self.senders:
             send()

@@ -10,7 +10,7 @@ from typing import Final
 
 from conclave.core.routing.mounts import Mount, MountTable, record_name
 from conclave.core.routing.router import Router
-from conclave.core.state.view import AREA_MOUNTS, Services
+from conclave.core.state.view import AREA_MOUNTS, StateView
 from conclave.storage.state.overlay import Overlay
 
 NAMESPACES_MAX: Final = 2048
@@ -33,28 +33,28 @@ class Routes:
         """Handle the feed's report that the mount at this storage key was created, changed or removed."""
         self._changed.add(key)
 
-    def router(self, services: Services) -> Router:
-        """Return a router with the mounts as seen by the transaction of `services`."""
-        area = services.area(AREA_MOUNTS).directory.id
-        unsettled = services.transaction.unsettled_keys(area)
+    def router(self, view: StateView) -> Router:
+        """Return a router with the mounts as seen by the transaction of `view`."""
+        area = view.area(AREA_MOUNTS).directory.id
+        unsettled = view.transaction.unsettled_keys(area)
         if self._router is None:
-            router = new_router(services)
+            router = new_router(view)
             if not unsettled:
                 self._router = router
                 self._changed.clear()
                 for mount in router.mounts:
-                    self._paths[services.barrier.child_key(area, record_name(mount.path).encode())] = mount.path
+                    self._paths[view.barrier.child_key(area, record_name(mount.path).encode())] = mount.path
             return router
         if unsettled:
-            return self._router.replaced(self._read(services, self._changed | unsettled))
+            return self._router.replaced(self._read(view, self._changed | unsettled))
         if self._changed:
-            self._router = self._router.replaced(self._read(services, self._changed))
+            self._router = self._router.replaced(self._read(view, self._changed))
             self._changed.clear()
         return self._router
 
-    def _read(self, services: Services, keys: Iterable[bytes]) -> dict[str, Mount | None]:
+    def _read(self, view: StateView, keys: Iterable[bytes]) -> dict[str, Mount | None]:
         """Return the mounts at some storage keys by path; None for removed ones."""
-        area = services.area(AREA_MOUNTS)
+        area = view.area(AREA_MOUNTS)
         found: dict[str, Mount | None] = {}
         for key in keys:
             name = area.directory.name_under(key)
@@ -73,16 +73,16 @@ class NamespaceRoutes:
     def __init__(self) -> None:
         self._known: OrderedDict[str, tuple[Routes, Callable[[], None]]] = OrderedDict()
 
-    def router(self, services: Services, overlay: Overlay) -> Router:
-        """Return a router with the mounts of a namespace, as seen by the transaction of `services`."""
-        uuid = services.namespace.uuid
+    def router(self, view: StateView, overlay: Overlay) -> Router:
+        """Return a router with the mounts of a namespace, as seen by the transaction of `view`."""
+        uuid = view.namespace.uuid
         if uuid not in self._known:
             if len(self._known) >= NAMESPACES_MAX:
                 self._drop_oldest()
-            routes, area = Routes(), services.area(AREA_MOUNTS).directory.id
+            routes, area = Routes(), view.area(AREA_MOUNTS).directory.id
             self._known[uuid] = routes, overlay.subscribe(area, lambda _index, key: routes.mount_changed(key))
         self._known.move_to_end(uuid)
-        return self._known[uuid][0].router(services)
+        return self._known[uuid][0].router(view)
 
     def clear(self) -> None:
         """Drop all routers."""
@@ -94,17 +94,17 @@ class NamespaceRoutes:
         unsubscribe()
 
 
-def router_for(services: Services, path: str) -> Router:
+def router_for(view: StateView, path: str) -> Router:
     """Return a router that is sufficient for one path, so that a rarely used namespace reads one mount instead of all."""
-    table, prefix = MountTable(services.area(AREA_MOUNTS)), ""
+    table, prefix = MountTable(view.area(AREA_MOUNTS)), ""
     for segment in path.split("/", LOOKED_UP_SEGMENTS_MAX)[:LOOKED_UP_SEGMENTS_MAX]:
         prefix += segment + "/"
         mount = table.at(prefix)
         if mount is not None:  # mounts are not nested, so it is the only one
             return Router([mount])
-    return services.router
+    return view.router
 
 
-def new_router(services: Services) -> Router:
+def new_router(view: StateView) -> Router:
     """Return a router of all mounts, reading each of them."""
-    return Router(MountTable(services.area(AREA_MOUNTS)).all())
+    return Router(MountTable(view.area(AREA_MOUNTS)).all())

@@ -1,15 +1,16 @@
 """The vault's replicated state: applied entries, the outcome of proposals, and the feed of changes.
 
-`Store` is the state machine of a `Replica`. It combines the overlay, the barrier's transactions and the replica: `commit`
-proposes a transaction's effects as one entry, and reports its outcome exactly once, as determined by the log:
+`ReplicatedState` is the state machine of a `Replica`. It combines the overlay, the barrier's transactions and the
+replica: `commit` proposes a transaction's effects as one entry, and reports its outcome exactly once, as determined by
+the log:
 
 * COMMITTED  the entry was applied in the term in which it was proposed;
 * NOTHING    there was nothing to change and nothing in flight: the result is valid if this node led at that moment;
 * LOST       an entry of a later term has its index, or an earlier one: it did not happen, and never will;
 * UNKNOWN    its index was not applied within the deadline (this node is cut off).
 
-A transaction without changes (a refused check-and-set, a write with the same value) may have seen effects in flight, so
-`settled` delays its answer until these are committed. See docs/internals/adr/0004-execution-on-the-leader.md.
+A transaction without changes (a rejected check-and-set, a write with the same value) may have seen effects in flight, so
+`settled` delays its response until these are committed. See docs/internals/adr/0004-execution-on-the-leader.md.
 
 The restore of a snapshot freezes the store: nothing else can be proposed until the swap is applied, or this node loses
 leadership (docs/internals/adr/0009-restoring-through-the-log.md).
@@ -23,7 +24,7 @@ from enum import Enum
 from typing import Final, TypeVar
 
 from conclave.cluster.errors import NotLeader
-from conclave.cluster.replica import Replica, Standing, Ticket
+from conclave.cluster.replica import LogPosition, NodeState, Replica
 from conclave.cluster.waiting import to_the_end
 from conclave.sdk.errors import Unavailable
 from conclave.storage.errors import Full, StorageError
@@ -34,14 +35,14 @@ from conclave.storage.state.writeset import Stage, WriteSet
 log = logging.getLogger(__name__)
 
 SETTLE_SECONDS_MAX: Final = 10.0
-"""How long a proposal may stay open before its client gets the answer that the outcome is unknown."""
+"""How long a proposal may stay open before its client gets the response that the outcome is unknown."""
 FULL_RETRY_SECONDS: Final = 1.0
 """Pause before a flush is retried that failed because of a full disk."""
 FLUSH_POLL_SECONDS: Final = 0.05
 """How often to check whether a flush to the state environment is due."""
 
-WHAT_TO_DO_ABOUT_DAMAGE: Final = (
-    "if other nodes are whole, remove this one from the cluster (operator raft remove-peer), wipe its data folder and "
+WHAT_TO_DO_ABOUT_CORRUPTION: Final = (
+    "if other nodes are whole, remove this one from the cluster (operator raft remove-peer), wipe its data directory and "
     "join it anew; if none is, restore a snapshot"
 )
 RESTORING: Final = "a snapshot is being restored"
@@ -49,7 +50,7 @@ RESTORING: Final = "a snapshot is being restored"
 T = TypeVar("T")
 
 
-class Settlement(Enum):
+class ProposalResult(Enum):
     """The outcome of a proposal."""
 
     COMMITTED = "committed"
@@ -66,15 +67,15 @@ class _Pending:
     def __init__(self, term: int, began_seconds: float) -> None:
         self.term = term
         self.began_seconds = began_seconds
-        self.waiting: list[tuple[float, Callable[[Settlement], None]]] = []
+        self.waiting: list[tuple[float, Callable[[ProposalResult], None]]] = []
 
-    def take_late(self, now_seconds: float) -> list[Callable[[Settlement], None]]:
+    def take_late(self, now_seconds: float) -> list[Callable[[ProposalResult], None]]:
         """Remove and return the expired callbacks; their proposals may still be committed."""
         late = [done for deadline, done in self.waiting if deadline < now_seconds]
         self.waiting = [each for each in self.waiting if each[0] >= now_seconds]
         return late
 
-    def take_all(self) -> list[Callable[[Settlement], None]]:
+    def take_all(self) -> list[Callable[[ProposalResult], None]]:
         """Remove and return all callbacks, after the outcome is known."""
         everybody, self.waiting = self.waiting, []
         return [done for _, done in everybody]
@@ -94,7 +95,7 @@ class Freeze:
         self.swap_index = 0
 
 
-class Store:
+class ReplicatedState:
     """The state machine, and the interface for proposing. Every method runs on the event loop.
 
     Args:
@@ -107,12 +108,12 @@ class Store:
         self, overlay: Overlay, *, wall_clock_ns: Callable[[], int], monotonic_seconds: Callable[[], float]
     ) -> None:
         self.overlay = overlay
-        self.on_standing: Callable[[Standing, int], None] = lambda _standing, _term: None
+        self.on_node_state: Callable[[NodeState, int], None] = lambda _node_state, _term: None
         self.on_committed: Callable[[float], None] = lambda milliseconds: None  # noqa: ARG005  (told how long it took)
         self.on_replaced: Callable[[], None] = lambda: None
         self.on_applied: Callable[[int, bytes], None] | None = None  # gets each index with its write set, if it has one
         self.on_reloaded: Callable[[], None] = lambda: None  # the state environment is another one
-        self.on_damage: Callable[[], None] = lambda: None  # called when `is_in_need` may have changed
+        self.on_corruption: Callable[[], None] = lambda: None  # called when `is_in_need` may have changed
         self._wall_clock_ns = wall_clock_ns
         self.monotonic_seconds = monotonic_seconds
         self._replica: Replica | None = None
@@ -122,7 +123,7 @@ class Store:
         self._flusher: asyncio.Task[None] | None = None
         self._flush_thread = ThreadPoolExecutor(max_workers=1, thread_name_prefix="flush")
         self._flush_fault: BaseException | None = None
-        self._damage: StorageError | None = None
+        self._corruption: StorageError | None = None
         self._flush_again_seconds = 0.0  # by the monotonic clock: no flush before this time, after a full disk
         self._is_idle = asyncio.Event()
         self._is_idle.set()
@@ -147,30 +148,32 @@ class Store:
     @property
     def fault(self) -> str | None:
         """Why this node can no longer store what it applies; None without a fault."""
-        if self._damage is not None:
-            return f"the state is damaged: {self._damage}; {WHAT_TO_DO_ABOUT_DAMAGE}"
+        if self._corruption is not None:
+            return f"the state is corrupt: {self._corruption}; {WHAT_TO_DO_ABOUT_CORRUPTION}"
         return None if self._flush_fault is None else f"cannot flush the state: {self._flush_fault}"
 
     @property
-    def is_damaged(self) -> bool:
-        """Whether the state is known to be damaged."""
-        return self._damage is not None
+    def is_corrupt(self) -> bool:
+        """Whether the state is known to be corrupt."""
+        return self._corruption is not None
 
     @property
     def is_in_need(self) -> bool:
-        """Whether another node should lead: this one is damaged, and not about to be restored."""
-        return self.is_damaged and not self.is_frozen
+        """Whether another node should lead: this one is corrupt, and not about to be restored."""
+        return self.is_corrupt and not self.is_frozen
 
     def _need_changed(self) -> None:
-        if self.is_damaged:
-            self.on_damage()
+        if self.is_corrupt:
+            self.on_corruption()
 
-    def note_damage(self, error: StorageError) -> None:
-        """Report a damaged state in `fault`, until the state is replaced."""
-        if self._damage is None:
-            log.critical("the state is damaged", extra={"reason": str(error), "what_to_do": WHAT_TO_DO_ABOUT_DAMAGE})
-            self._damage = error
-            self.on_damage()
+    def note_corruption(self, error: StorageError) -> None:
+        """Report a corrupt state in `fault`, until the state is replaced."""
+        if self._corruption is None:
+            log.critical(
+                "the state is corrupt", extra={"reason": str(error), "what_to_do": WHAT_TO_DO_ABOUT_CORRUPTION}
+            )
+            self._corruption = error
+            self.on_corruption()
 
     # -- transactions --
 
@@ -185,10 +188,10 @@ class Store:
     def commit(
         self,
         transaction: Transaction,
-        done: Callable[[Settlement], None],
+        done: Callable[[ProposalResult], None],
         *,
         request_id: bytes = b"",
-        answer: bytes = b"",
+        response: bytes = b"",
     ) -> None:
         """Propose the changes of `transaction`, and report the outcome once.
 
@@ -197,9 +200,9 @@ class Store:
         Args:
             transaction: from `writing()`; must not be used again.
             done: called once, possibly before this returns.
-            request_id: 16 bytes that identify a forwarded request. `answer` is its sealed outcome, for which its sender can
+            request_id: 16 bytes that identify a forwarded request. `response` is its sealed outcome, for which its sender can
                 ask any later leader.
-            answer: see request_id.
+            response: see request_id.
 
         Raises:
             NotLeader: this node does not lead; nothing was proposed.
@@ -207,7 +210,7 @@ class Store:
             TooLarge: the entry exceeds its bound; nothing was proposed.
             Unavailable: a snapshot restore is in progress, or was after the start of the transaction; nothing was proposed.
         """
-        write_set = transaction.write_set(self.now_ns(), request_id=request_id, answer=answer)
+        write_set = transaction.write_set(self.now_ns(), request_id=request_id, response=response)
         if write_set is None:
             self.settled(done)
             return
@@ -216,7 +219,7 @@ class Store:
         self._propose(write_set, done)
 
     def commit_changes(
-        self, puts: list[tuple[bytes, bytes]], deletes: list[bytes], done: Callable[[Settlement], None]
+        self, puts: list[tuple[bytes, bytes]], deletes: list[bytes], done: Callable[[ProposalResult], None]
     ) -> None:
         """Do the same as `commit` with the changes of another process's transaction, whose reads the caller has checked."""
         assert self._freeze is None, "nothing else is proposed during a restore"
@@ -225,24 +228,24 @@ class Store:
         else:
             self.settled(done)
 
-    def _propose(self, write_set: WriteSet, done: Callable[[Settlement], None]) -> Ticket:
-        ticket = self.replica.propose(write_set.encode())
-        self.overlay.propose(ticket.index, write_set)
-        pending = _Pending(ticket.term, self.monotonic_seconds())
-        self._pending.setdefault(ticket.index, []).append(pending)
+    def _propose(self, write_set: WriteSet, done: Callable[[ProposalResult], None]) -> LogPosition:
+        position = self.replica.propose(write_set.encode())
+        self.overlay.propose(position.index, write_set)
+        pending = _Pending(position.term, self.monotonic_seconds())
+        self._pending.setdefault(position.index, []).append(pending)
         self._wait(pending, done)
-        return ticket
+        return position
 
-    def settled(self, done: Callable[[Settlement], None]) -> None:
+    def settled(self, done: Callable[[ProposalResult], None]) -> None:
         """Report once all present proposals are settled; at once if nothing is in flight."""
         index = self.overlay.last_proposed_index
         pending = self._pending.get(index) if index > self.overlay.applied_index else None
         if pending is None:
-            done(Settlement.NOTHING)
+            done(ProposalResult.NOTHING)
         else:
             self._wait(pending[-1], done)
 
-    def _wait(self, pending: _Pending, done: Callable[[Settlement], None]) -> None:
+    def _wait(self, pending: _Pending, done: Callable[[ProposalResult], None]) -> None:
         pending.waiting.append((self.monotonic_seconds() + SETTLE_SECONDS_MAX, done))
 
     # -- restoring a whole state through the log --
@@ -272,7 +275,7 @@ class Store:
             NotLeader: this node does not lead.
             Unavailable: another restore is in progress.
         """
-        if self.replica.standing is not Standing.LEADER:
+        if self.replica.node_state is not NodeState.LEADER:
             raise NotLeader("this node does not lead")
         if self._freeze is not None:
             raise Unavailable(RESTORING)
@@ -287,7 +290,7 @@ class Store:
             self._need_changed()
 
     def stage(
-        self, freeze: Freeze, stage: Stage, puts: list[tuple[bytes, bytes]], done: Callable[[Settlement], None]
+        self, freeze: Freeze, stage: Stage, puts: list[tuple[bytes, bytes]], done: Callable[[ProposalResult], None]
     ) -> None:
         """Propose a step of staging a state beside the live one.
 
@@ -304,7 +307,7 @@ class Store:
         self._check(freeze)
         self._propose(WriteSet(self.now_ns(), puts, stage=stage), done)
 
-    def swap(self, freeze: Freeze, count: int, done: Callable[[Settlement], None]) -> int:
+    def swap(self, freeze: Freeze, count: int, done: Callable[[ProposalResult], None]) -> int:
         """Propose to replace the state by the staged one.
 
         Args:
@@ -319,11 +322,11 @@ class Store:
             NotLeader, Overloaded: as for `stage`.
         """
         self._check(freeze)
-        ticket = self._propose(WriteSet(self.now_ns(), stage=Stage.SWAP, stage_count=count), done)
-        freeze.swap_index = ticket.index
-        return ticket.index
+        position = self._propose(WriteSet(self.now_ns(), stage=Stage.SWAP, stage_count=count), done)
+        freeze.swap_index = position.index
+        return position.index
 
-    def abandon(self, done: Callable[[Settlement], None]) -> None:
+    def abandon(self, done: Callable[[ProposalResult], None]) -> None:
         """Propose to drop the staged records of an interrupted restore.
 
         Raises:
@@ -355,11 +358,11 @@ class Store:
         return self.overlay.membership
 
     def apply(self, index: int, term: int, data: bytes) -> None:
-        """Apply a committed entry: its effects, then the waiting answers."""
+        """Apply a committed entry: its effects, then the waiting responses."""
         self.overlay.apply(index, term, data)
         if self.overlay.swapped_at == index:
-            self._freeze = self._damage = None
-            self.on_replaced()  # before the answer is sent
+            self._freeze = self._corruption = None
+            self.on_replaced()  # before the response is sent
         if self.on_applied is not None:
             self.on_applied(index, data)
         self._settle(index, term)
@@ -371,13 +374,13 @@ class Store:
             self.on_applied(index, b"")
         self._settle(index, term)
 
-    def standing_changed(self, standing: Standing, term: int) -> None:
+    def node_state_changed(self, node_state: NodeState, term: int) -> None:
         """Drop uncommitted effects after a loss of leadership; notify the vault."""
-        if standing is not Standing.LEADER:
+        if node_state is not NodeState.LEADER:
             self.overlay.drop_proposed()
             self._freeze = None
             self._need_changed()
-        self.on_standing(standing, term)
+        self.on_node_state(node_state, term)
 
     async def prepare_replacement(self) -> None:
         """End the current flush, and start no other: the state environment is about to be replaced."""
@@ -387,11 +390,11 @@ class Store:
     def state_replaced(self) -> None:
         """Start again with a state from a snapshot; the outcome of proposals that it covers is unknown."""
         self._is_being_replaced = False
-        self._flush_fault = self._damage = None
+        self._flush_fault = self._corruption = None
         self.overlay.reload()
         for index in [index for index in self._pending if index <= self.overlay.applied_index]:
             for pending in self._pending.pop(index):
-                self._finish(pending.take_all(), Settlement.UNKNOWN)
+                self._finish(pending.take_all(), ProposalResult.UNKNOWN)
         self._lose_before(self.overlay.applied_term)
         self.on_replaced()
         self.on_reloaded()
@@ -400,8 +403,8 @@ class Store:
         for pending in self._pending.pop(index, ()):
             if pending.term == term:
                 self.on_committed((self.monotonic_seconds() - pending.began_seconds) * 1e3)
-            settlement = Settlement.COMMITTED if pending.term == term else Settlement.LOST
-            self._finish(pending.take_all(), settlement)
+            result = ProposalResult.COMMITTED if pending.term == term else ProposalResult.LOST
+            self._finish(pending.take_all(), result)
         if term > self._settled_term:
             self._settled_term = term
             self._lose_before(term)
@@ -415,15 +418,15 @@ class Store:
             else:
                 self._pending[index] = [pending for pending in several if pending.term >= term]
             for pending in lost:
-                self._finish(pending.take_all(), Settlement.LOST)
+                self._finish(pending.take_all(), ProposalResult.LOST)
 
     @staticmethod
-    def _finish(waiting: Iterable[Callable[[Settlement], None]], settlement: Settlement) -> None:
+    def _finish(waiting: Iterable[Callable[[ProposalResult], None]], result: ProposalResult) -> None:
         for done in waiting:
             try:
-                done(settlement)
+                done(result)
             except Exception:  # a failing callback must not prevent the log from being applied
-                log.exception("an answer could not be delivered")
+                log.exception("a response could not be delivered")
 
     # -- background --
 
@@ -516,15 +519,15 @@ class Store:
     def _expire_pending(self) -> None:
         now = self.monotonic_seconds()
         for pending in [each for at_index in self._pending.values() for each in at_index]:
-            self._finish(pending.take_late(now), Settlement.UNKNOWN)
+            self._finish(pending.take_late(now), ProposalResult.UNKNOWN)
 
 
-async def settlement_of(propose: Callable[[Callable[[Settlement], None]], object]) -> Settlement:
+async def result_of(propose: Callable[[Callable[[ProposalResult], None]], object]) -> ProposalResult:
     """Call `propose` with a callback, and return the outcome; a cancelled waiter gets none.
 
     Raises:
         the exceptions of `propose`: then nothing was proposed.
     """
-    settled: asyncio.Future[Settlement] = asyncio.get_running_loop().create_future()
-    propose(lambda settlement: None if settled.done() else settled.set_result(settlement))
+    settled: asyncio.Future[ProposalResult] = asyncio.get_running_loop().create_future()
+    propose(lambda result: None if settled.done() else settled.set_result(result))
     return await settled

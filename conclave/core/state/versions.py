@@ -4,7 +4,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from conclave.core.state.view import AREA_CLUSTER, Services
+from conclave.core.state.view import AREA_CLUSTER, StateView
 from conclave.sdk.records import Records
 
 _DIRECTORY: Final = "version"
@@ -18,19 +18,19 @@ class Installed(Struct, array_like=True, frozen=True):
     previous: str = ""
 
 
-def history(services: Services) -> list[Installed]:
+def history(view: StateView) -> list[Installed]:
     """Return all versions that have led, oldest first."""
-    cluster = services.area(AREA_CLUSTER)
+    cluster = view.area(AREA_CLUSTER)
     found = (cluster.get(f"{_DIRECTORY}/{name}", Installed) for name in cluster.list(_DIRECTORY))
     return sorted((each for each in found if each is not None), key=lambda each: each.installed_ns)
 
 
-def note_version(services: Services, version: str) -> int:
+def note_version(view: StateView, version: str) -> int:
     """Record that this version leads, if it is new; return whether it was (0 or 1). A background step."""
-    cluster: Records = services.area(AREA_CLUSTER)
+    cluster: Records = view.area(AREA_CLUSTER)
     if cluster.get(f"{_DIRECTORY}/{version}") is not None:
         return 0
-    before = history(services)
-    installed = Installed(version, services.now_ns, before[-1].version if before else "")
+    before = history(view)
+    installed = Installed(version, view.now_ns, before[-1].version if before else "")
     cluster.put(f"{_DIRECTORY}/{version}", installed)
     return 1

@@ -4,8 +4,8 @@ An ordinary engine only gets a `Context`. The few that are part of the vault als
 tokens, leases. Each area is a directory of the sealed tree. All of them share the request's transaction, so a change to
 several is one atomic step.
 
-A `Services` belongs to one namespace, and its areas lie below that namespace's directory. Code reaches another namespace only
-by asking for it: `root`, `within`, `of` or `above`.
+A `StateView` belongs to one namespace, and its areas lie below that namespace's directory. Code reaches another
+namespace only by asking for it: `root`, `within`, `of` or `above`.
 """
 
 from collections.abc import Callable, Mapping
@@ -32,7 +32,7 @@ AREA_MOUNTS: Final = "mounts"
 AREA_POLICIES: Final = "policies"
 AREA_TOKENS: Final = "tokens"
 AREA_LEASES: Final = "leases"
-AREA_DOOMED: Final = "doomed"
+AREA_PENDING_DELETIONS: Final = "doomed"
 AREA_AUDIT: Final = "audit"
 AREA_IDENTITY: Final = "identity"
 AREA_QUOTAS: Final = "quotas"
@@ -40,7 +40,7 @@ AREA_LEASE_QUOTAS: Final = "lease-quotas"
 AREA_SETTINGS: Final = "settings"
 AREA_LOGICAL: Final = "logical"
 TABLE_EXPIRY: Final = "expiry"
-AREA_CLOSING: Final = "closing-mounts"
+AREA_DISABLED_MOUNTS: Final = "closing-mounts"
 AREA_HELD: Final = "held-leases"
 AREA_OVERDUE: Final = "overdue"
 AREA_NAMESPACES: Final = "namespaces"
@@ -48,7 +48,7 @@ AREA_BUSY: Final = "busy-namespaces"
 AREA_UNSEALED: Final = "unsealed-namespaces"
 
 _SEALABLE_AREAS: Final = frozenset({AREA_HELD, AREA_IDENTITY, AREA_LEASES, AREA_POLICIES, AREA_TOKENS})
-NAMESPACE_AREAS: Final = _SEALABLE_AREAS | {AREA_CLOSING, AREA_DOOMED, AREA_MOUNTS, AREA_OVERDUE}
+NAMESPACE_AREAS: Final = _SEALABLE_AREAS | {AREA_DISABLED_MOUNTS, AREA_PENDING_DELETIONS, AREA_MOUNTS, AREA_OVERDUE}
 """The areas of every namespace. The last four do not need its key, so that a sealed namespace can be deleted."""
 
 
@@ -67,7 +67,7 @@ class Limits:
         self.max_lease_ttl_seconds = max_lease_ttl_seconds
 
 
-class Services:
+class StateView:
     """The records of the root namespace within one transaction.
 
     Args:
@@ -105,7 +105,7 @@ class Services:
         limits: Limits,
         engines: Mapping[str, Engine],
         methods: Mapping[str, Engine],
-        router_of: Callable[["Services"], "Router"],
+        router_of: Callable[["StateView"], "Router"],
         namespace_keys: Mapping[str, bytes],
     ) -> None:
         self.transaction = transaction
@@ -157,7 +157,7 @@ class Services:
         """Whether this node lacks the key of the namespace or of an ancestor."""
         return False
 
-    def note_chores(self) -> None:
+    def note_cleanup(self) -> None:
         """Mark the namespace as having background work; the root namespace is always examined."""
         if self.namespace.id:
             self.root.area(AREA_BUSY).put(self.namespace.id, b"")
@@ -165,7 +165,7 @@ class Services:
     # -- other namespaces, in the same transaction --
 
     @property
-    def root(self) -> "Services":
+    def root(self) -> "StateView":
         """The records of the root namespace, which include those of the whole cluster."""
         return self
 
@@ -174,38 +174,38 @@ class Services:
         """The tree of namespaces."""
         return NamespaceTable(self.root.area(AREA_NAMESPACES))
 
-    def within(self, namespace: Namespace) -> "Services":
+    def within(self, namespace: Namespace) -> "StateView":
         """Return the records of a namespace; if it is sealed, reading or writing a value raises `Sealed`."""
         if not namespace.id:
             return self.root
         keys, seal_ids = self.namespace_keys, namespace.seal_ids
         has_key = seal_ids and all(each in keys and self.root.area(AREA_UNSEALED).exists(each) for each in seal_ids)
-        return NamespaceServices(self.root, namespace, keys[seal_ids[-1]] if has_key else None)
+        return NamespaceView(self.root, namespace, keys[seal_ids[-1]] if has_key else None)
 
-    def of(self, namespace_id: str) -> "Services | None":
+    def of(self, namespace_id: str) -> "StateView | None":
         """Return the records of a namespace by its id; None if it does not exist."""
         if namespace_id == self.namespace.id:
             return self
         namespace = self.namespaces.get(namespace_id)
         return None if namespace is None else self.within(namespace)
 
-    def above(self, namespace_id: str) -> "Services":
+    def above(self, namespace_id: str) -> "StateView":
         """Return the records of a namespace that is known to exist: this one, an ancestor, or that of a valid token."""
         found = self.of(namespace_id)
         assert found is not None, "a namespace outlives its children and its tokens"
         return found
 
-    def home_of(self, text: str) -> "Services | None":
+    def view_of_id(self, text: str) -> "StateView | None":
         """Return the records of the namespace in the suffix of a token or an id; None if it does not exist."""
         return self.of(namespace_id_in(text))
 
 
-class NamespaceServices(Services):
+class NamespaceView(StateView):
     """The records of a namespace below the root; `key` is None if it has no seal, or is sealed."""
 
     __slots__ = ("_key", "_root")
 
-    def __init__(self, root: Services, namespace: Namespace, key: bytes | None) -> None:
+    def __init__(self, root: StateView, namespace: Namespace, key: bytes | None) -> None:
         super().__init__(
             root.transaction,
             root.barrier,
@@ -253,10 +253,10 @@ class NamespaceServices(Services):
         return self._key is None and bool(self.namespace.seal_ids)
 
     @property
-    def root(self) -> Services:
+    def root(self) -> StateView:
         """The records of the root namespace."""
         return self._root
 
 
-def _area_above(root: Services, name: str, namespace_id: str) -> Records:
+def _area_above(root: StateView, name: str, namespace_id: str) -> Records:
     return root.above(namespace_id).area(name)

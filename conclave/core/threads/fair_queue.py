@@ -64,7 +64,7 @@ class JobQueue(Generic[J]):
         waiting_each_max: waiting jobs of one namespace; None: unlimited.
 
     Attributes:
-        dropped: the jobs that will not run; the caller refuses and removes them.
+        dropped: the jobs that will not run; the caller rejects and removes them.
     """
 
     def __init__(self, running_max: int, running_each_max: int, waiting_each_max: int | None = None) -> None:

@@ -88,7 +88,7 @@ class Threads:
 
 
 def _start(queue: JobQueue[_Job]) -> tuple[str, Hashable, _Job] | None:
-    """Return the next job that may run, and refuse the dropped ones."""
+    """Return the next job that may run, and reject the dropped ones."""
     started = queue.start(time.monotonic())
     while queue.dropped:
         _, future = queue.dropped.pop()

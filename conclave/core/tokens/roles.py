@@ -4,7 +4,7 @@ A role limits the policies, lifetime, uses and networks of its tokens. It may al
 lacks, so the permission to write roles includes giving away any policy.
 
     allowed lists      a policy must be in one of them; by default, the token gets all of `allowed_policies`
-    disallowed lists   a policy in one of them is refused, except `default`, which is omitted
+    disallowed lists   a policy in one of them is rejected, except `default`, which is omitted
     neither            as without a role: the client's policies, or a subset
 
 Stored as `role/<name>` in the storage of the token mount. Source: Vault's API page "Token auth method", "Create/update token

@@ -356,7 +356,7 @@ class Tokens:
         if accessor != name:
             storage.put(f"accessor/{accessor}", name.encode())
         if parent:
-            _home(storage, parent).put(f"child/{parent}/{name}", b"")
+            _owner(storage, parent).put(f"child/{parent}/{name}", b"")
         return text, record
 
     def _new_ids(self, chosen: str, namespace_id: str, *, is_direct: bool) -> tuple[str, str, str]:
@@ -396,7 +396,7 @@ class Tokens:
         if record.accessor != record.name:
             storage.delete(f"accessor/{record.accessor}")
         if record.parent:
-            _home(storage, record.parent).delete(f"child/{record.parent}/{record.name}")
+            _owner(storage, record.parent).delete(f"child/{record.parent}/{record.name}")
         if storage.directory.exists(f"child/{record.name}/"):
             storage.put(f"ending/{record.name}", b"")
 
@@ -408,7 +408,7 @@ class Tokens:
 
     def make_orphan(self, storage: Storage, name: str, parent: str) -> None:
         """Detach a child from its parent."""
-        _home(storage, parent).delete(f"child/{parent}/{name}")
+        _owner(storage, parent).delete(f"child/{parent}/{name}")
         child = storage.get(name, TokenRecord)
         if child is not None:
             storage.put(name, msgspec.structs.replace(child, parent=""))
@@ -441,7 +441,7 @@ def _is_accessor(text: str) -> bool:
     return len(text.partition(".")[0]) == TEXT_CHARACTERS and "/" not in text
 
 
-def _home(storage: Storage, parent: str) -> Storage:
+def _owner(storage: Storage, parent: str) -> Storage:
     """Return the directory with the record of a token's parent."""
     if isinstance(storage, NamespaceRecords) and namespace_id_in(parent) != storage.namespace_id:
         return storage.above(namespace_id_in(parent))
@@ -459,7 +459,7 @@ def is_good(storage: Storage, record: TokenRecord, now_ns: int) -> bool:
         if not record.parent:
             return True
         if record.namespace_id:
-            storage = _home(storage, record.parent)
+            storage = _owner(storage, record.parent)
             ended = storage.recall(ENDED_PREFIXES, EndedPrefixes)
         parent = storage.recall(record.parent, TokenRecord)
         if parent is None or parent.created_ns > record.created_ns:  # the latter: another token with the same text
@@ -495,7 +495,7 @@ def _check_chain(storage: Storage, record: TokenRecord) -> None:
     length = 1
     parent = record.parent
     while parent:
-        above = _home(storage, parent).recall(parent, TokenRecord)
+        above = _owner(storage, parent).recall(parent, TokenRecord)
         parent = above.parent if above is not None else ""
         length += 1
     if length >= ANCESTORS_MAX:

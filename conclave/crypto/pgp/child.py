@@ -1,6 +1,6 @@
 """The child process of `encryption.py`: pairs of key and text on stdin, a result for each on stdout, both in msgpack.
 
-A result is the fingerprint with the message, or the reason of a refusal. The library's own messages are not passed on: they
+A result is the fingerprint with the message, or the reason of a rejection. The library's own messages are not passed on: they
 contain backtraces.
 """
 
@@ -18,7 +18,7 @@ from pysequoia.packet import Packet, PacketPile, SignatureType, Tag
 MEMORY_BYTES_MAX: Final = 48 << 20
 """Limit of this process's data, including about 10 MB of the interpreter."""
 
-DAMAGED: Final = "it is damaged, or has an unknown format"
+CORRUPT: Final = "it is corrupt, or has an unknown format"
 NO_ENCRYPTION_KEY: Final = (
     "it has no valid key for encryption; supported are elliptic curves, and RSA with at least 2048 bits"
 )
@@ -35,7 +35,7 @@ def main() -> None:
 
 
 def _result(key: bytes, text: bytes, policy: pysequoia.Policy) -> tuple[str, bytes] | str:
-    reason = DAMAGED
+    reason = CORRUPT
     try:
         certificate, *others = pysequoia.Cert.split_bytes(key, policy)
         if others:

@@ -299,8 +299,8 @@ def _found(ctx: Context, path: str, as_type: Any) -> Any:
     return found
 
 
-def _listed(ctx: Context, folder: str) -> Response:
-    names = ctx.storage.list(folder)
+def _listed(ctx: Context, directory: str) -> Response:
+    names = ctx.storage.list(directory)
     if not names:
         raise NotFound
     return Response({"keys": names})
@@ -316,7 +316,7 @@ def _spare(ctx: Context, lease_id: str) -> Response:
 
 
 def _check_creation(ctx: Context, role: Role, sent: WriteRole) -> None:
-    """Refuse statements that were sent but are empty, as an empty file gives them."""
+    """Reject statements that were sent but are empty, as an empty file gives them."""
     if sent.creation_statements is None or has_statements(role.creation_statements):
         return
     connection = ctx.storage.get(connection_path(role.db_name), Connection)

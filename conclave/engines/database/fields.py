@@ -14,9 +14,9 @@ from conclave.formats.timestamps import rfc3339
 from conclave.sdk.engine import Feature
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.cron import next_ns
-from conclave.sdk.fields.ignored import idle
+from conclave.sdk.fields.ignored import ignored
 from conclave.sdk.fields.marks import needs
-from conclave.sdk.fields.root_rotation import RootRotation, described_rotation, refuse_schedule
+from conclave.sdk.fields.root_rotation import RootRotation, described_rotation, reject_schedule
 
 CREDENTIAL_TYPES: Final = frozenset({"password", "rsa_private_key", "client_certificate"})
 PERIOD_SECONDS_MIN: Final = 5
@@ -55,7 +55,7 @@ class WriteConnection(RootRotation):
     plugin_name: Annotated[
         str | None, Meta(description="The kind of database, for example postgresql-database-plugin.")
     ] = None
-    plugin_version: Annotated[str | None, idle("plugins are part of the server")] = None
+    plugin_version: Annotated[str | None, ignored("plugins are part of the server")] = None
     verify_connection: Annotated[
         bool | None, Meta(description="Whether to log in before the write succeeds; true by default.")
     ] = None
@@ -126,7 +126,7 @@ class WriteRole(Struct):
     creation_statements: Annotated[Any, Meta(description="Statements that make an account.")] = None
     revocation_statements: Annotated[Any, Meta(description="Statements that delete it.")] = None
     renew_statements: Annotated[Any, Meta(description="Statements that let it live longer.")] = None
-    rollback_statements: Annotated[Any, idle("a failed creation is rolled back, or the account is deleted")] = None
+    rollback_statements: Annotated[Any, ignored("a failed creation is rolled back, or the account is deleted")] = None
     default_ttl: Annotated[Seconds | None, Meta(description="How long accounts live; 0: as the mount says.")] = None
     max_ttl: Annotated[Seconds | None, Meta(description="How long renewals can keep them; 0: as the mount says.")] = (
         None
@@ -202,7 +202,7 @@ def changed_connection(before: Connection | None, sent: WriteConnection) -> Conn
 
 
 def _check_supported(sent: WriteConnection, plugin: str) -> None:
-    refuse_schedule(sent)
+    reject_schedule(sent)
     if sent.auth_type or sent.self_managed:
         raise InvalidRequest(
             "auth_type and self_managed are not supported: the engine logs in with an account of its own"

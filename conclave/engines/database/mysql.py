@@ -20,7 +20,7 @@ from conclave.engines.database.places import MYSQL, Syntax
 from conclave.engines.database.plugins import (
     NameTaken,
     NotReached,
-    Refused,
+    Rejected,
     Settings,
     driver,
     hidden,
@@ -116,10 +116,10 @@ class MySql:
         """Run statements one after the other; return the rows of the last.
 
         Raises:
-            Refused: the first error. After one of the `skipped` codes, the next statements are still run.
+            Rejected: the first error. After one of the `skipped` codes, the next statements are still run.
         """
         pymysql = driver("pymysql", "mysql")
-        refusals: list[Refused] = []
+        rejections: list[Rejected] = []
         try:
             async with self._pool.connection() as connection, connection.cursor() as cursor:
                 for number, single in enumerate(await prepared(statements, values, connection.syntax)):
@@ -130,14 +130,14 @@ class MySql:
                             raise
                         text = hidden(_said(error), self._secrets, [values.get("password", "")])
                         is_taken = number == 0 and error.args[0] == _CANNOT_USER and "CREATE USER" in text
-                        refusals.append((NameTaken if is_taken else Refused)(text, str(error.args[0])))
-                        if refusals[-1].code not in skipped:
-                            raise refusals[-1] from None
-                rows = [] if refusals else list(await cursor.fetchall())
+                        rejections.append((NameTaken if is_taken else Rejected)(text, str(error.args[0])))
+                        if rejections[-1].code not in skipped:
+                            raise rejections[-1] from None
+                rows = [] if rejections else list(await cursor.fetchall())
         except (pymysql.MySQLError, OSError) as error:
             raise Unavailable(f"the connection to the database broke: {hidden(_said(error), self._secrets)}") from None
-        if refusals:
-            raise next((each for each in refusals if each.code not in _NO_GRANT), refusals[0])
+        if rejections:
+            raise next((each for each in rejections if each.code not in _NO_GRANT), rejections[0])
         return rows
 
     async def create(self, name: str, password: str, expires_ns: int, statements: Sequence[str]) -> None:
@@ -159,10 +159,10 @@ class MySql:
             else:
                 for host in await self._hosts(name, hosts):
                     await self._try("DROP USER '{{name}}'@'{{host}}'", name, host)
-        except Refused as refusal:
+        except Rejected as rejection:
             may_exist = await self._lock_out(name, hosts)
-            is_gone = not may_exist and (refusal.code in _NO_ACCOUNT or is_about_accounts(expanded(statements)))
-            if not is_gone and refusal.code not in _NO_GRANT:
+            is_gone = not may_exist and (rejection.code in _NO_ACCOUNT or is_about_accounts(expanded(statements)))
+            if not is_gone and rejection.code not in _NO_GRANT:
                 raise
 
     async def _lock_out(self, name: str, hosts: Sequence[str]) -> bool:
@@ -173,9 +173,9 @@ class MySql:
                 may_exist |= await self._try(
                     "REVOKE ALL PRIVILEGES, GRANT OPTION FROM '{{name}}'@'{{host}}'", name, host
                 )
-            except Refused:
+            except Rejected:
                 may_exist = True
-            with contextlib.suppress(Refused):  # old servers cannot lock accounts
+            with contextlib.suppress(Rejected):  # old servers cannot lock accounts
                 may_exist |= await self._try("ALTER USER '{{name}}'@'{{host}}' ACCOUNT LOCK", name, host)
         return may_exist
 
@@ -183,8 +183,8 @@ class MySql:
         """Run a statement about an account; return False if there is no such account."""
         try:
             await self._run([statement], {"name": name, "host": host})
-        except Refused as refusal:
-            if refusal.code not in _NO_ACCOUNT | _NO_GRANT:
+        except Rejected as rejection:
+            if rejection.code not in _NO_ACCOUNT | _NO_GRANT:
                 raise
             return False
         return True
@@ -193,7 +193,7 @@ class MySql:
         """Return where an account may log in from: as the server says, or else as its creation has named them."""
         try:
             rows = await self._run(["SELECT Host FROM mysql.user WHERE User = '{{name}}'"], {"name": name})
-        except Refused:  # the engine's account need not have this right
+        except Rejected:  # the engine's account need not have this right
             return list(dict.fromkeys(("%", *known)))
         return [row[0].decode() if isinstance(row[0], bytes) else str(row[0]) for row in rows]
 

@@ -102,7 +102,7 @@ def places(text: str, syntax: Syntax, start: int = 0, end: int | None = None) ->
                 at = closing + 1
             case "dollar":
                 closing = text.find(found[0], at, end)
-                if closing < 0:  # the database refuses it
+                if closing < 0:  # the database rejects it
                     return
                 yield from _within_dollars(text, found, closing, syntax, may_be_body=not is_body)
                 at = closing + len(found[0])

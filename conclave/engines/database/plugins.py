@@ -34,7 +34,7 @@ class Settings(Struct, frozen=True):
         passwords: of that account; the first that opens the database counts.
         opened: see `records.Connection`.
         is_confined: whether it is in a namespace, and so must not use the node's files, sockets and passwords.
-        is_new: whether it is being written. Stored connections keep working with parameters that a write refuses.
+        is_new: whether it is being written. Stored connections keep working with parameters that a write rejects.
     """
 
     plugin: str
@@ -53,8 +53,8 @@ class NotReached(Unavailable):
     """The database was not asked for anything: it cannot be reached, or does not let the engine in."""
 
 
-class Refused(InvalidRequest):
-    """The database refuses a statement.
+class Rejected(InvalidRequest):
+    """The database rejects a statement.
 
     Attributes:
         code: the database's code of the error; empty if the statement was not sent.
@@ -65,16 +65,16 @@ class Refused(InvalidRequest):
         self.code = code
 
 
-class NameTaken(Refused):
+class NameTaken(Rejected):
     """An account of this name existed before, and nothing has changed."""
 
 
 class Plugin(Protocol):
-    """An open database. Each method can raise `NotReached`, `Refused`, or `Unavailable` if the outcome is unknown."""
+    """An open database. Each method can raise `NotReached`, `Rejected`, or `Unavailable` if the outcome is unknown."""
 
     name_template: ClassVar[str]
     default_creation: ClassVar[list[str]]
-    """Statements for roles that have none; none: such a role is refused."""
+    """Statements for roles that have none; none: such a role is rejected."""
     syntax: ClassVar[Syntax | None]
     """How its statements are read by default; None if they are not SQL."""
     name_bytes_max: ClassVar[int]
@@ -105,7 +105,7 @@ class Plugin(Protocol):
         """Let an account live longer."""
 
     async def delete(self, name: str, statements: Sequence[str], hosts: Sequence[str]) -> None:
-        """Delete an account, if it is there. If that is refused, take as much of its access away as possible.
+        """Delete an account, if it is there. If that is rejected, take as much of its access away as possible.
 
         `hosts` are those that its creation has named, in MySQL.
         """
@@ -197,12 +197,12 @@ async def prepared(statements: Sequence[str], values: dict[str, str], syntax: Sy
     """Return the single statements of a field with their values; see `statements.filled`.
 
     Raises:
-        Refused: a value cannot be quoted.
+        Rejected: a value cannot be quoted.
     """
     try:
         return await scanned(statements, lambda: filled(statements, values, syntax))
     except InvalidRequest as error:
-        raise Refused(str(error)) from None
+        raise Rejected(str(error)) from None
 
 
 def is_about_accounts(statements: Sequence[str]) -> bool:

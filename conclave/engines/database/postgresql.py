@@ -1,7 +1,7 @@
 """PostgreSQL, by the driver asyncpg.
 
 * All statements of an operation are one message to the database, and one transaction: if one fails, nothing has changed.
-* Accounts can be made at the same time. PostgreSQL refuses some grants on the same objects then; these are tried again.
+* Accounts can be made at the same time. PostgreSQL rejects some grants on the same objects then; these are tried again.
 * The database ends an account by itself (`VALID UNTIL`) a few seconds after the lease.
 * If an account cannot be deleted, it loses its login and its rights, each in a transaction of its own.
 * No prepared statement outlives its transaction, so a pooler such as PgBouncer may be in between.
@@ -25,7 +25,7 @@ from conclave.engines.database.places import POSTGRESQL, Syntax
 from conclave.engines.database.plugins import (
     NameTaken,
     NotReached,
-    Refused,
+    Rejected,
     Settings,
     driver,
     hidden,
@@ -51,7 +51,7 @@ _CONFLICTS: Final = frozenset({"40001", "40P01", "XX000"})
 _AWAY: Final = ("08", "25006", "53", "57P", "58")
 """How the codes of errors begin that say that the server cannot work: it ends, begins, lacks something or is a replica."""
 _DENIED: Final = ("28", "08P01")
-"""How the codes of a refused login begin; the second is PgBouncer's."""
+"""How the codes of a rejected login begin; the second is PgBouncer's."""
 _WRONG_PASSWORD: Final = "28P01"  # noqa: S105  # a code
 _DUPLICATE_OBJECT: Final = "42710"
 _NO_SUCH_OBJECT: Final = "42704"
@@ -193,7 +193,7 @@ class PostgreSql:
     async def _connection(self, new_passwords: Sequence[str] = (), *, is_fresh: bool = False) -> AsyncIterator[Any]:
         """Yield a connection, and convert the driver's errors."""
         asyncpg = driver("asyncpg", "postgresql")
-        refusal = None
+        rejection = None
         try:
             async with self._pool.connection(is_fresh=is_fresh) as connection:
                 try:
@@ -201,13 +201,13 @@ class PostgreSql:
                 except asyncpg.PostgresError as error:
                     if _code(error).startswith(_AWAY):
                         raise
-                    refusal = Refused(hidden(reason(error), self._secrets, new_passwords), _code(error))
+                    rejection = Rejected(hidden(reason(error), self._secrets, new_passwords), _code(error))
                     await connection.execute("ROLLBACK")  # a statement may have begun a transaction of its own
         except (OSError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError) as error:
             text = hidden(reason(error), self._secrets, new_passwords)
             raise Unavailable(f"the connection to the database broke: {text}") from None
-        if refusal is not None:
-            raise refusal
+        if rejection is not None:
+            raise rejection
 
     # -- statements --
 
@@ -225,8 +225,8 @@ class PostgreSql:
                     await connection.execute("\n;\n".join(singles) or "SELECT 1")  # a statement may end in a comment
                     if connection.is_in_transaction():  # a statement has begun one of its own
                         await connection.execute("COMMIT")
-            except Refused as refusal:
-                if refusal.code not in _CONFLICTS or attempt == TRIES_MAX:
+            except Rejected as rejection:
+                if rejection.code not in _CONFLICTS or attempt == TRIES_MAX:
                     raise
                 await asyncio.sleep(0.005 * attempt)
             else:
@@ -243,9 +243,9 @@ class PostgreSql:
         values = {"name": name, "username": name, "password": sent, "expiration": _until(expires_ns)}
         try:
             await self._run(statements, values, [password, sent])
-        except Refused as refusal:
-            if refusal.code == _DUPLICATE_OBJECT and name in str(refusal):
-                raise NameTaken(str(refusal), refusal.code) from None
+        except Rejected as rejection:
+            if rejection.code == _DUPLICATE_OBJECT and name in str(rejection):
+                raise NameTaken(str(rejection), rejection.code) from None
             raise
 
     async def renew(self, name: str, expires_ns: int, statements: Sequence[str]) -> None:
@@ -271,11 +271,11 @@ class PostgreSql:
         try:
             # They stop at an error: DROP OWNED must not follow a REASSIGN OWNED that has failed.
             await self._run([_LOCK_TIMEOUT, *statements], {"name": name, "username": name})
-        except Refused as refusal:
+        except Rejected as rejection:
             if await self._exists(name):
                 await self._lock_out(name)
                 raise
-            if not (refusal.code == _NO_SUCH_OBJECT or is_about_accounts(expanded(statements))):
+            if not (rejection.code == _NO_SUCH_OBJECT or is_about_accounts(expanded(statements))):
                 raise
 
     async def _exists(self, role: str) -> bool:
@@ -285,7 +285,7 @@ class PostgreSql:
         drop = f"DROP ROLE IF EXISTS {_identifier(role)}"
         try:
             await self._run([_LOCK_TIMEOUT, *await self._revocations(_RIGHTS, role), drop], None)
-        except Refused:
+        except Rejected:
             await self._lock_out(role)
             await self._run([_LOCK_TIMEOUT, drop], None)
 
@@ -295,22 +295,22 @@ class PostgreSql:
         await self._run_possible([f"ALTER ROLE {_identifier(role)} NOLOGIN"])
         await self._end_sessions(role)
         for query in (_MEMBERSHIPS, _RIGHTS):
-            with contextlib.suppress(Refused):
+            with contextlib.suppress(Rejected):
                 await self._run_possible(await self._revocations(query, role))
 
     async def _end_sessions(self, role: str) -> None:
-        with contextlib.suppress(Refused):
+        with contextlib.suppress(Rejected):
             await self._column(_END_SESSIONS, role)
 
     async def _revocations(self, query: str, role: str) -> list[str]:
         return [f"{each} FROM {_identifier(role)} CASCADE" for each in await self._column(query, role) if each]
 
     async def _run_possible(self, statements: Sequence[str]) -> None:
-        """Run those of independent statements that the database does not refuse, in few transactions."""
+        """Run those of independent statements that the database does not reject, in few transactions."""
         try:
             if statements:
                 await self._run([_LOCK_TIMEOUT, *statements], None)
-        except Refused:
+        except Rejected:
             if half := len(statements) // 2:
                 await self._run_possible(statements[:half])
                 await self._run_possible(statements[half:])

@@ -4,7 +4,7 @@
     host=db1,db2 port=5432,5433 user={{username}} password={{password}} dbname=shop
 
 * Parameters of drivers are applied or dropped here; only the others are sent to the server.
-* A parameter that asks for a protection which asyncpg lacks is refused.
+* A parameter that asks for a protection which asyncpg lacks is rejected.
 * The fields `tls_ca` and `tls_certificate` make TLS mandatory.
 * In a namespace, nothing of the node is used: no file, socket or variable.
 * Messages never quote the address, because any part of a malformed one may be a password.
@@ -212,10 +212,10 @@ def _with_defaults(written: dict[str, str]) -> dict[str, str]:
     defaults |= {name: os.environ[variable] for name, variable in _VARIABLES.items() if os.environ.get(variable)}
     given = defaults | written
     if "service" in given:
-        services = configparser.ConfigParser(interpolation=None)
+        view = configparser.ConfigParser(interpolation=None)
         with contextlib.suppress(KeyError, ValueError, configparser.Error):
-            services.read(given.get("servicefile", home / ".pg_service.conf"))
-            return defaults | dict(services[given["service"]]) | written | {"service": ""}
+            view.read(given.get("servicefile", home / ".pg_service.conf"))
+            return defaults | dict(view[given["service"]]) | written | {"service": ""}
     return given
 
 

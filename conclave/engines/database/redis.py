@@ -12,7 +12,7 @@ from typing import Any, ClassVar, Final
 from urllib.parse import parse_qsl, urlsplit
 
 from conclave.engines.database.places import Syntax
-from conclave.engines.database.plugins import NotReached, Refused, Settings, driver, hidden, reason
+from conclave.engines.database.plugins import NotReached, Rejected, Settings, driver, hidden, reason
 from conclave.engines.database.pool import limits
 from conclave.engines.database.statements import expanded
 from conclave.engines.database.tls import certificates_of
@@ -112,7 +112,7 @@ class Redis:
         try:
             return await self._client(self._password).execute_command("ACL", *words)
         except errors.ResponseError as error:
-            raise Refused(hidden(reason(error), self._settings.passwords, [secret])) from None
+            raise Rejected(hidden(reason(error), self._settings.passwords, [secret])) from None
         except (OSError, TimeoutError, errors.RedisError) as error:
             text = hidden(reason(error), self._settings.passwords, [secret])
             raise Unavailable(f"the connection to the database broke: {text}") from None
@@ -134,7 +134,7 @@ class Redis:
         """See `Plugin`."""
         del statements
         if await self._run("GETUSER", name) is None:
-            raise Refused(f"there is no user {name!r}")
+            raise Rejected(f"there is no user {name!r}")
         await self._run("SETUSER", name, "RESETPASS", f">{password}", secret=password)
 
     async def aclose(self) -> None:

@@ -5,7 +5,7 @@
 3. The new password takes the place of the old one.
 
 If the work stops after step 1, either password may be valid. The task then sets the new password again. After two failures it
-takes another one, because a database may refuse a password for good. The engine's own account tries both passwords.
+takes another one, because a database may reject a password for good. The engine's own account tries both passwords.
 """
 
 from typing import Any, Final
@@ -13,7 +13,7 @@ from typing import Any, Final
 from msgspec import structs
 
 from conclave.engines.database.fields import has_password_in_address, is_allowed, last_rotation
-from conclave.engines.database.plugins import NotReached, Plugin, Refused, Settings, open_plugin
+from conclave.engines.database.plugins import NotReached, Plugin, Rejected, Settings, open_plugin
 from conclave.engines.database.records import Connection, StaticRole
 from conclave.formats.durations import NANOSECONDS
 from conclave.sdk.engine import Context, MountContext, Response, Step
@@ -111,7 +111,7 @@ async def rotate(ctx: MountContext, name: str, *, new_role: StaticRole | None = 
     try:
         opened = database(ctx, role.db_name, written["connection"])
         await opened.set_password(role.username, role.next_password, role.rotation_statements)
-    except (NotReached, Refused) as error:
+    except (NotReached, Rejected) as error:
         if new_role is not None:
             await ctx.atomically(lambda step: _forget(step, name, role))
             raise InvalidRequest(f"cannot change the password of {role.username!r}: {error}") from None

@@ -64,7 +64,7 @@ class AliasOperations(Engine):
         alias = identities(ctx).alias(alias_id)
         if alias is None:
             raise NotFound
-        return read_answer(ctx, alias)
+        return read_response(ctx, alias)
 
     @operation("persona/id/{alias_id}", update=WriteAlias)
     @operation("alias/id/{alias_id}", update=WriteAlias)
@@ -128,9 +128,9 @@ def _change_alias(ctx: VaultContext, alias_id: str, body: WriteAlias) -> Respons
     return told(store.save_alias(after))
 
 
-def read_answer(ctx: VaultContext, alias: Alias) -> Response:
-    """Return the answer to a read of an entity's or a group's alias."""
-    own = {"external_id": alias.external_id, "issuer": alias.issuer, "namespace_id": ctx.services.namespace.shown_id}
+def read_response(ctx: VaultContext, alias: Alias) -> Response:
+    """Return the response to a read of an entity's or a group's alias."""
+    own = {"external_id": alias.external_id, "issuer": alias.issuer, "namespace_id": ctx.view.namespace.shown_id}
     return Response(described_alias(alias, auth_mounts(ctx)) | own)
 
 

@@ -34,9 +34,9 @@ class WriteEntity(WriteRecord):
     name: Annotated[str, Meta(description="Its name.")] = ""
     policies: Annotated[list[str] | None, Meta(description="Policies of its tokens.")] = None
     metadata: Annotated[dict[str, str] | None, Meta(description="Free text by name.")] = None
-    disabled: Annotated[bool | None, Meta(description="Refuse its tokens.")] = None
+    disabled: Annotated[bool | None, Meta(description="Reject its tokens.")] = None
     external_id: Annotated[
-        Name | None, Meta(description="Its unique id in another system."), needs(Feature.VAULT_FIELDS)
+        Name | None, Meta(description="Its unique id in an external system."), needs(Feature.VAULT_FIELDS)
     ] = None
 
 
@@ -82,7 +82,7 @@ class Entities(Records[Entity, WriteEntity]):
         return self.store.entities()
 
     def save(self, before: Entity | None, body: WriteEntity) -> Response:
-        """Create or change an entity; the answer has the id of a new one, and is empty after a change, as in Vault."""
+        """Create or change an entity; the response has the id of a new one, and is empty after a change, as in Vault."""
         entity = before or self.store.new_entity(body.name)
         disabled = entity.is_disabled if body.disabled is None else body.disabled
         external_id = entity.external_id if body.external_id is None else body.external_id
@@ -99,7 +99,7 @@ class Entities(Records[Entity, WriteEntity]):
         return {"name": record.name, "aliases": aliases} if record.alias_ids else {"name": record.name}
 
     def described(self, record: Entity) -> Response:
-        """Return the answer with all displayed fields of an entity."""
+        """Return the response with all displayed fields of an entity."""
         every = [group.id for group in self.store.groups_of(record.id)]
         own = set(self.store.direct_group_ids(record.id))
         direct = [group_id for group_id in every if group_id in own]  # memberships outlive their group for a while
@@ -164,7 +164,7 @@ class EntityOperations(Engine):
 
     @operation("entity/id/{entity_id}", delete=True)
     def delete_entity(self, ctx: VaultContext, entity_id: str) -> Response | Later:
-        """Remove an entity with its aliases; its tokens are refused afterwards."""
+        """Remove an entity with its aliases; its tokens are rejected afterwards."""
         return Entities(ctx).delete(entity_id)
 
     @operation("entity/name/{name...}", read=True)

@@ -8,7 +8,7 @@ from msgspec import Meta
 from conclave.core.context.system_context import VaultContext
 from conclave.core.identity.attributes import Alias
 from conclave.core.identity.groups import EXTERNAL, Group
-from conclave.engines.identity.aliases import check_accessor, read_answer, summary, told
+from conclave.engines.identity.aliases import check_accessor, read_response, summary, told
 from conclave.engines.identity.records import (
     Pasted,
     auth_mounts,
@@ -51,7 +51,7 @@ class GroupAliasOperations(Engine):
         alias = group_aliases(ctx).find(alias_id)
         if alias is None:
             raise NotFound
-        return read_answer(ctx, alias)
+        return read_response(ctx, alias)
 
     @operation("group-alias/id/{alias_id}", update=WriteGroupAlias)
     def change_group_alias(self, ctx: VaultContext, alias_id: str, body: WriteGroupAlias) -> Response:

@@ -12,7 +12,7 @@ from conclave.core.context.system_context import VaultContext
 from conclave.core.identity.attributes import ENTRIES_MAX
 from conclave.core.identity.group_aliases import GroupAliases
 from conclave.core.identity.groups import EXTERNAL, INTERNAL, Group
-from conclave.core.leases.revocation import doom_members
+from conclave.core.leases.revocation import delete_members_later
 from conclave.core.routing.mounts import Mount
 from conclave.core.routing.namespaces import ROOT_NAME, namespace_id_in
 from conclave.engines.identity.aliases import described_alias, place
@@ -79,7 +79,7 @@ class Groups(Records[Group, WriteGroup]):
         return self.store.groups.all()
 
     def save(self, before: Group | None, body: WriteGroup) -> Response | Later:
-        """Create or change a group; the answer has the id of a new one, and is empty after a change, as in Vault."""
+        """Create or change a group; the response has the id of a new one, and is empty after a change, as in Vault."""
         groups, entity_ids = self.store.groups, body.member_entity_ids
         changed = partial(_changed, body=body, kind=_type_after(before, body))
         group = before or new_group(self.ctx, body.name)
@@ -130,7 +130,7 @@ class Groups(Records[Group, WriteGroup]):
         }
 
     def described(self, record: Group) -> Response | Later:
-        """Return the answer with all displayed fields of a group."""
+        """Return the response with all displayed fields of a group."""
         entity_ids = few_members(self.store.groups, record)
         return self._described_later(record) if entity_ids is None else Response(self._fields(record, entity_ids))
 
@@ -161,7 +161,7 @@ class Groups(Records[Group, WriteGroup]):
         if alias is not None:
             self.aliases.delete(alias)
         self.store.groups.delete(record)
-        doom_members(self.ctx.services, record.id)
+        delete_members_later(self.ctx.view, record.id)
         return Response()
 
 

@@ -1,4 +1,4 @@
-"""lookup: finds an entity or a group by its id, name or alias. Without a match, the answer is empty, not an error."""
+"""lookup: finds an entity or a group by its id, name or alias. Without a match, the response is empty, not an error."""
 
 from typing import Annotated
 

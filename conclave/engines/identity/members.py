@@ -15,7 +15,7 @@ from conclave.core.context.system_context import VaultContext
 from conclave.core.identity.groups import Group, Groups
 from conclave.engines.identity.records import identities
 from conclave.formats.text import clean_value
-from conclave.sdk.cooperative import in_turns
+from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Feature, MountContext, Response
 from conclave.sdk.errors import InvalidRequest
 
@@ -37,11 +37,11 @@ def few_members(groups: Groups, group: Group) -> list[str] | None:
 async def all_members(groups: Groups, group: Group) -> list[str]:
     """Return a group's entities, sorted, with turns for other requests."""
     by_start: defaultdict[str, list[str]] = defaultdict(list)  # Sorting them all at once would take too long.
-    async for piece in in_turns(groups.members(group), PIECES_AT_ONCE):
+    async for piece in cooperatively(groups.members(group), PIECES_AT_ONCE):
         for entity_id in piece:
             by_start[entity_id[:2]].append(entity_id)
     found = []
-    async for start in in_turns(sorted(by_start), MEMBERS_AT_ONCE):
+    async for start in cooperatively(sorted(by_start), MEMBERS_AT_ONCE):
         found += sorted(by_start[start])
     return found
 
@@ -72,7 +72,7 @@ async def replace_members(
     change = _Change(ctx, group)
     await change.begin(changed)
     leaving = []
-    async for piece in in_turns(groups.members(change.group), PIECES_AT_ONCE):
+    async for piece in cooperatively(groups.members(change.group), PIECES_AT_ONCE):
         leaving += [each for each in piece if each not in joining]
         joining.difference_update(piece)
     # The client's own rights may come from this group, and every step checks them.
@@ -93,7 +93,7 @@ def _finish(groups: Groups, group_id: str, leaving: Sequence[str]) -> None:
 
 def _in_pieces(entity_ids: Sequence[str]) -> AsyncIterator[Sequence[str]]:
     starts = range(0, len(entity_ids), MEMBERS_AT_ONCE)
-    return in_turns((entity_ids[start : start + MEMBERS_AT_ONCE] for start in starts), MEMBERS_AT_ONCE)
+    return cooperatively((entity_ids[start : start + MEMBERS_AT_ONCE] for start in starts), MEMBERS_AT_ONCE)
 
 
 class _Change:

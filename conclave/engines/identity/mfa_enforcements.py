@@ -65,7 +65,7 @@ class MfaEnforcementOperations(Engine):
 
 
 def _check(ctx: VaultContext, before: Enforcement, after: Enforcement) -> None:
-    """Refuse an incomplete enforcement, and new entries that name nothing: a typo would leave logins unprotected."""
+    """Reject an incomplete enforcement, and new entries that name nothing: a typo would leave logins unprotected."""
     if not after.mfa_method_ids:
         raise InvalidRequest("missing method ids")
     if not (after.is_personal or after.auth_method_accessors or after.auth_method_types):
@@ -76,7 +76,7 @@ def _check(ctx: VaultContext, before: Enforcement, after: Enforcement) -> None:
     finders: dict[str, Callable[[str], object]] = {
         "mfa_method_ids": store.mfa.methods().get,
         "auth_method_accessors": auth_mounts(ctx).get,
-        "auth_method_types": ctx.services.methods.get,
+        "auth_method_types": ctx.view.methods.get,
         "identity_entity_ids": store.entity,
         "identity_group_ids": store.groups.head,
     }

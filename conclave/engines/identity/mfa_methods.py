@@ -49,7 +49,7 @@ class WriteMethod(Struct):
 class WriteTotp(WriteMethod):
     """The settings of a TOTP method; missing ones stay unchanged."""
 
-    enable_self_enrollment: Annotated[bool, Meta(description="Refused: a login cannot set up an authenticator.")] = (
+    enable_self_enrollment: Annotated[bool, Meta(description="Rejected: a login cannot set up an authenticator.")] = (
         False
     )
 
@@ -57,7 +57,7 @@ class WriteTotp(WriteMethod):
         """Return the stored ones of these fields.
 
         Raises:
-            InvalidRequest: self-enrollment is requested, which Vault's community edition refuses, too.
+            InvalidRequest: self-enrollment is requested, which Vault's community edition rejects, too.
         """
         if self.enable_self_enrollment:
             raise InvalidRequest(

@@ -15,12 +15,12 @@ from conclave.core.context.system_context import VaultContext
 from conclave.core.identity.entities import Entity, Identities
 from conclave.core.identity.group_aliases import GroupAliases
 from conclave.core.identity.groups import Group
-from conclave.core.identity.templates import Person
+from conclave.core.identity.templates import TemplateEntity
 from conclave.core.policy.policies import RESERVED
 from conclave.core.routing.mounts import Mount
 from conclave.core.state.view import AREA_IDENTITY
 from conclave.formats.text import clean_value
-from conclave.sdk.cooperative import in_turns
+from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Feature, Later, Response
 from conclave.sdk.errors import InvalidRequest, NotFound
 
@@ -65,10 +65,10 @@ class Pasted(Struct):
 class WriteRecord(Pasted):
     """The common part of requests that write an entity or a group."""
 
-    scim_client_id: Annotated[str, Meta(description="Refused: there is no provisioning by SCIM.")] = ""
+    scim_client_id: Annotated[str, Meta(description="Rejected: there is no provisioning by SCIM.")] = ""
 
     def __post_init__(self) -> None:
-        """Refuse a record that only a SCIM client may change."""
+        """Reject a record that only a SCIM client may change."""
         super().__post_init__()
         if self.scim_client_id:
             raise InvalidRequest("cannot set scim_client_id")
@@ -111,7 +111,7 @@ class Records(ABC, Generic[Record, Fields]):
 
     @abstractmethod
     def save(self, before: Record | None, body: Fields) -> Response | Later:
-        """Create or change a record, and return the answer."""
+        """Create or change a record, and return the response."""
 
     @abstractmethod
     def summary(self, record: Record) -> dict[str, Any]:
@@ -119,11 +119,11 @@ class Records(ABC, Generic[Record, Fields]):
 
     @abstractmethod
     def described(self, record: Record) -> Response | Later:
-        """Return the answer with all displayed fields of a record."""
+        """Return the response with all displayed fields of a record."""
 
     @abstractmethod
     def remove(self, record: Record) -> Response | Later:
-        """Remove a record with everything that depends on it, and return the answer."""
+        """Remove a record with everything that depends on it, and return the response."""
 
     def known(self, record_id: str) -> Record:
         """Return the record with the id in a request.
@@ -200,7 +200,7 @@ class Records(ABC, Generic[Record, Fields]):
 
 def in_pieces(records: Iterable[T]) -> AsyncIterator[T]:
     """Yield records one by one, with regular turns for other requests."""
-    return in_turns(records, PIECE)
+    return cooperatively(records, PIECE)
 
 
 def changes(record: Entity | Group, body: Written) -> dict[str, Any]:
@@ -220,13 +220,13 @@ def _policies(policies: list[str]) -> list[str]:
 
 
 def namespace_fields(ctx: VaultContext) -> dict[str, str]:
-    """Return the fields of an answer that name the request's namespace."""
-    return {"namespace_id": ctx.services.namespace.shown_id, "namespace_path": ctx.services.namespace.path}
+    """Return the fields of a response that name the request's namespace."""
+    return {"namespace_id": ctx.view.namespace.shown_id, "namespace_path": ctx.view.namespace.path}
 
 
 def identities(ctx: VaultContext) -> Identities:
     """Return the vault's identities, within the request's transaction."""
-    return Identities(ctx.services.area(AREA_IDENTITY), ctx.random, ctx.now_ns)
+    return Identities(ctx.view.area(AREA_IDENTITY), ctx.random, ctx.now_ns)
 
 
 def new_group(ctx: VaultContext, name: str = "") -> Group:
@@ -249,24 +249,24 @@ def caller(ctx: VaultContext) -> Entity:
     return entity
 
 
-def person(ctx: VaultContext, entity: Entity) -> Person:
+def person(ctx: VaultContext, entity: Entity) -> TemplateEntity:
     """Return an entity for templates; its aliases and groups are read at most once."""
     store = identities(ctx)
-    return Person(entity, lambda: store.aliases_of(entity), lambda: store.groups_of(entity.id))
+    return TemplateEntity(entity, lambda: store.aliases_of(entity), lambda: store.groups_of(entity.id))
 
 
 def group_aliases(ctx: VaultContext) -> GroupAliases:
     """Return the vault's group aliases, within the request's transaction."""
-    return GroupAliases(ctx.services.area(AREA_IDENTITY), ctx.now_ns)
+    return GroupAliases(ctx.view.area(AREA_IDENTITY), ctx.now_ns)
 
 
 def auth_mounts(ctx: VaultContext) -> Mapping[str, Mount]:
     """Return the auth mounts by their accessors."""
-    return ctx.services.router.auth_mounts
+    return ctx.view.router.auth_mounts
 
 
 def listed(info: dict[str, Any]) -> Response:
-    """Return the answer to a listing of ids, with details.
+    """Return the response to a listing of ids, with details.
 
     Raises:
         NotFound: there are none.

@@ -4,7 +4,7 @@ A role names an existing account, or has one made for each lease. A made account
 that is made from rules; it is deleted when its lease ends, and its token is dead at once. The token of an existing account
 cannot be revoked: it ends at its own time.
 
-* `cluster` the API server: its objects and its answers
+* `cluster` the API server: its objects and its responses
 * `roles`   the fields of a role, and their validation
 
 Source: Vault's page "Kubernetes secrets engine (API)"; the API reference of Kubernetes 1.24 and later.
@@ -76,7 +76,7 @@ class WriteConfig(Struct):
     ] = None
 
 
-class AskCredentials(Struct):
+class CredentialsRequest(Struct):
     """The fields of a request for a token."""
 
     kubernetes_namespace: Annotated[
@@ -182,8 +182,8 @@ class Kubernetes(Engine):
             raise NotFound
         return Response({"keys": names})
 
-    @operation("creds/{name}", update=AskCredentials)
-    async def credentials(self, ctx: MountContext, name: str, body: AskCredentials) -> Step:
+    @operation("creds/{name}", update=CredentialsRequest)
+    async def credentials(self, ctx: MountContext, name: str, body: CredentialsRequest) -> Step:
         """Return a token of a service account."""
         role = ctx.storage.get(_role_path(name), Role)
         if role is None:
@@ -235,7 +235,7 @@ class Kubernetes(Engine):
             storage.delete(path)
 
     async def extend_lease(self, ctx: MountContext, lease: HeldLease) -> Lease:
-        """Refuse: a token's time is fixed."""
+        """Reject: a token's time is fixed."""
         del ctx, lease
         raise InvalidRequest("lease is not renewable")
 
@@ -283,12 +283,12 @@ async def _issued(ctx: Context, cluster: Cluster, made: Made, lease: Lease, audi
             f"lease TTL {format_duration(lease.duration_seconds)}; capping the lease TTL accordingly"
         )
         lease = lease.ending(ctx.now_ns + lives_seconds * NANOSECONDS, ctx.now_ns)
-    answer = {
+    response = {
         "service_account_name": made.name,
         "service_account_namespace": made.namespace,
         "service_account_token": token,
     }
-    return Response(answer, lease=lease)
+    return Response(response, lease=lease)
 
 
 def _recording(made: Made, uids: dict[str, str], ends_ns: int, response: Response) -> Step:

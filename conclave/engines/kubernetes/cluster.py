@@ -14,7 +14,7 @@ import msgspec
 from msgspec import Struct
 
 from conclave.engines.kubernetes.roles import Role
-from conclave.sdk.connectors.http_client import refused
+from conclave.sdk.connectors.http_client import rejected
 from conclave.sdk.connectors.kubernetes_client import ApiServer, Object
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
 
@@ -27,7 +27,7 @@ LABELS: Final = {"app.kubernetes.io/managed-by": "conclave", "app.kubernetes.io/
 _NAME_PART: Final = re.compile(r"[a-z0-9]([a-z0-9-]*[a-z0-9])?")
 _DRY_RUN: Final = {"dryRun": ["All"], "propagationPolicy": "Foreground"}
 """Options of a DELETE that changes nothing, and returns the whole object, because its deletion would be pending."""
-_FOLDERS: Final = {
+_DIRECTORIES: Final = {
     "ServiceAccount": ("/api/v1", "serviceaccounts"),
     "Role": (f"/apis/{RBAC}/v1", "roles"),
     "RoleBinding": (f"/apis/{RBAC}/v1", "rolebindings"),
@@ -78,11 +78,11 @@ class Cluster(ApiServer):
                 metadata["ownerReferences"] = [owner]
             value = {"apiVersion": _version(kind), "kind": kind, "metadata": metadata, **_content(kind, made, role)}
             del uids[kind]
-            reply = await self.call("POST", _folder(kind, made.namespace), value)
+            reply = await self.call("POST", _directory(kind, made.namespace), value)
             if not reply.is_success:
                 if reply.status < 500:
                     uids[kind] = ""
-                raise refused(reply, f"creating the {kind} failed")
+                raise rejected(reply, f"creating the {kind} failed")
             uids[kind] = reply.read(Object).metadata.uid
             owner = owner or {"apiVersion": _version(kind), "kind": kind, "name": made.name, "uid": uids[kind]}
 
@@ -102,13 +102,13 @@ class Cluster(ApiServer):
             raise failures[0]
 
     async def _delete(self, kind: str, made: Made, uid: str | None) -> None:
-        path = f"{_folder(kind, made.namespace)}/{quote(made.name, safe='')}"
+        path = f"{_directory(kind, made.namespace)}/{quote(made.name, safe='')}"
         if uid is None:
             uid = await self._marked_uid(kind, path, made.mark)
         if uid:
             reply = await self.call("DELETE", path, {"preconditions": {"uid": uid}})
             if not reply.is_success and reply.status not in {404, 409}:
-                raise refused(reply, f"deleting the {kind} failed")
+                raise rejected(reply, f"deleting the {kind} failed")
 
     async def _marked_uid(self, kind: str, path: str, mark: str) -> str:
         """Return the uid of an object; empty if it is missing or lacks the mark."""
@@ -118,20 +118,20 @@ class Cluster(ApiServer):
         if reply.status == 404:
             return ""
         if not reply.is_success:
-            raise refused(reply, f"deleting the {kind} failed")
+            raise rejected(reply, f"deleting the {kind} failed")
         metadata = reply.read(Object).metadata
         return metadata.uid if metadata.annotations.get(MARK) == mark else ""
 
     async def token(self, namespace: str, account: str, seconds: int, audiences: list[str]) -> tuple[str, int]:
         """Return a token of an account, and how many seconds it lives."""
-        path = f"{_folder('ServiceAccount', namespace)}/{quote(account, safe='')}/token"
+        path = f"{_directory('ServiceAccount', namespace)}/{quote(account, safe='')}/token"
         spec: dict[str, Any] = {"expirationSeconds": seconds}
         if audiences:
             spec["audiences"] = audiences
         value = {"apiVersion": "authentication.k8s.io/v1", "kind": "TokenRequest", "spec": spec}
         reply = await self.call("POST", path, value)
         if not reply.is_success:
-            raise refused(reply, "creating the token failed")
+            raise rejected(reply, "creating the token failed")
         token = str(reply.json()["status"]["token"])
         return token, _lifetime(token)
 
@@ -164,8 +164,8 @@ def _version(kind: str) -> str:
     return "v1" if kind == "ServiceAccount" else f"{RBAC}/v1"
 
 
-def _folder(kind: str, namespace: str) -> str:
-    root, plural = _FOLDERS[kind]
+def _directory(kind: str, namespace: str) -> str:
+    root, plural = _DIRECTORIES[kind]
     return (
         f"{root}/{plural}" if kind.startswith("Cluster") else f"{root}/namespaces/{quote(namespace, safe='')}/{plural}"
     )

@@ -378,22 +378,22 @@ class Kv(Engine):
 
     @operation("{path...}", read=True)
     def wrong_read(self, ctx: Context, path: str) -> Response:
-        """Refuse: this path does not exist in a versioned mount."""
+        """Reject: this path does not exist in a versioned mount."""
         return _wrong_path(ctx, path, "get")
 
     @operation("{path...}", update=True, writes=False)
     def wrong_write(self, ctx: Context, path: str) -> Response:
-        """Refuse: this path does not exist in a versioned mount."""
+        """Reject: this path does not exist in a versioned mount."""
         return _wrong_path(ctx, path, "put")
 
     @operation("{path...}", list=True, scan=True)
     def wrong_list(self, ctx: Context, path: str) -> Response:
-        """Refuse: this path does not exist in a versioned mount."""
+        """Reject: this path does not exist in a versioned mount."""
         return _wrong_path(ctx, path, "list")
 
     @operation("{path...}", delete=True, writes=False)
     def wrong_delete(self, ctx: Context, path: str) -> Response:
-        """Refuse: this path does not exist in a versioned mount."""
+        """Reject: this path does not exist in a versioned mount."""
         return _wrong_path(ctx, path, "delete")
 
 

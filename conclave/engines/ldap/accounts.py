@@ -4,7 +4,7 @@
     changing   `next_password` is written down, and the directory may have heard of it; a task is planned that sets it again
     settled    the directory has it
 
-So a password is never lost, whichever node dies. A password that the directory refuses (its own rules) is replaced by another
+So a password is never lost, whichever node dies. A password that the directory rejects (its own rules) is replaced by another
 before the next attempt. Each account belongs to one static role or one library.
 """
 
@@ -146,7 +146,7 @@ async def change_passwords(
         only_if_due: for the task, which may have waited for a request that has changed the password.
 
     Raises:
-        RequestError: the directory refuses, or cannot be reached.
+        RequestError: the directory rejects, or cannot be reached.
     """
 
     def write_down(step: MountContext) -> Response:
@@ -181,20 +181,20 @@ async def change_passwords(
                 await ask(ctx, config.settings(ctx.now_ns), change, secrets=secrets)
         except RequestError as error:
             done = list(changed)
-            is_refused = isinstance(error, InvalidRequest)
-            if give_up is not None and (is_refused or len(begun) == len(done)):
+            is_rejected = isinstance(error, InvalidRequest)
+            if give_up is not None and (is_rejected or len(begun) == len(done)):
                 await ctx.atomically(give_up)
             else:
-                refused = accounts[len(done) : len(done) + 1] if is_refused else []
-                await ctx.atomically(lambda step: _after_failure(step, done, refused))
+                rejected = accounts[len(done) : len(done) + 1] if is_rejected else []
+                await ctx.atomically(lambda step: _after_failure(step, done, rejected))
             raise
     return lambda step: _settle(step, accounts)
 
 
-def _after_failure(ctx: MountContext, done: Sequence[Account], refused: Sequence[Account]) -> Response:
-    """Keep what was done, and let the next attempt use another password: it may be this one that the directory refuses."""
+def _after_failure(ctx: MountContext, done: Sequence[Account], rejected: Sequence[Account]) -> Response:
+    """Keep what was done, and let the next attempt use another password: it may be this one that the directory rejects."""
     _settle(ctx, done)
-    for account in refused:
+    for account in rejected:
         current = find(ctx.storage, account.username)
         if current is not None and current.next_password == account.next_password:
             save(ctx, replace(current, next_password=new_password(ctx, configured(ctx), current.password_policy)))

@@ -8,7 +8,7 @@ from weakref import WeakValueDictionary
 
 from msgspec import Struct
 
-from conclave.sdk.connectors.ldap_client import Directory, DirectoryRefusal, DirectorySettings, connected, hidden
+from conclave.sdk.connectors.ldap_client import Directory, DirectoryRejection, DirectorySettings, connected, hidden
 from conclave.sdk.connectors.resources import Lasting
 from conclave.sdk.engine import MountContext
 from conclave.sdk.errors import InternalError, InvalidRequest, Unavailable
@@ -26,7 +26,7 @@ async def ask(
     """Do something in the directory; `secrets` are passwords that no message may quote.
 
     Raises:
-        InvalidRequest: the directory refuses.
+        InvalidRequest: the directory rejects.
         Unavailable: it cannot be reached, or does not let the engine in.
     """
 
@@ -36,9 +36,9 @@ async def ask(
 
     try:
         return await ctx.call(run)
-    except DirectoryRefusal as refusal:
-        text = hidden(str(refusal), (*secrets, *settings.passwords))
-        raise Unavailable(text) if refusal.is_login else InvalidRequest(text) from None
+    except DirectoryRejection as rejection:
+        text = hidden(str(rejection), (*secrets, *settings.passwords))
+        raise Unavailable(text) if rejection.is_login else InvalidRequest(text) from None
 
 
 def failure(text: str) -> InternalError:

@@ -27,7 +27,7 @@ from conclave.sdk.connectors.ldap_client import (
 )
 from conclave.sdk.engine import Context, Engine, Feature, MountContext, Response, Step, operation
 from conclave.sdk.errors import InvalidRequest, NotFound
-from conclave.sdk.fields.root_rotation import RootRotation, described_rotation, refuse_schedule
+from conclave.sdk.fields.root_rotation import RootRotation, described_rotation, reject_schedule
 
 PASSWORD_CHARACTERS: Final = 64
 PASSWORD_CHARACTERS_MAX: Final = 1_024
@@ -200,7 +200,7 @@ class ConfigOperations(Engine):
     @operation("config", update=WriteConfig)
     def write_config(self, ctx: MountContext, body: WriteConfig) -> Response:
         """Set how the directory is reached; nothing is tried."""
-        refuse_schedule(body)
+        reject_schedule(body)
         if body.ttl or body.max_ttl:
             raise InvalidRequest(
                 "ttl and max_ttl of the configuration limit no password; set them in a role or library set, "

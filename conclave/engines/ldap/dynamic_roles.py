@@ -25,7 +25,7 @@ from conclave.engines.ldap.ldif import LdifError, parse_ldif
 from conclave.engines.ldap.names import checked
 from conclave.formats.durations import NANOSECONDS, Seconds
 from conclave.formats.timestamps import rfc3339
-from conclave.sdk.connectors.ldap_client import Directory, DirectoryRefusal, EntryChange, dn_value
+from conclave.sdk.connectors.ldap_client import Directory, DirectoryRejection, EntryChange, dn_value
 from conclave.sdk.connectors.usernames import account_text
 from conclave.sdk.engine import Context, Engine, Feature, HeldLease, Later, Lease, MountContext, Response, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, RequestError
@@ -178,7 +178,7 @@ class DynamicRoleOperations(Engine):
 
     @operation("role/{path...}", list=Page)
     def list_roles_below(self, ctx: Context, path: str, body: Page) -> Response | Later:
-        """List the roles in a folder."""
+        """List the roles in a directory."""
         return list_names(ctx.storage, f"role/{path.lower()}", body)
 
     @operation("creds/{name...}", read=True, writes=True)
@@ -204,12 +204,12 @@ class DynamicRoleOperations(Engine):
             await ask(ctx, settings, lambda directory: _make(directory, creation, rollback), secrets=secrets)
         except InvalidRequest as error:
             raise InvalidRequest(f"failed to create user: {error}") from None
-        answer = {
+        response = {
             "distinguished_names": [change.dn for change in creation],
             "password": subject.password,
             "username": subject.username,
         }
-        return Response(answer, lease=lease)
+        return Response(response, lease=lease)
 
 
 async def delete_entries(ctx: MountContext, made: Made) -> None:
@@ -229,7 +229,7 @@ async def delete_entries(ctx: MountContext, made: Made) -> None:
             failures = failures or ([] if undone.done else first.failures)
             for change, _ in (*undone.failures, *first.failures):
                 if change.kind == "delete":
-                    with suppress(DirectoryRefusal):
+                    with suppress(DirectoryRejection):
                         config.remove_password(directory, change.dn, unknown)
         if failures:
             raise failures[0][1]
@@ -253,34 +253,34 @@ def _make(directory: Directory, creation: Iterable[EntryChange], rollback: Seque
     try:
         for change in creation:
             directory.change(change)
-    except DirectoryRefusal as refusal:
+    except DirectoryRejection as rejection:
         if failures := _undo(directory, rollback).failures:
-            raise DirectoryRefusal(f"{refusal}; failed to roll back: {failures[0][1]}", refusal.code) from None
+            raise DirectoryRejection(f"{rejection}; failed to roll back: {failures[0][1]}", rejection.code) from None
         raise
 
 
 class _Undone(NamedTuple):
-    """How many changes were tried and done, and those that the directory has refused. The others were done before."""
+    """How many changes were tried and done, and those that the directory has rejected. The others were done before."""
 
     tried: int
     done: int
-    failures: list[tuple[EntryChange, DirectoryRefusal]]
+    failures: list[tuple[EntryChange, DirectoryRejection]]
 
 
 def _undo(directory: Directory, changes: Iterable[EntryChange]) -> _Undone:
     """Do as many of the changes as possible; a change that is already done is no failure."""
     tried, done, failures = 0, 0, []
     for change in changes:
-        # A change of several attributes is refused as a whole if one of them is done already.
+        # A change of several attributes is rejected as a whole if one of them is done already.
         parts = [replace(change, changes=[each]) for each in change.changes] if change.kind == "modify" else [change]
         for part in parts:
             tried += 1
             try:
                 directory.change(part)
                 done += 1
-            except DirectoryRefusal as refusal:
-                if refusal.code not in GONE[part.kind]:
-                    failures.append((part, refusal))
+            except DirectoryRejection as rejection:
+                if rejection.code not in GONE[part.kind]:
+                    failures.append((part, rejection))
     return _Undone(tried, done, failures)
 
 

@@ -6,7 +6,7 @@
     userPassword:: c2VjcmV0
 
 A record without `changetype` adds its entry. Lines can be folded, and values can be in Base64. Values from files and URLs are
-refused, as are controls. Pure.
+rejected, as are controls. Pure.
 
 Templates put names of accounts into such texts. So a text comes in two forms: with names as they are, and with names escaped
 for DNs. Lines that hold a DN are taken from the second.

@@ -171,7 +171,7 @@ class LibraryOperations(Engine):
 
     @operation("library/{path...}", list=Page)
     def list_libraries_below(self, ctx: Context, path: str, body: Page) -> Response | Later:
-        """List the libraries in a folder."""
+        """List the libraries in a directory."""
         return list_names(ctx.storage, f"library/{path.lower()}", body)
 
 
@@ -228,8 +228,8 @@ async def _check_in(ctx: MountContext, name: str, usernames: Sequence[str], *, i
         raise InvalidRequest(
             f"\"{others[0].username}\" can't be checked in because it wasn't checked out by the caller"
         )
-    answer = Response({"check_ins": [account.username for account in own]})
-    return await _take_back(ctx, own, answer) if own else lambda _: answer
+    response = Response({"check_ins": [account.username for account in own]})
+    return await _take_back(ctx, own, response) if own else lambda _: response
 
 
 def _is_borrower(ctx: Context, account: Account) -> bool:
@@ -238,7 +238,7 @@ def _is_borrower(ctx: Context, account: Account) -> bool:
     return loan is not None and (loan.token == _borrower(ctx) or bool(entity_id and loan.entity_id == entity_id))
 
 
-async def _take_back(ctx: MountContext, accounts: Sequence[Account], answer: Response) -> Step:
+async def _take_back(ctx: MountContext, accounts: Sequence[Account], response: Response) -> Step:
     def mark(step: MountContext) -> None:
         for account in accounts:
             current = find(step.storage, account.username)
@@ -250,7 +250,7 @@ async def _take_back(ctx: MountContext, accounts: Sequence[Account], answer: Res
 
     def finish(step: MountContext) -> Response:
         settle(step)
-        return answer
+        return response
 
     return finish
 

@@ -1,4 +1,4 @@
-"""Names of users in requests, and those of roles and libraries: in lower case, and with slashes if they lie in folders."""
+"""Names of users, roles and libraries: in lower case, and with slashes if they are nested."""
 
 import re
 from typing import Annotated, Final, TypeAlias

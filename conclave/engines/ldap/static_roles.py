@@ -99,7 +99,7 @@ class StaticRoleOperations(Engine):
 
     @operation("static-role/{path...}", list=Page)
     def list_static_roles_below(self, ctx: Context, path: str, body: Page) -> Response | Later:
-        """List the static roles in a folder."""
+        """List the static roles in a directory."""
         return list_names(ctx.storage, f"static-role/{path.lower()}", body)
 
     @operation("static-cred/{name...}", read=True)

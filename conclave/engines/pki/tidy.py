@@ -12,7 +12,7 @@ from conclave.formats.durations import NANOSECONDS, Seconds
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.engine import Context, Engine, Feature, MountContext, Response, operation
 from conclave.sdk.errors import InvalidRequest
-from conclave.sdk.fields.ignored import idle
+from conclave.sdk.fields.ignored import ignored
 
 AUTOMATIC_TASK: Final = "auto-tidy"
 COUNTS: Final = (
@@ -31,7 +31,9 @@ _IDLE_SECONDS: Final = {
     "revocation_queue_safety_buffer": 48 * 3600,
 }
 """Vault's defaults of durations that are only stored. Their fields default to None, so that only a given value warns."""
-_Backoff: TypeAlias = Annotated[Seconds | None, idle("the schedule is stored, so a start of the server causes no run")]
+_Backoff: TypeAlias = Annotated[
+    Seconds | None, ignored("the schedule is stored, so a start of the server causes no run")
+]
 _SETTINGS: Final = "config/auto-tidy"
 _NULL_BY_DEFAULT: Final = (
     "error",
@@ -49,8 +51,8 @@ class AutoTidy(TidyOptions):
 
     enabled: Annotated[bool, Meta(description="Run tidy regularly.")] = False
     interval_duration: Annotated[Seconds, Meta(description="The time between two runs.", ge=1)] = 12 * 3600
-    maintain_stored_certificate_counts: Annotated[bool, idle("stored certificates are not counted")] = False
-    publish_stored_certificate_count_metrics: Annotated[bool, idle("stored certificates are not counted")] = False
+    maintain_stored_certificate_counts: Annotated[bool, ignored("stored certificates are not counted")] = False
+    publish_stored_certificate_count_metrics: Annotated[bool, ignored("stored certificates are not counted")] = False
     min_startup_backoff_duration: _Backoff = None
     max_startup_backoff_duration: _Backoff = None
 

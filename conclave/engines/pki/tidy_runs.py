@@ -20,7 +20,7 @@ from conclave.engines.pki.store.inventory import CERTIFICATES, REVOCATIONS
 from conclave.engines.pki.store.ledger import FULL, Book
 from conclave.formats.durations import NANOSECONDS, Seconds, parse_duration_ns
 from conclave.sdk.engine import Feature, MountContext, Response, Step, Storage
-from conclave.sdk.fields.ignored import idle
+from conclave.sdk.fields.ignored import ignored
 from conclave.sdk.fields.marks import needs
 
 TASK: Final = "tidy"
@@ -31,7 +31,7 @@ TASK_NS_MAX: Final = 6 * NANOSECONDS
 _RUN: Final = "tidy/run"
 _DAY: Final = 86_400
 _Buffer: TypeAlias = Annotated[Seconds, Meta(ge=1)]
-_Replicated: TypeAlias = Annotated[bool, idle("there is no replication between clusters")]
+_Replicated: TypeAlias = Annotated[bool, ignored("there is no replication between clusters")]
 
 
 class TidyOptions(Struct):
@@ -50,14 +50,16 @@ class TidyOptions(Struct):
     issuer_safety_buffer: Annotated[_Buffer, Meta(description="The same for issuers.")] = 365 * _DAY
     page_size: Annotated[int, Meta(description="Records per step; the server uses 48 at most.", ge=5)] = 1000
     pause_duration: Annotated[Text, Meta(description="A pause between two steps.")] = "0s"
-    tidy_revoked_cert_issuer_associations: Annotated[bool, idle("revocations never lose their issuer")] = False
-    tidy_invalid_certs: Annotated[bool, idle("only well-formed certificates are stored")] = False
-    tidy_move_legacy_ca_bundle: Annotated[bool, idle("there is no legacy bundle")] = False
+    tidy_revoked_cert_issuer_associations: Annotated[bool, ignored("revocations never lose their issuer")] = False
+    tidy_invalid_certs: Annotated[bool, ignored("only well-formed certificates are stored")] = False
+    tidy_move_legacy_ca_bundle: Annotated[bool, ignored("there is no legacy bundle")] = False
     tidy_revocation_queue: _Replicated = False
     tidy_cross_cluster_revoked_certs: _Replicated = False
-    revocation_queue_safety_buffer: Annotated[Seconds | None, idle("there is no replication between clusters")] = None
-    tidy_cert_metadata: Annotated[bool, idle("certificates have no metadata"), needs(Feature.VAULT_FIELDS)] = False
-    tidy_cmpv2_nonce_store: Annotated[bool, idle("there is no CMPv2"), needs(Feature.VAULT_FIELDS)] = False
+    revocation_queue_safety_buffer: Annotated[Seconds | None, ignored("there is no replication between clusters")] = (
+        None
+    )
+    tidy_cert_metadata: Annotated[bool, ignored("certificates have no metadata"), needs(Feature.VAULT_FIELDS)] = False
+    tidy_cmpv2_nonce_store: Annotated[bool, ignored("there is no CMPv2"), needs(Feature.VAULT_FIELDS)] = False
 
     @property
     def has_targets(self) -> bool:
@@ -142,7 +144,7 @@ async def run_task(ctx: MountContext) -> Step:
 
 
 def _advance(ctx: MountContext) -> Response:
-    """Do one step; the answer says whether another can follow, the time, and the pause before it."""
+    """Do one step; the response says whether another can follow, the time, and the pause before it."""
     run = last_run(ctx.storage)
     if run is None or run.state is not State.RUNNING:
         return Response((False, ctx.now_ns, 0))

@@ -17,7 +17,7 @@ from conclave.engines.ssh.certificates import Signer
 from conclave.engines.ssh.keys import TEXT_CHARACTERS_MAX, PrivateKey
 from conclave.sdk.engine import Context, Engine, Response, Step, operation
 from conclave.sdk.errors import InvalidRequest, NotFound
-from conclave.sdk.fields.managed_keys import ManagedKey, refuse_managed_key
+from conclave.sdk.fields.managed_keys import ManagedKey, reject_managed_key
 from conclave.sdk.listing import Page
 
 ISSUERS_MAX: Final = 64
@@ -143,11 +143,11 @@ class IssuerOperations(Engine):
     @operation("config/ca", update=NewAuthority)
     async def configure_authority(self, ctx: Context, body: NewAuthority) -> Step:
         """Generate or import the default issuer, unless there is one."""
-        _refuse_replacement(ctx)
+        _reject_replacement(ctx)
         private = await ctx.in_thread(lambda: _private_key(body))
 
         def store(step: Context) -> Response:
-            _refuse_replacement(step)
+            _reject_replacement(step)
             return _add(step, private, body.public_key, body.issuer_name, is_default=True)
 
         return store
@@ -242,7 +242,7 @@ class IssuerOperations(Engine):
         return Response({"default": chosen.id})
 
 
-def _refuse_replacement(ctx: Context) -> None:
+def _reject_replacement(ctx: Context) -> None:
     """Keep a setup script that runs twice from replacing the key that hosts trust."""
     if issuers_of(ctx).find(DEFAULT) is not None:
         raise InvalidRequest(
@@ -251,7 +251,7 @@ def _refuse_replacement(ctx: Context) -> None:
 
 
 def _private_key(body: NewAuthority) -> PrivateKey:
-    refuse_managed_key(body.managed_key_name, body.managed_key_id)
+    reject_managed_key(body.managed_key_name, body.managed_key_id)
     has_keys = bool(body.private_key or body.public_key)
     if not has_keys and body.generate_signing_key is not False:
         return keys.generate(keys.kind_to_generate(body.key_type, body.key_bits))

@@ -104,13 +104,13 @@ def parse_private(text: str) -> PrivateKey:
             if not RSA_BITS_MIN <= key.key_size <= RSA_IMPORTED_BITS_MAX:
                 raise InvalidRequest(f"an RSA issuer has {RSA_BITS_MIN} to {RSA_IMPORTED_BITS_MAX} bits")
             check_rsa(key)
-        public_line(key)  # refuses curves that SSH does not have
+        public_line(key)  # rejects curves that SSH does not have
     except TextError as error:
         problem = error.problem
     except TypeError:
         problem = "it has a passphrase; remove that from a copy with `ssh-keygen -p`"
     except (ValueError, LookupError, NotImplementedError, UnsupportedAlgorithm):
-        problem = "it is damaged, or of a type that SSH does not support"
+        problem = "it is corrupt, or of a type that SSH does not support"
     else:
         return key
     raise InvalidRequest(f"could not parse private_key provided value: {problem}")

@@ -1,6 +1,6 @@
 """Decides the content of a certificate from a role and a request. Nothing that the role forbids gets into it.
 
-Users can often influence the values of identity templates. So a value with a comma or a `*` is refused, unless the role
+Users can often influence the values of identity templates. So a value with a comma or a `*` is rejected, unless the role
 allows it. Requested extensions and options replace the role's defaults.
 """
 
@@ -20,7 +20,7 @@ from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.role_templates import RoleTemplates
 
 PRINCIPALS_MAX: Final = 256
-"""OpenSSH refuses certificates with more."""
+"""OpenSSH rejects certificates with more."""
 PRINCIPAL_CHARACTERS_MAX: Final = 1024
 """Four times the longest host name."""
 KEY_ID_CHARACTERS_MAX: Final = 64 << 10
@@ -147,15 +147,19 @@ def _ttl_seconds(ctx: Context, role: Role, requested: int) -> int:
 
 
 def _critical_options(role: Role, requested: Mapping[str, str]) -> bytes:
-    if requested and role.allowed_critical_options and (refused := _unlisted(requested, role.allowed_critical_options)):
-        raise InvalidRequest(f"critical options not on allowed list: {refused}")
+    if (
+        requested
+        and role.allowed_critical_options
+        and (rejected := _unlisted(requested, role.allowed_critical_options))
+    ):
+        raise InvalidRequest(f"critical options not on allowed list: {rejected}")
     return encode_options(requested) if requested else role.encoded_critical_options
 
 
 def _extensions(ctx: MountContext, role: Role, requested: Mapping[str, str]) -> bytes:
     if requested:
-        if role.allowed_extensions != "*" and (refused := _unlisted(requested, role.allowed_extensions)):
-            raise InvalidRequest(f"extensions {refused} are not on allowed list")
+        if role.allowed_extensions != "*" and (rejected := _unlisted(requested, role.allowed_extensions)):
+            raise InvalidRequest(f"extensions {rejected} are not on allowed list")
         return encode_options(requested)
     if not role.default_extensions_template:
         return role.encoded_extensions

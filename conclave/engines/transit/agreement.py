@@ -33,7 +33,7 @@ class AgreementOperations(Engine):
     @operation("derive-key/{name}", update=DeriveKey)
     def derive_key(self, ctx: Context, name: str, body: DeriveKey) -> Response:
         """Create a symmetric key by ECDH with a peer's public key."""
-        keyset.refuse_outdated(ctx, "an agreed key")
+        keyset.reject_outdated(ctx, "an agreed key")
         if body.key_derivation_algorithm != "ecdh":
             raise InvalidRequest(f"key derivation algorithm {body.key_derivation_algorithm} not supported")
         kind = keyset.kind_named(ctx, body.derived_key_type)

@@ -79,12 +79,12 @@ async def _restore(ctx: Context, body: Backup, name: str) -> Step:
     highest_minimum = max(key.min_decryption_version, key.min_encryption_version, key.min_available_version)
     is_whole = key.latest_version in key.versions and highest_minimum <= key.latest_version
     if not name or "/" in name or key.type not in KEY_TYPES or not is_whole or not _has_sound_derivation(key):
-        raise InvalidRequest("the backup is damaged, or the name is invalid")
-    keyset.check_room(list(key.versions.values()))
+        raise InvalidRequest("the backup is corrupt, or the name is invalid")
+    keyset.check_capacity(list(key.versions.values()))
     if key.is_imported or not key.allows_rotation:
-        keyset.refuse_outdated(ctx, "an imported key")
+        keyset.reject_outdated(ctx, "an imported key")
     if key.kind.is_recent or key.derives_like_vault or any(each.certificate_chain for each in key.versions.values()):
-        keyset.refuse_outdated(ctx, "this key")
+        keyset.reject_outdated(ctx, "this key")
     if body.auto_rotate_period is not None:
         key = msgspec.structs.replace(key, auto_rotate_period_seconds=body.auto_rotate_period)
     check_period(ctx, key.auto_rotate_period_seconds)
@@ -147,4 +147,4 @@ def _unpacked(ctx: Context, text: str, *, is_foreign: bool) -> Key:
             raise InvalidRequest("the backup comes from an unknown version of this server")
         return msgspec.msgpack.decode(packed[1:], type=Key)
     except (msgspec.MsgspecError, binascii.Error):
-        raise InvalidRequest("the backup is damaged") from None
+        raise InvalidRequest("the backup is corrupt") from None

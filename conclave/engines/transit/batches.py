@@ -1,6 +1,6 @@
 """Batches: one request with many items, each with its own result, in order.
 
-A malformed batch is refused as a whole; an item that fails gets an `error` instead of a result. A single request is treated
+A malformed batch is rejected as a whole; an item that fails gets an `error` instead of a result. A single request is treated
 as a batch of one, so both share their code.
 
 Work whose amount the client determines runs in a thread, in steps, so that other requests are not delayed.
@@ -66,7 +66,7 @@ def _parse_slowly(raw: Raw, kind: type[Item], required: Sequence[tuple[str, str]
     if given is None:
         return None
     if not isinstance(given, list):
-        raise _refused(f"source data must be an array or slice, got {_GO_TYPES.get(type(given), 'string')}")
+        raise _rejected(f"source data must be an array or slice, got {_GO_TYPES.get(type(given), 'string')}")
     if not given:
         raise InvalidRequest("missing batch input to process")
     _check_count(given)
@@ -80,10 +80,10 @@ def _check_count(items: Sequence[object]) -> None:
 
 def _parse_item(position: int, item: Any, kind: type[Item], required: Sequence[tuple[str, str]]) -> Item:
     if not isinstance(item, dict):
-        raise _refused(f"[{position}] expected a map, got '{_GO_TYPES.get(type(item), 'string')}'")
+        raise _rejected(f"[{position}] expected a map, got '{_GO_TYPES.get(type(item), 'string')}'")
     for name, purpose in required:
         if name not in item:
-            raise _refused(f"'[{position}].{name}' missing {name} to {purpose}")
+            raise _rejected(f"'[{position}].{name}' missing {name} to {purpose}")
     try:
         return msgspec.convert({name: value for name, value in item.items() if value is not None}, kind, strict=False)
     except msgspec.ValidationError:
@@ -91,13 +91,13 @@ def _parse_item(position: int, item: Any, kind: type[Item], required: Sequence[t
             (name for name in kind.__struct_fields__ if name in item and not isinstance(item[name], str)),
             kind.__struct_fields__[0],
         )
-        raise _refused(
+        raise _rejected(
             f"'[{position}].{wrong}' expected type 'string', got unconvertible type "
             f"'{_GO_TYPES.get(type(item.get(wrong)), 'string')}'"
         ) from None
 
 
-def _refused(problem: str) -> InvalidRequest:
+def _rejected(problem: str) -> InvalidRequest:
     return InvalidRequest(f"1 error occurred:\n\t* failed to parse batch input: {problem}\n\n")
 
 
@@ -128,7 +128,7 @@ def run(
             done = {**on_error, "error": error.messages[0] if error.messages else "invalid request"}
         return done | {"reference": getattr(item, "reference", "")}
 
-    def answer(results: list[dict[str, Any]]) -> Response:
+    def respond(results: list[dict[str, Any]]) -> Response:
         failures = sum("error" in each for each in results)
         status = 400 if failure_code and failures == len(results) else failure_code
         return Response({"batch_results": results}, status=status if failures else 0)
@@ -139,10 +139,10 @@ def run(
         for start in range(0, len(items), length):
             piece = items[start : start + length]
             results += await ctx.in_thread(lambda piece=piece: [result(item) for item in piece])  # type: ignore[misc]  # bound now
-        return answer(results)
+        return respond(results)
 
     if _is_quick(ctx, len(items) * item_microseconds):
-        return answer([result(item) for item in items])
+        return respond([result(item) for item in items])
     return later()
 
 

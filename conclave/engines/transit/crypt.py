@@ -17,7 +17,7 @@ from conclave.engines.transit.keys import mount_config
 from conclave.engines.transit.keyset import Key
 from conclave.sdk.engine import Context, Engine, Feature, Later, Response, operation
 from conclave.sdk.errors import InvalidRequest
-from conclave.sdk.fields.ignored import idle
+from conclave.sdk.fields.ignored import ignored
 
 DATA_KEY_BITS: Final = (128, 256, 512)
 Padding: TypeAlias = Annotated[
@@ -54,7 +54,7 @@ class Encrypt(Struct):
     partial_failure_response_code: Annotated[int, Meta(description="HTTP code if some of a batch fail.")] = 0
     padding_scheme: Padding = ""
     nonce: Nonce = ""
-    iv: Annotated[str, idle("no key type uses CBC")] = ""
+    iv: Annotated[str, ignored("no key type uses CBC")] = ""
 
 
 class Decrypt(Struct):
@@ -66,7 +66,7 @@ class Decrypt(Struct):
     batch_input: Annotated[Raw, Meta(description="Several values at once, each with the fields above.")] = Raw(b"")
     partial_failure_response_code: Annotated[int, Meta(description="HTTP code if some of a batch fail.")] = 0
     padding_scheme: Padding = ""
-    nonce: Annotated[str, idle("a ciphertext contains its nonce")] = ""
+    nonce: Annotated[str, ignored("a ciphertext contains its nonce")] = ""
 
 
 class Rewrap(Struct):
@@ -108,7 +108,7 @@ class CryptOperations(Engine):
     @operation("encrypt/{name}", update=Encrypt, only_creates=True)
     def encrypt(self, ctx: Context, name: str, body: Encrypt) -> Response | Later:
         """Encrypt a value, or a batch of them."""
-        _refuse_nonce(body.nonce)
+        _reject_nonce(body.nonce)
         items = batches.parse_items(body.batch_input, Item, [("plaintext", "encrypt")])
         if items is None and body.plaintext == MISSING:
             raise InvalidRequest("missing plaintext to encrypt")
@@ -146,7 +146,7 @@ class CryptOperations(Engine):
     @operation("rewrap/{name}", update=Rewrap, writes=False)
     def rewrap(self, ctx: Context, name: str, body: Rewrap) -> Response | Later:
         """Encrypt data again with a newer version of its key, without showing the plaintext."""
-        _refuse_nonce(body.nonce)
+        _reject_nonce(body.nonce)
         items = batches.parse_items(body.batch_input, Item, [("ciphertext", "decrypt")])
         if items is None and body.ciphertext in (MISSING, ""):
             raise InvalidRequest("missing ciphertext to decrypt")
@@ -165,7 +165,7 @@ class CryptOperations(Engine):
     @operation("datakey/{form}/{name}", update=DataKey, writes=False)
     def data_key(self, ctx: Context, form: str, name: str, body: DataKey) -> Response:
         """Generate a data key: encrypted, and with `plaintext` also in clear."""
-        _refuse_nonce(body.nonce)
+        _reject_nonce(body.nonce)
         if form not in ("plaintext", "wrapped"):
             raise InvalidRequest("Invalid path, must be 'plaintext' or 'wrapped'")
         key = keyset.usable(ctx, name)
@@ -253,7 +253,7 @@ def _seal(ctx: Context, key: Key, plaintext: bytes, item: Item | Encrypt, paddin
     kind = key.kind
     if not kind.encrypts:
         raise InvalidRequest(f"message encryption not supported for key type {key.type}")
-    _refuse_nonce(item.nonce)
+    _reject_nonce(item.nonce)
     number = key.for_making(item.key_version, "encryption")
     if kind.is_symmetric:
         context = batches.decoded(item.context)
@@ -265,7 +265,7 @@ def _seal(ctx: Context, key: Key, plaintext: bytes, item: Item | Encrypt, paddin
         )
         sealed = primitives.encrypt_symmetric(key.cipher(number, context), nonce, plaintext, associated)
     else:
-        _refuse_associated(key, item)
+        _reject_associated(key, item)
         public = key.public_key(number)
         assert isinstance(public, rsa.RSAPublicKey), "all other encryption keys are symmetric"
         sealed = primitives.encrypt_rsa(public, plaintext, padding)
@@ -286,7 +286,7 @@ def _open(key: Key, item: Item, padding: str) -> bytes:
     except ValueError:
         raise InvalidRequest("invalid ciphertext: could not decode base64") from None
     if not kind.is_symmetric:
-        _refuse_associated(key, item)
+        _reject_associated(key, item)
         private = key.private_key(number)
         assert isinstance(private, rsa.RSAPrivateKey), "all other encryption keys are symmetric"
         return primitives.decrypt_rsa(private, sealed, padding)
@@ -299,11 +299,11 @@ def _rewrap(ctx: Context, key: Key, body: Rewrap, item: Item) -> dict[str, Any]:
     return _seal(ctx, key, plaintext, item, item.encrypt_padding_scheme or body.encrypt_padding_scheme)
 
 
-def _refuse_nonce(nonce: str) -> None:
+def _reject_nonce(nonce: str) -> None:
     if nonce:
         raise InvalidRequest("provided nonce not allowed for this key")
 
 
-def _refuse_associated(key: Key, item: Item | Encrypt) -> None:
+def _reject_associated(key: Key, item: Item | Encrypt) -> None:
     if item.associated_data:
         raise InvalidRequest(f"'associated_data' provided for non-AEAD cipher suite {key.type}")

@@ -1,4 +1,4 @@
-"""transit/export and byok-export: key material in clear, or wrapped for the import by another system.
+"""transit/export and byok-export: key material in clear, or wrapped for the import by an external system.
 
 Secret material leaves only if its key is exportable. Public keys and certificates can always be exported.
 """
@@ -54,7 +54,9 @@ class ExportOperations(Engine):
             raise NotFound
         _check_kind(keyset.checked(key), kind)
         _check_format(key, kind, body.format)
-        return _answer(ctx, key, version, lambda number: _exported(key, number, kind, body.format), EXPORT_MICROSECONDS)
+        return _respond(
+            ctx, key, version, lambda number: _exported(key, number, kind, body.format), EXPORT_MICROSECONDS
+        )
 
     @operation("byok-export/{destination}/{source}", read=WrappedExport)
     @operation("byok-export/{destination}/{source}/{version}", read=WrappedExport)
@@ -74,7 +76,7 @@ class ExportOperations(Engine):
         def wrapped(number: int) -> str:
             return encode_base64(wrap_key(_with_secret(key, number).key, receiver, algorithm, ctx.random))
 
-        return _answer(ctx, key, version, wrapped, WRAP_MICROSECONDS)
+        return _respond(ctx, key, version, wrapped, WRAP_MICROSECONDS)
 
 
 def _check_kind(key: Key, kind: str) -> None:
@@ -101,7 +103,7 @@ def _check_format(key: Key, kind: str, form: str) -> None:
         raise InvalidRequest(f"invalid format: {form}; this export supports {', '.join(possible)}")
 
 
-def _answer(ctx: Context, key: Key, wanted: str, show: Callable[[int], str], microseconds: int) -> Response | Later:
+def _respond(ctx: Context, key: Key, wanted: str, show: Callable[[int], str], microseconds: int) -> Response | Later:
     numbers = [_wanted_version(key, wanted.removeprefix("v"))] if wanted else key.usable_versions()
 
     def exported() -> dict[str, Any]:

@@ -106,14 +106,14 @@ class ImportOperations(Engine):
     @operation("keys/{name}/import", update=Import)
     async def import_key(self, ctx: Context, name: str, body: Import) -> Step:
         """Import a key."""
-        keyset.refuse_outdated(ctx, "an imported key")
+        keyset.reject_outdated(ctx, "an imported key")
         kind = _checked(body)
         check_period(ctx, body.auto_rotate_period)
-        _refuse_existing(ctx, name)
+        _reject_existing(ctx, name)
         version = await _received(ctx, kind, body)
 
         def add(step: MountContext) -> Response:
-            _refuse_existing(step, name)
+            _reject_existing(step, name)
             key = Key(
                 name,
                 kind.name,
@@ -135,7 +135,7 @@ class ImportOperations(Engine):
     @operation("keys/{name}/import_version", update=ImportVersion)
     async def import_version(self, ctx: Context, name: str, body: ImportVersion) -> Step:
         """Import a version of a key, or a missing private half."""
-        keyset.refuse_outdated(ctx, "an imported key")
+        keyset.reject_outdated(ctx, "an imported key")
         kind = _imported(ctx, name).kind
         version = await _received(ctx, kind, body)
 
@@ -182,7 +182,7 @@ def _checked(body: Import) -> KeyType:
     return kind
 
 
-def _refuse_existing(ctx: Context, name: str) -> None:
+def _reject_existing(ctx: Context, name: str) -> None:
     if keyset.find(ctx, name) is not None:
         raise InvalidRequest(
             "the import path cannot be used with an existing key; use import-version to rotate an existing imported key"

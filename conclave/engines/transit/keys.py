@@ -12,8 +12,8 @@ from conclave.engines.transit.rotation import check_period, described, forget, k
 from conclave.formats.durations import Seconds
 from conclave.sdk.engine import Context, Engine, Feature, Later, MountContext, Response, Step, operation
 from conclave.sdk.errors import InvalidRequest, NotFound
-from conclave.sdk.fields.ignored import idle
-from conclave.sdk.fields.managed_keys import ManagedKey, refuse_managed_key
+from conclave.sdk.fields.ignored import ignored
+from conclave.sdk.fields.managed_keys import ManagedKey, reject_managed_key
 from conclave.sdk.listing import Page, list_names
 
 CACHE_SIZE_MIN: Final = 10
@@ -79,7 +79,7 @@ class KeysConfig(Struct):
 class CacheConfig(Struct):
     """The size of Vault's key cache."""
 
-    size: Annotated[int, idle("all mounts share one cache of a fixed size")] = 0
+    size: Annotated[int, ignored("all mounts share one cache of a fixed size")] = 0
 
 
 class MountConfig(Struct, array_like=True, frozen=True):
@@ -217,7 +217,7 @@ class KeyOperations(Engine):
 
 
 def _checked(ctx: Context, body: CreateKey) -> KeyType:
-    refuse_managed_key(body.managed_key_name, body.managed_key_id, body.external_key_ref)
+    reject_managed_key(body.managed_key_name, body.managed_key_id, body.external_key_ref)
     kind = keyset.kind_named(ctx, body.type)
     if body.convergent_encryption and not body.derived:
         raise InvalidRequest("convergent encryption requires derivation to be enabled")

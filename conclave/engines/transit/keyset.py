@@ -162,7 +162,7 @@ class Key(Struct, array_like=True, frozen=True, dict=True):
         Raises:
             InvalidRequest: the limits do not allow another version.
         """
-        check_room([*self.versions.values(), version])
+        check_capacity([*self.versions.values(), version])
         latest = self.latest_version + 1
         return msgspec.structs.replace(self, latest_version=latest, versions={**self.versions, latest: version})
 
@@ -173,7 +173,7 @@ class Key(Struct, array_like=True, frozen=True, dict=True):
             InvalidRequest: the versions would be too large.
         """
         versions = {**self.versions, number: version}
-        check_room(list(versions.values()))
+        check_capacity(list(versions.values()))
         return msgspec.structs.replace(self, versions=versions)
 
     # -- selection of a version --
@@ -298,8 +298,8 @@ class Key(Struct, array_like=True, frozen=True, dict=True):
         return context
 
 
-def check_room(versions: Sequence[KeyVersion]) -> None:
-    """Refuse more versions than the limits allow.
+def check_capacity(versions: Sequence[KeyVersion]) -> None:
+    """Reject more versions than the limits allow.
 
     Raises:
         InvalidRequest: there are too many, or they are too large.
@@ -312,7 +312,7 @@ def check_room(versions: Sequence[KeyVersion]) -> None:
         )
 
 
-def refuse_outdated(ctx: Context, feature: str) -> None:
+def reject_outdated(ctx: Context, feature: str) -> None:
     """Refuse to store a key with a feature that a node of the cluster does not support.
 
     Raises:
@@ -332,7 +332,7 @@ def kind_named(ctx: Context, name: str) -> KeyType:
     if kind is None:
         raise InvalidRequest(f"unknown key type {name}")
     if kind.is_recent:
-        refuse_outdated(ctx, f"a key of type {name}")
+        reject_outdated(ctx, f"a key of type {name}")
     return kind
 
 

@@ -14,7 +14,7 @@ from conclave.engines.transit.keyset import Key
 from conclave.formats.durations import NANOSECONDS
 from conclave.sdk.engine import Context, Engine, Feature, MountContext, Response, Step, operation
 from conclave.sdk.errors import InvalidRequest
-from conclave.sdk.fields.managed_keys import ManagedKey, refuse_managed_key
+from conclave.sdk.fields.managed_keys import ManagedKey, reject_managed_key
 
 PERIOD_SECONDS_MIN: Final = 3600
 
@@ -35,7 +35,7 @@ class RotationOperations(Engine):
     @operation("keys/{name}/rotate", update=Rotate)
     async def rotate(self, ctx: Context, name: str, body: Rotate) -> Step:
         """Add a new version to a key, which is used from now on."""
-        refuse_managed_key(body.managed_key_name, body.managed_key_id, body.external_key_ref)
+        reject_managed_key(body.managed_key_name, body.managed_key_id, body.external_key_ref)
         return await _rotation(ctx, name)
 
     async def run_task(self, ctx: MountContext, task: str) -> Step | None:

@@ -16,7 +16,7 @@ from conclave.engines.transit.signatures import MU, NO_HASH, SALT_AS_HASH, SALT_
 from conclave.formats.base64_text import Data
 from conclave.sdk.engine import Context, Engine, Later, Response, operation
 from conclave.sdk.errors import InvalidRequest
-from conclave.sdk.fields.ignored import idle
+from conclave.sdk.fields.ignored import ignored
 
 RANDOM_BYTES_MAX: Final = 131_072
 HMAC_MICROSECONDS: Final = 15
@@ -94,7 +94,7 @@ class RandomBytes(Struct):
     bytes: Annotated[int, Meta(description="How many.")] = 32
     format: Annotated[str, Meta(description="hex or base64.")] = "base64"
     source: Annotated[str, Meta(description="platform, seal or all; each is the system's source.")] = "platform"
-    drbg: Annotated[str, idle("all bytes come from the system's source")] = ""
+    drbg: Annotated[str, ignored("all bytes come from the system's source")] = ""
 
 
 class SignOperations(Engine):
@@ -233,7 +233,7 @@ def _rules(ctx: Context, key: Key, body: Sign, algorithm: str) -> SignatureRules
     scheme = body.signature_algorithm or "pss"
     if key.type.startswith("rsa-") and scheme not in ("pss", "pkcs1v15"):
         raise InvalidRequest(f"1 error occurred:\n\t* unsupported rsa signature algorithm {scheme}\n\n")
-    _refuse_signature_context(body)
+    _reject_signature_context(body)
     if key.type == "ed25519" and body.prehashed and hash_name != MU:
         raise InvalidRequest("only Pure Ed25519 signatures supported, prehashed must be false")
     if hash_name == MU:
@@ -294,14 +294,14 @@ def _check_signature(key: Key, rules: SignatureRules, item: Item) -> dict[str, A
     return {"valid": signatures.verifies(public, message, signature, rules)}
 
 
-def _refuse_signature_context(item: Item | Sign) -> None:
+def _reject_signature_context(item: Item | Sign) -> None:
     """A signature that ignored its context would be valid in every other one."""
     if item.signature_context:
         raise InvalidRequest("only pure signatures are supported, signature_context must be empty")
 
 
 def _message(item: Item | Sign) -> bytes:
-    _refuse_signature_context(item)
+    _reject_signature_context(item)
     if item.input == MISSING:
         raise InvalidRequest("missing input")
     return batches.decoded(item.input, _BAD_INPUT)

@@ -112,7 +112,7 @@ def convert(document: bytes, random: Callable[[int], bytes]) -> Key:
     """Return the key in a backup. Slow: only for threads.
 
     Raises:
-        InvalidRequest: it is damaged, or its key is not supported.
+        InvalidRequest: it is corrupt, or its key is not supported.
     """
     if document.count(b",") > VALUES_MAX:
         raise InvalidRequest(f"a key has at most {VERSIONS_MAX} versions; trim it first")
@@ -123,7 +123,7 @@ def convert(document: bytes, random: Callable[[int], bytes]) -> Key:
         _check_supported(policy, given)
         versions = {number: _converted(kind, each, random) for number, each in given.items()}
     except (ValueError, OverflowError, RecursionError, msgspec.MsgspecError):  # Their texts could quote a key.
-        raise InvalidRequest("the backup is damaged") from None
+        raise InvalidRequest("the backup is corrupt") from None
     return Key(
         policy.name,
         kind.name,

@@ -9,7 +9,7 @@ import msgspec
 from conclave.kubernetes.injector.annotations import PREFIX, Annotations, InvalidPod, Json, filled, invalid
 
 HOME: Final = "/home/vault"
-CACHE_FOLDER: Final = "/vault/agent-cache"
+CACHE_DIRECTORY: Final = "/vault/agent-cache"
 _DEFAULT_TEMPLATES: Final = {
     "map": "{{ range $key, $value := .Data }}{{ $key }}: {{ $value }}\n{{ end }}",
     "json": "{{ toJSON .Data }}\n",
@@ -31,7 +31,7 @@ def agent_config(notes: Annotations, token_file: str, *, is_init: bool) -> Json:
     """
     sinks = [f"{HOME}/.vault-token"]
     if notes.flag("agent-inject-token"):
-        sinks.append(f"{secrets_folder(notes)}/token")
+        sinks.append(f"{secrets_directory(notes)}/token")
     config = {
         "pid_file": f"{HOME}/.pid",
         "vault": server_settings(notes),
@@ -71,8 +71,8 @@ def secret_names(notes: Annotations) -> list[str]:
     return sorted(names.union(name for name in inline if notes.text(f"agent-inject-template-{name}")))
 
 
-def secrets_folder(notes: Annotations, name: str = "") -> str:
-    """Return the folder of one file, or the common one."""
+def secrets_directory(notes: Annotations, name: str = "") -> str:
+    """Return the directory of one file, or the common one."""
     own = f"secret-volume-path-{name}"
     annotation = own if notes.text(own) else "secret-volume-path"
     return posixpath.normpath(notes.matching(annotation, r"/.+", "an absolute path"))
@@ -121,10 +121,10 @@ def _template(notes: Annotations, name: str) -> Json:
     keeps_case = notes.flag(f"preserve-secret-case-{name}", default=notes.flag("preserve-secret-case"))
     file = notes.text(f"agent-inject-file-{name}") or (name if keeps_case else name.lower())
     if ".." in file.split("/"):
-        raise invalid(f"agent-inject-file-{name}", "a name within the folder of secrets")
+        raise invalid(f"agent-inject-file-{name}", "a name within the directory of secrets")
     return filled(
         {
-            "destination": posixpath.normpath(f"{secrets_folder(notes, name)}/{file}"),
+            "destination": posixpath.normpath(f"{secrets_directory(notes, name)}/{file}"),
             "perms": notes.matching(f"agent-inject-perms-{name}", r"0?[0-7]{3,4}", "a file mode such as 0640"),
             "command": notes.text(f"agent-inject-command-{name}"),
             "error_on_missing_key": notes.flag(f"error-on-missing-key-{name}"),
@@ -174,7 +174,7 @@ def _proxy(notes: Annotations, token_file: str, *, is_init: bool) -> Json:
         cache["use_auto_auth_token"] = "force" if notes.text(name) == "force" else notes.flag(name)
     if shares_cache(notes):
         optional = {"service_account_token_file": token_file, "exit_on_err": notes.flag("agent-cache-exit-on-err")}
-        cache["persist"] = {"type": "kubernetes", "path": CACHE_FOLDER} | filled(optional)
+        cache["persist"] = {"type": "kubernetes", "path": CACHE_DIRECTORY} | filled(optional)
     return {"listener": [listener], "cache": cache}
 
 

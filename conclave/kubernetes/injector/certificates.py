@@ -57,7 +57,7 @@ class AutomaticCertificate:
         """Return a valid certificate that the API server trusts.
 
         Raises:
-            RequestError: the API server refused, or cannot be reached; try again.
+            RequestError: the API server rejected, or cannot be reached; try again.
         """
         if self._settings.use_leader_elector:
             self._pair = await self._shared(now)

@@ -13,7 +13,7 @@ from conclave.kubernetes.injector.annotations import PREFIX, Annotations, Invali
 
 INIT: Final = "vault-agent-init"
 SIDECAR: Final = "vault-agent"
-CONFIG_FOLDER: Final = "/vault/configs"
+CONFIG_DIRECTORY: Final = "/vault/configs"
 INIT_HOME: Final = "/vault/init-home"
 """Where the sidecar finds the init container's token, to revoke it. Earlier, the leases in the first files would end."""
 CONFIG_BYTES_MAX: Final = 90 * 1024
@@ -98,7 +98,9 @@ def _agent_script(notes: Annotations, file: str, *, is_init: bool) -> str:
 def _container(agent: Agent, *, is_init: bool) -> Json:
     notes = agent.notes
     if notes.text("agent-configmap"):
-        script = _agent_script(notes, f"{CONFIG_FOLDER}/{'config-init' if is_init else 'config'}.hcl", is_init=is_init)
+        script = _agent_script(
+            notes, f"{CONFIG_DIRECTORY}/{'config-init' if is_init else 'config'}.hcl", is_init=is_init
+        )
         variables = {_SERVER_VARIABLES[key]: str(value) for key, value in server_settings(notes).items()}
         variables["VAULT_NAMESPACE"] = notes.text("namespace")
     else:

@@ -8,16 +8,22 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 
-from conclave.kubernetes.injector.agent_config import CACHE_FOLDER, HOME, secret_names, secrets_folder, shares_cache
+from conclave.kubernetes.injector.agent_config import (
+    CACHE_DIRECTORY,
+    HOME,
+    secret_names,
+    secrets_directory,
+    shares_cache,
+)
 from conclave.kubernetes.injector.annotations import PREFIX, Annotations, InvalidPod, Json, invalid
-from conclave.kubernetes.injector.containers import CONFIG_FOLDER, INIT, SIDECAR, Agent, init_container, sidecar
+from conclave.kubernetes.injector.containers import CONFIG_DIRECTORY, INIT, SIDECAR, Agent, init_container, sidecar
 
-PROJECTED_FOLDER: Final = "/var/run/secrets/vault.hashicorp.com/serviceaccount"
+PROJECTED_DIRECTORY: Final = "/var/run/secrets/vault.hashicorp.com/serviceaccount"
 CONTAINERS_MAX: Final = 200
 """Each container gets each mount, so this bounds the size of a patch."""
 _MEMORY: Final = {"emptyDir": {"medium": "Memory"}}
-_GIVEN_VOLUMES: Final = (  # annotation, volume, folder, kind of source, key of its name
-    ("agent-configmap", "vault-config", CONFIG_FOLDER, "configMap", "name"),
+_GIVEN_VOLUMES: Final = (  # annotation, volume, directory, kind of source, key of its name
+    ("agent-configmap", "vault-config", CONFIG_DIRECTORY, "configMap", "name"),
     ("agent-extra-secret", "extra-secrets", "/vault/custom", "secret", "secretName"),
     ("tls-secret", "vault-tls-secrets", "/vault/tls", "secret", "secretName"),
 )
@@ -105,11 +111,14 @@ def _agent_containers(agent: Agent) -> tuple[list[Json], list[Json]]:
 
 
 def _secret_mounts(notes: Annotations) -> list[Json]:
-    common = secrets_folder(notes)
-    others = sorted({secrets_folder(notes, name) for name in secret_names(notes)} - {common})
+    common = secrets_directory(notes)
+    others = sorted({secrets_directory(notes, name) for name in secret_names(notes)} - {common})
     return [
         {"name": "vault-secrets", "mountPath": common},
-        *({"name": f"vault-secrets-custom-{number}", "mountPath": folder} for number, folder in enumerate(others)),
+        *(
+            {"name": f"vault-secrets-custom-{number}", "mountPath": directory}
+            for number, directory in enumerate(others)
+        ),
     ]
 
 
@@ -117,13 +126,13 @@ def _private_volumes(notes: Annotations) -> tuple[list[Json], list[Json]]:
     """Return the volumes that only the agent sees, and their mounts."""
     volumes: list[Json] = []
     mounts: list[Json] = []
-    for annotation, name, folder, kind, key in _GIVEN_VOLUMES:
+    for annotation, name, directory, kind, key in _GIVEN_VOLUMES:
         if source := notes.text(annotation):
             volumes.append({"name": name, kind: {key: source}})
-            mounts.append({"name": name, "mountPath": folder, "readOnly": True})
+            mounts.append({"name": name, "mountPath": directory, "readOnly": True})
     if shares_cache(notes):
         volumes.append({"name": "vault-agent-cache", **_MEMORY})
-        mounts.append({"name": "vault-agent-cache", "mountPath": CACHE_FOLDER})
+        mounts.append({"name": "vault-agent-cache", "mountPath": CACHE_DIRECTORY})
     return volumes, mounts
 
 
@@ -137,7 +146,7 @@ def _token(spec: Json, notes: Annotations) -> tuple[list[Json], str]:
         if volume is None:
             raise invalid(annotation, "the name of one of the pod's volumes")
         whole = [each for each in mounts if each["name"] == name and not each.get("subPath")]
-        found, file = whole or [{"name": name, "mountPath": PROJECTED_FOLDER, "readOnly": True}], _token_name(volume)
+        found, file = whole or [{"name": name, "mountPath": PROJECTED_DIRECTORY, "readOnly": True}], _token_name(volume)
     else:
         found, file = (
             [each for each in mounts if "serviceaccount" in each["mountPath"] and each not in for_aws],

@@ -41,7 +41,7 @@ def serve(settings: Settings) -> None:
     if settings.tls_auto and not pod_address():
         raise CannotStart("-tls-auto works only in a pod")
     logs.configure(settings.log_level, settings.log_format)
-    # uvicorn handles the signals while it serves, and raises them again after its last answer.
+    # uvicorn handles the signals while it serves, and raises them again after its last response.
     signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))
     signal.signal(signal.SIGINT, signal.default_int_handler)
     with contextlib.suppress(KeyboardInterrupt):

@@ -57,7 +57,7 @@ def read_settings(flags: Mapping[str, str], defaults: Mapping[str, str]) -> Sett
         settings = msgspec.convert({**flags, "defaults": defaults}, Settings, strict=False)
         if problem := _problem(settings):
             raise CannotStart(problem)
-        # A bad default would refuse every pod, so it is tried on one now.
+        # A bad default would reject every pod, so it is tried on one now.
         patch_for(_SAMPLE_SPEC, Annotations({PREFIX + name: "sample" for name in _SAMPLE_ANNOTATIONS}, defaults), "")
         return structs.replace(settings, vault_cacert_bytes=_authority(settings.vault_cacert_bytes))
     except InvalidPod as error:

@@ -59,7 +59,9 @@ class Webhook:
         self._in_flight = Gauge(_METRIC + "request_queue_length", "Reviews in progress.")
         self._duration = Summary(_METRIC + "request_processing_duration_ms", "Duration of a review.")
         self._injected = LabelledCounter(_METRIC + "injections_by_namespace_total", "Injected pods.", "namespace")
-        self._refused = LabelledCounter(_METRIC + "failed_injections_by_namespace_total", "Refused pods.", "namespace")
+        self._rejected = LabelledCounter(
+            _METRIC + "failed_injections_by_namespace_total", "Rejected pods.", "namespace"
+        )
 
     def application(self) -> Starlette:
         """Return the routes."""
@@ -79,8 +81,8 @@ class Webhook:
         try:
             answer = {"allowed": True, **self._changes(request)}
         except InvalidPod as error:
-            self._refused.add(request.namespace)
-            log.warning("refused a pod", extra={"namespace": request.namespace, "reason": str(error)})
+            self._rejected.add(request.namespace)
+            log.warning("rejected a pod", extra={"namespace": request.namespace, "reason": str(error)})
             status = {"code": 400, "message": f"error validating agent configuration: {error}"}
             answer = {"allowed": False, "status": status}
         response = {"uid": request.uid, **answer}
@@ -122,5 +124,5 @@ class Webhook:
             self._duration.observe((time.monotonic() - began) * 1000)
 
     async def _metrics(self, _request: Request) -> Response:
-        page = prometheus.prometheus([self._in_flight, self._duration, self._injected, self._refused])
+        page = prometheus.prometheus([self._in_flight, self._duration, self._injected, self._rejected])
         return Response(page, media_type=prometheus.PROMETHEUS_TYPE)

@@ -72,7 +72,7 @@ class WriteConfig(Struct):
     ] = None
     ocsp_cache_size: Annotated[int | None, Meta(description="Number of cached OCSP answers; 0: 100.")] = None
     enable_metadata_on_failures: Annotated[
-        bool | None, Meta(description="Whether a refused login returns the metadata of the client's certificate.")
+        bool | None, Meta(description="Whether a rejected login returns the metadata of the client's certificate.")
     ] = None
     role_cache_size: Annotated[int | None, Meta(description="Only stored: roles share the cache of all settings.")] = (
         None
@@ -215,18 +215,18 @@ async def _match(ctx: MountContext, wanted: str) -> _Match:
     """
     now = datetime.fromtimestamp(ctx.now_ns / 1e9, UTC)
     presented = chains.presented(ctx.request.client_certificates, now)
-    refusal = _UNTRUSTED
+    rejection = _UNTRUSTED
     for name in [wanted] if wanted else ctx.storage.list("cert"):
         role = ctx.storage.recall(_place(name), Role) if "/" not in name else None
         if role is not None and (chain := chains.trusted_chain(presented, role, now)):
-            refusal = _NO_MATCH
+            rejection = _NO_MATCH
             if await chains.meets_constraints(chain[0], role) and not is_revoked(ctx.storage, chain):
                 problem = await _ocsp_problem(ctx, name, role, chain, now) if role.ocsp_enabled else ""
                 if not problem:
                     return _Match(name, role, chain)
-                refusal = f"{_NO_MATCH}: {problem}"
+                rejection = f"{_NO_MATCH}: {problem}"
         await asyncio.sleep(0)  # Other requests run between the roles.
-    raise InvalidRequest(refusal)
+    raise InvalidRequest(rejection)
 
 
 async def _ocsp_problem(

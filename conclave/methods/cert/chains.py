@@ -31,7 +31,7 @@ from conclave.methods.cert.certificates import (
     with_key,
 )
 from conclave.methods.cert.roles import Role
-from conclave.sdk.auth.patterns import any_in_turns, glob_steps
+from conclave.sdk.auth.patterns import any_cooperatively, glob_steps
 from conclave.sdk.errors import InvalidRequest
 
 if TYPE_CHECKING:
@@ -120,9 +120,9 @@ async def meets_constraints(certificate: Certificate, role: Role) -> bool:
         (role.allowed_organizations, _subject(certificate, NameOID.ORGANIZATION_NAME)),
     )
     for patterns, values in constraints:
-        if patterns and not await any_in_turns(glob_steps(patterns, values)):
+        if patterns and not await any_cooperatively(glob_steps(patterns, values)):
             return False
-    return not await any_in_turns(not _has_extension(certificate, each) for each in role.required_extensions or ())
+    return not await any_cooperatively(not _has_extension(certificate, each) for each in role.required_extensions or ())
 
 
 def _has_extension(certificate: Certificate, required: str) -> bool:
@@ -149,7 +149,7 @@ def metadata(certificate: Certificate, role: Role) -> dict[str, str]:
 
 
 def unproven_metadata(der: bytes) -> dict[str, str]:
-    """Return the metadata of a refused certificate, shortened because anybody can send one; none if it is malformed."""
+    """Return the metadata of a rejected certificate, shortened because anybody can send one; none if it is malformed."""
     try:
         return {key: text[:UNPROVEN_CHARACTERS_MAX] for key, text in metadata(Certificate(der), Role()).items()}
     except UNREADABLE:

@@ -1,6 +1,6 @@
 """OCSP: asks responders whether a client's certificate is revoked.
 
-An answer counts if it is about this certificate, is current, and is signed by the issuer, by a certificate in the role's
+A response counts if it is about this certificate, is current, and is signed by the issuer, by a certificate in the role's
 `ocsp_ca_certificates`, or by a responder that one of these has certified for OCSP. It is cached until its `nextUpdate`.
 Addresses come from the role, or from a certificate that the role already trusts.
 
@@ -35,7 +35,7 @@ from conclave.sdk.errors import Unavailable
 
 Status = Literal["good", "revoked", "unknown"]
 
-ANSWER_BYTES_MAX: Final = 32 * 1024
+RESPONSE_BYTES_MAX: Final = 32 * 1024
 RETRY_SECONDS: Final = 0.1
 CLOCK_TOLERANCE: Final = timedelta(minutes=5)
 """How far a responder's clock may be ahead."""
@@ -47,11 +47,11 @@ _STATUS: Final[dict[ocsp.OCSPCertStatus, Status]] = {
 
 
 class Unverifiable(Unavailable):
-    """There is no status, and not because of an outage: an answer is invalid, or no request can be made."""
+    """There is no status, and not because of an outage: a response is invalid, or no request can be made."""
 
 
 class CacheSettings(Struct, frozen=True):
-    """The number of cached answers."""
+    """The number of cached responses."""
 
     size: int
 
@@ -63,29 +63,29 @@ class _Question(NamedTuple):
     now: datetime
 
 
-class _Answer(NamedTuple):
+class _Response(NamedTuple):
     status: Status
     cached_until: datetime
 
 
 class Responders:
-    """Connections to responders, and their cached answers."""
+    """Connections to responders, and their cached responses."""
 
     def __init__(self, settings: CacheSettings) -> None:
         self._size = settings.size
         self._clients = HttpClients()
-        self._answers: OrderedDict[Certificate, tuple[Role, _Answer]] = OrderedDict()
+        self._responses: OrderedDict[Certificate, tuple[Role, _Response]] = OrderedDict()
 
     def cached(self, role: Role, certificate: Certificate, now: datetime) -> Status | None:
         """Return a status that is still current, and was obtained with the same settings."""
-        if certificate not in self._answers:
+        if certificate not in self._responses:
             return None
-        asked_for, answer = self._answers[certificate]
-        return answer.status if asked_for == role and now < answer.cached_until else None
+        asked_for, response = self._responses[certificate]
+        return response.status if asked_for == role and now < response.cached_until else None
 
     def was_revoked(self, certificate: Certificate) -> bool:
-        """Whether the last answer, current or not, calls a certificate revoked."""
-        return certificate in self._answers and self._answers[certificate][1].status == "revoked"
+        """Whether the last response, current or not, calls a certificate revoked."""
+        return certificate in self._responses and self._responses[certificate][1].status == "revoked"
 
     async def ask(self, role: Role, certificates: Sequence[Certificate], now: datetime) -> Status:
         """Return the status of the first certificate. Its issuer is among the others, or in the role.
@@ -102,41 +102,41 @@ class Responders:
             raise Unverifiable("the certificate's issuer is unknown: add it to ocsp_ca_certificates")
         if not addresses:
             raise Unverifiable("the certificate names no OCSP responder: set ocsp_servers_override")
-        answer = await self._decide(addresses, _Question(_request(own, issuer), (issuer, *extra), role, now))
-        if answer.status != "unknown":
-            self._answers[own] = role, answer
-            if len(self._answers) > self._size:
-                self._answers.popitem(last=False)
-        return answer.status
+        response = await self._decide(addresses, _Question(_request(own, issuer), (issuer, *extra), role, now))
+        if response.status != "unknown":
+            self._responses[own] = role, response
+            if len(self._responses) > self._size:
+                self._responses.popitem(last=False)
+        return response.status
 
     async def aclose(self) -> None:
         """Close the connections."""
         await self._clients.aclose()
 
-    async def _decide(self, addresses: Sequence[str], question: _Question) -> _Answer:
+    async def _decide(self, addresses: Sequence[str], question: _Question) -> _Response:
         """Ask the responders in order. "revoked" overrides "good", then come invalid answers, then "unknown"."""
-        answers: dict[Status, _Answer] = {}
+        responses: dict[Status, _Response] = {}
         failures: list[Unavailable] = []
         for address in addresses:
-            answer = await self._with_retries(address, question, CALL_SECONDS_MAX / len(addresses), failures)
-            if answer is None:
+            response = await self._with_retries(address, question, CALL_SECONDS_MAX / len(addresses), failures)
+            if response is None:
                 continue
-            if answer.status == "revoked" or (answer.status == "good" and not question.role.ocsp_query_all_servers):
-                return answer
-            answers[answer.status] = answer
-        if "good" in answers:
-            return answers["good"]
+            if response.status == "revoked" or (response.status == "good" and not question.role.ocsp_query_all_servers):
+                return response
+            responses[response.status] = response
+        if "good" in responses:
+            return responses["good"]
         reasons = dict.fromkeys(map(str, failures))
         if any(isinstance(each, Unverifiable) for each in failures):
             raise Unverifiable(*reasons)
-        if not answers:
+        if not responses:
             raise Unavailable(*reasons)
-        return answers["unknown"]
+        return responses["unknown"]
 
     async def _with_retries(
         self, address: str, question: _Question, seconds_max: float, failures: list[Unavailable]
-    ) -> _Answer | None:
-        """Return a responder's answer; without one, add the failures of all attempts."""
+    ) -> _Response | None:
+        """Return a responder's response; without one, add the failures of all attempts."""
         failed: list[Unavailable] = []
         try:
             async with asyncio.timeout(seconds_max):
@@ -151,7 +151,7 @@ class Responders:
         failures.extend(failed)
         return None
 
-    async def _once(self, address: str, question: _Question) -> _Answer:
+    async def _once(self, address: str, question: _Question) -> _Response:
         content, headers = question.request.public_bytes(Encoding.DER), {"Content-Type": "application/ocsp-request"}
         reply = await self._clients.call("POST", address.strip(), value=content, headers=headers)
         if not reply.is_success:
@@ -159,7 +159,7 @@ class Responders:
         try:
             return _verified(reply.body, question)
         except UNREADABLE as error:
-            raise Unverifiable(f"{shown_address(address)}: invalid OCSP answer: {str(error)[:200]}") from None
+            raise Unverifiable(f"{shown_address(address)}: invalid OCSP response: {str(error)[:200]}") from None
 
 
 def _request(own: Certificate, issuer: Certificate) -> ocsp.OCSPRequest:
@@ -179,10 +179,10 @@ def _addresses_in(certificate: Certificate) -> list[str]:
     ][:RESPONDERS_MAX]
 
 
-def _verified(content: bytes, question: _Question) -> _Answer:
-    """Return a responder's answer, or raise one of `UNREADABLE` with the reason."""
-    if len(content) > ANSWER_BYTES_MAX:
-        raise ValueError(f"it has more than {ANSWER_BYTES_MAX} bytes")
+def _verified(content: bytes, question: _Question) -> _Response:
+    """Return a responder's response, or raise one of `UNREADABLE` with the reason."""
+    if len(content) > RESPONSE_BYTES_MAX:
+        raise ValueError(f"it has more than {RESPONSE_BYTES_MAX} bytes")
     response = ocsp.load_der_ocsp_response(content)
     if response.response_status is not ocsp.OCSPResponseStatus.SUCCESSFUL:
         raise ValueError(f"its status is {response.response_status.name}")
@@ -194,15 +194,15 @@ def _verified(content: bytes, question: _Question) -> _Answer:
     if single is None:
         raise ValueError("it is about another certificate")
     try:
-        return _Answer(_STATUS[single.certificate_status], _current_until(single, question))
+        return _Response(_STATUS[single.certificate_status], _current_until(single, question))
     except ValueError:
         if single.certificate_status is ocsp.OCSPCertStatus.REVOKED:
-            return _Answer("revoked", question.now)
+            return _Response("revoked", question.now)
         raise
 
 
 def _current_until(single: ocsp.OCSPSingleResponse, question: _Question) -> datetime:
-    """Return how long an answer may be cached, or raise `ValueError` if it is not current."""
+    """Return how long a response may be cached, or raise `ValueError` if it is not current."""
     issued, expires, now = single.this_update_utc, single.next_update_utc, question.now
     if issued > now + CLOCK_TOLERANCE or (expires is not None and expires < now):
         raise ValueError("it is not current")

@@ -171,7 +171,7 @@ def _read(content: bytes, url: str) -> RevocationList:
     except TextError as error:
         raise InvalidRequest(f"failed to parse CRL: {error.problem}") from None
     except (AttributeError, OverflowError, RecursionError, *UNREADABLE):
-        raise InvalidRequest("failed to parse CRL: it is damaged") from None
+        raise InvalidRequest("failed to parse CRL: it is corrupt") from None
 
 
 def _strict(der: bytes, url: str) -> RevocationList:

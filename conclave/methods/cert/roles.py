@@ -82,7 +82,7 @@ class WriteRole(TokenFields):
         bool | None, Meta(description="Whether to ask all responders, and not only until one knows the status.")
     ] = None
     ocsp_this_update_max_age: Annotated[
-        Seconds | None, Meta(description="Maximum age of an OCSP answer; 0: no limit.")
+        Seconds | None, Meta(description="Maximum age of an OCSP response; 0: no limit.")
     ] = None
     ocsp_max_retries: Annotated[int | None, Meta(description="Retries of a failed OCSP request; 4 by default.")] = None
     lease: Annotated[Seconds | None, Meta(description="The oldest name of token_ttl.")] = None

@@ -25,7 +25,7 @@ from conclave.methods.jwt.provider import USERINFO, Provider
 from conclave.methods.jwt.roles import Role
 from conclave.methods.jwt.settings import FORM_POST, Config
 from conclave.sdk.auth import redirect_uris
-from conclave.sdk.connectors.http_client import refused
+from conclave.sdk.connectors.http_client import rejected
 from conclave.sdk.errors import Unavailable
 
 LOGIN_SECONDS_MAX: Final = 600
@@ -152,11 +152,11 @@ async def exchanged(provider: Provider, config: Config, begun: BegunLogin, code:
         headers["Authorization"] = f"Basic {b64encode(login.encode()).decode()}"
     reply = await provider.call("POST", endpoints.token_endpoint, form=form, headers=headers)
     if not reply.is_success:
-        raise refused(reply, "the identity provider rejects the code")
-    answer = reply.read(dict[str, Any])
-    id_token, access_token = answer.get("id_token"), answer.get("access_token")
+        raise rejected(reply, "the identity provider rejects the code")
+    response = reply.read(dict[str, Any])
+    id_token, access_token = response.get("id_token"), response.get("access_token")
     if not isinstance(id_token, str):
-        raise Unavailable("the identity provider's answer has no ID token")
+        raise Unavailable("the identity provider's response has no ID token")
     return id_token, access_token if isinstance(access_token, str) else ""
 
 
@@ -174,7 +174,7 @@ async def _user_information(provider: Provider, address: str, access_token: str,
         async with asyncio.timeout(USERINFO_SECONDS_MAX):
             reply = await provider.call("GET", address, headers={"Authorization": f"Bearer {access_token}"})
     except TimeoutError:
-        raise Unavailable(f"no answer within {USERINFO_SECONDS_MAX:g} seconds") from None
+        raise Unavailable(f"no response within {USERINFO_SECONDS_MAX:g} seconds") from None
     if not reply.is_success:
         raise Unavailable(f"the request for user information fails: {reply.status} {reply.reason}")
     told = reply.read(dict[str, Any])

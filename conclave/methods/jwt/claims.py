@@ -9,11 +9,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from conclave.crypto.jwt import Claims
-from conclave.sdk.auth.patterns import any_in_turns, glob_steps
+from conclave.sdk.auth.patterns import any_cooperatively, glob_steps
 from conclave.sdk.errors import InvalidRequest
 
 HELD_VALUES_MAX: Final = 32 * 1024
-"""Limit of the values of a claim that a role reads. No signed token has room for more, but a provider's answer has."""
+"""Limit of the values of a claim that a role reads. No signed token has room for more, but a provider's response has."""
 
 
 def claim(claims: Claims, name: str) -> Any:
@@ -69,10 +69,10 @@ def check_bound(bound: Mapping[str, Any], claims: Claims, *, are_globs: bool) ->
             raise _mismatch(name)
 
 
-async def check_bound_in_turns(bound: Mapping[str, Any], claims: Claims, *, are_globs: bool) -> None:
+async def check_bound_cooperatively(bound: Mapping[str, Any], claims: Claims, *, are_globs: bool) -> None:
     """Do what `check_bound` does, and let other requests run in between."""
     for name, allowed in sorted(bound.items()):
-        if not await any_in_turns(_steps(name, allowed, claims, are_globs=are_globs)):
+        if not await any_cooperatively(_steps(name, allowed, claims, are_globs=are_globs)):
             raise _mismatch(name)
 
 

@@ -50,7 +50,7 @@ async def from_directory(ctx: MountContext, config: Config, role: Role, claims: 
     """Return the completed claims of a login that `needs_directory`.
 
     Raises:
-        InvalidRequest: the directory refuses, or cannot be reached.
+        InvalidRequest: the directory rejects, or cannot be reached.
     """
     custom = config.custom
     if custom.provider != GSUITE:

@@ -13,7 +13,7 @@ from msgspec import Struct
 
 from conclave.crypto.jwt import Claims
 from conclave.methods.jwt.claims import pointed
-from conclave.sdk.connectors.http_client import HttpClients, refused
+from conclave.sdk.connectors.http_client import HttpClients, rejected
 from conclave.sdk.errors import InvalidRequest
 
 GRAPH_HOST: Final = "graph.microsoft.com"
@@ -56,7 +56,7 @@ async def member_groups(clients: HttpClients, address: str, access_token: str) -
     """Return the ids of a user's groups, also of nested ones.
 
     Raises:
-        InvalidRequest: there is no access token, or Graph refuses it.
+        InvalidRequest: there is no access token, or Graph rejects it.
         Unavailable: Graph cannot be reached.
     """
     if not _BEARER.fullmatch(access_token):
@@ -67,5 +67,5 @@ async def member_groups(clients: HttpClients, address: str, access_token: str) -
     headers = {"Authorization": f"Bearer {access_token}"}
     reply = await clients.call("POST", address, value={"securityEnabledOnly": False}, headers=headers)
     if not reply.is_success:
-        raise refused(reply, "Microsoft Graph refuses the request")
+        raise rejected(reply, "Microsoft Graph rejects the request")
     return reply.read(_Memberships).value

@@ -27,7 +27,7 @@ from msgspec import Meta, Struct
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.text import TextError, clean_value, decode_text, read_file
 from conclave.methods.jwt.provider_config import CONFIG_BYTES_MAX, ProviderConfig
-from conclave.sdk.connectors.http_client import HttpClients, Reply, check_address, refused
+from conclave.sdk.connectors.http_client import HttpClients, Reply, check_address, rejected
 from conclave.sdk.engine import MountContext
 from conclave.sdk.errors import InvalidRequest, Unavailable
 
@@ -108,7 +108,7 @@ class AccessTokens:
         """Return a token.
 
         Raises:
-            Unavailable: the credentials cannot be read, or Google refuses them or cannot be reached.
+            Unavailable: the credentials cannot be read, or Google rejects them or cannot be reached.
         """
         async with self._asking:
             if ctx.now_ns >= self._ends_ns:
@@ -144,7 +144,7 @@ class AccessTokens:
 
 def _read(reply: Reply, as_type: type[T]) -> T:
     if not reply.is_success:
-        raise refused(reply, "Google refuses the service account")
+        raise rejected(reply, "Google rejects the service account")
     return reply.read(as_type)
 
 
@@ -169,7 +169,7 @@ def _is_pasted(text: str) -> bool:
 
 
 def _account(given: str) -> _Account:
-    """Read a key, or the file that has it. No message quotes the text, which may be a damaged key."""
+    """Read a key, or the file that has it. No message quotes the text, which may be a corrupt key."""
     text = clean_value(given)
     try:
         if not _is_pasted(text):
@@ -196,7 +196,7 @@ def _default_token(*scopes: str) -> str:
     try:
         credentials, _ = google.default(scopes=scopes, request=request)
         credentials.refresh(request)
-    except google.exceptions.GoogleAuthError as error:  # Its text may quote an answer with a token.
+    except google.exceptions.GoogleAuthError as error:  # Its text may quote a response with a token.
         raise Unavailable(f"the node's default credentials for Google do not work: {type(error).__name__}") from None
     return str(credentials.token)
 

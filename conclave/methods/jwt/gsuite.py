@@ -12,7 +12,7 @@ from msgspec import Struct
 
 from conclave.methods.jwt.google_credentials import AccessTokens
 from conclave.methods.jwt.provider_config import ProviderConfig
-from conclave.sdk.connectors.http_client import HttpClients, refused
+from conclave.sdk.connectors.http_client import HttpClients, rejected
 from conclave.sdk.engine import MountContext
 from conclave.sdk.errors import InvalidRequest, Unavailable
 
@@ -95,5 +95,5 @@ class Workspace:
         reply = await self._clients.call("GET", f"{DIRECTORY_ADDRESS}/{path}?{urlencode(query)}", headers=headers)
         if reply.is_success:
             return reply.read(as_type)
-        error = refused(reply, "Google's directory refuses the request")
+        error = rejected(reply, "Google's directory rejects the request")
         raise error if reply.status in (HTTPStatus.BAD_REQUEST, HTTPStatus.NOT_FOUND) else Unavailable(*error.messages)

@@ -19,7 +19,7 @@ from conclave.crypto.jwt import (
 from conclave.formats.durations import NANOSECONDS
 from conclave.methods.jwt import browser
 from conclave.methods.jwt.browser import BegunLogin, Returned
-from conclave.methods.jwt.claims import check_bound, check_bound_in_turns, group_names, mapped, user_name
+from conclave.methods.jwt.claims import check_bound, check_bound_cooperatively, group_names, mapped, user_name
 from conclave.methods.jwt.completion import from_directory, needs_directory, with_split_groups
 from conclave.methods.jwt.key_sources import proven_by_known_key, proven_by_new_key, providers_of
 from conclave.methods.jwt.provider import LOGIN_ENDPOINTS, Provider
@@ -95,7 +95,7 @@ def _check_token(attempt: Attempt, claims: Claims) -> None:
     try:
         _check_claims(claims, attempt.config, attempt.role, attempt.ctx.now_ns / NANOSECONDS)
     except BadToken as error:
-        raise _refused(error) from None
+        raise _rejected(error) from None
 
 
 def _check_claims(claims: Claims, config: Config, role: Role, now_seconds: float) -> None:
@@ -110,12 +110,12 @@ def _check_claims(claims: Claims, config: Config, role: Role, now_seconds: float
         raise InvalidRequest("audience claim found in JWT but no audiences bound to the role")
 
 
-def _refused(reason: object) -> InvalidRequest:
+def _rejected(reason: object) -> InvalidRequest:
     return InvalidRequest(f"error validating token: {reason}")
 
 
 def _unproven(reason: object) -> InvalidRequest:
-    return _refused(f"error verifying token signature: {reason}")
+    return _rejected(f"error verifying token signature: {reason}")
 
 
 # -- through a browser --
@@ -186,7 +186,7 @@ async def _login_later(attempt: Attempt, claims: Claims, access_token: str) -> R
         claims = await from_directory(ctx, config, role, claims, access_token)
     claims = with_split_groups(config, role, claims)
     login = _login(attempt, claims)
-    await check_bound_in_turns(role.bound_claims, claims, are_globs=role.has_globs)
+    await check_bound_cooperatively(role.bound_claims, claims, are_globs=role.has_globs)
     return Response(login=login)
 
 

@@ -116,7 +116,7 @@ class Provider(Copyable):
         """Fetch the keys and return them.
 
         Raises:
-            Unavailable: the provider cannot be reached, or its answer is invalid.
+            Unavailable: the provider cannot be reached, or its response is invalid.
         """
         asking = self._ask()
         await asyncio.wait([asking])

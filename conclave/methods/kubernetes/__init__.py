@@ -222,10 +222,10 @@ class Kubernetes(RoleMethod):
             await (await _reviewer(ctx, config, token.evidence)).check(role, token.evidence, claims)
         except Unavailable:
             ctx.warn(_UNREVIEWED)
-        except (InvalidRequest, PermissionDenied) as refusal:
+        except (InvalidRequest, PermissionDenied) as rejection:
             account = token.metadata.get("service_account_name", "")
             raise PermissionDenied(
-                f'failed to validate token and secret still exist for "{account}" during renewal: {refusal}'
+                f'failed to validate token and secret still exist for "{account}" during renewal: {rejection}'
             ) from None
         return role.parameters
 

@@ -11,7 +11,7 @@ from urllib.parse import quote
 from msgspec import Struct
 
 from conclave.crypto.jwt import BadToken, Claims, audiences
-from conclave.sdk.connectors.http_client import refused
+from conclave.sdk.connectors.http_client import rejected
 from conclave.sdk.connectors.kubernetes_client import ApiServer
 from conclave.sdk.errors import PermissionDenied
 
@@ -79,8 +79,8 @@ async def review(server: ApiServer, token: str, claims: Claims, audience: str) -
 
     Raises:
         PermissionDenied: the token's audience is malformed.
-        InvalidRequest: the API server refuses the request.
-        Unavailable: it cannot be reached, or its answer is invalid.
+        InvalidRequest: the API server rejects the request.
+        Unavailable: it cannot be reached, or its response is invalid.
     """
     try:
         heard = [audience] if audience else audiences(claims)
@@ -91,7 +91,7 @@ async def review(server: ApiServer, token: str, claims: Claims, audience: str) -
         "POST", REVIEWS, {"apiVersion": "authentication.k8s.io/v1", "kind": "TokenReview", "spec": spec}
     )
     if not reply.is_success:
-        raise refused(reply, "the TokenReview request failed")
+        raise rejected(reply, "the TokenReview request failed")
     status, account = reply.read(_Review).status, account_of(claims)
     is_same = (status.user.username, status.user.uid) == (account.username, account.uid)
     return status.authenticated and is_same and (not heard or not set(heard).isdisjoint(status.audiences))

@@ -1,4 +1,4 @@
-"""The checks of a login or renewal that need the cluster. They tell a refusal of the client from a failure to ask."""
+"""The checks of a login or renewal that need the cluster. They tell a rejection of the client from a failure to ask."""
 
 import logging
 from collections.abc import Awaitable
@@ -29,7 +29,7 @@ PROVIDERS: Final = (_REVIEWS, _OBJECTS)
 class Reviewer:
     """Asks the API server about one client.
 
-    Its methods raise `PermissionDenied` if the client is refused, and `Unavailable` if the cluster cannot be asked.
+    Its methods raise `PermissionDenied` if the client is rejected, and `Unavailable` if the cluster cannot be asked.
 
     Args:
         ctx: of the request.
@@ -45,10 +45,10 @@ class Reviewer:
         """Let the cluster review a token, and check the labels of its namespace if the role does not name it."""
         try:
             is_valid = await self._watched(_REVIEWS, review(self._server, token, claims, role.audience))
-        except InvalidRequest as refusal:
+        except InvalidRequest as rejection:
             if self._has_own_token:  # this says nothing about the client's token
-                raise Unavailable(*refusal.messages) from None
-            log.info("a client's token may not ask for its own review", extra={"reason": str(refusal)})
+                raise Unavailable(*rejection.messages) from None
+            log.info("a client's token may not ask for its own review", extra={"reason": str(rejection)})
             is_valid = False
         if not is_valid:
             raise PermissionDenied(DENIED)
@@ -60,25 +60,25 @@ class Reviewer:
         """Return the metadata in the annotations of an account."""
         try:
             found = await self._watched(_OBJECTS, annotations(self._server, account))
-        except InvalidRequest as refusal:
-            raise PermissionDenied(f"{DENIED}: {refusal}") from None
+        except InvalidRequest as rejection:
+            raise PermissionDenied(f"{DENIED}: {rejection}") from None
         return {name.removeprefix(ANNOTATION): value for name, value in found.items() if name.startswith(ANNOTATION)}
 
     async def _check_labels(self, role: Role, namespace: str) -> None:
         try:
             selector = role.selector or await stored_selector(self._ctx, role.namespace_selector)
             labels = await self._watched(_OBJECTS, self._server.namespace_labels(namespace))
-        except InvalidRequest as refusal:
-            raise PermissionDenied(f"{OTHER_NAMESPACE}: {refusal}") from None
+        except InvalidRequest as rejection:
+            raise PermissionDenied(f"{OTHER_NAMESPACE}: {rejection}") from None
         if not selector.matches(labels):
             raise PermissionDenied(OTHER_NAMESPACE)
 
     async def _watched(self, provider: str, call: Awaitable[T]) -> T:
         """Return the result of a call, and record the provider's health.
 
-        A refusal counts as a failure only for the method's own token: any client can send a token without rights.
+        A rejection counts as a failure only for the method's own token: any client can send a token without rights.
         """
-        refusal = None
+        rejection = None
         try:
             with self._health.watching(provider):
                 try:
@@ -86,7 +86,7 @@ class Reviewer:
                 except InvalidRequest as error:
                     if not self._has_own_token:
                         raise
-                    refusal = error
+                    rejection = error
                     raise Unavailable(*error.messages) from None
         except Unavailable as failure:
-            raise refusal or failure from None
+            raise rejection or failure from None

@@ -1,7 +1,7 @@
 """The ldap auth method: a directory checks the user's password, and names the user's groups.
 
 A token gets the policies of the configuration, of the user, and of the user's groups. A renewal logs in at the directory
-again, so the token's sealed record keeps the password. Empty passwords are always refused, because directories treat them as
+again, so the token's sealed record keeps the password. Empty passwords are always rejected, because directories treat them as
 anonymous logins. Clients cannot tell an unknown user from a wrong password by the message.
 
 * `settings`   the configuration
@@ -48,8 +48,8 @@ from conclave.sdk.errors import InvalidCredentials, InvalidRequest, Unavailable
 
 PASSWORD_CHARACTERS_MAX: Final = 1024
 _PROVIDER: Final = "directory"
-_REFUSED: Final = "ldap operation failed: failed to bind as user"
-_NO_ANSWER: Final = "ldap operation failed: the directory gave no valid answer; the server's log has the reason"
+_REJECTED: Final = "ldap operation failed: failed to bind as user"
+_NO_RESPONSE: Final = "ldap operation failed: the directory gave no valid answer; the server's log has the reason"
 
 
 class Credentials(Struct):
@@ -162,9 +162,9 @@ async def _account(ctx: MountContext, config: Config, name: str, password: str) 
         with health_of(ctx, Ldap.type).watching(_PROVIDER):
             account = await connector.run(lambda connection: log_in(connection, config, name, password, ctx.now_ns))
     except Misconfigured:
-        raise InvalidRequest(f"{_REFUSED}; the server's log has the reason") from None
+        raise InvalidRequest(f"{_REJECTED}; the server's log has the reason") from None
     except Unavailable:
-        raise InvalidRequest(_NO_ANSWER) from None
+        raise InvalidRequest(_NO_RESPONSE) from None
     if account is None:
-        raise InvalidCredentials(_REFUSED)
+        raise InvalidCredentials(_REJECTED)
     return account

@@ -15,7 +15,7 @@ from msgspec import structs
 from conclave.methods.ldap.connection import Connection
 from conclave.methods.ldap.messages import Search
 from conclave.methods.ldap.settings import USER_FILTER, Config
-from conclave.sdk.connectors.ldap_client import REASON_CHARACTERS_MAX, DirectoryRefusal, Entry, dn_value, hidden
+from conclave.sdk.connectors.ldap_client import REASON_CHARACTERS_MAX, DirectoryRejection, Entry, dn_value, hidden
 from conclave.sdk.errors import Unavailable
 
 GROUPS_MAX: Final = 1000
@@ -31,7 +31,7 @@ _ESCAPE: Final = re.compile(rb"\\(?:([0-9a-fA-F]{2})|(.))")
 
 
 class Misconfigured(Unavailable):
-    """The directory refuses the method's own account, or one of its searches."""
+    """The directory rejects the method's own account, or one of its searches."""
 
 
 class Account(NamedTuple):
@@ -57,8 +57,8 @@ async def log_in(connection: Connection, config: Config, name: str, password: st
         if user is None:
             return None
         groups = await _groups(connection, config, name, user.dn)
-    except DirectoryRefusal as refusal:
-        reason = hidden(str(refusal), secrets)[:REASON_CHARACTERS_MAX]
+    except DirectoryRejection as rejection:
+        reason = hidden(str(rejection), secrets)[:REASON_CHARACTERS_MAX]
         raise Misconfigured(f"{connection.url}: {reason}") from None
     names = _texts(user)
     if not names and not config.username_as_alias:
@@ -79,8 +79,8 @@ async def _bind_as_reader(connection: Connection, config: Config, now_ns: int) -
     for password in earlier:
         try:
             await connection.bind_as_reader(config.binddn, password)
-        except DirectoryRefusal as refusal:
-            if refusal.code not in _REJECTIONS:
+        except DirectoryRejection as rejection:
+            if rejection.code not in _REJECTIONS:
                 raise
         else:
             return structs.replace(config, bindpass=password)
@@ -116,8 +116,8 @@ async def _find_user(connection: Connection, config: Config, name: str) -> Entry
 async def _accepts(connection: Connection, user: str, password: str) -> bool:
     try:
         await connection.bind(user, password)
-    except DirectoryRefusal as refusal:
-        if refusal.code in _REJECTIONS:
+    except DirectoryRejection as rejection:
+        if rejection.code in _REJECTIONS:
             return False
         raise
     return True
@@ -126,8 +126,8 @@ async def _accepts(connection: Connection, user: str, password: str) -> bool:
 async def _visible(connection: Connection, search: Search) -> list[Entry]:
     try:
         return await connection.search(search)
-    except DirectoryRefusal as refusal:
-        if refusal.code in _INVISIBLE:
+    except DirectoryRejection as rejection:
+        if rejection.code in _INVISIBLE:
             return []
         raise
 

@@ -19,7 +19,7 @@ from conclave.sdk.connectors.http_client import cause_of
 from conclave.sdk.connectors.ldap_client import (
     CALL_SECONDS_MAX,
     REASON_CHARACTERS_MAX,
-    DirectoryRefusal,
+    DirectoryRejection,
     DirectorySettings,
     Entry,
     tls_context,
@@ -72,12 +72,12 @@ class Connector:
                     try:
                         await connection.open()
                         return await work(connection)
-                    except (OSError, EOFError, ValueError, DirectoryRefusal) as error:
+                    except (OSError, EOFError, ValueError, DirectoryRejection) as error:
                         failures.append(f"{url}: {_cause(error)}")
                     finally:
                         connection.close()
         except TimeoutError:
-            failures.append(f"{self.settings.urls[len(failures)]}: no answer within {CALL_SECONDS_MAX:g} seconds")
+            failures.append(f"{self.settings.urls[len(failures)]}: no response within {CALL_SECONDS_MAX:g} seconds")
         raise Unavailable(*failures)
 
     async def aclose(self) -> None:
@@ -89,7 +89,7 @@ class Connector:
 
 
 class Connection:
-    """One connection. Its methods raise `DirectoryRefusal` for a result code; `Connector.run` handles other failures."""
+    """One connection. Its methods raise `DirectoryRejection` for a result code; `Connector.run` handles other failures."""
 
     def __init__(self, connector: Connector, url: str, codec: Codec, tls: ssl.SSLContext | None) -> None:
         self.url = url
@@ -154,17 +154,17 @@ class Connection:
                     entries.append(message.entry)
                 await asyncio.sleep(0)  # Thousands of entries may already be in the buffer.
         if message.kind is not expected:
-            raise ValueError("its answer is of another kind than the request")
+            raise ValueError("its response is of another kind than the request")
         if message.code in _BUSY:
             raise ConnectionError("it is busy or shutting down")
         if message.code:
-            raise DirectoryRefusal(f"{expected.name.lower()} request failed: {message.text}", message.code)
+            raise DirectoryRejection(f"{expected.name.lower()} request failed: {message.text}", message.code)
         return entries, message.cookie
 
     async def _receive(self) -> Message:
         head = await self._reader.readexactly(2)
         if head[0] != _SEQUENCE:
-            raise ValueError("its answer is not an LDAP message")
+            raise ValueError("its response is not an LDAP message")
         long_length = await self._reader.readexactly(head[1] - 0x80) if head[1] > 0x80 else b""
         length = int.from_bytes(long_length or head[1:])
         if length > RECEIVED_BYTES_MAX:
@@ -173,7 +173,7 @@ class Connection:
         decode = self._codec.decode
         message = decode(content) if length <= INLINE_BYTES_MAX else await asyncio.to_thread(decode, content)
         if message.id != self._last_id:
-            raise ValueError("its answer belongs to another request")
+            raise ValueError("its response belongs to another request")
         return message
 
 
@@ -200,7 +200,7 @@ class _Receiver(asyncio.Protocol):
 
 def _cause(error: Exception) -> str:
     if isinstance(error, TimeoutError):
-        return "no answer in time"
+        return "no response in time"
     if isinstance(error, EOFError):
         return "it has closed the connection"
     return cause_of(error) if isinstance(error, OSError) else str(error)[:REASON_CHARACTERS_MAX]

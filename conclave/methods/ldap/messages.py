@@ -32,7 +32,7 @@ class Search(NamedTuple):
 
 
 class Kind(IntEnum):
-    """The expected kinds of answers, by their tags."""
+    """The expected kinds of responses, by their tags."""
 
     BIND = 1
     ENTRY = 4
@@ -42,7 +42,7 @@ class Kind(IntEnum):
 
 
 class Message(Struct, frozen=True):
-    """An answer: an entry, a reference, or the result of a request with the cookie for its next page."""
+    """A response: an entry, a reference, or the result of a request with the cookie for its next page."""
 
     id: int
     kind: Kind
@@ -126,7 +126,7 @@ class Codec:
                 fields |= {"code": parts[0], "cookie": self._cookie(decoded["controls"] or ())}
             return msgspec.convert(fields, Message)
         except (AttributeError, LookupError, RecursionError, TypeError, ValueError, msgspec.ValidationError):
-            raise ValueError("its answer is not a valid LDAP message") from None
+            raise ValueError("its response is not a valid LDAP message") from None
 
     def _cookie(self, controls: Any) -> Any:
         for oid, *_, value in map(_values, _values(controls)):

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from conclave.crypto.primitives import new_base62
 from conclave.formats.durations import NANOSECONDS
 from conclave.methods.ldap.settings import Config
-from conclave.sdk.connectors.ldap_client import DirectoryRefusal, EntryChange, check_urls, connected, password_changes
+from conclave.sdk.connectors.ldap_client import DirectoryRejection, EntryChange, check_urls, connected, password_changes
 from conclave.sdk.engine import Engine, Feature, MountContext, Response, Step, operation
 from conclave.sdk.errors import InvalidRequest, Unavailable
 
@@ -63,12 +63,12 @@ async def _rotate(ctx: MountContext, begin: Step) -> None:
             return
         try:
             await ctx.call(partial(_set_password, config, ctx.now_ns))
-        except DirectoryRefusal as refusal:
+        except DirectoryRejection as rejection:
             if not (
-                is_resumed and refusal.is_login
+                is_resumed and rejection.is_login
             ):  # An earlier attempt may have set it for an account that is locked.
                 await ctx.atomically(partial(_end, config.next_password, is_set=False))
-            raise InvalidRequest(f"failed to change the password: {refusal}") from None
+            raise InvalidRequest(f"failed to change the password: {rejection}") from None
         await ctx.atomically(partial(_end, config.next_password, is_set=True))
 
 

@@ -19,7 +19,7 @@ from conclave.sdk.connectors.ldap_client import CALL_SECONDS_MAX, DirectorySetti
 from conclave.sdk.engine import Feature, TokenParameters
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.marks import needs
-from conclave.sdk.fields.root_rotation import RootRotation, described_rotation, refuse_schedule
+from conclave.sdk.fields.root_rotation import RootRotation, described_rotation, reject_schedule
 
 OLD_PASSWORD_SECONDS: Final = 600
 """How long the former password of `binddn` is tried as well: replicas get the new one later."""
@@ -160,7 +160,7 @@ class WriteConfig(TokenFields):
         bool | None, Meta(description="Whether the alias is the name of the login, and not the value of userattr.")
     ] = None
     deny_null_bind: Annotated[
-        bool | None, Meta(description="Empty passwords are always refused; `false` only causes a warning.")
+        bool | None, Meta(description="Empty passwords are always rejected; `false` only causes a warning.")
     ] = None
     dereference_aliases: Annotated[
         Literal["never", "finding", "searching", "always"] | None, Meta(description="When searches follow aliases.")
@@ -168,7 +168,7 @@ class WriteConfig(TokenFields):
     max_page_size: Annotated[int | None, Meta(description="Page size of searches for groups; 0: no paging.")] = None
     connection_timeout: Annotated[Seconds | None, Meta(description="Time limit for connecting to one address.")] = None
     request_timeout: Annotated[
-        Seconds | None, Meta(description="Time limit for one answer; a login never takes more than 8 seconds.")
+        Seconds | None, Meta(description="Time limit for one response; a login never takes more than 8 seconds.")
     ] = None
     certificate: Annotated[str | None, Meta(description="CA certificates for the directory, as PEM.")] = None
     starttls: Annotated[bool | None, Meta(description="Whether ldap:// connections use StartTLS.")] = None
@@ -200,7 +200,7 @@ def changed(before: Config, sent: WriteConfig) -> Config:
     Raises:
         InvalidRequest: a field is invalid, or the library is not installed.
     """
-    refuse_schedule(overwritten(RootRotation(), sent))
+    reject_schedule(overwritten(RootRotation(), sent))
     config = overwritten(before, sent)
     if (config.binddn, config.bindpass) != (before.binddn, before.bindpass):
         config = structs.replace(config, next_password="", last_password="", rotated_ns=0)
@@ -235,7 +235,7 @@ def warnings_about(config: Config) -> list[str]:
     """Return warnings about valid settings that may not do what the operator expects."""
     warnings = []
     if not config.deny_null_bind:
-        warnings.append("'deny_null_bind' has no effect: empty passwords are always refused")
+        warnings.append("'deny_null_bind' has no effect: empty passwords are always rejected")
     if config.userfilter and ".UserAttr" not in config.userfilter and not config.username_as_alias:
         warnings.append("'userfilter' does not use {{.UserAttr}}: users with the same 'userattr' share one entity")
     if config.upndomain and config.userattr not in _UNIQUE_IN_A_DOMAIN and not config.username_as_alias:

@@ -70,7 +70,7 @@ class WriteConfig(TokenFields):
     ] = None
     dial_timeout: Annotated[Seconds | None, Meta(description="Time limit for resolving the host's name.")] = None
     read_timeout: Annotated[
-        Seconds | None, Meta(description="Time limit for the answer; a login never waits more than 9 seconds.")
+        Seconds | None, Meta(description="Time limit for the response; a login never waits more than 9 seconds.")
     ] = None
     nas_port: Annotated[int | None, Meta(description="The NAS-Port of requests; 10 by default.")] = None
     nas_identifier: Annotated[str | None, Meta(description="The NAS-Identifier of requests.")] = None

@@ -1,6 +1,6 @@
 """An Access-Request to a RADIUS server, with the password in the User-Password attribute (PAP).
 
-Each request has a socket of its own and a Message-Authenticator, and is repeated until an answer arrives. Datagrams that do
+Each request has a socket of its own and a Message-Authenticator, and is repeated until a response arrives. Datagrams that do
 not prove the shared secret are ignored. pyrad encodes and verifies the packets; it is imported at the first login.
 
 Source: RFC 2865; RFC 3579, section 3.2 (Message-Authenticator).
@@ -66,7 +66,7 @@ class RadiusClient:
             async with asyncio.timeout(CALL_SECONDS_MAX), self._places:
                 return bool(await self._exchange(receiver) == self._packets.AccessAccept)
         except TimeoutError:
-            cause = "its answers are invalid" if receiver.has_ignored else "no answer in time"
+            cause = "its responses are invalid" if receiver.has_ignored else "no response in time"
             raise Unavailable(f"{config.host}:{config.port}: {cause}; check the address and the secret") from None
         except (OSError, UnicodeError) as error:
             raise Unavailable(f"{config.host}:{config.port}: {cause_of(error)}") from None
@@ -85,7 +85,7 @@ class RadiusClient:
         return request
 
     async def _exchange(self, receiver: "_Receiver") -> int:
-        """Send a request until it is answered, and return the answer's code."""
+        """Send a request until it is answered, and return the response's code."""
         config, loop = self._config, asyncio.get_running_loop()
         async with asyncio.timeout(config.dial_timeout or None):
             transport, _ = await loop.create_datagram_endpoint(lambda: receiver, remote_addr=(config.host, config.port))

@@ -43,23 +43,23 @@ def with_policies(parameters: TokenParameters, policies: Iterable[str]) -> Token
 
 
 def check_origin(ctx: Context, parameters: TokenParameters) -> None:
-    """Refuse a login from outside `token_bound_cidrs`."""
+    """Reject a login from outside `token_bound_cidrs`."""
     if not contains(parameters.bound_cidrs, ctx.request.remote_address):
         raise PermissionDenied("permission denied")
 
 
 def check_same_policies(token: IssuedToken, parameters: TokenParameters) -> None:
-    """Refuse a renewal if a new login would get other policies."""
+    """Reject a renewal if a new login would get other policies."""
     if {DEFAULT, *parameters.policies} != {DEFAULT, *token.policies}:
         raise InvalidRequest("policies have changed, not renewing")
 
 
 def check_unchanged(storage: Storage, path: str, record: Struct) -> None:
-    """Refuse a login if a record that it relies on was changed while the login waited."""
+    """Reject a login if a record that it relies on was changed while the login waited."""
     check_current(record, storage.recall(path, type(record)))
 
 
 def check_current(used: object, current: object) -> None:
-    """Refuse a login if settings that it has used differ from the current ones."""
+    """Reject a login if settings that it has used differ from the current ones."""
     if used != current:
         raise Unavailable("the role or the configuration has just been changed; try again")

@@ -1,7 +1,7 @@
 """Compares many patterns with many texts, such as the bound claims of a role with the groups of a user.
 
 Clients write both, and the worst case is their product. So the work comes in small steps. A caller with little work runs them
-at once, with `any`; others use `any_in_turns`, which lets other requests run in between.
+at once, with `any`; others use `any_cooperatively`, which lets other requests run in between.
 """
 
 import asyncio
@@ -38,7 +38,7 @@ def _narrowed_steps(pattern: str, texts: Iterable[str]) -> Iterator[bool]:
     yield from (matches_glob(pattern, text) for text in texts)
 
 
-async def any_in_turns(steps: Iterable[bool]) -> bool:
+async def any_cooperatively(steps: Iterable[bool]) -> bool:
     """Whether a step finds a match."""
     ends_seconds = time.monotonic() + TURN_SECONDS
     for is_found in steps:

@@ -1,4 +1,4 @@
-"""Calls to the HTTP APIs of other systems: a client that engines and auth methods keep open for as long as their mount is.
+"""Calls to the HTTP APIs of external systems: a client that engines and auth methods keep open for as long as their mount is.
 
     client = ctx.resource("api", HttpSettings("https://broker:15671"), HttpClient)
     reply = await client.call("PUT", "/api/users/app", {"password": password})
@@ -81,7 +81,7 @@ class HttpSettings(Struct, frozen=True):
 
 
 class Reply(Struct, frozen=True):
-    """What the other system has answered."""
+    """What the external system has answered."""
 
     status: int
     reason: str
@@ -102,7 +102,7 @@ class Reply(Struct, frozen=True):
         try:
             return msgspec.json.decode(self.body) if self.body else None
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-            raise Unavailable(f"the other system answered {self.status} with something that is not JSON") from None
+            raise Unavailable(f"the external system answered {self.status} with something that is not JSON") from None
 
     def read(self, as_type: type[T]) -> T:
         """Return the value in the body as a type.
@@ -114,11 +114,13 @@ class Reply(Struct, frozen=True):
         try:
             return msgspec.json.decode(self.body, type=as_type)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-            raise Unavailable(f"the other system answered {self.status} with something that was not expected") from None
+            raise Unavailable(
+                f"the external system answered {self.status} with something that was not expected"
+            ) from None
 
     def _check_size(self) -> None:
         if sum(map(self.body.count, (b",", b"[", b"{"))) > JSON_VALUES_MAX:
-            raise Unavailable(f"the other system answered {self.status} with more than {JSON_VALUES_MAX} values")
+            raise Unavailable(f"the external system answered {self.status} with more than {JSON_VALUES_MAX} values")
 
 
 class HttpClient:
@@ -156,7 +158,7 @@ class HttpClient:
         headers: Mapping[str, str] | None = None,
         form: Mapping[str, str] | None = None,
     ) -> Reply:
-        """Send a request and return the answer, whatever its status is.
+        """Send a request and return the response, whatever its status is.
 
         Args:
             method: "GET", "PUT" …
@@ -255,7 +257,7 @@ class HttpClients:
 
 
 def _unsendable(headers: Mapping[str, str]) -> str:
-    """Name the part of a request that the library has refused."""
+    """Name the part of a request that the library has rejected."""
     for name, value in headers.items():
         if not (value.isascii() and value.isprintable()) or value != value.strip():
             return f"the header {name}"
@@ -293,8 +295,8 @@ def check_address(address: str, name: str) -> str:
     return cleaned
 
 
-def refused(reply: Reply, what: str) -> RequestError:
-    """Return the error for an answer that is no success: the other system's own words, shortened."""
+def rejected(reply: Reply, what: str) -> RequestError:
+    """Return the error for a response that is no success: the external system's own words, shortened."""
     try:
         value = reply.json()
     except Unavailable:

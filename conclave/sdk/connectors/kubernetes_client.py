@@ -14,14 +14,14 @@ from msgspec import Struct
 
 import conclave
 from conclave.formats.text import clean_value
-from conclave.sdk.connectors.http_client import HttpClient, HttpSettings, Reply, check_address, refused
+from conclave.sdk.connectors.http_client import HttpClient, HttpSettings, Reply, check_address, rejected
 from conclave.sdk.errors import InvalidRequest, Unavailable
 
 T = TypeVar("T")
 
 HOST_VARIABLES: Final = ("KUBERNETES_SERVICE_HOST", "KUBERNETES_SERVICE_PORT_HTTPS")
 """Environment variables in each pod."""
-POD_FOLDER: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount")
+POD_DIRECTORY: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 USER_AGENT: Final = f"conclave/{conclave.__version__}"
 """The API server names the manager of changed fields after it."""
 _BUSY: Final = frozenset({408, 429})
@@ -57,7 +57,7 @@ def pod_credentials() -> PodCredentials:
         InvalidRequest: there are none.
     """
     try:
-        return PodCredentials((POD_FOLDER / "ca.crt").read_text(), (POD_FOLDER / "token").read_text().strip())
+        return PodCredentials((POD_DIRECTORY / "ca.crt").read_text(), (POD_DIRECTORY / "token").read_text().strip())
     except (OSError, UnicodeDecodeError) as error:
         reason = getattr(error, "strerror", None) or "not a text"
         raise InvalidRequest(f"this node has no credentials of a pod ({reason})") from None
@@ -132,11 +132,11 @@ class ApiServer:
 
         Raises:
             InvalidRequest: it cannot be read.
-            Unavailable: the server cannot be reached, or its answer is invalid.
+            Unavailable: the server cannot be reached, or its response is invalid.
         """
         reply = await self.call("GET", path)
         if not reply.is_success:
-            raise refused(reply, f"reading the {what} failed")
+            raise rejected(reply, f"reading the {what} failed")
         return reply.read(Object).metadata
 
     async def namespace_labels(self, namespace: str) -> dict[str, str]:
@@ -162,7 +162,7 @@ def object_path(namespace: str, resource: str, name: str = "") -> str:
 class OwnCluster:
     """Requests to this pod's API server, always with the pod's newest credentials.
 
-    Each raises `InvalidRequest` if it is refused, and `Unavailable` if there is no valid answer.
+    Each raises `InvalidRequest` if it is rejected, and `Unavailable` if there is no valid answer.
     """
 
     def __init__(self) -> None:
@@ -183,7 +183,7 @@ class OwnCluster:
         Args:
             path: of the object.
             values: by JSON pointer; bytes are sent in base64.
-            unchanged: refuse the patch if the object has changed since this was read.
+            unchanged: reject the patch if the object has changed since this was read.
         """
         if unchanged is not None:
             values = {**values, "/metadata/resourceVersion": unchanged.resource_version}
@@ -203,5 +203,5 @@ class OwnCluster:
         if not reply.is_success and reply.status != tolerated:
             # The messages for an invalid object can quote it, and it may be a Secret.
             shown = Reply(reply.status, reply.reason, b"") if reply.status in {400, 422} else reply
-            raise refused(shown, f"{method} {path}")
+            raise rejected(shown, f"{method} {path}")
         return reply

@@ -1,6 +1,6 @@
 """Label selectors and RBAC rules of Kubernetes, read from the JSON or YAML text in a role.
 
-* Keys may have any case, as for Go's JSON decoder. An unknown key is refused: dropping it could widen a role.
+* Keys may have any case, as for Go's JSON decoder. An unknown key is rejected: dropping it could widen a role.
 * Parsing can take long, so it must not run on the event loop. Roles store the result.
 
 Source: the API reference of Kubernetes, LabelSelector and PolicyRule; its page "Labels and Selectors".
@@ -121,7 +121,7 @@ def read_rules(text: str) -> Parsed[Rules]:
 
 
 def invalid_text(message: str, error: ValueError) -> InvalidRequest:
-    """Return the refusal of a text: Vault's message, and the cause unless that message already says it."""
+    """Return the rejection of a text: Vault's message, and the cause unless that message already says it."""
     return InvalidRequest(message if isinstance(error, _NoObject) else f"{message}: {error}")
 
 

@@ -98,7 +98,7 @@ class DirectorySettings(Struct, frozen=True):
         return f"DirectorySettings({self.urls!r})"
 
 
-class DirectoryRefusal(Exception):
+class DirectoryRejection(Exception):
     """The directory answers that it does not do something.
 
     Attributes:
@@ -148,7 +148,7 @@ class EntryChange(Struct, frozen=True, array_like=True):
 
 
 class Directory:
-    """A connection, as long as `connected` lasts. Every method may raise `DirectoryRefusal` and `Unavailable`."""
+    """A connection, as long as `connected` lasts. Every method may raise `DirectoryRejection` and `Unavailable`."""
 
     def __init__(self, connection: Any, url: str, settings: DirectorySettings, ends: float) -> None:
         self._connection, self._url, self._settings, self._ends = connection, url, settings, ends
@@ -172,7 +172,7 @@ class Directory:
         """Return the DN of the one entry below `base` whose attribute has this value."""
         found = self.search(base, f"({attribute}={filter_value(value)})")
         if len(found) != 1:
-            raise DirectoryRefusal(f"expected one matching entry, but received {len(found)}", 0)
+            raise DirectoryRejection(f"expected one matching entry, but received {len(found)}", 0)
         return found[0].dn
 
     def change(self, change: EntryChange) -> None:
@@ -198,7 +198,7 @@ class Directory:
         """Log in as the settings say; `connected` has done it."""
         user, passwords = self._settings.user, self._settings.passwords
         if user and not any(passwords):
-            raise DirectoryRefusal(
+            raise DirectoryRejection(
                 "unable to bind due to lack of configured password", _INVALID_CREDENTIALS, is_login=True
             )
         for password in filter(None, dict.fromkeys(passwords)):
@@ -206,15 +206,15 @@ class Directory:
             self._connection.authentication = "SIMPLE"
             try:
                 self._do(lambda it: it.bind(read_server_info=False))
-            except DirectoryRefusal as refusal:
-                failure = refusal
-                if refusal.code != _INVALID_CREDENTIALS:
+            except DirectoryRejection as rejection:
+                failure = rejection
+                if rejection.code != _INVALID_CREDENTIALS:
                     break
             else:
                 self.password = password
                 return
         if user:
-            raise DirectoryRefusal(f"failed to bind as {user}: {failure}", failure.code, is_login=True)
+            raise DirectoryRejection(f"failed to bind as {user}: {failure}", failure.code, is_login=True)
 
     def _do(self, work: Callable[[Any], object]) -> None:
         """Send one request, and look at the result."""
@@ -227,7 +227,7 @@ class Directory:
         except library().core.exceptions.LDAPCommunicationError as error:
             raise Unavailable(self._hidden(f"{self._url}: {_cause(error)}")) from None
         except (library().core.exceptions.LDAPExceptionError, ValueError, TypeError) as error:
-            raise DirectoryRefusal(self._hidden(str(error)), 0) from None
+            raise DirectoryRejection(self._hidden(str(error)), 0) from None
         result = self._connection.result
         code = int(result["result"])
         if code:
@@ -235,7 +235,7 @@ class Directory:
             text = f'LDAP Result Code {code} "{title[:1].upper()}{title[1:]}": {result["message"] or ""}'
             if code in _BUSY:
                 raise Unavailable(self._hidden(f"{self._url}: {text}"))
-            raise DirectoryRefusal(self._hidden(text), code)
+            raise DirectoryRejection(self._hidden(text), code)
 
     def _hidden(self, text: str) -> str:
         return hidden(text, self._settings.passwords)
@@ -246,7 +246,7 @@ def connected(settings: DirectorySettings) -> Iterator[Directory]:
     """Connect and log in, and close the connection at the end.
 
     Raises:
-        DirectoryRefusal: the directory does not let the user in.
+        DirectoryRejection: the directory does not let the user in.
         Unavailable: no address answers.
     """
     ends = time.monotonic() + CALL_SECONDS_MAX
@@ -358,7 +358,7 @@ def check_urls(text: str) -> tuple[str, ...]:
 
 
 def has_paths(text: str) -> bool:
-    """Tell whether a list of addresses has one with a DN, which programs before `Feature.VAULT_FIELDS` refuse."""
+    """Tell whether a list of addresses has one with a DN, which programs before `Feature.VAULT_FIELDS` reject."""
     return any((found := _URL.match(clean_value(part))) and (found["rest"] or "/") != "/" for part in text.split(","))
 
 

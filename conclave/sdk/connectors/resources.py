@@ -1,4 +1,4 @@
-"""Open resources of engines (connections to other systems), and their blocking calls, on the leader.
+"""Open resources of engines (connections to external systems), and their blocking calls, on the leader.
 
 Resources (connection pools, HTTP clients) are identified by a mount and a name. They are opened at their first use, and
 closed when their settings change, when their mount ends, and when this node loses leadership.
@@ -55,7 +55,7 @@ class _Opened(NamedTuple):
     thing: Open
 
 
-class OpenThings:
+class ResourcePool:
     """The open resources of one node.
 
     Args:
@@ -133,27 +133,27 @@ class BlockingCalls:
         places = self._places.setdefault(mount_uuid, asyncio.Semaphore(CALLS_MAX))
         await places.acquire()
         loop = asyncio.get_running_loop()
-        answer: asyncio.Future[T] = loop.create_future()
+        response: asyncio.Future[T] = loop.create_future()
 
-        def settle(set_answer: Callable[[], None]) -> None:
+        def settle(set_response: Callable[[], None]) -> None:
             places.release()
-            if not answer.done():  # the caller no longer waits
-                set_answer()
+            if not response.done():  # the caller no longer waits
+                set_response()
 
         def run() -> None:
             try:
                 result = work()
             except BaseException as error:  # noqa: BLE001  # whatever it is, it is for the caller
-                _tell(loop, settle, lambda error=error: answer.set_exception(error))  # type: ignore[misc]
+                _tell(loop, settle, lambda error=error: response.set_exception(error))  # type: ignore[misc]
             else:
-                _tell(loop, settle, lambda: answer.set_result(result))
+                _tell(loop, settle, lambda: response.set_result(result))
 
         threading.Thread(target=run, name="outside", daemon=True).start()
-        return await answer
+        return await response
 
 
 def _tell(
-    loop: asyncio.AbstractEventLoop, settle: Callable[[Callable[[], None]], None], set_answer: Callable[[], None]
+    loop: asyncio.AbstractEventLoop, settle: Callable[[Callable[[], None]], None], set_response: Callable[[], None]
 ) -> None:
     if not loop.is_closed():
-        loop.call_soon_threadsafe(settle, set_answer)
+        loop.call_soon_threadsafe(settle, set_response)

@@ -166,7 +166,7 @@ class _Field(Struct, frozen=True):
     needs_check: bool  # whether a converted value can still violate the type
     is_required: bool
     exact_type: Any  # values of exactly this type need no conversion; None if there is no such type
-    characters_max: int  # a longer text is converted anyway, which refuses it; 0: there is no limit
+    characters_max: int  # a longer text is converted anyway, which rejects it; 0: there is no limit
 
 
 def decode_fields(struct_type: type[S], request: Request) -> tuple[S, list[str]]:
@@ -178,14 +178,14 @@ def decode_fields(struct_type: type[S], request: Request) -> tuple[S, list[str]]
         InvalidRequest: the body is not an object, or a field is invalid; the message names it.
         TooLarge: the body is longer than any valid one for this operation.
     """
-    refuse_long(request.body, struct_type)
+    reject_long(request.body, struct_type)
     if request.operation not in _WITH_BODY:
         return _fill(struct_type, request.query, is_json=False)
     return _fill(struct_type, _decode(_RAW_OBJECT, request.body) or {}, is_json=True)
 
 
-def refuse_long(body: bytes, struct_type: type[Struct]) -> None:
-    """Refuse a body that is longer than any valid one for these fields.
+def reject_long(body: bytes, struct_type: type[Struct]) -> None:
+    """Reject a body that is longer than any valid one for these fields.
 
     Raises:
         TooLarge: it is.

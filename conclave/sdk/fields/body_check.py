@@ -1,7 +1,7 @@
 """Validates the JSON text of a request once, on arrival: a single complete object, UTF-8, within limits. Nothing is decoded.
 
 Policies, the audit log and the handler then all interpret an accepted body in the same way. So anything but white space after
-the object is refused, as are bytes that are not UTF-8, and half surrogate pairs. A real server accepts these, and silently
+the object is rejected, as are bytes that are not UTF-8, and half surrogate pairs. A real server accepts these, and silently
 changes or drops a part of a secret.
 
 The number of values limits the time and memory for decoding. They are counted before that, while a large body arrives.
@@ -117,12 +117,12 @@ def may_be_too_deep(text: bytes) -> bool:
 
 
 def too_deep() -> InvalidRequest:
-    """Return the refusal of a text that is nested too deeply."""
+    """Return the rejection of a text that is nested too deeply."""
     return InvalidRequest(f"failed to decode JSON input: exceeded max depth of {DEPTH_MAX}")
 
 
 def no_object(text: bytes) -> InvalidRequest:
-    """Return the refusal of JSON that is not an object."""
+    """Return the rejection of JSON that is not an object."""
     kind = _GO_TYPES.get(text.lstrip(_SPACE)[:1].decode("ascii", "replace"), "number")
     return InvalidRequest(
         f"failed to decode JSON input: json: cannot unmarshal {kind} into Go value of type map[string]interface {{}}"
@@ -130,7 +130,7 @@ def no_object(text: bytes) -> InvalidRequest:
 
 
 def no_json(text: bytes, error: Exception) -> InvalidRequest:
-    """Return the refusal of invalid JSON, with the position; in Go's words if the text is small enough to parse again."""
+    """Return the rejection of invalid JSON, with the position; in Go's words if the text is small enough to parse again."""
     if isinstance(error, RecursionError):
         return too_deep()
     try:
@@ -148,7 +148,7 @@ def no_json(text: bytes, error: Exception) -> InvalidRequest:
 def _go_error(text: str) -> str:
     """Translate an error of Python's JSON parser into Go's words, as far as possible."""
     try:
-        json.loads(text, parse_constant=_refuse_constant)
+        json.loads(text, parse_constant=_reject_constant)
     except json.JSONDecodeError as error:
         return _in_go_words(text, error)
     except ValueError as error:
@@ -156,7 +156,7 @@ def _go_error(text: str) -> str:
     return "half a surrogate pair in a string"  # the only other invalid input that Python accepts
 
 
-def _refuse_constant(literal: str) -> None:
+def _reject_constant(literal: str) -> None:
     raise ValueError(f"invalid character {literal[0]!r} looking for beginning of value")
 
 

@@ -17,17 +17,17 @@ from conclave.sdk.fields.marks import marked_fields
 _KIND: Final = "idle"
 
 
-def idle(reason: str) -> Meta:
+def ignored(reason: str) -> Meta:
     """Mark a field that has no effect; `reason` ends the sentence "it has no effect: …"."""
     return Meta(description=f"Has no effect: {reason}.", extra={_KIND: reason})
 
 
-def idle_fields(declared: type[Struct]) -> list[tuple[str, str, str]]:
+def ignored_fields(declared: type[Struct]) -> list[tuple[str, str, str]]:
     """Return attribute, name and reason of each marked field."""
     return [(field.name, field.encode_name, reason) for field, reason in marked_fields(declared, _KIND)]
 
 
-def idle_warnings(fields: Struct) -> Sequence[str]:
+def ignored_warnings(fields: Struct) -> Sequence[str]:
     """Return a warning for each marked field with a value."""
     return [
         f"'{field.encode_name}' has no effect: {reason}"

@@ -1,6 +1,6 @@
 """The fields that ask for a key in a hardware module or a key service. Pure.
 
-Engines keep their keys in the vault. They refuse these fields, because the client would believe that its key is elsewhere.
+Engines keep their keys in the vault. They reject these fields, because the client would believe that its key is elsewhere.
 """
 
 from typing import Annotated, TypeAlias
@@ -12,7 +12,7 @@ from conclave.sdk.errors import InvalidRequest
 ManagedKey: TypeAlias = Annotated[str, Meta(description="Must be empty: keys outside the vault are not supported.")]
 
 
-def refuse_managed_key(*references: str) -> None:
-    """Refuse a request that names a key outside the vault."""
+def reject_managed_key(*references: str) -> None:
+    """Reject a request that names a key outside the vault."""
     if any(references):
         raise InvalidRequest("managed keys and external keys are not supported; omit the fields that name one")

@@ -1,6 +1,6 @@
 """Marks in the declaration of a request's field, and the mark of fields that wait for the cluster version. Pure.
 
-An older leader would ignore the stored value of a new field. So a request that sets one is refused during an upgrade:
+An older leader would ignore the stored value of a new field. So a request that sets one is rejected during an upgrade:
 
     excluded_ranges: Annotated[list[str] | None, needs(Feature.VAULT_FIELDS)] = None
 """

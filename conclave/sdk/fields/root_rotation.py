@@ -1,6 +1,6 @@
 """The fields with which Vault Enterprise changes the password of a mount's own account on a schedule. Pure.
 
-Clients such as Terraform send them empty, and expect them in a read. A schedule is refused, as by Vault's community edition.
+Clients such as Terraform send them empty, and expect them in a read. A schedule is rejected, as by Vault's community edition.
 """
 
 from typing import Annotated, Any
@@ -25,7 +25,7 @@ class RootRotation(Struct):
     ] = None
 
 
-def refuse_schedule(sent: RootRotation) -> None:
+def reject_schedule(sent: RootRotation) -> None:
     """Check that no schedule is asked for.
 
     Raises:

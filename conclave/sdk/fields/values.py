@@ -1,4 +1,4 @@
-"""Clients' JSON values in their stored form, with an early refusal of values that are too large."""
+"""Clients' JSON values in their stored form, with an early rejection of values that are too large."""
 
 from typing import Final
 
@@ -16,7 +16,7 @@ def stored_json(sent: bytes) -> bytes:
         InvalidRequest: it is not JSON, or nested too deeply.
         TooLarge: it has more than 1 MiB.
     """
-    _refuse_long(sent)
+    _reject_long(sent)
     return bounded(canonical_json(sent))
 
 
@@ -27,13 +27,13 @@ def stored_object(sent: bytes) -> bytes:
         InvalidRequest: it is not an object, or has no fields.
         TooLarge: it has more than 1 MiB.
     """
-    _refuse_long(sent)
+    _reject_long(sent)
     text = canonical_object(sent)
     if text == b"{}":
         raise InvalidRequest("missing data fields")
     return bounded(text)
 
 
-def _refuse_long(sent: bytes) -> None:
+def _reject_long(sent: bytes) -> None:
     if len(sent) > SENT_BYTES_MAX:
         bounded(sent)

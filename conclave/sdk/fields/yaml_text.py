@@ -1,7 +1,7 @@
 """YAML or JSON in a request's field, read once and with limits, because the event loop waits for it.
 
 JSON is tried first; its parser is many times faster. YAML is built from the parser's events, so that the work ends at the
-first limit. Anchors are refused: they can turn a small text into an enormous value.
+first limit. Anchors are rejected: they can turn a small text into an enormous value.
 """
 
 from collections.abc import Iterator

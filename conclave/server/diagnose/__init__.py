@@ -5,7 +5,7 @@ The checks use the server's own code for files, addresses and seals. They only r
 * `checks`     the list of checks; start here
 * `results`    their results, as text and as a document
 * `machine`    limits, disk space, files that the server writes
-* `storage`    the data folder and the cluster's members
+* `storage`    the data directory and the cluster's members
 * `listeners`  addresses and certificates
 * `seals`      the key services
 """

@@ -10,7 +10,7 @@ from typing import Final
 from conclave.config.schema import RaftStorage, ServerConfig
 from conclave.server.declared_audit import check
 from conclave.server.diagnose.results import Result, Status
-from conclave.server.settings import declared_devices, private_folders
+from conclave.server.settings import declared_devices, private_directories
 
 OPEN_FILES_MIN: Final = 4096
 """Each connection takes one; the usual default of 1,024 is reached by a moderate number of clients."""
@@ -34,9 +34,9 @@ def open_files(_config: ServerConfig, name: str) -> Iterator[Result]:
 def disk_usage(config: ServerConfig, name: str) -> Iterator[Result]:
     """Check the free space for the data and the snapshots."""
     data = config.storage.path if isinstance(config.storage, RaftStorage) else ""
-    for folder in filter(None, (data, config.snapshots.path)):
-        total, _, free = shutil.disk_usage(nearest_existing(Path(folder)))
-        message = f"{folder} has {free >> 20:,} MiB free, of {total >> 20:,} MiB"
+    for directory in filter(None, (data, config.snapshots.path)):
+        total, _, free = shutil.disk_usage(nearest_existing(Path(directory)))
+        message = f"{directory} has {free >> 20:,} MiB free, of {total >> 20:,} MiB"
         if free >= FREE_BYTES_MIN and free * 100 >= total * FREE_PERCENT_MIN:
             yield Result(name, Status.OK, message)
         else:
@@ -55,24 +55,24 @@ def output_files(config: ServerConfig, name: str) -> Iterator[Result]:
             yield Result(name, Status.FAIL, f'audit "{device.path}": file_path is required')
         elif device.type != "file" or path in _STREAMS:
             continue
-        elif any(Path(path).resolve().is_relative_to(folder) for folder in private_folders(config)):
-            yield Result(name, Status.FAIL, f'audit "{device.path}": {path} must not lie in the data folder')
+        elif any(Path(path).resolve().is_relative_to(directory) for directory in private_directories(config)):
+            yield Result(name, Status.FAIL, f'audit "{device.path}": {path} must not lie in the data directory')
         else:
             files.append((f'audit "{device.path}"', path, True))
-    for key, path, creates_folders in files:
+    for key, path, creates_directories in files:
         if path:
-            problem = write_problem(Path(path), creates_folders=creates_folders)
+            problem = write_problem(Path(path), creates_directories=creates_directories)
             yield Result(name, Status.FAIL if problem else Status.OK, f"{key}: {problem or f'{path} is writable'}")
 
 
-def write_problem(path: Path, *, creates_folders: bool) -> str:
-    """Return why this user cannot write or create a file or folder; "" if nothing prevents it."""
+def write_problem(path: Path, *, creates_directories: bool) -> str:
+    """Return why this user cannot write or create a file or directory; "" if nothing prevents it."""
     existing = nearest_existing(path)
     if existing != path.absolute():
         if not existing.is_dir():
-            return f"{existing} is not a folder"
-        if not creates_folders and existing != path.absolute().parent:
-            return f"the folder {path.parent} does not exist"
+            return f"{existing} is not a directory"
+        if not creates_directories and existing != path.absolute().parent:
+            return f"the directory {path.parent} does not exist"
     is_allowed = os.access(existing, os.W_OK | os.X_OK if existing.is_dir() else os.W_OK)
     return "" if is_allowed else f"this user cannot write to {existing}"
 

@@ -1,4 +1,4 @@
-"""Checks of the data folder, and of the cluster that its state describes.
+"""Checks of the data directory, and of the cluster that its state describes.
 
 The state is opened as a guest, as by a worker process. The log is not opened, because that would repair it.
 """
@@ -16,14 +16,14 @@ from urllib.parse import urlsplit
 from conclave.cluster.membership.records import MembershipRecord, decode_record
 from conclave.config.addresses import join, split
 from conclave.config.schema import RaftStorage, ServerConfig
-from conclave.core.state.state_machine import WHAT_TO_DO_ABOUT_DAMAGE
+from conclave.core.state.state_machine import WHAT_TO_DO_ABOUT_CORRUPTION
 from conclave.server.diagnose.machine import write_problem
 from conclave.server.diagnose.results import Result, Status
 from conclave.server.sockets import join_targets, node_addresses
 from conclave.server.startup import StartFailed
 from conclave.storage.barrier.seal import SEAL_CONFIG_KEY, SealConfig
 from conclave.storage.environment import LMDB_FILE
-from conclave.storage.errors import StorageError, is_damage
+from conclave.storage.errors import StorageError, is_corruption
 from conclave.storage.state.store import LmdbState
 
 BACKEND: Final = "Create Storage Backend"
@@ -43,14 +43,14 @@ def read_state(config: ServerConfig) -> Stored:
     """Read a node's state.
 
     Raises:
-        OSError, StorageError, ValueError: it is unreadable or damaged.
+        OSError, StorageError, ValueError: it is unreadable or corrupt.
     """
     if not isinstance(config.storage, RaftStorage):
         return Stored()
-    folder = Path(config.storage.path) / "state"
-    if not (folder / LMDB_FILE).exists():
+    directory = Path(config.storage.path) / "state"
+    if not (directory / LMDB_FILE).exists():
         return Stored()
-    with contextlib.closing(LmdbState(folder, is_guest=True)) as state:
+    with contextlib.closing(LmdbState(directory, is_guest=True)) as state:
         seal = state.get(SEAL_CONFIG_KEY)
         membership = decode_record(state.membership) if state.membership else MembershipRecord()
         return Stored(membership, None if seal is None else SealConfig.decode(seal))
@@ -65,44 +65,44 @@ def known_state(config: ServerConfig) -> Stored:
 
 
 def backend(config: ServerConfig, name: str) -> Iterator[Result]:
-    """Check that the data folder can be used, and its state be read."""
+    """Check that the data directory can be used, and its state be read."""
     if not isinstance(config.storage, RaftStorage):
         yield Result(name, Status.WARN, "all data is lost when the server ends", 'Use storage "raft".')
         return
-    folder = Path(config.storage.path)
-    problems = (write_problem(each, creates_folders=True) for each in (folder / "log", folder / "state"))
+    directory = Path(config.storage.path)
+    problems = (write_problem(each, creates_directories=True) for each in (directory / "log", directory / "state"))
     if problem := next(filter(None, problems), ""):
-        yield Result(name, Status.FAIL, problem, "Run this command as the server's user, who must own the folder.")
+        yield Result(name, Status.FAIL, problem, "Run this command as the server's user, who must own the directory.")
         return
     try:
         membership = read_state(config).membership
     except StorageError as error:
-        advice = f"; {WHAT_TO_DO_ABOUT_DAMAGE}" if is_damage(error) else ""
-        yield Result(name, Status.FAIL, f"the state in {folder} cannot be opened: {error}{advice}")
+        advice = f"; {WHAT_TO_DO_ABOUT_CORRUPTION}" if is_corruption(error) else ""
+        yield Result(name, Status.FAIL, f"the state in {directory} cannot be opened: {error}{advice}")
         return
     node_id = config.storage.node_id
     if not membership.members:
-        yield Result(name, Status.OK, f"{folder} has no data of a cluster yet")
+        yield Result(name, Status.OK, f"{directory} has no data of a cluster yet")
     elif node_id and membership.named(node_id) is None:
         members = ", ".join(member.node_id for member in membership.members)
-        advice = "Correct node_id. If this node was removed, wipe its data folder and let it join again."
-        yield Result(name, Status.FAIL, f"node_id {node_id!r} is none of the members in {folder}: {members}", advice)
+        advice = "Correct node_id. If this node was removed, wipe its data directory and let it join again."
+        yield Result(name, Status.FAIL, f"node_id {node_id!r} is none of the members in {directory}: {members}", advice)
     else:
-        yield Result(name, Status.OK, f"the state in {folder} is readable")
+        yield Result(name, Status.OK, f"the state in {directory} is readable")
 
 
 def permissions(config: ServerConfig, name: str) -> Iterator[Result]:
-    """Check that the data folder is private, and belongs to this user."""
+    """Check that the data directory is private, and belongs to this user."""
     if not isinstance(config.storage, RaftStorage) or not os.access(config.storage.path, os.F_OK):
-        yield Result(name, Status.SKIPPED, "there is no data folder")
+        yield Result(name, Status.SKIPPED, "there is no data directory")
         return
-    folder = config.storage.path
-    found = Path(folder).stat()
+    directory = config.storage.path
+    found = Path(directory).stat()
     if found.st_mode & (stat.S_IRWXO | stat.S_IWGRP):
-        yield Result(name, Status.WARN, f"{folder} has the mode {stat.filemode(found.st_mode)}", "Use chmod 700.")
+        yield Result(name, Status.WARN, f"{directory} has the mode {stat.filemode(found.st_mode)}", "Use chmod 700.")
     elif found.st_uid != os.geteuid():
         advice = "Run this command as the server's user: the results are those of the user who runs it."
-        yield Result(name, Status.WARN, f"{folder} belongs to another user ({found.st_uid})", advice)
+        yield Result(name, Status.WARN, f"{directory} belongs to another user ({found.st_uid})", advice)
     else:
         yield Result(name, Status.OK)
 

@@ -5,7 +5,7 @@ Rules it enforces:
 * It happens once, on a node with an automatic seal that has no data and finds no cluster through `retry_join`.
 * There are no recovery keys. The root token is never shown, and is revoked at the end, also after a failure.
 * The requests are ordinary ones: policies, audit devices and limits apply.
-* A node whose requests have not all run does not start again: a file in its data folder marks that.
+* A node whose requests have not all run does not start again: a file in its data directory marks that.
 """
 
 import asyncio
@@ -27,7 +27,7 @@ from conclave.sdk.engine import Request
 from conclave.sdk.errors import RequestError
 from conclave.server.self_init.values import BadValue, Sources, converted
 from conclave.server.startup import StartFailed
-from conclave.storage.environment import sync_folder
+from conclave.storage.environment import sync_directory
 from conclave.system.join.requests import JoinTarget, has_cluster
 from conclave.system.lifecycle import Lifecycle
 
@@ -159,26 +159,26 @@ async def _run(blocks: Sequence[Initialize], sources: Sources, vault: Handler, t
                 if not converted(sources.late(fields.get("when", True)), "bool"):
                     continue
                 request = sources.late(dict(fields))
-                response, refusal = await _send(vault, request, token)
-                if refusal and not converted(request.get("allow_failure", False), "bool"):
-                    raise BadValue(refusal)
-            if refusal:
-                log.warning("a request failed, as allowed", extra={"request": _place(block, name), "reason": refusal})
+                response, rejection = await _send(vault, request, token)
+                if rejection and not converted(request.get("allow_failure", False), "bool"):
+                    raise BadValue(rejection)
+            if rejection:
+                log.warning("a request failed, as allowed", extra={"request": _place(block, name), "reason": rejection})
             sources.requests.setdefault(block.name, {})[name] = request
             sources.responses.setdefault(block.name, {})[name] = response
 
 
 async def _send(vault: Handler, fields: Mapping[str, Any], root_token: str) -> tuple[Any, str]:
-    """Return the body of the answer, and the reason of a refusal. A read that finds nothing is no failure."""
+    """Return the body of the response, and the reason of a rejection. A read that finds nothing is no failure."""
     request = _request(fields, root_token)
     outcome = await ask(vault, request)
-    answer = envelope.answer(request, outcome)
+    response = envelope.respond(request, outcome)
     if isinstance(outcome, RequestError):
-        is_absent = answer.status == HTTPStatus.NOT_FOUND and not outcome.messages
-        return None, "" if is_absent else f"{answer.status} {' '.join(' '.join(outcome.messages).split())}"
+        is_absent = response.status == HTTPStatus.NOT_FOUND and not outcome.messages
+        return None, "" if is_absent else f"{response.status} {' '.join(' '.join(outcome.messages).split())}"
     if outcome.download is not None:
         outcome.download.close()
-    return msgspec.json.decode(answer.body) if answer.body and outcome.raw is None else None, ""
+    return msgspec.json.decode(response.body) if response.body and outcome.raw is None else None, ""
 
 
 def _request(fields: Mapping[str, Any], root_token: str) -> Request:
@@ -194,7 +194,7 @@ def _request(fields: Mapping[str, Any], root_token: str) -> Request:
     has_body = method in (b"POST", b"PATCH")
     query = "" if has_body else urlencode({name: converted(value, "string") for name, value in data.items()})
     path = "/v1/" + quote(converted(fields["path"], "string").lstrip("/"))
-    terms, remote = translate.terms_of(headers), ("127.0.0.1", 0)
+    terms, remote = translate.request_headers_of(headers), ("127.0.0.1", 0)
     request = translate.request_of(
         method, path.encode(), query.encode(), terms, request_id=new_request_id(), remote=remote
     )
@@ -210,7 +210,7 @@ def _method(fields: Mapping[str, Any]) -> bytes:
 
 
 def incomplete_marker(config: ServerConfig) -> Path | None:
-    """Return the file that exists while the requests run; None without a data folder."""
+    """Return the file that exists while the requests run; None without a data directory."""
     return Path(config.storage.path) / MARKER_FILE if isinstance(config.storage, RaftStorage) else None
 
 
@@ -221,7 +221,7 @@ def _mark(marker: Path | None, *, is_incomplete: bool) -> None:
         marker.touch(0o600)
     else:
         marker.unlink()
-    sync_folder(marker.parent)
+    sync_directory(marker.parent)
 
 
 def _place(block: Initialize, name: str) -> str:

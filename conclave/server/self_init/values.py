@@ -90,9 +90,9 @@ class Sources:
 
     def _late(self, source: dict[str, Any]) -> Any:
         kind = source[_SOURCE]
-        return converted(self._template(source) if kind == "template" else self._field(source), source["eval_type"])
+        return converted(self._fork_server(source) if kind == "template" else self._field(source), source["eval_type"])
 
-    def _template(self, source: dict[str, Any]) -> str:
+    def _fork_server(self, source: dict[str, Any]) -> str:
         data = converted(source.get("data", {}), "map") | {"requests": self.requests, "responses": self.responses}
         try:
             return account_text(_text(source, "template"), data, time.time_ns(), os.urandom)

@@ -1,4 +1,4 @@
-"""Scheduled snapshots: a node saves and verifies them by itself, at an interval, in a folder of its own.
+"""Scheduled snapshots: a node saves and verifies them by itself, at an interval, in a directory of its own.
 
     due ▸ save under a temporary name ▸ sync ▸ verify as before a restore ▸ rename ▸ remove the oldest
 
@@ -29,9 +29,9 @@ from msgspec import Struct
 
 from conclave.cluster.errors import ClusterError
 from conclave.sdk.errors import RequestError, Unavailable
-from conclave.storage.environment import sync_folder
+from conclave.storage.environment import sync_directory
 from conclave.storage.errors import StorageError
-from conclave.system.backup.snapshots import DAMAGED_HERE, DISK_RESERVE_BYTES, Snapshots
+from conclave.system.backup.snapshots import CORRUPT_HERE, DISK_RESERVE_BYTES, Snapshots
 
 if TYPE_CHECKING:
     from conclave.core.node.vault import Vault
@@ -58,12 +58,12 @@ class Schedule(Struct, frozen=True):
         retain_count: number of newest files to keep, at least 1.
     """
 
-    folder: Path
+    directory: Path
     interval_seconds: float
     retain_count: int
 
 
-class NoRoom(OSError):
+class NoSpace(OSError):
     """The disk does not have enough space for another snapshot."""
 
 
@@ -73,7 +73,7 @@ class ScheduledSnapshots:
     Args:
         vault: the vault to save.
         snapshots: saves and verifies.
-        schedule: the interval and the folder.
+        schedule: the interval and the directory.
         utc_now: the date.
     """
 
@@ -93,13 +93,13 @@ class ScheduledSnapshots:
         """Start; the vault ends it when it stops.
 
         Raises:
-            OSError: the folder cannot be created.
+            OSError: the directory cannot be created.
         """
-        folder = self._schedule.folder
+        directory = self._schedule.directory
         try:
-            folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+            directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         except OSError as error:
-            raise OSError(f"the folder for snapshots, {folder}, cannot be created: {error.strerror}") from error
+            raise OSError(f"the directory for snapshots, {directory}, cannot be created: {error.strerror}") from error
         self._vault.spawn(self._run())
 
     async def _run(self) -> None:
@@ -132,12 +132,12 @@ class ScheduledSnapshots:
         Raises:
             OSError: it cannot be written, or there is not enough space.
             StorageError: the written file differs from the state, or the state cannot be read.
-            RequestError, ClusterError: as for `Snapshots.save`; also if the state is damaged, because the file would replace
+            RequestError, ClusterError: as for `Snapshots.save`; also if the state is corrupt, because the file would replace
                 an intact one.
         """
-        folder, in_thread = self._schedule.folder, self._vault.store.in_thread
-        final = folder / self._utc_now().strftime(NAME_FORMAT)
-        unfinished = folder / _UNFINISHED
+        directory, in_thread = self._schedule.directory, self._vault.store.in_thread
+        final = directory / self._utc_now().strftime(NAME_FORMAT)
+        unfinished = directory / _UNFINISHED
         await in_thread(self._require_room_for_another)
         saved = await self._snapshots.save()
         opened = contextlib.ExitStack()  # cleans up even if the file is created after a cancellation
@@ -149,11 +149,11 @@ class ScheduledSnapshots:
                 unchecked_bytes += len(piece)
                 if unchecked_bytes >= ROOM_CHECK_BYTES:
                     unchecked_bytes = 0
-                    await in_thread(lambda: require_room(folder))
+                    await in_thread(lambda: require_space(directory))
             await in_thread(lambda: _sync(file))
             count = await self._snapshots.check(file)
-            if self._vault.store.is_damaged:
-                raise Unavailable(DAMAGED_HERE)
+            if self._vault.store.is_corrupt:
+                raise Unavailable(CORRUPT_HERE)
             size_bytes = await in_thread(lambda: self._publish(unfinished, final))
         finally:
             self._vault.store.in_thread_later(opened.close)
@@ -165,18 +165,18 @@ class ScheduledSnapshots:
         """Check that there is enough space for a file like the newest one.
 
         Raises:
-            NoRoom: there is not.
+            NoSpace: there is not.
         """
         names = self._names()
-        require_room(self._schedule.folder, (self._schedule.folder / names[-1]).stat().st_size if names else 0)
+        require_space(self._schedule.directory, (self._schedule.directory / names[-1]).stat().st_size if names else 0)
 
     def _names(self) -> list[str]:
-        """Return the names of the existing snapshots, oldest first; other files in the folder are ignored."""
-        return sorted(file.name for file in self._schedule.folder.glob(_PATTERN) if _is_ours(file.name))
+        """Return the names of the existing snapshots, oldest first; other files in the directory are ignored."""
+        return sorted(file.name for file in self._schedule.directory.glob(_PATTERN) if _is_ours(file.name))
 
     def _publish(self, unfinished: Path, final: Path) -> int:
         unfinished.rename(final)
-        sync_folder(final.parent)
+        sync_directory(final.parent)
         for name in self._names()[: -self._schedule.retain_count]:
             (final.parent / name).unlink(missing_ok=True)
         return final.stat().st_size
@@ -189,25 +189,26 @@ def _is_ours(name: str) -> bool:
     return False
 
 
-def require_room(folder: Path, wanted_bytes: int = 0) -> None:
+def require_space(directory: Path, wanted_bytes: int = 0) -> None:
     """Check that a disk has space for this many bytes, and for the growth of the log and the state.
 
     Raises:
-        NoRoom: it does not.
+        NoSpace: it does not.
     """
-    disk = shutil.disk_usage(folder)
+    disk = shutil.disk_usage(directory)
     reserved_bytes = min(DISK_RESERVE_BYTES, int(disk.total * RESERVED_PART))
     if disk.free < wanted_bytes + reserved_bytes:
-        raise NoRoom(
-            f"the disk of {folder} has {disk.free >> 20} MiB free; {(wanted_bytes + reserved_bytes) >> 20} MiB are needed: "
+        raise NoSpace(
+            f"the disk of {directory} has {disk.free >> 20} MiB free; "
+            f"{(wanted_bytes + reserved_bytes) >> 20} MiB are needed: "
             "free some space, or keep fewer snapshots (retain)"
         )
 
 
-def remove_unfinished(folder: Path) -> None:
+def remove_unfinished(directory: Path) -> None:
     """Remove the files of interrupted snapshots, because their space may be needed."""
     with contextlib.suppress(FileNotFoundError, NotADirectoryError):
-        (folder / _UNFINISHED).unlink()
+        (directory / _UNFINISHED).unlink()
 
 
 @contextlib.contextmanager

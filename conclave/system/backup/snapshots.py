@@ -16,7 +16,7 @@ Rules it enforces:
   snapshot from before a change of the shares would otherwise need shares that nobody may have any more. Its keyring is opened
   with the root key of its time, which the state still has.
 * Each restore adds a key term, because the records sealed after the snapshot with the old terms are no longer counted.
-* A snapshot names the cluster version that wrote it. A cluster with an older version refuses it.
+* A snapshot names the cluster version that wrote it. A cluster with an older version rejects it.
 * An interrupted restore (lost leadership, full disk) changes nothing; the staged records are dropped.
 * Writing and checking a file uses at most half of one core, so that writes continue.
 * Memory and disk space are limited: one chunk in memory, a few entries in flight, one upload at a time, and a reserve on the
@@ -42,10 +42,10 @@ from conclave.cluster.errors import NotLeader
 from conclave.cluster.features import Feature
 from conclave.core.node.forwarding import UNKNOWN_OUTCOME
 from conclave.core.seal.keys import Keys
-from conclave.core.seal.rekey_results import LAST_ANSWER
+from conclave.core.seal.rekey_results import REKEY_RESULT
 from conclave.core.seal.unseal_public_key import UNSEAL_LOCK
 from conclave.core.seal.unsealing import JOIN_KEY
-from conclave.core.state.state_machine import RESTORING, Freeze, Settlement, Store
+from conclave.core.state.state_machine import RESTORING, Freeze, ProposalResult, ReplicatedState
 from conclave.core.state.view import AREA_CLUSTER, area_id
 from conclave.sdk.errors import InternalError, InvalidRequest, TooLarge, Unavailable
 from conclave.storage.barrier.cipher import Barrier
@@ -96,14 +96,14 @@ FOREIGN: Final = (
 )
 NOT_ALONE: Final = (
     "the snapshot was taken from a vault with other keys, which the other members of this cluster could not open; "
-    "remove them first (operator raft remove-peer), restore, and let them join again with wiped data folders"
+    "remove them first (operator raft remove-peer), restore, and let them join again with wiped data directories"
 )
 BROKEN_OFF: Final = "leadership was lost while the snapshot was being restored; nothing has changed, try again"
-DAMAGED_HERE: Final = "the state of this node is damaged: save a snapshot on another node"
+CORRUPT_HERE: Final = "the state of this node is corrupt: save a snapshot on another node"
 NEWER: Final = "a newer version wrote this snapshot; upgrade every node of this cluster, then restore it"
 NOT_WHOLE: Final = "the staged records differ from the snapshot; nothing has changed"
 
-OWN_RECORDS: Final = (JOIN_KEY, UNSEAL_LOCK, AUTHORITY_KEY, ROOT_KEYS, LAST_ANSWER)
+OWN_RECORDS: Final = (JOIN_KEY, UNSEAL_LOCK, AUTHORITY_KEY, ROOT_KEYS, REKEY_RESULT)
 """The cluster's own records, which a restore does not replace."""
 SHARE_BACKUPS: Final = (UNSEAL_KEYS_BACKUP, RECOVERY_KEYS_BACKUP)
 """They stay with the shares. One that the cluster lacks was deleted on purpose, so the snapshot's is left out."""
@@ -116,12 +116,12 @@ class Snapshots:
 
     Args:
         vault: the vault to save or restore.
-        spool_folder: folder for an upload while it is checked, in an unnamed file; None: that of temporary files.
+        spool_directory: directory for an upload while it is checked, in an unnamed file; None: that of temporary files.
     """
 
-    def __init__(self, vault: "Vault", spool_folder: Path | None = None) -> None:
+    def __init__(self, vault: "Vault", spool_directory: Path | None = None) -> None:
         self._vault = vault
-        self._spool_folder = spool_folder or Path(tempfile.gettempdir())
+        self._spool_directory = spool_directory or Path(tempfile.gettempdir())
         self._is_receiving = False
         self._open_files: set[SavedFile] = set()
 
@@ -131,7 +131,7 @@ class Snapshots:
         """Return the present state as a file, to be read piece by piece and closed.
 
         Raises:
-            Unavailable: too many are being read, the state cannot be written, or it is damaged here but intact on other
+            Unavailable: too many are being read, the state cannot be written, or it is corrupt here but intact on other
                 nodes.
             ClusterError: no quorum confirms that this node has every acknowledged write.
         """
@@ -139,8 +139,8 @@ class Snapshots:
             raise Unavailable("too many snapshots are being saved; try again")
         vault = self._vault
         vault.serving_keys()
-        if vault.store.is_damaged and len(vault.membership.peers()) > 1:
-            raise Unavailable(DAMAGED_HERE)
+        if vault.store.is_corrupt and len(vault.membership.peers()) > 1:
+            raise Unavailable(CORRUPT_HERE)
         index = await vault.replica.read_barrier()
         try:
             await vault.store.flush_up_to(index)
@@ -179,7 +179,7 @@ class Snapshots:
             is_forced: accept a snapshot with other keys, after which this node is sealed.
 
         Raises:
-            InvalidRequest: it is not a snapshot, it is damaged, or it has other keys and was not forced or this cluster has
+            InvalidRequest: it is not a snapshot, it is corrupt, or it has other keys and was not forced or this cluster has
                 other members; nothing has changed.
             TooLarge: there is not enough space; nothing has changed.
             Unavailable: another restore is in progress, or leadership was lost; the message tells the outcome.
@@ -189,7 +189,7 @@ class Snapshots:
             raise Unavailable(RESTORING)
         self._is_receiving = True
         store = self._vault.store
-        spool = new_spool(self._spool_folder)
+        spool = new_spool(self._spool_directory)
         try:
             await self._receive(upload, spool)
             keys = self._vault.serving_keys()
@@ -198,7 +198,7 @@ class Snapshots:
         except (Corrupt, SnapshotMismatch) as error:
             raise InvalidRequest(str(error)) from error
         except WrongKey as error:
-            log.warning("refused a snapshot", extra={"reason": str(error)})
+            log.warning("rejected a snapshot", extra={"reason": str(error)})
             raise InvalidRequest(str(error) if is_forced else FOREIGN) from error
         finally:
             self._is_receiving = False
@@ -214,23 +214,23 @@ class Snapshots:
             unchecked_bytes += len(piece)
             if unchecked_bytes >= ROOM_CHECK_BYTES:
                 unchecked_bytes = 0
-                self._require_room(received_bytes)
+                self._require_space(received_bytes)
             try:
                 await store.in_thread(_writing(spool, piece))
             except OSError as error:
                 raise TooLarge(f"the snapshot cannot be stored: {error.strerror}") from error
-        self._require_room(received_bytes)
+        self._require_space(received_bytes)
 
-    def _require_room(self, received_bytes: int) -> None:
+    def _require_space(self, received_bytes: int) -> None:
         """Check that there is space for two more copies, in the log and beside the live state."""
-        if shutil.disk_usage(self._spool_folder).free < DISK_RESERVE_BYTES + 2 * received_bytes:
+        if shutil.disk_usage(self._spool_directory).free < DISK_RESERVE_BYTES + 2 * received_bytes:
             raise TooLarge("there is no room on this node's disk for the snapshot")
 
     async def check(self, file: IO[bytes]) -> int:
         """Verify a file as before a restore, and return its number of records.
 
         Raises:
-            Corrupt, SnapshotMismatch: it is damaged, or contains invalid records.
+            Corrupt, SnapshotMismatch: it is corrupt, or contains invalid records.
             WrongKey: its keys are not those of this vault.
         """
         count, _ = await self._verify(file, self._vault.serving_keys())
@@ -242,11 +242,11 @@ class Snapshots:
         The keyring is None if the file was forced and has another vault's keys.
 
         Raises:
-            Corrupt, SnapshotMismatch: it is damaged, or contains invalid records.
+            Corrupt, SnapshotMismatch: it is corrupt, or contains invalid records.
             WrongKey: its keys are not those of this vault, or its seal does not match them.
         """
         store = self._vault.store
-        earlier = earlier_root_keys(self._vault.services(keys, store.reading()))
+        earlier = earlier_root_keys(self._vault.view(keys, store.reading()))
         key_check = _KeyCheck(keys, earlier, takes_other_keys=is_forced)
         checking = Checking(spool, key_check.open_seal)
         await store.in_thread(lambda: spool.seek(0))
@@ -317,7 +317,11 @@ class SavedFile:
     """A snapshot file during its download (`Download`)."""
 
     def __init__(
-        self, store: Store, reader: StateReader, content: Iterator[bytes], closed: "Callable[[SavedFile], None]"
+        self,
+        store: ReplicatedState,
+        reader: StateReader,
+        content: Iterator[bytes],
+        closed: "Callable[[SavedFile], None]",
     ) -> None:
         self._store = store
         self._reader = reader
@@ -342,7 +346,7 @@ class SavedFile:
         self._store.in_thread_later(self._reader.close)
 
 
-async def _paced(store: Store, pieces: Iterator[T]) -> AsyncIterator[T]:
+async def _paced(store: ReplicatedState, pieces: Iterator[T]) -> AsyncIterator[T]:
     """Iterate in the thread for reading, and pause after each piece for as long as it took: half of one core at most."""
     loop = asyncio.get_running_loop()
     while True:
@@ -428,11 +432,11 @@ class _Staging:
         before_swap: called after the last staged record; an exception ends the restore.
     """
 
-    def __init__(self, store: Store, freeze: Freeze) -> None:
+    def __init__(self, store: ReplicatedState, freeze: Freeze) -> None:
         self._store = store
         self._freeze = freeze
         self.before_swap: Callable[[], None] = lambda: None
-        self._in_flight: deque[asyncio.Future[Settlement]] = deque()
+        self._in_flight: deque[asyncio.Future[ProposalResult]] = deque()
         self._count = 0
 
     async def run(self, portions: AsyncIterator[Pairs]) -> None:
@@ -452,7 +456,7 @@ class _Staging:
         await self._swap()
 
     def _stage(self, stage: Stage, puts: Pairs) -> None:
-        future: asyncio.Future[Settlement] = asyncio.get_running_loop().create_future()
+        future: asyncio.Future[ProposalResult] = asyncio.get_running_loop().create_future()
         self._store.stage(self._freeze, stage, puts, _setter(future))
         self._in_flight.append(future)
         self._count += len(puts)
@@ -460,19 +464,19 @@ class _Staging:
     async def _wait(self, left_count: int) -> None:
         """Wait until at most this many entries are in flight."""
         while len(self._in_flight) > left_count:
-            settlement = await self._in_flight.popleft()
-            if settlement is Settlement.UNKNOWN:
+            result = await self._in_flight.popleft()
+            if result is ProposalResult.UNKNOWN:
                 raise Unavailable("the cluster did not take the snapshot in time; nothing has changed, try again")
-            if settlement is not Settlement.COMMITTED:
+            if result is not ProposalResult.COMMITTED:
                 raise NotLeader("leadership was lost during the restore")
 
     async def _swap(self) -> None:
-        future: asyncio.Future[Settlement] = asyncio.get_running_loop().create_future()
+        future: asyncio.Future[ProposalResult] = asyncio.get_running_loop().create_future()
         index = self._store.swap(self._freeze, self._count, _setter(future))
-        settlement = await future
-        if settlement is Settlement.UNKNOWN:
+        result = await future
+        if result is ProposalResult.UNKNOWN:
             raise Unavailable(UNKNOWN_OUTCOME)
-        if settlement is not Settlement.COMMITTED:
+        if result is not ProposalResult.COMMITTED:
             raise NotLeader("leadership was lost before the swap")
         if self._store.overlay.swapped_at != index:
             raise InternalError(NOT_WHOLE)
@@ -526,8 +530,8 @@ async def _entries(records: AsyncIterator[Pairs], own: Mapping[bytes, bytes | No
         yield portion
 
 
-def _setter(future: "asyncio.Future[Settlement]") -> Callable[[Settlement], None]:
-    return lambda settlement: None if future.done() else future.set_result(settlement)
+def _setter(future: "asyncio.Future[ProposalResult]") -> Callable[[ProposalResult], None]:
+    return lambda result: None if future.done() else future.set_result(result)
 
 
 def _writing(spool: IO[bytes], piece: bytes) -> Callable[[], object]:

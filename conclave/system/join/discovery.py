@@ -27,13 +27,13 @@ ASK_AGAIN_SECONDS: Final = 1.0
 ASK_LATER_SECONDS: Final = 5.0
 """The same after one of them has answered: a voter that is still missing is down, and will contact others itself."""
 ASKED_AT_ONCE: Final = 3
-NOT_MET: Final = (
+NOT_CONTACTED: Final = (
     "failed to join raft cluster: this node is already a member of a cluster, and found no node of that cluster there; "
     "its log says why"
 )
 
 
-class Finder:
+class PeerFinder:
     """Finds the other members for one node.
 
     Args:
@@ -57,8 +57,8 @@ class Finder:
     @property
     def is_needed(self) -> bool:
         """Whether this node is a member that cannot reach other voters."""
-        finding = self._membership.finding
-        return finding is not None and finding.is_needed
+        discovery = self._membership.discovery
+        return discovery is not None and discovery.is_needed
 
     async def begin(self, target: JoinTarget, *, keep_trying: bool) -> None:
         """Exchange addresses with one node, if this one misses any.
@@ -74,7 +74,7 @@ class Finder:
         if not outcome:
             return
         if not keep_trying:
-            raise InternalError(NOT_MET)
+            raise InternalError(NOT_CONTACTED)
         self._named = target
         self._look()
 
@@ -115,11 +115,11 @@ class Finder:
 
     async def _meet(self, target: JoinTarget) -> str:
         """Exchange addresses with a node; return the reason of a failure, or an empty text."""
-        finding = self._membership.finding
-        if finding is None:
+        discovery = self._membership.discovery
+        if discovery is None:
             return "this node is no longer part of a cluster"
         try:
-            await requests.meet(target, finding)
+            await requests.meet(target, discovery)
         except JoinFailed as error:
             return str(error)[:REASON_CHARACTERS_MAX]
         return ""

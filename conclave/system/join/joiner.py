@@ -1,9 +1,9 @@
 """The new node's side of joining: contact a cluster, then prove to it that this node holds the unseal key.
 
 First, this node asks the cluster how many shares unseal it; that changes nothing on either side. Once enough shares were
-entered, it fetches a new challenge (the first may have expired) and opens it with the unseal key. The answer makes this node
-a member. With several nodes in `retry_join`, the first one that answers is used. With an automatic seal, the challenge
-comes with the encrypted unseal key, and the node's key service replaces the shares.
+entered, it fetches a new challenge (the first may have expired) and opens it with the unseal key. The response makes
+this node a member. With several nodes in `retry_join`, the first one that answers is used. With an automatic seal, the
+challenge comes with the encrypted unseal key, and the node's key service replaces the shares.
 
 `system/join/requests.py` has the HTTP requests; `core/seal/unsealing.py` verifies the proof.
 """
@@ -37,7 +37,7 @@ OTHER_SEAL: Final = "mismatching seal types between raft leader ({leader}) and f
 NO_CHALLENGE: Final = "failed to join raft cluster: failed to get raft challenge"
 
 
-class Met(Struct, frozen=True):
+class ContactedCluster(Struct, frozen=True):
     """A cluster that has answered, and that this node will ask for its admission."""
 
     targets: tuple[JoinTarget, ...]  # the one that answered first, then the others
@@ -56,7 +56,7 @@ class Joiner:
         seal_type: of this node's configuration; the cluster must have the same.
 
     Attributes:
-        on_met: called when a cluster has answered and this node should keep trying to join it.
+        on_contacted: called when a cluster has answered and this node should keep trying to join it.
     """
 
     def __init__(
@@ -67,8 +67,8 @@ class Joiner:
         spawn: Callable[[Coroutine[Any, Any, None]], asyncio.Task[None]],
         seal_type: str,
     ) -> None:
-        self.met: Met | None = None
-        self.on_met: Callable[[], None] = lambda: None
+        self.met: ContactedCluster | None = None
+        self.on_contacted: Callable[[], None] = lambda: None
         self._seal_type = seal_type
         self._retried: tuple[Sequence[JoinTarget], bool] | None = None
         self._node_id = node_id
@@ -87,7 +87,7 @@ class Joiner:
                 raise InternalError(f"{NO_CHALLENGE}: {str(error)[:REASON_CHARACTERS_MAX]}") from error
             self.retry([target], is_voter=is_voter)
         if keep_trying:
-            self.on_met()
+            self.on_contacted()
 
     def forget(self) -> None:
         """Give up on the cluster that has answered, and return to the nodes of `retry`, if there are any."""
@@ -110,7 +110,7 @@ class Joiner:
             except JoinFailed as error:
                 log.info("cannot join yet", extra={"reason": str(error)})
                 await asyncio.sleep(RETRY_SECONDS)
-        self.on_met()
+        self.on_contacted()
 
     async def _meet(self, targets: Sequence[JoinTarget], *, is_voter: bool) -> None:
         """Contact these nodes until one answers.
@@ -135,12 +135,12 @@ class Joiner:
                         "will join a cluster when unsealed", extra={"leader_api_address": target.leader_api_address}
                     )
                 others = (other for other in targets if other != target)
-                self.met = Met((target, *others), challenge.seal_config, is_voter)
+                self.met = ContactedCluster((target, *others), challenge.seal_config, is_voter)
             return
         raise JoinFailed("; ".join(reasons) or "there is no node to contact")
 
     async def meet_again(self) -> None:
-        """Ask the cluster again for its number of shares, which may have changed; without an answer, keep the old one."""
+        """Ask the cluster again for its number of shares, which may have changed; without a response, keep the old one."""
         met = self.met
         assert met is not None, "a detached node that is initialized has met a cluster"
         with contextlib.suppress(JoinFailed, TimeoutError):
@@ -151,7 +151,7 @@ class Joiner:
         """Prove to the cluster that this node holds the unseal key, and become a member.
 
         Raises:
-            InvalidRequest: the key is wrong, or the cluster refuses this node; the message says why.
+            InvalidRequest: the key is wrong, or the cluster rejects this node; the message says why.
             InternalError: none of its nodes could be reached.
         """
         met = self.met
@@ -162,23 +162,23 @@ class Joiner:
                 private_key_pem, ticket = await self._ask_to_be_admitted(target, unseal_key, is_voter=met.is_voter)
             except JoinFailed as error:
                 failed = error
-                if error.is_refusal:
+                if error.is_rejection:
                     break
                 continue
             await self._membership.join(ticket, private_key_pem)
             log.info("joined", extra={"cluster_id": ticket.cluster_id})
             return
-        refused = InvalidRequest if failed.is_refusal else InternalError
-        raise refused(f"failed to join raft cluster: {failed}") from failed
+        rejected = InvalidRequest if failed.is_rejection else InternalError
+        raise rejected(f"failed to join raft cluster: {failed}") from failed
 
     async def _ask_to_be_admitted(
         self, target: JoinTarget, unseal_key: bytes, *, is_voter: bool
     ) -> tuple[bytes, JoinTicket]:
         challenge = await requests.ask_challenge(target, self._node_id)
-        answer = unsealing.open_challenge(unsealing.join_key(unseal_key), self._node_id, challenge.challenge)
-        if answer is None:
+        response = unsealing.open_challenge(unsealing.join_key(unseal_key), self._node_id, challenge.challenge)
+        if response is None:
             raise InvalidRequest(WRONG_KEY)
         request = self._membership.join_request()
-        petition = unsealing.Petition(request.cluster_address, request.request_pem, request.incarnation, is_voter)
-        proof = unsealing.prove(answer, petition)
+        claims = unsealing.JoinClaims(request.cluster_address, request.request_pem, request.incarnation, is_voter)
+        proof = unsealing.prove(response, claims)
         return request.private_key_pem, await requests.hand_in(target, request, proof, is_voter=is_voter)

@@ -18,8 +18,8 @@ from urllib.parse import urlsplit
 import msgspec
 from msgspec import Struct
 
-from conclave.cluster.errors import StatementRefused
-from conclave.cluster.replica import Finding, JoinRequest, JoinTicket
+from conclave.cluster.errors import SignedAddressRejected
+from conclave.cluster.replica import Discovery, JoinRequest, JoinTicket
 from conclave.formats.pem import as_file
 from conclave.storage.barrier.seal import SealConfig
 from conclave.storage.errors import Corrupt
@@ -27,11 +27,11 @@ from conclave.storage.errors import Corrupt
 MEET_SECONDS_MAX: Final = 3.0
 """The same for an exchange of addresses, which writes nothing."""
 ASK_SECONDS_MAX: Final = 15.0
-"""Time limit of one answer; longer than a leader needs to admit a member."""
-ANSWER_BYTES_MAX: Final = 1 << 20
+"""Time limit of one response; longer than a leader needs to admit a member."""
+RESPONSE_BYTES_MAX: Final = 1 << 20
 """The largest accepted answer; the membership of many nodes takes a few kilobytes."""
 REASON_CHARACTERS_MAX: Final = 500
-"""Limit of the reason of a failure, which may contain another node's answer."""
+"""Limit of the reason of a failure, which may contain another node's response."""
 NOT_TRUSTED: Final = (
     "the certificate of {address} is not trusted ({reason}); name the authority that signed it: "
     "-leader-ca-cert, leader_ca_cert, or leader_ca_cert_file in retry_join"
@@ -44,7 +44,7 @@ _WRONG_NAME_CODES: Final = frozenset({62, 64})
 """OpenSSL's codes for a host name and an address that are not in the certificate."""
 CHALLENGE_PATH: Final = "/v1/sys/storage/raft/bootstrap/challenge"
 INIT_PATH: Final = "/v1/sys/init"
-ANSWER_PATH: Final = "/v1/sys/storage/raft/bootstrap/answer"
+RESPONSE_PATH: Final = "/v1/sys/storage/raft/bootstrap/answer"
 ADDRESS_PATH: Final = "/v1/sys/storage/raft/bootstrap/address"
 
 
@@ -66,23 +66,23 @@ class Challenge(Struct, frozen=True):
 
 
 class JoinFailed(Exception):
-    """The cluster could not be reached, or refused; the message says why.
+    """The cluster could not be reached, or rejected; the message says why.
 
     Args:
         text: what went wrong.
-        is_refusal: whether the cluster answered, so that repeating the request is useless.
+        is_rejection: whether the cluster answered, so that repeating the request is useless.
     """
 
-    def __init__(self, text: str, *, is_refusal: bool = False) -> None:
+    def __init__(self, text: str, *, is_rejection: bool = False) -> None:
         super().__init__(text)
-        self.is_refusal = is_refusal
+        self.is_rejection = is_rejection
 
 
 async def has_cluster(target: JoinTarget) -> bool:
     """Tell whether a node says that it belongs to a cluster. It does so even if it is sealed, or has no leader."""
     try:
-        _, answer = await asyncio.to_thread(_send, target, "GET", INIT_PATH, None, ASK_SECONDS_MAX)
-        decoded = msgspec.json.decode(answer)
+        _, response = await asyncio.to_thread(_send, target, "GET", INIT_PATH, None, ASK_SECONDS_MAX)
+        decoded = msgspec.json.decode(response)
     except (OSError, http.client.HTTPException, ValueError):
         return False
     return isinstance(decoded, dict) and decoded.get("initialized") is True
@@ -114,7 +114,7 @@ async def hand_in(target: JoinTarget, request: JoinRequest, proof: bytes, *, is_
     """Send the proof, and return the ticket that makes this node a member.
 
     Raises:
-        JoinFailed: it was refused, or there was no answer.
+        JoinFailed: it was rejected, or there was no response.
     """
     fields = {
         "server_id": request.node_id,
@@ -125,7 +125,7 @@ async def hand_in(target: JoinTarget, request: JoinRequest, proof: bytes, *, is_
         "incarnation": base64.b64encode(request.incarnation).decode(),
         "protocol": request.protocol,
     }
-    data = await _ask(target, ANSWER_PATH, fields)
+    data = await _ask(target, RESPONSE_PATH, fields)
     try:
         return JoinTicket(
             cluster_id=data["cluster_id"],
@@ -138,7 +138,7 @@ async def hand_in(target: JoinTarget, request: JoinRequest, proof: bytes, *, is_
         raise JoinFailed(f"{target.leader_api_address} returned an invalid membership") from error
 
 
-async def meet(target: JoinTarget, finding: Finding) -> None:
+async def meet(target: JoinTarget, discovery: Discovery) -> None:
     """Exchange addresses with another node.
 
     Raises:
@@ -146,23 +146,23 @@ async def meet(target: JoinTarget, finding: Finding) -> None:
     """
     try:
         asked = await _ask(target, ADDRESS_PATH, {}, seconds_max=MEET_SECONDS_MAX)
-        signed, draw = finding.ask(base64.b64decode(asked["challenge"], validate=True))
+        signed, draw = discovery.ask(base64.b64decode(asked["challenge"], validate=True))
         fields = {"statement": base64.b64encode(signed).decode()}
-        answer = await _ask(target, ADDRESS_PATH, fields, seconds_max=MEET_SECONDS_MAX)
-        finding.answered(base64.b64decode(answer["statement"], validate=True), draw)
+        response = await _ask(target, ADDRESS_PATH, fields, seconds_max=MEET_SECONDS_MAX)
+        discovery.answered(base64.b64decode(response["statement"], validate=True), draw)
     except (KeyError, TypeError, ValueError) as error:
         raise JoinFailed(f"{target.leader_api_address} returned an invalid answer") from error
-    except StatementRefused as error:
-        raise JoinFailed(f"the answer of {target.leader_api_address} was rejected: {error}") from error
+    except SignedAddressRejected as error:
+        raise JoinFailed(f"the response of {target.leader_api_address} was rejected: {error}") from error
 
 
 async def _ask(
     target: JoinTarget, path: str, fields: dict[str, Any], *, seconds_max: float = ASK_SECONDS_MAX
 ) -> dict[str, Any]:
-    """Return the `data` of the answer to a request."""
+    """Return the `data` of the response to a request."""
     body = msgspec.json.encode(fields)
     try:
-        status, answer = await asyncio.to_thread(_send, target, "POST", path, body, seconds_max)
+        status, response = await asyncio.to_thread(_send, target, "POST", path, body, seconds_max)
     except ssl.SSLCertVerificationError as error:
         reason = error.verify_message or error.reason
         text = WRONG_NAME if error.verify_code in _WRONG_NAME_CODES else NOT_TRUSTED
@@ -170,13 +170,13 @@ async def _ask(
     except (OSError, http.client.HTTPException, ValueError) as error:
         raise JoinFailed(f"cannot reach {target.leader_api_address or 'the leader'}: {error}") from error
     try:
-        decoded = msgspec.json.decode(answer)
+        decoded = msgspec.json.decode(response)
     except ValueError as error:  # msgspec's own error, or text that is not UTF-8
         raise JoinFailed(f"{target.leader_api_address} returned no JSON") from error
     if status != http.client.OK or not isinstance(decoded, dict) or not isinstance(decoded.get("data"), dict):
         errors = decoded.get("errors") if isinstance(decoded, dict) else None
         text = "; ".join(str(each) for each in errors) if errors else f"status {status}"
-        raise JoinFailed(text, is_refusal=400 <= status < 500)
+        raise JoinFailed(text, is_rejection=400 <= status < 500)
     data: dict[str, Any] = decoded["data"]
     return data
 
@@ -187,7 +187,7 @@ def _send(target: JoinTarget, method: str, path: str, body: bytes | None, second
     try:
         connection.request(method, path, body, {"Content-Type": "application/json", "X-Vault-Request": "true"})
         response = connection.getresponse()
-        return response.status, response.read(ANSWER_BYTES_MAX)
+        return response.status, response.read(RESPONSE_BYTES_MAX)
     finally:
         connection.close()
 

@@ -89,7 +89,7 @@ class System(
     Args:
         lifecycle: of this node.
         sanitized_config: this node's configuration without its secrets, for config/state/sanitized.
-        spool_folder: folder for uploaded snapshots while they are checked; None: that of temporary files.
+        spool_directory: directory for uploaded snapshots while they are checked; None: that of temporary files.
         diagnostics: the enabled diagnostic paths.
     """
 
@@ -99,7 +99,7 @@ class System(
         self,
         lifecycle: Lifecycle,
         sanitized_config: Mapping[str, Any] | None = None,
-        spool_folder: Path | None = None,
+        spool_directory: Path | None = None,
         diagnostics: Diagnostics | None = None,
     ) -> None:
         self.lifecycle = lifecycle
@@ -108,4 +108,4 @@ class System(
         self.watch_log: Watch = no_log
         self.watchers = 0
         self.reload_configuration: Callable[[str], Awaitable[None]] = no_configuration
-        self.snapshots = Snapshots(lifecycle.vault, spool_folder)
+        self.snapshots = Snapshots(lifecycle.vault, spool_directory)

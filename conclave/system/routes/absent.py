@@ -1,6 +1,6 @@
 """The status of Vault's features that this server does not have. Clients ask for it before they use one.
 
-Each answer is that of a Vault on which the feature is off or empty; none can be turned on. Recorded from a real server.
+Each response is that of a Vault on which the feature is off or empty; none can be turned on. Recorded from a real server.
 """
 
 from conclave.sdk.engine import Context, Engine, Response, operation
@@ -39,7 +39,7 @@ class AbsentOperations(Engine):
     @operation("well-known", list=True)
     @operation("well-known/{label...}", read=True)
     def find_redirect(self, ctx: Context, label: str = "") -> Response:
-        """Refuse: there is no such redirect."""
+        """Reject: there is no such redirect."""
         del ctx, label
         raise NotFound
 

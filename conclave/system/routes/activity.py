@@ -15,7 +15,7 @@ from conclave.core.policy.policies import parse_time_ns
 from conclave.core.request import activity
 from conclave.core.request.activity import AREA_ACTIVITY, MONTHS, Activity, ActivityConfig, month_name, month_of
 from conclave.core.request.namespace_routing import ONLY_IN_ROOT
-from conclave.sdk.cooperative import in_turns
+from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Engine, Feature, Response, operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.marks import needs
@@ -59,13 +59,13 @@ class ActivityOperations(Engine):
     @operation("internal/counters/config", read=True)
     def read_counting(self, ctx: VaultContext) -> Response:
         """Show whether clients are counted."""
-        config = activity.read_config(ctx.services)
+        config = activity.read_config(ctx.view)
         return Response(
             {
                 "billing_start_timestamp": "0001-01-01T00:00:00Z",
                 "enabled": "default-disabled" if config.enabled == "default" else config.enabled,
                 "minimum_retention_months": 0,
-                "queries_available": ctx.services.root.area(AREA_ACTIVITY).exists(MONTHS),
+                "queries_available": ctx.view.root.area(AREA_ACTIVITY).exists(MONTHS),
                 "reporting_enabled": False,
                 "retention_months": config.retention_months,
             }
@@ -74,9 +74,9 @@ class ActivityOperations(Engine):
     @operation("internal/counters/config", update=Counting)
     def configure_counting(self, ctx: VaultContext, body: Counting) -> Response:
         """Turn the counting of clients on or off, for the whole cluster."""
-        if ctx.services.namespace.id:
+        if ctx.view.namespace.id:
             raise InvalidRequest(ONLY_IN_ROOT)
-        before = activity.read_config(ctx.services)
+        before = activity.read_config(ctx.view)
         enabled = before.enabled if body.enabled is None else body.enabled.removesuffix("-disabled")
         months = before.retention_months if body.retention_months is None else body.retention_months
         if enabled not in ("default", "enable", "disable"):
@@ -86,15 +86,15 @@ class ActivityOperations(Engine):
         if months > activity.RETENTION_MONTHS_MAX:
             months = activity.RETENTION_MONTHS_MAX
             ctx.warn(f"retention_months cannot be greater than {months}; capped to {months}.")
-        activity.write_config(ctx.services, ActivityConfig(enabled, months))
+        activity.write_config(ctx.view, ActivityConfig(enabled, months))
         return Response()
 
     @operation("internal/counters/activity", read=Period, writes=True)
     async def report_activity(self, ctx: VaultContext, body: Period) -> Response:
         """Count the distinct clients of some months, in this namespace and those below it."""
         now = month_of(ctx.now_ns)
-        kept = range(now - activity.read_config(ctx.services).retention_months, now + 1)
-        area = ctx.services.root.area(AREA_ACTIVITY)
+        kept = range(now - activity.read_config(ctx.view).retention_months, now + 1)
+        area = ctx.view.root.area(AREA_ACTIVITY)
         recorded = [month for month in kept if area.exists(f"{MONTHS}{month_name(month)}/")]
         last = min(_month("end_time", body.end_time, now), now)
         first = _month("start_time", body.start_time, min([*recorded, last]))
@@ -132,9 +132,9 @@ def _start_of(month: int) -> str:
 
 async def _count(ctx: VaultContext, months: Iterable[int]) -> tuple[Counter[_Place], list[dict[str, Any]]]:
     """Return the distinct clients by the place of their first activity, and the description of each month."""
-    if not activity.read_config(ctx.services).is_enabled:
+    if not activity.read_config(ctx.view).is_enabled:
         ctx.warn(DISABLED)
-    area = ctx.services.root.area(AREA_ACTIVITY)
+    area = ctx.view.root.area(AREA_ACTIVITY)
     seen: set[str] = set()
     total: Counter[_Place] = Counter()
     described = []
@@ -142,7 +142,7 @@ async def _count(ctx: VaultContext, months: Iterable[int]) -> tuple[Counter[_Pla
         directory = f"{MONTHS}{month_name(month)}/"
         active: Counter[_Place] = Counter()
         new: Counter[_Place] = Counter()
-        async for name in in_turns(all_paths(area, directory), AT_ONCE):
+        async for name in cooperatively(all_paths(area, directory), AT_ONCE):
             found = area.get(directory + name, Activity)
             if found is None or not _is_visible(ctx, found):
                 continue
@@ -160,11 +160,11 @@ async def _count(ctx: VaultContext, months: Iterable[int]) -> tuple[Counter[_Pla
 
 def _is_visible(ctx: VaultContext, found: Activity) -> bool:
     """Whether a client is of the request's namespace or one below; those of deleted ones count for the root namespace."""
-    here = ctx.services.namespace
+    here = ctx.view.namespace
     if not here.id:
         return True
-    home = ctx.services.namespaces.get(found.namespace_id)
-    return home is not None and home.is_within(here.id)
+    owner = ctx.view.namespaces.get(found.namespace_id)
+    return owner is not None and owner.is_within(here.id)
 
 
 def _describe(clients: Counter[_Place]) -> dict[str, Any]:

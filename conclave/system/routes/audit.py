@@ -18,7 +18,7 @@ from conclave.sdk.engine import Context, Engine, Feature, Operation, Request, Re
 from conclave.sdk.errors import InvalidRequest
 from conclave.system.lifecycle import Lifecycle
 
-CREATION_REFUSED: Final = (
+CREATION_REJECTED: Final = (
     "cannot enable audit device via API; use declarative, config-based audit device management instead "
     "(an audit block in the configuration of every node, then SIGHUP), or set unsafe_allow_api_audit_creation = true there"
 )
@@ -66,8 +66,8 @@ class AuditOperations(Engine):
     @operation("audit/{path...}", update=EnableAudit, sudo=True)
     async def enable(self, ctx: VaultContext, path: str, body: EnableAudit) -> Step:
         """Add an audit device after a test record was written to it."""
-        if not self.lifecycle.allowances.audit_creation:
-            raise InvalidRequest(CREATION_REFUSED)
+        if not self.lifecycle.unsafe_options.audit_creation:
+            raise InvalidRequest(CREATION_REJECTED)
         name = path.strip("/") + "/"
         if name == "/":
             raise InvalidRequest("backend path must be specified")
@@ -81,16 +81,16 @@ class AuditOperations(Engine):
             key=ctx.random(broker.KEY_BYTES),
             is_local=body.local,
         )
-        idle = check_options(device.type, device.options)
+        ignored = check_options(device.type, device.options)
         if is_jsonx(device.options):  # an older node would write JSON
             ctx.require(Feature.VAULT_FIELDS)
         subject = Subject(Request(ctx.request.id, Operation.UPDATE, broker.TEST_PATH), Operation.UPDATE)
-        forbidden = self.lifecycle.vault.auditor.forbidden
+        forbidden = self.lifecycle.vault.audit_broker.forbidden
         await asyncio.to_thread(broker.probe, device, subject, forbidden, ctx.now_ns)  # a collector may be slow
 
         def put(step: Context) -> Response:
-            if idle:
-                step.warn(f"options without effect: {', '.join(idle)}")
+            if ignored:
+                step.warn(f"options without effect: {', '.join(ignored)}")
             _table(cast("VaultContext", step)).put(device)  # requests to `sys/` have this type
             return Response()
 
@@ -118,7 +118,7 @@ class AuditOperations(Engine):
 
 
 def _table(ctx: VaultContext) -> AuditTable:
-    return AuditTable(ctx.services.area(AREA_AUDIT))
+    return AuditTable(ctx.view.area(AREA_AUDIT))
 
 
 def _describe(device: AuditDevice) -> dict[str, Any]:

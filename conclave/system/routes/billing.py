@@ -11,15 +11,15 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from msgspec import Meta, Struct
 
-from conclave.core.background.job_context import ErrandContext
+from conclave.core.background.job_context import JobContext
 from conclave.core.context.system_context import VaultContext
 from conclave.core.request.activity import month_name, month_of
 from conclave.core.request.namespace_routing import open_namespaces
 from conclave.formats.timestamps import rfc3339
-from conclave.sdk.cooperative import in_turns
+from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Engine, Operation, Response, operation
 from conclave.sdk.errors import InvalidRequest, NotFound
-from conclave.sdk.fields.ignored import idle
+from conclave.sdk.fields.ignored import ignored
 from conclave.sdk.listing import MERGED_AT_ONCE
 from conclave.system.lifecycle import Lifecycle
 
@@ -58,7 +58,7 @@ class Months(Struct):
 
     start_month: Annotated[str, Meta(description="The first one, as `2026-12`.")] = ""
     end_month: Annotated[str, Meta(description="The last one.")] = ""
-    refresh_data: Annotated[bool, idle("each report is counted when it is read")] = False
+    refresh_data: Annotated[bool, ignored("each report is counted when it is read")] = False
 
 
 class BillingOperations(Engine):
@@ -78,28 +78,30 @@ class BillingOperations(Engine):
         counts: dict[str, Counter[str]] = {}
         for listing in chain.from_iterable(_LISTINGS.values()):
             counts.setdefault(listing.metric, Counter())[listing.type] = 0
-        async for services in in_turns(open_namespaces(ctx.services), AT_ONCE):
-            async for mount in in_turns(services.router.mounts, AT_ONCE):
+        async for view in cooperatively(open_namespaces(ctx.view), AT_ONCE):
+            async for mount in cooperatively(view.router.mounts, AT_ONCE):
                 for listing in () if mount.is_auth else _LISTINGS.get(mount.engine_key, ()):
-                    context = self.lifecycle.vault.errands.context(mount, services)
+                    context = self.lifecycle.vault.jobs.context(mount, view)
                     counts[listing.metric][listing.type] += await _count(context, listing, listing.path)
         metrics = [_describe(name, by_type) for name, by_type in counts.items()]
         return Response({"months": [{"month": month, "updated_at": rfc3339(ctx.now_ns), "usage_metrics": metrics}]})
 
 
-async def _count(context: ErrandContext, listing: _Listing, path: str) -> int:
+async def _count(context: JobContext, listing: _Listing, path: str) -> int:
     """Count the names that an engine lists at a path and below it."""
     match = context.engine.match(path, listing.operation)
     assert match is not None, "the engine has this listing"
     fields = {} if match.declaration.fields is None else {"body": match.declaration.fields()}
     try:
-        answer = getattr(context.engine, match.declaration.handler_name)(context, **match.arguments, **fields)
-        names = (answer if isinstance(answer, Response) else await answer).data.get("keys", [])
+        response = getattr(context.engine, match.declaration.handler_name)(context, **match.arguments, **fields)
+        names = (response if isinstance(response, Response) else await response).data.get("keys", [])
     except NotFound:
         return 0
-    folders = [name async for name in in_turns(names, MERGED_AT_ONCE) if name.endswith("/")]
-    below = [await _count(context, listing, f"{path}/{name[:-1]}") async for name in in_turns(folders, AT_ONCE)]
-    return len(names) - len(folders) + sum(below)
+    directories = [name async for name in cooperatively(names, MERGED_AT_ONCE) if name.endswith("/")]
+    below = [
+        await _count(context, listing, f"{path}/{name[:-1]}") async for name in cooperatively(directories, AT_ONCE)
+    ]
+    return len(names) - len(directories) + sum(below)
 
 
 def _describe(name: str, by_type: Counter[str]) -> dict[str, Any]:

@@ -1,7 +1,7 @@
 """sys/generate-root-token and sys/generate-root, and the parts that they share with `rekeying.py`.
 
-Each ceremony has two families of paths. OpenBao's answer with the envelope. Vault's answer without it, and are the ones that
-the leader's configuration can open to clients without a token (`Allowances`).
+Each ceremony has two families of paths. OpenBao's response with the envelope. Vault's response without it, and are the
+ones that the leader's configuration can open to clients without a token (`UnsafeOptions`).
 """
 
 from collections.abc import Callable, Coroutine
@@ -26,7 +26,7 @@ from conclave.system.unseal.pgp_keys import encrypt_token
 from conclave.system.unseal.recovery_keys import NO_RECOVERY_KEYS
 
 Started: TypeAlias = Response | Coroutine[Any, Any, Response | Step]
-"""The answer to the start of a ceremony; it waits if there are PGP keys."""
+"""The response to the start of a ceremony; it waits if there are PGP keys."""
 
 
 class GiveShare(Struct):
@@ -153,24 +153,26 @@ class CeremonyOperations(QuorumOperations):
     def _generation(self) -> RootGeneration:
         return self.lifecycle.root_generation
 
-    def _start_generation(self, ctx: VaultContext, body: StartGeneration, answer: Callable[[str], Response]) -> Started:
-        """Start, and return the `answer` for the generated one-time password."""
+    def _start_generation(
+        self, ctx: VaultContext, body: StartGeneration, respond: Callable[[str], Response]
+    ) -> Started:
+        """Start, and return the `response` for the generated one-time password."""
         self._require_shares()
         self._generation.check()
         otp = clean_value(body.otp)
         if not body.pgp_key:
-            return answer(self._generation.start(otp, ctx.random))
+            return respond(self._generation.start(otp, ctx.random))
         if otp:
             raise InvalidRequest("give either otp or pgp_key, not both")
-        return self._start_for_pgp(ctx, body.pgp_key, answer)
+        return self._start_for_pgp(ctx, body.pgp_key, respond)
 
-    async def _start_for_pgp(self, ctx: VaultContext, key: str, answer: Callable[[str], Response]) -> Step:
+    async def _start_for_pgp(self, ctx: VaultContext, key: str, respond: Callable[[str], Response]) -> Step:
         text = new_token_text(ctx.random)
         token = NewToken.for_pgp(text, await encrypt_token("pgp_key", key, text))
 
         def start(_: object) -> Response:
             self._generation.start_for(token, ctx.random)
-            return answer("")
+            return respond("")
 
         return start
 
@@ -180,7 +182,7 @@ class CeremonyOperations(QuorumOperations):
         token = self._generation.give(body.key, nonce, self._required, self.lifecycle.resealing.verify)
         if token is None:
             return ""
-        create_root_token(ctx.services, token.text)
+        create_root_token(ctx.view, token.text)
         return token.encoded
 
     def _generation_status(self, otp: str) -> dict[str, Any]:

@@ -22,7 +22,7 @@ _HEADER_VALUE: Final = re.compile(r"[\t\x20-\x7e\x80-\xff]{0,4096}")
 
 
 async def no_configuration(_subsystem: str) -> None:
-    """Refuse a reload: a vault without a server has no configuration."""
+    """Reject a reload: a vault without a server has no configuration."""
     raise InvalidRequest("this server has no configuration to reload")
 
 
@@ -104,7 +104,7 @@ class ConfigurationOperations(Engine):
 
     @operation("config/cors", delete=True, sudo=True)
     def delete_cors(self, ctx: VaultContext) -> Response:
-        """Refuse all cross-origin requests."""
+        """Reject all cross-origin requests."""
         _settings(ctx).cors = Cors()
         return Response()
 
@@ -144,7 +144,7 @@ class ConfigurationOperations(Engine):
 
     @operation("config/ui/headers", list=True, sudo=True)
     def list_ui_headers(self, ctx: VaultContext) -> Response:
-        """List the headers of answers below /ui/."""
+        """List the headers of responses below /ui/."""
         names = sorted(_settings(ctx).ui_headers.values)
         if not names:
             raise NotFound
@@ -152,7 +152,7 @@ class ConfigurationOperations(Engine):
 
     @operation("config/ui/headers/{header}", read=HeaderQuery, sudo=True)
     def read_ui_header(self, ctx: VaultContext, header: str, body: HeaderQuery) -> Response:
-        """Show a header of answers below /ui/."""
+        """Show a header of responses below /ui/."""
         values = _settings(ctx).ui_headers.values.get(_canonical(header))
         if not values:
             raise NotFound
@@ -161,7 +161,7 @@ class ConfigurationOperations(Engine):
 
     @operation("config/ui/headers/{header}", update=HeaderValues, sudo=True)
     def write_ui_header(self, ctx: VaultContext, header: str, body: HeaderValues) -> Response:
-        """Set a header of answers below /ui/."""
+        """Set a header of responses below /ui/."""
         if not body.values:
             raise InvalidRequest("header and values must be specified")
         _check_name(header)
@@ -175,7 +175,7 @@ class ConfigurationOperations(Engine):
 
     @operation("config/ui/headers/{header}", delete=True, sudo=True)
     def delete_ui_header(self, ctx: VaultContext, header: str) -> Response:
-        """Remove a header of answers below /ui/."""
+        """Remove a header of responses below /ui/."""
         settings = _settings(ctx)
         left = {name: values for name, values in settings.ui_headers.values.items() if name != _canonical(header)}
         settings.ui_headers = UiHeaders(left)
@@ -183,7 +183,7 @@ class ConfigurationOperations(Engine):
 
 
 def _settings(ctx: VaultContext) -> Settings:
-    return Settings(ctx.services.area(AREA_SETTINGS))
+    return Settings(ctx.view.area(AREA_SETTINGS))
 
 
 def _failed(text: str) -> str:

@@ -1,4 +1,4 @@
-"""sys/policies/explain: why a request is allowed or refused. It exists in no other vault.
+"""sys/policies/explain: why a request is allowed or rejected. It exists in no other vault.
 
 `core/policy/explain.py` has the reasoning; this module finds the policies of a token, an entity, or a list of names.
 """
@@ -10,10 +10,10 @@ import msgspec
 from msgspec import Meta, Struct
 
 from conclave.core.context.system_context import (
-    Grounds,
+    AclInputs,
     VaultContext,
+    acl_inputs_of,
     find_token,
-    grounds_of,
     is_known_to_caller,
     policies_of,
     rights_of,
@@ -63,37 +63,39 @@ class ExplainOperations(Engine):
         if not path:
             raise InvalidRequest("missing path")
         asked = _operation(body.operation)
-        grounds, home = _grounds(ctx, body)
-        whole_path = ctx.services.namespace.path + path
-        filled = dict(zip((path for each in grounds.policies for path in each.templates), grounds.filled, strict=True))
+        acl_inputs, owner = _acl_inputs(ctx, body)
+        whole_path = ctx.view.namespace.path + path
+        filled = dict(
+            zip((path for each in acl_inputs.policies for path in each.templates), acl_inputs.filled, strict=True)
+        )
         question = Question(
-            grounds.policies,
-            whole_path.removeprefix(home.path),
+            acl_inputs.policies,
+            whole_path.removeprefix(owner.path),
             asked,
             filled.get,
             ctx.now_ns,
             self._needs_sudo(ctx, path, asked),
             body.parameters or {},
         )
-        if not whole_path.startswith(home.path):
-            reason = f"the token belongs to the namespace {home.path!r}, and works only there and below"
-            return _answer(question, path, Explanation(is_allowed=False, reason=reason, deciding=[], outranked=[]))
-        if sum(len(policy.rules) for policy in grounds.policies) > RULES_AT_ONCE_MAX:
-            return _answer_later(ctx, question, path)
-        return _answer(question, path, explain(question))
+        if not whole_path.startswith(owner.path):
+            reason = f"the token belongs to the namespace {owner.path!r}, and works only there and below"
+            return _respond(question, path, Explanation(is_allowed=False, reason=reason, deciding=[], outranked=[]))
+        if sum(len(policy.rules) for policy in acl_inputs.policies) > RULES_AT_ONCE_MAX:
+            return _respond_later(ctx, question, path)
+        return _respond(question, path, explain(question))
 
     def _needs_sudo(self, ctx: VaultContext, path: str, asked: Operation) -> bool:
         usual = Operation.UPDATE if asked is Operation.CREATE else asked
-        request = Request("", usual, path, namespace=ctx.services.namespace.path)
-        plan, _, _ = self.lifecycle.vault.pipeline.route(request, ctx.services.root)
+        request = Request("", usual, path, namespace=ctx.view.namespace.path)
+        plan, _, _ = self.lifecycle.vault.pipeline.route(request, ctx.view.root)
         return plan.declaration is not None and plan.declaration.sudo
 
 
-async def _answer_later(ctx: VaultContext, question: Question, path: str) -> Response:
-    return _answer(question, path, await ctx.in_thread(partial(explain, question)))
+async def _respond_later(ctx: VaultContext, question: Question, path: str) -> Response:
+    return _respond(question, path, await ctx.in_thread(partial(explain, question)))
 
 
-def _answer(question: Question, path: str, found: Explanation) -> Response:
+def _respond(question: Question, path: str, found: Explanation) -> Response:
     return Response(
         {
             "allowed": found.is_allowed,
@@ -116,7 +118,7 @@ def _operation(name: str) -> Operation:
         raise InvalidRequest(f"unknown operation {name!r}; there are {', '.join(Operation)}") from None
 
 
-def _grounds(ctx: VaultContext, body: Explain) -> tuple[Grounds, Namespace]:
+def _acl_inputs(ctx: VaultContext, body: Explain) -> tuple[AclInputs, Namespace]:
     """Return the policies that apply to the caller in question, and their namespace."""
     given = [name for name in ("token", "accessor", "entity_id") if getattr(body, name)]
     given += ["policies"] if body.policies is not None or body.document else []
@@ -126,34 +128,34 @@ def _grounds(ctx: VaultContext, body: Explain) -> tuple[Grounds, Namespace]:
         names = tuple(dict.fromkeys(name.lower() for name in body.policies or ()))
         if len(names) > POLICIES_MAX:
             raise InvalidRequest(f"at most {POLICIES_MAX} policies can be asked about at once")
-        grounds = grounds_of(ctx.services, names, "")
-        return _with_document(grounds, body.document) if body.document else grounds, ctx.services.namespace
+        acl_inputs = acl_inputs_of(ctx.view, names, "")
+        return _with_document(acl_inputs, body.document) if body.document else acl_inputs, ctx.view.namespace
     if body.entity_id:
-        rights = rights_of(ctx.services, body.entity_id)
+        rights = rights_of(ctx.view, body.entity_id)
         if not rights.is_good:
             raise InvalidRequest("there is no such entity, or it is disabled")
-        return grounds_of(ctx.services, tuple(rights.policies), body.entity_id), ctx.services.namespace
+        return acl_inputs_of(ctx.view, tuple(rights.policies), body.entity_id), ctx.view.namespace
     record = _token(ctx, body)
-    home = ctx.services.above(record.namespace_id)
-    rights = rights_of(home, record.entity_id)
+    owner = ctx.view.above(record.namespace_id)
+    rights = rights_of(owner, record.entity_id)
     if not rights.is_good:
-        raise InvalidRequest("the token's entity is disabled or gone: every request is refused")
+        raise InvalidRequest("the token's entity is disabled or gone: every request is rejected")
     names = policies_of(record, rights)
-    return grounds_of(home, names, record.entity_id), home.namespace
+    return acl_inputs_of(owner, names, record.entity_id), owner.namespace
 
 
-def _with_document(grounds: Grounds, text: str) -> Grounds:
+def _with_document(acl_inputs: AclInputs, text: str) -> AclInputs:
     parsed = parse_policy("document", text)
-    filled = (*grounds.filled, *(None for _ in parsed.templates))
-    return Grounds((*grounds.policies, parsed), filled)
+    filled = (*acl_inputs.filled, *(None for _ in parsed.templates))
+    return AclInputs((*acl_inputs.policies, parsed), filled)
 
 
 def _token(ctx: VaultContext, body: Explain) -> TokenRecord:
-    tokens, storage = tokens_of(ctx.services), ctx.services.area(AREA_TOKENS)
+    tokens, storage = tokens_of(ctx.view), ctx.view.area(AREA_TOKENS)
     if body.accessor:
         record = tokens.lookup_accessor(storage, body.accessor, ctx.now_ns)
     else:
-        record = find_token(ctx.services, body.token or ctx.request.token)
+        record = find_token(ctx.view, body.token or ctx.request.token)
     if record is None or not is_known_to_caller(ctx, record):
         raise InvalidRequest("the token is unknown, or it has ended")
     return record

@@ -55,8 +55,8 @@ class HealthOperations(Engine):
         lifecycle = self.lifecycle
         try:
             info = lifecycle.cluster_info()
-        except Corrupt as error:  # this path must report damage, not fail by it
-            lifecycle.vault.store.note_damage(error)
+        except Corrupt as error:  # this path must report corruption, not fail by it
+            lifecycle.vault.store.note_corruption(error)
             info = None
         condition = lifecycle.condition
         status = status_of(condition, ctx.request.query)
@@ -84,9 +84,7 @@ class HealthOperations(Engine):
         if lifecycle.fault:
             data["fault"] = lifecycle.fault
         # This path needs no token, so it names types of auth methods, and neither mounts nor addresses.
-        if unhealthy := {
-            each.method for each in lifecycle.vault.errands.resources(ProviderHealth) if not each.is_healthy
-        }:
+        if unhealthy := {each.method for each in lifecycle.vault.jobs.resources(ProviderHealth) if not each.is_healthy}:
             data["unhealthy_login_providers"] = sorted(unhealthy)
         return Response(redacted(data, ctx.request, lifecycle.vault), is_bare=True, status=status)
 
@@ -153,7 +151,7 @@ def _disk(path: str) -> dict[str, Any]:
 
 
 def _memory() -> dict[str, int]:
-    """Return the machine's memory in bytes, according to Linux; empty on other systems."""
+    """Return the machine's memory in bytes, according to Linux; empty on external systems."""
     try:
         with open("/proc/meminfo", encoding="ascii") as file:  # noqa: PTH123  (a kernel file, 50 lines, never slow)
             lines = dict(line.split(":", 1) for line in file)

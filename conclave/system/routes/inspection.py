@@ -18,12 +18,12 @@ from conclave.core.routing.mounts import Mount, MountTable
 from conclave.core.state.view import (
     AREA_AUDIT,
     AREA_CLUSTER,
-    AREA_DOOMED,
     AREA_IDENTITY,
     AREA_LEASE_QUOTAS,
     AREA_LEASES,
     AREA_LOGICAL,
     AREA_MOUNTS,
+    AREA_PENDING_DELETIONS,
     AREA_POLICIES,
     AREA_QUOTAS,
     AREA_SETTINGS,
@@ -38,7 +38,7 @@ AREAS: Final = frozenset(
     {
         AREA_AUDIT,
         AREA_CLUSTER,
-        AREA_DOOMED,
+        AREA_PENDING_DELETIONS,
         AREA_IDENTITY,
         AREA_LEASE_QUOTAS,
         AREA_LEASES,
@@ -184,11 +184,11 @@ def _invalidate_caches(ctx: VaultContext, path: str) -> None:
     """Cached rights and logins follow a single record, which must change with every identity."""
     area, _, name = path.partition("/")
     if area == AREA_IDENTITY and name != GENERATION:
-        ctx.services.area(area).put(GENERATION, ctx.random(8))
+        ctx.view.area(area).put(GENERATION, ctx.random(8))
 
 
 def _mounts(ctx: VaultContext) -> list[Mount]:
-    return MountTable(ctx.services.area(AREA_MOUNTS)).all()
+    return MountTable(ctx.view.area(AREA_MOUNTS)).all()
 
 
 def _in_area(ctx: VaultContext, path: str) -> tuple[Records, str]:
@@ -196,9 +196,9 @@ def _in_area(ctx: VaultContext, path: str) -> tuple[Records, str]:
     if area == AREA_LOGICAL:
         uuid, _, name = name.partition("/")
         if any(mount.uuid == uuid for mount in _mounts(ctx)):
-            return ctx.services.mount_storage(uuid), name
+            return ctx.view.mount_storage(uuid), name
     elif area in AREAS:
-        return ctx.services.area(area), name
+        return ctx.view.area(area), name
     raise NotFound
 
 

@@ -50,14 +50,14 @@ class KeyringOperations(Engine):
     @operation("rotate/keyring", update=True, sudo=True)
     def rotate(self, ctx: VaultContext) -> Response:
         """Rotate the encryption key; existing data keeps its old key."""
-        rotation.rotate(ctx.services, self._keys())
+        rotation.rotate(ctx.view, self._keys())
         return Response()
 
     @operation("rotate/config", read=True, sudo=True)
     @operation("rotate/keyring/config", read=True, sudo=True)
     def read_rotation_config(self, ctx: VaultContext) -> Response:
         """Show the configuration of automatic key rotation."""
-        config = rotation.read_config(ctx.services)
+        config = rotation.read_config(ctx.view)
         return Response(
             {
                 "enabled": config.enabled,
@@ -80,7 +80,7 @@ class KeyringOperations(Engine):
         if body.interval and body.interval < rotation.INTERVAL_SECONDS_MIN:
             raise InvalidRequest("interval must be at least 24 hours, or 0")
         set_fields = {name: value for name, value in given.items() if value is not None}
-        rotation.write_config(ctx.services, msgspec.structs.replace(rotation.read_config(ctx.services), **set_fields))
+        rotation.write_config(ctx.view, msgspec.structs.replace(rotation.read_config(ctx.view), **set_fields))
         return Response()
 
     def _keys(self) -> Keys:

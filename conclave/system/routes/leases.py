@@ -20,10 +20,10 @@ from msgspec import Meta, Struct
 from conclave.core.background.job_runner import NOT_WRITTEN
 from conclave.core.context.system_context import VaultContext
 from conclave.core.leases import secret_leases
-from conclave.core.leases.jobs import Errand, Errands
+from conclave.core.leases.jobs import Job, Jobs
 from conclave.core.leases.revocation import lookup_lease, revoke_lease, revoke_prefix
 from conclave.core.leases.store import LeaseKind, LeaseRecord, leases_of
-from conclave.core.request.pipeline import NO_ANSWER
+from conclave.core.request.pipeline import NO_RESPONSE
 from conclave.core.state.view import AREA_LEASES
 from conclave.formats.durations import Seconds
 from conclave.formats.redaction import redacted
@@ -79,7 +79,7 @@ class LeaseOperations(Engine):
     @operation("leases/lookup", update=WhichLease, writes=False)
     def lookup_lease(self, ctx: VaultContext, body: WhichLease) -> Response:
         """Describe a lease."""
-        lease = lookup_lease(ctx.services, _required(body.lease_id))
+        lease = lookup_lease(ctx.view, _required(body.lease_id))
         if lease is None:
             raise InvalidRequest("invalid lease")
         return Response(_describe(ctx, lease))
@@ -88,7 +88,7 @@ class LeaseOperations(Engine):
     @operation("leases/lookup/{prefix...}", list=Page, sudo=True)
     def list_leases(self, ctx: VaultContext, body: Page, prefix: str = "") -> Response | Later:
         """List what lies directly below a prefix."""
-        return list_names(ctx.services.area(AREA_LEASES), prefix, body)
+        return list_names(ctx.view.area(AREA_LEASES), prefix, body)
 
     @operation("leases/renew", update=RenewLease)
     @operation("renew", update=RenewLease)
@@ -104,16 +104,16 @@ class LeaseOperations(Engine):
 
     async def _renew(self, ctx: VaultContext, lease_id: str, increment_seconds: int) -> Step:
         lease = _renewable(ctx, lease_id)
-        context = self.lifecycle.vault.errands.context_of(lease.mount_uuid, ctx.services)
+        context = self.lifecycle.vault.jobs.context_of(lease.mount_uuid, ctx.view)
         held = secret_leases.as_held(lease, increment_seconds)
         try:
             async with asyncio.timeout(CALL_SECONDS_MAX):
                 renewed = await context.engine.extend_lease(context, held)
         except (TimeoutError, OSError) as error:
-            raise Unavailable(str(error) or NO_ANSWER) from None
+            raise Unavailable(str(error) or NO_RESPONSE) from None
 
         def keep(step: VaultContext) -> Response:
-            leases_of(step.services).renew(_renewable(step, lease_id), renewed.expires_ns, step.now_ns)
+            leases_of(step.view).renew(_renewable(step, lease_id), renewed.expires_ns, step.now_ns)
             return Response(lease=renewed, warnings=context.warnings)
 
         return keep  # type: ignore[return-value]  # the vault's own engines are handed more
@@ -131,21 +131,21 @@ class LeaseOperations(Engine):
         return self._revoke(ctx, _required(body.lease_id or url_lease_id), is_awaited=body.sync)
 
     def _revoke(self, ctx: VaultContext, lease_id: str, *, is_awaited: bool) -> Response | Later:
-        lease = lookup_lease(ctx.services, lease_id)
+        lease = lookup_lease(ctx.view, lease_id)
         if lease is None:
             return Response()
         if lease.kind is LeaseKind.SECRET and is_awaited:
             return self._revoke_now(ctx, lease)
-        revoke_lease(ctx.services, lease)
+        revoke_lease(ctx.view, lease)
         return Response(status=202 if lease.kind is LeaseKind.SECRET else 0)
 
     async def _revoke_now(self, ctx: VaultContext, lease: LeaseRecord) -> Response:
         def end(step: VaultContext) -> Response:
-            revoke_lease(step.services, lookup_lease(step.services, lease.id) or lease)
+            revoke_lease(step.view, lookup_lease(step.view, lease.id) or lease)
             return Response()
 
         await ctx.atomically(end)  # type: ignore[arg-type]  # as above
-        error = await self.lifecycle.vault.errands.finish(secret_leases.errand_of(lease))
+        error = await self.lifecycle.vault.jobs.finish(secret_leases.job_of(lease))
         if error == NOT_WRITTEN:
             raise Unavailable(error)
         if error:
@@ -158,25 +158,23 @@ class LeaseOperations(Engine):
         """Revoke all leases below a prefix."""
         if not prefix.strip("/"):
             raise unsupported_path()
-        if not leases_of(ctx.services).secrets(prefix, ctx.now_ns, 1):
-            revoke_prefix(ctx.services, prefix)
+        if not leases_of(ctx.view).secrets(prefix, ctx.now_ns, 1):
+            revoke_prefix(ctx.view, prefix)
             return Response()
         if body.sync:
             return self._revoke_all_now(ctx, prefix, CALL_SECONDS_MAX)
-        revoke_prefix(ctx.services, prefix)
+        revoke_prefix(ctx.view, prefix)
         return Response(status=202)
 
     async def _revoke_all_now(self, ctx: VaultContext, prefix: str, seconds: float) -> Response:
         def end(step: VaultContext) -> Response:
-            revoke_prefix(step.services, prefix)
+            revoke_prefix(step.view, prefix)
             return Response()
 
         await ctx.atomically(end)  # type: ignore[arg-type]  # as above
         try:
             async with asyncio.timeout(seconds):
-                failed, count = await self.lifecycle.vault.errands.finish_below(
-                    ctx.services.namespace.id, prefix, ctx.now_ns
-                )
+                failed, count = await self.lifecycle.vault.jobs.finish_below(ctx.view.namespace.id, prefix, ctx.now_ns)
         except TimeoutError:
             return Response(status=202, warnings=["There are many leases; their revocation goes on."])
         if failed:
@@ -193,7 +191,7 @@ class LeaseOperations(Engine):
         del body
         if not prefix.strip("/"):
             raise unsupported_path()
-        if leases_of(ctx.services).secrets(prefix, ctx.now_ns, 1):
+        if leases_of(ctx.view).secrets(prefix, ctx.now_ns, 1):
             return self._try_then_force(ctx, prefix)
         return _force(ctx, prefix)
 
@@ -206,15 +204,15 @@ class LeaseOperations(Engine):
     def count_leases(self, ctx: VaultContext, body: Count) -> Response:
         """Count the leases that could not be ended, by their mounts."""
         failing = _irrevocable(ctx, body)
-        mounts = self.lifecycle.vault.errands.mounts(ctx.services)
-        accessors = [mounts[errand.mount_uuid].accessor for errand in failing if errand.mount_uuid in mounts]
+        mounts = self.lifecycle.vault.jobs.mounts(ctx.view)
+        accessors = [mounts[job.mount_uuid].accessor for job in failing if job.mount_uuid in mounts]
         return Response({"counts": dict(Counter(accessors)), "lease_count": len(failing)})
 
     @operation("leases", read=Count, sudo=True)
     def irrevocable_leases(self, ctx: VaultContext, body: Count) -> Response:
         """List the leases that could not be ended, and why. They are tried again all the time."""
         failing = _irrevocable(ctx, body)
-        leases = [{"lease_id": errand.name, "error": redacted(errand.error)} for errand in failing]
+        leases = [{"lease_id": job.name, "error": redacted(job.error)} for job in failing]
         return Response({"lease_count": len(leases), "leases": sorted(leases, key=lambda each: each["lease_id"])})
 
     @operation("leases/tidy", update=True, writes=False)
@@ -225,7 +223,7 @@ class LeaseOperations(Engine):
 
 
 def _force(ctx: VaultContext, prefix: str) -> Response:
-    revoke_prefix(ctx.services, prefix, is_forced=True)
+    revoke_prefix(ctx.view, prefix, is_forced=True)
     return Response()
 
 
@@ -236,11 +234,11 @@ def _required(given: str) -> str:
     return lease_id
 
 
-def _irrevocable(ctx: VaultContext, body: Count) -> list[Errand]:
+def _irrevocable(ctx: VaultContext, body: Count) -> list[Job]:
     """Return the leases that have often failed to end; no other kind can be counted, as in Vault."""
     if body.type != "irrevocable":
         raise NotFound
-    return Errands(ctx.services).failing(IRREVOCABLE_MAX)
+    return Jobs(ctx.view).failing(IRREVOCABLE_MAX)
 
 
 def _describe(ctx: VaultContext, lease: LeaseRecord) -> dict[str, Any]:
@@ -253,11 +251,11 @@ def _describe(ctx: VaultContext, lease: LeaseRecord) -> dict[str, Any]:
         "renewable": lease.is_renewable and not lease.is_ending,
         "ttl": lease.ttl_left_seconds(ctx.now_ns),
     }
-    if ctx.services.namespace.id:
-        described["namespace_path"] = ctx.services.namespace.path
-    errand = Errands(ctx.services).at(secret_leases.errand_of(lease).path) if lease.is_ending else None
-    if errand is not None and errand.error:
-        described["revoke_error"] = redacted(errand.error)
+    if ctx.view.namespace.id:
+        described["namespace_path"] = ctx.view.namespace.path
+    job = Jobs(ctx.view).at(secret_leases.job_of(lease).path) if lease.is_ending else None
+    if job is not None and job.error:
+        described["revoke_error"] = redacted(job.error)
     return described
 
 
@@ -267,7 +265,7 @@ def _renewable(ctx: VaultContext, lease_id: str) -> LeaseRecord:
     Raises:
         InvalidRequest: it cannot.
     """
-    lease = lookup_lease(ctx.services, lease_id)
+    lease = lookup_lease(ctx.view, lease_id)
     if lease is None:
         raise InvalidRequest("lease not found")
     if lease.kind is LeaseKind.TOKEN:

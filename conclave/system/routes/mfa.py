@@ -15,7 +15,7 @@ from conclave.system.lifecycle import Lifecycle
 class Validate(Struct):
     """The codes of an unfinished login."""
 
-    mfa_request_id: Annotated[str, Meta(description="From the answer to the login.")] = ""
+    mfa_request_id: Annotated[str, Meta(description="From the response to the login.")] = ""
     mfa_payload: Annotated[
         Any, Meta(description="A list with the code, by each method's id or name; or the text `METHOD:CODE`.")
     ] = None
@@ -34,9 +34,9 @@ class MfaOperations(Engine):
         if not body.mfa_payload:
             raise InvalidRequest("missing mfa payload")
         pipeline, codes = self.lifecycle.vault.pipeline, _codes(body.mfa_payload)
-        mount, begun = pipeline.second_factors.finish(ctx.services, clean_value(body.mfa_request_id), codes)
+        mount, begun = pipeline.second_factors.finish(ctx.view, clean_value(body.mfa_request_id), codes)
         info = mount.info(pipeline.limits.default_lease_ttl_seconds, pipeline.limits.max_lease_ttl_seconds)
-        auth, warnings = pipeline.issue_token(ctx.services, mount, info, begun.login, begun.path, begun.remote_address)
+        auth, warnings = pipeline.issue_token(ctx.view, mount, info, begun.login, begun.path, begun.remote_address)
         return Response(auth=auth, warnings=warnings)
 
 

@@ -13,9 +13,9 @@ from typing import Annotated, Any, Final
 import msgspec
 from msgspec import Meta, Struct
 
-from conclave.core.background.job_runner import ErrandRunner
+from conclave.core.background.job_runner import JobRunner
 from conclave.core.context.system_context import VaultContext, acl_of_caller
-from conclave.core.leases.revocation import doom_aliases, end_mount, is_clearing, revoke_moved
+from conclave.core.leases.revocation import delete_aliases_later, end_mount, is_clearing, revoke_moved
 from conclave.core.leases.store import leases_of
 from conclave.core.login.lockout import LockoutFields, tuned
 from conclave.core.quotas.rate_limits import RateLimitTable
@@ -38,15 +38,15 @@ from conclave.core.routing.mounts import (
     table_path_of,
 )
 from conclave.core.routing.namespaces import HEADERS_MAX
-from conclave.core.state.mount_index import set_home
-from conclave.core.state.view import AREA_MOUNTS, AREA_QUOTAS, Limits, Services
+from conclave.core.state.mount_index import index_mount
+from conclave.core.state.view import AREA_MOUNTS, AREA_QUOTAS, Limits, StateView
 from conclave.crypto.primitives import new_uuid
 from conclave.formats.durations import parse_seconds
-from conclave.sdk.cooperative import in_turns
+from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Engine, Feature, Later, Response, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, Unavailable, unsupported_path
 from conclave.sdk.fields.bodies import convert_fields
-from conclave.sdk.fields.ignored import idle, idle_warnings
+from conclave.sdk.fields.ignored import ignored, ignored_warnings
 from conclave.sdk.fields.marks import needed_features, needs
 from conclave.system.lifecycle import Lifecycle
 
@@ -75,7 +75,7 @@ class Settings(Struct):
     listing_visibility: Annotated[str | None, Meta(description="`unauth` shows the mount without a token.")] = None
     token_type: Annotated[str | None, Meta(description="Auth methods: which kind of token logins give.")] = None
     audit_non_hmac_request_keys: Annotated[list[str] | None, Meta(description="Fields audited in clear.")] = None
-    audit_non_hmac_response_keys: Annotated[list[str] | None, Meta(description="Likewise, in answers.")] = None
+    audit_non_hmac_response_keys: Annotated[list[str] | None, Meta(description="Likewise, in responses.")] = None
     passthrough_request_headers: Annotated[
         list[str] | None, Meta(description="Headers of requests that reach the engine.")
     ] = None
@@ -95,7 +95,7 @@ class Settings(Struct):
 class NewSettings(Settings):
     """The `config` of a new mount."""
 
-    force_no_cache: Annotated[bool, idle("caches are never stale")] = False
+    force_no_cache: Annotated[bool, ignored("caches are never stale")] = False
     plugin_name: Annotated[str, Meta(description="The older place of the mount's `plugin_name`.")] = ""
 
 
@@ -106,9 +106,9 @@ class Enable(Struct):
     description: Annotated[str, Meta(description="For people.")] = ""
     config: Annotated[dict[str, Any], Meta(description="Lifetimes and visibility.")] = {}
     options: Annotated[dict[str, str] | None, Meta(description="The engine's own, such as `version` of kv.")] = None
-    local: Annotated[bool, idle("there is no replication between clusters")] = False
-    seal_wrap: Annotated[bool, idle("everything is encrypted alike")] = False
-    external_entropy_access: Annotated[bool, idle("randomness comes from the system alone")] = False
+    local: Annotated[bool, ignored("there is no replication between clusters")] = False
+    seal_wrap: Annotated[bool, ignored("everything is encrypted alike")] = False
+    external_entropy_access: Annotated[bool, ignored("randomness comes from the system alone")] = False
     plugin_name: Annotated[str, Meta(description="The engine, where `type` is `plugin`.")] = ""
     plugin_version: Annotated[str, Meta(description=_VERSION)] = ""
 
@@ -163,7 +163,7 @@ class MountOperations(Engine):
     @operation("mounts/{path...}/tune", update=Tune)
     def tune_mount(self, ctx: VaultContext, path: str, body: Tune) -> Response:
         """Change settings of a secrets engine."""
-        return _tune(ctx, self.lifecycle.vault.errands, normalize(path, is_auth=False), body)
+        return _tune(ctx, self.lifecycle.vault.jobs, normalize(path, is_auth=False), body)
 
     @operation("mounts/{path...}", read=True)
     def read_mount(self, ctx: VaultContext, path: str) -> Response:
@@ -176,7 +176,7 @@ class MountOperations(Engine):
         full_path = _named(path, is_auth=False)
         if is_auth_path(full_path):
             raise InvalidRequest(f'cannot mount "{full_path}"')
-        return _enable(ctx, full_path, body, ctx.services.engines)
+        return _enable(ctx, full_path, body, ctx.view.engines)
 
     @operation("mounts/{path...}", delete=True)
     def disable_mount(self, ctx: VaultContext, path: str) -> Response:
@@ -199,7 +199,7 @@ class MountOperations(Engine):
     @operation("auth/{path...}/tune", update=Tune, sudo=True)
     def tune_method(self, ctx: VaultContext, path: str, body: Tune) -> Response:
         """Change settings of an auth method."""
-        return _tune(ctx, self.lifecycle.vault.errands, normalize(path, is_auth=True), body)
+        return _tune(ctx, self.lifecycle.vault.jobs, normalize(path, is_auth=True), body)
 
     @operation("auth/{path...}", read=True, sudo=True)
     def read_method(self, ctx: VaultContext, path: str) -> Response:
@@ -209,7 +209,7 @@ class MountOperations(Engine):
     @operation("auth/{path...}", update=Enable, sudo=True)
     def enable_method(self, ctx: VaultContext, path: str, body: Enable) -> Response:
         """Enable an auth method at a path."""
-        return _enable(ctx, _named(path, is_auth=True), body, ctx.services.methods)
+        return _enable(ctx, _named(path, is_auth=True), body, ctx.view.methods)
 
     @operation("auth/{path...}", delete=True, sudo=True)
     def disable_method(self, ctx: VaultContext, path: str) -> Response:
@@ -239,7 +239,7 @@ class MountOperations(Engine):
         move = next((move for move in moves if move.id == migration_id), None)
         if move is None:
             raise NotFound
-        status = "in-progress" if is_clearing(*namespace_routing.descend(ctx.services, move.source)) else "success"
+        status = "in-progress" if is_clearing(*namespace_routing.descend(ctx.view, move.source)) else "success"
         info = {"source_mount": move.source, "target_mount": move.target, "status": status}
         return Response({"migration_id": move.id, "migration_info": info})
 
@@ -262,27 +262,27 @@ class MountOperations(Engine):
                     "type": mount.type,
                 }
 
-        return _after_each(ctx.services.router.mounts, show, Response(tables))
+        return _after_each(ctx.view.router.mounts, show, Response(tables))
 
     @operation("internal/ui/mounts/{path...}", read=True, authenticated=False)
     def preflight(self, ctx: VaultContext, path: str) -> Response:
         """Describe the mount that a path belongs to, if the caller's token reaches anything in it."""
-        services, within = namespace_routing.descend(ctx.services, path.strip("/"))
-        acl = acl_of_caller(ctx, services)
+        view, within = namespace_routing.descend(ctx.view, path.strip("/"))
+        acl = acl_of_caller(ctx, view)
         if acl is None:
             raise PermissionDenied("permission denied")
-        mount = services.router.locate(within).mount
+        mount = view.router.locate(within).mount
         if mount is None or not acl.reaches(mount.path):
             raise PermissionDenied(
                 "preflight capability check returned 403, please ensure client's policies grant access to path "
                 f'"{path.strip("/")}/"'
             )
-        below = services.namespace.path.removeprefix(ctx.services.namespace.path)
+        below = view.namespace.path.removeprefix(ctx.view.namespace.path)
         return Response(mount.describe() | {"path": below + mount.table_path})
 
 
 def _table(ctx: VaultContext) -> MountTable:
-    return MountTable(ctx.services.area(AREA_MOUNTS))
+    return MountTable(ctx.view.area(AREA_MOUNTS))
 
 
 def _named(path: str, *, is_auth: bool) -> str:
@@ -301,23 +301,23 @@ def _describe_all(ctx: VaultContext, *, is_auth: bool) -> Response | Later:
     def describe(mount: Mount) -> None:
         described[mount.table_path] = mount.describe()
 
-    mounts = [mount for mount in ctx.services.router.mounts if mount.is_auth is is_auth]
+    mounts = [mount for mount in ctx.view.router.mounts if mount.is_auth is is_auth]
     return _after_each(mounts, describe, Response(described, is_doubled=True))
 
 
-def _after_each(mounts: Collection[Mount], work: Callable[[Mount], None], answer: Response) -> Response | Later:
+def _after_each(mounts: Collection[Mount], work: Callable[[Mount], None], response: Response) -> Response | Later:
     """Do something for each mount, with turns for others where there are many; then answer."""
     if len(mounts) > DESCRIBED_AT_ONCE:
-        return _after_each_later(mounts, work, answer)
+        return _after_each_later(mounts, work, response)
     for mount in mounts:
         work(mount)
-    return answer
+    return response
 
 
-async def _after_each_later(mounts: Iterable[Mount], work: Callable[[Mount], None], answer: Response) -> Response:
-    async for mount in in_turns(mounts, DESCRIBED_AT_ONCE):
+async def _after_each_later(mounts: Iterable[Mount], work: Callable[[Mount], None], response: Response) -> Response:
+    async for mount in cooperatively(mounts, DESCRIBED_AT_ONCE):
         work(mount)
-    return answer
+    return response
 
 
 def _describe(ctx: VaultContext, path: str, absent: str) -> Response:
@@ -331,7 +331,7 @@ def _describe_tuning(ctx: VaultContext, path: str) -> Response:
     mount = _table(ctx).at(path)
     if mount is None:
         raise InvalidRequest(f'cannot fetch sysview for path "{path}"')
-    limits = ctx.services.limits
+    limits = ctx.view.limits
     tuning = mount.describe_tuning(limits.default_lease_ttl_seconds, limits.max_lease_ttl_seconds)
     return Response(tuning, is_doubled=True)
 
@@ -352,7 +352,7 @@ def _enable(ctx: VaultContext, path: str, body: Enable, known: Mapping[str, Engi
         ctx.require(feature, f"'{name}'")
     if kind in OLDER_TYPES and mount.engine_key != "kv":
         ctx.require(Feature.VAULT_FIELDS, f"an engine of type {kind}")
-    for text in idle_warnings(settings):
+    for text in ignored_warnings(settings):
         ctx.warn(text)
     mount = msgspec.structs.replace(
         mount,
@@ -365,20 +365,20 @@ def _enable(ctx: VaultContext, path: str, body: Enable, known: Mapping[str, Engi
         max_lease_ttl_seconds=_new_lifetime("max", settings.max_lease_ttl),
     )
     mount = _with_settings(ctx, mount, settings)
-    _check_new_lifetimes(mount, ctx.services.limits)
+    _check_new_lifetimes(mount, ctx.view.limits)
     if mount.engine_key not in _RELEASED_ENGINES and not ctx.supports(Feature.MORE_ENGINES):
         raise Unavailable(f"an engine of type {kind} can be enabled once every node of the cluster is upgraded")
-    child = ctx.services.namespaces.child(ctx.services.namespace, path.partition("/")[0])
+    child = ctx.view.namespaces.child(ctx.view.namespace, path.partition("/")[0])
     if child is not None:
         raise InvalidRequest(f"existing mount at {child.name}/")
     _table(ctx).enable(mount)
-    _set_home(ctx, ctx.services, mount)
+    _index_mount(ctx, ctx.view, mount)
     return Response()
 
 
-def _set_home(ctx: VaultContext, services: Services, mount: Mount) -> None:
-    set_home(services, mount)
-    if services.namespaces.needs_all_headers(mount.uuid):
+def _index_mount(ctx: VaultContext, view: StateView, mount: Mount) -> None:
+    index_mount(view, mount)
+    if view.namespaces.needs_all_headers(mount.uuid):
         ctx.require(Feature.VAULT_FIELDS, f"passing on more than {HEADERS_MAX} different headers in namespaces")
 
 
@@ -420,36 +420,36 @@ def _check_new_lifetimes(mount: Mount, limits: Limits) -> None:
 def _disable(ctx: VaultContext, path: str) -> Response:
     mount = _table(ctx).remove(path)
     if mount is not None:
-        end_mount(ctx.services, mount)
-        RateLimitTable(ctx.services.root.area(AREA_QUOTAS)).remove_mount(ctx.services.namespace.path + path)
-        leases_of(ctx.services).quotas.remove_mount(ctx.services.namespace.path + path)
+        end_mount(ctx.view, mount)
+        RateLimitTable(ctx.view.root.area(AREA_QUOTAS)).remove_mount(ctx.view.namespace.path + path)
+        leases_of(ctx.view).quotas.remove_mount(ctx.view.namespace.path + path)
         if mount.is_auth:
-            doom_aliases(ctx.services, mount.accessor)
+            delete_aliases_later(ctx.view, mount.accessor)
     return Response()
 
 
 def _move(ctx: VaultContext, source: str, target: str) -> None:
-    services = ctx.services
-    old, old_path = namespace_routing.descend(services, source)
-    new, new_path = namespace_routing.descend(services, target)
+    view = ctx.view
+    old, old_path = namespace_routing.descend(view, source)
+    new, new_path = namespace_routing.descend(view, target)
     if not old_path:
         raise InvalidRequest(f'"{source}" is a namespace; only mounts can move')
     if old.namespace.seal_ids != new.namespace.seal_ids:
         raise InvalidRequest("a mount cannot move between namespaces with different keys")
     mount = MountTable(old.area(AREA_MOUNTS)).move(old_path, new_path, MountTable(new.area(AREA_MOUNTS)))
     revoke_moved(old, mount)
-    _set_home(ctx, new, mount)
+    _index_mount(ctx, new, mount)
     if mount.is_auth and old.namespace.id != new.namespace.id:
-        doom_aliases(old, mount.accessor)
-    here = services.namespace.path
-    RateLimitTable(services.root.area(AREA_QUOTAS)).move_mount(here + source, here + target)
-    leases_of(services).quotas.move_mount(here + source, here + target)
+        delete_aliases_later(old, mount.accessor)
+    here = view.namespace.path
+    RateLimitTable(view.root.area(AREA_QUOTAS)).move_mount(here + source, here + target)
+    leases_of(view).quotas.move_mount(here + source, here + target)
 
 
 # -- tuning --
 
 
-def _tune(ctx: VaultContext, errands: ErrandRunner, path: str, body: Tune) -> Response:
+def _tune(ctx: VaultContext, jobs: JobRunner, path: str, body: Tune) -> Response:
     mount = _table(ctx).at(path)
     if mount is None:
         raise InvalidRequest(f'tune of path "{path}" failed: no mount entry found')
@@ -461,17 +461,17 @@ def _tune(ctx: VaultContext, errands: ErrandRunner, path: str, body: Tune) -> Re
         raise InvalidRequest("'token_type' can only be modified on auth mounts")
     if body.token_type is not None and path == TOKEN_PATH:
         raise InvalidRequest("'token_type' cannot be set for 'token' or 'ns_token' auth mounts")
-    changed = _with_settings(ctx, _with_lifetimes(mount, body, ctx.services.limits), body)
+    changed = _with_settings(ctx, _with_lifetimes(mount, body, ctx.view.limits), body)
     if body.description is not None:
         changed = msgspec.structs.replace(changed, description=body.description)
     if body.options:
         changed = _with_options(changed, body.options)
     _table(ctx).put(changed)
-    _set_home(ctx, ctx.services, changed)
+    _index_mount(ctx, ctx.view, changed)
     if changed.engine_key != mount.engine_key:
-        if mount.type == GENERIC or ctx.services.mount_storage(mount.uuid).directory.count(limit=1):
+        if mount.type == GENERIC or ctx.view.mount_storage(mount.uuid).directory.count(limit=1):
             ctx.require(Feature.KV_UPGRADE)
-        context = errands.context(changed, ctx.services)
+        context = jobs.context(changed, ctx.view)
         context.engine.take_over(context)
     return Response()
 
@@ -522,7 +522,7 @@ def _with_settings(ctx: VaultContext, mount: Mount, body: Settings) -> Mount:
         "plugin_version": body.plugin_version,
     }
     if body.user_lockout_config is not None:
-        method = ctx.services.methods.get(mount.engine_key) if mount.is_auth else None
+        method = ctx.view.methods.get(mount.engine_key) if mount.is_auth else None
         if method is None or not method.has_lockout:
             raise InvalidRequest(f'tuning of user lockout configuration for auth type "{mount.type}" not allowed')
         sent = convert_fields(LockoutFields, body.user_lockout_config)
@@ -546,9 +546,7 @@ def _check_settings(ctx: VaultContext, mount: Mount, body: Settings) -> None:
 def _has_signing_key(ctx: VaultContext, name: str) -> bool:
     identity = _table(ctx).at(IDENTITY_PATH)
     assert identity is not None, "identity/ is always mounted"
-    return name == "default" or (
-        "/" not in name and ctx.services.mount_storage(identity.uuid).exists(f"oidc/key/{name}")
-    )
+    return name == "default" or ("/" not in name and ctx.view.mount_storage(identity.uuid).exists(f"oidc/key/{name}"))
 
 
 def _with_options(mount: Mount, given: dict[str, str]) -> Mount:

@@ -59,13 +59,13 @@ class NamespaceSealOperations(Engine):
         """Show whether a child namespace is sealed, and the progress of its unsealing."""
         namespace, seal = _sealable(ctx, name)
         progress = self.lifecycle.vault.namespace_keys.progress.get(namespace.id) or Progress()
-        return _status(seal, progress, is_sealed=ctx.services.within(namespace).is_sealed)
+        return _status(seal, progress, is_sealed=ctx.view.within(namespace).is_sealed)
 
     @operation("namespaces/{name}/seal", update=True)
     def seal_namespace(self, ctx: VaultContext, name: str) -> Response:
         """Seal a child namespace: all nodes discard its key."""
         namespace, _ = _sealable(ctx, name)
-        ctx.services.root.area(AREA_UNSEALED).delete(namespace.id)
+        ctx.view.root.area(AREA_UNSEALED).delete(namespace.id)
         return Response()
 
     @operation("namespaces/{name}/unseal", update=NamespaceShare)
@@ -77,7 +77,7 @@ class NamespaceSealOperations(Engine):
             entered.pop(namespace.id, None)
         elif not 0 < len(body.key) <= TEXT_CHARACTERS_MAX:
             raise InvalidRequest("'key' must be a key share, or 'reset' must be true")
-        elif ctx.services.within(namespace).is_sealed:
+        elif ctx.view.within(namespace).is_sealed:
             unseal_key = entered.setdefault(namespace.id, Progress()).add(
                 parse_share(body.key), threshold=seal.threshold
             )
@@ -93,7 +93,7 @@ class NamespaceSealOperations(Engine):
             inner = cast("VaultContext", step)  # all contexts of sys/ have this type
             if _sealable(inner, namespace.name)[1] != seal:
                 raise InvalidRequest(ABSENT)
-            inner.services.root.area(AREA_UNSEALED).put(namespace.id, fingerprint(key))
+            inner.view.root.area(AREA_UNSEALED).put(namespace.id, fingerprint(key))
             return Response()
 
         await ctx.atomically(mark)
@@ -102,16 +102,16 @@ class NamespaceSealOperations(Engine):
 
     @operation("namespaces/{name}/delete-sealed", delete=DeleteSealed, sudo=True)
     def delete_sealed_namespace(self, ctx: VaultContext, name: str, body: DeleteSealed) -> Response:
-        """Delete a sealed child namespace without its key; its accounts in other systems remain."""
+        """Delete a sealed child namespace without its key; its accounts in external systems remain."""
         namespace = child_named(ctx, name)
         if namespace is None:
             return Response(warnings=[ABSENT])
-        services = ctx.services.within(namespace)
-        if not services.is_sealed:
+        view = ctx.view.within(namespace)
+        if not view.is_sealed:
             raise InvalidRequest("namespace is not sealed")
-        if services.namespaces.has_children(namespace) and not (body.force or namespace.is_abandoned):
+        if view.namespaces.has_children(namespace) and not (body.force or namespace.is_abandoned):
             raise InvalidRequest("unable to delete namespace containing child namespaces without force")
-        namespace_lifecycle.abandon(services)
+        namespace_lifecycle.abandon(view)
         self.lifecycle.vault.namespace_keys.progress.pop(namespace.id, None)
         return Response({"status": IN_PROGRESS})
 
@@ -125,7 +125,7 @@ def child_named(ctx: VaultContext, path: str) -> Namespace | None:
     name = path.strip("/")
     if not name or "/" in name:
         raise InvalidRequest("namespace name cannot contain /" if name else "namespace name must be specified")
-    return ctx.services.namespaces.child(ctx.services.namespace, name)
+    return ctx.view.namespaces.child(ctx.view.namespace, name)
 
 
 def new_seal(text: str, random: Random) -> tuple[NamespaceSeal, bytes, list[str]]:

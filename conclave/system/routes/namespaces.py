@@ -17,7 +17,7 @@ from conclave.core.routing.namespaces import PIECE_NAMES, Namespace
 from conclave.core.state.namespace_view import NAMESPACE_SEALED
 from conclave.crypto.primitives import hash_text, new_base62
 from conclave.formats.text import clean_value
-from conclave.sdk.cooperative import in_turns
+from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Engine, Feature, Later, Response, Step, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, Sealed, Unavailable
 from conclave.system.routes.namespace_seals import ABSENT, IN_PROGRESS, child_named, new_seal
@@ -68,14 +68,12 @@ class NamespaceOperations(Engine):
     @operation("namespaces", list=True)
     def list_namespaces(self, ctx: VaultContext) -> Later:
         """List the child namespaces."""
-        return _listed(ctx, ctx.services.namespaces.children(ctx.services.namespace), attrgetter("path"))
+        return _listed(ctx, ctx.view.namespaces.children(ctx.view.namespace), attrgetter("path"))
 
     @operation("namespaces", scan=True)
     def scan_namespaces(self, ctx: VaultContext) -> Later:
         """List the namespaces at all levels below, oldest first."""
-        return _listed(
-            ctx, ctx.services.namespaces.descendants(ctx.services.namespace), attrgetter("created_ns", "path")
-        )
+        return _listed(ctx, ctx.view.namespaces.descendants(ctx.view.namespace), attrgetter("created_ns", "path"))
 
     @operation("internal/ui/namespaces", read=True)
     def visible_namespaces(self, ctx: VaultContext) -> Later:
@@ -102,17 +100,17 @@ class NamespaceOperations(Engine):
             raise InvalidRequest(SEAL_AT_CREATION)
         if namespace is not None:
             return _with_metadata(ctx, namespace, metadata)
-        if not (ctx.supports(Feature.NAMESPACES) or ctx.services.namespaces.has_children(ctx.services.root.namespace)):
+        if not (ctx.supports(Feature.NAMESPACES) or ctx.view.namespaces.has_children(ctx.view.root.namespace)):
             raise Unavailable("namespaces can be created once every node of the cluster is upgraded")
         if not body.seal:
-            return Response(namespace_lifecycle.create(ctx.services, path.strip("/"), metadata).describe())
+            return Response(namespace_lifecycle.create(ctx.view, path.strip("/"), metadata).describe())
         seal, key, shares = new_seal(body.seal, ctx.random)
 
         def create(step: VaultContext, shown: list[str]) -> Response:
             if child_named(step, path) is not None:
                 raise InvalidRequest(SEAL_AT_CREATION)
-            created = namespace_lifecycle.create(step.services, path.strip("/"), metadata, seal, key)
-            step.keep_answer_out_of_log()
+            created = namespace_lifecycle.create(step.view, path.strip("/"), metadata, seal, key)
+            step.keep_response_out_of_log()
             return Response(created.describe() | {"key_shares": shown, "key_threshold": seal.threshold})
 
         async def create_with_pgp(keys: list[str]) -> Step:
@@ -140,13 +138,13 @@ class NamespaceOperations(Engine):
         namespace = child_named(ctx, path)
         if namespace is None:
             return Response(warnings=[ABSENT])
-        services = ctx.services.within(namespace)
-        if services.is_sealed and not namespace.is_abandoned:
+        view = ctx.view.within(namespace)
+        if view.is_sealed and not namespace.is_abandoned:
             raise Sealed(NAMESPACE_SEALED)
         if not namespace.is_deleting:
-            if services.namespaces.has_children(namespace):
+            if view.namespaces.has_children(namespace):
                 raise InvalidRequest("unable to delete namespace containing child namespaces")
-            namespace_lifecycle.begin_deletion(services)
+            namespace_lifecycle.begin_deletion(view)
         return Response({"status": IN_PROGRESS})
 
 
@@ -158,12 +156,12 @@ class NamespaceLockOperations(Engine):
     @operation("namespaces/api-lock/lock", update=Lock)
     @operation("namespaces/api-lock/lock/{path...}", update=Lock)
     def lock_namespace(self, ctx: VaultContext, body: Lock, path: str = "") -> Response:
-        """Refuse all requests to a namespace and those below it, and return the key that unlocks it."""
+        """Reject all requests to a namespace and those below it, and return the key that unlocks it."""
         namespace = _lockable(ctx, path or body.path)
         if namespace.lock:
             raise InvalidRequest(f'cannot lock namespace "{namespace.path}": is already locked')
         key = new_base62(ctx.random, UNLOCK_KEY_CHARACTERS)
-        ctx.services.namespaces.put(structs.replace(namespace, lock=_lock_of(key)))
+        ctx.view.namespaces.put(structs.replace(namespace, lock=_lock_of(key)))
         return Response({"unlock_key": key})
 
     @operation("namespaces/api-lock/unlock", update=Unlock)
@@ -179,23 +177,23 @@ class NamespaceLockOperations(Engine):
         is_above = ctx.token_record is not None and ctx.token_record.namespace_id != namespace.id
         if not key and not (is_above and has_sudo(ctx)):
             raise InvalidRequest("unlock_key is required, except for a token with sudo from a namespace above")
-        ctx.services.namespaces.put(structs.replace(namespace, lock=""))
+        ctx.view.namespaces.put(structs.replace(namespace, lock=""))
         return Response(warnings=[] if key else ["Namespace unlocked using sudo capabilities"])
 
 
 async def _listed(ctx: VaultContext, namespaces: Iterable[Namespace], order: Callable[[Namespace], Any]) -> Response:
-    here = ctx.services.namespace.path
-    ordered = sorted([each async for each in in_turns(namespaces, PIECE_NAMES)], key=order)
-    found = {each.path.removeprefix(here): each.describe() async for each in in_turns(ordered, PIECE_NAMES)}
+    here = ctx.view.namespace.path
+    ordered = sorted([each async for each in cooperatively(namespaces, PIECE_NAMES)], key=order)
+    found = {each.path.removeprefix(here): each.describe() async for each in cooperatively(ordered, PIECE_NAMES)}
     if not found:
         raise NotFound
     return Response({"key_info": found, "keys": list(found)})
 
 
 async def _visible(ctx: VaultContext) -> Response:
-    acl, children = ctx.acl, ctx.services.namespaces.children(ctx.services.namespace)
+    acl, children = ctx.acl, ctx.view.namespaces.children(ctx.view.namespace)
     assert acl is not None, "this operation is authenticated"
-    names = [f"{each.name}/" async for each in in_turns(children, PIECE_NAMES) if acl.reaches(f"{each.name}/")]
+    names = [f"{each.name}/" async for each in cooperatively(children, PIECE_NAMES) if acl.reaches(f"{each.name}/")]
     return Response({"keys": sorted(names)} if names else {})
 
 
@@ -217,18 +215,18 @@ def _with_metadata(ctx: VaultContext, namespace: Namespace, metadata: dict[str, 
     if namespace.is_deleting:
         raise InvalidRequest(f'namespace "{namespace.path}" is being deleted; try again when it is gone')
     changed = structs.replace(namespace, metadata=metadata)
-    ctx.services.namespaces.put(changed)
+    ctx.view.namespaces.put(changed)
     return Response(changed.describe())
 
 
 def _lockable(ctx: VaultContext, path: str) -> Namespace:
-    namespace, unknown = ctx.services.namespaces.descend(ctx.services.namespace, path.strip("/") + "/")
+    namespace, unknown = ctx.view.namespaces.descend(ctx.view.namespace, path.strip("/") + "/")
     if unknown.strip("/") or namespace.is_deleting:
         raise InvalidRequest(ABSENT)
     if not namespace.id:
         raise InvalidRequest("root namespace cannot be locked/unlocked")
-    if ctx.services.namespace.lock and namespace.id != ctx.services.namespace.id:
-        raise InvalidRequest(f'namespace "{ctx.services.namespace.path}" must be unlocked first')
+    if ctx.view.namespace.lock and namespace.id != ctx.view.namespace.id:
+        raise InvalidRequest(f'namespace "{ctx.view.namespace.path}" must be unlocked first')
     return namespace
 
 

@@ -9,7 +9,7 @@ from typing import Annotated, Final
 from msgspec import Meta, Struct
 
 from conclave.core.policy.passwords import (
-    FOLDER,
+    DIRECTORY,
     StoredPasswordPolicy,
     generate_password,
     parse_password_policy,
@@ -44,7 +44,7 @@ class PasswordOperations(Engine):
     @operation("policies/password", list=Page)
     def list_password_policies(self, ctx: Context, body: Page) -> Response:
         """List the names of all password policies."""
-        return list_page(ctx.storage, FOLDER, body)
+        return list_page(ctx.storage, DIRECTORY, body)
 
     @operation("policies/password/{name}", read=True)
     def read_password_policy(self, ctx: Context, name: str) -> Response:
@@ -66,13 +66,13 @@ class PasswordOperations(Engine):
         if body.entropy_source not in ("", "platform"):
             raise InvalidRequest(f"1 error occurred:\n\t* unsupported entropy source {body.entropy_source}\n\n")
         parse_password_policy(text)
-        ctx.storage.put(f"{FOLDER}/{name}", _Stored(text, body.entropy_source))
+        ctx.storage.put(f"{DIRECTORY}/{name}", _Stored(text, body.entropy_source))
         return Response()
 
     @operation("policies/password/{name}", delete=True)
     def delete_password_policy(self, ctx: Context, name: str) -> Response:
         """Remove a password policy."""
-        ctx.storage.delete(f"{FOLDER}/{name}")
+        ctx.storage.delete(f"{DIRECTORY}/{name}")
         return Response()
 
     @operation("policies/password/{name}/generate", read=True)
@@ -82,7 +82,7 @@ class PasswordOperations(Engine):
 
 
 def _read(ctx: Context, name: str) -> _Stored:
-    stored = ctx.storage.get(f"{FOLDER}/{name}", _Stored)
+    stored = ctx.storage.get(f"{DIRECTORY}/{name}", _Stored)
     if stored is None:
         raise NotFound("1 error occurred:\n\t* policy does not exist\n\n")
     return stored

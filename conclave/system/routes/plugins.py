@@ -13,9 +13,9 @@ from msgspec import Meta, Struct
 from conclave.core.context.system_context import VaultContext
 from conclave.core.request.namespace_routing import open_namespaces
 from conclave.core.routing.mounts import BUILT_IN_TYPES, GENERIC, OLDER_TYPES, RUNNING_VERSION, Mount, mount_path_in
-from conclave.core.state.view import Services
+from conclave.core.state.view import StateView
 from conclave.crypto.primitives import new_uuid
-from conclave.sdk.cooperative import in_turns
+from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Engine, MountContext, Response, Step, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, unsupported_path
 from conclave.system.lifecycle import Lifecycle
@@ -66,14 +66,14 @@ class PluginOperations(Engine):
     @operation("plugins/catalog", read=True)
     def read_catalog(self, ctx: VaultContext) -> Response:
         """List all engines, auth methods and database plugins."""
-        kinds = {kind: _built_in(ctx.services, kind) for kind in KINDS}
+        kinds = {kind: _built_in(ctx.view, kind) for kind in KINDS}
         detailed = [_describe(name) | {"type": kind} for kind, names in kinds.items() for name in names]
         return Response({**kinds, "detailed": detailed})
 
     @operation("plugins/catalog/{kind}", list=True, sudo=True)
     def list_catalog(self, ctx: VaultContext, kind: str) -> Response:
         """List the plugins of a kind: `secret`, `auth` or `database`."""
-        names = _built_in(ctx.services, kind)
+        names = _built_in(ctx.view, kind)
         if not names:
             raise NotFound
         return Response({"keys": names})
@@ -81,7 +81,7 @@ class PluginOperations(Engine):
     @operation("plugins/catalog/{kind}/{name}", read=WhichVersion, sudo=True)
     def read_plugin(self, ctx: VaultContext, kind: str, name: str, body: WhichVersion) -> Response:
         """Describe a plugin."""
-        if name not in _built_in(ctx.services, kind) or body.version not in ("", RUNNING_VERSION):
+        if name not in _built_in(ctx.view, kind) or body.version not in ("", RUNNING_VERSION):
             raise NotFound
         external = {"args": None, "command": "", "declarative": False, "oci": False, "sha256": ""}
         return Response(_describe(name) | external)
@@ -89,14 +89,14 @@ class PluginOperations(Engine):
     @operation("plugins/catalog/{kind}/{name}", update=True, writes=False, sudo=True)
     @operation("plugins/runtimes/catalog/{kind}/{name}", update=True, writes=False, sudo=True)
     def register(self, ctx: VaultContext, kind: str, name: str) -> Response:
-        """Refuse: nothing can be registered."""
+        """Reject: nothing can be registered."""
         del ctx, kind
         raise InvalidRequest(f'cannot register "{name}": {_BUILT_IN_ONLY}')
 
     @operation("plugins/catalog/{kind}/{name}", delete=True, writes=False, sudo=True)
     def deregister(self, ctx: VaultContext, kind: str, name: str) -> Response:
         """Refuse to remove a built-in plugin; there are no others."""
-        if name in _built_in(ctx.services, kind):
+        if name in _built_in(ctx.view, kind):
             raise InvalidRequest(f'cannot deregister "{name}": {_BUILT_IN_ONLY}')
         return Response()
 
@@ -110,7 +110,7 @@ class PluginOperations(Engine):
 
     @operation("plugins/runtimes/catalog/{kind}/{name}", read=True, delete=True, writes=False, sudo=True)
     def find_runtime(self, ctx: VaultContext, kind: str, name: str) -> Response:
-        """Refuse: there is no such runtime."""
+        """Reject: there is no such runtime."""
         del ctx, kind, name
         raise NotFound
 
@@ -122,13 +122,13 @@ class PluginOperations(Engine):
 
     @operation("plugins/pins/{kind}/{name}", read=True)
     def read_pin(self, ctx: VaultContext, kind: str, name: str) -> Response:
-        """Refuse: no version is pinned."""
+        """Reject: no version is pinned."""
         del ctx, kind, name
         raise NotFound("1 error occurred:\n\t* no pinned version for this plugin\n\n")
 
     @operation("plugins/pins/{kind}/{name}", update=WhichVersion, writes=False)
     def pin(self, ctx: VaultContext, kind: str, name: str, body: WhichVersion) -> Response:
-        """Refuse: the version of a plugin changes with that of the server."""
+        """Reject: the version of a plugin changes with that of the server."""
         del ctx
         if not body.version:
             raise InvalidRequest("missing plugin version")
@@ -149,14 +149,14 @@ class PluginOperations(Engine):
         if body.plugin and body.mounts:
             raise InvalidRequest("plugin and mounts cannot be set at the same time")
         if body.plugin:
-            return _reloaded(ctx, await self._reload_plugin(ctx, ctx.services, ANY_KIND, body.plugin))
+            return _reloaded(ctx, await self._reload_plugin(ctx, ctx.view, ANY_KIND, body.plugin))
         if not 0 < len(body.mounts) <= MOUNTS_MAX:
             raise InvalidRequest(
                 f"at most {MOUNTS_MAX} mounts can be named" if body.mounts else "plugin or mounts must be provided"
             )
-        mounts = {_mount_at(ctx.services, path).uuid for path in body.mounts}
-        async for mount_uuid in in_turns(mounts, AT_ONCE):
-            self.lifecycle.vault.errands.reopen(mount_uuid)
+        mounts = {_mount_at(ctx.view, path).uuid for path in body.mounts}
+        async for mount_uuid in cooperatively(mounts, AT_ONCE):
+            self.lifecycle.vault.jobs.reopen(mount_uuid)
         return _reloaded(ctx, len(mounts))
 
     @operation("plugins/reload/{kind}/{name}", update=Scope)
@@ -166,39 +166,39 @@ class PluginOperations(Engine):
             raise unsupported_path()
         _check_scope(body)
         count = 0
-        async for services in in_turns(open_namespaces(ctx.services), AT_ONCE):
-            count += await self._reload_plugin(ctx, services, kind, name)
+        async for view in cooperatively(open_namespaces(ctx.view), AT_ONCE):
+            count += await self._reload_plugin(ctx, view, kind, name)
         return _reloaded(ctx, count)
 
-    async def _reload_plugin(self, ctx: VaultContext, services: Services, kind: str, name: str) -> int:
+    async def _reload_plugin(self, ctx: VaultContext, view: StateView, kind: str, name: str) -> int:
         """Reload a plugin in one namespace, and return the number of its mounts or connections."""
         vault, count = self.lifecycle.vault, 0
-        async for mount in in_turns(services.router.mounts, AT_ONCE):
+        async for mount in cooperatively(view.router.mounts, AT_ONCE):
             engine = vault.pipeline.engine_of(mount)
             if kind in (ANY_KIND, "auth" if mount.is_auth else "secret") and _present(mount.type) == _present(name):
-                vault.errands.reopen(mount.uuid)
+                vault.jobs.reopen(mount.uuid)
                 count += 1
             elif kind in (ANY_KIND, "database") and engine is not None and name in engine.plugins:
-                count += (await ctx.atomically(self._reconnecting(services.namespace.id, mount, name))).data["count"]
+                count += (await ctx.atomically(self._reconnecting(view.namespace.id, mount, name))).data["count"]
         return count
 
     def _reconnecting(self, namespace_id: str, mount: Mount, plugin: str) -> Step:
         def step(ctx: MountContext) -> Response:
-            services = cast("VaultContext", ctx).services.of(namespace_id)
-            if services is None or mount.uuid not in services.router.by_uuid:
+            view = cast("VaultContext", ctx).view.of(namespace_id)
+            if view is None or mount.uuid not in view.router.by_uuid:
                 return Response({"count": 0})
-            context = self.lifecycle.vault.errands.context(mount, services)
+            context = self.lifecycle.vault.jobs.context(mount, view)
             return Response({"count": context.engine.reload_plugin(context, plugin)})
 
         return step
 
 
-def _built_in(services: Services, kind: str) -> list[str]:
+def _built_in(view: StateView, kind: str) -> list[str]:
     """Return the names of a kind, sorted; empty for an unknown kind."""
     names: dict[str, set[str]] = {
-        "auth": set(services.methods),
-        "database": {name for engine in services.engines.values() for name in engine.plugins},
-        "secret": {*services.engines, *OLDER_TYPES} - {"kv-v2", GENERIC},
+        "auth": set(view.methods),
+        "database": {name for engine in view.engines.values() for name in engine.plugins},
+        "secret": {*view.engines, *OLDER_TYPES} - {"kv-v2", GENERIC},
     }
     return sorted(names.get(kind, set()) - BUILT_IN_TYPES)
 
@@ -216,9 +216,9 @@ def _check_scope(body: Scope) -> None:
         raise InvalidRequest("reload scope must be omitted or 'global'")
 
 
-def _mount_at(services: Services, given: str) -> Mount:
+def _mount_at(view: StateView, given: str) -> Mount:
     path = given.strip("/") + "/"
-    mount = services.router.locate(mount_path_in(path)).mount
+    mount = view.router.locate(mount_path_in(path)).mount
     if mount is None:
         raise InvalidRequest(f'cannot fetch mount entry on "{path}"')
     return mount

@@ -24,11 +24,11 @@ from conclave.core.policy.policies import (
     parse_time_ns,
 )
 from conclave.core.routing.router import Router
-from conclave.core.state.view import AREA_POLICIES, AREA_TOKENS, Services
+from conclave.core.state.view import AREA_POLICIES, AREA_TOKENS, StateView
 from conclave.core.tokens.store import TokenRecord
 from conclave.formats.durations import NANOSECONDS, Seconds
 from conclave.formats.timestamps import rfc3339
-from conclave.sdk.cooperative import in_turns
+from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Engine, Feature, Later, Response, operation
 from conclave.sdk.errors import InvalidRequest, NotFound
 
@@ -135,7 +135,7 @@ class PolicyOperations(Engine):
         described = _describe(stored, "policy")
         if body.check:  # not part of a write, for which clients expect status 204
             described["findings"] = warnings_for(
-                stored.parsed, ctx.services.router, partial(_below, ctx.services), needs_mounts=body.check == "all"
+                stored.parsed, ctx.view.router, partial(_below, ctx.view), needs_mounts=body.check == "all"
             )
         return Response(described)
 
@@ -219,7 +219,7 @@ class PolicyOperations(Engine):
         """Show the capabilities of a token at some paths."""
         if not body.token:
             raise InvalidRequest("1 error occurred:\n\t* no token found\n\n")
-        record = find_token(ctx.services, body.token)
+        record = find_token(ctx.view, body.token)
         return _capabilities(_acl_of_good(ctx, record), body.paths or body.path)
 
     @operation("capabilities-accessor", update=AccessorPaths, writes=False)
@@ -227,7 +227,7 @@ class PolicyOperations(Engine):
         """Show the capabilities of a token at some paths, by its accessor."""
         if not body.accessor:
             raise InvalidRequest("missing accessor")
-        record = tokens_of(ctx.services).lookup_accessor(ctx.services.area(AREA_TOKENS), body.accessor, ctx.now_ns)
+        record = tokens_of(ctx.view).lookup_accessor(ctx.view.area(AREA_TOKENS), body.accessor, ctx.now_ns)
         if record is None:
             raise InvalidRequest("1 error occurred:\n\t* invalid accessor\n\n")
         return _capabilities(_acl_of_good(ctx, record), body.paths or body.path)
@@ -243,16 +243,16 @@ class PolicyOperations(Engine):
         return Response({"chroot_namespace": "", **paths, "root": False})
 
 
-def _below(services: Services, start: str, *, is_open: bool) -> tuple[Router, str] | None:
+def _below(view: StateView, start: str, *, is_open: bool) -> tuple[Router, str] | None:
     """Find the namespace of a rule; see `policy_warnings.Below`."""
-    namespace, rest = services.namespaces.descend(services.namespace, start)
-    if is_open and "/" not in rest and services.namespaces.has_children(namespace):
+    namespace, rest = view.namespaces.descend(view.namespace, start)
+    if is_open and "/" not in rest and view.namespaces.has_children(namespace):
         return None
-    return services.within(namespace).router, rest
+    return view.within(namespace).router, rest
 
 
 def _store(ctx: VaultContext) -> PolicyStore:
-    return PolicyStore(ctx.services.area(AREA_POLICIES), ctx.now_ns)
+    return PolicyStore(ctx.view.area(AREA_POLICIES), ctx.now_ns)
 
 
 def _read(ctx: VaultContext, name: str) -> StoredPolicy:
@@ -267,7 +267,7 @@ async def _existing(ctx: VaultContext, prefix: str) -> AsyncIterator[StoredPolic
     store = _store(ctx)
     start = f"{prefix.strip('/').lower()}/" if prefix else ""
     found = (store.read(name) if name.startswith(start) else None for name in store.names())
-    async for stored in in_turns(found, PIECE):
+    async for stored in cooperatively(found, PIECE):
         if stored is not None:
             yield stored
 
@@ -281,7 +281,7 @@ async def _list(ctx: VaultContext, prefix: str, show: Callable[[list[str]], Resp
 
 async def _list_in_detail(ctx: VaultContext, prefix: str) -> Response:
     found = {stored.name: _describe(stored, "policy") async for stored in _existing(ctx, prefix)}
-    if not ctx.services.namespace.id:
+    if not ctx.view.namespace.id:
         found |= {ROOT: _describe(_read(ctx, ROOT), "policy")}  # as measured, regardless of the prefix
     return Response({"keys": list(found), "key_info": found})
 
@@ -324,10 +324,10 @@ def _acl_of_good(ctx: VaultContext, record: TokenRecord | None) -> Acl:
     Raises:
         InvalidRequest: it is not usable: it has expired, or its entity is disabled or removed.
     """
-    rights = rights_of(ctx.services.above(record.namespace_id), record.entity_id) if record is not None else None
+    rights = rights_of(ctx.view.above(record.namespace_id), record.entity_id) if record is not None else None
     if record is None or rights is None or not rights.is_good or not is_known_to_caller(ctx, record):
         raise InvalidRequest("1 error occurred:\n\t* invalid token\n\n")
-    return acl_of(ctx.services, record, rights)
+    return acl_of(ctx.view, record, rights)
 
 
 def _capabilities(acl: Acl, paths: list[str]) -> Response | Later:
@@ -340,7 +340,7 @@ def _capabilities(acl: Acl, paths: list[str]) -> Response | Later:
 
 
 async def _capable_later(found: Iterable[tuple[str, list[str]]], paths: list[str]) -> Response:
-    return _capable({path: capabilities async for path, capabilities in in_turns(found, PIECE)}, paths)
+    return _capable({path: capabilities async for path, capabilities in cooperatively(found, PIECE)}, paths)
 
 
 def _capable(found: dict[str, list[str]], paths: list[str]) -> Response:

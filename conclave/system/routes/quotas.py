@@ -42,7 +42,7 @@ _ROLE: Final = Meta(description="A role of the auth method at `path`: only its l
 class QuotaConfig(Struct):
     """Settings of all rate limits; a field that is not sent gets its default."""
 
-    enable_rate_limit_audit_logging: Annotated[bool, Meta(description="Whether refused requests are audited.")] = False
+    enable_rate_limit_audit_logging: Annotated[bool, Meta(description="Whether rejected requests are audited.")] = False
     enable_rate_limit_response_headers: Annotated[
         bool, Meta(description="Whether answers tell how many requests are left.")
     ] = False
@@ -62,12 +62,12 @@ class RateLimitWrite(Struct):
     rate: Annotated[float, Meta(description="How many requests an address may make within the interval.")] = 0.0
     path: Annotated[str, _PATH] = ""
     interval: Annotated[str, Meta(description="The interval, a second by default.")] = ""
-    block_interval: Annotated[str, Meta(description="How long a client is refused after exceeding the rate.")] = ""
+    block_interval: Annotated[str, Meta(description="How long a client is rejected after exceeding the rate.")] = ""
     type: Annotated[str, Meta(description="Always `rate-limit`.")] = ""
     role: Annotated[str, _ROLE] = ""
     inheritable: Annotated[bool | None, _INHERITABLE] = None
     group_by: Annotated[str, Meta(description="Only `ip`: requests are counted by client address.")] = ""
-    secondary_rate: Annotated[float, Meta(description="Refused unless 0: it needs counting by entity.")] = 0.0
+    secondary_rate: Annotated[float, Meta(description="Rejected unless 0: it needs counting by entity.")] = 0.0
 
 
 class LeaseQuotaWrite(Struct):
@@ -88,11 +88,11 @@ class QuotaOperations(Engine):
     @operation("quotas/config", read=True)
     def read_quota_config(self, ctx: VaultContext) -> Response:
         """Show the configuration of all rate limits."""
-        settings = Settings(ctx.services.area(AREA_SETTINGS)).quotas
+        settings = Settings(ctx.view.area(AREA_SETTINGS)).quotas
         return Response(
             {
                 "absolute_rate_limit_exempt_paths": settings.absolute_exempt_paths or None,
-                "enable_rate_limit_audit_logging": settings.is_refusal_audited,
+                "enable_rate_limit_audit_logging": settings.is_rejection_audited,
                 "enable_rate_limit_response_headers": settings.has_response_headers,
                 "rate_limit_exempt_paths": settings.exempt_paths,
             }
@@ -101,7 +101,7 @@ class QuotaOperations(Engine):
     @operation("quotas/config", update=QuotaConfig)
     def write_quota_config(self, ctx: VaultContext, body: QuotaConfig) -> Response:
         """Configure all rate limits."""
-        Settings(ctx.services.area(AREA_SETTINGS)).quotas = QuotaSettings(
+        Settings(ctx.view.area(AREA_SETTINGS)).quotas = QuotaSettings(
             body.enable_rate_limit_audit_logging,
             body.enable_rate_limit_response_headers,
             _exempt_paths("rate_limit_exempt_paths", body.rate_limit_exempt_paths),
@@ -124,7 +124,7 @@ class QuotaOperations(Engine):
         if limit is None:
             raise NotFound
         described = _describe(limit)
-        is_of_namespace = limit.path and not ctx.services.namespaces.descend(ctx.services.namespace, limit.path)[1]
+        is_of_namespace = limit.path and not ctx.view.namespaces.descend(ctx.view.namespace, limit.path)[1]
         if (
             is_of_namespace and not limit.group_by
         ):  # only OpenBao has such limits, and Terraform's state of them lacks it
@@ -165,7 +165,7 @@ class QuotaOperations(Engine):
     @operation("quotas/lease-count", list=True)
     def list_lease_quotas(self, ctx: VaultContext) -> Response:
         """List the names of all lease-count quotas."""
-        names = [quota.name for quota in leases_of(ctx.services).quotas.all()]
+        names = [quota.name for quota in leases_of(ctx.view).quotas.all()]
         if not names:
             raise NotFound
         return Response({"keys": names})
@@ -173,7 +173,7 @@ class QuotaOperations(Engine):
     @operation("quotas/lease-count/{name}", read=True)
     def read_lease_quota(self, ctx: VaultContext, name: str) -> Response:
         """Show a lease-count quota; `counter` is the number of its leases."""
-        quotas = leases_of(ctx.services).quotas
+        quotas = leases_of(ctx.view).quotas
         quota = quotas.at(name)
         if quota is None:
             raise NotFound
@@ -193,7 +193,7 @@ class QuotaOperations(Engine):
             raise InvalidRequest(f"the name, path and role of a quota can have {TEXT_BYTES_MAX} bytes each")
         _check_upgraded(ctx, "lease-count quotas")
         path = _checked_path(ctx, body)
-        leases = leases_of(ctx.services)
+        leases = leases_of(ctx.view)
         leases.quotas.put(
             LeaseQuota(name, path, _checked_role(ctx, path, body.role), body.max_leases, body.inheritable)
         )
@@ -203,7 +203,7 @@ class QuotaOperations(Engine):
     @operation("quotas/lease-count/{name}", delete=True)
     def delete_lease_quota(self, ctx: VaultContext, name: str) -> Response:
         """Remove a lease-count quota."""
-        leases = leases_of(ctx.services)
+        leases = leases_of(ctx.view)
         leases.quotas.remove(name)
         leases.count_step()
         return Response()
@@ -236,7 +236,7 @@ def _checked_role(ctx: VaultContext, path: str, role: str) -> str:
         return ""
     location = _locate(ctx, path)
     mount = location.mount
-    method = ctx.services.methods.get(mount.engine_key) if mount is not None and mount.is_auth else None
+    method = ctx.view.methods.get(mount.engine_key) if mount is not None and mount.is_auth else None
     if mount is None or method is None or not method.has_roles:
         raise InvalidRequest(f'Mount path "{path}" does not support use with role-based quotas')
     if location.path != mount.path:
@@ -245,17 +245,17 @@ def _checked_role(ctx: VaultContext, path: str, role: str) -> str:
 
 
 def _table(ctx: VaultContext) -> RateLimitTable:
-    return RateLimitTable(ctx.services.area(AREA_QUOTAS))
+    return RateLimitTable(ctx.view.area(AREA_QUOTAS))
 
 
 def _locate(ctx: VaultContext, path: str) -> Location:
-    namespace, within = ctx.services.namespaces.descend(ctx.services.namespace, path)
-    return ctx.services.within(namespace).router.locate(within, namespace)
+    namespace, within = ctx.view.namespaces.descend(ctx.view.namespace, path)
+    return ctx.view.within(namespace).router.locate(within, namespace)
 
 
 def _checked_path(ctx: VaultContext, body: RateLimitWrite | LeaseQuotaWrite) -> str:
     path = body.path.lstrip("/")
-    namespace, within = ctx.services.namespaces.descend(ctx.services.namespace, path.removesuffix("/") + "/")
+    namespace, within = ctx.view.namespaces.descend(ctx.view.namespace, path.removesuffix("/") + "/")
     if not path or not within:
         return namespace.path
     mount = _locate(ctx, path.rstrip("*")).mount

@@ -13,7 +13,7 @@ from typing import Annotated, Any, Final
 import msgspec
 from msgspec import Meta, Struct
 
-from conclave.cluster.errors import RemovalRefused, StatementRefused
+from conclave.cluster.errors import RemovalRejected, SignedAddressRejected
 from conclave.cluster.replica import Peer
 from conclave.core.context.system_context import VaultContext
 from conclave.core.node.forwarding import NO_LEADER
@@ -30,10 +30,10 @@ from conclave.system.lifecycle import Lifecycle
 PROTOCOL_VERSION: Final = "3"
 """The value that Vault's clients expect in the peer list: the Raft protocol version of its library."""
 NODE_ID_CHARACTERS_MAX: Final = 255
-"""The longest accepted node id. Anyone may request a challenge, so longer ones are refused before any cryptography."""
+"""The longest accepted node id. Anyone may request a challenge, so longer ones are rejected before any cryptography."""
 
 STATEMENT_CHARACTERS_MAX: Final = 128 * 1024
-"""Anyone may send a statement; longer ones are refused before decoding."""
+"""Anyone may send a statement; longer ones are rejected before decoding."""
 
 
 class Join(Struct):
@@ -61,7 +61,7 @@ class Challenge(Struct):
     server_id: Annotated[str, Meta(description="Node id of the joining node.")] = ""
 
 
-class ChallengeAnswer(Struct):
+class ChallengeResponse(Struct):
     """The proof, and the data for the node's admission."""
 
     server_id: Annotated[str, Meta(description="Node id of the joining node.")] = ""
@@ -75,7 +75,7 @@ class ChallengeAnswer(Struct):
     protocol: Annotated[int, Meta(description="The node's version of the protocol between nodes.")] = 0
 
 
-class Whereabouts(Struct):
+class MemberAddress(Struct):
     """A member's address."""
 
     statement: Annotated[
@@ -148,7 +148,8 @@ class RaftOperations(Engine):
         leader = vault.replica.leader
         if leader is None:
             raise Unavailable(NO_LEADER)
-        # The answer may get lost with the leader's connection; a client that names the leader can safely repeat the request.
+        # The response may get lost with the leader's connection; a client that names the leader can safely repeat the
+        # request.
         named = msgspec.json.encode({"leader": body.leader or leader.node_id})
         request = msgspec.structs.replace(ctx.request, body=named)
         outcome = await vault.forwarder.forward(request, retry_here=lambda: vault.is_active)
@@ -202,8 +203,8 @@ class RaftOperations(Engine):
             data["automatic_seal"] = base64.b64encode(config.encode()).decode()
         return Response(data)
 
-    @operation("storage/raft/bootstrap/answer", update=ChallengeAnswer, authenticated=False, writes=True)
-    async def answer(self, ctx: Context, body: ChallengeAnswer) -> Response:
+    @operation("storage/raft/bootstrap/answer", update=ChallengeResponse, authenticated=False, writes=True)
+    async def respond(self, ctx: Context, body: ChallengeResponse) -> Response:
         """Admit a node that has opened its challenge: sign its certificate, and add it as a learner."""
         try:
             proof = base64.b64decode(body.answer, validate=True)
@@ -229,24 +230,24 @@ class RaftOperations(Engine):
         }
         return Response(data)
 
-    @operation("storage/raft/bootstrap/address", update=Whereabouts, authenticated=False, while_sealed=True)
-    def address(self, ctx: Context, body: Whereabouts) -> Response:
+    @operation("storage/raft/bootstrap/address", update=MemberAddress, authenticated=False, while_sealed=True)
+    def address(self, ctx: Context, body: MemberAddress) -> Response:
         """Exchange addresses with a member that has moved; only signed requests of members are answered."""
         del ctx
-        finding = self.lifecycle.vault.membership.finding
-        if finding is None:
+        discovery = self.lifecycle.vault.membership.discovery
+        if discovery is None:
             raise InvalidRequest("this node is not part of a cluster")
         try:
             if not body.statement:
-                return Response({"challenge": base64.b64encode(finding.challenge()).decode()})
+                return Response({"challenge": base64.b64encode(discovery.challenge()).decode()})
             if len(body.statement) > STATEMENT_CHARACTERS_MAX:
                 raise InvalidRequest(f"a statement has at most {STATEMENT_CHARACTERS_MAX} characters")
-            answer = finding.answer(base64.b64decode(body.statement, validate=True))
+            response = discovery.respond(base64.b64decode(body.statement, validate=True))
         except (binascii.Error, ValueError):
             raise InvalidRequest("'statement' must be base64") from None
-        except StatementRefused as error:
+        except SignedAddressRejected as error:
             raise InvalidRequest(str(error)) from error
-        return Response({"statement": base64.b64encode(answer).decode()})
+        return Response({"statement": base64.b64encode(response).decode()})
 
     @operation("storage/raft/configuration", read=True, writes=True)
     def configuration(self, ctx: Context) -> Response:
@@ -330,7 +331,7 @@ class RaftOperations(Engine):
     @operation("storage/raft/autopilot/configuration", read=True)
     def autopilot_configuration(self, ctx: VaultContext) -> Response:
         """Show the rules of autopilot."""
-        rules = read_rules(ctx.services)
+        rules = read_rules(ctx.view)
         return Response(
             {
                 "cleanup_dead_servers": rules.cleanup_dead_servers,
@@ -355,7 +356,7 @@ class RaftOperations(Engine):
             "min_quorum": body.min_quorum,
             "server_stabilization_time_seconds": body.server_stabilization_time,
         }
-        change_rules(ctx.services, {name: value for name, value in given.items() if value is not None})
+        change_rules(ctx.view, {name: value for name, value in given.items() if value is not None})
         return Response()
 
 
@@ -363,7 +364,7 @@ async def _changed(change: Awaitable[bool]) -> bool:
     """Wait for a membership change, and return whether the member exists."""
     try:
         return await change
-    except RemovalRefused as error:
+    except RemovalRejected as error:
         raise InvalidRequest(str(error)) from error
 
 

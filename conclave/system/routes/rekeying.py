@@ -10,7 +10,7 @@ from typing import Annotated, Any
 from msgspec import Meta, Struct, field, structs
 
 from conclave.core.context.system_context import VaultContext
-from conclave.core.seal.rekey_results import answer_again, keep_answer
+from conclave.core.seal.rekey_results import store_result, stored_result
 from conclave.core.seal.unsealing import encode_share, parse_share
 from conclave.formats.text import one_word
 from conclave.sdk.engine import Feature, Later, Response, Step, operation
@@ -52,10 +52,10 @@ class RekeyOperations(QuorumOperations):
         write = await lifecycle.resealing.prepare() if self._seal_config.is_automatic else lifecycle.lock_root_key
 
         def step(inner: VaultContext, root_key: bytes) -> Response:
-            write(inner.services, root_key)
+            write(inner.view, root_key)
             return Response()
 
-        await lifecycle.succession.change(ctx, step)
+        await lifecycle.root_key_rotation.change(ctx, step)
         return Response()
 
     # -- OpenBao's paths --
@@ -87,7 +87,7 @@ class RekeyOperations(QuorumOperations):
     @operation("rotate/root/update", update=GiveShare)
     @operation("rotate/recovery/update", update=GiveShare)
     def update_rotation(self, ctx: VaultContext, body: GiveShare) -> Response | Later:
-        """Enter one of the present shares; the answer to the last one has the new shares, also when it is repeated."""
+        """Enter one of the present shares; the response to the last one has the new shares, also when it is repeated."""
         return self._give_share(ctx, body, self._rotation_status, is_bare=False)
 
     @operation("rotate/root/verify", read=True, writes=True)
@@ -136,7 +136,7 @@ class RekeyOperations(QuorumOperations):
     @operation("rekey/update", update=GiveShare)
     @operation("rekey-recovery-key/update", update=GiveShare)
     def update_rekey(self, ctx: VaultContext, body: GiveShare) -> Response | Later:
-        """Enter one of the present shares; the answer to the last one has the new shares, also when it is repeated."""
+        """Enter one of the present shares; the response to the last one has the new shares, also when it is repeated."""
         return self._give_share(ctx, body, self._rekey_status, is_bare=True)
 
     @operation("rekey/verify", read=True, writes=True)
@@ -197,13 +197,13 @@ class RekeyOperations(QuorumOperations):
     def _rekey_of_path(self, ctx: VaultContext) -> Rekey:
         return self.lifecycle.recovery_rekey if _is_recovery(ctx) else self.lifecycle.rekey
 
-    def _start_rekey(self, ctx: VaultContext, body: StartRekey, answer: Callable[[], Response]) -> Started:
+    def _start_rekey(self, ctx: VaultContext, body: StartRekey, respond: Callable[[], Response]) -> Started:
         self._require_shares()
         numbers = self._checked_numbers(ctx, body)
 
         def start(prepared: NewShares | None) -> Response:
             self._start_now(ctx, body, prepared)
-            return answer()
+            return respond()
 
         async def start_with_pgp() -> Step:
             prepared = await _prepared(ctx, body, numbers)
@@ -228,7 +228,7 @@ class RekeyOperations(QuorumOperations):
                     "cannot request a backup of the new keys without providing PGP keys for encryption"
                 )
             ctx.require(Feature.PGP_KEYS)
-        self.lifecycle.succession.require_followers()
+        self.lifecycle.root_key_rotation.require_followers()
         self.lifecycle.resealing.require_no_migration()
         numbers = SealConfig(body.secret_shares, body.secret_threshold)
         if self._seal_config.is_automatic and not _is_recovery(ctx):
@@ -258,9 +258,9 @@ class RekeyOperations(QuorumOperations):
         self, ctx: VaultContext, body: GiveShare, status: Callable[[VaultContext], dict[str, Any]], *, is_bare: bool
     ) -> Response | Later:
         nonce = self._check_share(body)
-        answer = _answer_again(ctx, body.key, nonce)
-        if answer is not None:
-            return Response(answer, is_bare=is_bare)
+        response = _respond_again(ctx, body.key, nonce)
+        if response is not None:
+            return Response(response, is_bare=is_bare)
         made = self._rekey(ctx).give(body.key, nonce, self._required, self.lifecycle.resealing.verify, ctx.random)
         if made is None:
             return Response(status(ctx), is_bare=is_bare)
@@ -273,9 +273,9 @@ class RekeyOperations(QuorumOperations):
 
     def _verify(self, ctx: VaultContext, body: GiveShare, *, is_bare: bool) -> Response | Later:
         nonce = self._check_share(body)
-        answer = _answer_again(ctx, body.key, nonce)
-        if answer is not None:
-            return Response(answer, is_bare=is_bare)
+        response = _respond_again(ctx, body.key, nonce)
+        if response is not None:
+            return Response(response, is_bare=is_bare)
         made = self._rekey(ctx).verify(body.key, nonce, ctx.random)
         if made is None:
             return Response(self._verification_status(ctx), is_bare=is_bare)
@@ -285,30 +285,30 @@ class RekeyOperations(QuorumOperations):
     async def _put_in_force(
         self, ctx: VaultContext, made: NewShares, key: str, nonce: str, complete: Response
     ) -> Response:
-        """Put the new shares into effect, and store the answer for the client that entered the last share."""
+        """Put the new shares into effect, and store the response for the client that entered the last share."""
         ceremony = self._rekey(ctx).nonce
         write = await self._writer(made)
 
         def step(inner: VaultContext, root_key: bytes) -> Response:
             if self._rekey(ctx).nonce != ceremony:  # cancelled in the meantime
                 raise InvalidRequest(NOT_STARTED)
-            write(inner.services, root_key)
+            write(inner.view, root_key)
             if self._rekey(ctx).has_backup:
                 _backups(inner).put(Backup(ceremony, made.encrypted))
             if _is_recovery(ctx):
                 self.lifecycle.rekey.cancel()  # the old recovery keys may have authorised it
             if key:
-                keep_answer(inner.services, nonce, parse_share(key), complete.data)
+                store_result(inner.view, nonce, parse_share(key), complete.data)
             return complete
 
-        response = await self.lifecycle.succession.change(ctx, step)
+        response = await self.lifecycle.root_key_rotation.change(ctx, step)
         self._rekey(ctx).finish(ceremony)
         return response
 
     async def _writer(self, made: NewShares) -> RootKeyWriter:
         if self._seal_config.is_automatic:
             return await self.lifecycle.resealing.prepare(Recovery.of(made.key, made.config) if made.shares else None)
-        return lambda services, root_key: put_seal(services, made.config, made.key, root_key)
+        return lambda view, root_key: put_seal(view, made.config, made.key, root_key)
 
     def _rotation_status(self, ctx: VaultContext) -> dict[str, Any]:
         rekey = self._rekey(ctx)
@@ -372,7 +372,7 @@ def _is_recovery(ctx: VaultContext) -> bool:
 
 
 def _backups(ctx: VaultContext) -> Backups:
-    return Backups(ctx.services, is_recovery=_is_recovery(ctx))
+    return Backups(ctx.view, is_recovery=_is_recovery(ctx))
 
 
 async def _prepared(ctx: VaultContext, body: StartRekey, numbers: SealConfig) -> NewShares | None:
@@ -383,9 +383,9 @@ async def _prepared(ctx: VaultContext, body: StartRekey, numbers: SealConfig) ->
     return structs.replace(made, encrypted=await encrypt_shares("pgp_keys", body.pgp_keys, made.shares))
 
 
-def _answer_again(ctx: VaultContext, key: str, nonce: str) -> dict[str, Any] | None:
-    """Return the stored answer of a finished ceremony, if this is its last share again."""
+def _respond_again(ctx: VaultContext, key: str, nonce: str) -> dict[str, Any] | None:
+    """Return the stored response of a finished ceremony, if this is its last share again."""
     try:
-        return answer_again(ctx.services, nonce, parse_share(key))
+        return stored_result(ctx.view, nonce, parse_share(key))
     except InvalidRequest:  # not a share: the current ceremony will report that
         return None

@@ -10,7 +10,7 @@ from msgspec import Meta, Struct
 
 from conclave.sdk.engine import Context, Engine, Response, operation
 from conclave.sdk.errors import InvalidRequest
-from conclave.sdk.fields.ignored import idle
+from conclave.sdk.fields.ignored import ignored
 from conclave.system.lifecycle import Lifecycle
 from conclave.system.redaction import redacted
 
@@ -22,7 +22,7 @@ class Initialize(Struct):
     secret_threshold: Annotated[int, Meta(description="Number of shares required to unseal a node.")] = 0
     pgp_keys: Annotated[list[str], Meta(description="A PGP public key for each share, Base64 or armored.")] = []
     root_token_pgp_key: Annotated[str, Meta(description="A PGP public key that encrypts the root token.")] = ""
-    stored_shares: Annotated[int, idle("shares are never stored")] = 0
+    stored_shares: Annotated[int, ignored("shares are never stored")] = 0
     recovery_shares: Annotated[int, Meta(description="With an automatic seal: number of recovery keys, 0 to 255.")] = 0
     recovery_threshold: Annotated[int, Meta(description="Number of recovery keys that form a quorum.")] = 0
     recovery_pgp_keys: Annotated[list[str], Meta(description="A PGP public key for each recovery key.")] = []

@@ -1,14 +1,14 @@
 """sys/storage/raft/snapshot: saving the whole state to a file, and restoring it.
 
 The bodies are streams of any length: `api/app.py` passes an upload to the handler, and sends a download piece by piece.
-`system/backup/snapshots.py` does the work; this module applies permissions, audit records and refusals, as for any
+`system/backup/snapshots.py` does the work; this module applies permissions, audit records and rejections, as for any
 other operation.
 
 * Every node can save its own state, once that includes every acknowledged write.
 * Only the leader restores. Other nodes forward the upload to it, piece by piece. They do not redirect, because clients that
   stream their body mistake a redirect for success (observed with `bao`).
-* `snapshot-force` also accepts a state with other keys, if the node is the only member. The node is sealed before the answer
-  is sent; afterwards, the shares of the restored state unseal it.
+* `snapshot-force` also accepts a state with other keys, if the node is the only member. The node is sealed before the
+  response is sent; afterwards, the shares of the restored state unseal it.
 
 Source: Vault's API page "sys/storage/raft"; recorded from a real server, which answers invalid files with 500 instead of 400.
 """
@@ -52,7 +52,7 @@ class SnapshotOperations(Engine):
             return Response()
         if request.forwarded_by:
             raise Unavailable(NO_LEADER)  # the client has to find the leader again
-        if request.is_forwarding_refused:
+        if request.is_forwarding_rejected:
             raise vault.redirect(request)
         outcome = await vault.uploads.send(request)
         if isinstance(outcome, RequestError):

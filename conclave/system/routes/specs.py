@@ -16,10 +16,10 @@ from conclave.core.policy.acl import Acl
 from conclave.core.request import namespace_routing
 from conclave.core.routing.mounts import Mount
 from conclave.core.routing.router import no_handler
-from conclave.sdk.cooperative import in_turns
+from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Engine, Later, Response, operation
 from conclave.sdk.errors import NotFound, PermissionDenied, unsupported_path
-from conclave.sdk.fields.ignored import idle
+from conclave.sdk.fields.ignored import ignored
 from conclave.system import openapi
 
 PIECE: Final = 128
@@ -33,7 +33,7 @@ class SpecFields(Struct):
     generic_mount_paths: Annotated[
         bool, Meta(description="Name mounts by parameters: `/{secret_mount_path}/data/{path}`.")
     ] = False
-    context: Annotated[str, idle("there is one document")] = ""
+    context: Annotated[str, ignored("there is one document")] = ""
 
 
 class SpecOperations(Engine):
@@ -46,7 +46,7 @@ class SpecOperations(Engine):
     def describe_api(self, ctx: VaultContext, body: SpecFields) -> Response | Later:
         """Describe all paths that the caller may know of, as OpenAPI."""
         acl = acl_of_caller(ctx)
-        mounts = sorted(ctx.services.router.mounts, key=lambda mount: mount.path)
+        mounts = sorted(ctx.view.router.mounts, key=lambda mount: mount.path)
         described = (_described(ctx, acl, mount, is_generic=body.generic_mount_paths) for mount in mounts)
         version = "" if acl is None and "version" in ctx.request.redacted else conclave.SERVED_VERSION
         return _document(described, version) if len(mounts) <= PIECE else _document_later(described, version)
@@ -54,10 +54,10 @@ class SpecOperations(Engine):
     @operation("internal/help/{path...}", read=True, authenticated=False)
     def help_on_path(self, ctx: VaultContext, path: str) -> Response:
         """Describe one path."""
-        services, within = namespace_routing.descend(ctx.services, path)
-        if acl_of_caller(ctx, services) is None:
+        view, within = namespace_routing.descend(ctx.view, path)
+        if acl_of_caller(ctx, view) is None:
             raise PermissionDenied("permission denied")
-        location = services.router.locate(within)
+        location = view.router.locate(within)
         if location.mount is None:
             raise no_handler(path)
         engine = _engine_of(ctx, location.mount)
@@ -85,9 +85,9 @@ def _document(mounts: Iterable[bytes], version: str) -> Response:
 
 
 async def _document_later(mounts: Iterable[bytes], version: str) -> Response:
-    return _document([described async for described in in_turns(mounts, PIECE)], version)
+    return _document([described async for described in cooperatively(mounts, PIECE)], version)
 
 
 def _engine_of(ctx: VaultContext, mount: Mount) -> Engine | None:
-    registry = ctx.services.methods if mount.is_auth else ctx.services.engines
+    registry = ctx.view.methods if mount.is_auth else ctx.view.engines
     return registry.get(mount.engine_key)

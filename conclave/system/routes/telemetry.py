@@ -1,4 +1,4 @@
-"""sys/metrics: the permission to read this node's metrics. `telemetry/prometheus.py` creates the answer.
+"""sys/metrics: the permission to read this node's metrics. `telemetry/prometheus.py` creates the response.
 
 The listener's configuration determines the format, and whether a token is needed at all. This operation exists so that the
 permission is checked like any other. Source: Vault's API page "sys/metrics".

@@ -1,6 +1,6 @@
 """sys/tools, sys/wrapping, sys/loggers, sys/decode-token: utilities for clients and operators.
 
-`core/request/wrapping.py` has the wrapping of answers.
+`core/request/wrapping.py` has the wrapping of responses.
 
 Source: Vault's API pages "sys/tools", "sys/wrapping-*", "sys/loggers"; recorded from a real server.
 """
@@ -162,12 +162,12 @@ class ToolOperations(Engine):
 
     @operation("wrapping/unwrap", update=WhichToken)
     def unwrap(self, ctx: VaultContext, body: WhichToken) -> Response:
-        """Unwrap an answer, once."""
+        """Unwrap a response, once."""
         return wrapping.unwrap(ctx, body.token)
 
     @operation("wrapping/rewrap", update=WhichToken)
     def rewrap(self, ctx: VaultContext, body: WhichToken) -> Response:
-        """Move a wrapped answer to a new token."""
+        """Move a wrapped response to a new token."""
         return wrapping.rewrap(ctx, body.token)
 
     @operation("wrapping/lookup", read=WhichToken, update=WhichToken, authenticated=False, writes=False)

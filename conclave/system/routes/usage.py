@@ -39,7 +39,7 @@ class UsageOperations(Engine):
     @operation("version-history", list=True)
     def version_history(self, ctx: VaultContext) -> Response:
         """List the versions that have led this cluster."""
-        found = versions.history(ctx.services.root)
+        found = versions.history(ctx.view.root)
         if not found:
             raise NotFound
         shown = {
@@ -55,14 +55,14 @@ class UsageOperations(Engine):
     @operation("locked-users", read=WhichLocked, writes=True)
     def locked_users(self, ctx: VaultContext, body: WhichLocked) -> Response:
         """List the locked users."""
-        locked = self.lifecycle.vault.pipeline.locked_names(ctx.services)
+        locked = self.lifecycle.vault.pipeline.locked_names(ctx.view)
         accessors: list[dict[str, Any]] = [
             {"mount_accessor": accessor, "counts": len(names), "alias_identifiers": names}
             for accessor, names in locked.items()
             if body.mount_accessor in ("", accessor)
         ]
         total = sum(entry["counts"] for entry in accessors)
-        here = ctx.services.namespace
+        here = ctx.view.namespace
         namespace = {
             "namespace_id": here.shown_id,
             "namespace_path": here.path,
@@ -74,14 +74,14 @@ class UsageOperations(Engine):
     @operation("locked-users/{mount_accessor}/unlock/{alias_identifier...}", update=True)
     def unlock(self, ctx: VaultContext, mount_accessor: str, alias_identifier: str) -> Response:
         """Unlock a user."""
-        if mount_accessor in ctx.services.router.auth_mounts:
+        if mount_accessor in ctx.view.router.auth_mounts:
             self.lifecycle.vault.pipeline.lockouts.succeeded(mount_accessor, alias_identifier)
         return Response()
 
     @operation("internal/counters/tokens", read=True, writes=True)
     async def count_tokens(self, ctx: VaultContext) -> Response:
         """Count the service tokens."""
-        select = partial(is_listed_accessor, ctx.services.area(AREA_TOKENS))
+        select = partial(is_listed_accessor, ctx.view.area(AREA_TOKENS))
         total = sum([await _count(ctx, AREA_TOKENS, path, select) for path in ACCESSOR_DIRECTORIES])
         return Response({"counters": {"service_tokens": {"total": total}}})
 
@@ -93,14 +93,14 @@ class UsageOperations(Engine):
 
     @operation("internal/counters/requests", read=True)
     def count_requests(self, ctx: VaultContext) -> Response:
-        """Refuse: requests are not counted here; see sys/metrics."""
+        """Reject: requests are not counted here; see sys/metrics."""
         del ctx
         raise NotFound("The functionality has been removed on this path")
 
 
 async def _count(ctx: VaultContext, area: str, path: str, select: Callable[[str], bool] = bool) -> int:
     """Count the selected names in a directory, in steps."""
-    directory = ctx.services.area(area).directory
+    directory = ctx.view.area(area).directory
     total, cursor = 0, b""
     while True:
         names, cursor = directory.list_piece(path, cursor, limit=COUNTED_MAX)

@@ -28,8 +28,8 @@ class AwsKms(BlockingService):
 
     def _encrypt_blocking(self, plaintext: bytes) -> tuple[str, bytes]:
         with contextlib.closing(self._client()) as client:
-            answer = client.encrypt(KeyId=self._block.kms_key_id, Plaintext=plaintext)
-        return answer["KeyId"], answer["CiphertextBlob"]
+            response = client.encrypt(KeyId=self._block.kms_key_id, Plaintext=plaintext)
+        return response["KeyId"], response["CiphertextBlob"]
 
     def _decrypt_blocking(self, stored: StoredKey) -> bytes:
         # The ciphertext names its key. So it still opens after an alias has moved, and in another region of the key.

@@ -24,15 +24,15 @@ class GoogleKms(BlockingService):
 
     def _encrypt_blocking(self, plaintext: bytes) -> tuple[str, bytes]:
         with self._client() as client:
-            answer = client.encrypt(name=self._name, plaintext=plaintext, retry=None, timeout=NETWORK_SECONDS_MAX)
-        return answer.name, answer.ciphertext
+            response = client.encrypt(name=self._name, plaintext=plaintext, retry=None, timeout=NETWORK_SECONDS_MAX)
+        return response.name, response.ciphertext
 
     def _decrypt_blocking(self, stored: StoredKey) -> bytes:
         with self._client() as client:
-            answer = client.decrypt(
+            response = client.decrypt(
                 name=self._name, ciphertext=stored.ciphertext, retry=None, timeout=NETWORK_SECONDS_MAX
             )
-        return bytes(answer.plaintext)
+        return bytes(response.plaintext)
 
     def _client(self) -> Any:
         kind, options = kms_v1.KeyManagementServiceClient, {"api_endpoint": self._block.endpoint or None}

@@ -1,7 +1,7 @@
 """`seal "pkcs11"`: AES-GCM or RSA-OAEP with a key that stays in a hardware security module.
 
 The node logs in once. After a failure it initialises the library again, so that a module that was away needs no restart. A
-refused PIN is not sent again, because modules lock the user after a few attempts. Source: PKCS #11 version 2.40.
+rejected PIN is not sent again, because modules lock the user after a few attempts. Source: PKCS #11 version 2.40.
 """
 
 import contextlib
@@ -30,7 +30,7 @@ _HASHES: Final = {
     "sha384": (Mechanism.SHA384, MGF.SHA384, None),
     "sha512": (Mechanism.SHA512, MGF.SHA512, None),
 }
-_WRONG_PIN: Final = "the token refused the PIN; it is not tried again until it changes or the node restarts"
+_WRONG_PIN: Final = "the token rejected the PIN; it is not tried again until it changes or the node restarts"
 
 
 class _Login:
@@ -76,7 +76,7 @@ class Hsm(BlockingService):
             raise SealFailed("slot must be a number, and key_id must be bytes in hex") from None
         self._block = block
         self._classes = [_CLASSES[_mechanism(block.mechanism)]] if block.mechanism else list(_CLASSES.values())
-        self._refused_pin: str | None = None
+        self._rejected_pin: str | None = None
 
     def _encrypt_blocking(self, plaintext: bytes) -> tuple[str, bytes]:
         def encrypt(session: Any) -> tuple[str, bytes]:
@@ -112,14 +112,14 @@ class Hsm(BlockingService):
     def session(self) -> Iterator[Any]:
         """Initialise the library, and log in."""
         pin = secret_text(self._block.pin, "pin")
-        if pin == self._refused_pin:
+        if pin == self._rejected_pin:
             raise SealFailed(_WRONG_PIN)
         library = pkcs11.lib(self._block.lib)
         try:
             with self._token(library).open(user_pin=pin, rw=self._block.generate_key) as session:
                 yield session
         except pkcs11.PinIncorrect:
-            self._refused_pin = pin
+            self._rejected_pin = pin
             raise SealFailed(_WRONG_PIN) from None
         finally:
             library.finalize()

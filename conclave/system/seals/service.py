@@ -36,10 +36,10 @@ SECRET_BYTES_MAX: Final = 64 * 1024
 """Limit of a file with a key, a token or a PIN."""
 _KINDS: Final = {
     "the certificate is not trusted": "certificate",
-    "no answer in time": "within|timed? ?out|deadline",
+    "no response in time": "within|timed? ?out|deadline",
     "connection refused": "connection refused",
     "the service is unreachable": "connect|resolve|name or service|unreachable",
-    "the token refused the PIN": r"\bpin\b",
+    "the token rejected the PIN": r"\bpin\b",
     "permission denied": r"answered 40[13]|denied|forbidden|unauthori|unauthenti|credential|authenticat",
     "the key was not found": "not ?found|no such|no suitable|answered 404",
     "the service is unavailable": r"answered 5\d\d|unavailable|sealed",
@@ -63,7 +63,7 @@ class SealFailedInPublic(SealFailed):
 
 
 class KeyService(ABC):
-    """One key in another system.
+    """One key in an external system.
 
     Args:
         block: its configuration.
@@ -93,7 +93,7 @@ class KeyService(ABC):
         """Decrypt an unseal key.
 
         Raises:
-            SealFailed: the service cannot be reached, or refuses.
+            SealFailed: the service cannot be reached, or rejects.
         """
         return await self._bounded("decrypt", self._decrypt(stored))
 
@@ -123,7 +123,7 @@ class KeyService(ABC):
             async with asyncio.timeout(CALL_SECONDS_MAX):
                 return await work
         except TimeoutError:
-            reason = f"no answer within {CALL_SECONDS_MAX:g} seconds"
+            reason = f"no response within {CALL_SECONDS_MAX:g} seconds"
         except Exception as error:  # noqa: BLE001  # the edge of vendors' libraries, whose errors have no common base
             reason = " ".join(redacted(str(error)).split())[:REASON_CHARACTERS_MAX] or type(error).__name__
         raise SealFailed(f'seal "{self.type}" cannot {action}: {reason}')

@@ -33,7 +33,7 @@ class StaticKey(BlockingService):
                 raise SealFailed("different keys need different ids, and the same key needs the same id")
 
     def in_public(self, error: SealFailed) -> SealFailed:
-        """Return the failure itself: it quotes no other system, only the id that the operator chose."""
+        """Return the failure itself: it quotes no external system, only the id that the operator chose."""
         return error
 
     def _encrypt_blocking(self, plaintext: bytes) -> tuple[str, bytes]:

@@ -36,7 +36,7 @@ class _Auth(Struct, frozen=True):
     lease_duration: int = 0
 
 
-class _Answer(Struct, frozen=True):
+class _Response(Struct, frozen=True):
     data: _Data | None = None
     auth: _Auth | None = None
     errors: tuple[str, ...] = ()
@@ -68,7 +68,7 @@ class Transit(KeyService):
     async def cluster_id(self) -> str:
         """Return the id in the server's seal status. A proxy may hide that path."""
         reply = await self._bounded("read the server's status", self._call("GET", "sys/seal-status"))
-        return reply.read(_Answer).cluster_id if reply.is_success else ""
+        return reply.read(_Response).cluster_id if reply.is_success else ""
 
     async def maintain(self) -> None:
         """Renew the token after each third of its lifetime."""
@@ -103,13 +103,13 @@ class Transit(KeyService):
         async with contextlib.aclosing(HttpClient(settings)) as client:
             return await client.call(method, f"/v1/{quote(path)}", fields, headers=headers)
 
-    async def _post(self, path: str, fields: dict[str, str]) -> _Answer:
+    async def _post(self, path: str, fields: dict[str, str]) -> _Response:
         reply = await self._call("PUT", path, fields)
-        answer = reply.read(_Answer) if reply.body else _Answer()
+        response = reply.read(_Response) if reply.body else _Response()
         if not reply.is_success:
             failure = _BadRequest if reply.status == 400 else SealFailed
-            raise failure(f"{self._address} answered {reply.status}: {'; '.join(answer.errors) or reply.reason}")
-        return answer
+            raise failure(f"{self._address} answered {reply.status}: {'; '.join(response.errors) or reply.reason}")
+        return response
 
     def _headers(self) -> dict[str, str]:
         token = secret_header(self._block.token, "token")

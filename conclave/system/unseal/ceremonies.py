@@ -20,7 +20,7 @@ from msgspec import Struct
 from conclave.core.leases.revocation import tokens_of
 from conclave.core.policy.policies import ROOT
 from conclave.core.seal.unsealing import Progress, parse_share
-from conclave.core.state.view import AREA_TOKENS, Services
+from conclave.core.state.view import AREA_TOKENS, StateView
 from conclave.core.tokens.store import SERVICE_PREFIX, TEXT_CHARACTERS
 from conclave.crypto.pgp.encryption import Encrypted
 from conclave.crypto.primitives import Random, new_base62, new_uuid
@@ -301,11 +301,11 @@ def new_token_text(random: Random) -> str:
     return SERVICE_PREFIX + new_base62(random, TEXT_CHARACTERS)
 
 
-def create_root_token(services: Services, text: str) -> None:
+def create_root_token(view: StateView, text: str) -> None:
     """Store a root token with this text."""
-    tokens_of(services).create(
-        services.area(AREA_TOKENS),
-        now_ns=services.now_ns,
+    tokens_of(view).create(
+        view.area(AREA_TOKENS),
+        now_ns=view.now_ns,
         policies=[ROOT],
         path="auth/token/root",
         display_name="root",

@@ -4,7 +4,7 @@ Rules it enforces:
 
 * Each change is one log entry with a new unseal key, a new root key and a new key term (`root_key_rotation.py`). After
   a crash, the state has either the old seal or the new one. The old seal opens nothing that is written later.
-* The key service is called before the entry is built. The entry is refused if the seal has changed in the meantime.
+* The key service is called before the entry is built. The entry is rejected if the seal has changed in the meantime.
 * A migration needs a quorum of the present shares, entered at this node with `migrate`. The shares stay the same: key shares
   become recovery keys, and recovery keys become key shares.
 * Only a migration returns to the key of the previous configuration, because the operator may be about to delete it.
@@ -21,10 +21,10 @@ from typing import Final
 from msgspec import structs
 
 from conclave.core.node.vault import Vault
-from conclave.core.seal.rekey_results import carry_answer
+from conclave.core.seal.rekey_results import carry_result
 from conclave.core.seal.unseal_public_key import put_unseal_key
 from conclave.core.seal.unsealing import JOIN_KEY
-from conclave.core.state.view import AREA_CLUSTER, Services
+from conclave.core.state.view import AREA_CLUSTER, StateView
 from conclave.sdk.engine import Feature
 from conclave.sdk.errors import InvalidRequest, Unavailable
 from conclave.storage.barrier.keyring import KEY_BYTES
@@ -35,7 +35,7 @@ from conclave.system.seals.choice import Seals
 from conclave.system.seals.service import KeyService, SealFailed
 from conclave.system.unseal.recovery_keys import Recovery
 from conclave.system.unseal.retrying import Retrying
-from conclave.system.unseal.root_key_rotation import CHANGING, RootKeyWriter, Succession
+from conclave.system.unseal.root_key_rotation import CHANGING, RootKeyRotation, RootKeyWriter
 
 log = logging.getLogger(__name__)
 
@@ -50,11 +50,11 @@ OWN_SERVICE: Final = (
 )
 
 
-def put_seal(services: Services, config: SealConfig, unseal_key: bytes, root_key: bytes) -> None:
+def put_seal(view: StateView, config: SealConfig, unseal_key: bytes, root_key: bytes) -> None:
     """Store a seal configuration, the wrapped root key, and the data derived from the unseal key."""
-    services.transaction.put(SEAL_CONFIG_KEY, config.encode())
-    services.transaction.put(ROOT_KEY_KEY, wrap_root_key(unseal_key, root_key))
-    put_unseal_key(services, unseal_key)
+    view.transaction.put(SEAL_CONFIG_KEY, config.encode())
+    view.transaction.put(ROOT_KEY_KEY, wrap_root_key(unseal_key, root_key))
+    put_unseal_key(view, unseal_key)
 
 
 async def new_seal(service: KeyService, recovery: Recovery) -> tuple[SealConfig, bytes]:
@@ -90,28 +90,28 @@ class Resealing:
     Args:
         vault: with the state.
         seals: of this node's configuration.
-        succession: commits the changes.
+        root_key_rotation: commits the changes.
         on_migrated: called when the entry of a migration is built.
         is_own_cluster: tells whether an id is that of this cluster.
 
     Attributes:
         migration_key: the key from the shares that were entered with `migrate`, until the migration is complete.
-        upkeep: migrates, and follows rotations of the service's key.
+        housekeeping: migrates, and follows rotations of the service's key.
     """
 
     def __init__(
         self,
         vault: Vault,
         seals: Seals,
-        succession: Succession,
+        root_key_rotation: RootKeyRotation,
         on_migrated: Callable[[], None],
         is_own_cluster: Callable[[str], bool],
     ) -> None:
         self.migration_key: bytes | None = None
-        self.upkeep = Retrying(self._keep_up, "cannot check or change the seal; will retry", CHECK_SECONDS)
+        self.housekeeping = Retrying(self._keep_up, "cannot check or change the seal; will retry", CHECK_SECONDS)
         self._vault = vault
         self._seals = seals
-        self._succession = succession
+        self._root_key_rotation = root_key_rotation
         self._on_migrated = on_migrated
         self._is_own_cluster = is_own_cluster
 
@@ -130,7 +130,7 @@ class Resealing:
             raise InvalidRequest(WRONG_KEY) from error
 
     def require_no_migration(self) -> None:
-        """Refuse other changes of keys during a migration."""
+        """Reject other changes of keys during a migration."""
         if self.migration_key is not None:
             raise InvalidRequest(MIGRATING)
 
@@ -175,11 +175,11 @@ class Resealing:
             if self._is_own_cluster(await self._seals.current.cluster_id()):
                 raise SealFailed(OWN_SERVICE)
 
-        def write(services: Services, root_key: bytes) -> None:
-            self._replace(before, config, unseal_key, services, root_key)
+        def write(view: StateView, root_key: bytes) -> None:
+            self._replace(before, config, unseal_key, view, root_key)
             self._on_migrated()
 
-        await self._succession.change_in_background(write)
+        await self._root_key_rotation.change_in_background(write)
         log.info("seal migration complete", extra={"from": before.type, "to": config.type})
 
     async def _follow_rotation(self, before: SealConfig) -> None:
@@ -188,21 +188,21 @@ class Resealing:
         await self._seals.unseal_key(before)
         config, unseal_key = await _renewed_seal(before, self._seals.service_for(before), recovery)
         if config.key_id != before.key_id:
-            await self._succession.change_in_background(partial(self._replace, before, config, unseal_key))
+            await self._root_key_rotation.change_in_background(partial(self._replace, before, config, unseal_key))
             log.info("the seal uses a new key", extra={"key_id": config.key_id})
 
     def _replace(
-        self, before: SealConfig, config: SealConfig, unseal_key: bytes, services: Services, root_key: bytes
+        self, before: SealConfig, config: SealConfig, unseal_key: bytes, view: StateView, root_key: bytes
     ) -> None:
         if self._newest() != before:
             raise Unavailable(CHANGING)
         if before.is_automatic and config.is_automatic:
-            carry_answer(services)
-        put_seal(services, _with_retired_key(before, config), unseal_key, root_key)
+            carry_result(view)
+        put_seal(view, _with_retired_key(before, config), unseal_key, root_key)
 
     def _recovery(self) -> Recovery:
         vault = self._vault
-        join_key = vault.services(vault.serving_keys(), vault.store.writing()).area(AREA_CLUSTER).get(JOIN_KEY)
+        join_key = vault.view(vault.serving_keys(), vault.store.writing()).area(AREA_CLUSTER).get(JOIN_KEY)
         assert join_key is not None, "written with each unseal key"
         return Recovery.read(self._newest(), join_key)
 

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from typing import Final
 
 from conclave.cluster.errors import ClusterError
-from conclave.cluster.replica import Standing
+from conclave.cluster.replica import NodeState
 from conclave.core.node.vault import Vault
 from conclave.core.seal.keys import Keys
 from conclave.core.seal.unseal_public_key import lock_for
@@ -26,7 +26,7 @@ from conclave.system.join.joiner import WRONG_KEY
 log = logging.getLogger(__name__)
 
 JOINED_SECONDS_MAX: Final = 3.0
-"""How long the answer to the last share waits for a new member's state; unsealing continues afterwards."""
+"""How long the response to the last share waits for a new member's state; unsealing continues afterwards."""
 CAUGHT_UP_SECONDS_MAX: Final = 3.0
 """How long entering a share waits until this node has applied all committed entries, which takes a moment after a restart."""
 ASK_AGAIN_SECONDS: Final = 0.1
@@ -145,7 +145,7 @@ class Opening:
         self._changed.clear()
         if not self._vault.is_sealed:
             return True
-        if not self._has_state() or self._vault.replica.standing is Standing.REMOVED:
+        if not self._has_state() or self._vault.replica.node_state is NodeState.REMOVED:
             return False
         try:
             self._open(unseal_key)
@@ -163,5 +163,5 @@ class Opening:
             await self._vault.replica.read_barrier()
         except ClusterError:
             await asyncio.sleep(ASK_AGAIN_SECONDS)
-            return self._vault.replica.standing is Standing.REMOVED
+            return self._vault.replica.node_state is NodeState.REMOVED
         return True

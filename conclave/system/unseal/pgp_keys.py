@@ -11,13 +11,13 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from conclave.core.state.view import AREA_CLUSTER, Services
+from conclave.core.state.view import AREA_CLUSTER, StateView
 from conclave.crypto.pgp.encryption import Encrypted, encrypt
 from conclave.crypto.pgp.keys import PgpError
 from conclave.sdk.errors import InternalError, InvalidRequest
 
 MESSAGES_BYTES_MAX: Final = 160 << 10
-"""The encrypted shares of one request together, so that their answer fits into a log entry. One takes 200 to 620 bytes."""
+"""The encrypted shares of one request together, so that their response fits into a log entry. One takes 200 to 620 bytes."""
 UNSEAL_KEYS_BACKUP: Final = "unseal-keys-backup"
 RECOVERY_KEYS_BACKUP: Final = "recovery-keys-backup"
 
@@ -45,8 +45,8 @@ class Backup(Struct, array_like=True, frozen=True):
 class Backups:
     """The stored backup of either the unseal key's shares or the recovery keys."""
 
-    def __init__(self, services: Services, *, is_recovery: bool) -> None:
-        self._area = services.area(AREA_CLUSTER)
+    def __init__(self, view: StateView, *, is_recovery: bool) -> None:
+        self._area = view.area(AREA_CLUSTER)
         self._name = RECOVERY_KEYS_BACKUP if is_recovery else UNSEAL_KEYS_BACKUP
 
     def get(self) -> Backup | None:

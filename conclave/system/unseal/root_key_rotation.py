@@ -8,7 +8,7 @@ Rules it enforces:
 
 * Neither the log nor the state contains the new root key in a form that earlier keys open. Between members it is also wrapped
   by the present root key, so that a sealed member learns nothing.
-* The entry and everything after it, including the answer within the entry, are sealed with the new key term.
+* The entry and everything after it, including the response within the entry, are sealed with the new key term.
 * The entry is proposed only after another unsealed member has received the key, if any answers: otherwise the key could be
   lost with the leader.
 * A member that asks for the key later must prove that it has an earlier one, and that it has been unsealed without
@@ -33,13 +33,13 @@ import msgspec
 from msgspec import Struct
 
 from conclave.cluster.errors import ClusterError, NotLeader
-from conclave.cluster.replica import Peer, Standing
+from conclave.cluster.replica import NodeState, Peer
 from conclave.core.context.system_context import VaultContext
 from conclave.core.node.namespace_keys import MESSAGE_PREFIX
 from conclave.core.seal import rotation
 from conclave.core.seal.keys import Keys
-from conclave.core.state.state_machine import Settlement, settlement_of
-from conclave.core.state.view import AREA_CLUSTER, Services
+from conclave.core.state.state_machine import ProposalResult, result_of
+from conclave.core.state.view import AREA_CLUSTER, StateView
 from conclave.sdk.engine import Response
 from conclave.sdk.errors import InvalidRequest, Unavailable
 from conclave.storage.barrier.cipher import Barrier
@@ -65,7 +65,7 @@ FOLLOW_SECONDS_MAX: Final = 30.0
 FOLLOW_RETRY_SECONDS: Final = 0.1
 
 OFFER_PURPOSE: Final = b"conclave root key for a member"
-ANSWER_PURPOSE: Final = b"conclave root keys for a member that asked"
+RESPONSE_PURPOSE: Final = b"conclave root keys for a member that asked"
 
 CHANGING: Final = "the root key is being changed at this moment; try again"
 NOT_TAKEN: Final = "no other unsealed node has accepted the new root key in time; nothing has changed, try again"
@@ -131,11 +131,11 @@ class Verdict(IntEnum):
 
     DONE = 0
     NOT_NOW = 1  # it is sealed, or has not applied the change itself
-    REFUSED = 2  # the requester was sealed when its root key was replaced, or later
+    REJECTED = 2  # the requester was sealed when its root key was replaced, or later
 
 
 class Reply(Struct, array_like=True, frozen=True):
-    """The answer.
+    """The response.
 
     Attributes:
         sealed: for TELL: all later root keys, wrapped by the requester's.
@@ -151,22 +151,22 @@ _note = msgspec.msgpack.Decoder(Note)
 _reply = msgspec.msgpack.Decoder(Reply)
 _root_keys = msgspec.msgpack.Decoder(tuple[bytes, ...])
 
-RootKeyWriter = Callable[[Services, bytes], None]
+RootKeyWriter = Callable[[StateView, bytes], None]
 """Writes the record that opens the new root key, in the same entry as the change."""
 RootKeyStep = Callable[[VaultContext, bytes], Response]
-"""The same within a request; returns the answer."""
+"""The same within a request; returns the response."""
 
 
-def earlier_root_keys(services: Services) -> tuple[bytes, ...]:
+def earlier_root_keys(view: StateView) -> tuple[bytes, ...]:
     """Return the previous root keys, oldest first."""
-    return _known(services).earlier
+    return _known(view).earlier
 
 
-def _known(services: Services) -> RootKeys:
-    return services.area(AREA_CLUSTER).get(ROOT_KEYS, RootKeys) or RootKeys()
+def _known(view: StateView) -> RootKeys:
+    return view.area(AREA_CLUSTER).get(ROOT_KEYS, RootKeys) or RootKeys()
 
 
-class Succession:
+class RootKeyRotation:
     """One node's part in the succession: as the leader, as a member that receives a key, and as one that lacks it.
 
     Args:
@@ -197,9 +197,9 @@ class Succession:
             raise InvalidRequest(OUTDATED.format(names=", ".join(outdated)))
 
     async def change(self, ctx: VaultContext, step: RootKeyStep) -> Response:
-        """Put a new root key and a new key term into effect; return the answer of `step` after the commit.
+        """Put a new root key and a new key term into effect; return the response of `step` after the commit.
 
-        The entry also contains the answer, for the node that has forwarded the request.
+        The entry also contains the response, for the node that has forwarded the request.
 
         Raises:
             InvalidRequest: a member does not support it.
@@ -209,7 +209,7 @@ class Succession:
         async with self._changing() as root_key:
 
             def replace(inner: VaultContext) -> Response:
-                self._replace(inner.services, root_key)
+                self._replace(inner.view, root_key)
                 return step(inner, root_key)
 
             return await ctx.conclude(lambda inner: replace(cast("VaultContext", inner)))
@@ -224,11 +224,11 @@ class Succession:
         async with self._changing() as root_key:
             if not vault.is_active:
                 raise NotLeader("leadership was lost before the change of the root key")
-            services = vault.services(vault.serving_keys(), vault.store.writing())
-            self._replace(services, root_key)
-            write(services, root_key)
-            settlement = await settlement_of(lambda done: vault.store.commit(services.transaction, done))
-            if settlement is not Settlement.COMMITTED:
+            view = vault.view(vault.serving_keys(), vault.store.writing())
+            self._replace(view, root_key)
+            write(view, root_key)
+            result = await result_of(lambda done: vault.store.commit(view.transaction, done))
+            if result is not ProposalResult.COMMITTED:
                 raise NotLeader("leadership was lost during the change of the root key")
 
     @contextlib.asynccontextmanager
@@ -279,21 +279,21 @@ class Succession:
         if late and not any(reply is not None and reply.verdict is Verdict.DONE for reply in replies):
             raise Unavailable(NOT_TAKEN)
 
-    def _replace(self, services: Services, root_key: bytes) -> None:
+    def _replace(self, view: StateView, root_key: bytes) -> None:
         keys = self._vault.serving_keys()
-        known = _known(services)
-        before = rotation.rotate(services, keys, root_key)
+        known = _known(view)
+        before = rotation.rotate(view, keys, root_key)
         heirs = tuple(
             (peer.raft_id, peer.unsealing) for peer in self._vault.membership.peers() if peer.is_sealed is False
         )
-        services.area(AREA_CLUSTER).put(ROOT_KEYS, known.replaced(before, heirs))
+        view.area(AREA_CLUSTER).put(ROOT_KEYS, known.replaced(before, heirs))
 
     async def _ask(self, peer: Peer, note: Note) -> Reply | None:
         """Return a member's reply; None if there is none."""
         try:
             body = msgspec.msgpack.encode(note)
             return _reply.decode(
-                await self._vault.peers.ask_member(peer.node_id, body, timeout_seconds=HAND_OVER_SECONDS_MAX)
+                await self._vault.peers.call_member(peer.node_id, body, timeout_seconds=HAND_OVER_SECONDS_MAX)
             )
         except (ClusterError, msgspec.MsgspecError) as error:
             log.info(
@@ -331,7 +331,7 @@ class Succession:
         """Return the root keys after the requester's."""
         vault = self._vault
         try:
-            known = _known(vault.services(keys, vault.store.reading()))
+            known = _known(vault.view(keys, vault.store.reading()))
         except StorageError as error:
             vault.failure(error)
             return Reply(VERSION, Verdict.NOT_NOW)
@@ -342,11 +342,11 @@ class Succession:
         heirs = known.heirs_of(behind)
         if not any((peer.raft_id, note.unsealing) in heirs for peer in self._others() if peer.node_id == asker):
             log.warning(
-                "refused the root key to a member that has been sealed after the last change", extra={"node_id": asker}
+                "rejected the root key to a member that has been sealed after the last change", extra={"node_id": asker}
             )
-            return Reply(VERSION, Verdict.REFUSED)
+            return Reply(VERSION, Verdict.REJECTED)
         later = msgspec.msgpack.encode(chain[behind + 1 :])
-        return Reply(VERSION, Verdict.DONE, wrap(chain[behind], ANSWER_PURPOSE, later))
+        return Reply(VERSION, Verdict.DONE, wrap(chain[behind], RESPONSE_PURPOSE, later))
 
     # -- a member without the key --
 
@@ -370,12 +370,12 @@ class Succession:
     async def _ask_others(self, keys: Keys) -> None:
         vault, loop = self._vault, asyncio.get_running_loop()
         deadline = loop.time() + FOLLOW_SECONDS_MAX
-        while loop.time() < deadline and vault.is_sealed and vault.replica.standing is not Standing.REMOVED:
+        while loop.time() < deadline and vault.is_sealed and vault.replica.node_state is not NodeState.REMOVED:
             verdicts = await asyncio.gather(*(self._ask_for_later(peer, keys) for peer in self._others()))
             if self._opens(keys):
                 log.info("received the root key from another member")
                 return
-            if Verdict.REFUSED in verdicts:
+            if Verdict.REJECTED in verdicts:
                 break
             await asyncio.sleep(FOLLOW_RETRY_SECONDS)
         config = vault.store.overlay.get(SEAL_CONFIG_KEY, uncommitted=False)
@@ -389,7 +389,7 @@ class Succession:
             reply = await self._ask(peer, Note(VERSION, Kind.TELL, name=_name(root_key), unsealing=unsealing))
             if reply is None:
                 return Verdict.NOT_NOW
-            if reply.verdict is Verdict.REFUSED:
+            if reply.verdict is Verdict.REJECTED:
                 return reply.verdict
             if reply.verdict is Verdict.DONE:
                 _offer_all(keys, _opened(root_key, reply.sealed))
@@ -419,9 +419,9 @@ def _name(root_key: bytes) -> bytes:
 
 def _opened(root_key: bytes, sealed: bytes) -> tuple[bytes, ...]:
     try:
-        return _root_keys.decode(unwrap(root_key, ANSWER_PURPOSE, sealed))
+        return _root_keys.decode(unwrap(root_key, RESPONSE_PURPOSE, sealed))
     except (WrongKey, msgspec.MsgspecError) as error:
-        log.warning("cannot open a member's answer with the root key", extra={"reason": str(error)})
+        log.warning("cannot open a member's response with the root key", extra={"reason": str(error)})
         return ()
 
 

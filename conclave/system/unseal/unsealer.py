@@ -14,7 +14,7 @@ import asyncio
 import logging
 from typing import Final
 
-from conclave.cluster.replica import Standing
+from conclave.cluster.replica import NodeState
 from conclave.core.node.vault import Vault
 from conclave.core.seal import unsealing
 from conclave.sdk.errors import InvalidRequest, RequestError
@@ -77,7 +77,7 @@ class Unsealer:
         """The present problem of the seal, for the status; empty without one."""
         if self._vault.is_sealed:
             return self.automatic.fault
-        return SEAL_UNHEALTHY if self._resealing.upkeep.fault else ""
+        return SEAL_UNHEALTHY if self._resealing.housekeeping.fault else ""
 
     def hold(self) -> None:
         """Keep this node sealed until an operator unseals it."""
@@ -110,7 +110,7 @@ class Unsealer:
         self._is_held = False
         if is_migration:
             self._resealing.migration_key = key
-            self._resealing.upkeep.wake()
+            self._resealing.housekeeping.wake()
         self.automatic.wake()
 
     def _check_entry(self, config: SealConfig, *, is_migration: bool) -> None:
@@ -149,7 +149,7 @@ class Unsealer:
         try:
             await self._attempt()
         except RequestError:
-            if self._vault.replica.standing is Standing.DETACHED:
+            if self._vault.replica.node_state is NodeState.DETACHED:
                 self._joiner.forget()
                 raise
 
@@ -170,7 +170,7 @@ class Unsealer:
         Raises:
             InvalidRequest: it waits for the shares of a migration.
         """
-        if not self._vault.is_sealed or self._is_held or self._vault.replica.standing is Standing.REMOVED:
+        if not self._vault.is_sealed or self._is_held or self._vault.replica.node_state is NodeState.REMOVED:
             return None
         config = self.seal_config()
         if config is not None and self._seals.is_migration(config):
@@ -196,7 +196,7 @@ class Unsealer:
 
     async def _is_sealed_and_up_to_date(self) -> bool:
         """Wait briefly for the present seal configuration; return whether this node is still sealed."""
-        if self._vault.replica.standing is Standing.DETACHED:
+        if self._vault.replica.node_state is NodeState.DETACHED:
             await self._joiner.meet_again()
         else:
             await self._opening.catch_up()
@@ -204,8 +204,8 @@ class Unsealer:
 
     async def _open(self, unseal_key: bytes) -> None:
         self.progress.reset()
-        if self._vault.replica.standing is Standing.DETACHED:
+        if self._vault.replica.node_state is NodeState.DETACHED:
             await self._joiner.prove(unseal_key)
             await self._opening.open_when_there(unseal_key)
-        elif self._vault.is_sealed and self._vault.replica.standing is not Standing.REMOVED:
+        elif self._vault.is_sealed and self._vault.replica.node_state is not NodeState.REMOVED:
             await self._opening.open(unseal_key)

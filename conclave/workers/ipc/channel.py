@@ -26,12 +26,12 @@ _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(list[tuple[int, Message]]).decode
 
 
-def refusal(error: RequestError) -> Reply:
+def rejection(error: RequestError) -> Reply:
     """Return the reply that passes an error to the client."""
-    return Reply(Verdict.REFUSED, outcomes.encode(error))
+    return Reply(Verdict.REJECTED, outcomes.encode(error))
 
 
-GONE: Final = refusal(Unavailable("a process of this node has ended; read before you repeat a write"))
+GONE: Final = rejection(Unavailable("a process of this node has ended; read before you repeat a write"))
 
 
 class Channel(asyncio.Protocol):
@@ -103,10 +103,10 @@ class Channel(asyncio.Protocol):
                 self.handlers[type(message)](message, partial(self._send, number))
             elif number in self._waiting:
                 self._waiting.pop(number)(message)
-        except Exception:  # the edge of a request: the others in this frame must get their answers
+        except Exception:  # the edge of a request: the others in this frame must get their responses
             log.exception("a message between processes failed")
             if not isinstance(message, Reply):
-                self._send(number, refusal(InternalError("internal error")))
+                self._send(number, rejection(InternalError("internal error")))
 
     def connection_lost(self, exc: Exception | None) -> None:
         """End every open question."""

@@ -43,12 +43,12 @@ class VaultRules(Struct, frozen=True):
         return "VaultRules()"
 
 
-class Briefing(Struct, frozen=True):
+class WorkerConfig(Struct, frozen=True):
     """Everything that a worker must know besides the state."""
 
     rules: VaultRules
     listeners: Sequence[ListenerState]
-    state_folder: Path
+    state_directory: Path
     log_level: int
 
     def __repr__(self) -> str:
@@ -57,7 +57,7 @@ class Briefing(Struct, frozen=True):
 
 def rules_of(vault: Vault) -> VaultRules:
     """Return a vault's present keys and settings."""
-    devices, pipeline = vault.auditor.devices, vault.pipeline
+    devices, pipeline = vault.audit_broker.devices, vault.pipeline
     return VaultRules(
         None if vault.keys is None or devices is None else vault.keys.barrier.keyring,
         dict(pipeline.namespace_keys),
@@ -70,20 +70,20 @@ def rules_of(vault: Vault) -> VaultRules:
     )
 
 
-def encode(generation: int, briefing: Briefing) -> bytes:
+def encode(generation: int, config: WorkerConfig) -> bytes:
     """Return the frame of a briefing."""
-    data = pickle.dumps(briefing)
+    data = pickle.dumps(config)
     return generation.to_bytes(LENGTH_BYTES) + len(data).to_bytes(LENGTH_BYTES) + data
 
 
-def receive(source: socket.socket) -> tuple[int, Briefing]:
+def receive(source: socket.socket) -> tuple[int, WorkerConfig]:
     """Wait for the next briefing, and return it with its generation.
 
     Raises:
         ConnectionError: the main process has ended.
     """
     generation, length = (int.from_bytes(_exactly(source, LENGTH_BYTES)) for _ in range(2))
-    return generation, from_main(_exactly(source, length), Briefing)
+    return generation, from_main(_exactly(source, length), WorkerConfig)
 
 
 def from_main(data: bytes | bytearray, kind: type[T]) -> T:

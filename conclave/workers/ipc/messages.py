@@ -6,7 +6,7 @@ from typing import Final, TypeAlias
 from msgspec import Struct
 
 from conclave.sdk.engine import Request
-from conclave.workers.ipc.read_set import Premises
+from conclave.workers.ipc.read_set import ReadSet
 
 Lines: TypeAlias = dict[str, bytes]
 """An audit record in the format of each device, by the device's path."""
@@ -20,12 +20,12 @@ class Verdict(IntEnum):
     """The kind of a reply."""
 
     DONE = 0
-    REFUSED = 1  # the data is an encoded error for the client
+    REJECTED = 1  # the data is an encoded error for the client
     REDO = 2  # nothing has happened; relay the request
 
 
 class Reply(_Message):
-    """The answer to any question."""
+    """The response to any question."""
 
     verdict: Verdict
     data: bytes = b""
@@ -68,7 +68,7 @@ class Commit(_Message):
 
     generation: int
     time_ns: int
-    premises: Premises
+    read_set: ReadSet
     puts: list[tuple[bytes, bytes]]
     deletes: list[bytes]
     encryptions: int

@@ -18,7 +18,7 @@ AREAS_MAX: Final = 4096
 """Limit of the areas whose last change is remembered."""
 
 
-class Premises(Struct, array_like=True):
+class ReadSet(Struct, array_like=True):
     """The reads of one transaction, with their results."""
 
     index: int  # of the state
@@ -37,28 +37,28 @@ class WatchedOverlay(Overlay):
         busy_area: an area that changes too often to be a premise as a whole, so writes must bypass its cache.
     """
 
-    premises: Premises
+    read_set: ReadSet
     busy_area = b""
 
     def get(self, key: bytes, *, uncommitted: bool) -> bytes | None:
         """See `Overlay`."""
         value = Overlay.get(self, key, uncommitted=False)
         if uncommitted:
-            self.premises.tags[key] = value and value[-TAG_BYTES:]
+            self.read_set.tags[key] = value and value[-TAG_BYTES:]
         return value
 
     def keys(self, prefix: bytes, *, uncommitted: bool, start: bytes = b"", limit: int | None = None) -> list[bytes]:
         """See `Overlay`."""
         found = super().keys(prefix, uncommitted=False, start=start, limit=limit)
         if uncommitted:
-            self.premises.listings.append((prefix, start, limit, list(found)))
+            self.read_set.listings.append((prefix, start, limit, list(found)))
         return found
 
     def has_records(self, prefix: bytes, *, uncommitted: bool, without: Collection[bytes] = ()) -> bool:
         """See `Overlay`."""
         found = super().has_records(prefix, uncommitted=False, without=without)
         if uncommitted:
-            self.premises.occupancies.append((prefix, list(without), found))
+            self.read_set.occupancies.append((prefix, list(without), found))
         return found
 
     def has_marker(self, key: bytes) -> bool:
@@ -68,23 +68,23 @@ class WatchedOverlay(Overlay):
         """
         is_there = Overlay.get(self, key, uncommitted=False) is not None
         if is_there:
-            self.premises.markers.append(key)
+            self.read_set.markers.append(key)
         return is_there
 
     def proposes_under(self, prefix: bytes) -> bool:
         """See `Overlay`; caches ask this before they answer a writing transaction."""
         if prefix == self.busy_area:
             return True
-        self.premises.areas.add(prefix)
+        self.read_set.areas.add(prefix)
         return False
 
     def proposed_keys(self, prefix: bytes) -> AbstractSet[bytes]:
         """See `proposes_under`."""
-        self.premises.areas.add(prefix)
+        self.read_set.areas.add(prefix)
         return frozenset()
 
 
-class PremiseCheck:
+class ReadSetCheck:
     """Checks premises against the main process's overlay, proposals included."""
 
     def __init__(self, overlay: Overlay) -> None:
@@ -92,25 +92,25 @@ class PremiseCheck:
         self._changed_at: dict[bytes, int] = {}  # by area: it has not changed after this index
         self._unsubscribe: list[Callable[[], None]] = []
 
-    def holds(self, premises: Premises) -> bool:
+    def holds(self, read_set: ReadSet) -> bool:
         """Tell whether every read would have the same result now."""
         overlay = self._overlay
-        if premises.index < overlay.swapped_at:
+        if read_set.index < overlay.swapped_at:
             return False
-        for area in premises.areas:
-            if overlay.proposes_under(area) or self._last_change(area) > premises.index:
+        for area in read_set.areas:
+            if overlay.proposes_under(area) or self._last_change(area) > read_set.index:
                 return False
-        for key, tag in premises.tags.items():
+        for key, tag in read_set.tags.items():
             value = overlay.get(key, uncommitted=True)
             if (value and value[-TAG_BYTES:]) != tag:
                 return False
-        for prefix, start, limit, found in premises.listings:
+        for prefix, start, limit, found in read_set.listings:
             if overlay.keys(prefix, uncommitted=True, start=start, limit=limit) != found:
                 return False
-        for prefix, without, was_occupied in premises.occupancies:
+        for prefix, without, was_occupied in read_set.occupancies:
             if overlay.has_records(prefix, uncommitted=True, without=set(without)) != was_occupied:
                 return False
-        return all(map(overlay.has_marker, premises.markers))
+        return all(map(overlay.has_marker, read_set.markers))
 
     def forget(self) -> None:
         """Assume that every area has just changed."""

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterable, AsyncIterator, Callable
 
 from conclave.core.request import outcomes
 from conclave.sdk.errors import InternalError, RequestError
-from conclave.workers.ipc.channel import GONE, Channel, Replied, refusal
+from conclave.workers.ipc.channel import GONE, Channel, Replied, rejection
 from conclave.workers.ipc.messages import DONE, Drop, Pull, Reply, Verdict
 
 log = logging.getLogger(__name__)
@@ -59,9 +59,9 @@ def _reply_of(task: "asyncio.Task[bytes | None]", number: int) -> Reply:
         piece = task.result()
         return DONE if piece is None else Reply(Verdict.DONE, piece, number)
     if isinstance(error, RequestError):
-        return refusal(error)
+        return rejection(error)
     log.error("a stream failed", exc_info=error)
-    return refusal(InternalError("internal error"))
+    return rejection(InternalError("internal error"))
 
 
 class Pulled:
@@ -75,9 +75,9 @@ class Pulled:
         """Yield the pieces; raise the `RequestError` that interrupts them."""
         while (reply := await self._channel.call(Pull(self._number))).stream:
             yield reply.data
-        if reply.verdict is Verdict.REFUSED:
+        if reply.verdict is Verdict.REJECTED:
             error = outcomes.decode(reply.data)
-            assert isinstance(error, RequestError), "a refusal is an error"
+            assert isinstance(error, RequestError), "a rejection is an error"
             raise error
 
     def close(self) -> None:

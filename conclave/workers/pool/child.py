@@ -9,7 +9,7 @@ from typing import Final
 
 from conclave.core.state.http_settings import InFlight
 from conclave.workers.ipc.channel import Channel
-from conclave.workers.pool.fork_server import Template
+from conclave.workers.pool.fork_server import ForkServer
 from conclave.workers.worker.process import Descriptors
 
 START_SECONDS_MAX: Final = 20.0
@@ -26,7 +26,7 @@ class Child:
         in_flight: its open requests, as of its last report.
     """
 
-    briefings: asyncio.WriteTransport
+    config_sync: asyncio.WriteTransport
     _connections: socket.socket
 
     def __init__(self) -> None:
@@ -36,7 +36,7 @@ class Child:
         self.in_flight: list[InFlight] = []
         self._open = contextlib.ExitStack()
 
-    async def start(self, template: Template, memory: int) -> None:
+    async def start(self, fork_server: ForkServer, memory: int) -> None:
         """Have the process forked; it then waits for its first briefing. Call `end` in any case.
 
         Raises:
@@ -49,8 +49,8 @@ class Child:
                 one, other = socket.socketpair(type=kind)
                 ours.append(self._open.enter_context(one))
                 theirs.append(passed.enter_context(other).fileno())
-            template.order(Descriptors._make([*theirs, memory]))
-        channel, briefings, self._connections = ours
+            fork_server.order(Descriptors._make([*theirs, memory]))
+        channel, config_sync, self._connections = ours
         self._connections.setblocking(False)
         async with asyncio.timeout(START_SECONDS_MAX):
             self.pid = int(await loop.sock_recv(self._connections, 16) or 0)
@@ -58,8 +58,8 @@ class Child:
             raise ChildProcessError("the process could not be forked")
         transport, _ = await loop.connect_accepted_socket(lambda: self.channel, channel)
         self._open.callback(transport.abort)
-        self.briefings, _ = await loop.connect_accepted_socket(asyncio.Protocol, briefings)
-        self._open.callback(self.briefings.abort)
+        self.config_sync, _ = await loop.connect_accepted_socket(asyncio.Protocol, config_sync)
+        self._open.callback(self.config_sync.abort)
 
     def take(self, listener: int, descriptor: int) -> bool:
         """Pass an accepted connection to the worker; return False if it cannot take one at the moment."""

@@ -34,7 +34,7 @@ _FOR_MAIN: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGUSR1
 """Terminals and service managers send these to all processes of a node."""
 
 
-class Template:
+class ForkServer:
     """The main process's handle. It must be created while that process has a single thread."""
 
     def __init__(self) -> None:

@@ -1,4 +1,4 @@
-"""The main process's answers to the messages of one worker."""
+"""The main process's responses to the messages of one worker."""
 
 import logging
 import pickle
@@ -13,7 +13,7 @@ from conclave.sdk.engine import Response
 from conclave.sdk.errors import RequestError, Unavailable
 from conclave.storage.errors import StorageError
 from conclave.workers.ipc import messages
-from conclave.workers.ipc.channel import Channel, Replied, refusal
+from conclave.workers.ipc.channel import Channel, Replied, rejection
 from conclave.workers.ipc.messages import DONE, REDO, Reply, Verdict
 from conclave.workers.ipc.streams import Offers, Pulled
 from conclave.workers.pool.feed import Feed
@@ -65,9 +65,9 @@ class Host:
         try:
             reply(Reply(Verdict.DONE, outcomes.encode(Response(headers=self._vault.count(message.request)))))
         except RequestError as error:
-            reply(refusal(error))
+            reply(rejection(error))
         except StorageError as error:
-            reply(refusal(self._vault.failure(error)))
+            reply(rejection(self._vault.failure(error)))
 
     def _barrier(self, _message: messages.Barrier, reply: Replied) -> None:
         if self._vault.replica.has_lease():
@@ -79,7 +79,7 @@ class Host:
         try:
             await self._vault.replica.read_barrier()
         except ClusterError:
-            reply(refusal(Unavailable(NO_LEADER)))
+            reply(rejection(Unavailable(NO_LEADER)))
         else:
             self._feed.publish()  # a follower's page lacks the newest entries, and its clock may be old
             reply(DONE)
@@ -89,15 +89,15 @@ class Host:
             reply(REDO)
             return
         try:
-            self._vault.auditor.request_lines(record.request)
-            self._vault.auditor.answer_lines(record.response)
+            self._vault.audit_broker.request_lines(record.request)
+            self._vault.audit_broker.write_response_lines(record.response)
         except RequestError as error:
-            reply(refusal(error))
+            reply(rejection(error))
         else:
             reply(DONE)
 
     def _lend(self, message: messages.Borrow, reply: Replied) -> None:
-        copy = self._vault.errands.copy_of(message.mount_uuid, message.name)
+        copy = self._vault.jobs.copy_of(message.mount_uuid, message.name)
         reply(REDO if copy is None else Reply(Verdict.DONE, pickle.dumps(copy)))
 
     async def _render(self, message: messages.Render, reply: Replied) -> None:

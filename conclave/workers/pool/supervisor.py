@@ -25,7 +25,7 @@ from conclave.workers.ipc.reports import Report, add_report
 from conclave.workers.ipc.ring import MEMORY_BYTES
 from conclave.workers.pool.child import Child
 from conclave.workers.pool.feed import Feed
-from conclave.workers.pool.fork_server import Template
+from conclave.workers.pool.fork_server import ForkServer
 from conclave.workers.pool.host import Host
 from conclave.workers.pool.validation import Validation
 
@@ -47,23 +47,25 @@ class Pool:
 
     Args:
         count: the number of processes that serve clients; at least 2.
-        template: forks them.
+        fork_server: forks them.
         vault, listeners, state: the node's parts, before they start.
 
     Attributes:
         feed: needs the driver's reports of the lease.
     """
 
-    def __init__(self, count: int, template: Template, vault: Vault, listeners: Listeners, state: LmdbState) -> None:
+    def __init__(
+        self, count: int, fork_server: ForkServer, vault: Vault, listeners: Listeners, state: LmdbState
+    ) -> None:
         self._is_sharing = count <= SHARING_WORKERS_MAX
         self._child_count = count - self._is_sharing
-        self._template = template
+        self._fork_server = fork_server
         self._vault = vault
         self._listeners = listeners
         self._state = state
         self._children: list[Child] = []
         self._keepers: list[asyncio.Task[None]] = []
-        self._briefing: config_sync.Briefing | None = None
+        self._config: config_sync.WorkerConfig | None = None
         self._turn = 0
         self._is_stopping = False
         self._memory = memory_file("conclave-feed")
@@ -72,7 +74,7 @@ class Pool:
         self._validation = Validation(vault, self.feed)
         vault.store.on_applied = self.feed.applied
         vault.store.on_reloaded = self._state_reloaded
-        vault.on_rules_changed = self.brief
+        vault.on_rules_changed = self.sync_config
         vault.http_rules.listeners.append(lambda: (each for child in self._children for each in child.in_flight))
         vault.http_rules.ask_workers = self._gather
         vault.pipeline.metrics.workers.follow(lambda: self._is_sharing + sum(each.is_ready for each in self._children))
@@ -80,7 +82,7 @@ class Pool:
 
     async def start(self) -> None:
         """Start the workers, after the listeners are prepared. Wait briefly, so that they get the first connections."""
-        self.brief()
+        self.sync_config()
         ready = [asyncio.Event() for _ in range(self._child_count)]
         self._keepers = [asyncio.create_task(self._keep(each), name="worker") for each in ready]
         await _until_set(ready, 4 * POLL_SECONDS)
@@ -96,25 +98,25 @@ class Pool:
         await asyncio.gather(*self._keepers, return_exceptions=True)
         os.close(self._memory)
 
-    def brief(self) -> None:
+    def sync_config(self) -> None:
         """Send keys and settings to all workers, if they have changed."""
         rules, level = config_sync.rules_of(self._vault), logging.getLogger().level
-        present = config_sync.Briefing(rules, self._listeners.states(), self._state.folder, level)
-        if present != self._briefing:
-            self._briefing = present
+        present = config_sync.WorkerConfig(rules, self._listeners.states(), self._state.directory, level)
+        if present != self._config:
+            self._config = present
             self.feed.generation += 1
-            self._send_briefing(self._children)
+            self._send_config(self._children)
             self.feed.publish()
 
-    def _send_briefing(self, children: list[Child]) -> None:
-        assert self._briefing is not None, "brief() comes first"
-        frame = config_sync.encode(self.feed.generation, self._briefing)
+    def _send_config(self, children: list[Child]) -> None:
+        assert self._config is not None, "brief() comes first"
+        frame = config_sync.encode(self.feed.generation, self._config)
         for child in children:
-            if not child.briefings.is_closing():
-                child.briefings.write(frame)
+            if not child.config_sync.is_closing():
+                child.config_sync.write(frame)
 
     def _state_reloaded(self) -> None:
-        self._validation.premises.forget()
+        self._validation.read_set.forget()
         self.feed.reloaded()
 
     # -- for the listeners (`api.shared.Workers`) --
@@ -145,13 +147,13 @@ class Pool:
         while not self._is_stopping:
             child = Child()
             try:
-                await child.start(self._template, self._memory)
+                await child.start(self._fork_server, self._memory)
                 await self._host(child, ready)
             except OSError as error:
                 # The reason is enough for an operator; log.exception would add a traceback.
                 log.error("cannot start a worker", extra={"reason": str(error) or "timeout"})  # noqa: TRY400
                 if isinstance(error, TimeoutError):  # the template hangs
-                    self._template.close()
+                    self._fork_server.close()
             finally:
                 pid, code = child.pid, await child.end()
             self._state.forget_dead_readers()
@@ -167,12 +169,12 @@ class Pool:
         host = Host(self._vault, self.feed, self._validation, child.channel, self.metrics_page)
         self._children.append(child)
         try:
-            self._send_briefing([child])
+            self._send_config([child])
             while await self._is_alive(child):
                 child.is_ready = True
                 ready.set()
                 await _until_set([child.channel.closed], POLL_SECONDS)
-                self.brief()  # the log level has no callback
+                self.sync_config()  # the log level has no callback
         finally:
             self._children.remove(child)
             host.downloads.close()

@@ -10,13 +10,13 @@ from conclave.cluster.errors import ClusterError
 from conclave.cluster.features import PROTOCOL
 from conclave.core.node.forwarding import UNKNOWN_OUTCOME
 from conclave.core.node.vault import Vault
-from conclave.core.state.state_machine import Settlement
+from conclave.core.state.state_machine import ProposalResult
 from conclave.sdk.errors import RequestError, Unavailable
 from conclave.storage.barrier.cipher import RECORDS_PER_KEY_MAX
 from conclave.storage.errors import StorageError
-from conclave.workers.ipc.channel import Replied, refusal
+from conclave.workers.ipc.channel import Replied, rejection
 from conclave.workers.ipc.messages import DONE, REDO, Commit
-from conclave.workers.ipc.read_set import PremiseCheck
+from conclave.workers.ipc.read_set import ReadSetCheck
 from conclave.workers.pool.feed import Feed
 
 AGE_NS_MAX: Final = 250_000_000
@@ -27,7 +27,7 @@ class Validation:
     """The main process's side of prepared writes."""
 
     def __init__(self, vault: Vault, feed: Feed) -> None:
-        self.premises = PremiseCheck(vault.store.overlay)
+        self.read_set = ReadSetCheck(vault.store.overlay)
         self._vault = vault
         self._feed = feed
 
@@ -40,17 +40,17 @@ class Validation:
                 return
             vault.keys.barrier.encryption_count += prepared.encryptions
             if prepared.record is not None:
-                vault.auditor.request_lines(prepared.record.request)
+                vault.audit_broker.request_lines(prepared.record.request)
             vault.store.commit_changes(prepared.puts, prepared.deletes, partial(self._settled, prepared, reply))
         except RequestError as error:
-            reply(refusal(error))
+            reply(rejection(error))
         except (ClusterError, StorageError):  # nothing was proposed; the usual path has the right answer
             reply(REDO)
 
     def _is_valid(self, prepared: Commit, encryption_count: int) -> bool:
         vault = self._vault
         for mount_uuid, name, version in prepared.borrowed:
-            copy = vault.errands.copy_of(mount_uuid, name)
+            copy = vault.jobs.copy_of(mount_uuid, name)
             if copy is None or copy.version != version:
                 return False
         has_entry = bool(prepared.puts or prepared.deletes)
@@ -63,23 +63,23 @@ class Validation:
             and encryption_count + prepared.encryptions < RECORDS_PER_KEY_MAX
             and not (prepared.login is not None and vault.pipeline.lockouts.has_failures(*prepared.login))
             and vault.execution.cluster_version == PROTOCOL
-            and self.premises.holds(prepared.premises)
+            and self.read_set.holds(prepared.read_set)
         )
 
-    def _settled(self, prepared: Commit, reply: Replied, settlement: Settlement) -> None:
+    def _settled(self, prepared: Commit, reply: Replied, result: ProposalResult) -> None:
         vault = self._vault
-        if settlement is Settlement.UNKNOWN:
-            reply(refusal(Unavailable(UNKNOWN_OUTCOME)))
+        if result is ProposalResult.UNKNOWN:
+            reply(rejection(Unavailable(UNKNOWN_OUTCOME)))
             return
-        if settlement is Settlement.LOST:
+        if result is ProposalResult.LOST:
             reply(REDO)
             return
         for labels in prepared.tokens:
             vault.pipeline.metrics.token_creation.add(*labels)
         try:
             if prepared.record is not None:
-                vault.auditor.answer_lines(prepared.record.response)
+                vault.audit_broker.write_response_lines(prepared.record.response)
         except RequestError as error:
-            reply(refusal(error))
+            reply(rejection(error))
         else:
             reply(DONE)

@@ -1,7 +1,7 @@
 """Executes a write in a worker: token, policies, handler and encryption, on the committed state.
 
 That has no effect by itself. The main process commits the result if its premises still hold
-(`workers/pool/validation.py`). Otherwise, and after any refusal, it executes the request itself. Only handlers in
+(`workers/pool/validation.py`). Otherwise, and after any rejection, it executes the request itself. Only handlers in
 `Engine.preparable` run here.
 """
 
@@ -10,14 +10,14 @@ from typing import Final
 from conclave.core.context.caches import CACHED_PLANS_MAX, bounded_put
 from conclave.core.context.plans import Plan
 from conclave.core.request.authorization import NeedsLeader
-from conclave.core.state.view import AREA_AUDIT, AREA_TOKENS, Services, area_id
+from conclave.core.state.view import AREA_AUDIT, AREA_TOKENS, StateView, area_id
 from conclave.core.tokens.store import ENDED_PREFIXES, EndedPrefixes
 from conclave.sdk.engine import Request, Response
 from conclave.storage.state.writeset import WriteSet
 from conclave.workers.ipc.messages import Commit
-from conclave.workers.ipc.read_set import Premises
+from conclave.workers.ipc.read_set import ReadSet
 from conclave.workers.worker.runtime import WorkerRuntime
-from conclave.workers.worker.view import View
+from conclave.workers.worker.view import LocalState
 
 SKIPS_PER_FAILURE: Final = 2
 """Writes to a path that are relayed at once after a failed preparation, so that contention wastes little work."""
@@ -27,14 +27,14 @@ SKIPS_MAX: Final = 64
 class Preparer:
     """Prepares the writes of one worker."""
 
-    def __init__(self, view: View, runtime: WorkerRuntime) -> None:
-        self._view = view
+    def __init__(self, local: LocalState, runtime: WorkerRuntime) -> None:
+        self._local = local
         self._runtime = runtime
         self._skips: dict[int, int] = {}  # by the hash of a path
 
     def wants(self, plan: Plan, request: Request) -> bool:
         """Tell whether to prepare this write."""
-        if not (plan.is_preparable and self._view.is_leading) or request.wrap_ttl_seconds:
+        if not (plan.is_preparable and self._local.is_leading) or request.wrap_ttl_seconds:
             return False
         skips = self._skips.pop(hash(request.path), 0)
         if skips > 1:
@@ -47,13 +47,13 @@ class Preparer:
         bounded_put(self._skips, key, min(SKIPS_MAX, self._skips.get(key, 0) + SKIPS_PER_FAILURE), CACHED_PLANS_MAX)
 
     def prepare(self, request: Request) -> tuple[Commit, Response]:
-        """Execute a request; return the message that commits it, and the answer for that case.
+        """Execute a request; return the message that commits it, and the response for that case.
 
         Raises:
             NeedsLeader, RequestError: the main process must execute it.
         """
-        pipeline, overlay, root = self._view.pipeline, self._view.mirror.overlay, self._view.services(is_writing=True)
-        overlay.premises = Premises(overlay.applied_index, areas={area_id(root.barrier, AREA_AUDIT)})
+        pipeline, overlay, root = self._local.pipeline, self._local.mirror.overlay, self._local.view(is_writing=True)
+        overlay.read_set = ReadSet(overlay.applied_index, areas={area_id(root.barrier, AREA_AUDIT)})
         root.barrier.encryption_count = 0
         pipeline.metrics.token_creation.values.clear()
         self._runtime.borrowed = []
@@ -66,25 +66,27 @@ class Preparer:
         finally:
             self._runtime.borrowed = None
 
-    def _execute(self, plan: Plan, request: Request, services: Services) -> tuple[Commit, Response]:
-        view, now_ns = self._view, services.now_ns
-        pipeline = view.pipeline
-        if not plan.is_preparable or (view.recorder is not None and view.recorder.is_too_large(request)):
+    def _execute(self, plan: Plan, request: Request, view: StateView) -> tuple[Commit, Response]:
+        local, now_ns = self._local, view.now_ns
+        pipeline = local.pipeline
+        if not plan.is_preparable or (local.recorder is not None and local.recorder.is_too_large(request)):
             raise NeedsLeader
         # A revocation by prefix compares times, so a lease must not be older than a revocation that precedes it in the log.
-        services.area(AREA_TOKENS).recall(ENDED_PREFIXES, EndedPrefixes)
-        token = pipeline.admission.admit(plan, request, services)
-        subject = view.recorder and pipeline.admission.subject(plan, request, services, token)
-        response, login = pipeline.prepare(plan, request, services, token)
-        changes = services.transaction.write_set(now_ns) or WriteSet(now_ns)
-        record = view.recorder.record(subject, response, now_ns, view.now_ns()) if view.recorder and subject else None
+        view.area(AREA_TOKENS).recall(ENDED_PREFIXES, EndedPrefixes)
+        token = pipeline.authorizer.admit(plan, request, view)
+        subject = local.recorder and pipeline.authorizer.subject(plan, request, view, token)
+        response, login = pipeline.prepare(plan, request, view, token)
+        changes = view.transaction.write_set(now_ns) or WriteSet(now_ns)
+        record = (
+            local.recorder.record(subject, response, now_ns, local.now_ns()) if local.recorder and subject else None
+        )
         return Commit(
-            generation=view.generation,
+            generation=local.generation,
             time_ns=now_ns,
-            premises=view.mirror.overlay.premises,
+            read_set=local.mirror.overlay.read_set,
             puts=changes.puts,
             deletes=changes.deletes,
-            encryptions=services.barrier.encryption_count,
+            encryptions=view.barrier.encryption_count,
             login=login,
             borrowed=self._runtime.borrowed or [],
             tokens=list(pipeline.metrics.token_creation.values),

@@ -29,7 +29,7 @@ from conclave.workers.ipc.channel import Channel, Replied
 from conclave.workers.ipc.reports import LogSender, take_report
 from conclave.workers.worker.mirror import Mirror
 from conclave.workers.worker.serving import Serving
-from conclave.workers.worker.view import View
+from conclave.workers.worker.view import LocalState
 
 log = logging.getLogger(__name__)
 
@@ -38,7 +38,7 @@ class Descriptors(NamedTuple):
     """A worker's ends of three socket pairs, and the shared memory. None of them has a name in the file system."""
 
     channel: int
-    briefings: int
+    config_sync: int
     connections: int  # a message has the number of a listener, and the descriptor of an accepted connection
     memory: int
 
@@ -53,25 +53,27 @@ class Worker:
 
     def __init__(self, descriptors: Descriptors) -> None:
         self._socket = socket.socket(fileno=descriptors.channel)
-        self._briefings = socket.socket(fileno=descriptors.briefings)
+        self._config_sync = socket.socket(fileno=descriptors.config_sync)
         self._connections = socket.socket(fileno=descriptors.connections)
         self._connections.setblocking(False)
-        generation, first = config_sync.receive(self._briefings)
-        folder = first.state_folder
-        mirror = Mirror(mmap.mmap(descriptors.memory, 0, prot=mmap.PROT_READ), lambda: LmdbState(folder, is_guest=True))
+        generation, first = config_sync.receive(self._config_sync)
+        directory = first.state_directory
+        mirror = Mirror(
+            mmap.mmap(descriptors.memory, 0, prot=mmap.PROT_READ), lambda: LmdbState(directory, is_guest=True)
+        )
         pipeline = Pipeline(
             {name: engine() for name, engine in ENGINES.items()}, {name: method() for name, method in METHODS.items()}
         )
         pipeline.install_system(PolicyOperations())
-        self._view = View(mirror, pipeline, boot_ns, self._await_briefing)
+        self._local = LocalState(mirror, pipeline, boot_ns, self._await_config)
         self._channel = Channel()
-        serving = Serving(self._view, self._channel)
+        serving = Serving(self._local, self._channel)
         self._channel.handlers = {
             messages.Poll: self._report,
             messages.Pull: lambda message, reply: serving.uploads.pull(message.stream, reply),
         }
         settings = [each.settings for each in first.listeners]
-        self._listeners = Listeners(serving, settings, pipeline.metrics, self._view.http_rules)
+        self._listeners = Listeners(serving, settings, pipeline.metrics, self._local.http_rules)
         self._use(generation, first)
 
     async def run(self) -> None:
@@ -80,18 +82,18 @@ class Worker:
         signal.signal(signal.SIGUSR2, lambda _number, frame: log_stacks(frame))
         transport, _ = await loop.connect_accepted_socket(lambda: self._channel, self._socket)
         logging.getLogger().handlers = [LogSender(self._channel)]
-        self._listeners.start_as_worker(self._view.status, self._metrics_page)
-        loop.add_reader(self._briefings.fileno(), self._briefing_arrived)
+        self._listeners.start_as_worker(self._local.status, self._metrics_page)
+        loop.add_reader(self._config_sync.fileno(), self._config_arrived)
         loop.add_reader(self._connections.fileno(), self._adopt, stopping)
         tasks = [
-            loop.create_task(each) for each in (self._view.keep_up(), stopping.wait(), self._channel.closed.wait())
+            loop.create_task(each) for each in (self._local.keep_up(), stopping.wait(), self._channel.closed.wait())
         ]
         await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
         loop.remove_reader(self._connections.fileno())
         self._connections.close()
         await self._listeners.stop()
-        loop.remove_reader(self._briefings.fileno())
-        self._briefings.close()
+        loop.remove_reader(self._config_sync.fileno())
+        self._config_sync.close()
         transport.close()
         for task in tasks:
             task.cancel()
@@ -103,7 +105,7 @@ class Worker:
             number, received, _, _ = socket.recv_fds(self._connections, 8, 1, socket.MSG_CMSG_CLOEXEC)
         except BlockingIOError:
             return
-        self._view.status()  # the handshake needs the newest certificates
+        self._local.status()  # the handshake needs the newest certificates
         for descriptor in received:
             self._listeners.adopt(int(number), socket.socket(fileno=descriptor))
         if not number:
@@ -111,29 +113,29 @@ class Worker:
         elif not received:
             log.warning("cannot accept a connection", extra={"reason": "too many open files"})
 
-    def _briefing_arrived(self) -> None:
+    def _config_arrived(self) -> None:
         """Adopt a briefing without a request, so that an idle worker drops its keys at a seal."""
         readable = select.poll()
-        readable.register(self._briefings, select.POLLIN)
+        readable.register(self._config_sync, select.POLLIN)
         if readable.poll(0):  # a request of this turn may have taken it
-            self._await_briefing(self._view.generation + 1)
+            self._await_config(self._local.generation + 1)
 
-    def _await_briefing(self, generation: int) -> None:
+    def _await_config(self, generation: int) -> None:
         try:
-            while self._view.generation < generation:
-                self._use(*config_sync.receive(self._briefings))
+            while self._local.generation < generation:
+                self._use(*config_sync.receive(self._config_sync))
         except (OSError, ValueError):
             os._exit(1)  # no request may be answered under outdated rules
 
-    def _use(self, generation: int, given: config_sync.Briefing) -> None:
-        self._view.use(generation, given.rules)
+    def _use(self, generation: int, given: config_sync.WorkerConfig) -> None:
+        self._local.use(generation, given.rules)
         self._listeners.use(given.listeners)
         logging.getLogger().setLevel(given.log_level)
 
     def _report(self, _message: messages.Poll, reply: Replied) -> None:
-        view = self._view
-        timings = Timings() if view.barrier is None else view.barrier.timings
-        report = take_report(view.pipeline.metrics, timings, view.http_rules)
+        local = self._local
+        timings = Timings() if local.barrier is None else local.barrier.timings
+        report = take_report(local.pipeline.metrics, timings, local.http_rules)
         reply(messages.Reply(messages.Verdict.DONE, msgspec.msgpack.encode(report)))
 
     async def _metrics_page(self, *, is_prometheus: bool) -> bytes:

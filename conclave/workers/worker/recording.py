@@ -1,12 +1,12 @@
 """Formats the audit records of a worker's requests. The main process writes them, so each device has a single writer.
 
-Both records of a request travel together. Before they are written, the request has had no effect and no answer has left.
+Both records of a request travel together. Before they are written, the request has had no effect and no response has left.
 """
 
 from collections.abc import Sequence
 
 from conclave.core.audit.broker import AuditDevice
-from conclave.core.audit.hashing import LARGE_BODY_BYTES, is_large_answer
+from conclave.core.audit.hashing import LARGE_BODY_BYTES, is_large_response
 from conclave.core.audit.records import Subject, request_record, response_record
 from conclave.core.request.authorization import NeedsLeader
 from conclave.core.request.outcomes import Outcome
@@ -30,9 +30,9 @@ class Recorder:
         """Return the records of an admitted request.
 
         Raises:
-            NeedsLeader: the answer is too large to hash on the event loop.
+            NeedsLeader: the response is too large to hash on the event loop.
         """
-        if isinstance(outcome, Response) and is_large_answer(outcome):
+        if isinstance(outcome, Response) and is_large_response(outcome):
             raise NeedsLeader
         styles = self._styles.items()
         return Record(

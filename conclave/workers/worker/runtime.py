@@ -21,7 +21,7 @@ T = TypeVar("T")
 
 
 class WorkerRuntime:
-    """A `context.Runtime` with its `mount_tools.Helper`.
+    """A `context.Runtime` with its `mount_tools.LeaderServices`.
 
     Attributes:
         borrowed: the copies of resources that the write in preparation has used; None during a read.
@@ -34,7 +34,7 @@ class WorkerRuntime:
         self._threads = Threads()
 
     @property
-    def helper(self) -> "WorkerRuntime":
+    def leader_services(self) -> "WorkerRuntime":
         """This object."""
         return self
 
@@ -50,7 +50,7 @@ class WorkerRuntime:
         return await self._threads.run(work, requester)
 
     def resource(self, mount: MountInfo, name: str, settings: S, make: Callable[[S], R]) -> R:
-        """Return the copy of a resource (`open_things.Copyable`); without one, ask for it for later requests."""
+        """Return the copy of a resource (`resources.Copyable`); without one, ask for it for later requests."""
         del make
         if self.borrowed is None:
             raise NeedsLeader
@@ -75,7 +75,7 @@ class WorkerRuntime:
         """Only the main process knows the members."""
         raise NeedsLeader
 
-    def _refuse(self, *_arguments: object, **_named: object) -> NoReturn:
+    def _reject(self, *_arguments: object, **_named: object) -> NoReturn:
         raise NeedsLeader
 
-    atomically = expect = call = _refuse
+    atomically = expect = call = _reject

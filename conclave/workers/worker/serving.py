@@ -5,7 +5,7 @@
     anything else         ─▶ the main process
 
 Rate limit, barrier, audit records and commit each take a message; a read on the leader usually needs none. No step before the
-commit has an effect, so any step may give up and relay the request. The main process also reports damaged records.
+commit has an effect, so any step may give up and relay the request. The main process also reports corrupt records.
 """
 
 import asyncio
@@ -24,9 +24,9 @@ from conclave.core.request import outcomes
 from conclave.core.request.authorization import NeedsLeader
 from conclave.core.request.outcomes import Outcome
 from conclave.core.request.pacing import Pacer
-from conclave.core.request.slow_log import Place, Slowness
+from conclave.core.request.slow_log import Place, SlowLog
 from conclave.core.routing.mounts import SYSTEM_PATH
-from conclave.core.state.view import Services
+from conclave.core.state.view import StateView
 from conclave.sdk.engine import Later, Request, Response
 from conclave.sdk.errors import RequestError, forget_frames
 from conclave.storage.errors import LimitExceeded, StorageError
@@ -35,7 +35,7 @@ from conclave.workers.ipc.messages import DONE, Barrier, Count, Relay, Reply, Ve
 from conclave.workers.ipc.streams import Offers, Pulled
 from conclave.workers.worker.preparing import Preparer
 from conclave.workers.worker.runtime import WorkerRuntime
-from conclave.workers.worker.view import View
+from conclave.workers.worker.view import LocalState
 
 log = logging.getLogger(__name__)
 
@@ -46,7 +46,7 @@ APPLY_SECONDS: Final = 0.001
 
 
 class _Read(NamedTuple):
-    """An admitted read whose answer cannot leave at once."""
+    """An admitted read whose response cannot leave at once."""
 
     request: Request
     done: Done
@@ -62,18 +62,18 @@ class Serving:
         uploads: the streamed bodies of relayed requests.
     """
 
-    def __init__(self, view: View, channel: Channel) -> None:
+    def __init__(self, local: LocalState, channel: Channel) -> None:
         self.uploads = Offers()
-        self._view = view
-        self._pipeline = view.pipeline
+        self._local = local
+        self._pipeline = local.pipeline
         self._channel = channel
         self._runtime = WorkerRuntime(channel)
-        self._preparer = Preparer(view, self._runtime)
-        self._pacer = Pacer(view.http_rules.send_answers)
-        self._slowness = Slowness(time.monotonic, self._place_of)
+        self._preparer = Preparer(local, self._runtime)
+        self._pacer = Pacer(local.http_rules.send_responses)
+        self._slow_log = SlowLog(time.monotonic, self._place_of)
         self._reads: list[tuple[Request, Done]] = []  # these wait for the next barrier
         self._tasks: set[asyncio.Task[None]] = set()
-        view.pipeline.connect(self._runtime)
+        local.pipeline.connect(self._runtime)
 
     def handle(self, request: Request, done: Done) -> None:
         """Answer a request: `done` gets its outcome exactly once."""
@@ -84,7 +84,7 @@ class Serving:
 
     def _attempt(self, step: Callable[[Request, Done], Outcome | None], request: Request, done: Done) -> None:
         """Run a step, which returns the outcome or arranges for `done` to be called. If it raises, relay the request."""
-        began = self._slowness.now()
+        began = self._slow_log.now()
         try:
             outcome = step(request, done)
         except Exception as error:  # noqa: BLE001  # the edge of a request
@@ -92,50 +92,50 @@ class Serving:
         else:
             if outcome is not None:
                 done(outcome)
-        self._slowness.ended(request, began)
+        self._slow_log.ended(request, began)
 
     def _place_of(self, request: Request) -> Place:
         try:
-            return self._pipeline.place_of(request, self._view.services())
+            return self._pipeline.place_of(request, self._local.view())
         except NeedsLeader:
             return self._pipeline.place_of(request, None)
 
     def _give_up(self, request: Request, done: Done, error: Exception) -> None:
         if isinstance(error, StorageError) and not isinstance(error, LimitExceeded):
-            self._view.mirror.close()
+            self._local.mirror.close()
         elif not isinstance(error, (NeedsLeader, RequestError, LimitExceeded)):
             log.error("a request failed in a worker", exc_info=error)
         self._relay(request, done)
 
     def _dispatch(self, request: Request, done: Done, *, is_confirmed: bool = False) -> Outcome | None:
-        view = self._view
-        plan, routed, services = self._pipeline.route(request, view.services())
+        local = self._local
+        plan, routed, view = self._pipeline.route(request, local.view())
         if (
-            plan.refusal is not None
+            plan.rejection is not None
             or plan.is_local
             or (routed is not request and _is_for_main(routed))
-            or (view.recorder is not None and view.recorder.is_too_large(request))
+            or (local.recorder is not None and local.recorder.is_too_large(request))
             or (plan.writes and not self._preparer.wants(plan, request))
         ):
             self._relay(request, done)
-        elif view.rate_limits.has_limits and not request.is_counted and self._is_limited(plan, routed, services):
+        elif local.rate_limits.has_limits and not request.is_counted and self._is_limited(plan, routed, view):
             self._channel.ask(Count(request), partial(self._counted, request, done))
         elif plan.writes and self._pacer.admit(is_costly=plan.is_costly):
             self._write(plan, request, done)
         elif plan.writes:
             write = partial(self._attempt, partial(self._write, plan), request, done)
             self._pacer.defer(write, is_costly=plan.is_costly)
-        elif view.has_lease or is_confirmed:
-            return self._read(plan, routed, services, request, done)
+        elif local.has_lease or is_confirmed:
+            return self._read(plan, routed, view, request, done)
         else:
             self._read_later(request, done)
         return None
 
     # -- rate limits --
 
-    def _is_limited(self, plan: Plan, request: Request, services: Services) -> bool:
-        limits = self._view.rate_limits
-        role = self._pipeline.login_role(plan, request, services) if limits.has_roles else ""
+    def _is_limited(self, plan: Plan, request: Request, view: StateView) -> bool:
+        limits = self._local.rate_limits
+        role = self._pipeline.login_role(plan, request, view) if limits.has_roles else ""
         return limits.limit_of(request, role) is not None
 
     def _counted(self, request: Request, done: Done, reply: Reply) -> None:
@@ -150,12 +150,12 @@ class Serving:
 
     def _read_later(self, request: Request, done: Done) -> None:
         if not self._reads:
-            asyncio.get_running_loop().call_later(APPLY_SECONDS if self._view.is_leading else 0, self._confirm_reads)
+            asyncio.get_running_loop().call_later(APPLY_SECONDS if self._local.is_leading else 0, self._confirm_reads)
         self._reads.append((request, done))
 
     def _confirm_reads(self) -> None:
         waiting, self._reads = self._reads, []
-        if self._view.is_leading and self._view.catch_up():
+        if self._local.is_leading and self._local.catch_up():
             self._passed_barrier(waiting, DONE)
         else:
             self._channel.ask(Barrier(), partial(self._passed_barrier, waiting))
@@ -168,26 +168,26 @@ class Serving:
             else:
                 done(outcomes.decode(reply.data))
 
-    def _read(self, plan: Plan, routed: Request, services: Services, request: Request, done: Done) -> Outcome | None:
-        admission, is_audited = self._pipeline.admission, self._view.recorder is not None
+    def _read(self, plan: Plan, routed: Request, view: StateView, request: Request, done: Done) -> Outcome | None:
+        authorizer, is_audited = self._pipeline.authorizer, self._local.recorder is not None
         self._pacer.read_count += 1
         subject = None
         result: Outcome | Later
         try:
-            token = admission.admit(plan, routed, services)
+            token = authorizer.admit(plan, routed, view)
             if is_audited:
-                subject = admission.subject(plan, routed, services, token)
-            result = self._pipeline.perform(plan, routed, services, token)
+                subject = authorizer.subject(plan, routed, view, token)
+            result = self._pipeline.perform(plan, routed, view, token)
         except RequestError as error:
             if is_audited and subject is None:
-                raise  # the main process records refused tokens
+                raise  # the main process records rejected tokens
             forget_frames(error)
             result = error
         if isinstance(result, (Response, RequestError)):
             if subject is None:
                 return result
-            return self._release(_Read(request, done, subject, services.now_ns, self._version), result)
-        task = asyncio.create_task(self._finish(_Read(request, done, subject, services.now_ns, self._version), result))
+            return self._release(_Read(request, done, subject, view.now_ns, self._version), result)
+        task = asyncio.create_task(self._finish(_Read(request, done, subject, view.now_ns, self._version), result))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         return None
@@ -195,7 +195,7 @@ class Serving:
     @property
     def _version(self) -> tuple[int, int]:
         """Changes with the rules, and when the mirror starts again; a read must not span either."""
-        return self._view.generation, self._view.mirror.resets
+        return self._local.generation, self._local.mirror.resets
 
     async def _finish(self, read: _Read, work: Later) -> None:
         outcome: Outcome
@@ -207,16 +207,16 @@ class Serving:
         except Exception as error:  # noqa: BLE001  # the edge of a request
             self._give_up(read.request, read.done, error if read.version == self._version else NeedsLeader())
             return
-        self._view.status()
+        self._local.status()
         self._attempt(lambda *_: self._release(read, outcome), read.request, read.done)
 
     def _release(self, read: _Read, outcome: Outcome) -> Outcome | None:
         """Return the outcome of a read, or have it recorded first."""
         if read.version != self._version:
             raise NeedsLeader
-        if read.subject is None or self._view.recorder is None:
+        if read.subject is None or self._local.recorder is None:
             return outcome
-        record = self._view.recorder.record(read.subject, outcome, read.began_ns, self._view.now_ns())
+        record = self._local.recorder.record(read.subject, outcome, read.began_ns, self._local.now_ns())
         self._channel.ask(record, partial(self._conclude, read.request, read.done, outcome))
         return None
 

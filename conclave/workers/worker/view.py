@@ -8,7 +8,7 @@ from conclave.core.quotas.rate_limits import RateLimiter
 from conclave.core.request.authorization import NeedsLeader
 from conclave.core.request.pipeline import Pipeline
 from conclave.core.state.http_settings import HttpRules
-from conclave.core.state.view import AREA_TOKENS, Limits, Services, area_id
+from conclave.core.state.view import AREA_TOKENS, Limits, StateView, area_id
 from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.keyring import Keyring
 from conclave.storage.state.transaction import Transaction
@@ -23,23 +23,23 @@ UNUSED_ENTRIES_MAX: Final = 4096
 """After this number of entries without a request, following costs more than starting again."""
 
 
-class View:
+class LocalState:
     """The state and the rules for one worker's requests.
 
     Args:
         mirror: the state.
         pipeline: engines and caches.
         boot_ns: the clock of the lease page.
-        await_briefing: blocks until `use` has been called with this generation or a later one.
+        await_config: blocks until `use` has been called with this generation or a later one.
 
     Attributes:
-        has_lease: whether the state was the cluster's newest at the last call of `services`.
+        has_lease: whether the state was the cluster's newest at the last call of `view`.
         is_leading: whether this node had the lease then, even if it had not applied every committed entry.
         rate_limits: only tells which requests are counted; the main process counts them.
     """
 
     def __init__(
-        self, mirror: Mirror, pipeline: Pipeline, boot_ns: Callable[[], int], await_briefing: Callable[[int], None]
+        self, mirror: Mirror, pipeline: Pipeline, boot_ns: Callable[[], int], await_config: Callable[[int], None]
     ) -> None:
         self.mirror = mirror
         self.pipeline = pipeline
@@ -50,7 +50,7 @@ class View:
         self.rate_limits = RateLimiter()
         self.has_lease = self.is_leading = False
         self._boot_ns = boot_ns
-        self._await_briefing = await_briefing
+        self._await_config = await_config
         self._now_ns = self._offset_ns = self._used_index = 0
         mirror.on_reset = pipeline.caches.clear
 
@@ -58,10 +58,10 @@ class View:
         """Read the lease page, and adopt the briefing that it announces."""
         status = self.mirror.page.read()
         if status is not None and status.generation > self.generation:
-            self._await_briefing(status.generation)
+            self._await_config(status.generation)
         return status
 
-    def services(self, *, is_writing: bool = False) -> Services:
+    def view(self, *, is_writing: bool = False) -> StateView:
         """Return the records as the main process has applied them.
 
         Raises:
@@ -77,12 +77,12 @@ class View:
         self.has_lease = mirror.has_lease(status, boot_ns / 1e9)
         self.is_leading = boot_ns / 1e9 < status.lease_until_seconds
         self._now_ns = max(self._now_ns, boot_ns + status.clock_offset_ns, mirror.overlay.now_ns)
-        return self.pipeline.services(Transaction(mirror.overlay, uncommitted=is_writing), self.barrier, self._now_ns)
+        return self.pipeline.view(Transaction(mirror.overlay, uncommitted=is_writing), self.barrier, self._now_ns)
 
     def catch_up(self) -> bool:
         """Apply new entries; return whether the state is the cluster's newest."""
         try:
-            self.services()
+            self.view()
         except NeedsLeader:
             return False
         return self.has_lease

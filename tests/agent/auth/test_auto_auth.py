@@ -17,7 +17,7 @@ from tests.support.outside import OutsideServer
 
 
 @pytest.fixture(autouse=True)
-def in_a_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def in_a_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     Path("id").write_text("i")
     Path("file").write_text(" s\r\n", encoding="utf-16")
@@ -44,7 +44,7 @@ def test_a_credential_is_removed_and_remembered(
 
 
 def test_a_secret_id_wrapped_elsewhere_is_not_opened(stub: OutsideServer) -> None:
-    stub.answer = lambda _: (200, {"data": {"creation_path": "sys/wrapping/wrap"}})
+    stub.respond = lambda _: (200, {"data": {"creation_path": "sys/wrapping/wrap"}})
     given = config.AppRole("id", "file", secret_id_response_wrapping_path="auth/approle/role/a/secret-id")
 
     with pytest.raises(AgentError, match="was wrapped at sys/wrapping/wrap"):
@@ -106,7 +106,7 @@ def test_a_dead_token_causes_a_login_in_the_words_of_any_server(stub: OutsideSer
     auth = AutoAuth(config.AutoAuth(method), upstream(stub.address), Metrics(""))
     auth.step()
     login = {"auth": {"client_token": "hvs.second"}}
-    stub.answer = lambda asked: (200, login) if asked.path.endswith("login") else (403, {"errors": [words]})
+    stub.respond = lambda asked: (200, login) if asked.path.endswith("login") else (403, {"errors": [words]})
 
     auth.doubt(auth.token)
     auth.step()

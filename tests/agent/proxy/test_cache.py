@@ -13,7 +13,7 @@ from tests.agent.stand import upstream
 from tests.support.outside import OutsideServer
 
 TERMS = {"lease_duration": 1000, "renewable": True}
-ANSWERS = {
+RESPONSES = {
     "login": {"auth": {"client_token": "parent", "accessor": "a1", "orphan": True, **TERMS}},
     "create": {"auth": {"client_token": "child", "accessor": "a2", **TERMS}},
     "creds": {"lease_id": "db/creds/1", **TERMS},
@@ -31,7 +31,7 @@ def send(cache: Cache, path: str, sender: str = "parent", body: object = None) -
 @pytest.fixture
 def cache(stub: OutsideServer) -> Cache:
     """Return a cache with a token, its child, and a lease of the child."""
-    stub.answer = lambda asked: (200, ANSWERS.get(asked.path.rpartition("/")[2]))
+    stub.respond = lambda asked: (200, RESPONSES.get(asked.path.rpartition("/")[2]))
     made = Cache(upstream(stub.address), None, Metrics(""))
     for path, token in (("auth/a/login", ""), ("auth/token/create", "parent"), ("db/creds", "child")):
         send(made, path, token)
@@ -83,7 +83,7 @@ def test_a_path_can_be_cleared(cache: Cache) -> None:
     assert [send(cache, "db/creds", "child"), send(cache, "auth/token/create")] == ["MISS", "HIT"]
 
 
-def test_entries_are_renewed_until_the_server_refuses(
+def test_entries_are_renewed_until_the_server_rejects(
     cache: Cache, stub: OutsideServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     now = time.time() + 700
@@ -92,7 +92,7 @@ def test_entries_are_renewed_until_the_server_refuses(
     now += 700
     assert send(cache, "db/creds", "child") == "HIT"
 
-    stub.answer = lambda _: (403, {"errors": ["permission denied"]})
+    stub.respond = lambda _: (403, {"errors": ["permission denied"]})
     cache.step()
 
     assert cache.entries() == []
@@ -104,7 +104,7 @@ def test_a_full_cache_still_forwards(cache: Cache, monkeypatch: pytest.MonkeyPat
     assert [send(cache, "db/creds"), send(cache, "db/creds")] == ["MISS", "MISS"]
 
 
-def test_a_full_cache_warns_once_and_counts_each_answer(
+def test_a_full_cache_warns_once_and_counts_each_response(
     cache: Cache, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr("conclave.agent.proxy.cache.ENTRIES_MAX", 3)

@@ -15,23 +15,23 @@ from conclave.agent.templates.queries import current_seconds
 from conclave.agent.templates.runner import Templates
 from conclave.agent.templates.sources import Sources
 from tests.agent.stand import upstream
-from tests.support.outside import Answer, Asked, OutsideServer
+from tests.support.outside import Asked, HttpResponse, OutsideServer
 
 
 class World:
     """An agent, and a server whose accounts are leased for 100 s and end after 300 s."""
 
-    def __init__(self, stub: OutsideServer, folder: Path) -> None:
+    def __init__(self, stub: OutsideServer, directory: Path) -> None:
         self.now = 0.0
         self.is_down = False
         self.token_seconds = 0
         self.logins = 0
         self.accounts: list[float] = []
-        self.file = folder / "out"
-        self.credential = folder / "jwt"
+        self.file = directory / "out"
+        self.credential = directory / "jwt"
         self.credential.write_text("jwt")
         self._upstream = upstream(stub.address)
-        stub.answer = self._answer
+        stub.respond = self._respond
 
     def start(self, *, gives_up: bool = False, **keys: Any) -> None:
         keys.setdefault("contents", '{{ (secret "db/creds/a").Data.n }}')
@@ -51,7 +51,7 @@ class World:
         self.now = moment
         return self.file.read_text()
 
-    def _answer(self, asked: Asked) -> Answer:
+    def _respond(self, asked: Asked) -> HttpResponse:
         if self.is_down:
             return 503, {"errors": ["Vault is sealed"]}
         lease = {"lease_id": "db/1", "renewable": True, "lease_duration": 100}
@@ -140,7 +140,7 @@ def test_a_failed_command_is_an_error(world: World, command: str, seconds: float
 
 
 @pytest.mark.parametrize(
-    ("answer", "is_static", "seconds"),
+    ("response", "is_static", "seconds"),
     [
         ({"lease_duration": 2764800}, True, 270),
         ({"lease_duration": 10}, True, 9),
@@ -150,7 +150,7 @@ def test_a_failed_command_is_an_error(world: World, command: str, seconds: float
         ({"data": {"secret_id": "s", "secret_id_ttl": 100}}, False, 90),
     ],
 )
-def test_each_kind_of_secret_has_its_interval(answer: dict[str, Any], is_static: bool, seconds: int) -> None:
-    assert current_seconds(answer, config.TemplateConfig(), 100, is_static=is_static) == pytest.approx(
+def test_each_kind_of_secret_has_its_interval(response: dict[str, Any], is_static: bool, seconds: int) -> None:
+    assert current_seconds(response, config.TemplateConfig(), 100, is_static=is_static) == pytest.approx(
         seconds, rel=0.06
     )

@@ -56,6 +56,6 @@ def test_a_body_without_length_is_complete_from_the_start() -> None:
     ],
 )
 @pytest.mark.parametrize("step", [3, 1_000_000])
-def test_what_is_no_chunk_is_refused_at_once(framed: bytes, step: int) -> None:
+def test_what_is_no_chunk_is_rejected_at_once(framed: bytes, step: int) -> None:
     with pytest.raises(Malformed):
         read(CHUNKED, framed + b" ", step)

@@ -2,7 +2,7 @@
 
 import msgspec
 
-from conclave.api.protocol.envelope import STATUS, answer, refusal
+from conclave.api.protocol.envelope import STATUS, rejection, respond
 from conclave.sdk import errors
 from conclave.sdk.engine import Auth, Lease, Operation, Request, Response, WrapInfo
 
@@ -14,7 +14,7 @@ def request(path: str = "secret/data/app", **query: str) -> Request:
 
 
 def body(response: Response) -> bytes:
-    return answer(request(), response).body
+    return respond(request(), response).body
 
 
 def test_data_stands_in_the_envelope_with_its_keys_sorted() -> None:
@@ -64,7 +64,7 @@ def test_an_auth_block_keeps_its_order() -> None:
     )
 
 
-def test_a_wrapped_answer_has_no_request_id_and_no_data() -> None:
+def test_a_wrapped_response_has_no_request_id_and_no_data() -> None:
     info = WrapInfo("s.z", "sS", 45, "2026-11-24T00:07:40.412285321Z", "kv/wrap")
 
     assert body(Response(wrap_info=info)) == (
@@ -90,85 +90,85 @@ def test_bare_data_keeps_the_order_it_was_given() -> None:
 
 
 def test_nothing_to_say_is_a_204_without_a_body() -> None:
-    found = answer(request(), Response())
+    found = respond(request(), Response())
 
     assert (found.status, found.body) == (204, b"")
 
 
 def test_a_warning_makes_an_envelope() -> None:
-    found = answer(request(), Response(warnings=["w"]))
+    found = respond(request(), Response(warnings=["w"]))
 
     assert found.status == 200
     assert b'"data":null,"wrap_info":null,"warnings":["w"],"auth":null' in found.body
 
 
 def test_a_deleted_version_is_a_404_with_an_envelope() -> None:
-    found = answer(request(), Response({"data": None}, status=404))
+    found = respond(request(), Response({"data": None}, status=404))
 
     assert found.status == 404
     assert b'"data":{"data":null}' in found.body
 
 
-def test_an_answer_has_the_status_that_it_says() -> None:
-    assert answer(request(), Response(warnings=["w"], status=202)).status == 202
-    assert answer(request(), Response(status=202)).body == b""
+def test_a_response_has_the_status_that_it_says() -> None:
+    assert respond(request(), Response(warnings=["w"], status=202)).status == 202
+    assert respond(request(), Response(status=202)).body == b""
 
 
 def test_a_renewed_lease_is_something_to_say() -> None:
-    found = answer(request(), Response(lease=Lease("database/creds/app/x", 60, renewable=True)))
+    found = respond(request(), Response(lease=Lease("database/creds/app/x", 60, renewable=True)))
 
     assert found.status == 200
     assert b'"lease_id":"database/creds/app/x","renewable":true,"lease_duration":60,"data":null' in found.body
 
 
 def test_a_raw_body_goes_out_with_its_content_type() -> None:
-    found = answer(request(), Response(raw=b"x 1\n", content_type="text/plain"))
+    found = respond(request(), Response(raw=b"x 1\n", content_type="text/plain"))
 
     assert (found.status, found.body, found.content_type) == (200, b"x 1\n", b"text/plain")
 
 
-def test_every_kind_of_refusal_has_a_status() -> None:
+def test_every_kind_of_rejection_has_a_status() -> None:
     kinds = {kind for kind in vars(errors).values() if isinstance(kind, type) and issubclass(kind, errors.RequestError)}
 
     assert kinds - {errors.RequestError} == set(STATUS)
 
 
-def test_a_refusal_lists_its_texts() -> None:
-    found = refusal(errors.unsupported_operation())
+def test_a_rejection_lists_its_texts() -> None:
+    found = rejection(errors.unsupported_operation())
 
     assert (found.status, found.body) == (405, b'{"errors":["1 error occurred:\\n\\t* unsupported operation\\n\\n"]}\n')
     assert len(found.body) == 64  # as recorded
-    assert refusal(errors.NotFound()).body == b'{"errors":[]}\n'
+    assert rejection(errors.NotFound()).body == b'{"errors":[]}\n'
 
 
-def test_an_operation_that_a_front_path_lacks_is_refused_without_a_text() -> None:
-    assert answer(request("sys/health"), errors.unsupported_operation()).body == b'{"errors":[]}\n'
+def test_an_operation_that_a_front_path_lacks_is_rejected_without_a_text() -> None:
+    assert respond(request("sys/health"), errors.unsupported_operation()).body == b'{"errors":[]}\n'
 
 
 def test_a_redirect_has_a_location_and_nothing_else() -> None:
-    found = refusal(errors.Redirected("http://127.0.0.1:8200/v1/x"))
+    found = rejection(errors.Redirected("http://127.0.0.1:8200/v1/x"))
 
     assert (found.status, found.body, found.content_type) == (307, b"", b"")
     assert found.headers == ((b"location", b"http://127.0.0.1:8200/v1/x"),)
 
 
 def test_unavailable_says_when_to_come_back() -> None:
-    assert refusal(errors.Unavailable("x", retry_after_seconds=3)).headers == ((b"retry-after", b"3"),)
+    assert rejection(errors.Unavailable("x", retry_after_seconds=3)).headers == ((b"retry-after", b"3"),)
 
 
 def test_a_narrower_error_of_an_engine_has_the_status_of_its_kind() -> None:
-    class Refused(errors.InvalidRequest):
+    class Rejected(errors.InvalidRequest):
         pass
 
-    assert refusal(Refused("no such table")).status == 400
+    assert rejection(Rejected("no such table")).status == 400
 
 
 def test_a_warning_does_not_quote_the_password_of_an_address() -> None:
     assert b"hunter2" not in body(Response(warnings=["cannot reach postgresql://app:hunter2@db/shop"]))
 
 
-def test_a_refusal_can_have_data() -> None:
+def test_a_rejection_can_have_data() -> None:
     error = errors.InvalidRequest("no")
     error.data = {"common_name": "a"}
 
-    assert refusal(error).body == b'{"errors":["no"],"data":{"common_name":"a"}}\n'
+    assert rejection(error).body == b'{"errors":["no"],"data":{"common_name":"a"}}\n'

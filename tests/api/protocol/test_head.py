@@ -1,4 +1,4 @@
-"""What is read as the head of a request, and that httptools reads the same; every doubt is refused."""
+"""What is read as the head of a request, and that httptools reads the same; every doubt is rejected."""
 
 from typing import Any
 
@@ -207,7 +207,7 @@ def test_a_connection_ends_as_all_of_its_options_say(version: bytes, fields: byt
         (b"GET /" + b"a" * HEAD_BYTES_MAX, 431),
     ],
 )
-def test_what_a_proxy_might_read_differently_is_refused_at_once(head: bytes, status: int) -> None:
+def test_what_a_proxy_might_read_differently_is_rejected_at_once(head: bytes, status: int) -> None:
     fault = read_head(head)
 
     assert isinstance(fault, Fault)

@@ -25,7 +25,7 @@ def test_an_authorized_proxy_names_the_client(values: list[bytes], hop_skips: in
     assert ForwardedFor(PROXIES, hop_skips).client_of(PROXY, values) == (client, PROXY[1])
 
 
-def test_a_stranger_is_refused_or_counts_as_itself() -> None:
+def test_a_stranger_is_rejected_or_counts_as_itself() -> None:
     with pytest.raises(InvalidRequest, match="not authorized for x-forwarded-for"):
         ForwardedFor(PROXIES).client_of(STRANGER, [b"1.2.3.4"])
 
@@ -33,7 +33,7 @@ def test_a_stranger_is_refused_or_counts_as_itself() -> None:
 
 
 @pytest.mark.parametrize("values", [[], [b""], [b" ", b""]])
-def test_a_request_without_the_header_is_refused_or_comes_from_its_connection(values: list[bytes]) -> None:
+def test_a_request_without_the_header_is_rejected_or_comes_from_its_connection(values: list[bytes]) -> None:
     with pytest.raises(InvalidRequest, match="missing x-forwarded-for header"):
         ForwardedFor(PROXIES).client_of(PROXY, values)
 
@@ -41,7 +41,7 @@ def test_a_request_without_the_header_is_refused_or_comes_from_its_connection(va
 
 
 @pytest.mark.parametrize(("value", "hop_skips"), [(b"1.2.3.4", 1), (b"unknown", 0), (b"1.2.3.4,", 0), (b"\xff", 0)])
-def test_a_header_that_names_nobody_is_refused_whatever_is_configured(value: bytes, hop_skips: int) -> None:
+def test_a_header_that_names_nobody_is_rejected_whatever_is_configured(value: bytes, hop_skips: int) -> None:
     rules = ForwardedFor(PROXIES, hop_skips, rejects_not_present=False, rejects_not_authorized=False)
 
     with pytest.raises(InvalidRequest, match="malformed x-forwarded-for"):

@@ -53,12 +53,12 @@ def test_a_connection_without_a_header_has_one_of_no_length(begin: bytes) -> Non
         SIGNATURE + b"\x21\x11\xff\xff",
     ],
 )
-def test_a_malformed_header_is_refused(header: bytes) -> None:
+def test_a_malformed_header_is_rejected(header: bytes) -> None:
     with pytest.raises(BadProxyHeader):
         read_header(header)
 
 
 @given(binary(max_size=80), integers(0, 2))
-def test_any_bytes_are_a_header_or_refused(rest: bytes, kind: int) -> None:
+def test_any_bytes_are_a_header_or_rejected(rest: bytes, kind: int) -> None:
     with contextlib.suppress(BadProxyHeader):
         read_header((b"x", b"PROXY ", SIGNATURE)[kind] + rest)

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis.strategies import binary, dictionaries, sampled_from
 
-from conclave.api.protocol.translate import clean_path, path_of, query_of, request_of, take_body, terms_of
+from conclave.api.protocol.translate import clean_path, path_of, query_of, request_headers_of, request_of, take_body
 from conclave.sdk.engine import Operation, Request
 from conclave.sdk.errors import InvalidRequest, NotFound, Redirected, RequestError, UnsupportedContent
 
@@ -13,7 +13,7 @@ REMOTE = ("127.0.0.1", 4711)
 
 def parse(method: bytes, path: bytes, query: bytes = b"", **headers: bytes) -> Request:
     named = {name.replace("_", "-").encode(): value for name, value in headers.items()}
-    return request_of(method, path, query, terms_of(named), request_id="id", remote=REMOTE)
+    return request_of(method, path, query, request_headers_of(named), request_id="id", remote=REMOTE)
 
 
 @pytest.mark.parametrize(
@@ -46,9 +46,9 @@ def test_a_path_is_decoded(raw: bytes, path: str) -> None:
 )
 def test_an_unclean_path_is_redirected_to_the_clean_one(raw: bytes, clean: bytes) -> None:
     assert clean_path(raw) == clean
-    with pytest.raises(Redirected) as refused:
+    with pytest.raises(Redirected) as rejected:
         path_of(raw, b"x=1")
-    assert refused.value.location == clean.decode() + "?x=1"
+    assert rejected.value.location == clean.decode() + "?x=1"
 
 
 @pytest.mark.parametrize(
@@ -64,10 +64,10 @@ def test_an_unclean_path_is_redirected_to_the_clean_one(raw: bytes, clean: bytes
         (b"/v1/a%", 'invalid URL escape "%"'),
     ],
 )
-def test_a_path_that_hides_something_is_refused(raw: bytes, text: str) -> None:
-    with pytest.raises(InvalidRequest) as refused:
+def test_a_path_that_hides_something_is_rejected(raw: bytes, text: str) -> None:
+    with pytest.raises(InvalidRequest) as rejected:
         path_of(raw)
-    assert refused.value.messages == (text,)
+    assert rejected.value.messages == (text,)
 
 
 @pytest.mark.parametrize("raw", [b"/", b"/foo", b"/v1", b"/v1/", b"/v2/secret"])
@@ -96,7 +96,7 @@ def test_anything_is_a_request_or_a_request_error(
     raw: bytes, query: bytes, method: bytes, headers: dict[bytes, bytes]
 ) -> None:
     try:
-        request = request_of(method, b"/v1/" + raw, query, terms_of(headers), request_id="id", remote=REMOTE)
+        request = request_of(method, b"/v1/" + raw, query, request_headers_of(headers), request_id="id", remote=REMOTE)
         take_body(request, raw)
     except RequestError:
         return
@@ -130,7 +130,7 @@ def test_a_repeated_query_field_is_a_list_with_commas() -> None:
     assert query_of(b"a=1&b=&a=2") == {"a": "1,2", "b": ""}
 
 
-def test_too_many_query_fields_are_refused() -> None:
+def test_too_many_query_fields_are_rejected() -> None:
     with pytest.raises(InvalidRequest):
         query_of(b"&".join(b"a%d=1" % i for i in range(101)))
 
@@ -170,7 +170,7 @@ def test_a_wrap_ttl_is_rounded_up_to_seconds() -> None:
 
 
 def test_headers_about_forwarding_are_passed_on() -> None:
-    assert parse(b"POST", b"/v1/a", x_vault_no_request_forwarding=b"true").is_forwarding_refused
+    assert parse(b"POST", b"/v1/a", x_vault_no_request_forwarding=b"true").is_forwarding_rejected
     assert parse(b"GET", b"/v1/a", x_vault_forward=b"active-node").is_for_leader
 
 
@@ -190,7 +190,7 @@ def test_a_form_is_the_object_that_it_stands_for() -> None:
 
 
 @pytest.mark.parametrize("form", [b"a=%zz", b"a=1;b=2", b"a=%ff", b"&".join(b"a%d=1" % i for i in range(1001))])
-def test_a_form_that_could_be_read_in_two_ways_is_refused(form: bytes) -> None:
+def test_a_form_that_could_be_read_in_two_ways_is_rejected(form: bytes) -> None:
     with pytest.raises(InvalidRequest):
         taken(form, "application/x-www-form-urlencoded")
 
@@ -201,9 +201,9 @@ def test_a_body_of_a_read_is_not_looked_at() -> None:
 
 def test_a_patch_must_be_a_merge_patch() -> None:
     assert taken(b"{}", "application/merge-patch+json; charset=utf-8", Operation.PATCH) == b"{}"
-    with pytest.raises(UnsupportedContent) as refused:
+    with pytest.raises(UnsupportedContent) as rejected:
         taken(b"{}", "application/json", Operation.PATCH)
-    assert refused.value.messages == (
+    assert rejected.value.messages == (
         "PATCH requires Content-Type of application/merge-patch+json, provided application/json",
     )
 

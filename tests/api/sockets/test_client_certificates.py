@@ -21,11 +21,11 @@ def listener(authorities: str = "", **settings: Any) -> ssl.SSLContext:
     return new_context(TlsSettings("", "", **settings), TlsFiles(SERVER.pem, SERVER.key_pem, authorities), lambda: True)
 
 
-def caller(folder: Path, *chain: Holder) -> ssl.SSLContext:
+def caller(directory: Path, *chain: Holder) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.load_verify_locations(cadata=ROOT.pem)
     if chain:
-        context.load_cert_chain(chain[0].save(folder / "client.pem", *chain[1:]))
+        context.load_cert_chain(chain[0].save(directory / "client.pem", *chain[1:]))
     return context
 
 

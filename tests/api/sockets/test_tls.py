@@ -66,13 +66,13 @@ def test_a_file_that_cannot_be_used_is_named_with_its_setting_or_path(
     if content is not None:
         broken.write_bytes(content)
 
-    with pytest.raises(ValueError, match=r"broken\.pem") as refusal:
+    with pytest.raises(ValueError, match=r"broken\.pem") as rejection:
         context_of(broken if setting == "tls_cert_file" else certificate, broken if setting == "tls_key_file" else key)
 
-    assert problem in str(refusal.value)
+    assert problem in str(rejection.value)
 
 
-def test_an_encrypted_key_is_refused_instead_of_asking_at_the_terminal(authority: Authority, tmp_path: Path) -> None:
+def test_an_encrypted_key_is_rejected_instead_of_asking_at_the_terminal(authority: Authority, tmp_path: Path) -> None:
     certificate, _ = authority.issue("sound")
     encrypted = tmp_path / "key.pem"
     encrypted.write_bytes(

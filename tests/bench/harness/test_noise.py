@@ -18,7 +18,7 @@ def test_a_quiet_machine_is_taken(monkeypatch: pytest.MonkeyPatch) -> None:
     noise.demand_quiet()
 
 
-def test_a_busy_machine_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_busy_machine_is_rejected(monkeypatch: pytest.MonkeyPatch) -> None:
     ticks_of(monkeypatch, (1000, 0, 2000), (1100, 0, 2200))
 
     with pytest.raises(noise.TooNoisy, match="50% of this machine"):

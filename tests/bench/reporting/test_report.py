@@ -6,9 +6,9 @@ from pathlib import Path
 from bench.reporting.report import WRITTEN, commit_of
 
 
-def git(folder: Path, *arguments: str) -> None:
+def git(directory: Path, *arguments: str) -> None:
     user = ["-c", "user.name=nobody", "-c", "user.email=nobody@example.org"]
-    subprocess.run(["git", *user, *arguments], check=True, cwd=folder, capture_output=True)
+    subprocess.run(["git", *user, *arguments], check=True, cwd=directory, capture_output=True)
 
 
 def test_a_commit_is_told_with_a_plus_if_the_program_differs_from_it(tmp_path: Path) -> None:

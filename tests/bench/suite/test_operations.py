@@ -24,6 +24,6 @@ def test_rounds_that_are_far_apart_are_played_again() -> None:
     assert play(iter([measured(900.0), measured(100.0)])) == measured(100.0)
 
 
-def test_rounds_that_stay_far_apart_are_refused() -> None:
+def test_rounds_that_stay_far_apart_are_rejected() -> None:
     with pytest.raises(TooNoisy, match="health"):
         play(iter([measured(900.0)] * ATTEMPTS_MAX))

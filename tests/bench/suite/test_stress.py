@@ -1,11 +1,11 @@
-"""What the measurements with much data rest on: bounds, and files that are damaged without a copy."""
+"""What the measurements with much data rest on: bounds, and files that are corrupt without a copy."""
 
 import io
 
 import pytest
 
 from bench.harness.stress_report import held_to, told
-from bench.suite.stress_cluster import _Damaged
+from bench.suite.stress_cluster import _Corrupt
 
 CONTENT = bytes(range(100))
 
@@ -25,9 +25,9 @@ def test_a_figure_without_a_bound_is_only_told() -> None:
 @pytest.mark.parametrize("count", [1, 7, 100, 1000])
 @pytest.mark.parametrize("position", [0, 50, 99])
 def test_one_byte_is_changed_and_no_other(position: int, count: int) -> None:
-    damaged = _Damaged(io.BytesIO(CONTENT), position, flip=4)
+    corrupt = _Corrupt(io.BytesIO(CONTENT), position, flip=4)
 
-    content = b"".join(iter(lambda: damaged.read(count), b""))
+    content = b"".join(iter(lambda: corrupt.read(count), b""))
 
     assert [place for place in range(100) if content[place] != CONTENT[place]] == [position]
     assert content[position] == CONTENT[position] ^ 4
@@ -35,6 +35,6 @@ def test_one_byte_is_changed_and_no_other(position: int, count: int) -> None:
 
 @pytest.mark.parametrize("count", [1, 7, 100, 1000])
 def test_a_file_is_cut_at_its_position(count: int) -> None:
-    damaged = _Damaged(io.BytesIO(CONTENT), 60, flip=0)
+    corrupt = _Corrupt(io.BytesIO(CONTENT), 60, flip=0)
 
-    assert b"".join(iter(lambda: damaged.read(count), b"")) == CONTENT[:60]
+    assert b"".join(iter(lambda: corrupt.read(count), b"")) == CONTENT[:60]

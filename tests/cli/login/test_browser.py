@@ -30,8 +30,10 @@ def login(server: FakeServer, shell: Shell, monkeypatch: pytest.MonkeyPatch) -> 
         for path in paths:
             target, _, form = path.partition(" ")  # A form is posted.
             try:
-                with build_opener(ProxyHandler({})).open(f"http://{host}{target}", form.encode() or None, 10) as answer:
-                    statuses.append(answer.status)
+                with build_opener(ProxyHandler({})).open(
+                    f"http://{host}{target}", form.encode() or None, 10
+                ) as response:
+                    statuses.append(response.status)
             except HTTPError as error:
                 with error:
                     statuses.append(error.code)
@@ -50,12 +52,12 @@ def login(server: FakeServer, shell: Shell, monkeypatch: pytest.MonkeyPatch) -> 
             browser.join()
         return done, statuses
 
-    server.answer(BEGIN, body={"data": {"auth_url": PAGE}})
+    server.respond(BEGIN, body={"data": {"auth_url": PAGE}})
     return run
 
 
 def test_the_browser_brings_the_code_back(server: FakeServer, shell: Shell, login: Login) -> None:
-    server.answer(END, body=AUTH)
+    server.respond(END, body=AUTH)
 
     done, statuses = login("/oidc/callback?state=s1&code=c1")
 
@@ -67,7 +69,7 @@ def test_the_browser_brings_the_code_back(server: FakeServer, shell: Shell, logi
 
 
 def test_the_browser_may_post_the_code(server: FakeServer, login: Login) -> None:
-    server.answer(END, body=AUTH)
+    server.respond(END, body=AUTH)
 
     done, statuses = login("/oidc/callback state=s2&code=c2", "/oidc/callback state=s1&code=c1")
 
@@ -75,8 +77,8 @@ def test_the_browser_may_post_the_code(server: FakeServer, login: Login) -> None
 
 
 def test_a_posted_id_token_is_passed_on_in_a_body(server: FakeServer, login: Login) -> None:
-    server.answer("POST /v1/auth/sso/oidc/callback", body={})
-    server.answer(END.replace("c1", ""), body=AUTH)
+    server.respond("POST /v1/auth/sso/oidc/callback", body={})
+    server.respond(END.replace("c1", ""), body=AUTH)
 
     done, statuses = login("/oidc/callback state=s1&id_token=a.b.c")
 
@@ -85,7 +87,7 @@ def test_a_posted_id_token_is_passed_on_in_a_body(server: FakeServer, login: Log
 
 
 def test_what_is_not_the_return_of_this_login_is_turned_away(server: FakeServer, login: Login) -> None:
-    server.answer(END, body=AUTH)
+    server.respond(END, body=AUTH)
 
     done, statuses = login(
         "/favicon.ico", "/oidc/callback?state=s2&code=c2", "/oidc/callback?code=c2", "/oidc/callback?state=s1&code=c1"
@@ -94,8 +96,8 @@ def test_what_is_not_the_return_of_this_login_is_turned_away(server: FakeServer,
     assert (done.code, statuses) == (0, [404, 404, 404, 200])
 
 
-def test_a_refusal_is_told_in_the_terminal(server: FakeServer, login: Login) -> None:
-    server.answer(END, 400, {"errors": ["invalid client_nonce"]})
+def test_a_rejection_is_told_in_the_terminal(server: FakeServer, login: Login) -> None:
+    server.respond(END, 400, {"errors": ["invalid client_nonce"]})
 
     done, statuses = login("/oidc/callback?state=s1&code=c1")
 
@@ -104,7 +106,7 @@ def test_a_refusal_is_told_in_the_terminal(server: FakeServer, login: Login) -> 
 
 
 def test_an_address_that_the_role_does_not_allow_is_named(server: FakeServer, login: Login) -> None:
-    server.answers[BEGIN] = [(200, {"data": {"auth_url": ""}}, {})]
+    server.responses[BEGIN] = [(200, {"data": {"auth_url": ""}}, {})]
 
     done, _ = login(words=("callbackport=8250", "callbackmethod=https", "callbackhost=vpn"))
 

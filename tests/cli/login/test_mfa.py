@@ -22,9 +22,9 @@ class Terminal(StringIO):
 
 
 @pytest.fixture(autouse=True)
-def answers(server: FakeServer) -> None:
-    server.answer("PUT /v1/auth/userpass/login/alice", body={"auth": {"mfa_requirement": REQUIREMENT}})
-    server.answer("PUT /v1/sys/mfa/validate", body={"auth": {"client_token": "hvs.new"}})
+def responses(server: FakeServer) -> None:
+    server.respond("PUT /v1/auth/userpass/login/alice", body={"auth": {"mfa_requirement": REQUIREMENT}})
+    server.respond("PUT /v1/sys/mfa/validate", body={"auth": {"client_token": "hvs.new"}})
 
 
 def test_a_terminal_is_asked_until_each_enforcement_has_a_code(

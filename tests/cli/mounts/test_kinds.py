@@ -26,7 +26,7 @@ MOUNT: Final[dict[str, Any]] = {
 def test_a_mount_is_named_by_its_type_unless_a_path_is_given(
     shell: Shell, kind: str, flags: tuple[str, ...], path: str
 ) -> None:
-    shell.server.answer(f"POST /v1/{KINDS[kind]}/{path}", 204)
+    shell.server.respond(f"POST /v1/{KINDS[kind]}/{path}", 204)
 
     run = shell(kind, "enable", *flags, "-description=words", "some")
 
@@ -37,8 +37,8 @@ def test_a_mount_is_named_by_its_type_unless_a_path_is_given(
 
 
 @BOTH
-def test_a_refused_enabling_says_what_was_tried(shell: Shell, kind: str) -> None:
-    shell.server.answer(f"POST /v1/{KINDS[kind]}/some", 400, {"errors": ["no"]})
+def test_a_rejected_enabling_says_what_was_tried(shell: Shell, kind: str) -> None:
+    shell.server.respond(f"POST /v1/{KINDS[kind]}/some", 400, {"errors": ["no"]})
 
     run = shell(kind, "enable", "some")
 
@@ -48,7 +48,7 @@ def test_a_refused_enabling_says_what_was_tried(shell: Shell, kind: str) -> None
 
 @BOTH
 def test_disabling_does_not_ask_whether_it_was_there(shell: Shell, kind: str) -> None:
-    shell.server.answer(f"DELETE /v1/{KINDS[kind]}/x", 204)
+    shell.server.respond(f"DELETE /v1/{KINDS[kind]}/x", 204)
 
     run = shell(kind, "disable", "x/")
 
@@ -58,9 +58,9 @@ def test_disabling_does_not_ask_whether_it_was_there(shell: Shell, kind: str) ->
 
 @BOTH
 @pytest.mark.parametrize("command", ["disable", "tune"])
-def test_a_refusal_names_the_mount(shell: Shell, kind: str, command: str) -> None:
-    shell.server.answer(f"DELETE /v1/{KINDS[kind]}/x", 400, {"errors": ["no"]})
-    shell.server.answer(f"POST /v1/sys/mounts/{'auth/' * (kind == 'auth')}x/tune", 400, {"errors": ["no"]})
+def test_a_rejection_names_the_mount(shell: Shell, kind: str, command: str) -> None:
+    shell.server.respond(f"DELETE /v1/{KINDS[kind]}/x", 400, {"errors": ["no"]})
+    shell.server.respond(f"POST /v1/sys/mounts/{'auth/' * (kind == 'auth')}x/tune", 400, {"errors": ["no"]})
 
     run = shell(kind, command, "x/")
 
@@ -75,7 +75,7 @@ def test_a_refusal_names_the_mount(shell: Shell, kind: str, command: str) -> Non
     ("kind", "path", "noun"), [("secrets", "x", "secrets engine"), ("auth", "auth/x", "auth method")]
 )
 def test_tuning_sends_only_what_is_given(shell: Shell, kind: str, path: str, noun: str) -> None:
-    shell.server.answer(f"POST /v1/sys/mounts/{path}/tune", 204)
+    shell.server.respond(f"POST /v1/sys/mounts/{path}/tune", 204)
 
     run = shell(kind, "tune", "-default-lease-ttl=1h", "x/")
 
@@ -86,8 +86,8 @@ def test_tuning_sends_only_what_is_given(shell: Shell, kind: str, path: str, nou
 @BOTH
 def test_a_setting_without_effect_is_told(shell: Shell, kind: str) -> None:
     warned = {"data": None, "warnings": ["'seal_wrap' has no effect"]}
-    shell.server.answer(f"POST /v1/{KINDS[kind]}/some", body=warned)
-    shell.server.answer(f"POST /v1/sys/mounts/{'auth/' if kind == 'auth' else ''}some/tune", body=warned)
+    shell.server.respond(f"POST /v1/{KINDS[kind]}/some", body=warned)
+    shell.server.respond(f"POST /v1/sys/mounts/{'auth/' if kind == 'auth' else ''}some/tune", body=warned)
 
     assert "'seal_wrap' has no effect" in shell(kind, "enable", "-seal-wrap", "some").err
     assert "'seal_wrap' has no effect" in shell(kind, "tune", "-description=x", "some").err
@@ -96,7 +96,7 @@ def test_a_setting_without_effect_is_told(shell: Shell, kind: str) -> None:
 @BOTH
 def test_a_negative_lifetime_brings_back_that_of_the_server(shell: Shell, kind: str) -> None:
     path = {"secrets": "sys/mounts/x", "auth": "sys/mounts/auth/x"}[kind]
-    shell.server.answer(f"POST /v1/{path}/tune", 204)
+    shell.server.respond(f"POST /v1/{path}/tune", 204)
 
     assert shell(kind, "tune", "-max-lease-ttl=-1", "x/").code == 0
     assert shell.server.seen[0].body == {"max_lease_ttl": "system"}
@@ -110,7 +110,7 @@ def test_a_negative_lifetime_brings_back_that_of_the_server(shell: Shell, kind: 
     ],
 )
 def test_mounts_are_listed(shell: Shell, kind: str, titles: list[str], cells: list[str]) -> None:
-    shell.server.answer(f"GET /v1/{KINDS[kind]}", body={"data": {"x/": MOUNT}})
+    shell.server.respond(f"GET /v1/{KINDS[kind]}", body={"data": {"x/": MOUNT}})
 
     lines = shell(kind, "list").out.splitlines()
 
@@ -121,7 +121,7 @@ def test_mounts_are_listed(shell: Shell, kind: str, titles: list[str], cells: li
     ("kind", "title", "cell"), [("secrets", "Force No Cache", "true"), ("auth", "Token Type", "batch")]
 )
 def test_a_detailed_list_has_a_column_of_the_kind(shell: Shell, kind: str, title: str, cell: str) -> None:
-    shell.server.answer(f"GET /v1/{KINDS[kind]}", body={"data": {"x/": MOUNT}})
+    shell.server.respond(f"GET /v1/{KINDS[kind]}", body={"data": {"x/": MOUNT}})
 
     titles, _, cells = shell(kind, "list", "-detailed").out.splitlines()
 
@@ -134,15 +134,15 @@ def test_a_detailed_list_has_a_column_of_the_kind(shell: Shell, kind: str, title
 
 
 @BOTH
-def test_a_list_is_the_answer_itself_in_json(shell: Shell, kind: str) -> None:
-    shell.server.answer(f"GET /v1/{KINDS[kind]}", body={"data": {"x/": {"type": "some"}}})
+def test_a_list_is_the_response_itself_in_json(shell: Shell, kind: str) -> None:
+    shell.server.respond(f"GET /v1/{KINDS[kind]}", body={"data": {"x/": {"type": "some"}}})
 
     assert json.loads(shell(kind, "list", "-format=json").out) == {"x/": {"type": "some"}}
 
 
 @BOTH
-def test_a_refused_listing_says_so(shell: Shell, kind: str) -> None:
-    shell.server.answer(f"GET /v1/{KINDS[kind]}", 403, {"errors": ["no"]})
+def test_a_rejected_listing_says_so(shell: Shell, kind: str) -> None:
+    shell.server.respond(f"GET /v1/{KINDS[kind]}", 403, {"errors": ["no"]})
 
     listed = {"secrets": "secrets engines", "auth": "enabled authentications"}[kind]
     assert shell(kind, "list").err.startswith(f"Error listing {listed}: ")

@@ -48,12 +48,12 @@ def test_an_identity_is_read_as_it_was_written() -> None:
     assert decode_identity(encode_identity(identity)) == identity
 
 
-@pytest.mark.parametrize("damaged", [b"\xc1", b"\x90\x90", b"\x91\xa1\xff"])
-def test_damage_is_a_value_error(damaged: bytes) -> None:
+@pytest.mark.parametrize("corrupt", [b"\xc1", b"\x90\x90", b"\x91\xa1\xff"])
+def test_corruption_is_a_value_error(corrupt: bytes) -> None:
     with pytest.raises(ValueError, match=r".+"):
-        decode_record(damaged)
+        decode_record(corrupt)
     with pytest.raises(ValueError, match=r".+"):
-        decode_identity(damaged)
+        decode_identity(corrupt)
 
 
 def test_a_newer_version_is_named() -> None:

@@ -5,10 +5,10 @@ import asyncio
 import pytest
 from msgspec import structs
 
-from conclave.cluster.errors import RecoveryRefused
+from conclave.cluster.errors import RecoveryRejected
 from conclave.cluster.membership.records import Identity, decode_identity, encode_identity
 from conclave.cluster.membership.recovery import TERM_STEP, Survivor, changes, examine, recover
-from conclave.cluster.replica import Standing
+from conclave.cluster.replica import NodeState
 from conclave.storage.state.memory import MemoryLog, MemoryState
 from tests.cluster.cluster_of_nodes import Cluster, FakeMachine, Member, commit, is_settled, until
 
@@ -59,7 +59,7 @@ def test_a_survivor_goes_on_alone_with_all_that_its_log_holds() -> None:
         await survivor.restart()
 
         assert machine.datas == [b"one", b"never committed"]
-        await until(lambda: survivor.node.standing is Standing.LEADER)
+        await until(lambda: survivor.node.node_state is NodeState.LEADER)
         assert survivor.node.term > term + TERM_STEP
         assert [peer.node_id for peer in survivor.node.peers()] == [survivor.name]
         cluster.members = [survivor]
@@ -76,12 +76,12 @@ def test_a_former_member_that_comes_back_is_told_that_it_was_removed() -> None:
         await lost(cluster, survivor)
         recovered(survivor)
         await survivor.restart()
-        await until(lambda: survivor.node.standing is Standing.LEADER)
+        await until(lambda: survivor.node.node_state is NodeState.LEADER)
 
         await former.restart()
 
-        await until(lambda: former.node.standing is Standing.REMOVED)
-        assert survivor.node.standing is Standing.LEADER
+        await until(lambda: former.node.node_state is NodeState.REMOVED)
+        assert survivor.node.node_state is NodeState.LEADER
         await cluster.stop()
 
     asyncio.run(play())
@@ -94,7 +94,7 @@ def test_who_joins_later_learns_the_same_membership() -> None:
         await lost(cluster, survivor)
         recovered(survivor)
         await survivor.restart()
-        await until(lambda: survivor.node.standing is Standing.LEADER)
+        await until(lambda: survivor.node.node_state is NodeState.LEADER)
         cluster.members = [survivor]
 
         new = cluster.member("d")
@@ -120,7 +120,7 @@ def test_a_survivor_without_a_vote_gets_one() -> None:
         recovered(survivor)
         await survivor.restart()
 
-        await until(lambda: survivor.node.standing is Standing.LEADER)
+        await until(lambda: survivor.node.node_state is NodeState.LEADER)
         await survivor.node.stop()
 
     asyncio.run(play())
@@ -138,7 +138,7 @@ def test_a_recovery_that_was_broken_off_before_its_end_is_done_again() -> None:
         recovered(survivor)
         await survivor.restart()
 
-        await until(lambda: survivor.node.standing is Standing.LEADER)
+        await until(lambda: survivor.node.node_state is NodeState.LEADER)
         await survivor.node.stop()
 
     asyncio.run(play())
@@ -186,7 +186,7 @@ def test_who_holds_nothing_of_a_cluster_is_no_survivor(identity: Identity | None
     if identity is not None:
         log.set_identity(encode_identity(identity))
 
-    with pytest.raises(RecoveryRefused, match=text):
+    with pytest.raises(RecoveryRejected, match=text):
         examine(log, OfflineMachine(MemoryState()))
 
 
@@ -195,12 +195,12 @@ def test_a_removed_node_is_not_brought_back_by_its_own_data() -> None:
         cluster = await Cluster().found("a", "b", "c")
         gone = cluster.followers[0]
         await cluster.leader.node.remove(gone.name)
-        await until(lambda: gone.node.standing is Standing.REMOVED)
+        await until(lambda: gone.node.node_state is NodeState.REMOVED)
         await cluster.stop()
         removed = decode_identity(gone.log.get_identity())
         assert removed == structs.replace(removed, is_removed=True)
 
-        with pytest.raises(RecoveryRefused, match="wipe"):
+        with pytest.raises(RecoveryRejected, match="wipe"):
             examined(gone)
 
     asyncio.run(play())

@@ -64,7 +64,7 @@ class Party:
         self.asked += 1
         if self.leader is None:
             raise NotLeader("no other node is known to lead")
-        return await self.leader.renewal.answer(body, self.identity.node_id)
+        return await self.leader.renewal.respond(body, self.identity.node_id)
 
     async def adopt(self, issued: Issued, private_key_pem: bytes) -> None:
         self.adopted.append((issued, private_key_pem))
@@ -130,8 +130,8 @@ def test_another_cluster_s_authority_signs_nothing() -> None:
 def test_nothing_is_signed_for_somebody_who_is_no_member() -> None:
     leader = Party(1, "a", AUTHORITY_KEY)
 
-    assert asyncio.run(leader.renewal.answer(new_request(new_private_key(), "z"), "z")) == b""
-    assert asyncio.run(leader.renewal.answer(b"junk", "b")) == b""
+    assert asyncio.run(leader.renewal.respond(new_request(new_private_key(), "z"), "z")) == b""
+    assert asyncio.run(leader.renewal.respond(b"junk", "b")) == b""
 
 
 def end_of(member: Member) -> dt.datetime:

@@ -16,8 +16,8 @@ RECORD = MembershipRecord(
 )
 
 
-def announce(node_id: str, *, is_sealed: bool | None = False, address: str = "", is_damaged: bool = False) -> Announce:
-    return Announce(node_id, address, f"http://{node_id}", "0.1.0", node_id, is_sealed, 0, 90, 3, is_damaged=is_damaged)
+def announce(node_id: str, *, is_sealed: bool | None = False, address: str = "", is_corrupt: bool = False) -> Announce:
+    return Announce(node_id, address, f"http://{node_id}", "0.1.0", node_id, is_sealed, 0, 90, 3, is_corrupt=is_corrupt)
 
 
 def roster() -> Roster:
@@ -119,21 +119,21 @@ def test_a_node_that_did_not_say_whether_it_is_sealed_comes_last_and_never_for_a
     assert found.unsealed_successors({2: 90, 3: 80}, now=10.0, contact_seconds_max=1.0) == [3]
 
 
-def test_a_damaged_node_comes_before_one_that_may_be_sealed_and_serves_in_the_place_of_a_sealed_leader() -> None:
+def test_a_corrupt_node_comes_before_one_that_may_be_sealed_and_serves_in_the_place_of_a_sealed_leader() -> None:
     found = roster()
-    for raft_id, sealed, is_damaged in ((2, None, False), (3, False, True)):
+    for raft_id, sealed, is_corrupt in ((2, None, False), (3, False, True)):
         found.heard(raft_id, 10.0)
-        found.announced(raft_id, announce("n", is_sealed=sealed, is_damaged=is_damaged))
+        found.announced(raft_id, announce("n", is_sealed=sealed, is_corrupt=is_corrupt))
 
     assert found.successors({2: 90, 3: 85}, now=10.0, contact_seconds_max=1.0) == [3, 2]
     assert found.unsealed_successors({2: 90, 3: 85}, now=10.0, contact_seconds_max=1.0) == [3]
 
 
-def test_whoever_is_damaged_or_far_behind_does_not_relieve_a_damaged_leader() -> None:
+def test_whoever_is_corrupt_or_far_behind_does_not_relieve_a_corrupt_leader() -> None:
     found = roster()
-    for raft_id, is_damaged in ((2, True), (3, False)):
+    for raft_id, is_corrupt in ((2, True), (3, False)):
         found.heard(raft_id, 10.0)
-        found.announced(raft_id, announce("n", is_damaged=is_damaged))
+        found.announced(raft_id, announce("n", is_corrupt=is_corrupt))
 
     def whole_with(match: int) -> list[int]:
         matches = {2: 9000, 3: match}

@@ -8,13 +8,13 @@ import pytest
 from cryptography import x509
 from msgspec import structs
 
-from conclave.cluster.errors import StatementRefused
+from conclave.cluster.errors import SignedAddressRejected
 from conclave.cluster.membership.signed_addresses import (
     ADDRESS_CHARACTERS_MAX,
-    STATEMENT_BYTES_MAX,
-    STATEMENT_VERSION,
+    SIGNED_ADDRESS_BYTES_MAX,
+    SIGNED_ADDRESS_VERSION,
     Side,
-    Statement,
+    SignedAddress,
     encode_signed,
     read,
     signer_of,
@@ -46,8 +46,8 @@ def certificate(
     )
 
 
-STATEMENT = Statement(
-    STATEMENT_VERSION, Side.ASKER, "c", certificate(), bytes(16), "127.0.0.1:8201", b"challenge", b"draw"
+STATEMENT = SignedAddress(
+    SIGNED_ADDRESS_VERSION, Side.ASKER, "c", certificate(), bytes(16), "127.0.0.1:8201", b"challenge", b"draw"
 )
 
 
@@ -63,7 +63,7 @@ def test_a_statement_is_by_the_member_that_its_certificate_names() -> None:
 
 
 def test_the_bytes_of_a_statement_stay_what_they_are() -> None:
-    statement = Statement(1, Side.ANSWERER, "c", b"p", b"i", "h:1", b"d", b"e", ((3, "h:2"),))
+    statement = SignedAddress(1, Side.ANSWERER, "c", b"p", b"i", "h:1", b"d", b"e", ((3, "h:2"),))
 
     outer = msgspec.msgpack.decode(encode_signed(statement, KEY))
 
@@ -110,15 +110,15 @@ OTHER_AUTHORITY, OTHER_AUTHORITY_KEY = new_authority("c", NOW)
         "long address",
     ],
 )
-def test_what_is_not_said_by_a_node_of_this_cluster_is_refused(changed: dict[str, object], problem: str) -> None:
+def test_what_is_not_said_by_a_node_of_this_cluster_is_rejected(changed: dict[str, object], problem: str) -> None:
     signed = encode_signed(structs.replace(STATEMENT, **changed), KEY)
 
-    with pytest.raises(StatementRefused, match=problem):
+    with pytest.raises(SignedAddressRejected, match=problem):
         signer(signed)
 
 
 @pytest.mark.filterwarnings("ignore:Parsed a serial number")  # which a changed byte may have made negative
-def test_a_certificate_with_any_byte_changed_is_refused() -> None:
+def test_a_certificate_with_any_byte_changed_is_rejected() -> None:
     lines = certificate().splitlines()
     body = base64.b64decode(b"".join(lines[1:-1]))
     # How many bits are unused at the end of the signature: it stands before it, and nothing is signed by that.
@@ -128,7 +128,7 @@ def test_a_certificate_with_any_byte_changed_is_refused() -> None:
         changed = bytearray(body)
         changed[position] ^= 1
         pem = b"\n".join([lines[0], base64.b64encode(changed), lines[-1]])
-        with pytest.raises(StatementRefused):
+        with pytest.raises(SignedAddressRejected):
             signer(encode_signed(structs.replace(STATEMENT, certificate_pem=pem), KEY))
 
 
@@ -136,14 +136,14 @@ def test_a_certificate_by_a_member_is_none() -> None:
     """What a member signs with its own key is no authority's, whatever name it bears."""
     child = certificate(authority=certificate(), authority_key=KEY)
 
-    with pytest.raises(StatementRefused, match="not come from a node"):
+    with pytest.raises(SignedAddressRejected, match="not come from a node"):
         signer(encode_signed(structs.replace(STATEMENT, certificate_pem=child), KEY))
 
 
 def test_an_authority_that_has_expired_vouches_for_nobody() -> None:
     now = NOW + dt.timedelta(days=5000)
 
-    with pytest.raises(StatementRefused, match="expired or is not valid"):
+    with pytest.raises(SignedAddressRejected, match="expired or is not valid"):
         signer(encode_signed(STATEMENT, KEY), now=now)
 
 
@@ -154,11 +154,11 @@ def test_no_byte_of_a_statement_can_be_changed() -> None:
     for position in range(len(signed)):
         changed = bytearray(signed)
         changed[position] ^= 1
-        with pytest.raises(StatementRefused):
+        with pytest.raises(SignedAddressRejected):
             signer(bytes(changed))
 
 
-@pytest.mark.parametrize("signed", [b"", b"\x90", b"x" * 100, b"x" * (STATEMENT_BYTES_MAX + 1)], ids=len)
-def test_what_is_no_statement_is_refused(signed: bytes) -> None:
-    with pytest.raises(StatementRefused):
+@pytest.mark.parametrize("signed", [b"", b"\x90", b"x" * 100, b"x" * (SIGNED_ADDRESS_BYTES_MAX + 1)], ids=len)
+def test_what_is_no_statement_is_rejected(signed: bytes) -> None:
+    with pytest.raises(SignedAddressRejected):
         signer(signed)

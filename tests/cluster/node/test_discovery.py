@@ -8,13 +8,13 @@ from typing import Any
 
 import pytest
 
-from conclave.cluster.errors import StatementRefused
+from conclave.cluster.errors import SignedAddressRejected
 from conclave.cluster.membership.records import Identity
-from conclave.cluster.membership.signed_addresses import STATEMENT_VERSION, Side, Statement, encode_signed
-from conclave.cluster.node.discovery import CHALLENGE_SECONDS_MAX, Finding
+from conclave.cluster.membership.signed_addresses import SIGNED_ADDRESS_VERSION, Side, SignedAddress, encode_signed
+from conclave.cluster.node.discovery import CHALLENGE_SECONDS_MAX, Discovery
 from conclave.cluster.node.dispatch import REMOVED_TEXT
-from conclave.cluster.replica import Standing
-from conclave.cluster.runtime import Surroundings
+from conclave.cluster.replica import NodeState
+from conclave.cluster.runtime import NodeRuntime
 from conclave.cluster.transport.certificates import new_authority, new_private_key, new_request, sign_request
 from tests.cluster.cluster_of_nodes import Cluster, Member, commit, commit_somewhere, until
 from tests.cluster.node.test_node_tls import found, member_over_tls
@@ -40,15 +40,15 @@ async def move_all(cluster: Cluster) -> None:
 
 
 def finding_of(member: Member) -> Any:
-    finding = member.node.finding
-    assert finding is not None
-    return finding
+    discovery = member.node.discovery
+    assert discovery is not None
+    return discovery
 
 
 def meet(asker: Member, answerer: Member) -> None:
     """Carry what two members say to each other."""
     signed, draw = finding_of(asker).ask(finding_of(answerer).challenge())
-    finding_of(asker).answered(finding_of(answerer).answer(signed), draw)
+    finding_of(asker).answered(finding_of(answerer).respond(signed), draw)
 
 
 def test_nodes_that_have_all_moved_find_each_other_if_each_meets_one() -> None:
@@ -96,13 +96,13 @@ def test_a_node_that_was_removed_meets_nobody_and_is_told_why() -> None:
         asked, _ = finding_of(gone).ask(finding_of(cluster.leader).challenge())
         await cluster.leader.node.remove(gone.name)
 
-        with pytest.raises(StatementRefused, match=REMOVED_TEXT):
-            finding_of(cluster.leader).answer(asked)
-        await until(lambda: gone.node.standing is Standing.REMOVED)
+        with pytest.raises(SignedAddressRejected, match=REMOVED_TEXT):
+            finding_of(cluster.leader).respond(asked)
+        await until(lambda: gone.node.node_state is NodeState.REMOVED)
         assert not finding_of(gone).is_needed
-        for refuses in (finding_of(gone).challenge, lambda: finding_of(gone).ask(b"")):
-            with pytest.raises(StatementRefused, match="no longer part"):
-                refuses()
+        for rejects in (finding_of(gone).challenge, lambda: finding_of(gone).ask(b"")):
+            with pytest.raises(SignedAddressRejected, match="no longer part"):
+                rejects()
         await cluster.stop()
 
     play(work())
@@ -124,7 +124,7 @@ class FakeLinks:
 
     def check_may_be_dialed(self, peer: int, incarnation: bytes) -> None:
         if peer == self.raft_id or peer not in {1, 2, 3} or incarnation != bytes(16):
-            raise StatementRefused("no peer")
+            raise SignedAddressRejected("no peer")
 
     def is_at(self, peer: int, address: str) -> None:
         self.dialed[peer] = address
@@ -155,20 +155,20 @@ class Party:
             now=NOW,
         )
         self.identity = Identity(1, bytes(16), "n", "c", raft_id, certificate, AUTHORITY, key)
-        self.finding = Finding(
+        self.discovery = Discovery(
             lambda: self.identity,
             self.links,  # type: ignore[arg-type]  # what of it is used
             address=lambda: self.address,
             takes_part=lambda: self.takes_part,
-            surroundings=Surroundings(clock=lambda: self.now, utc_now=lambda: NOW, random_bytes=random_bytes),
+            runtime=NodeRuntime(clock=lambda: self.now, utc_now=lambda: NOW, random_bytes=random_bytes),
         )
 
 
 def test_two_that_meet_dial_each_other_and_nobody_else() -> None:
     asker, answerer = Party(1), Party(2)
 
-    signed, draw = asker.finding.ask(answerer.finding.challenge())
-    asker.finding.answered(answerer.finding.answer(signed), draw)
+    signed, draw = asker.discovery.ask(answerer.discovery.challenge())
+    asker.discovery.answered(answerer.discovery.respond(signed), draw)
 
     assert answerer.links.dialed == {1: asker.address}
     assert asker.links.dialed == {2: answerer.address}
@@ -179,8 +179,8 @@ def test_who_is_met_later_is_told_of_who_was_met_before() -> None:
     first, second, between = Party(1), Party(2), Party(3)
 
     for asker in (first, second):
-        signed, draw = asker.finding.ask(between.finding.challenge())
-        asker.finding.answered(between.finding.answer(signed), draw)
+        signed, draw = asker.discovery.ask(between.discovery.challenge())
+        asker.discovery.answered(between.discovery.respond(signed), draw)
 
     assert second.links.guessed == {1: first.address}
     assert first.links.guessed == {}
@@ -188,48 +188,48 @@ def test_who_is_met_later_is_told_of_who_was_met_before() -> None:
 
 def test_a_statement_is_heard_once() -> None:
     asker, answerer = Party(1), Party(2)
-    signed, _ = asker.finding.ask(answerer.finding.challenge())
-    answerer.finding.answer(signed)
+    signed, _ = asker.discovery.ask(answerer.discovery.challenge())
+    answerer.discovery.respond(signed)
 
-    with pytest.raises(StatementRefused, match="there is a newer statement"):
-        answerer.finding.answer(signed)
+    with pytest.raises(SignedAddressRejected, match="there is a newer statement"):
+        answerer.discovery.respond(signed)
 
 
 def test_an_earlier_statement_that_was_held_back_does_not_undo_a_later_one() -> None:
     asker, answerer = Party(1), Party(2)
-    held_back, _ = asker.finding.ask(answerer.finding.challenge())
+    held_back, _ = asker.discovery.ask(answerer.discovery.challenge())
     asker.address = "127.0.0.1:9999"
-    signed, _ = asker.finding.ask(answerer.finding.challenge())
-    answerer.finding.answer(signed)
+    signed, _ = asker.discovery.ask(answerer.discovery.challenge())
+    answerer.discovery.respond(signed)
 
-    with pytest.raises(StatementRefused, match="there is a newer statement"):
-        answerer.finding.answer(held_back)
+    with pytest.raises(SignedAddressRejected, match="there is a newer statement"):
+        answerer.discovery.respond(held_back)
 
     assert answerer.links.dialed == {1: "127.0.0.1:9999"}
 
 
-def test_a_statement_over_an_old_challenge_is_refused() -> None:
+def test_a_statement_over_an_old_challenge_is_rejected() -> None:
     asker, answerer = Party(1), Party(2)
-    signed, _ = asker.finding.ask(answerer.finding.challenge())
+    signed, _ = asker.discovery.ask(answerer.discovery.challenge())
     answerer.now += CHALLENGE_SECONDS_MAX + 1
 
-    with pytest.raises(StatementRefused, match="too old"):
-        answerer.finding.answer(signed)
+    with pytest.raises(SignedAddressRejected, match="too old"):
+        answerer.discovery.respond(signed)
 
 
 @pytest.mark.parametrize("challenge", [b"", b"x" * 39, b"x" * 4096])
 def test_what_can_be_no_challenge_is_not_signed(challenge: bytes) -> None:
-    with pytest.raises(StatementRefused, match="not a challenge"):
-        Party(1).finding.ask(challenge)
+    with pytest.raises(SignedAddressRejected, match="not a challenge"):
+        Party(1).discovery.ask(challenge)
 
 
-@pytest.mark.parametrize("challenge", [b"x" * 40, Party(3).finding.challenge()], ids=["made up", "another's"])
-def test_a_statement_over_anything_but_its_own_challenge_is_refused(challenge: bytes) -> None:
+@pytest.mark.parametrize("challenge", [b"x" * 40, Party(3).discovery.challenge()], ids=["made up", "another's"])
+def test_a_statement_over_anything_but_its_own_challenge_is_rejected(challenge: bytes) -> None:
     asker, answerer = Party(1), Party(2)
-    signed, _ = asker.finding.ask(challenge)
+    signed, _ = asker.discovery.ask(challenge)
 
-    with pytest.raises(StatementRefused, match="not answer a challenge of this process"):
-        answerer.finding.answer(signed)
+    with pytest.raises(SignedAddressRejected, match="not answer a challenge of this process"):
+        answerer.discovery.respond(signed)
 
     assert answerer.links.dialed == {}
 
@@ -237,10 +237,10 @@ def test_a_statement_over_anything_but_its_own_challenge_is_refused(challenge: b
 @pytest.mark.parametrize("stranger", [9, 4, 2], ids=["removed", "unknown", "itself"])
 def test_whoever_is_no_peer_is_neither_dialed_nor_told_anything(stranger: int) -> None:
     asker, answerer = Party(stranger), Party(2)
-    signed, _ = asker.finding.ask(answerer.finding.challenge())
+    signed, _ = asker.discovery.ask(answerer.discovery.challenge())
 
-    with pytest.raises(StatementRefused, match="no peer"):
-        answerer.finding.answer(signed)
+    with pytest.raises(SignedAddressRejected, match="no peer"):
+        answerer.discovery.respond(signed)
 
     assert answerer.links.dialed == {}
 
@@ -249,40 +249,40 @@ def test_a_node_cannot_speak_for_another() -> None:
     """With the other one's certificate it lacks the key; with its own it is itself."""
     asker, victim, answerer = Party(1), Party(3), Party(2)
     asker.identity = Identity(1, bytes(16), "n", "c", 3, victim.identity.certificate_pem, AUTHORITY, new_private_key())
-    signed, _ = asker.finding.ask(answerer.finding.challenge())
+    signed, _ = asker.discovery.ask(answerer.discovery.challenge())
 
-    with pytest.raises(StatementRefused, match="signature is wrong"):
-        answerer.finding.answer(signed)
+    with pytest.raises(SignedAddressRejected, match="signature is wrong"):
+        answerer.discovery.respond(signed)
 
 
-def test_an_answer_to_another_question_is_refused() -> None:
+def test_a_response_to_another_question_is_rejected() -> None:
     asker, answerer = Party(1), Party(2)
-    signed, _ = asker.finding.ask(answerer.finding.challenge())
-    answer = answerer.finding.answer(signed)
-    _, draw = asker.finding.ask(answerer.finding.challenge())
+    signed, _ = asker.discovery.ask(answerer.discovery.challenge())
+    response = answerer.discovery.respond(signed)
+    _, draw = asker.discovery.ask(answerer.discovery.challenge())
 
-    with pytest.raises(StatementRefused, match="another request"):
-        asker.finding.answered(answer, draw)
+    with pytest.raises(SignedAddressRejected, match="another request"):
+        asker.discovery.answered(response, draw)
 
     assert asker.links.dialed == {}
 
 
-def test_what_an_asker_says_is_no_answer() -> None:
-    """One that lets itself be asked could else have an asker sign its answer to a third."""
+def test_what_an_asker_says_is_no_response() -> None:
+    """One that lets itself be asked could else have an asker sign its response to a third."""
     asker, other = Party(1), Party(3)
-    challenge = other.finding.challenge()
-    signed, _ = asker.finding.ask(challenge)
+    challenge = other.discovery.challenge()
+    signed, _ = asker.discovery.ask(challenge)
 
-    with pytest.raises(StatementRefused, match="other side"):
-        other.finding.answered(signed, challenge)
+    with pytest.raises(SignedAddressRejected, match="other side"):
+        other.discovery.answered(signed, challenge)
 
 
-def test_an_answer_that_guesses_nonsense_is_refused() -> None:
+def test_a_response_that_guesses_nonsense_is_rejected() -> None:
     asker, answerer = Party(1), Party(2)
-    _, draw = asker.finding.ask(answerer.finding.challenge())
+    _, draw = asker.discovery.ask(answerer.discovery.challenge())
     identity = answerer.identity
-    statement = Statement(
-        STATEMENT_VERSION,
+    statement = SignedAddress(
+        SIGNED_ADDRESS_VERSION,
         Side.ANSWERER,
         "c",
         identity.certificate_pem,
@@ -292,7 +292,7 @@ def test_an_answer_that_guesses_nonsense_is_refused() -> None:
         others=((3, "nowhere"),),
     )
 
-    with pytest.raises(StatementRefused, match="host:port"):
-        asker.finding.answered(encode_signed(statement, identity.private_key_pem), draw)
+    with pytest.raises(SignedAddressRejected, match="host:port"):
+        asker.discovery.answered(encode_signed(statement, identity.private_key_pem), draw)
 
     assert asker.links.guessed == {}

@@ -6,7 +6,7 @@ from random import Random
 import msgspec
 
 from conclave.cluster.raft import ConfState, Entry, Message, MessageKind, Snapshot, SnapshotMeta
-from conclave.cluster.replica import Standing
+from conclave.cluster.replica import NodeState
 from conclave.cluster.replication.snapshot_transfer import Descriptor
 from conclave.cluster.transport.frames import (
     Announce,
@@ -137,10 +137,10 @@ def test_a_question_for_another_term_is_not_looked_at() -> None:
         cluster = await Cluster().found("a", "b")
         leader, follower = cluster.leader, cluster.followers[0]
 
-        async def answer(_body: bytes, _asker: str) -> bytes:
+        async def respond(_body: bytes, _asker: str) -> bytes:
             raise AssertionError
 
-        leader.node.serve(answer)
+        leader.node.serve(respond)
 
         question = Forward(7, leader.node.term - 1, Service.APPLICATION, b"")
         heard = tell(cluster, leader, follower.raft_id, question)
@@ -208,7 +208,7 @@ def test_a_node_comes_back_under_its_name_with_an_empty_disk_once_it_has_been_re
         cluster = await Cluster().found("a", "b", "c")
         old = cluster.followers[0]
         await cluster.leader.node.remove(old.name)
-        await until(lambda: old.node.standing is Standing.REMOVED)
+        await until(lambda: old.node.node_state is NodeState.REMOVED)
         await old.node.stop()
         new = cluster.member(old.name)
         new.address = old.address
@@ -229,13 +229,13 @@ def test_an_identity_of_a_newer_version_is_not_guessed_at() -> None:
         cluster = Cluster()
         member = cluster.member("a")
         member.log.set_identity(msgspec.msgpack.encode([2, bytes(16), "a"]))
-        refusal = ""
+        rejection = ""
         try:
             await member.start()
         except ValueError as error:
-            refusal = str(error)
+            rejection = str(error)
 
-        assert "newer version" in refusal
+        assert "newer version" in rejection
 
     asyncio.run(play())
 
@@ -254,7 +254,7 @@ def test_a_leader_that_a_node_does_not_know_yet_is_asked_for_its_snapshot_where_
         (question,) = [frame for frame in heard.frames if isinstance(frame, ChunkRequest)]
         tell(cluster, away, stranger, ChunkReply(question.snapshot_id, question.progress, b""))
 
-        await commit_somewhere(cluster, b"one")  # the answer was heard: without it, the fetch would go on
+        await commit_somewhere(cluster, b"one")  # the response was heard: without it, the fetch would go on
         await until(lambda: away.machine.datas == [b"one"])
         await cluster.stop()
 

@@ -2,7 +2,7 @@
 
 import asyncio
 
-from conclave.cluster.replica import Standing
+from conclave.cluster.replica import NodeState
 from tests.cluster.cluster_of_nodes import Cluster, until
 
 
@@ -12,12 +12,12 @@ def test_the_last_voter_leads_after_a_crash_just_after_a_removal() -> None:
         last, removed = cluster.leader, cluster.followers[0]
         last.machine.flush()
         await last.node.remove(removed.name)
-        await until(lambda: removed.node.standing is Standing.REMOVED)
+        await until(lambda: removed.node.node_state is NodeState.REMOVED)
 
         await last.node.stop(hand_over=False)  # before the next flush of its state
         await last.restart()
 
-        await until(lambda: last.node.standing is Standing.LEADER, seconds=5)
+        await until(lambda: last.node.node_state is NodeState.LEADER, seconds=5)
         await cluster.stop()
 
     asyncio.run(play())

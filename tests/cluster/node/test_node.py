@@ -8,7 +8,7 @@ import pytest
 from conclave.cluster.errors import NoQuorum, NotLeader, Overloaded, Unreachable
 from conclave.cluster.features import PROTOCOL
 from conclave.cluster.node import housekeeping
-from conclave.cluster.replica import Peer, Standing
+from conclave.cluster.replica import NodeState, Peer
 from conclave.cluster.transport.frames import Announce
 from tests.cluster.cluster_of_nodes import Cluster, commit, commit_somewhere, until
 
@@ -36,13 +36,17 @@ def test_three_nodes_apply_what_their_leader_proposes() -> None:
 
         expected = [b"%d" % number for number in range(20)]
         await until(lambda: all(m.machine.datas == expected for m in cluster.members))
-        assert [m.node.standing for m in cluster.members] == [Standing.LEADER, Standing.FOLLOWER, Standing.FOLLOWER]
+        assert [m.node.node_state for m in cluster.members] == [
+            NodeState.LEADER,
+            NodeState.FOLLOWER,
+            NodeState.FOLLOWER,
+        ]
         await cluster.stop()
 
     asyncio.run(play())
 
 
-def test_a_proposal_on_a_follower_is_refused() -> None:
+def test_a_proposal_on_a_follower_is_rejected() -> None:
     async def play() -> None:
         cluster = await Cluster().found("a", "b")
 
@@ -69,7 +73,7 @@ def test_proposals_of_one_turn_get_the_indexes_that_they_were_promised() -> None
     asyncio.run(play())
 
 
-def test_more_than_the_cluster_takes_is_refused() -> None:
+def test_more_than_the_cluster_takes_is_rejected() -> None:
     async def play() -> None:
         cluster = await Cluster().found("a", "b", "c")
         leader = cluster.leader
@@ -115,8 +119,8 @@ def test_an_isolated_leader_loses_its_lease_and_then_its_standing() -> None:
         assert cluster.leaders() == [old]  # the others have kept their promise for as long as the lease lasted
         with pytest.raises(NoQuorum):
             await old.node.read_barrier()
-        await until(lambda: old.node.standing is Standing.FOLLOWER)
-        assert old.machine.standings[-1][0] is Standing.FOLLOWER
+        await until(lambda: old.node.node_state is NodeState.FOLLOWER)
+        assert old.machine.standings[-1][0] is NodeState.FOLLOWER
         await cluster.stop()
 
     asyncio.run(play())
@@ -194,7 +198,7 @@ def test_a_leader_that_cannot_hand_over_gives_up_leadership_all_the_same() -> No
 
         await old.node.step_down()
 
-        assert old.node.standing is Standing.FOLLOWER
+        assert old.node.node_state is NodeState.FOLLOWER
         await cluster.stop()
 
     asyncio.run(play())
@@ -222,7 +226,7 @@ def test_a_sealed_leader_hands_over_to_an_unsealed_node() -> None:
         sealed.announce(is_sealed=True)
 
         await until(lambda: bool(cluster.leaders()) and cluster.leader is not sealed)
-        assert cluster.leader.node.standing is Standing.LEADER
+        assert cluster.leader.node.node_state is NodeState.LEADER
         await cluster.stop()
 
     asyncio.run(play())
@@ -250,17 +254,17 @@ def test_members_tell_one_unsealing_of_a_node_from_the_next() -> None:
     asyncio.run(play())
 
 
-def test_a_damaged_leader_hands_over_to_the_node_that_is_whole(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_corrupt_leader_hands_over_to_the_node_that_is_whole(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(housekeeping, "LED_SECONDS_MIN", 0.0)
 
     async def play() -> None:
         cluster = await Cluster().found("a", "b", "c")
-        damaged = cluster.leader
-        also_damaged, whole = cluster.followers
-        also_damaged.announce(is_damaged=True)
-        await until(lambda: damaged.node.standing is Standing.LEADER)
+        corrupt = cluster.leader
+        also_corrupt, whole = cluster.followers
+        also_corrupt.announce(is_corrupt=True)
+        await until(lambda: corrupt.node.node_state is NodeState.LEADER)
 
-        damaged.announce(is_damaged=True)
+        corrupt.announce(is_corrupt=True)
 
         await until(lambda: cluster.leaders() == [whole])
         await cluster.stop()
@@ -268,27 +272,27 @@ def test_a_damaged_leader_hands_over_to_the_node_that_is_whole(monkeypatch: pyte
     asyncio.run(play())
 
 
-def test_a_sealed_leader_hands_over_to_a_damaged_node_if_nobody_else_is_unsealed() -> None:
+def test_a_sealed_leader_hands_over_to_a_corrupt_node_if_nobody_else_is_unsealed() -> None:
     async def play() -> None:
         cluster = await Cluster().found("a", "b", "c")
-        damaged, sealed = cluster.followers
-        damaged.announce(is_damaged=True)
+        corrupt, sealed = cluster.followers
+        corrupt.announce(is_corrupt=True)
         sealed.announce(is_sealed=True)
 
         cluster.leader.announce(is_sealed=True)
 
-        await until(lambda: cluster.leaders() == [damaged])
+        await until(lambda: cluster.leaders() == [corrupt])
         await cluster.stop()
 
     asyncio.run(play())
 
 
-def test_whoever_has_made_a_damaged_node_lead_has_time_for_what_it_is_about() -> None:
+def test_whoever_has_made_a_corrupt_node_lead_has_time_for_what_it_is_about() -> None:
     async def play() -> None:
         cluster = await Cluster().found("a", "b", "c")
         leader, term = cluster.leader, cluster.leader.node.term
 
-        leader.announce(is_damaged=True)
+        leader.announce(is_corrupt=True)
         await commit(leader, b"one")
 
         assert (cluster.leader, leader.node.term) == (leader, term)
@@ -297,13 +301,13 @@ def test_whoever_has_made_a_damaged_node_lead_has_time_for_what_it_is_about() ->
     asyncio.run(play())
 
 
-def test_a_damaged_leader_stays_while_nobody_is_whole(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_corrupt_leader_stays_while_nobody_is_whole(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(housekeeping, "LED_SECONDS_MIN", 0.0)
 
     async def play() -> None:
         cluster = await Cluster().found("a", "b", "c")
         for member in (*cluster.followers, cluster.leader):
-            member.announce(is_damaged=True)
+            member.announce(is_corrupt=True)
         leader, term = cluster.leader, cluster.leader.node.term
 
         await commit(leader, b"one")
@@ -333,15 +337,15 @@ def test_the_leader_is_asked_by_others_and_answers() -> None:
     async def play() -> None:
         cluster = await Cluster().found("a", "b", "c")
 
-        async def answer(body: bytes, asker: str) -> bytes:
+        async def respond(body: bytes, asker: str) -> bytes:
             return asker.encode() + b" asks " + body
 
-        cluster.leader.node.serve(answer)
+        cluster.leader.node.serve(respond)
         follower = cluster.followers[0]
 
-        assert await follower.node.ask_leader(b"this", timeout_seconds=5) == follower.name.encode() + b" asks this"
+        assert await follower.node.call_leader(b"this", timeout_seconds=5) == follower.name.encode() + b" asks this"
         with pytest.raises(NotLeader):
-            await cluster.leader.node.ask_leader(b"itself", timeout_seconds=5)
+            await cluster.leader.node.call_leader(b"itself", timeout_seconds=5)
         await cluster.stop()
 
     asyncio.run(play())
@@ -352,14 +356,14 @@ def test_a_question_to_a_leader_that_dies_has_an_unknown_outcome() -> None:
         cluster = await Cluster().found("a", "b", "c")
         asked = asyncio.Event()
 
-        async def answer(_body: bytes, _asker: str) -> bytes:
+        async def respond(_body: bytes, _asker: str) -> bytes:
             asked.set()
             await asyncio.Event().wait()
             return b"never"
 
         old = cluster.leader
-        old.node.serve(answer)
-        question = asyncio.ensure_future(cluster.followers[0].node.ask_leader(b"this", timeout_seconds=30))
+        old.node.serve(respond)
+        question = asyncio.ensure_future(cluster.followers[0].node.call_leader(b"this", timeout_seconds=30))
         await asked.wait()
 
         await old.node.stop(hand_over=False)
@@ -376,21 +380,21 @@ def test_any_member_answers_another_whether_it_leads_or_not() -> None:
     async def play() -> None:
         cluster = await Cluster().found("a", "b", "c")
         for member in cluster.members:
-            member.node.serve_members(answer_as(member.name))
+            member.node.serve_members(respond_to_as(member.name))
         await until(lambda: all(peer.protocol for member in cluster.members for peer in member.node.peers()))
 
-        answers = [
-            await asking.node.ask_member(asked.name, b"this", timeout_seconds=5)
+        responses = [
+            await asking.node.call_member(asked.name, b"this", timeout_seconds=5)
             for asking in cluster.members
             for asked in cluster.members
             if asking is not asked
         ]
 
-        assert answers == [b"b to a", b"c to a", b"a to b", b"c to b", b"a to c", b"b to c"]
+        assert responses == [b"b to a", b"c to a", b"a to b", b"c to b", b"a to c", b"b to c"]
         with pytest.raises(NotLeader):
-            await cluster.leader.node.ask_member(cluster.leader.name, b"itself", timeout_seconds=5)
+            await cluster.leader.node.call_member(cluster.leader.name, b"itself", timeout_seconds=5)
         with pytest.raises(NotLeader):
-            await cluster.leader.node.ask_member("stranger", b"this", timeout_seconds=5)
+            await cluster.leader.node.call_member("stranger", b"this", timeout_seconds=5)
         await cluster.stop()
 
     asyncio.run(play())
@@ -417,14 +421,14 @@ def test_a_member_that_does_not_say_that_it_answers_others_is_not_asked() -> Non
     async def play() -> None:
         cluster = await Cluster().found("a", "b")
         asking, asked = cluster.members
-        asked.node.serve_members(answer_as(asked.name))
+        asked.node.serve_members(respond_to_as(asked.name))
         part = asking.node._part
         assert part is not None
         await until(lambda: all(peer.protocol for peer in asking.node.peers()))
         part.roster.announced(asked.raft_id, Announce("b", asked.address, "", "", "", False, 0, 0, 0))
 
         with pytest.raises(NotLeader):
-            await asking.node.ask_member("b", b"this", timeout_seconds=5)
+            await asking.node.call_member("b", b"this", timeout_seconds=5)
 
         assert [peer.protocol for peer in asking.node.peers()] == [PROTOCOL, 0]
         await cluster.stop()
@@ -432,9 +436,9 @@ def test_a_member_that_does_not_say_that_it_answers_others_is_not_asked() -> Non
     asyncio.run(play())
 
 
-def answer_as(name: str) -> Callable[[bytes, str], Awaitable[bytes]]:
-    async def answer(body: bytes, asker: str) -> bytes:
+def respond_to_as(name: str) -> Callable[[bytes, str], Awaitable[bytes]]:
+    async def respond(body: bytes, asker: str) -> bytes:
         assert body == b"this"
         return f"{name} to {asker}".encode()
 
-    return answer
+    return respond

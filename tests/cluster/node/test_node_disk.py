@@ -7,7 +7,7 @@ from collections.abc import Sequence
 import pytest
 
 from conclave.cluster.errors import DiskFailed
-from conclave.cluster.replica import Standing
+from conclave.cluster.replica import NodeState
 from conclave.storage.errors import Fenced, Full
 from conclave.storage.state.memory import MemoryLog
 from conclave.storage.wal.store import EntryTuple, HardStateRecord
@@ -55,7 +55,7 @@ def test_a_leader_whose_disk_fails_is_replaced_and_takes_no_part_any_more() -> N
         await until(lambda: bool(sick.node.fault))
 
         assert "the sync failed" in sick.node.fault
-        assert sick.node.standing is Standing.FOLLOWER
+        assert sick.node.node_state is NodeState.FOLLOWER
         await until(lambda: bool(cluster.leaders()))
         await commit(cluster.leader, b"without it")
         await cluster.stop()
@@ -124,7 +124,7 @@ def test_a_node_that_cannot_store_its_membership_does_not_join() -> None:
         with pytest.raises(DiskFailed):
             await join(member, cluster.leader, cluster.authority_key)
 
-        assert member.node.standing is Standing.DETACHED
+        assert member.node.node_state is NodeState.DETACHED
         await cluster.stop()
 
     asyncio.run(play())

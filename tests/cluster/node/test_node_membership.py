@@ -7,12 +7,12 @@ from copy import deepcopy
 import pytest
 from msgspec import structs
 
-from conclave.cluster.errors import JoinRefused, NotLeader, RemovalRefused
+from conclave.cluster.errors import JoinRejected, NotLeader, RemovalRejected
 from conclave.cluster.membership.records import decode_identity
 from conclave.cluster.node.dispatch import OLDER_COPY_TEXT
-from conclave.cluster.replica import AutopilotRules, Peer, Standing
+from conclave.cluster.replica import AutopilotRules, NodeState, Peer
 from conclave.cluster.transport.certificates import new_authority
-from conclave.cluster.transport.frames import Refusal
+from conclave.cluster.transport.frames import Rejection
 from tests.cluster.cluster_of_nodes import Cluster, Member, admit, commit, commit_somewhere, is_settled, join, until
 
 
@@ -22,7 +22,7 @@ def test_a_new_node_starts_detached_and_joins_as_a_learner() -> None:
         await commit(cluster.leader, b"one")
         new = cluster.member("d")
         await new.start()
-        assert new.node.standing is Standing.DETACHED
+        assert new.node.node_state is NodeState.DETACHED
 
         await join(new, cluster.leader, cluster.authority_key, is_voter=False)
 
@@ -89,10 +89,10 @@ def test_a_node_id_is_taken_only_once() -> None:
         impostor = cluster.member("b")
         await impostor.start()
 
-        with pytest.raises(JoinRefused, match="taken"):
+        with pytest.raises(JoinRejected, match="taken"):
             await join(impostor, cluster.leader, cluster.authority_key)
 
-        assert impostor.node.standing is Standing.DETACHED
+        assert impostor.node.node_state is NodeState.DETACHED
         await cluster.stop()
 
     asyncio.run(play())
@@ -105,7 +105,7 @@ def test_nobody_is_admitted_with_the_key_of_another_authority() -> None:
         await stranger.start()
         _, another_key = new_authority("another", dt.datetime.now(dt.UTC))
 
-        with pytest.raises(JoinRefused, match="authority"):
+        with pytest.raises(JoinRejected, match="authority"):
             await join(stranger, cluster.leader, another_key)
 
         assert len(cluster.leader.node.peers()) == 1
@@ -118,9 +118,9 @@ def test_a_member_joins_no_other_cluster() -> None:
     async def play() -> None:
         cluster = await Cluster().found("a")
 
-        with pytest.raises(JoinRefused):
+        with pytest.raises(JoinRejected):
             cluster.leader.node.join_request()
-        with pytest.raises(JoinRefused):
+        with pytest.raises(JoinRejected):
             await cluster.leader.node.bootstrap("another")
 
         await cluster.stop()
@@ -138,7 +138,7 @@ def test_a_node_that_is_asked_to_join_twice_at_the_same_time_joins_once() -> Non
             *(join(new, cluster.leader, cluster.authority_key) for _ in range(2)), return_exceptions=True
         )
 
-        assert [type(outcome) for outcome in outcomes] == [type(None), JoinRefused]
+        assert [type(outcome) for outcome in outcomes] == [type(None), JoinRejected]
         await until(lambda: is_settled(new, 4))
         await cluster.stop()
 
@@ -152,7 +152,7 @@ def test_an_older_program_cannot_join_an_upgraded_cluster() -> None:
         await old.start()
         request = structs.replace(old.node.join_request(), protocol=0)
 
-        with pytest.raises(JoinRefused, match="older version"):
+        with pytest.raises(JoinRejected, match="older version"):
             await admit(request, cluster.leader.node, cluster.authority_key)
 
         assert [peer.node_id for peer in cluster.leader.node.peers()] == ["a"]
@@ -184,8 +184,8 @@ def test_a_removed_node_learns_that_it_is_one() -> None:
 
         assert await cluster.leader.node.remove(gone.name)
 
-        await until(lambda: gone.node.standing is Standing.REMOVED)
-        assert gone.machine.standings[-1][0] is Standing.REMOVED
+        await until(lambda: gone.node.node_state is NodeState.REMOVED)
+        assert gone.machine.standings[-1][0] is NodeState.REMOVED
         assert decode_identity(gone.log.get_identity()).is_removed
         assert not await cluster.leader.node.remove(gone.name)
         await commit(cluster.leader, b"after")
@@ -203,11 +203,11 @@ def test_a_node_removed_while_it_was_down_learns_it_when_it_comes_back_and_stays
         term = cluster.leader.node.term
 
         await gone.restart()
-        await until(lambda: gone.node.standing is Standing.REMOVED)
+        await until(lambda: gone.node.node_state is NodeState.REMOVED)
         await gone.node.stop()
         await gone.restart()
 
-        assert gone.node.standing is Standing.REMOVED
+        assert gone.node.node_state is NodeState.REMOVED
         assert cluster.leader.node.term == term
         await cluster.stop()
 
@@ -221,7 +221,7 @@ def test_a_leader_that_is_to_be_removed_hands_over_and_is_removed_by_the_next() 
 
         assert await gone.node.remove(gone.name)
 
-        await until(lambda: gone.node.standing is Standing.REMOVED)
+        await until(lambda: gone.node.node_state is NodeState.REMOVED)
         cluster.members.remove(gone)
         leader = await commit_somewhere(cluster, b"after")
         assert sorted(peer.node_id for peer in leader.node.peers()) == sorted(m.name for m in cluster.members)
@@ -235,7 +235,7 @@ def test_the_only_voter_is_not_removed() -> None:
     async def play() -> None:
         cluster = await Cluster().found("a")
 
-        with pytest.raises(RemovalRefused):
+        with pytest.raises(RemovalRejected):
             await cluster.leader.node.remove("a")
 
         await cluster.stop()
@@ -295,17 +295,17 @@ def test_a_node_that_comes_back_with_another_address_is_recorded_under_it() -> N
     asyncio.run(play())
 
 
-def test_a_refusal_other_than_removal_changes_nothing() -> None:
+def test_a_rejection_other_than_removal_changes_nothing() -> None:
     async def play() -> None:
         cluster = await Cluster().found("a", "b")
         follower = cluster.followers[0]
         transport = cluster.network.nodes[cluster.leader.raft_id]
 
-        transport.refuse(follower.raft_id, Refusal.WRONG_INCARNATION, "not you")
+        transport.reject(follower.raft_id, Rejection.WRONG_INCARNATION, "not you")
 
         await commit(cluster.leader, b"one")
         await until(lambda: follower.machine.datas == [b"one"])
-        assert follower.node.standing is Standing.FOLLOWER
+        assert follower.node.node_state is NodeState.FOLLOWER
         await cluster.stop()
 
     asyncio.run(play())
@@ -368,7 +368,7 @@ def test_the_only_voter_keeps_its_vote() -> None:
     async def play() -> None:
         cluster = await Cluster().found("a")
 
-        with pytest.raises(RemovalRefused):
+        with pytest.raises(RemovalRejected):
             await cluster.leader.node.demote("a")
 
         await cluster.stop()
@@ -385,9 +385,9 @@ def test_no_voter_goes_without_which_no_majority_can_be_reached() -> None:
         await dead.node.stop()
         await until(lambda: not _peer(leader, dead.name).is_healthy)
 
-        with pytest.raises(RemovalRefused, match="no majority"):
+        with pytest.raises(RemovalRejected, match="no majority"):
             await leader.node.remove(alive.name)
-        with pytest.raises(RemovalRefused, match="no majority"):
+        with pytest.raises(RemovalRejected, match="no majority"):
             await leader.node.demote(alive.name)
 
         assert await leader.node.remove(dead.name)
@@ -452,7 +452,7 @@ def test_a_node_on_an_older_copy_of_its_data_takes_no_part_and_says_why() -> Non
         await restored.restart()
 
         await until(lambda: "older copy" in restored.node.fault)
-        assert restored.node.standing is Standing.FOLLOWER
+        assert restored.node.node_state is NodeState.FOLLOWER
         await commit(leader, b"three")
         assert await leader.node.remove(restored.name)
         await cluster.stop()
@@ -465,9 +465,9 @@ def test_an_older_copy_is_the_fault_also_where_its_log_was_found_too_short_first
         cluster = await Cluster().found("a", "b", "c")
         restored, part = cluster.followers[0], cluster.followers[0].node._part
         assert part is not None
-        part.driver.halt("the log is damaged: entry 7 is committed, but the log ends at 6")
+        part.driver.halt("the log is corrupt: entry 7 is committed, but the log ends at 6")
 
-        part.links.peer_refused(cluster.leader.raft_id, Refusal.OLDER_COPY, OLDER_COPY_TEXT)
+        part.links.peer_rejected(cluster.leader.raft_id, Rejection.OLDER_COPY, OLDER_COPY_TEXT)
 
         assert restored.node.fault == OLDER_COPY_TEXT
         await cluster.stop()

@@ -8,7 +8,7 @@ from msgspec import structs
 
 from conclave.cluster.membership.records import decode_identity, encode_identity
 from conclave.cluster.raft import Snapshot
-from conclave.cluster.replica import Standing
+from conclave.cluster.replica import NodeState
 from conclave.storage.state.store import LmdbState
 from conclave.storage.wal.store import LmdbLog
 from tests.cluster.cluster_of_nodes import Cluster, Member, commit, commit_somewhere, is_settled, until
@@ -225,15 +225,15 @@ def crash_before_the_log_is_reset(
 def test_a_state_that_is_ahead_of_the_log_keeps_a_node_from_taking_part() -> None:
     async def play() -> None:
         cluster = await Cluster().found("a", "b", "c")
-        damaged = cluster.followers[0]
-        await damaged.node.stop()
-        damaged.machine.applied = (1000, 1000)
-        damaged.machine.flush()
+        corrupt = cluster.followers[0]
+        await corrupt.node.stop()
+        corrupt.machine.applied = (1000, 1000)
+        corrupt.machine.flush()
 
-        await damaged.restart()
+        await corrupt.restart()
 
-        assert "log" in damaged.node.fault
-        assert damaged.node.standing is Standing.FOLLOWER
+        assert "log" in corrupt.node.fault
+        assert corrupt.node.node_state is NodeState.FOLLOWER
         await cluster.stop()
 
     asyncio.run(play())

@@ -9,7 +9,7 @@ import pytest
 from conclave.cluster.errors import NotAlone
 from conclave.cluster.membership.records import Identity, decode_identity
 from conclave.cluster.node.node import NodeSettings, TransportFactory
-from conclave.cluster.replica import Standing
+from conclave.cluster.replica import NodeState
 from conclave.cluster.transport.certificates import (
     check_issued,
     client_context,
@@ -85,7 +85,7 @@ def test_a_node_removed_over_tls_learns_that_it_is_one() -> None:
 
         await cluster.leader.node.remove(gone.name)
 
-        await until(lambda: gone.node.standing is Standing.REMOVED)
+        await until(lambda: gone.node.node_state is NodeState.REMOVED)
         await cluster.stop()
 
     asyncio.run(play())
@@ -178,7 +178,7 @@ def test_a_new_authority_is_there_after_a_restart_and_made_once_more_if_its_key_
         again = member_over_tls(founder.name, log=founder.log, state=founder.state)
         cluster.members = [again]
         await again.start()
-        await until(lambda: again.node.standing is Standing.LEADER)
+        await until(lambda: again.node.node_state is NodeState.LEADER)
 
         assert await again.node.own_authority(first) == first
         second = await again.node.own_authority(lost)

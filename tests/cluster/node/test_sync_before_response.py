@@ -1,4 +1,4 @@
-"""No answer before the disks: a write counts once the logs of a majority have been synced, and not a moment earlier."""
+"""No response before the disks: a write counts once the logs of a majority have been synced, and not a moment earlier."""
 
 import asyncio
 import threading
@@ -17,11 +17,11 @@ TURNS = 50
 class GatedLog(FileLog):
     """A log on disk whose syncs wait at a gate."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, directory: Path) -> None:
         self.may_sync = threading.Event()
         self.may_sync.set()
         self.is_waiting = False
-        super().__init__(folder)
+        super().__init__(directory)
 
     def _sync(self) -> None:
         self.is_waiting = not self.may_sync.is_set()
@@ -30,9 +30,9 @@ class GatedLog(FileLog):
         super()._sync()
 
 
-async def found(folder: Path) -> tuple[Cluster, dict[str, GatedLog]]:
+async def found(directory: Path) -> tuple[Cluster, dict[str, GatedLog]]:
     cluster = Cluster()
-    logs = {name: GatedLog(folder / name) for name in "abc"}
+    logs = {name: GatedLog(directory / name) for name in "abc"}
     await cluster.found("a", log=logs["a"], use_threads=True, settings=PATIENT)
     for name in "bc":
         await cluster.add(cluster.member(name, log=logs[name], use_threads=True, settings=PATIENT))

@@ -191,7 +191,7 @@ class Cluster:
             message = self.messages.pop(0)
             if drop is not None and drop(message):
                 continue
-            with suppress(StepError):  # what a core refuses is dropped, as a driver does
+            with suppress(StepError):  # what a core rejects is dropped, as a driver does
                 self.deliver(message)
 
     def settle_without(self, *member_ids: int) -> None:

@@ -306,7 +306,7 @@ def test_bug_b44_a_receiver_that_dies_while_it_takes_a_snapshot_gets_it_again() 
     assert cluster.members[3].storage.snapshot().data == b"abc"
 
 
-def test_a_member_that_is_behind_learns_of_a_removal_from_those_who_refuse_it_their_votes() -> None:
+def test_a_member_that_is_behind_learns_of_a_removal_from_those_who_reject_it_their_votes() -> None:
     # 1 is lost. 4 led, and has applied its own removal, which 3 does not know to be committed. 2 does, but 3 has the longer
     # log: so 2 needs the vote of 3, and 3, as it believes, that of 4, whose log is the longest.
     cluster = Cluster(4, seed=12, lease_ticks=LEASE_TICKS)

@@ -37,7 +37,7 @@ def test_an_own_vote_counts_only_when_it_is_durable() -> None:
     assert cluster.role(1) is Role.LEADER
 
 
-def test_only_the_first_answer_of_a_peer_counts() -> None:
+def test_only_the_first_response_of_a_peer_counts() -> None:
     cluster = Cluster(5, pre_vote=False)
     cluster[1].campaign()
     cluster.take()
@@ -82,7 +82,7 @@ def test_a_lost_pre_vote_ends_in_following_without_a_new_term() -> None:
     assert (cluster.role(1), cluster[1].term) == (Role.FOLLOWER, 1)
 
 
-def test_a_refusal_from_a_later_term_is_learnt_from() -> None:
+def test_a_rejection_from_a_later_term_is_learnt_from() -> None:
     cluster = Cluster()
     cluster[1].campaign()
 
@@ -159,7 +159,7 @@ def test_a_pre_candidate_follows_a_leader_of_its_term(kind: MessageKind) -> None
     assert (cluster.role(1), cluster[1].leader) == (Role.FOLLOWER, 3)
 
 
-def test_the_own_promise_does_not_refuse_another_pre_candidate() -> None:
+def test_the_own_promise_does_not_reject_another_pre_candidate() -> None:
     # Two nodes that lost their leader at different times must be able to elect one of them.
     cluster = Cluster()
     cluster.elect(1)

@@ -36,7 +36,7 @@ def nobody() -> Members:
 
 
 def simply(members: Members, steps: Sequence[ConfChange]) -> Members:
-    """Make changes one by one, leaving out those that are refused."""
+    """Make changes one by one, leaving out those that are rejected."""
     for change in steps:
         try:
             members = changer(members).simple([change])
@@ -93,7 +93,7 @@ def test_a_stored_configuration_is_restored_exactly(
 
 
 @given(before=st.lists(changes, max_size=6), steps=st.lists(changes, max_size=6))
-def test_a_refused_change_changes_nothing(before: list[ConfChange], steps: list[ConfChange]) -> None:
+def test_a_rejected_change_changes_nothing(before: list[ConfChange], steps: list[ConfChange]) -> None:
     members = simply(nobody(), [FIRST, *before])
     configuration, progress = members[0], dict(members[1])
     try:

@@ -1,4 +1,4 @@
-"""Settings that cannot work are refused."""
+"""Settings that cannot work are rejected."""
 
 from typing import Any
 
@@ -20,6 +20,6 @@ from conclave.cluster.raft import RaftConfig, ReadOnly
         ({"read_only": ReadOnly.LEASE, "check_quorum": False}, "check_quorum"),
     ],
 )
-def test_settings_that_cannot_work_are_refused(settings: dict[str, Any], complaint: str) -> None:
+def test_settings_that_cannot_work_are_rejected(settings: dict[str, Any], complaint: str) -> None:
     with pytest.raises(ValueError, match=complaint):
         RaftConfig(**{"id": 1, "election_ticks": 10, "heartbeat_ticks": 1, **settings})

@@ -1,4 +1,4 @@
-"""The core's own part: the term gate, what it refuses, and what it hands out."""
+"""The core's own part: the term gate, what it rejects, and what it hands out."""
 
 import pytest
 
@@ -61,7 +61,7 @@ def test_a_restart_continues_behind_what_was_applied() -> None:
     assert [entry.index for entry in job.entries] == [7]
 
 
-# -- what is refused, without a trace --
+# -- what is rejected, without a trace --
 
 
 @pytest.mark.parametrize(
@@ -96,7 +96,7 @@ def test_a_message_that_contradicts_itself_changes_nothing(trio: Cluster, messag
 
 
 @pytest.mark.parametrize("kind", [MessageKind.APPEND_RESPONSE, MessageKind.HEARTBEAT_RESPONSE])
-def test_an_answer_of_a_stranger_is_refused(trio: Cluster, kind: MessageKind) -> None:
+def test_a_response_of_a_stranger_is_rejected(trio: Cluster, kind: MessageKind) -> None:
     with pytest.raises(UnknownPeer):
         trio[1].step(Message(kind, 1, 9, 1))
 
@@ -123,8 +123,8 @@ def test_a_leader_of_an_earlier_term_is_answered_with_ours(trio: Cluster, kind: 
 
     trio.deliver(Message(kind, 1, 2, 3, 1, BASE_INDEX))
 
-    (answer,) = trio.take(MessageKind.APPEND_RESPONSE)
-    assert (answer.to, answer.term) == (2, 9)
+    (response,) = trio.take(MessageKind.APPEND_RESPONSE)
+    assert (response.to, response.term) == (2, 9)
 
 
 def test_a_node_that_got_stuck_in_a_higher_term_is_freed_by_an_election(trio: Cluster) -> None:

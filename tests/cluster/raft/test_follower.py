@@ -24,7 +24,7 @@ def snapshot(index: int, term: int = 2, *, voters: tuple[int, ...] = (1, 2, 3), 
     return Message(MessageKind.SNAPSHOT, 1, 2, sent_in, snapshot=content)
 
 
-def answer(cluster: Cluster) -> Message:
+def respond(cluster: Cluster) -> Message:
     (only,) = cluster.take(MessageKind.APPEND_RESPONSE, source=1)
     return only
 
@@ -32,12 +32,12 @@ def answer(cluster: Cluster) -> Message:
 # -- appends --
 
 
-def test_the_answer_names_the_end_of_the_message_not_of_the_log(trio: Cluster) -> None:
+def test_the_response_names_the_end_of_the_message_not_of_the_log(trio: Cluster) -> None:
     give_log(trio.members[1], 2, 2, 2)
 
     trio.deliver(append(entries=(Entry(2, FIRST),)))
 
-    assert answer(trio).index == FIRST
+    assert respond(trio).index == FIRST
     assert trio[1].last_index == BASE_INDEX + 3
 
 
@@ -46,7 +46,7 @@ def test_an_append_older_than_the_commit_index_is_answered_with_the_commit_index
 
     trio.deliver(append(index=BASE_INDEX, log_term=9))
 
-    told = answer(trio)
+    told = respond(trio)
     assert (told.reject, told.index) == (False, BASE_INDEX + 2)
 
 
@@ -58,12 +58,12 @@ def test_the_commit_index_follows_the_message_and_not_the_own_log(trio: Cluster)
     assert trio[1].commit_index == FIRST
 
 
-def test_a_refusal_hints_at_the_last_entry_whose_term_may_match(trio: Cluster) -> None:
+def test_a_rejection_hints_at_the_last_entry_whose_term_may_match(trio: Cluster) -> None:
     give_log(trio.members[1], 2, 2, 5, 5)
 
     trio.deliver(append(6, index=BASE_INDEX + 4, log_term=3))
 
-    told = answer(trio)
+    told = respond(trio)
     assert (told.reject, told.index, told.reject_hint, told.log_term) == (True, BASE_INDEX + 4, BASE_INDEX + 2, 2)
 
 
@@ -80,7 +80,7 @@ def test_acknowledgements_wait_for_all_earlier_writes_even_if_nothing_is_new(tri
     assert len(trio.take(MessageKind.APPEND_RESPONSE)) == 1
 
 
-def test_refusals_wait_for_the_disk_as_well(trio: Cluster) -> None:
+def test_rejections_wait_for_the_disk_as_well(trio: Cluster) -> None:
     trio.members[1].disk_is_stuck = True
 
     trio.deliver(append(index=99))
@@ -133,13 +133,13 @@ def test_a_granted_pre_vote_is_answered_with_the_term_asked_about_and_remembers_
     assert (trio[1].term, trio[1].vote) == (1, 0)
 
 
-def test_a_refused_pre_vote_is_answered_with_the_own_term(trio: Cluster) -> None:
+def test_a_rejected_pre_vote_is_answered_with_the_own_term(trio: Cluster) -> None:
     give_log(trio.members[1], 2)
 
     trio.deliver(Message(MessageKind.PRE_VOTE, 1, 2, 9, log_term=1, index=BASE_INDEX))
 
-    (refused,) = trio.take(MessageKind.PRE_VOTE_RESPONSE)
-    assert (refused.reject, refused.term) == (True, 2)
+    (rejected,) = trio.take(MessageKind.PRE_VOTE_RESPONSE)
+    assert (rejected.reject, rejected.term) == (True, 2)
 
 
 def test_a_pre_vote_of_an_earlier_term_is_answered_so_that_nobody_waits_for_ever(trio: Cluster) -> None:
@@ -147,8 +147,8 @@ def test_a_pre_vote_of_an_earlier_term_is_answered_so_that_nobody_waits_for_ever
 
     trio.deliver(Message(MessageKind.PRE_VOTE, 1, 2, 3, log_term=1, index=BASE_INDEX))
 
-    (refused,) = trio.take(MessageKind.PRE_VOTE_RESPONSE)
-    assert (refused.reject, refused.term) == (True, 9)
+    (rejected,) = trio.take(MessageKind.PRE_VOTE_RESPONSE)
+    assert (rejected.reject, rejected.term) == (True, 9)
 
 
 def test_a_vote_leaves_only_when_it_is_durable(trio: Cluster) -> None:
@@ -179,7 +179,7 @@ def test_a_snapshot_replaces_the_log_and_the_configuration(trio: Cluster) -> Non
 
     trio.deliver(snapshot(20, 3, voters=(1, 2)))
 
-    assert answer(trio).index == 20
+    assert respond(trio).index == 20
     assert (trio[1].commit_index, trio[1].last_index) == (20, 20)
     assert trio[1].conf_state == ConfState((1, 2))
     assert trio.members[1].storage.snapshot().data == b"state"
@@ -204,7 +204,7 @@ def test_a_snapshot_older_than_the_commit_index_is_ignored(trio: Cluster) -> Non
 
     trio.deliver(snapshot(BASE_INDEX + 2))
 
-    assert answer(trio).index == BASE_INDEX + 3
+    assert respond(trio).index == BASE_INDEX + 3
     assert trio[1].last_index == BASE_INDEX + 3
 
 
@@ -213,7 +213,7 @@ def test_a_snapshot_of_what_the_log_has_only_commits(trio: Cluster) -> None:
 
     trio.deliver(snapshot(BASE_INDEX + 2))
 
-    assert answer(trio).index == BASE_INDEX + 2
+    assert respond(trio).index == BASE_INDEX + 2
     assert trio[1].commit_index == BASE_INDEX + 2
     assert trio[1].last_index == BASE_INDEX + 3
 
@@ -221,7 +221,7 @@ def test_a_snapshot_of_what_the_log_has_only_commits(trio: Cluster) -> None:
 def test_a_snapshot_in_which_a_node_is_no_member_is_not_for_it(trio: Cluster) -> None:
     trio.deliver(snapshot(20, voters=(2, 3)))
 
-    assert answer(trio).index == BASE_INDEX
+    assert respond(trio).index == BASE_INDEX
     assert trio[1].conf_state == ConfState((1, 2, 3))
 
 

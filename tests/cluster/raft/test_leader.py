@@ -181,7 +181,7 @@ def test_a_probe_sends_one_append_until_it_is_answered_and_one_more_for_each_hea
     assert trio.members[2].log == trio.members[1].log
 
 
-def test_a_full_window_stops_entries_and_an_answer_opens_it() -> None:
+def test_a_full_window_stops_entries_and_a_response_opens_it() -> None:
     cluster = Cluster(max_inflight_messages=2, max_size_per_message=1)
     cluster.elect(1)
     for value in (b"a", b"b", b"c"):
@@ -208,7 +208,7 @@ def test_a_lost_window_stops_nothing_for_ever() -> None:
     assert cluster.members[2].values == [b"a", b"b", b"c"]
 
 
-def test_a_late_refusal_does_not_move_next_behind_what_matches(trio: Cluster) -> None:
+def test_a_late_rejection_does_not_move_next_behind_what_matches(trio: Cluster) -> None:
     trio.propose(1, b"a")
     trio.settle()
     matched = trio[1].tracker.progress[2].match
@@ -238,17 +238,17 @@ def test_terms_are_skipped_whole_when_logs_differ() -> None:
     cluster.settle(lambda m: m.to == 2 and m.kind is MessageKind.APPEND)
 
     cluster.tick(HEARTBEAT_TICKS, 1)
-    refusals = 0
+    rejections = 0
 
     def count(message: Message) -> bool:
-        nonlocal refusals
-        refusals += message.kind is MessageKind.APPEND_RESPONSE and message.reject
+        nonlocal rejections
+        rejections += message.kind is MessageKind.APPEND_RESPONSE and message.reject
         return False
 
     cluster.settle(count)
 
     assert cluster.members[2].log == cluster.members[1].log
-    assert refusals <= 2
+    assert rejections <= 2
 
 
 # -- snapshots --
@@ -299,7 +299,7 @@ def test_a_snapshot_that_failed_is_sent_again_after_the_next_heartbeat_answer(tr
     assert trio.members[3].storage.snapshot().data == b"abc"
 
 
-def test_any_answer_that_can_be_served_from_the_log_ends_the_wait_for_a_snapshot(trio: Cluster) -> None:
+def test_any_response_that_can_be_served_from_the_log_ends_the_wait_for_a_snapshot(trio: Cluster) -> None:
     lagging(trio)
     trio.tick(HEARTBEAT_TICKS, 1)
     trio.settle(lambda m: m.kind is MessageKind.SNAPSHOT)

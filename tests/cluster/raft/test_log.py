@@ -85,7 +85,7 @@ def test_what_is_stored_leaves_the_tail() -> None:
 
 
 @pytest.mark.parametrize(("index", "term"), [(5, 2), (4, 1), (9, 1)])
-def test_an_answer_of_the_storage_about_another_entry_changes_nothing(index: int, term: int) -> None:
+def test_a_response_of_the_storage_about_another_entry_changes_nothing(index: int, term: int) -> None:
     tail = Unstable(5)
     tail.truncate_and_append(entries(5, 1, 1, 1))
 
@@ -151,7 +151,7 @@ def test_terms_beyond_the_log_are_told_apart_from_those_that_are_gone() -> None:
 # -- taking over a leader's entries --
 
 
-def test_an_append_behind_an_entry_that_is_missing_is_refused() -> None:
+def test_an_append_behind_an_entry_that_is_missing_is_rejected() -> None:
     log = log_of(1, 2)
 
     assert log.maybe_append(2, 3, entries(3, 3), 0) is None

@@ -38,7 +38,7 @@ def test_bug_b1_a_leader_that_lost_its_quorum_and_those_who_elected_it_keep_thei
 
     cluster.deliver(vote(1, 2, term), vote(3, 2, term), vote(2, 3, term))
 
-    assert [answer.reject for answer in cluster.take(MessageKind.VOTE_RESPONSE)] == [True] * 3
+    assert [response.reject for response in cluster.take(MessageKind.VOTE_RESPONSE)] == [True] * 3
 
 
 def test_bug_b2_a_node_that_holds_nothing_yet_remembers_its_vote_across_a_crash() -> None:
@@ -52,7 +52,7 @@ def test_bug_b2_a_node_that_holds_nothing_yet_remembers_its_vote_across_a_crash(
     cluster.deliver(vote(3, 2, 5))
 
     assert cluster[3].term == 5
-    assert [answer.reject for answer in cluster.take(MessageKind.VOTE_RESPONSE)] == [True]
+    assert [response.reject for response in cluster.take(MessageKind.VOTE_RESPONSE)] == [True]
 
 
 def test_bug_b3_a_candidate_that_won_the_pre_vote_has_voted_for_itself() -> None:
@@ -63,7 +63,7 @@ def test_bug_b3_a_candidate_that_won_the_pre_vote_has_voted_for_itself() -> None
 
     cluster.deliver(vote(1, 2, cluster[1].term))
 
-    assert [answer.reject for answer in cluster.take(MessageKind.VOTE_RESPONSE, to=2)] == [True]
+    assert [response.reject for response in cluster.take(MessageKind.VOTE_RESPONSE, to=2)] == [True]
 
 
 def test_bug_b4_a_candidate_takes_nothing_from_a_leader_of_an_earlier_term() -> None:
@@ -76,7 +76,7 @@ def test_bug_b4_a_candidate_takes_nothing_from_a_leader_of_an_earlier_term() -> 
     cluster.deliver(Message(MessageKind.APPEND, 1, 2, 185, 1, BASE_INDEX, BASE_INDEX + 1, (entry,)))
 
     assert (cluster.role(1), cluster[1].term, cluster[1].last_index) == (Role.CANDIDATE, 196, BASE_INDEX)
-    assert [answer.term for answer in cluster.take(MessageKind.APPEND_RESPONSE)] == [196]
+    assert [response.term for response in cluster.take(MessageKind.APPEND_RESPONSE)] == [196]
 
 
 def test_bug_b6_a_leader_that_lost_contact_gets_the_vote_of_a_node_that_still_believes_in_it() -> None:

@@ -76,7 +76,7 @@ def test_5_2_a_silent_election_timeout_opens_a_new_term_with_a_vote_for_oneself(
 
 
 @pytest.mark.parametrize(
-    ("voters", "granted", "refused", "expected"),
+    ("voters", "granted", "rejected", "expected"),
     [
         (1, 0, 0, Role.LEADER),
         (3, 1, 0, Role.LEADER),
@@ -89,12 +89,12 @@ def test_5_2_a_silent_election_timeout_opens_a_new_term_with_a_vote_for_oneself(
         (5, 0, 0, Role.CANDIDATE),
     ],
 )
-def test_5_2_a_majority_of_votes_decides(voters: int, granted: int, refused: int, expected: Role) -> None:
+def test_5_2_a_majority_of_votes_decides(voters: int, granted: int, rejected: int, expected: Role) -> None:
     cluster = Cluster(voters, pre_vote=False, check_quorum=False)
     cluster[1].campaign()
     cluster.take()
 
-    for voter in range(2, 2 + granted + refused):
+    for voter in range(2, 2 + granted + rejected):
         cluster.deliver(Message(MessageKind.VOTE_RESPONSE, 1, voter, cluster[1].term, reject=voter >= 2 + granted))
 
     assert cluster.role(1) is expected
@@ -105,8 +105,8 @@ def test_5_2_a_follower_votes_for_the_first_who_asks(trio: Cluster) -> None:
     trio.deliver(Message(MessageKind.VOTE, 1, 3, 5, log_term=1, index=BASE_INDEX))
     trio.deliver(Message(MessageKind.VOTE, 1, 2, 5, log_term=1, index=BASE_INDEX))
 
-    answers = trio.take(MessageKind.VOTE_RESPONSE)
-    assert [(answer.to, answer.reject) for answer in answers] == [(2, False), (3, True), (2, False)]
+    responses = trio.take(MessageKind.VOTE_RESPONSE)
+    assert [(response.to, response.reject) for response in responses] == [(2, False), (3, True), (2, False)]
 
 
 @pytest.mark.parametrize("term", [2, 7])
@@ -163,13 +163,13 @@ def test_5_3_an_entry_is_committed_when_a_majority_has_stored_it(trio: Cluster) 
 
 
 @pytest.mark.parametrize(
-    ("voters", "answers", "commits"), [(1, 0, True), (3, 0, False), (3, 1, True), (5, 1, False), (5, 2, True)]
+    ("voters", "responses", "commits"), [(1, 0, True), (3, 0, False), (3, 1, True), (5, 1, False), (5, 2, True)]
 )
-def test_5_3_the_majority_includes_the_leader(voters: int, answers: int, commits: bool) -> None:
+def test_5_3_the_majority_includes_the_leader(voters: int, responses: int, commits: bool) -> None:
     cluster = Cluster(voters, pre_vote=False, check_quorum=False)
     cluster.elect(1)
     index = cluster.propose(1, b"x")
-    for follower in range(2, 2 + answers):
+    for follower in range(2, 2 + responses):
         cluster.deliver(Message(MessageKind.APPEND_RESPONSE, 1, follower, cluster[1].term, index=index))
 
     assert (cluster[1].commit_index == index) is commits
@@ -192,15 +192,15 @@ def test_5_3_followers_apply_what_the_leader_says_is_committed_in_order(trio: Cl
 
 
 @pytest.mark.parametrize(("index", "log_term"), [(BASE_INDEX + 9, 2), (BASE_INDEX + 2, 9)])
-def test_5_3_an_append_behind_an_entry_that_is_missing_is_refused(trio: Cluster, index: int, log_term: int) -> None:
+def test_5_3_an_append_behind_an_entry_that_is_missing_is_rejected(trio: Cluster, index: int, log_term: int) -> None:
     give_log(trio.members[2], 2, 2)
 
     trio.deliver(Message(MessageKind.APPEND, 2, 1, 9, log_term, index))
 
-    (answer,) = trio.take(MessageKind.APPEND_RESPONSE)
-    assert answer.reject
-    assert answer.index == index
-    assert answer.reject_hint == BASE_INDEX + 2
+    (response,) = trio.take(MessageKind.APPEND_RESPONSE)
+    assert response.reject
+    assert response.index == index
+    assert response.reject_hint == BASE_INDEX + 2
 
 
 @pytest.mark.parametrize(
@@ -246,8 +246,8 @@ def test_5_4_1_nobody_votes_for_a_log_that_lacks_something(
 
     trio.deliver(Message(MessageKind.VOTE, 1, 2, 9, log_term=theirs[-1], index=BASE_INDEX + len(theirs)))
 
-    (answer,) = trio.take(MessageKind.VOTE_RESPONSE)
-    assert answer.reject is not granted
+    (response,) = trio.take(MessageKind.VOTE_RESPONSE)
+    assert response.reject is not granted
 
 
 def test_5_4_2_only_entries_of_the_own_term_are_committed_by_counting(trio: Cluster) -> None:

@@ -36,7 +36,7 @@ def test_a_window_is_full_when_a_message_crosses_its_bytes() -> None:
     assert fullness == [False, True, False]
 
 
-def test_an_answer_frees_all_messages_up_to_its_index() -> None:
+def test_a_response_frees_all_messages_up_to_its_index() -> None:
     window = Inflights(10, 1000)
     for index in (3, 6, 9):
         window.add(index, 1)
@@ -139,7 +139,7 @@ def test_a_snapshot_that_failed_leaves_nothing_behind() -> None:
 @pytest.mark.parametrize(
     ("index", "news", "match", "next_index"), [(4, False, 5, 9), (5, False, 5, 9), (6, True, 6, 9), (12, True, 12, 13)]
 )
-def test_an_answer_moves_match_and_next_forward_only(index: int, news: bool, match: int, next_index: int) -> None:
+def test_a_response_moves_match_and_next_forward_only(index: int, news: bool, match: int, next_index: int) -> None:
     peer = progress(5, 9)
 
     assert peer.maybe_update(index) is news
@@ -149,14 +149,14 @@ def test_an_answer_moves_match_and_next_forward_only(index: int, news: bool, mat
 @pytest.mark.parametrize(
     ("rejected", "hint", "moved", "next_index"),
     [
-        (8, 8, True, 8),  # the probe was refused: one back
+        (8, 8, True, 8),  # the probe was rejected: one back
         (8, 6, True, 7),  # or as far as the follower says
         (8, 2, True, 6),  # but never behind the match
-        (7, 2, False, 9),  # an answer to an earlier probe
+        (7, 2, False, 9),  # a response to an earlier probe
         (9, 2, False, 9),  # or to something never asked
     ],
 )
-def test_a_refusal_moves_a_probe_back_if_it_answers_the_last_one(
+def test_a_rejection_moves_a_probe_back_if_it_answers_the_last_one(
     rejected: int, hint: int, moved: bool, next_index: int
 ) -> None:
     peer = progress(5, 9)
@@ -166,7 +166,7 @@ def test_a_refusal_moves_a_probe_back_if_it_answers_the_last_one(
 
 
 @pytest.mark.parametrize(("rejected", "moved", "next_index"), [(5, False, 9), (4, False, 9), (7, True, 6)])
-def test_a_refusal_in_replication_falls_back_to_the_match(rejected: int, moved: bool, next_index: int) -> None:
+def test_a_rejection_in_replication_falls_back_to_the_match(rejected: int, moved: bool, next_index: int) -> None:
     peer = progress(5, 9)
     peer.state = ProgressState.REPLICATE
 

@@ -21,14 +21,14 @@ def trio() -> Cluster:
 
 
 def vote_of(cluster: Cluster, voter: int, *, term: int, forced: bool = False) -> list[Message]:
-    """Let member 3, with a log as good as any, ask for a vote; return the answers that grant it."""
+    """Let member 3, with a log as good as any, ask for a vote; return the responses that grant it."""
     log = cluster[3].log
     request = Message(MessageKind.VOTE, voter, 3, term, log_term=log.last_term(), index=log.last_index(), forced=forced)
     cluster.deliver(request)
-    return [answer for answer in cluster.take(MessageKind.VOTE_RESPONSE, source=voter) if not answer.reject]
+    return [response for response in cluster.take(MessageKind.VOTE_RESPONSE, source=voter) if not response.reject]
 
 
-def test_a_vote_is_refused_in_silence_within_the_promise_and_the_term_stays(trio: Cluster) -> None:
+def test_a_vote_is_rejected_in_silence_within_the_promise_and_the_term_stays(trio: Cluster) -> None:
     assert vote_of(trio, 2, term=9) == []
     assert trio[2].term == 2
 
@@ -125,7 +125,7 @@ def test_those_whose_leader_fell_silent_and_who_split_their_votes_try_again_soon
     assert trio.role(2) is Role.LEADER
 
 
-def test_one_refusal_is_no_reason_for_haste_while_others_may_be_writing_their_votes() -> None:
+def test_one_rejection_is_no_reason_for_haste_while_others_may_be_writing_their_votes() -> None:
     group = Cluster(5, lease_ticks=LEASE_TICKS)
     group.elect(1)
     group.tick(2, 1)

@@ -40,7 +40,7 @@ def test_the_index_is_the_commit_index_of_the_moment_when_the_read_came(trio: Cl
     assert trio.members[1].reads == [ReadState(before, 7)]
 
 
-def test_an_answer_to_heartbeats_sent_before_the_read_confirms_nothing(trio: Cluster) -> None:
+def test_a_response_to_heartbeats_sent_before_the_read_confirms_nothing(trio: Cluster) -> None:
     trio.tick(HEARTBEAT_TICKS, 1)
     trio.deliver(*trio.take(MessageKind.HEARTBEAT))
     late = trio.take(MessageKind.HEARTBEAT_RESPONSE)
@@ -86,7 +86,7 @@ def test_a_periodic_heartbeat_answers_reads_as_well(trio: Cluster) -> None:
     assert [read.context for read in trio.members[1].reads] == [7]
 
 
-def test_a_follower_asks_the_leader_and_gets_the_answer(trio: Cluster) -> None:
+def test_a_follower_asks_the_leader_and_gets_the_response(trio: Cluster) -> None:
     trio[2].read_index(9)
     trio.settle()
 
@@ -252,13 +252,13 @@ def test_nobody_but_a_leader_has_anything_confirmed(trio: Cluster) -> None:
     assert trio[1].confirmed_sequence == 0
 
 
-def test_an_answer_of_an_earlier_term_confirms_nothing(trio: Cluster) -> None:
+def test_a_response_of_an_earlier_term_confirms_nothing(trio: Cluster) -> None:
     trio.deliver(Message(MessageKind.HEARTBEAT_RESPONSE, 1, 2, trio[1].term - 1, sequence=99))
 
     assert trio[1].confirmed_sequence < 99
 
 
-def test_an_answer_cannot_confirm_more_than_was_sent(trio: Cluster) -> None:
+def test_a_response_cannot_confirm_more_than_was_sent(trio: Cluster) -> None:
     trio.deliver(Message(MessageKind.HEARTBEAT_RESPONSE, 1, 2, trio[1].term, sequence=99))
 
     assert trio[1].confirmed_sequence <= trio[1].heartbeat_sequence

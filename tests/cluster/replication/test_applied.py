@@ -13,7 +13,7 @@ from conclave.cluster.raft import (
     Role,
     encode_conf_change,
 )
-from conclave.cluster.replica import Ticket
+from conclave.cluster.replica import LogPosition
 from conclave.cluster.replication.applied import AppliedLog
 from conclave.storage.state.memory import MemoryLog, MemoryState
 from tests.cluster.cluster_of_nodes import FakeMachine
@@ -50,7 +50,7 @@ def entry_for(index: int, change: ConfChangeV2) -> Entry:
     return Entry(1, index, kind, data)
 
 
-def test_a_state_that_is_ahead_of_its_log_is_refused() -> None:
+def test_a_state_that_is_ahead_of_its_log_is_rejected() -> None:
     machine = FakeMachine(MemoryState())
     machine.applied = (5, 1)
 
@@ -75,7 +75,7 @@ def test_a_member_that_comes_is_on_record_before_others_hear_of_it() -> None:
     assert [(seen.changes, index) for seen, index in follower.changes] == [(change.changes, 0)]
     assert follower.applied.record.member(4) == NEW
     assert decode_record(follower.machine.membership) == follower.applied.record
-    assert (follower.applied.last_change, follower.applied.last_addition) == (Ticket(1, 1), 1)
+    assert (follower.applied.last_change, follower.applied.last_addition) == (LogPosition(1, 1), 1)
 
 
 def test_an_impossible_change_changes_nothing_but_has_its_index() -> None:
@@ -86,7 +86,7 @@ def test_an_impossible_change_changes_nothing_but_has_its_index() -> None:
     follower.applied.apply(raft, [entry_for(1, change)])
 
     assert follower.applied.record == RECORD
-    assert (follower.applied.index, follower.applied.last_change) == (1, Ticket(1, 1))
+    assert (follower.applied.index, follower.applied.last_change) == (1, LogPosition(1, 1))
     assert len(follower.changes) == 1
 
 

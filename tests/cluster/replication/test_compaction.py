@@ -8,8 +8,8 @@ from msgspec import structs
 from conclave.cluster.replication.compaction import (
     CUT_ENTRIES_MIN,
     HARD_CAP_ENTRIES,
-    ByteTrail,
     LogFacts,
+    RetainedBytes,
     compaction_index,
 )
 from conclave.cluster.replication.persistence import newest_sizes
@@ -76,7 +76,7 @@ def test_nothing_is_ever_cut_that_the_state_does_not_hold(facts: LogFacts) -> No
 
 
 def test_the_trail_by_bytes_begins_behind_what_is_too_much() -> None:
-    trail = ByteTrail(trailing_bytes=3 << 20)
+    trail = RetainedBytes(trailing_bytes=3 << 20)
 
     for number in range(1, 11):
         trail.appended(number, [1 << 20])
@@ -85,7 +85,7 @@ def test_the_trail_by_bytes_begins_behind_what_is_too_much() -> None:
 
 
 def test_the_cap_by_bytes_begins_behind_what_is_too_much() -> None:
-    trail = ByteTrail(trailing_bytes=1 << 20, cap_bytes=4 << 20)
+    trail = RetainedBytes(trailing_bytes=1 << 20, cap_bytes=4 << 20)
     assert trail.cap == 0
 
     for number in range(1, 11):
@@ -95,7 +95,7 @@ def test_the_cap_by_bytes_begins_behind_what_is_too_much() -> None:
 
 
 def test_a_short_log_belongs_to_the_trail_wholly() -> None:
-    trail = ByteTrail()
+    trail = RetainedBytes()
 
     trail.appended(5, [100] * 5)
 
@@ -104,7 +104,7 @@ def test_a_short_log_belongs_to_the_trail_wholly() -> None:
 
 @given(lists(tuples(integers(1, 20), integers(0, 1 << 20)), max_size=60))
 def test_what_is_behind_the_trail_by_bytes_is_at_least_its_size(batches: list[tuple[int, int]]) -> None:
-    trail = ByteTrail(trailing_bytes=2 << 20)
+    trail = RetainedBytes(trailing_bytes=2 << 20)
     sizes: list[int] = []
 
     for count, size in batches:
@@ -126,7 +126,7 @@ def test_bug_b67_a_log_is_bounded_however_often_its_process_restarts(
     entries_max = 1_000 + CUT_ENTRIES_MIN
 
     for _ in range(40):
-        trail = ByteTrail(trailing_bytes)
+        trail = RetainedBytes(trailing_bytes)
         for index, size in newest_sizes(log, entries_max=trailing_entries, bytes_max=trailing_bytes):
             trail.appended(index, (size,))
         for index in range(log.last_index + 1, log.last_index + 101):

@@ -7,7 +7,7 @@ import pytest
 
 from conclave.cluster.errors import NoQuorum
 from conclave.cluster.raft import Message, MessageKind, ProgressState
-from conclave.cluster.replica import Standing
+from conclave.cluster.replica import NodeState
 from conclave.cluster.replication.driver import Driver
 from conclave.cluster.replication.persistence import Append, Done, Job
 from conclave.cluster.replication.proposals import BATCH_SECONDS_MAX
@@ -30,7 +30,7 @@ def test_a_follower_that_was_stalled_itself_waits_longer_before_it_campaigns() -
 
         assert driver._raft.handicap_ticks == ELECTION_TICKS
         await until(lambda: driver._raft.handicap_ticks == 0)  # the leader was heard again
-        assert cluster.leader.node.standing is Standing.LEADER
+        assert cluster.leader.node.node_state is NodeState.LEADER
         await cluster.stop()
 
     asyncio.run(play())
@@ -126,7 +126,7 @@ def test_while_it_hands_over_a_node_neither_takes_proposals_nor_reads_by_its_lea
 
         driver_of(leader).transfer(cluster.followers[0].raft_id)
 
-        assert leader.node.standing is Standing.FOLLOWER
+        assert leader.node.node_state is NodeState.FOLLOWER
         assert not leader.node.has_lease()
         await until(lambda: len(cluster.leaders()) == 1)
         await commit(cluster.leader, b"after")
@@ -143,10 +143,10 @@ def test_a_leader_whose_transfer_failed_leads_on_when_all_it_proposed_is_applied
         leader.node.propose(b"in flight")
 
         driver_of(leader).transfer(target.raft_id)
-        standing = leader.node.standing
+        node_state = leader.node.node_state
         await until(lambda: bool(cluster.leaders()))
 
-        assert standing is Standing.FOLLOWER
+        assert node_state is NodeState.FOLLOWER
         assert cluster.leader.machine.datas == [b"in flight"]
         await cluster.stop()
 
@@ -165,8 +165,8 @@ def test_a_leader_with_a_lease_answers_a_follower_s_read_without_asking_anybody(
         driver_of(leader)._inbox.append(ask)
         driver_of(leader)._step_received()
 
-        answers = [m for m in raft.ready().messages if m.kind is MessageKind.READ_INDEX_RESPONSE]
-        assert [(m.to, m.index, m.sequence) for m in answers] == [(follower.raft_id, raft.log.committed, 7)]
+        responses = [m for m in raft.ready().messages if m.kind is MessageKind.READ_INDEX_RESPONSE]
+        assert [(m.to, m.index, m.sequence) for m in responses] == [(follower.raft_id, raft.log.committed, 7)]
         assert raft.heartbeat_sequence == sequence
         await cluster.stop()
 
@@ -258,11 +258,11 @@ def test_who_decides_alone_stands_once_and_waits_for_its_disk(monkeypatch: pytes
         for _ in range(ELECTION_TICKS - 1):  # not yet T, when it would stand again
             driver.tick(0.0)
             await asyncio.sleep(0)
-        assert leader.node.standing is Standing.FOLLOWER
+        assert leader.node.node_state is NodeState.FOLLOWER
         monkeypatch.undo()
         for job, done in held:
             submit(job, done)
-        await until(lambda: leader.node.standing is Standing.LEADER)
+        await until(lambda: leader.node.node_state is NodeState.LEADER)
 
         assert driver.term == term + 1
         await cluster.stop()

@@ -12,7 +12,7 @@ from tests.cluster.cluster_of_nodes import until
 from tests.cluster.fake_loop import FakeLoop
 from tests.cluster.raft.harness import Cluster
 
-ANSWER = Message(MessageKind.READ_INDEX_RESPONSE, 2, 1, sequence=1)
+RESPONSE = Message(MessageKind.READ_INDEX_RESPONSE, 2, 1, sequence=1)
 HEARTBEAT = Message(MessageKind.HEARTBEAT, 2, 1)
 
 
@@ -64,9 +64,9 @@ def play(history: Callable[[Raft], object]) -> None:
     """Play a history on an event loop, since notices wait there."""
 
     async def on_loop() -> None:
-        answer = history(leader())
-        if asyncio.iscoroutine(answer):
-            await answer
+        response = history(leader())
+        if asyncio.iscoroutine(response):
+            await response
 
     asyncio.run(on_loop())
 
@@ -142,20 +142,20 @@ def test_word_of_a_commit_goes_with_entries() -> None:
     def history(raft: Raft) -> None:
         desk, entries = Desk(raft), append(raft)
 
-        desk.outbox.send_all([notice(raft), entries, ANSWER])
+        desk.outbox.send_all([notice(raft), entries, RESPONSE])
 
-        assert desk.messages == [entries, ANSWER]
+        assert desk.messages == [entries, RESPONSE]
 
     play(history)
 
 
-def test_word_of_a_commit_goes_before_the_answer_to_a_reader() -> None:
+def test_word_of_a_commit_goes_before_the_response_to_a_reader() -> None:
     def history(raft: Raft) -> None:
         desk = Desk(raft)
 
-        desk.outbox.send_all([notice(raft), HEARTBEAT, ANSWER])
+        desk.outbox.send_all([notice(raft), HEARTBEAT, RESPONSE])
 
-        assert desk.messages == [notice(raft), HEARTBEAT, ANSWER]
+        assert desk.messages == [notice(raft), HEARTBEAT, RESPONSE]
 
     play(history)
 

@@ -125,7 +125,7 @@ def test_the_commit_index_is_never_below_what_is_applied() -> None:
     assert durable(store, applied_index=8).initial_state()[0] == HardState(4, 2, 8)
 
 
-def test_the_store_s_refusals_are_those_of_the_core() -> None:
+def test_the_store_s_rejections_are_those_of_the_core() -> None:
     store = MemoryLog()
     store.append(None, [entry(index) for index in range(1, 10)])
     store.compact(5)

@@ -4,7 +4,7 @@ import pytest
 
 from conclave.cluster.errors import Overloaded
 from conclave.cluster.raft import NO_LIMIT, Raft
-from conclave.cluster.replica import Ticket
+from conclave.cluster.replica import LogPosition
 from conclave.cluster.replication.proposals import UNCOMMITTED_BYTES_MAX, UNCOMMITTED_ENTRIES_MAX, Proposals
 from tests.cluster.raft.harness import Cluster
 
@@ -22,7 +22,7 @@ def test_an_index_is_known_before_its_entry_is_appended() -> None:
     tickets = [proposals.add(data, last) for data in (b"one", b"two")]
     proposals.flush()
 
-    assert tickets == [Ticket(raft.term, last + 1), Ticket(raft.term, last + 2)]
+    assert tickets == [LogPosition(raft.term, last + 1), LogPosition(raft.term, last + 2)]
     assert [entry.data for entry in raft.log.slice(last + 1, last + 3, NO_LIMIT)] == [b"one", b"two"]
     assert proposals.add(b"three", last).index == last + 3  # nothing waits before it
 
@@ -52,7 +52,7 @@ def test_entries_that_wait_are_bounded() -> None:
         proposals.add(b"", applied_index)
 
 
-def test_what_a_core_refuses_is_dropped() -> None:
+def test_what_a_core_rejects_is_dropped() -> None:
     follower = Cluster(3)[2]
     proposals, last = Proposals(follower, lambda: 0.0), follower.last_index
     proposals.add(b"one", last)

@@ -54,7 +54,7 @@ def test_a_read_that_comes_later_waits_for_the_next_round() -> None:
     play(scenario)
 
 
-def test_an_answer_to_nobody_s_question_counts_for_nothing() -> None:
+def test_a_response_to_nobody_s_question_counts_for_nothing() -> None:
     async def scenario(core: Core) -> None:
         read = core.rounds.join()
         core.rounds.answered(11, 1)

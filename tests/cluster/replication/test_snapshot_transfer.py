@@ -87,10 +87,10 @@ class Wire:
         self.requests.append(request)
         self.arrival.set()
         if number not in self.lost:
-            self.sender.requested(TAKER, request, lambda reply: self.answer(peer, number, reply))
+            self.sender.requested(TAKER, request, lambda reply: self.respond(peer, number, reply))
         return True
 
-    def answer(self, peer: int, number: int, reply: ChunkReply) -> None:
+    def respond(self, peer: int, number: int, reply: ChunkReply) -> None:
         asyncio.get_running_loop().call_soon(self.receiver.reply_received, peer, self.changed(number, reply))
 
     async def asked(self, count: int) -> None:
@@ -189,15 +189,15 @@ def test_lost_questions_are_repeated() -> None:
     assert content(target) == content(source)
 
 
-def test_a_damaged_chunk_is_asked_for_again() -> None:
+def test_a_corrupt_chunk_is_asked_for_again() -> None:
     source, target = filled(), MemoryState()
 
-    def damage_one(number: int, reply: ChunkReply) -> ChunkReply:
+    def corruption_one(number: int, reply: ChunkReply) -> ChunkReply:
         return ChunkReply(reply.snapshot_id, reply.progress, reply.chunk[:-1] + b"x") if number == 2 else reply
 
     async def scenario() -> list[ChunkRequest]:
         wire = Wire(source, target)
-        wire.changed = damage_one
+        wire.changed = corruption_one
         await wire.receiver.fetch(SENDER, wire.sender.take())
         await wire.sender.close()
         return wire.requests
@@ -550,13 +550,13 @@ def test_a_snapshot_that_the_sender_has_dropped_fails() -> None:
         run(scenario())
 
 
-def test_a_chunk_that_keeps_being_damaged_fails() -> None:
+def test_a_chunk_that_keeps_being_corrupt_fails() -> None:
     async def scenario() -> None:
         wire = Wire(filled(), MemoryState())
         wire.changed = lambda _, reply: ChunkReply(reply.snapshot_id, reply.progress, b"junk" * 10)
         await wire.receiver.fetch(SENDER, wire.sender.take())
 
-    with pytest.raises(TransferFailed, match="keeps being damaged"):
+    with pytest.raises(TransferFailed, match="keeps being corrupt"):
         run(scenario())
 
 
@@ -594,7 +594,7 @@ def test_a_descriptor_of_junk_fails() -> None:
         run(scenario())
 
 
-def test_an_answer_of_another_peer_is_dropped() -> None:
+def test_a_response_of_another_peer_is_dropped() -> None:
     async def scenario() -> None:
         wire = Wire(filled(), MemoryState(), reply_seconds_max=0.002)
         snapshot = wire.sender.take()

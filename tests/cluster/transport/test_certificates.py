@@ -1,4 +1,4 @@
-"""The cluster's certificates: what they say, whom they trust, and which requests are refused."""
+"""The cluster's certificates: what they say, whom they trust, and which requests are rejected."""
 
 import contextlib
 import datetime as dt
@@ -9,7 +9,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
-from conclave.cluster.errors import JoinRefused
+from conclave.cluster.errors import JoinRejected
 from conclave.cluster.transport.certificates import (
     AUTHORITY_VALIDITY,
     MEMBER_VALIDITY,
@@ -93,25 +93,25 @@ def test_a_name_in_the_request_does_not_matter() -> None:
 
 
 @pytest.mark.parametrize("junk", [b"", b"junk", AUTHORITY, new_private_key()])
-def test_what_is_no_request_is_refused(junk: bytes) -> None:
-    with pytest.raises(JoinRefused, match="malformed"):
+def test_what_is_no_request_is_rejected(junk: bytes) -> None:
+    with pytest.raises(JoinRejected, match="malformed"):
         sign(junk)
 
 
-def test_a_key_of_another_kind_is_refused() -> None:
-    with pytest.raises(JoinRefused, match="P-256"):
+def test_a_key_of_another_kind_is_rejected() -> None:
+    with pytest.raises(JoinRejected, match="P-256"):
         sign(request_of(ec.generate_private_key(ec.SECP384R1())))
-    with pytest.raises(JoinRefused, match="P-256"):
+    with pytest.raises(JoinRejected, match="P-256"):
         sign(request_of(rsa.generate_private_key(public_exponent=65537, key_size=2048)))
 
 
-def test_a_request_that_another_key_signed_is_refused() -> None:
+def test_a_request_that_another_key_signed_is_rejected() -> None:
     request = x509.load_pem_x509_csr(new_request(new_private_key(), "n1"))
     der = bytearray(request.public_bytes(serialization.Encoding.DER))
     der[-1] ^= 1
     forged = x509.load_der_x509_csr(bytes(der)).public_bytes(serialization.Encoding.PEM)
 
-    with pytest.raises(JoinRefused):
+    with pytest.raises(JoinRejected):
         sign(forged)
 
 

@@ -1,4 +1,4 @@
-"""Frames: what goes in comes out, however the stream is cut; what is no frame is refused at once."""
+"""Frames: what goes in comes out, however the stream is cut; what is no frame is rejected at once."""
 
 import msgspec
 import pytest
@@ -22,8 +22,8 @@ from conclave.cluster.transport.frames import (
     Lane,
     Messages,
     Outcome,
-    Refusal,
-    Refused,
+    Rejected,
+    Rejection,
     Service,
     Welcome,
     encode,
@@ -45,7 +45,7 @@ GOLDEN: list[tuple[Frame, str]] = [
     ),
     (ChunkRequest(b"s", b"p"), "000000090107" + "92c40173c40170"),
     (ChunkReply(b"s", b"p", b"c"), "0000000c0108" + "93c40173c40170c40163"),
-    (Refused(Refusal.REMOVED, "t"), "000000060109" + "9206a174"),
+    (Rejected(Rejection.REMOVED, "t"), "000000060109" + "9206a174"),
 ]
 """Type numbers and fields as they are on the wire, for ever."""
 
@@ -171,7 +171,7 @@ def test_a_text_that_is_no_utf8_is_an_error() -> None:
         decoded(data)
 
 
-def test_a_frame_over_the_bound_is_refused_by_its_header_alone() -> None:
+def test_a_frame_over_the_bound_is_rejected_by_its_header_alone() -> None:
     header = encode(ForwardReply(1, Outcome.ANSWERED, bytes(200)))[:HEADER_BYTES]
 
     with pytest.raises(FrameError, match="at most 100"):
@@ -185,16 +185,16 @@ def test_a_frame_of_exactly_the_bound_is_accepted() -> None:
 
 
 @pytest.mark.parametrize("length", [0, 1])
-def test_a_frame_shorter_than_its_own_header_is_refused(length: int) -> None:
+def test_a_frame_shorter_than_its_own_header_is_rejected(length: int) -> None:
     with pytest.raises(FrameError, match=f"a frame of {length} bytes"):
         decoded(length.to_bytes(4, "big") + bytes([frames.VERSION, 1]))
 
 
-def test_another_version_is_refused() -> None:
+def test_another_version_is_rejected() -> None:
     with pytest.raises(FrameError, match="frame version 2 is not 1"):
         decoded(b"\0\0\0\x02\x02\x01")
 
 
-def test_an_unknown_type_is_refused() -> None:
+def test_an_unknown_type_is_rejected() -> None:
     with pytest.raises(FrameError, match="unknown frame type 200"):
         decoded(b"\0\0\0\x02\x01\xc8")

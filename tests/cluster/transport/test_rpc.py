@@ -7,7 +7,7 @@ import pytest
 
 from conclave.cluster.errors import NotLeader, Unreachable
 from conclave.cluster.transport.frames import Forward, ForwardReply, Frame, Outcome, Service
-from conclave.cluster.transport.rpc import Asks
+from conclave.cluster.transport.rpc import Rpcs
 
 LEADER, OTHER = 1, 2
 
@@ -18,7 +18,7 @@ class Wire:
     def __init__(self, *, is_connected: bool = True) -> None:
         self.sent: list[Forward] = []
         self.is_connected = is_connected
-        self.asks = Asks(self.send, first_id=100)
+        self.asks = Rpcs(self.send, first_id=100)
 
     def send(self, peer: int, frame: Frame) -> bool:
         del peer
@@ -35,7 +35,7 @@ class Wire:
         return await asking
 
 
-def ask(event: Callable[[Asks, int], object], *, timeout_seconds: float = 10.0) -> bytes:
+def ask(event: Callable[[Rpcs, int], object], *, timeout_seconds: float = 10.0) -> bytes:
     async def scenario() -> bytes:
         wire = Wire()
         return await wire.ask(lambda number: event(wire.asks, number), timeout_seconds=timeout_seconds)
@@ -43,7 +43,7 @@ def ask(event: Callable[[Asks, int], object], *, timeout_seconds: float = 10.0) 
     return asyncio.run(scenario())
 
 
-def test_an_answer_reaches_whoever_asked() -> None:
+def test_a_response_reaches_whoever_asked() -> None:
     assert ask(lambda asks, number: asks.answered(LEADER, ForwardReply(number, Outcome.ANSWERED, b"a"))) == b"a"
 
 
@@ -67,12 +67,12 @@ def test_a_new_leader_leaves_the_outcome_unknown() -> None:
         ask(lambda asks, _: asks.superseded(OTHER))
 
 
-def test_no_answer_in_time_leaves_the_outcome_unknown() -> None:
+def test_no_response_in_time_leaves_the_outcome_unknown() -> None:
     with pytest.raises(Unreachable, match="in time"):
         ask(lambda *_: None, timeout_seconds=0.001)
 
 
-def test_an_answer_of_another_peer_counts_for_nothing() -> None:
+def test_a_response_of_another_peer_counts_for_nothing() -> None:
     with pytest.raises(Unreachable, match="in time"):
         ask(
             lambda asks, number: asks.answered(OTHER, ForwardReply(number, Outcome.ANSWERED, b"forged")),
@@ -89,7 +89,7 @@ def test_what_could_not_be_sent_was_not_asked() -> None:
         asyncio.run(scenario())
 
 
-def served(answer: Callable[[bytes], Awaitable[bytes]] | None) -> list[Frame]:
+def served(response: Callable[[bytes], Awaitable[bytes]] | None) -> list[Frame]:
     async def scenario() -> list[Frame]:
         replies: list[Frame] = []
 
@@ -97,8 +97,8 @@ def served(answer: Callable[[bytes], Awaitable[bytes]] | None) -> list[Frame]:
             replies.append(frame)
             return True
 
-        asks = Asks(lambda *_: True, first_id=0)
-        asks.serve(Forward(7, 3, Service.APPLICATION, b"q"), reply, answer)
+        asks = Rpcs(lambda *_: True, first_id=0)
+        asks.serve(Forward(7, 3, Service.APPLICATION, b"q"), reply, response)
         await asyncio.gather(*asks._serving)
         return replies
 

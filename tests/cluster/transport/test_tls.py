@@ -1,4 +1,4 @@
-"""Two ends over real TLS on loopback sockets: who is let in, who is refused and hears why, and what happens to frames."""
+"""Two ends over real TLS on loopback sockets: who is let in, who is rejected and hears why, and what happens to frames."""
 
 import asyncio
 import datetime as dt
@@ -18,7 +18,7 @@ from conclave.cluster.transport.certificates import (
     server_context,
     sign_request,
 )
-from conclave.cluster.transport.frames import CONTROL_BYTES_MAX, ForwardReply, Frame, Lane, Outcome, Refusal, Refused
+from conclave.cluster.transport.frames import CONTROL_BYTES_MAX, ForwardReply, Frame, Lane, Outcome, Rejected, Rejection
 from conclave.cluster.transport.tls import Admittance, Local, PeerAddress, Reply, TlsTransport, listen
 
 NOW = dt.datetime.now(dt.UTC)
@@ -65,7 +65,7 @@ class End:
         self.frames: list[tuple[int, Frame]] = []
         self.connected: list[tuple[int, Lane]] = []
         self.disconnected: list[tuple[int, Lane]] = []
-        self.refusals: list[tuple[int, Refusal]] = []
+        self.rejections: list[tuple[int, Rejection]] = []
         self.change = asyncio.Event()
 
     def address(self) -> PeerAddress:
@@ -82,7 +82,7 @@ class End:
 
     def admit(self, raft_id: int, incarnation: bytes) -> Admittance:
         del incarnation
-        return Admittance(Refusal.REMOVED, "removed") if raft_id in self.removed else Admittance()
+        return Admittance(Rejection.REMOVED, "removed") if raft_id in self.removed else Admittance()
 
     def frame_received(self, peer: int, frame: Frame, reply: Reply) -> None:
         self.frames.append((peer, frame))
@@ -98,9 +98,9 @@ class End:
         self.disconnected.append((peer, lane))
         self.change.set()
 
-    def peer_refused(self, peer: int, refusal: Refusal, text: str) -> None:
+    def peer_rejected(self, peer: int, rejection: Rejection, text: str) -> None:
         del text
-        self.refusals.append((peer, refusal))
+        self.rejections.append((peer, rejection))
         self.change.set()
 
 
@@ -182,9 +182,9 @@ def test_a_removed_peer_hears_that_it_is_one() -> None:
         await started(one, two)
 
         one.dial(2, two.address())
-        await one.until(lambda: bool(one.refusals))
+        await one.until(lambda: bool(one.rejections))
 
-        assert (one.refusals[0], one.connected) == ((2, Refusal.REMOVED), [])
+        assert (one.rejections[0], one.connected) == ((2, Rejection.REMOVED), [])
         await closed(one, two)
 
     play(scenario())
@@ -198,8 +198,8 @@ def test_a_peer_that_is_removed_while_connected_hears_it() -> None:
         await one.until(lambda: len(one.connected) == 2)
 
         two.removed.add(1)
-        two.transport.refuse(1, Refusal.REMOVED, "removed")
-        await one.until(lambda: len(one.refusals) >= 2 and len(one.disconnected) >= 2)
+        two.transport.reject(1, Rejection.REMOVED, "removed")
+        await one.until(lambda: len(one.rejections) >= 2 and len(one.disconnected) >= 2)
 
         assert not one.transport.is_connected(2, Lane.CONTROL)
         await closed(one, two)
@@ -239,7 +239,7 @@ def test_a_peer_with_another_data_directory_is_no_peer() -> None:
         one.dial(2, PeerAddress("127.0.0.1", two.port, b"x" * 16))
         await two.until(lambda: bool(two.frames))
 
-        assert isinstance(two.frames[0][1], Refused)
+        assert isinstance(two.frames[0][1], Rejected)
         assert one.connected == []
         await closed(one, two)
 
@@ -256,7 +256,7 @@ def test_a_frame_too_long_for_its_lane_ends_the_connection() -> None:
         one.transport.send(2, Lane.CONTROL, ForwardReply(5, Outcome.ANSWERED, bytes(CONTROL_BYTES_MAX + 1)))
         await one.until(lambda: (2, Lane.CONTROL) in one.disconnected)
 
-        assert (two.frames, one.refusals) == ([], [(2, Refusal.MALFORMED)])
+        assert (two.frames, one.rejections) == ([], [(2, Rejection.MALFORMED)])
         await closed(one, two)
 
     play(scenario())
@@ -447,12 +447,12 @@ def test_a_client_without_a_certificate_gets_nowhere() -> None:
 
         reader, writer = await asyncio.open_connection("127.0.0.1", two.port)
         writer.write(b"GET / HTTP/1.1\r\n\r\n" * 10)
-        answer = b""
+        response = b""
         with suppress(ConnectionError):
-            answer = await asyncio.wait_for(reader.read(), WAIT_SECONDS)
+            response = await asyncio.wait_for(reader.read(), WAIT_SECONDS)
         writer.close()
 
-        assert (b"HTTP" in answer, two.frames, two.transport.inbound) == (False, [], set())
+        assert (b"HTTP" in response, two.frames, two.transport.inbound) == (False, [], set())
         await closed(two)
 
     play(scenario())

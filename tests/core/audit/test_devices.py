@@ -49,12 +49,12 @@ def test_a_file_that_is_no_audit_log_is_not_written_to(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("name", ["log", "deeper/log", "../data/log"])
-def test_no_file_lies_in_a_forbidden_folder(tmp_path: Path, name: str) -> None:
-    folder = tmp_path / "data"
-    folder.mkdir()
+def test_no_file_lies_in_a_forbidden_directory(tmp_path: Path, name: str) -> None:
+    directory = tmp_path / "data"
+    directory.mkdir()
 
     with pytest.raises(InvalidRequest, match="data directory"):
-        FileDevice(f"{folder}/{name}", forbidden=[folder])
+        FileDevice(f"{directory}/{name}", forbidden=[directory])
 
 
 def test_a_link_is_not_followed(tmp_path: Path) -> None:
@@ -89,11 +89,11 @@ def test_an_address_at_which_nobody_answers_in_time_is_left_alone_for_a_while(
         device = SocketDevice(address, "unix", patience_seconds=5, clock=clock.monotonic_seconds)
     tries: list[str] = []
 
-    def nobody_answers(address: str, _kind: str, _write_seconds: float) -> socket.socket:
+    def nobody_responses(address: str, _kind: str, _write_seconds: float) -> socket.socket:
         tries.append(address)
         raise TimeoutError
 
-    monkeypatch.setattr(devices, "_connect", nobody_answers)
+    monkeypatch.setattr(devices, "_connect", nobody_responses)
     device.close()
 
     for _ in range(3):
@@ -108,14 +108,14 @@ def test_an_address_at_which_nobody_answers_in_time_is_left_alone_for_a_while(
 
 
 def test_a_record_does_not_wait_for_a_slow_name_server(monkeypatch: pytest.MonkeyPatch) -> None:
-    answers = threading.Event()
+    responses = threading.Event()
     with socket.socket() as listener:
         listener.bind(("127.0.0.1", 0))
         listener.listen()
         address = listener.getsockname()
 
         def looked_up(*_args: object, **_options: object) -> list[object]:
-            answers.wait(10)
+            responses.wait(10)
             return [(socket.AF_INET, socket.SOCK_STREAM, 0, "", address)]
 
         monkeypatch.setattr(socket, "getaddrinfo", looked_up)
@@ -125,7 +125,7 @@ def test_a_record_does_not_wait_for_a_slow_name_server(monkeypatch: pytest.Monke
             device.write(LINE)
         attempt = device._attempt
         assert attempt is not None
-        answers.set()
+        responses.set()
         attempt.result(10)
         device.write(LINE)
 
@@ -167,11 +167,11 @@ def test_behind_half_a_line_that_cannot_be_removed_a_new_one_begins(
             raise OSError(errno.ENOSPC, "No space left on device")
         return write(descriptor, data[: room.pop()])
 
-    def refused(*_args: object) -> None:
+    def rejected(*_args: object) -> None:
         raise OSError(errno.EINVAL, "Invalid argument")
 
     monkeypatch.setattr(os, "write", disk)
-    monkeypatch.setattr(os, "ftruncate", refused)
+    monkeypatch.setattr(os, "ftruncate", rejected)
     with pytest.raises(DeviceFailed):
         device.write(LINE)
     monkeypatch.undo()

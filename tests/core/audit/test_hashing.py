@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from conclave.core.audit import broker
-from conclave.core.audit.hashing import LARGE_BODY_BYTES, LARGE_MEMBERS, is_large_answer
+from conclave.core.audit.hashing import LARGE_BODY_BYTES, LARGE_MEMBERS, is_large_response
 from conclave.core.audit.records import Hide, hasher
 from conclave.sdk.engine import Response
 from tests.support.fakes import FakeVault, on_loop, started_vault
@@ -68,7 +68,7 @@ async def test_large_requests_and_answers_are_hashed_in_a_thread(
             "batch_input"
         ] * len(many)
         assert len(many_records[1]["response"]["data"]["batch_results"]) == len(many)
-        assert not fake.vault.auditor._hashed._fields, "what was answered is forgotten"
+        assert not fake.vault.audit_broker._hashed._fields, "what was answered is forgotten"
 
 
 @pytest.mark.parametrize(
@@ -82,5 +82,5 @@ async def test_large_requests_and_answers_are_hashed_in_a_thread(
         (msgspec.Raw(b"1" * (LARGE_BODY_BYTES + 1)), True),
     ],
 )
-def test_an_answer_is_large_by_its_members_or_bytes(data: Any, is_large: bool) -> None:
-    assert is_large_answer(Response(data)) is is_large
+def test_a_response_is_large_by_its_members_or_bytes(data: Any, is_large: bool) -> None:
+    assert is_large_response(Response(data)) is is_large

@@ -7,7 +7,7 @@ import pytest
 from conclave.core.audit.options import WRITE_SECONDS_MAX, check_options, is_switched_on, write_seconds_max
 from conclave.sdk.engine import Response
 from conclave.sdk.errors import InvalidRequest
-from tests.clients import client, refusal
+from tests.clients import client, rejection
 
 
 @pytest.mark.parametrize(
@@ -49,9 +49,9 @@ def test_a_client_hears_of_options_without_effect(tmp_path: Path) -> None:
     fields = {"type": "file", "options": {"file_path": str(tmp_path / "log"), "fallback": "true"}}
     with client() as vault:
         made = vault.write("sys/audit/a", fields)
-        refused = vault.write("sys/audit/b", fields | {"options": {"file_path": str(tmp_path / "b"), "log_raw": "x"}})
+        rejected = vault.write("sys/audit/b", fields | {"options": {"file_path": str(tmp_path / "b"), "log_raw": "x"}})
 
     assert isinstance(made, Response)
     assert made.warnings == ["options without effect: fallback"]
-    assert "log_raw" in refusal(refused)
+    assert "log_raw" in rejection(rejected)
     assert not (tmp_path / "b").exists()

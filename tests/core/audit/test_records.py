@@ -94,7 +94,7 @@ def test_what_is_remembered_of_a_token_counts_for_the_same_record_and_policies_a
     ]
 
     assert texts == [("", ["default"])] * 3 + [("", ["default", "more"]), ("changed", ["other"])] * 2
-    assert style.bearers["name"].record is after
+    assert style.audited_tokens["name"].record is after
 
 
 def test_batch_tokens_are_told_apart_and_have_no_accessor() -> None:
@@ -107,7 +107,7 @@ def test_batch_tokens_are_told_apart_and_have_no_accessor() -> None:
     assert all("client_token_accessor" not in record["request"] for record in records)
 
 
-def test_a_refused_request_is_recorded_as_that_though_its_token_is_known() -> None:
+def test_a_rejected_request_is_recorded_as_that_though_its_token_is_known() -> None:
     style = raw_style()
     for _ in range(3):
         request_record(subject(token_record(), "default"), 1, style)
@@ -115,9 +115,9 @@ def test_a_refused_request_is_recorded_as_that_though_its_token_is_known() -> No
     about, error = subject(token_record(), "default"), PermissionDenied("permission denied")
 
     for record in (request_record(about, 1, style, error), response_record(about, 1, style, error, is_admitted=False)):
-        refused = shown(record)
-        assert refused["auth"]["policy_results"] == {"allowed": False}
-        assert refused["error"] == "permission denied"
+        rejected = shown(record)
+        assert rejected["auth"]["policy_results"] == {"allowed": False}
+        assert rejected["error"] == "permission denied"
 
 
 @pytest.mark.parametrize(("uses", "error", "shown_uses"), [(2, None, 3), (USES_SPENT, None, 1), (2, NotFound(), 2)])
@@ -130,10 +130,10 @@ def test_the_use_of_a_request_counts_as_one_that_is_left(
 
 
 @pytest.mark.parametrize(("lease_id", "secret"), [("pki/issue/r/x", {"lease_id": "pki/issue/r/x"}), ("", {})])
-def test_the_answer_that_hands_out_a_lease_is_recorded_with_its_id(lease_id: str, secret: dict[str, str]) -> None:
-    answer = Response({"a": "b"}, lease=Lease(lease_id, 60, renewable=True))
+def test_the_response_that_hands_out_a_lease_is_recorded_with_its_id(lease_id: str, secret: dict[str, str]) -> None:
+    response = Response({"a": "b"}, lease=Lease(lease_id, 60, renewable=True))
 
-    record = shown(response_record(subject(token_record(), "default"), 1, STYLE, answer))
+    record = shown(response_record(subject(token_record(), "default"), 1, STYLE, response))
 
     assert record["response"]["secret"] == secret
     assert "secret" not in shown(response_record(subject(token_record()), 1, STYLE, Response()))["response"]
@@ -160,7 +160,7 @@ def test_clients_are_told_apart_as_by_a_real_server(changes: dict[str, Any], cli
     assert record["request"]["client_id"] == client_id
 
 
-def test_the_answer_of_a_login_is_recorded_with_who_logged_in() -> None:
+def test_the_response_of_a_login_is_recorded_with_who_logged_in() -> None:
     login = Subject(Request("id", Operation.UPDATE, "auth/userpass/login/u"), Operation.UPDATE)
     given = auth_of(token_record(meta={"username": "u"}, num_uses=3), "hvs.new", 60)
 
@@ -172,7 +172,7 @@ def test_the_answer_of_a_login_is_recorded_with_who_logged_in() -> None:
 
 
 @pytest.mark.parametrize("error", [InvalidRequest('no accessor "typed secret"'), NotFound('no "typed secret"')])
-def test_a_refusal_that_may_quote_the_client_is_hashed(error: RequestError) -> None:
+def test_a_rejection_that_may_quote_the_client_is_hashed(error: RequestError) -> None:
     about = subject(token_record(), "default")
 
     records = [request_record(about, 1, STYLE, error), response_record(about, 1, STYLE, error)]
@@ -181,7 +181,7 @@ def test_a_refusal_that_may_quote_the_client_is_hashed(error: RequestError) -> N
     assert records[0]["error"] == f"{type(error).__name__}: {STYLE.hide(error.messages[0])}"
 
 
-def test_a_device_that_logs_all_in_clear_shows_the_refusal() -> None:
+def test_a_device_that_logs_all_in_clear_shows_the_rejection() -> None:
     record = request_record(subject(token_record(), "default"), 1, raw_style(), InvalidRequest("as it is"))
 
     assert record["error"] == "as it is"

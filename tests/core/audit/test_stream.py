@@ -39,7 +39,7 @@ def pair() -> Iterator[Pair]:
 
 
 def fails_at_last(send: Callable[[], object]) -> str:
-    """Send until it is refused, and return why."""
+    """Send until it is rejected, and return why."""
     pause = threading.Event()
     for _ in range(3000):
         try:

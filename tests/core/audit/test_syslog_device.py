@@ -58,7 +58,7 @@ def test_a_daemon_that_does_not_read_makes_it_fail_instead_of_wait(daemon: socke
 
 
 @pytest.mark.parametrize(("facility", "tag"), [("", "vault"), ("NONE", "vault"), ("AUTH", ""), ("AUTH", "a b")])
-def test_options_that_make_no_sense_are_refused(facility: str, tag: str, daemon: socket.socket) -> None:
+def test_options_that_make_no_sense_are_rejected(facility: str, tag: str, daemon: socket.socket) -> None:
     with pytest.raises(InvalidRequest):
         SyslogDevice(facility, tag, address=daemon.getsockname())
 

@@ -3,15 +3,15 @@
 import pytest
 
 import conclave
-from conclave.cluster.replica import Standing
+from conclave.cluster.replica import NodeState
 from conclave.core.leases.store import leases_of
 from conclave.core.seal import rotation
 from conclave.core.state.versions import history
-from conclave.core.state.view import AREA_DOOMED, AREA_TOKENS
+from conclave.core.state.view import AREA_PENDING_DELETIONS, AREA_TOKENS
 from conclave.core.tokens.store import direct_name_of
 from conclave.sdk.engine import Operation, Response
 from conclave.sdk.errors import NotFound, PermissionDenied
-from conclave.storage.errors import Corrupt, Full, Misfit
+from conclave.storage.errors import Corrupt, Full, UnsupportedFormat
 from tests.support.fakes import FakeVault, data_of, on_loop, started_vault, until
 
 
@@ -24,9 +24,9 @@ async def new_token(fake: FakeVault, *, token: str = "", **fields: object) -> st
 
 def is_idle(fake: FakeVault) -> bool:
     """Whether nothing is due and nothing is left of what ended."""
-    services = fake.services()
-    ended = services.area(AREA_TOKENS).list("ending")
-    return not ended and not services.area(AREA_DOOMED).list()
+    view = fake.view()
+    ended = view.area(AREA_TOKENS).list("ending")
+    return not ended and not view.area(AREA_PENDING_DELETIONS).list()
 
 
 async def finish(fake: FakeVault) -> None:
@@ -40,18 +40,18 @@ async def test_a_lease_ends_without_anybody_asking() -> None:
     async with started_vault() as fake:
         token = await new_token(fake, ttl="30s")
         await fake.write("cubbyhole/mine", {"a": 1}, token=token)
-        assert leases_of(fake.services()).next_expiry_ns() is not None
+        assert leases_of(fake.view()).next_expiry_ns() is not None
 
         fake.clock.advance(31)
         fake.vault.background._wake.set()
-        await until(lambda: leases_of(fake.services()).next_expiry_ns() is None)
+        await until(lambda: leases_of(fake.view()).next_expiry_ns() is None)
         await until(lambda: is_idle(fake))
 
         assert isinstance(await fake.read("auth/token/lookup-self", token=token), PermissionDenied)
 
 
 @on_loop
-async def test_an_expired_token_is_refused_before_it_is_cleared() -> None:
+async def test_an_expired_token_is_rejected_before_it_is_cleared() -> None:
     async with started_vault() as fake:
         token = await new_token(fake, ttl="30s")
 
@@ -83,8 +83,8 @@ async def test_children_of_an_ended_token_are_cleared_in_bounded_steps(monkeypat
         await fake.write("auth/token/revoke", {"token": parent})
         await until(lambda: is_idle(fake))
 
-        assert leases_of(fake.services()).next_expiry_ns() is None
-        assert fake.services().area(AREA_TOKENS).list("child") == []
+        assert leases_of(fake.view()).next_expiry_ns() is None
+        assert fake.view().area(AREA_TOKENS).list("child") == []
 
 
 @on_loop
@@ -93,12 +93,12 @@ async def test_what_a_disabled_mount_held_is_emptied() -> None:
         for number in range(20):
             await fake.write(f"secret/data/{number}", {"data": {}})
         described = data_of(await fake.read("sys/mounts"))["secret/"]
-        assert fake.services().mount_storage(described["uuid"]).list()
+        assert fake.view().mount_storage(described["uuid"]).list()
 
         await fake.delete("sys/mounts/secret")
         await until(lambda: is_idle(fake))
 
-        assert fake.services().mount_storage(described["uuid"]).list() == []
+        assert fake.view().mount_storage(described["uuid"]).list() == []
         assert isinstance(await fake.read("secret/data/1"), NotFound)
 
 
@@ -110,7 +110,7 @@ async def test_nothing_goes_on_on_a_standby() -> None:
         fake.clock.advance(31)
 
         assert not await fake.vault.background.step()
-        assert leases_of(fake.services()).next_expiry_ns() is not None
+        assert leases_of(fake.view()).next_expiry_ns() is not None
         assert token
 
 
@@ -123,7 +123,7 @@ async def test_a_new_leader_goes_on_where_the_old_one_stopped() -> None:
 
         fake.replica.lead()
 
-        await until(lambda: leases_of(fake.services()).next_expiry_ns() is None)
+        await until(lambda: leases_of(fake.view()).next_expiry_ns() is None)
 
 
 @on_loop
@@ -138,7 +138,7 @@ async def test_a_step_that_cannot_be_committed_is_tried_again(monkeypatch: pytes
 
         fake.replica.is_overloaded = False
 
-        await until(lambda: leases_of(fake.services()).next_expiry_ns() is None)
+        await until(lambda: leases_of(fake.view()).next_expiry_ns() is None)
 
 
 @on_loop
@@ -146,13 +146,13 @@ async def test_a_lease_that_does_not_open_holds_up_nothing_else() -> None:
     async with started_vault() as fake:
         await new_token(fake, ttl="30s")
         fake.replica.follow()
-        services = fake.services()
-        (key,) = services.transaction.keys(services.expiry.id)
-        sealed = services.transaction.get(key)
+        view = fake.view()
+        (key,) = view.transaction.keys(view.expiry.id)
+        sealed = view.transaction.get(key)
         assert sealed is not None
-        services.transaction.put(key, sealed[:-1])
-        fake.replica.standing = Standing.LEADER
-        await fake.commit(services)
+        view.transaction.put(key, sealed[:-1])
+        fake.replica.node_state = NodeState.LEADER
+        await fake.commit(view)
         fake.clock.advance(31)
         token = await new_token(fake)
         await new_token(fake, token=token)
@@ -211,17 +211,17 @@ async def test_an_ended_token_that_does_not_open_holds_up_no_other() -> None:
         for parent in parents:
             await new_token(fake, token=parent)
         fake.vault.background.stop()
-        services = fake.services()
-        tokens, first = services.area(AREA_TOKENS), direct_name_of(parents[0])
+        view = fake.view()
+        tokens, first = view.area(AREA_TOKENS), direct_name_of(parents[0])
         tokens.put(tokens.list(f"child/{first}")[0], b"no token")
-        await fake.commit(services)
+        await fake.commit(view)
         for parent in parents:
             await fake.write("auth/token/revoke", {"token": parent})
 
-        with pytest.raises(Misfit):
+        with pytest.raises(UnsupportedFormat):
             await finish(fake)
 
-        assert fake.services().area(AREA_TOKENS).list("ending") == [first]
+        assert fake.view().area(AREA_TOKENS).list("ending") == [first]
 
 
 @on_loop
@@ -252,7 +252,7 @@ async def test_the_keyring_is_rotated_by_time_if_that_is_wanted() -> None:
 @on_loop
 async def test_a_version_is_written_down_the_first_time_that_it_leads() -> None:
     async with started_vault() as fake:
-        await until(lambda: bool(history(fake.services())))
+        await until(lambda: bool(history(fake.view())))
 
         data = data_of(await fake.list("sys/version-history"))
 
@@ -291,4 +291,4 @@ async def test_slowed_expiry_does_not_hold_back_a_revocation() -> None:
         while not is_idle(fake):
             assert await fake.vault.background.step()
 
-        assert leases_of(fake.services()).next_expiry_ns() is not None
+        assert leases_of(fake.view()).next_expiry_ns() is not None

@@ -12,7 +12,7 @@ from tests.support.fakes import FakeVault, on_loop, started_vault
 
 
 def root_record(fake: FakeVault) -> TokenRecord:
-    record = fake.services().area(AREA_TOKENS).get(name_of(fake.root), TokenRecord)
+    record = fake.view().area(AREA_TOKENS).get(name_of(fake.root), TokenRecord)
     assert record is not None
     return record
 
@@ -38,7 +38,7 @@ async def member(fake: FakeVault, *policies: str) -> TokenRecord:
     await fake.write("sys/auth/up", {"type": "userpass"})
     await fake.write("auth/up/users/ann", {"password": "secret", "token_policies": list(policies)})
     auth = auth_of(await fake.write("auth/up/login/ann", {"password": "secret"}))
-    record = fake.services().area(AREA_TOKENS).get(direct_name_of(auth.client_token), TokenRecord)
+    record = fake.view().area(AREA_TOKENS).get(direct_name_of(auth.client_token), TokenRecord)
     assert record is not None
     return record
 
@@ -47,26 +47,26 @@ async def member(fake: FakeVault, *policies: str) -> TokenRecord:
 async def test_a_changed_policy_is_compiled_again_for_those_alone_who_have_it() -> None:
     async with started_vault() as fake:
         caches, record = fake.pipeline.caches, await member(fake, "own")
-        first = caches.acl(fake.services(), record)
+        first = caches.acl(fake.view(), record)
 
         await fake.write("sys/policies/acl/other", {"policy": 'path "x" { capabilities = ["read"] }'})
-        assert caches.acl(fake.services(), record) is first
+        assert caches.acl(fake.view(), record) is first
 
         await fake.write("sys/policies/acl/own", {"policy": 'path "x" { capabilities = ["read"] }'})
-        assert caches.acl(fake.services(), record).capabilities("x") == ["read"]
+        assert caches.acl(fake.view(), record).capabilities("x") == ["read"]
 
 
 @on_loop
 async def test_a_changed_person_is_looked_at_again_and_nobody_else() -> None:
     async with started_vault() as fake:
         caches, record = fake.pipeline.caches, await member(fake)
-        first = caches.acl(fake.services(), record)
+        first = caches.acl(fake.view(), record)
 
         await fake.write("identity/entity", {"name": "somebody else"})
-        assert caches.acl(fake.services(), record) is first
+        assert caches.acl(fake.view(), record) is first
 
         await fake.write(f"identity/entity/id/{record.entity_id}", {"name": "new"})
-        assert caches.acl(fake.services(), record).capabilities("identity/entity/name/new") == ["read"]
+        assert caches.acl(fake.view(), record).capabilities("identity/entity/name/new") == ["read"]
 
 
 @on_loop
@@ -77,20 +77,20 @@ async def test_compiled_policies_have_a_bound_in_rules(monkeypatch: pytest.Monke
         rules = "\n".join(f'path "x{number}" {{ capabilities = ["read"] }}' for number in range(20))
         for name in ("one", "two"):
             await fake.write(f"sys/policies/acl/{name}", {"policy": rules})
-            caches.acl(fake.services(), msgspec.structs.replace(root_record(fake), policies=[name]))
+            caches.acl(fake.view(), msgspec.structs.replace(root_record(fake), policies=[name]))
 
-        assert [grounds.policies[0].name for grounds in caches._compiled] == ["two"]
+        assert [acl_inputs.policies[0].name for acl_inputs in caches._compiled] == ["two"]
 
 
 @on_loop
 async def test_a_writer_with_a_change_of_its_own_looks_itself() -> None:
     async with started_vault() as fake:
-        services = fake.services()
-        assert fake.pipeline.caches.usable(services, AREA_POLICIES)
+        view = fake.view()
+        assert fake.pipeline.caches.usable(view, AREA_POLICIES)
 
-        services.area(AREA_POLICIES).put("x", b"y")
+        view.area(AREA_POLICIES).put("x", b"y")
 
-        assert not fake.pipeline.caches.usable(services, AREA_POLICIES)
+        assert not fake.pipeline.caches.usable(view, AREA_POLICIES)
 
 
 @on_loop
@@ -98,13 +98,13 @@ async def test_a_writer_bypasses_an_area_with_changes_in_flight_and_a_reader_doe
     async with started_vault() as fake:
         assert fake.vault.keys is not None
         fake.replica.holds = True
-        services = fake.services()
-        services.area(AREA_POLICIES).put("x", b"y")
-        fake.store.commit(services.transaction, lambda _: None)
-        reading = fake.pipeline.services(fake.store.reading(), fake.vault.keys.barrier, 0)
+        view = fake.view()
+        view.area(AREA_POLICIES).put("x", b"y")
+        fake.store.commit(view.transaction, lambda _: None)
+        reading = fake.pipeline.view(fake.store.reading(), fake.vault.keys.barrier, 0)
 
-        assert not fake.pipeline.caches.usable(fake.services(), AREA_POLICIES)
-        assert fake.pipeline.caches.usable(fake.services(), AREA_TOKENS)
+        assert not fake.pipeline.caches.usable(fake.view(), AREA_POLICIES)
+        assert fake.pipeline.caches.usable(fake.view(), AREA_TOKENS)
         assert fake.pipeline.caches.usable(reading, AREA_POLICIES)
 
 

@@ -76,12 +76,12 @@ class Company:
 
     def forget_names(self, auth: Auth) -> None:
         """Let a token's record look like that of an older program."""
-        services = self.vault.fake.services()
-        storage = services.area(AREA_TOKENS)
-        record = tokens_of(services).find(storage, auth.client_token)
+        view = self.vault.fake.view()
+        storage = view.area(AREA_TOKENS)
+        record = tokens_of(view).find(storage, auth.client_token)
         assert record is not None
         storage.put(record.name, structs.replace(record, groups=None))
-        self.vault.commit(services)
+        self.vault.commit(view)
 
 
 @pytest.fixture

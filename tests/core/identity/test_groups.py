@@ -134,7 +134,7 @@ def test_memberships_say_the_same_as_groups_after_any_changes(
         assert identities.direct_group_ids(entity.id) == named
 
 
-def test_groups_that_would_be_in_themselves_are_refused(identities: Identities) -> None:
+def test_groups_that_would_be_in_themselves_are_rejected(identities: Identities) -> None:
     inner = group(identities, "inner")
     middle = group(identities, "middle", groups=[inner])
     outer = group(identities, "outer", groups=[middle])
@@ -153,7 +153,9 @@ def test_many_ways_between_groups_take_no_longer_than_few(identities: Identities
     assert len(identities.groups.reached_from([next(identities.groups.all()).id])) <= 82
 
 
-def test_too_many_groups_above_one_another_are_refused(identities: Identities, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_too_many_groups_above_one_another_are_rejected(
+    identities: Identities, monkeypatch: pytest.MonkeyPatch
+) -> None:
     assert GROUPS_ABOVE_MAX == 1000
     monkeypatch.setattr("conclave.core.identity.groups.GROUPS_ABOVE_MAX", 3)
     chain = [group(identities, "0")]

@@ -5,13 +5,13 @@ import pytest
 from conclave.core.identity.attributes import Alias
 from conclave.core.identity.entities import Entity
 from conclave.core.identity.groups import Group
-from conclave.core.identity.templates import ForbiddenValue, Person, check_template, fill
+from conclave.core.identity.templates import ForbiddenValue, TemplateEntity, check_template, fill
 from conclave.core.policy.policies import parse_policy
 from conclave.sdk.errors import InvalidRequest
-from tests.clients import Client, auth_of, client, is_done, refusal
+from tests.clients import Client, auth_of, client, is_done, rejection
 from tests.support.fakes import data_of
 
-PERSON = Person(
+PERSON = TemplateEntity(
     Entity("e-1", "bob", 0, 0, metadata={"team": "blue", "a.b": "dotted", "empty": ""}),
     lambda: [Alias("a-1", "bob@up", "auth_up_1", "e-1", 0, 0, metadata={"k": "v"}, custom_metadata={"c": "w"})],
     lambda: [Group("g-1", "ops.eu", 0, 0, metadata={"room": "r1"})],
@@ -65,8 +65,8 @@ def test_a_token_that_stands_for_nobody_has_no_such_rules() -> None:
 
 
 @pytest.mark.parametrize("value", ["a/b", "*", "a*", "+", "../x"])
-def test_a_value_that_would_widen_the_path_is_refused(value: str) -> None:
-    person = Person(Entity("e-1", value, 0, 0), list, list)
+def test_a_value_that_would_widen_the_path_is_rejected(value: str) -> None:
+    person = TemplateEntity(Entity("e-1", value, 0, 0), list, list)
 
     with pytest.raises(ForbiddenValue):
         fill("a/{{identity.entity.name}}/x", person)
@@ -74,7 +74,9 @@ def test_a_value_that_would_widen_the_path_is_refused(value: str) -> None:
 
 @pytest.mark.parametrize("value", ["a+b@example.com", "..", "{{x}}", "a b"])
 def test_other_values_stand_for_themselves(value: str) -> None:
-    assert fill("a/{{identity.entity.name}}/x", Person(Entity("e-1", value, 0, 0), list, list)) == f"a/{value}/x"
+    assert (
+        fill("a/{{identity.entity.name}}/x", TemplateEntity(Entity("e-1", value, 0, 0), list, list)) == f"a/{value}/x"
+    )
 
 
 @pytest.mark.parametrize(
@@ -108,7 +110,7 @@ def test_everybody_reaches_what_is_theirs() -> None:
         )
 
         assert data_of(vault.write(f"secret/data/{entity_id}/x", {"data": {}}, token=token))["version"] == 1
-        assert refusal(vault.write("secret/data/other/x", {"data": {}}, token=token)).startswith("PermissionDenied")
+        assert rejection(vault.write("secret/data/other/x", {"data": {}}, token=token)).startswith("PermissionDenied")
 
 
 def test_a_change_of_the_entity_holds_at_once() -> None:
@@ -116,13 +118,13 @@ def test_a_change_of_the_entity_holds_at_once() -> None:
         token, entity_id = log_in(
             vault, 'path "secret/data/{{identity.entity.metadata.team}}/*" { capabilities = ["read"] }'
         )
-        assert refusal(vault.read("secret/data/blue/x", token=token)).startswith("PermissionDenied")
+        assert rejection(vault.read("secret/data/blue/x", token=token)).startswith("PermissionDenied")
 
         assert is_done(vault.write(f"identity/entity/id/{entity_id}", {"metadata": {"team": "blue"}}))
-        assert refusal(vault.read("secret/data/blue/x", token=token)) == "NotFound"
+        assert rejection(vault.read("secret/data/blue/x", token=token)) == "NotFound"
 
         vault.write(f"identity/entity/id/{entity_id}", {"metadata": {"team": "red"}})
-        assert refusal(vault.read("secret/data/blue/x", token=token)).startswith("PermissionDenied")
+        assert rejection(vault.read("secret/data/blue/x", token=token)).startswith("PermissionDenied")
 
 
 def test_a_forbidden_value_denies_everything() -> None:
@@ -134,7 +136,7 @@ def test_a_forbidden_value_denies_everything() -> None:
         )
         vault.write(f"identity/entity/id/{entity_id}", {"metadata": {"team": "a*"}})
 
-        assert "template substitution contains forbidden value" in refusal(vault.read("secret/data/x", token=token))
+        assert "template substitution contains forbidden value" in rejection(vault.read("secret/data/x", token=token))
 
 
 @pytest.mark.parametrize(("rules", "each"), [(1, 40), (40, 1)])
@@ -144,6 +146,6 @@ def test_a_short_policy_cannot_repeat_a_long_value_without_limit(rules: int, eac
         token, entity_id = log_in(vault, f'path "{path}" {{ capabilities = ["deny"] }}\n' * rules)
         vault.write(f"identity/entity/id/{entity_id}", {"metadata": {"team": "a" * 60_000}})
 
-        assert "the values of all templates have more than" in refusal(
+        assert "the values of all templates have more than" in rejection(
             vault.read("auth/token/lookup-self", token=token)
         )

@@ -1,4 +1,4 @@
-"""Accounts in another system, from their first second to their last."""
+"""Accounts in an external system, from their first second to their last."""
 
 import asyncio
 from collections.abc import Iterator
@@ -9,7 +9,7 @@ from conclave.core.background.job_runner import MOUNT_RUNNING_MAX
 from conclave.core.leases.jobs import FAILING_ATTEMPTS
 from conclave.core.request.outcomes import Outcome
 from conclave.sdk.engine import MountContext, Response
-from tests.clients import Client, auth_of, client, is_done, refusal
+from tests.clients import Client, auth_of, client, is_done, rejection
 from tests.support.accounts import Accounts, Outside
 from tests.support.fakes import data_of
 
@@ -23,10 +23,10 @@ class World:
 
     def credentials(self, role: str = "app", **more: object) -> tuple[str, str]:
         """Return the name of a new account, and its lease."""
-        answer = self.vault.read(f"outside/creds/{role}", **more)
-        assert isinstance(answer, Response), answer
-        assert answer.lease is not None
-        return data_of(answer)["username"], answer.lease.lease_id
+        response = self.vault.read(f"outside/creds/{role}", **more)
+        assert isinstance(response, Response), response
+        assert response.lease is not None
+        return data_of(response)["username"], response.lease.lease_id
 
     def pass_time(self, seconds: float) -> None:
         """Let time pass, and all that is due then be done as far as it can be."""
@@ -35,7 +35,7 @@ class World:
 
     def settle(self) -> None:
         fake = self.vault.fake.vault
-        fake.errands._wake.set()
+        fake.jobs._wake.set()
         fake.background._wake.set()
         self.vault.turn(200)
 
@@ -70,7 +70,7 @@ def test_an_account_lives_as_long_as_its_lease(world: World) -> None:
     world.pass_time(3601)
 
     assert world.outside.accounts == {}
-    assert refusal(world.vault.write("sys/leases/lookup", {"lease_id": lease_id})) == "InvalidRequest: invalid lease"
+    assert rejection(world.vault.write("sys/leases/lookup", {"lease_id": lease_id})) == "InvalidRequest: invalid lease"
     assert world.leases() == []
 
 
@@ -90,23 +90,23 @@ def test_renewing_a_lease_prolongs_the_account_up_to_the_maximum(world: World) -
     assert world.outside.accounts == {}
 
 
-def test_a_renewal_that_the_other_system_refuses_changes_nothing(world: World) -> None:
+def test_a_renewal_that_the_external_system_rejects_changes_nothing(world: World) -> None:
     _, lease_id = world.credentials()
-    world.outside.refuses = {"extend"}
+    world.outside.rejects = {"extend"}
 
-    refused = world.vault.write("sys/leases/renew", {"lease_id": lease_id, "increment": "2h"})
+    rejected = world.vault.write("sys/leases/renew", {"lease_id": lease_id, "increment": "2h"})
 
-    assert refusal(refused) == "InvalidRequest: extend: syntax error"
+    assert rejection(rejected) == "InvalidRequest: extend: syntax error"
     assert data_of(world.vault.write("sys/leases/lookup", {"lease_id": lease_id}))["ttl"] == 3600
 
 
-def test_revoking_a_lease_removes_the_account_before_the_answer(world: World) -> None:
+def test_revoking_a_lease_removes_the_account_before_the_response(world: World) -> None:
     _, lease_id = world.credentials()
 
     assert is_done(world.vault.write("sys/leases/revoke", {"lease_id": lease_id}))
     assert world.outside.accounts == {}
     assert is_done(world.vault.write("sys/leases/revoke", {"lease_id": lease_id}))
-    assert refusal(world.vault.write("sys/leases/renew", {"lease_id": lease_id})) == "InvalidRequest: lease not found"
+    assert rejection(world.vault.write("sys/leases/renew", {"lease_id": lease_id})) == "InvalidRequest: lease not found"
 
 
 def test_a_revocation_that_fails_says_so_and_is_tried_again_by_itself(world: World) -> None:
@@ -115,10 +115,10 @@ def test_a_revocation_that_fails_says_so_and_is_tried_again_by_itself(world: Wor
 
     failed = world.vault.write("sys/leases/revoke", {"lease_id": lease_id})
 
-    assert refusal(failed) == "InvalidRequest: failed to revoke entry: [Errno 111] connection refused"
+    assert rejection(failed) == "InvalidRequest: failed to revoke entry: [Errno 111] connection refused"
     described = data_of(world.vault.write("sys/leases/lookup", {"lease_id": lease_id}))
     assert described["revoke_error"] == "[Errno 111] connection refused"
-    assert refusal(world.vault.write("sys/leases/renew", {"lease_id": lease_id})) == "InvalidRequest: lease expired"
+    assert rejection(world.vault.write("sys/leases/renew", {"lease_id": lease_id})) == "InvalidRequest: lease expired"
     queued = world.vault.write("sys/leases/revoke", {"lease_id": lease_id, "sync": False})
     assert isinstance(queued, Response)
     assert queued.status == 202
@@ -133,7 +133,7 @@ def test_a_revocation_that_fails_says_so_and_is_tried_again_by_itself(world: Wor
 
 def test_leases_that_often_fail_to_end_are_counted_until_they_do(world: World) -> None:
     _, lease_id = world.credentials()
-    world.outside.refuses = {"delete"}
+    world.outside.rejects = {"delete"}
     world.vault.write("sys/leases/revoke", {"lease_id": lease_id, "sync": False})
     for _ in range(FAILING_ATTEMPTS + 2):
         world.pass_time(600)
@@ -148,14 +148,14 @@ def test_leases_that_often_fail_to_end_are_counted_until_they_do(world: World) -
         "leases": [{"lease_id": lease_id, "error": "delete: syntax error"}],
     }
 
-    world.outside.refuses = set()
+    world.outside.rejects = set()
     world.pass_time(600)
 
     assert world.vault.data("sys/leases/count", query={"type": "irrevocable"})["lease_count"] == 0
     assert world.outside.accounts == {}
 
 
-def test_revoking_by_prefix_removes_every_account_before_the_answer(world: World) -> None:
+def test_revoking_by_prefix_removes_every_account_before_the_response(world: World) -> None:
     for _ in range(100):
         world.credentials()
 
@@ -168,21 +168,21 @@ def test_revoking_by_prefix_removes_every_account_before_the_answer(world: World
 
 def test_revoking_by_prefix_says_which_lease_could_not_be_ended(world: World) -> None:
     _, lease_id = world.credentials()
-    world.outside.refuses = {"delete"}
+    world.outside.rejects = {"delete"}
 
     failed = world.vault.write("sys/leases/revoke-prefix/outside")
 
     reason = "failed to revoke entry: delete: syntax error"
-    assert refusal(failed) == f'InvalidRequest: failed to revoke "{lease_id}" (1 / 1): {reason}'
+    assert rejection(failed) == f'InvalidRequest: failed to revoke "{lease_id}" (1 / 1): {reason}'
 
 
 @pytest.mark.parametrize("path", ["revoke", "revoke/{}", "revoke-prefix/outside", "revoke-force/outside"])
-@pytest.mark.parametrize("folder", ["sys", "sys/leases"])
-def test_each_path_of_revocation_removes_the_account(world: World, folder: str, path: str) -> None:
+@pytest.mark.parametrize("directory", ["sys", "sys/leases"])
+def test_each_path_of_revocation_removes_the_account(world: World, directory: str, path: str) -> None:
     _, lease_id = world.credentials()
 
     assert is_done(
-        world.vault.write(f"{folder}/{path.format(lease_id)}", {"lease_id": lease_id} if path == "revoke" else {})
+        world.vault.write(f"{directory}/{path.format(lease_id)}", {"lease_id": lease_id} if path == "revoke" else {})
     )
 
     assert (world.outside.accounts, world.leases()) == ({}, [])
@@ -200,7 +200,7 @@ def test_the_older_paths_for_prefixes_need_sudo(world: World, path: str) -> None
     world.vault.write("sys/policies/acl/writer", {"policy": 'path "sys/*" { capabilities = ["update"] }'})
     token = world.vault.new_token(policies=["writer"]).client_token
 
-    assert refusal(world.vault.write(path, token=token)).startswith("PermissionDenied")
+    assert rejection(world.vault.write(path, token=token)).startswith("PermissionDenied")
 
 
 def test_forcing_a_revocation_forgets_the_lease_and_leaves_the_account(world: World) -> None:
@@ -245,17 +245,17 @@ def test_a_batch_token_gets_nothing_that_outlives_it(world: World) -> None:
     world.vault.write("sys/policies/acl/all", {"policy": 'path "*" { capabilities = ["read"] }'})
     token = world.vault.new_token(policies=["all"], ttl="1m", type="batch").client_token
 
-    answer = world.vault.read("outside/creds/app", token=token)
+    response = world.vault.read("outside/creds/app", token=token)
 
-    assert lease_of(answer) == (60, True)
+    assert lease_of(response) == (60, True)
 
 
 def test_a_token_with_one_use_left_gets_no_account(world: World) -> None:
     token = world.vault.new_token(policies=["root"], num_uses=1).client_token
 
-    answer = world.vault.read("outside/creds/app", token=token)
+    response = world.vault.read("outside/creds/app", token=token)
 
-    assert refusal(answer).startswith("InvalidRequest: a token with one use left")
+    assert rejection(response).startswith("InvalidRequest: a token with one use left")
     assert world.outside.reached == {}
 
 
@@ -291,15 +291,15 @@ def test_forcing_ends_the_waiting_for_a_system_that_never_comes_back(world: Worl
 
 
 def closing(world: World) -> tuple[list[str], list[str]]:
-    """Return the mounts that are being closed, and the errands of all mounts."""
-    services = world.vault.fake.services()
-    return services.area("closing-mounts").list(), services.area("errands").list()
+    """Return the mounts that are being closed, and the jobs of all mounts."""
+    view = world.vault.fake.view()
+    return view.area("closing-mounts").list(), view.area("errands").list()
 
 
 def test_an_account_that_could_not_be_made_leaves_no_lease(world: World) -> None:
-    world.outside.refuses = {"create"}
+    world.outside.rejects = {"create"}
 
-    assert refusal(world.vault.read("outside/creds/app")) == "InvalidRequest: create: syntax error"
+    assert rejection(world.vault.read("outside/creds/app")) == "InvalidRequest: create: syntax error"
     world.settle()
 
     assert world.leases() == []
@@ -307,25 +307,27 @@ def test_an_account_that_could_not_be_made_leaves_no_lease(world: World) -> None
 
 
 def test_an_account_whose_making_was_not_confirmed_is_removed(world: World) -> None:
-    world.outside.loses_answers = True
+    world.outside.loses_responses = True
 
-    assert refusal(world.vault.read("outside/creds/app")) == "Unavailable: the connection broke"
+    assert rejection(world.vault.read("outside/creds/app")) == "Unavailable: the connection broke"
 
     assert world.outside.accounts == {}  # before the client heard that it failed
-    world.outside.loses_answers = False
+    world.outside.loses_responses = False
     world.pass_time(20)
 
     assert world.outside.accounts == {}
 
 
-def test_a_refusal_does_not_wait_long_for_a_system_that_is_away(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("conclave.core.node.execution.UNDO_SECONDS_MAX", 0.01)
-    world.outside.loses_answers = True
+def test_a_rejection_does_not_wait_long_for_a_system_that_is_away(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("conclave.core.node.execution.ROLLBACK_SECONDS_MAX", 0.01)
+    world.outside.loses_responses = True
     world.outside.gates["delete"] = asyncio.Event()
 
-    assert refusal(world.vault.read("outside/creds/app")) == "Unavailable: the connection broke"
+    assert rejection(world.vault.read("outside/creds/app")) == "Unavailable: the connection broke"
     assert len(world.outside.accounts) == 1
-    world.outside.loses_answers = False
+    world.outside.loses_responses = False
     world.outside.gates["delete"].set()
     world.settle()
 
@@ -333,7 +335,7 @@ def test_a_refusal_does_not_wait_long_for_a_system_that_is_away(world: World, mo
 
 
 def test_what_may_still_be_under_way_is_removed_once_more(world: World) -> None:
-    world.outside.refuses = {"create"}
+    world.outside.rejects = {"create"}
     world.vault.read("outside/creds/app")
     world.settle()
     world.outside.accounts["late"] = 0
@@ -365,7 +367,7 @@ def test_a_system_that_is_down_holds_up_no_other(world: World) -> None:
         world.vault.write(f"outside/roles/{target}", {"ttl": 60, "target": target})
         for _ in range(20):
             world.credentials(target)
-    world.outside.refuses = set()
+    world.outside.rejects = set()
     one_is_down(world)
 
     world.pass_time(61)
@@ -377,12 +379,12 @@ def one_is_down(world: World) -> None:
     engine = world.vault.fake.pipeline.engines["accounts"]
     end_lease = type(engine).end_lease
 
-    async def refuse_one(ctx: object, lease: object) -> object:
+    async def reject_one(ctx: object, lease: object) -> object:
         if lease.target == "one":  # type: ignore[attr-defined]
             raise ConnectionRefusedError
         return await end_lease(engine, ctx, lease)  # type: ignore[arg-type, misc]
 
-    engine.end_lease = refuse_one  # type: ignore[method-assign, assignment]
+    engine.end_lease = reject_one  # type: ignore[method-assign, assignment]
 
 
 def test_a_system_that_cannot_be_reached_is_asked_by_one_at_a_time(world: World) -> None:
@@ -430,7 +432,7 @@ def test_sealing_closes_what_engines_had_open(world: World) -> None:
 def test_a_task_runs_when_it_is_due_and_plans_itself_again(world: World) -> None:
     world.vault.write("outside/notes/a")
     world.pass_time(5)
-    assert refusal(world.vault.read("outside/notes/a")) == "NotFound"
+    assert rejection(world.vault.read("outside/notes/a")) == "NotFound"
 
     for _ in range(3):
         world.pass_time(10)
@@ -444,9 +446,9 @@ def test_a_wrapped_account_has_its_lease_inside(world: World) -> None:
     assert wrapped.wrap_info is not None
     assert wrapped.lease is None
 
-    answer = world.vault.write("sys/wrapping/unwrap", token=wrapped.wrap_info.token)
+    response = world.vault.write("sys/wrapping/unwrap", token=wrapped.wrap_info.token)
 
-    assert lease_of(answer) == (3600, True)
+    assert lease_of(response) == (3600, True)
 
 
 def test_an_account_that_is_not_handed_out_is_removed(world: World) -> None:
@@ -457,26 +459,26 @@ def test_an_account_that_is_not_handed_out_is_removed(world: World) -> None:
     assert world.outside.accounts == {}
 
 
-def test_a_revocation_by_prefix_that_takes_long_goes_on_behind_the_answer(
+def test_a_revocation_by_prefix_that_takes_long_goes_on_behind_the_response(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("conclave.system.routes.leases.CALL_SECONDS_MAX", 0.01)
     world.credentials()
     world.outside.gates["delete"] = asyncio.Event()
 
-    answer = world.vault.write("sys/leases/revoke-prefix/outside")
+    response = world.vault.write("sys/leases/revoke-prefix/outside")
 
-    assert isinstance(answer, Response)
-    assert answer.status == 202
+    assert isinstance(response, Response)
+    assert response.status == 202
     world.outside.gates["delete"].set()
     world.settle()
     assert world.outside.accounts == {}
 
 
 def test_what_is_forced_while_it_is_being_undone_does_not_come_back(world: World) -> None:
-    world.outside.refuses = {"create"}
+    world.outside.rejects = {"create"}
     world.outside.gates["delete"] = asyncio.Event()
-    world.vault.fake.vault.errands.undo = _nothing  # type: ignore[method-assign]  # the background does it
+    world.vault.fake.vault.jobs.undo = _nothing  # type: ignore[method-assign]  # the background does it
     world.vault.read("outside/creds/app")
     world.settle()
     assert world.outside.reached["delete"] == 1

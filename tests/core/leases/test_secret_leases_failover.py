@@ -1,4 +1,4 @@
-"""Accounts in another system while leaders die: none is left without a lease, and no lease without its account."""
+"""Accounts in an external system while leaders die: none is left without a lease, and no lease without its account."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -9,10 +9,10 @@ import pytest
 from conclave.core.background.job_runner import NOT_WRITTEN
 from conclave.core.leases.secret_leases import SETTLE_SECONDS
 from conclave.core.request.outcomes import Outcome
-from conclave.core.request.pipeline import NO_ANSWER
+from conclave.core.request.pipeline import NO_RESPONSE
 from conclave.sdk.engine import CALL_SECONDS_MAX, Operation, Response
 from conclave.sdk.errors import InvalidRequest
-from tests.clients import refusal
+from tests.clients import rejection
 from tests.core.node.test_forwarding import Pair
 from tests.support.accounts import Accounts, Outside
 from tests.support.fakes import FakeVault, data_of, on_loop, request_for, started_standby, started_vault, until
@@ -26,15 +26,15 @@ class Nodes(Pair):
     async def credentials(self, *, commits: int) -> Outcome:
         """Ask the standby for an account; the leader dies after so many of its entries, and never answers."""
         leader = self.leader.replica
-        leader.holds, leader.loses_answers, leader.asked = True, True, []
-        answer = self.standby.start(request_for(Operation.READ, "outside/creds/app", token=self.leader.root))
+        leader.holds, leader.loses_responses, leader.asked = True, True, []
+        response = self.standby.start(request_for(Operation.READ, "outside/creds/app", token=self.leader.root))
         for _ in range(commits):
             await until(lambda: bool(leader.waiting) or any(each.done() for each in leader.asked))
             leader.commit(1)
         await until(lambda: bool(leader.waiting) or any(each.done() for each in leader.asked))
         self.fail_over()
         leader.broken.set()
-        return await answer
+        return await response
 
     async def leases(self) -> list[str]:
         listed = await self.standby.list("sys/leases/lookup/outside/creds/app")
@@ -57,7 +57,7 @@ async def nodes() -> AsyncIterator[Nodes]:
 
 async def pass_time(fake: FakeVault, seconds: float) -> None:
     fake.clock.advance(seconds)
-    fake.vault.errands._wake.set()
+    fake.vault.jobs._wake.set()
     fake.vault.background._wake.set()
     for _ in range(200):
         await asyncio.sleep(0)
@@ -120,7 +120,7 @@ async def test_a_node_that_was_frozen_for_long_gives_no_orders() -> None:
         leader.holds = False
         leader.commit(len(leader.waiting))
 
-        assert str(await asking) == NO_ANSWER
+        assert str(await asking) == NO_RESPONSE
         assert "create" not in pair.outside.reached
 
 
@@ -167,9 +167,9 @@ async def test_a_mount_that_works_outside_waits_until_every_node_is_upgraded() -
     async with nodes() as pair:
         pair.standby.replica.protocol = 0
 
-        refused = await pair.leader.write("sys/mounts/more", {"type": "accounts"})
+        rejected = await pair.leader.write("sys/mounts/more", {"type": "accounts"})
 
-        assert "every node" in str(refused)
+        assert "every node" in str(rejected)
         assert isinstance(await pair.leader.write("sys/mounts/more", {"type": "kv"}), Response)
 
 
@@ -187,7 +187,7 @@ async def test_a_revocation_whose_end_could_not_be_written_down_is_to_be_tried_a
         pair.leader.replica.is_overloaded = True
         pair.outside.gates["delete"].set()
 
-        assert refusal(await revoking) == f"Unavailable: {NOT_WRITTEN}"
+        assert rejection(await revoking) == f"Unavailable: {NOT_WRITTEN}"
         pair.leader.replica.is_overloaded = False
         await pass_time(pair.leader, 2)
         assert isinstance(await pair.leader.write("sys/leases/lookup", lease), InvalidRequest)

@@ -11,7 +11,7 @@ from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.keyring import Keyring
 from conclave.storage.barrier.tables import OrderedTable
 from conclave.storage.barrier.tree import Directory
-from tests.clients import client, is_done, refusal
+from tests.clients import client, is_done, rejection
 from tests.support.fakes import START_NS, FakeContext, data_of
 
 SECOND = 10**9
@@ -89,7 +89,7 @@ def test_a_lease_is_described_listed_and_revoked() -> None:
         assert described["ttl"] == 3600
         assert described["last_renewal"] is None
         assert is_done(vault.write("sys/leases/revoke", {"lease_id": lease_id}))
-        assert refusal(vault.read("auth/token/lookup-self", token=token)).startswith("PermissionDenied")
+        assert rejection(vault.read("auth/token/lookup-self", token=token)).startswith("PermissionDenied")
 
 
 def test_leases_are_listed_level_by_level() -> None:
@@ -98,7 +98,7 @@ def test_leases_are_listed_level_by_level() -> None:
 
         assert vault.keys("sys/leases/lookup") == ["auth/"]
         assert vault.keys("sys/leases/lookup/auth") == ["token/"]
-        assert refusal(vault.list("sys/leases/lookup/none")) == "NotFound"
+        assert rejection(vault.list("sys/leases/lookup/none")) == "NotFound"
 
 
 @pytest.mark.parametrize(
@@ -112,9 +112,9 @@ def test_leases_are_listed_level_by_level() -> None:
         ("revoke", {}, "lease_id must be specified"),
     ],
 )
-def test_a_lease_that_is_not_there_is_refused(path: str, fields: dict[str, Any], message: str) -> None:
+def test_a_lease_that_is_not_there_is_rejected(path: str, fields: dict[str, Any], message: str) -> None:
     with client() as vault:
-        assert refusal(vault.write(f"sys/leases/{path}", fields)) == f"InvalidRequest: {message}"
+        assert rejection(vault.write(f"sys/leases/{path}", fields)) == f"InvalidRequest: {message}"
 
 
 @pytest.mark.parametrize("path", ["revoke/none/x", "revoke-prefix/none", "revoke-force/none"])
@@ -130,7 +130,7 @@ def test_leases_of_tokens_are_renewed_elsewhere() -> None:
 
         renewed = vault.write(f"sys/leases/renew/auth/token/create/{name}")
 
-        assert refusal(renewed) == "InvalidRequest: tokens cannot be renewed through this endpoint"
+        assert rejection(renewed) == "InvalidRequest: tokens cannot be renewed through this endpoint"
 
 
 def test_revoking_by_prefix_takes_sudo() -> None:
@@ -138,24 +138,24 @@ def test_revoking_by_prefix_takes_sudo() -> None:
         vault.write("sys/policies/acl/p", {"policy": 'path "sys/leases/*" { capabilities = ["update"] }'})
         token = vault.new_token(policies=["p"]).client_token
 
-        assert refusal(vault.write("sys/leases/revoke-prefix/auth/token", token=token)).startswith("PermissionDenied")
+        assert rejection(vault.write("sys/leases/revoke-prefix/auth/token", token=token)).startswith("PermissionDenied")
         assert is_done(vault.write("sys/leases/revoke-prefix/auth/token"))
-        assert refusal(vault.read("auth/token/lookup-self", token=token)).startswith("PermissionDenied")
+        assert rejection(vault.read("auth/token/lookup-self", token=token)).startswith("PermissionDenied")
 
 
 def test_no_lease_is_irrevocable() -> None:
     with client() as vault:
         assert vault.data("sys/leases/count", query={"type": "irrevocable"}) == {"counts": {}, "lease_count": 0}
         assert vault.data("sys/leases", query={"type": "irrevocable"}) == {"lease_count": 0, "leases": []}
-        assert refusal(vault.read("sys/leases/count")) == "NotFound"
+        assert rejection(vault.read("sys/leases/count")) == "NotFound"
 
 
 def test_tidying_is_accepted() -> None:
     with client() as vault:
-        answer = vault.write("sys/leases/tidy")
+        response = vault.write("sys/leases/tidy")
 
-        assert isinstance(answer, Response)
-        assert answer.status == 202
+        assert isinstance(response, Response)
+        assert response.status == 202
 
 
 def test_leases_of_secrets_are_found_among_many_of_tokens_with_few_looks(

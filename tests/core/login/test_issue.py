@@ -42,19 +42,19 @@ def log_in(vault: Client, groups: list[str], **metadata: str) -> LoginEntity:
     """Log in often enough to fill the cache and to use it."""
     login, results = Login("bob", "bob", TokenParameters(), metadata, groups=groups), []
     for _ in range(3):
-        services = vault.fake.services()
-        results.append(entity_of(services, accessor_of(vault), login, partial(rights_of, services)))
-        vault.commit(services)
+        view = vault.fake.view()
+        results.append(entity_of(view, accessor_of(vault), login, partial(rights_of, view)))
+        vault.commit(view)
     assert results == results[:1] * 3
     return results[0]
 
 
 def test_a_repeated_login_reads_one_record_of_the_identities(vault: Client) -> None:
-    expected, accessor, services = log_in(vault, ["a", "b"]), accessor_of(vault), vault.fake.services()
+    expected, accessor, view = log_in(vault, ["a", "b"]), accessor_of(vault), vault.fake.view()
     login = Login("bob", "bob", TokenParameters(), {}, groups=["a", "b"])
 
     with patch.object(Overlay, "get", autospec=True, side_effect=Overlay.get) as get:
-        assert entity_of(services, accessor, login, partial(rights_of, services)) == expected
+        assert entity_of(view, accessor, login, partial(rights_of, view)) == expected
 
     assert get.call_count == 1
 
@@ -78,7 +78,7 @@ def test_a_repeated_login_updates_the_metadata_of_its_alias(vault: Client) -> No
         assert vault.data(f"identity/entity/id/{entity_id}")["aliases"][0]["metadata"] == {"team": team}
 
 
-def test_a_repeated_login_is_refused_once_its_entity_is_disabled(vault: Client) -> None:
+def test_a_repeated_login_is_rejected_once_its_entity_is_disabled(vault: Client) -> None:
     entity_id, _, _ = log_in(vault, [])
 
     vault.write(f"identity/entity/id/{entity_id}", {"disabled": True})
@@ -89,7 +89,7 @@ def test_a_repeated_login_is_refused_once_its_entity_is_disabled(vault: Client) 
 
 def test_the_entity_of_an_uncommitted_login_is_not_cached(vault: Client) -> None:
     vault.write("identity/entity", {"name": "other"})
-    dropped, login = vault.fake.services(), Login("bob", "bob", TokenParameters(), {}, groups=[])
+    dropped, login = vault.fake.view(), Login("bob", "bob", TokenParameters(), {}, groups=[])
 
     lost = {entity_of(dropped, accessor_of(vault), login, partial(rights_of, dropped))[0] for _ in range(3)}
 

@@ -1,4 +1,4 @@
-"""Lockout: who is refused, for how long, by whose settings, and what is kept of those who try."""
+"""Lockout: who is rejected, for how long, by whose settings, and what is kept of those who try."""
 
 import pytest
 
@@ -10,7 +10,7 @@ from conclave.core.login.lockout import (
     LockoutSettings,
     tuned,
 )
-from tests.clients import client, refusal
+from tests.clients import client, rejection
 
 SECOND_NS = 10**9
 
@@ -101,7 +101,7 @@ def test_lockouts_of_a_method_whose_logins_are_not_counted_cannot_be_tuned() -> 
     with client() as vault:
         outcome = vault.write("sys/auth/token/tune", {"user_lockout_config": {"lockout_threshold": 3}})
 
-    assert 'user lockout configuration for auth type "token" not allowed' in refusal(outcome)
+    assert 'user lockout configuration for auth type "token" not allowed' in rejection(outcome)
 
 
 def test_failures_at_one_mount_do_not_unlock_the_users_of_another(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -7,7 +7,7 @@ import pytest
 
 from conclave.sdk.engine import Context, Engine, IssuedToken, Login, Response, TokenParameters, operation
 from conclave.sdk.errors import InvalidRequest
-from tests.clients import Client, auth_of, client, is_done, refusal
+from tests.clients import Client, auth_of, client, is_done, rejection
 from tests.support.fakes import on_loop, started_vault
 
 FAILED = "InvalidRequest: 1 error occurred:\n\t* failed to renew entry: "
@@ -47,13 +47,13 @@ def test_the_token_of_a_deleted_user_lives_on_until_its_end_and_no_longer(way: s
         vault.delete("auth/staff/users/bob")
         vault.fake.clock.advance(600)
 
-        answer = {
+        response = {
             "token": lambda: vault.write("auth/token/renew", {"token": token}),
             "accessor": lambda: vault.write("auth/token/renew-accessor", {"accessor": accessor}),
             "self": lambda: vault.write("auth/token/renew-self", token=token),
         }[way]()
 
-        assert is_done(answer)
+        assert is_done(response)
         assert ttl_of(vault, token) == 3000
 
 
@@ -62,7 +62,7 @@ def test_a_user_with_other_policies_is_not_renewed() -> None:
         token = bob(vault)
         vault.write("auth/staff/users/bob", {"token_policies": ["p2"]})
 
-        assert refusal(renew(vault, token)) == f"{FAILED}policies have changed, not renewing\n\n"
+        assert rejection(renew(vault, token)) == f"{FAILED}policies have changed, not renewing\n\n"
 
 
 def test_a_user_with_the_same_policies_in_another_order_is_renewed() -> None:
@@ -90,15 +90,15 @@ def test_a_shorter_maximum_of_the_mount_reaches_tokens_that_are_out() -> None:
         assert auth_of(renew(vault, token, increment="10h")).lease_duration == 120
 
 
-def test_a_renewal_beyond_the_maximum_is_refused_and_does_not_end_the_token() -> None:
+def test_a_renewal_beyond_the_maximum_is_rejected_and_does_not_end_the_token() -> None:
     with client() as vault:
         token = bob(vault, token_ttl="1h")
         vault.write("auth/staff/users/bob", {"token_ttl": "2s", "token_max_ttl": "2s"})
         vault.fake.clock.advance(3)
 
-        refused = renew(vault, token)
+        rejected = renew(vault, token)
 
-        assert refusal(refused) == "InvalidRequest: 1 error occurred:\n\t* past the max TTL, cannot renew\n\n"
+        assert rejection(rejected) == "InvalidRequest: 1 error occurred:\n\t* past the max TTL, cannot renew\n\n"
         assert ttl_of(vault, token) == 3597
 
 
@@ -110,7 +110,7 @@ def test_the_token_of_a_deleted_role_is_not_renewed() -> None:
         token = machine(vault, token_period="5m")
         vault.delete("auth/ci/role/app")
 
-        assert refusal(renew(vault, token)) == f'{FAILED}role "app" does not exist during renewal\n\n'
+        assert rejection(renew(vault, token)) == f'{FAILED}role "app" does not exist during renewal\n\n'
 
 
 def test_a_role_that_gives_fewer_policies_renews_no_token_that_has_more() -> None:
@@ -121,7 +121,7 @@ def test_a_role_that_gives_fewer_policies_renews_no_token_that_has_more() -> Non
 
         vault.write("auth/ci/role/app", {"token_policies": ["p1"]})
 
-        assert refusal(renew(vault, token)) == f"{FAILED}policies have changed, not renewing\n\n"
+        assert rejection(renew(vault, token)) == f"{FAILED}policies have changed, not renewing\n\n"
 
 
 def test_a_shorter_period_of_a_role_reaches_tokens_that_are_out() -> None:
@@ -155,7 +155,7 @@ def test_a_token_whose_role_is_gone_is_not_renewed() -> None:
         token = role_token(vault)
         vault.delete("auth/token/roles/r")
 
-        assert refusal(renew(vault, token)) == f'{FAILED}original token role "r" could not be found, not renewing\n\n'
+        assert rejection(renew(vault, token)) == f'{FAILED}original token role "r" could not be found, not renewing\n\n'
 
 
 def test_an_explicit_maximum_that_was_asked_for_outlasts_a_more_generous_role() -> None:
@@ -185,14 +185,14 @@ class Distant(Silent):
     """An auth method that asks somebody far away."""
 
     def __init__(self) -> None:
-        self.answer: asyncio.Future[TokenParameters | None] = asyncio.get_running_loop().create_future()
+        self.response: asyncio.Future[TokenParameters | None] = asyncio.get_running_loop().create_future()
         self.asked: list[IssuedToken] = []
 
     async def renewal(self, ctx: Context, token: IssuedToken) -> TokenParameters | None:
-        """Wait for the answer."""
+        """Wait for the response."""
         assert ctx.mount.path == "auth/far/"
         self.asked.append(token)
-        return await self.answer
+        return await self.response
 
 
 @on_loop
@@ -202,9 +202,9 @@ async def test_a_method_that_does_not_confirm_renewals_has_none() -> None:
         await fake.write("sys/auth/far", {"type": "userpass"})
         token = auth_of(await fake.write("auth/far/login/bob", token="")).client_token
 
-        refused = await fake.write("auth/token/renew", {"token": token})
+        rejected = await fake.write("auth/token/renew", {"token": token})
 
-        assert refusal(refused) == f"{FAILED}this auth type doesn't support renew\n\n"
+        assert rejection(rejected) == f"{FAILED}this auth type doesn't support renew\n\n"
 
 
 @on_loop
@@ -217,7 +217,7 @@ async def test_a_method_may_take_its_time_and_others_go_on_meanwhile() -> None:
         renewal = asyncio.ensure_future(fake.write("auth/token/renew", {"token": token}))
         assert isinstance(await fake.read("sys/mounts"), Response)
         assert not renewal.done()
-        method.answer.set_result(TokenParameters(ttl_seconds=300))
+        method.response.set_result(TokenParameters(ttl_seconds=300))
 
         assert auth_of(await renewal).lease_duration == 300
         assert method.asked == [IssuedToken("login/bob", ["default"], {})]
@@ -232,7 +232,7 @@ async def test_a_token_revoked_while_its_method_was_asked_stays_dead() -> None:
         renewal = asyncio.ensure_future(fake.write("auth/token/renew", {"token": token}))
         await fake.write("auth/token/revoke", {"token": token})
 
-        method.answer.set_result(TokenParameters(ttl_seconds=300))
+        method.response.set_result(TokenParameters(ttl_seconds=300))
 
-        assert refusal(await renewal) == "InvalidRequest: token not found"
+        assert rejection(await renewal) == "InvalidRequest: token not found"
         assert isinstance(await fake.write("auth/token/renew", {"token": token}), InvalidRequest)

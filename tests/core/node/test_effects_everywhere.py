@@ -92,7 +92,7 @@ Ending = Callable[[Three, str, int], Awaitable[None]]
     "end", [revoke_token, revoke_itself, revoke_by_accessor, revoke_leases, delete_policy, change_policy]
 )
 @on_loop
-async def test_who_may_no_longer_read_is_refused_everywhere(end: Ending, at: int) -> None:
+async def test_who_may_no_longer_read_is_rejected_everywhere(end: Ending, at: int) -> None:
     async with three() as nodes:
         await nodes.write(
             "sys/policies/acl/self", {"policy": 'path "auth/token/revoke-self" { capabilities = ["update"] }'}
@@ -179,7 +179,7 @@ async def test_a_rate_limit_holds_on_every_node_at_once(at: int) -> None:
 # -- what belongs to one token, mount or role is found by no other --
 
 
-async def refused(node: FakeVault, operation: Operation, path: str, fields: Any = None, **more: Any) -> type:
+async def rejected(node: FakeVault, operation: Operation, path: str, fields: Any = None, **more: Any) -> type:
     outcome = await node.ask(operation, path, fields, **more)
     assert isinstance(outcome, RequestError), outcome
     return type(outcome)
@@ -206,8 +206,8 @@ async def test_mounts_of_one_type_share_nothing() -> None:
         await nodes.write("t-other/keys/k")
         sealed = data_of(await nodes.write("t-one/encrypt/k", {"plaintext": "aGk="}))["ciphertext"]
 
-        assert await refused(nodes.nodes[0], Operation.READ, "other/x") is NotFound
-        await refused(nodes.nodes[0], Operation.UPDATE, "t-other/decrypt/k", {"ciphertext": sealed})
+        assert await rejected(nodes.nodes[0], Operation.READ, "other/x") is NotFound
+        await rejected(nodes.nodes[0], Operation.UPDATE, "t-other/decrypt/k", {"ciphertext": sealed})
 
 
 @on_loop
@@ -221,8 +221,8 @@ async def test_roles_share_no_secret_ids() -> None:
         accessor = {"secret_id_accessor": made["secret_id_accessor"]}
         login = {"role_id": role_id, "secret_id": made["secret_id"]}
 
-        await refused(nodes.nodes[0], Operation.UPDATE, "auth/approle/role/other/secret-id-accessor/lookup", accessor)
-        await refused(nodes.nodes[0], Operation.UPDATE, "auth/approle/login", login, token="")
+        await rejected(nodes.nodes[0], Operation.UPDATE, "auth/approle/role/other/secret-id-accessor/lookup", accessor)
+        await rejected(nodes.nodes[0], Operation.UPDATE, "auth/approle/login", login, token="")
 
 
 @on_loop
@@ -232,7 +232,7 @@ async def test_users_of_one_mount_are_unknown_to_another() -> None:
             await nodes.write(f"sys/auth/{mount}", {"type": "userpass"})
         await nodes.write("auth/one/users/u", {"password": "p"})
 
-        await refused(nodes.nodes[0], Operation.UPDATE, "auth/other/login/u", {"password": "p"}, token="")
+        await rejected(nodes.nodes[0], Operation.UPDATE, "auth/other/login/u", {"password": "p"}, token="")
 
 
 @on_loop

@@ -8,14 +8,22 @@ from typing import Any
 import msgspec
 import pytest
 
-from conclave.core.node.forwarding import FORWARDED_BYTES_MAX, NO_LEADER, VERSION, Ask, LeaderReply, Question, Reply
+from conclave.core.node.forwarding import (
+    FORWARDED_BYTES_MAX,
+    NO_LEADER,
+    VERSION,
+    LeaderReply,
+    Reply,
+    RpcKind,
+    RpcRequest,
+)
 from conclave.core.request.outcomes import Outcome
 from conclave.core.state.state_machine import SETTLE_SECONDS_MAX
 from conclave.sdk.engine import Operation, Response
 from conclave.sdk.errors import NotFound, PermissionDenied, TooLarge, Unavailable
 from conclave.sdk.fields.bodies import FIELDS_BYTES_MAX
 from conclave.sdk.fields.values import SENT_BYTES_MAX
-from tests.clients import DEAD_TOKEN, refusal
+from tests.clients import DEAD_TOKEN, rejection
 from tests.support.fakes import FakeVault, data_of, on_loop, request_for, started_standby, started_vault, until
 
 
@@ -51,10 +59,12 @@ async def pair() -> AsyncIterator[Pair]:
         yield Pair(leader, standby)
 
 
-async def ask(fake: FakeVault, kind: Ask, name: bytes, *, token: str = "") -> LeaderReply:
+async def ask(fake: FakeVault, kind: RpcKind, name: bytes, *, token: str = "") -> LeaderReply:
     """Put a question to a leader as a standby does."""
-    request = request_for(Operation.UPDATE, "secret/data/a", {"data": {}}, token=token) if kind is Ask.EXECUTE else None
-    body = msgspec.msgpack.encode(Question(VERSION, kind, name, request))
+    request = (
+        request_for(Operation.UPDATE, "secret/data/a", {"data": {}}, token=token) if kind is RpcKind.EXECUTE else None
+    )
+    body = msgspec.msgpack.encode(RpcRequest(VERSION, kind, name, request))
     return msgspec.msgpack.decode(await fake.vault.forwarder.serve(body, "n2"), type=LeaderReply)
 
 
@@ -80,7 +90,7 @@ async def test_what_its_operation_never_takes_is_not_sent(path: str, length: int
     async with pair() as nodes:
         request = request_for(Operation.UPDATE, path, {"data": {"v": "x" * length}}, token=nodes.leader.root)
 
-        assert reason in refusal(await nodes.standby.start(request))
+        assert reason in rejection(await nodes.standby.start(request))
         assert nodes.leader.replica.asked == []
 
 
@@ -91,7 +101,7 @@ async def test_who_has_no_token_does_not_learn_what_an_operation_takes() -> None
 
         outcome = await nodes.standby.start(request_for(Operation.UPDATE, "secret/data/a", fields, token="hvs.x"))
 
-        assert refusal(outcome) == DEAD_TOKEN
+        assert rejection(outcome) == DEAD_TOKEN
 
 
 @on_loop
@@ -125,13 +135,13 @@ async def test_without_a_good_token_nobody_learns_what_is_there_to_be_created() 
         for token in ("", "hvs.bogus"):
             for name in ("k", "missing"):
                 outcome = await nodes.standby.write(
-                    f"transit/encrypt/{name}", {"plaintext": ""}, token=token, is_forwarding_refused=True
+                    f"transit/encrypt/{name}", {"plaintext": ""}, token=token, is_forwarding_rejected=True
                 )
                 assert isinstance(outcome, PermissionDenied)
 
 
 @on_loop
-async def test_a_refusal_comes_back_as_it_was() -> None:
+async def test_a_rejection_comes_back_as_it_was() -> None:
     async with pair() as nodes:
         outcome = await nodes.start({"data": {}, "options": {"cas": 7}})
 
@@ -140,22 +150,22 @@ async def test_a_refusal_comes_back_as_it_was() -> None:
 
 
 @on_loop
-async def test_an_answer_lost_after_the_commit_is_asked_for_and_the_write_not_repeated() -> None:
+async def test_a_response_lost_after_the_commit_is_asked_for_and_the_write_not_repeated() -> None:
     async with pair() as nodes:
-        nodes.leader.replica.loses_answers = True
+        nodes.leader.replica.loses_responses = True
         future = nodes.start()
         await until(lambda: nodes.leader.replica.index == nodes.standby.replica.index and not future.done())
 
-        nodes.leader.replica.loses_answers = False
+        nodes.leader.replica.loses_responses = False
 
         assert data_of(await future)["version"] == 1
         assert await nodes.version() == 1
 
 
 @on_loop
-async def test_an_answer_lost_with_its_leader_is_found_by_the_next_one() -> None:
+async def test_a_response_lost_with_its_leader_is_found_by_the_next_one() -> None:
     async with pair() as nodes:
-        nodes.leader.replica.loses_answers = True
+        nodes.leader.replica.loses_responses = True
         before = nodes.leader.replica.index
         future = nodes.start()
         await until(lambda: nodes.standby.store.applied[0] > before)
@@ -170,7 +180,7 @@ async def test_an_answer_lost_with_its_leader_is_found_by_the_next_one() -> None
 async def test_a_write_that_died_with_its_leader_is_sent_again() -> None:
     async with pair() as nodes:
         nodes.leader.replica.holds = True
-        nodes.leader.replica.loses_answers = True
+        nodes.leader.replica.loses_responses = True
         future = nodes.start()
         await until(lambda: bool(nodes.leader.replica.waiting))
 
@@ -182,7 +192,7 @@ async def test_a_write_that_died_with_its_leader_is_sent_again() -> None:
 
 
 @on_loop
-async def test_without_a_leader_a_request_is_held_and_then_refused() -> None:
+async def test_without_a_leader_a_request_is_held_and_then_rejected() -> None:
     async with pair() as nodes:
         nodes.leader.replica.follow()
         clock = iter(range(0, 1000, 5))
@@ -222,9 +232,9 @@ async def test_a_node_that_comes_to_lead_does_what_it_held_itself() -> None:
 async def test_what_a_leader_declared_not_happened_never_happens() -> None:
     async with pair() as nodes:
         name = b"n" * 16
-        assert (await ask(nodes.leader, Ask.OUTCOME, name)).reply is Reply.NOT_HAPPENED
+        assert (await ask(nodes.leader, RpcKind.OUTCOME, name)).reply is Reply.NOT_HAPPENED
 
-        late = await ask(nodes.leader, Ask.EXECUTE, name, token=nodes.leader.root)
+        late = await ask(nodes.leader, RpcKind.EXECUTE, name, token=nodes.leader.root)
 
         assert late.reply is Reply.NOT_HAPPENED
         assert await nodes.version() == 0
@@ -235,12 +245,12 @@ async def test_the_same_request_sent_twice_at_once_happens_once() -> None:
     async with pair() as nodes:
         name = b"n" * 16
 
-        answers = await asyncio.gather(
-            *(ask(nodes.leader, Ask.EXECUTE, name, token=nodes.leader.root) for _ in range(2))
+        responses = await asyncio.gather(
+            *(ask(nodes.leader, RpcKind.EXECUTE, name, token=nodes.leader.root) for _ in range(2))
         )
 
-        assert [answer.reply for answer in answers] == [Reply.ANSWER, Reply.ANSWER]
-        assert answers[0] == answers[1]
+        assert [response.reply for response in responses] == [Reply.RESPONSE, Reply.RESPONSE]
+        assert responses[0] == responses[1]
         assert await nodes.version() == 1
 
 
@@ -249,24 +259,24 @@ async def test_a_sealed_leader_says_that_nothing_happened() -> None:
     async with pair() as nodes:
         nodes.leader.vault.seal()
 
-        answer = await ask(nodes.leader, Ask.EXECUTE, b"n" * 16, token=nodes.leader.root)
+        response = await ask(nodes.leader, RpcKind.EXECUTE, b"n" * 16, token=nodes.leader.root)
 
-        assert answer.reply is Reply.NOT_HAPPENED
+        assert response.reply is Reply.NOT_HAPPENED
 
 
 @on_loop
 async def test_a_sealed_leader_does_not_know_what_its_predecessor_has_committed() -> None:
     async with pair() as nodes:
         name = b"n" * 16
-        assert (await ask(nodes.leader, Ask.EXECUTE, name, token=nodes.leader.root)).reply is Reply.ANSWER
+        assert (await ask(nodes.leader, RpcKind.EXECUTE, name, token=nodes.leader.root)).reply is Reply.RESPONSE
         nodes.fail_over()
         nodes.standby.vault.seal()
 
-        sealed = await ask(nodes.standby, Ask.OUTCOME, name)
+        sealed = await ask(nodes.standby, RpcKind.OUTCOME, name)
         await nodes.standby.unseal()
-        unsealed = await ask(nodes.standby, Ask.OUTCOME, name)
+        unsealed = await ask(nodes.standby, RpcKind.OUTCOME, name)
 
-        assert (sealed.reply, unsealed.reply) == (Reply.UNKNOWN, Reply.ANSWER)
+        assert (sealed.reply, unsealed.reply) == (Reply.UNKNOWN, Reply.RESPONSE)
         assert await nodes.version() == 1
 
 
@@ -274,13 +284,13 @@ async def test_a_sealed_leader_does_not_know_what_its_predecessor_has_committed(
 async def test_an_outcome_that_does_not_open_is_unknown() -> None:
     async with pair() as nodes:
         name = b"n" * 16
-        await ask(nodes.leader, Ask.EXECUTE, name, token=nodes.leader.root)
+        await ask(nodes.leader, RpcKind.EXECUTE, name, token=nodes.leader.root)
         index, sealed = nodes.leader.overlay._outcomes.get(name)  # type: ignore[misc]  # it is there
         nodes.leader.overlay._outcomes.add(index, name, bytes(len(sealed)), 0)
 
-        answer = await ask(nodes.leader, Ask.OUTCOME, name)
+        response = await ask(nodes.leader, RpcKind.OUTCOME, name)
 
-        assert answer.reply is Reply.UNKNOWN
+        assert response.reply is Reply.UNKNOWN
 
 
 @on_loop
@@ -288,17 +298,17 @@ async def test_what_was_given_up_waiting_for_may_still_happen() -> None:
     async with pair() as nodes:
         name = b"n" * 16
         nodes.leader.replica.holds = True
-        asking = asyncio.ensure_future(ask(nodes.leader, Ask.EXECUTE, name, token=nodes.leader.root))
+        asking = asyncio.ensure_future(ask(nodes.leader, RpcKind.EXECUTE, name, token=nodes.leader.root))
         await until(lambda: bool(nodes.leader.replica.waiting))
         nodes.leader.clock.advance(SETTLE_SECONDS_MAX + 1)
         nodes.leader.store._expire_pending()
         assert (await asking).reply is Reply.UNKNOWN
 
-        before = await ask(nodes.leader, Ask.OUTCOME, name)
+        before = await ask(nodes.leader, RpcKind.OUTCOME, name)
         nodes.leader.replica.commit()
-        after = await ask(nodes.leader, Ask.OUTCOME, name)
+        after = await ask(nodes.leader, RpcKind.OUTCOME, name)
 
-        assert (before.reply, after.reply) == (Reply.UNKNOWN, Reply.ANSWER)
+        assert (before.reply, after.reply) == (Reply.UNKNOWN, Reply.RESPONSE)
 
 
 @on_loop
@@ -308,9 +318,9 @@ async def test_a_leader_that_does_not_remember_that_far_back_says_that_it_does_n
         await nodes.leader.store.flush()
         nodes.leader.store.state_replaced()
 
-        answer = await ask(nodes.leader, Ask.OUTCOME, b"n" * 16)
+        response = await ask(nodes.leader, RpcKind.OUTCOME, b"n" * 16)
 
-        assert answer.reply is Reply.UNKNOWN
+        assert response.reply is Reply.UNKNOWN
 
 
 @on_loop

@@ -25,7 +25,7 @@ REQUESTS: Final = 12
 EVENTS: Final = 60
 WRAP_SECONDS: Final = 36_000
 COUNT_MAX: Final = {NO_LEADER: 0, LOST_IN_THE_MIDST: 1, UNKNOWN_OUTCOME: 1}
-"""What a client may be told instead of an answer, and how often its request may have happened then."""
+"""What a client may be told instead of a response, and how often its request may have happened then."""
 PATHS: Final = ("plain", "late", "steps", "hasty")
 
 
@@ -79,7 +79,7 @@ def _counted(ctx: Context, name: str) -> Response:
 
 def _intended(ctx: Context, name: str) -> Response:
     ctx.storage.put(f"intent/{name}", b"")
-    return Response({"secret": "not the answer"})
+    return Response({"secret": "not the response"})
 
 
 class World:
@@ -134,12 +134,12 @@ class World:
         replica.lead()
 
     def break_connection(self) -> None:
-        self.leader.replica.loses_answers = True
+        self.leader.replica.loses_responses = True
         self.leader.replica.broken.set()
 
     def mend_connections(self) -> None:
         for each in (self.leader, self.standby):
-            each.replica.loses_answers = False
+            each.replica.loses_responses = False
             each.replica.broken.clear()
 
     def give_up(self) -> None:
@@ -152,7 +152,7 @@ class World:
             each.clock.advance(seconds)
 
     async def settle(self, futures: list["asyncio.Future[Outcome]"]) -> list[Outcome]:
-        """End all faults, and wait until everybody has an answer."""
+        """End all faults, and wait until everybody has a response."""
         self.mend_connections()
         self.leader.replica.holds = False
         self.commit_all()

@@ -7,7 +7,7 @@ import pytest
 from conclave.sdk.errors import InvalidRequest, NotFound, Sealed
 from conclave.storage.barrier.seal import CLEAR_KEYS
 from conclave.storage.state.writeset import WriteSet
-from tests.clients import refusal
+from tests.clients import rejection
 from tests.core.leases.test_secret_leases_failover import nodes
 from tests.core.node.test_three_vaults import come_true, trio
 from tests.support.fakes import data_of, on_loop
@@ -43,7 +43,7 @@ async def test_the_clusters_keys_open_no_value_share_or_key_in_the_log() -> None
 
     opened = b"".join(
         [keys.barrier.open_record(*put) for entry in entries for put in entry.puts if put[0] not in CLEAR_KEYS]
-        + [keys.open_outcome(entry.request_id, entry.answer) or b"" for entry in entries if entry.answer]
+        + [keys.open_outcome(entry.request_id, entry.response) or b"" for entry in entries if entry.response]
     )
     assert b"visible value" in opened
     assert key not in opened
@@ -56,7 +56,7 @@ def test_a_seal_closes_the_namespaces_below_and_drops_key_and_connections(teams:
     teams.vault.write("sys/namespaces/safe/seal")
     teams.settle()
 
-    assert refusal(teams.vault.read("safe/inner/kv/a")) == "Sealed: namespace is sealed"
+    assert rejection(teams.vault.read("safe/inner/kv/a")) == "Sealed: namespace is sealed"
     assert (teams.vault.fake.pipeline.namespace_keys, teams.outside.sessions) == ({}, 0)
     teams.unseal("safe")
     assert teams.vault.data("safe/inner/kv/a") == {"where": "safe/inner/"}
@@ -136,7 +136,7 @@ def test_a_certificate_is_revoked_with_its_lease(teams: Teams) -> None:
 
 
 def test_a_mount_cannot_leave_its_key(teams: Teams) -> None:
-    assert "different keys" in refusal(teams.vault.write("sys/remount", {"from": "safe/kv", "to": "team/moved"}))
+    assert "different keys" in rejection(teams.vault.write("sys/remount", {"from": "safe/kv", "to": "team/moved"}))
 
 
 def test_a_sealed_namespace_is_deleted_without_its_key(teams: Teams) -> None:
@@ -147,7 +147,7 @@ def test_a_sealed_namespace_is_deleted_without_its_key(teams: Teams) -> None:
     teams.vault.write("lost/outside/notes/n")
     teams.vault.write("sys/namespaces/lost/seal")
     assert isinstance(teams.vault.delete("sys/namespaces/lost"), Sealed)
-    assert "child namespaces" in refusal(teams.vault.delete("sys/namespaces/lost/delete-sealed"))
+    assert "child namespaces" in rejection(teams.vault.delete("sys/namespaces/lost/delete-sealed"))
 
     teams.vault.delete("sys/namespaces/lost/delete-sealed", query={"force": "true"})
     teams.settle()
@@ -189,11 +189,11 @@ def test_a_snapshot_restores_a_replaced_namespace_but_not_its_key(teams: Teams) 
     teams.settle()
     teams.create("again")
     second = token_for(vault, "again/", "*")
-    assert "permission denied" in refusal(vault.read("again/kv/a", token=first))
+    assert "permission denied" in rejection(vault.read("again/kv/a", token=first))
 
     data_of(vault.run(restore(vault.fake, content)))
 
-    assert "sealed" in refusal(vault.read("again/kv/a", token=first))
+    assert "sealed" in rejection(vault.read("again/kv/a", token=first))
     teams.unseal("again")
     assert vault.data("again/kv/a", token=first) == {"where": "again/"}
-    assert "permission denied" in refusal(vault.read("again/kv/a", token=second))
+    assert "permission denied" in rejection(vault.read("again/kv/a", token=second))

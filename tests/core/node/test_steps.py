@@ -11,8 +11,8 @@ import msgspec
 import pytest
 
 from conclave.core.context.request_context import RequestContext
-from conclave.core.node.execution import ANSWER_LOST
-from conclave.core.node.forwarding import LOST_IN_THE_MIDST, VERSION, Ask, LeaderReply, Question, Reply
+from conclave.core.node.execution import RESPONSE_LOST
+from conclave.core.node.forwarding import LOST_IN_THE_MIDST, VERSION, LeaderReply, Reply, RpcKind, RpcRequest
 from conclave.core.request import outcomes
 from conclave.core.request.outcomes import Outcome
 from conclave.core.request.wrapping import is_wrappable
@@ -22,7 +22,7 @@ from conclave.crypto.primitives import PASSWORD_COST_MIN
 from conclave.sdk.engine import Context, Engine, Operation, Request, Response, Step, operation
 from conclave.sdk.errors import InvalidRequest, Unavailable
 from conclave.storage.state.writeset import ENTRY_BYTES_MAX
-from tests.clients import auth_of, refusal
+from tests.clients import auth_of, rejection
 from tests.core.node.test_forwarding import Pair, ask
 from tests.support.fakes import FakeVault, data_of, on_loop, request_for, started_standby, started_vault, until
 
@@ -80,17 +80,17 @@ class Users(Engine):
         return await ctx.atomically(await self._create(ctx))
 
     @operation("refused", update=True)
-    async def refuse(self, ctx: Context) -> Response:
+    async def reject(self, ctx: Context) -> Response:
         """Note an intent, and find out that nothing can come of it."""
         await ctx.atomically(lambda step: _noted(step, "intent/x"))
-        raise InvalidRequest("the database refuses")
+        raise InvalidRequest("the database rejects")
 
     @operation("concluded", update=True)
     async def create_and_conclude(self, ctx: RequestContext) -> Response:
         """Create a user, and do something behind the last step."""
-        answer = await ctx.conclude(await self._create(ctx))
+        response = await ctx.conclude(await self._create(ctx))
         self.outside.append("told")
-        return answer
+        return response
 
     @operation("count", update=True)
     def count(self, ctx: Context) -> Response:
@@ -100,7 +100,7 @@ class Users(Engine):
         return Response({"count": len(self.outside)})
 
     @operation("long", update=True)
-    def answer_at_length(self, ctx: Context) -> Response:
+    def respond_to_at_length(self, ctx: Context) -> Response:
         """Change something, and say more of it than an entry holds."""
         ctx.storage.put("user/long", b"")
         return Response({"text": "x" * ENTRY_BYTES_MAX})
@@ -135,7 +135,7 @@ async def pair() -> AsyncIterator[Pair]:
 async def outcome_of(nodes: Pair, request: Request, *, commits: int) -> Outcome:
     """Send a request to the standby; its leader dies after so many of its entries are committed, and never answers."""
     leader = nodes.leader.replica
-    leader.holds, leader.loses_answers, leader.asked = True, True, []
+    leader.holds, leader.loses_responses, leader.asked = True, True, []
     future = nodes.standby.start(request)
     for _ in range(commits):
         await until(lambda: bool(leader.waiting) or any(each.done() for each in leader.asked))
@@ -150,7 +150,7 @@ def recorded(fake: FakeVault) -> list[Outcome]:
     """Return every outcome that the log holds for nodes that may ask."""
     keys = fake.vault.keys
     assert keys is not None
-    opened = [keys.open_outcome(name, sealed) for name, (_, sealed) in fake.overlay._outcomes._answers.items()]
+    opened = [keys.open_outcome(name, sealed) for name, (_, sealed) in fake.overlay._outcomes._responses.items()]
     return [outcomes.decode(each) for each in opened if each is not None]
 
 
@@ -163,7 +163,7 @@ def users_of(fake: FakeVault) -> Users:
 async def execute(leader: FakeVault, path: str) -> LeaderReply:
     """Have a leader carry out a read that writes, as a standby does."""
     request = request_for(Operation.READ, path, token=leader.root)
-    body = msgspec.msgpack.encode(Question(VERSION, Ask.EXECUTE, NAME, request))
+    body = msgspec.msgpack.encode(RpcRequest(VERSION, RpcKind.EXECUTE, NAME, request))
     return msgspec.msgpack.decode(await leader.vault.forwarder.serve(body, "n2"), type=LeaderReply)
 
 
@@ -189,7 +189,7 @@ TOLD: dict[str, Sequence[str]] = {
 @pytest.mark.parametrize("wrap_ttl_seconds", [0, 60])
 @pytest.mark.parametrize("kind", REQUESTS)
 @on_loop
-async def test_wherever_the_leader_dies_the_client_hears_the_whole_answer_or_that_it_was_lost(
+async def test_wherever_the_leader_dies_the_client_hears_the_whole_response_or_that_it_was_lost(
     kind: str, wrap_ttl_seconds: int, commits: int
 ) -> None:
     async with pair() as nodes:
@@ -222,7 +222,7 @@ async def test_wherever_the_leader_dies_the_client_hears_the_whole_answer_or_tha
     ],
 )
 @on_loop
-async def test_an_answer_is_lost_only_if_the_leader_died_between_steps(path: str, commits: int, is_told: bool) -> None:
+async def test_a_response_is_lost_only_if_the_leader_died_between_steps(path: str, commits: int, is_told: bool) -> None:
     async with pair() as nodes:
         kind = Operation.UPDATE if path == "concluded" else Operation.READ
         request = request_for(kind, f"users/{path}", token=nodes.leader.root)
@@ -242,31 +242,31 @@ async def test_the_last_use_of_a_token_is_not_taken_twice_when_its_leader_dies()
 
         outcome = await outcome_of(nodes, request, commits=1)
 
-        assert refusal(outcome) == f"Unavailable: {LOST_IN_THE_MIDST}"
+        assert rejection(outcome) == f"Unavailable: {LOST_IN_THE_MIDST}"
 
 
 @on_loop
-async def test_a_refusal_after_a_step_reaches_the_client_although_its_connection_broke() -> None:
+async def test_a_rejection_after_a_step_reaches_the_client_although_its_connection_broke() -> None:
     async with pair() as nodes:
         leader = nodes.leader.replica
-        leader.loses_answers = True
+        leader.loses_responses = True
         future = nodes.standby.start(request_for(Operation.UPDATE, "users/refused", token=nodes.leader.root))
         await until(lambda: any(each.done() for each in leader.asked))
 
-        leader.loses_answers = False
+        leader.loses_responses = False
 
-        assert refusal(await future) == "InvalidRequest: the database refuses"
+        assert rejection(await future) == "InvalidRequest: the database rejects"
 
 
 @on_loop
-async def test_what_changes_no_record_is_not_done_twice_when_its_answer_is_lost() -> None:
+async def test_what_changes_no_record_is_not_done_twice_when_its_response_is_lost() -> None:
     async with pair() as nodes:
         leader = nodes.leader.replica
-        leader.loses_answers = True
+        leader.loses_responses = True
         future = nodes.standby.start(request_for(Operation.UPDATE, "users/count", token=nodes.leader.root))
         await until(lambda: any(each.done() for each in leader.asked))
 
-        leader.loses_answers = False
+        leader.loses_responses = False
 
         assert data_of(await future) == {"count": 1}
 
@@ -297,13 +297,13 @@ async def test_a_step_of_which_nothing_is_heard_may_still_happen() -> None:
         nodes.leader.store._expire_pending()
         assert (await asking).reply is Reply.UNKNOWN
 
-        answer = await ask(nodes.leader, Ask.OUTCOME, NAME)
+        response = await ask(nodes.leader, RpcKind.OUTCOME, NAME)
 
-        assert answer.reply is Reply.UNKNOWN
+        assert response.reply is Reply.UNKNOWN
 
 
 @on_loop
-async def test_an_answer_too_long_for_the_log_does_not_keep_its_request_from_happening() -> None:
+async def test_a_response_too_long_for_the_log_does_not_keep_its_request_from_happening() -> None:
     async with pair() as nodes:
         request = request_for(Operation.UPDATE, "users/long", token=nodes.leader.root)
         answered = await nodes.standby.start(request)
@@ -311,7 +311,7 @@ async def test_an_answer_too_long_for_the_log_does_not_keep_its_request_from_hap
 
         recalled = await outcome_of(nodes, request, commits=1)
 
-        assert refusal(recalled) == f"Unavailable: {ANSWER_LOST}"
+        assert rejection(recalled) == f"Unavailable: {RESPONSE_LOST}"
 
 
 @on_loop
@@ -319,11 +319,11 @@ async def test_what_an_older_leader_recorded_before_it_wrapped_it_is_not_shown()
     async with pair() as nodes:
         clear = outcomes.encode(Response({"password": "x"}))
 
-        async def answer_in_clear(_body: bytes, _asker: str) -> bytes:
-            return msgspec.msgpack.encode(LeaderReply(VERSION, Reply.ANSWER, clear))
+        async def respond_to_in_clear(_body: bytes, _asker: str) -> bytes:
+            return msgspec.msgpack.encode(LeaderReply(VERSION, Reply.RESPONSE, clear))
 
-        nodes.leader.replica.handler = answer_in_clear
+        nodes.leader.replica.handler = respond_to_in_clear
 
         outcome = await nodes.standby.read("users/creds", token=nodes.leader.root, wrap_ttl_seconds=60)
 
-        assert refusal(outcome) == f"Unavailable: {LOST_IN_THE_MIDST}"
+        assert rejection(outcome) == f"Unavailable: {LOST_IN_THE_MIDST}"

@@ -12,7 +12,7 @@ from tests.support.fakes import on_loop, request_for, started_vault
 @pytest.mark.parametrize("turns", [0, 1])
 @pytest.mark.parametrize("operation", [Operation.READ, Operation.UPDATE])
 @on_loop
-async def test_a_standby_refuses_requests_that_wait_for_the_leader(operation, turns, monkeypatch):
+async def test_a_standby_rejects_requests_that_wait_for_the_leader(operation, turns, monkeypatch):
     async def never(*_arguments, **_named):
         await asyncio.Event().wait()
 
@@ -20,26 +20,26 @@ async def test_a_standby_refuses_requests_that_wait_for_the_leader(operation, tu
         fake.replica.follow()
         monkeypatch.setattr(fake.replica, "read_barrier", never)
         monkeypatch.setattr(fake.vault.forwarder, "forward", never)
-        answers = [fake.start(request_for(operation, "secret/data/a", token=fake.root))]
+        responses = [fake.start(request_for(operation, "secret/data/a", token=fake.root))]
         for _ in range(turns):
             await asyncio.sleep(0)
-        answers.append(fake.start(request_for(operation, "secret/data/b", token=fake.root)))
+        responses.append(fake.start(request_for(operation, "secret/data/b", token=fake.root)))
 
         await fake.vault.stop()
 
-        assert [each.done() and type(each.result()) for each in answers] == [Unavailable, Unavailable]
+        assert [each.done() and type(each.result()) for each in responses] == [Unavailable, Unavailable]
 
 
 @on_loop
-async def test_a_write_that_arrives_during_a_stop_is_refused():
+async def test_a_write_that_arrives_during_a_stop_is_rejected():
     async with started_vault() as fake:
         stopping = asyncio.create_task(fake.vault.stop())
         await asyncio.sleep(0)
-        answer = fake.start(request_for(Operation.UPDATE, "secret/data/a", {"data": {"a": "b"}}, token=fake.root))
+        response = fake.start(request_for(Operation.UPDATE, "secret/data/a", {"data": {"a": "b"}}, token=fake.root))
 
         await stopping
 
-        assert isinstance(await answer, (Sealed, Unavailable))
+        assert isinstance(await response, (Sealed, Unavailable))
 
 
 @on_loop

@@ -20,7 +20,7 @@ from conclave.core.node.forwarding import LOST_IN_THE_MIDST
 from conclave.core.node.vault import Vault
 from conclave.core.request.outcomes import Outcome
 from conclave.core.request.pipeline import Pipeline
-from conclave.core.state.state_machine import Store
+from conclave.core.state.state_machine import ReplicatedState
 from conclave.engines import REGISTRY as ENGINES
 from conclave.methods import REGISTRY as METHODS
 from conclave.sdk.engine import Operation, Response
@@ -32,7 +32,7 @@ from conclave.system.join.requests import JoinFailed, JoinTarget
 from conclave.system.lifecycle import Lifecycle, NodeInfo
 from conclave.system.routes import System
 from conclave.system.unseal import opening
-from tests.clients import refusal
+from tests.clients import rejection
 from tests.core.node.test_steps import Users
 from tests.support.fakes import data_of, on_loop, request_for
 from tests.system.ceremony import new_shares
@@ -54,7 +54,7 @@ class Member:
         self.number = number
         self.network = network
         self.log, self.state = log, state
-        self.store = Store(Overlay(state), wall_clock_ns=time.time_ns, monotonic_seconds=time.monotonic)
+        self.store = ReplicatedState(Overlay(state), wall_clock_ns=time.time_ns, monotonic_seconds=time.monotonic)
         self.node = Node(
             node_id=f"n{number}",
             cluster_address=f"127.0.0.1:{8200 + number}",
@@ -148,7 +148,7 @@ def asking(members: list[Member]) -> Callable[[JoinTarget, str, dict[str, Any]],
         (asked,) = [member for member in members if member.lifecycle.node.api_address == target.leader_api_address]
         outcome = await asked.ask(Operation.UPDATE, path.removeprefix("/v1/"), fields)
         if not isinstance(outcome, Response):
-            raise JoinFailed(str(outcome.messages), is_refusal=True)
+            raise JoinFailed(str(outcome.messages), is_rejection=True)
         return msgspec.json.decode(msgspec.json.encode(outcome.data))
 
     return ask
@@ -269,7 +269,7 @@ async def test_no_step_is_taken_for_the_whole_request_when_its_leader_dies_after
         cluster.members.remove(dead)
 
         if place != "the beginning":
-            assert refusal(outcome) == f"Unavailable: {LOST_IN_THE_MIDST}"
+            assert rejection(outcome) == f"Unavailable: {LOST_IN_THE_MIDST}"
         elif wrap_ttl_seconds:
             assert isinstance(outcome, Response)
             assert outcome.wrap_info is not None

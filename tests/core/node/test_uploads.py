@@ -1,4 +1,4 @@
-"""An upload on its way to the leader: pieces, early refusals, and contact lost at the wrong moment."""
+"""An upload on its way to the leader: pieces, early rejections, and contact lost at the wrong moment."""
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -8,12 +8,12 @@ import pytest
 
 from conclave.cluster.errors import NotLeader, Unreachable
 from conclave.core.node import uploads
-from conclave.core.node.forwarding import NO_LEADER, UNKNOWN_OUTCOME, VERSION, Ask, Question, Reply
+from conclave.core.node.forwarding import NO_LEADER, UNKNOWN_OUTCOME, VERSION, Reply, RpcKind, RpcRequest
 from conclave.core.node.uploads import ARRIVING_MAX, BROKEN_OFF, TOO_MANY, Uploads
 from conclave.core.request.outcomes import Outcome, decode
 from conclave.sdk.engine import Operation, Request, Response
 from conclave.sdk.errors import InvalidRequest, PermissionDenied, Unavailable
-from tests.clients import refusal
+from tests.clients import rejection
 from tests.support.fakes import FakeReplica, on_loop, request_for
 
 
@@ -28,7 +28,7 @@ class Leader(FakeReplica):
         self.handled: list[Request] = []
         self.tasks: set[asyncio.Task[None]] = set()
         self.uploads = Uploads(self, self.handle)
-        self.questions: list[Question] = []
+        self.questions: list[RpcRequest] = []
         self.faults: dict[int, Exception] = {}  # by the number of the question
 
     def handle(self, request: Request, done: Callable[[Outcome], None]) -> None:
@@ -49,10 +49,10 @@ class Leader(FakeReplica):
         else:
             done(self.outcome)
 
-    async def ask_leader(self, body: bytes, *, timeout_seconds: float) -> bytes:
+    async def call_leader(self, body: bytes, *, timeout_seconds: float) -> bytes:
         del timeout_seconds
         number = len(self.questions)
-        question = msgspec.msgpack.decode(body, type=Question)
+        question = msgspec.msgpack.decode(body, type=RpcRequest)
         self.questions.append(question)
         if number in self.faults:
             raise self.faults[number]
@@ -105,7 +105,7 @@ async def test_an_empty_upload_is_a_request_all_the_same() -> None:
 
 
 @on_loop
-async def test_a_refusal_ends_the_upload_early() -> None:
+async def test_a_rejection_ends_the_upload_early() -> None:
     leader = Leader()
     leader.reads_to_the_end, leader.outcome = False, PermissionDenied("permission denied")
 
@@ -138,10 +138,10 @@ async def test_lost_contact_is_said_for_what_it_means(number: int, fault: Except
 
 @on_loop
 async def test_an_upload_that_began_with_another_leader_has_broken_off() -> None:
-    answer = await Leader().uploads.serve(Question(VERSION, Ask.UPLOAD, bytes(16), piece=b"x"), "asker")
+    response = await Leader().uploads.serve(RpcRequest(VERSION, RpcKind.UPLOAD, bytes(16), piece=b"x"), "asker")
 
-    assert answer.reply is Reply.ANSWER
-    assert refusal(decode(answer.outcome)) == f"Unavailable: {BROKEN_OFF}"
+    assert response.reply is Reply.RESPONSE
+    assert rejection(decode(response.outcome)) == f"Unavailable: {BROKEN_OFF}"
 
 
 @on_loop
@@ -150,17 +150,19 @@ async def test_there_is_a_bound_on_uploads_that_arrive_at_once() -> None:
 
     def first(number: int) -> Awaitable[object]:
         request = request_for(Operation.UPDATE, "sys/storage/raft/snapshot")
-        return leader.uploads.serve(Question(VERSION, Ask.UPLOAD, bytes([number]) * 16, request, piece=b"x"), "asker")
+        return leader.uploads.serve(
+            RpcRequest(VERSION, RpcKind.UPLOAD, bytes([number]) * 16, request, piece=b"x"), "asker"
+        )
 
     for number in range(ARRIVING_MAX):
         await first(number)
-    answer = await leader.uploads.serve(
-        Question(VERSION, Ask.UPLOAD, b"z" * 16, request_for(Operation.UPDATE, "a"), piece=b"x"), "asker"
+    response = await leader.uploads.serve(
+        RpcRequest(VERSION, RpcKind.UPLOAD, b"z" * 16, request_for(Operation.UPDATE, "a"), piece=b"x"), "asker"
     )
 
-    refused = decode(answer.outcome)
-    assert isinstance(refused, Unavailable)
-    assert refused.messages == (TOO_MANY,)
+    rejected = decode(response.outcome)
+    assert isinstance(rejected, Unavailable)
+    assert rejected.messages == (TOO_MANY,)
     for task in leader.tasks:
         task.cancel()
 
@@ -171,7 +173,7 @@ async def test_an_upload_whose_sender_falls_silent_is_ended(monkeypatch: pytest.
     leader = Leader()
     request = request_for(Operation.UPDATE, "sys/storage/raft/snapshot")
 
-    await leader.uploads.serve(Question(VERSION, Ask.UPLOAD, bytes(16), request, piece=b"x"), "asker")
+    await leader.uploads.serve(RpcRequest(VERSION, RpcKind.UPLOAD, bytes(16), request, piece=b"x"), "asker")
     await asyncio.gather(*leader.tasks)
 
     assert leader.content == b"x"

@@ -1,4 +1,4 @@
-"""One node's vault: what it answers itself, what it leaves to the leader, and when an answer may go."""
+"""One node's vault: what it answers itself, what it leaves to the leader, and when a response may go."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from conclave.cluster.features import PROTOCOL
-from conclave.cluster.replica import Standing
+from conclave.cluster.replica import NodeState
 from conclave.core.node.execution import OVERLOADED
 from conclave.core.node.forwarding import NO_LEADER
 from conclave.core.node.vault import CUT_OFF, OLDER_LEADER, REMOVED
@@ -24,7 +24,7 @@ from conclave.sdk.errors import (
     TooLarge,
     Unavailable,
 )
-from tests.clients import auth_of, refusal
+from tests.clients import auth_of, rejection
 from tests.support.fakes import FakeVault, data_of, on_loop, request_for, started_standby, started_vault, until
 
 
@@ -59,7 +59,7 @@ class Slow(Engine):
 
     @operation("calculated/{name}", read=True)
     def calculate(self, ctx: Context, name: str) -> Later:
-        """Look something up, then calculate with it in a thread; some results are refused."""
+        """Look something up, then calculate with it in a thread; some results are rejected."""
         value = ctx.storage.get(name) or b""
 
         async def calculated() -> Response:
@@ -105,7 +105,7 @@ def follow_another(fake: FakeVault) -> None:
     """Let a node n2 lead, which does not answer."""
     fake.replica.follow()
     other = type(fake.replica)("n2")
-    other.standing = Standing.LEADER
+    other.node_state = NodeState.LEADER
     fake.replica.network["n2"] = other
 
 
@@ -154,17 +154,17 @@ async def test_a_read_may_calculate_in_a_thread_on_any_node(is_leased: bool) -> 
         fake.replica.is_leased = is_leased
 
         assert data_of(await fake.read("slow/calculated/ab")) == {"value": "abababab"}
-        assert refusal(await fake.read("slow/calculated/none")) == "InvalidRequest: nothing to calculate with"
+        assert rejection(await fake.read("slow/calculated/none")) == "InvalidRequest: nothing to calculate with"
 
 
 @on_loop
-async def test_a_read_without_a_quorum_is_refused() -> None:
+async def test_a_read_without_a_quorum_is_rejected() -> None:
     async with started_vault() as fake:
         fake.replica.is_leased = fake.replica.has_quorum = False
 
         outcome = await fake.read("sys/mounts")
 
-        assert refusal(outcome) == f"Unavailable: {NO_LEADER}"
+        assert rejection(outcome) == f"Unavailable: {NO_LEADER}"
 
 
 @on_loop
@@ -189,18 +189,18 @@ async def test_a_sealed_node_answers_what_is_about_itself_and_nothing_else() -> 
         assert data_of(await fake.read("sys/seal-status"))["sealed"] is True
         outcome = await fake.read("secret/data/a")
 
-        assert refusal(outcome) == "Sealed: Vault is sealed"
+        assert rejection(outcome) == "Sealed: Vault is sealed"
 
 
 @on_loop
 async def test_a_removed_node_serves_nothing() -> None:
     async with started_vault() as fake:
-        fake.replica.standing = Standing.REMOVED
-        fake.store.standing_changed(Standing.REMOVED, 1)
+        fake.replica.node_state = NodeState.REMOVED
+        fake.store.node_state_changed(NodeState.REMOVED, 1)
 
         outcome = await fake.read("secret/data/a")
 
-        assert refusal(outcome) == f"Unavailable: {REMOVED}"
+        assert rejection(outcome) == f"Unavailable: {REMOVED}"
         assert fake.vault.is_sealed
 
 
@@ -220,7 +220,7 @@ async def test_a_write_is_answered_only_once_it_is_committed() -> None:
 
 
 @on_loop
-async def test_a_refusal_that_saw_uncommitted_state_waits_for_it() -> None:
+async def test_a_rejection_that_saw_uncommitted_state_waits_for_it() -> None:
     async with started_vault() as fake:
         fake.replica.holds = True
         first = writing(fake, "secret/data/a", {"data": {}})
@@ -274,19 +274,19 @@ async def test_a_write_of_which_nothing_is_heard_is_unknown() -> None:
 
 
 @on_loop
-async def test_a_write_on_an_overloaded_leader_is_refused_and_changes_nothing() -> None:
+async def test_a_write_on_an_overloaded_leader_is_rejected_and_changes_nothing() -> None:
     async with started_vault() as fake:
         fake.replica.is_overloaded = True
 
         outcome = await fake.write("secret/data/a", {"data": {}})
 
-        assert refusal(outcome) == f"Unavailable: {OVERLOADED}"
+        assert rejection(outcome) == f"Unavailable: {OVERLOADED}"
         fake.replica.is_overloaded = False
         assert data_of(await fake.write("secret/data/a", {"data": {}}))["version"] == 1
 
 
 @on_loop
-async def test_an_entry_over_its_bound_is_refused_as_too_large() -> None:
+async def test_an_entry_over_its_bound_is_rejected_as_too_large() -> None:
     async with started_vault() as fake:
         outcome = await fake.write("secret/data/a", {"data": {"x": "y" * (1 << 20)}})
 
@@ -298,7 +298,7 @@ async def test_a_client_that_wants_no_forwarding_is_sent_to_the_leader() -> None
     async with started_vault() as fake:
         follow_another(fake)
 
-        outcome = await fake.write("secret/data/a", {"data": {}}, is_forwarding_refused=True, query={"a": "b c"})
+        outcome = await fake.write("secret/data/a", {"data": {}}, is_forwarding_rejected=True, query={"a": "b c"})
 
         assert isinstance(outcome, Redirected)
         assert outcome.location == "http://127.0.0.1:8201/v1/secret/data/a?a=b+c"
@@ -308,7 +308,7 @@ async def test_a_client_that_wants_no_forwarding_is_sent_to_the_leader() -> None
 async def test_a_client_that_wants_no_forwarding_is_sent_to_the_next_leader_when_its_write_was_lost() -> None:
     async with started_vault() as fake:
         fake.replica.holds = True
-        future = writing(fake, "secret/data/a", {"data": {}}, is_forwarding_refused=True)
+        future = writing(fake, "secret/data/a", {"data": {}}, is_forwarding_rejected=True)
         ((term, index, _),) = fake.replica.waiting
         follow_another(fake)
 
@@ -324,7 +324,7 @@ async def test_an_older_leader_is_not_asked_for_what_it_does_not_know() -> None:
 
         outcome = await standby.ask(Operation.SCAN, "secret/metadata", token=leader.root, is_for_leader=True)
 
-        assert refusal(outcome) == f"Unavailable: {OLDER_LEADER}"
+        assert rejection(outcome) == f"Unavailable: {OLDER_LEADER}"
 
 
 @on_loop
@@ -334,7 +334,7 @@ async def test_a_leader_that_would_not_check_the_token_of_a_ceremony_is_not_aske
 
         outcome = await standby.ask(Operation.UPDATE, "sys/generate-root/attempt", token=leader.root, needs_token=True)
 
-        assert refusal(outcome) == f"Unavailable: {OLDER_LEADER}"
+        assert rejection(outcome) == f"Unavailable: {OLDER_LEADER}"
 
 
 @pytest.mark.parametrize(
@@ -364,7 +364,7 @@ async def test_whoever_is_sent_to_the_leader_asks_it_for_the_same(
     async with started_vault() as fake:
         follow_another(fake)
 
-        outcome = await fake.ask(operation, path, is_forwarding_refused=True, is_for_leader=True)
+        outcome = await fake.ask(operation, path, is_forwarding_rejected=True, is_for_leader=True)
 
         assert isinstance(outcome, Redirected)
         assert outcome.location == f"http://127.0.0.1:8201{location}"
@@ -476,7 +476,7 @@ async def test_seal_hands_leadership_over_first() -> None:
     async with started_vault() as fake:
         assert isinstance(await fake.write("sys/seal"), Response)
 
-        assert fake.replica.standing is Standing.FOLLOWER
+        assert fake.replica.node_state is NodeState.FOLLOWER
         assert fake.vault.is_sealed
 
 
@@ -497,8 +497,8 @@ async def test_a_node_that_is_cut_off_tells_nothing_of_itself_for_the_token_may_
         fake.replica.follow()
         fake.replica.has_quorum = False
 
-        assert refusal(await fake.read(path)) == f"Unavailable: {CUT_OFF}"
-        assert refusal(await fake.write("sys/step-down")) == f"Unavailable: {CUT_OFF}"
+        assert rejection(await fake.read(path)) == f"Unavailable: {CUT_OFF}"
+        assert rejection(await fake.write("sys/step-down")) == f"Unavailable: {CUT_OFF}"
 
 
 @on_loop

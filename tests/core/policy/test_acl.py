@@ -303,7 +303,7 @@ def test_any_number_of_values_is_compared_with_plain_ones_but_not_with_globs(kin
         is_allowed("*")
 
 
-def test_a_text_of_too_many_policies_is_refused_before_it_is_split() -> None:
+def test_a_text_of_too_many_policies_is_rejected_before_it_is_split() -> None:
     restricted = acl(rule("a", "update", more='denied_parameters = { "policies" = ["admin"] }'))
 
     with pytest.raises(InvalidRequest, match="'policies' has more than"):

@@ -38,7 +38,7 @@ def test_the_deciding_rule_is_named_with_its_line() -> None:
         ('path "secret/data/app" { capabilities = ["deny"] }', "denied by policy 'p', line 1"),
     ],
 )
-def test_a_refusal_has_its_reason(text: str, reason: str) -> None:
+def test_a_rejection_has_its_reason(text: str, reason: str) -> None:
     found = asked(text)
 
     assert not found.is_allowed

@@ -2,7 +2,7 @@
 
 import pytest
 
-from conclave.core.policy.lint import KV_V2_FOLDERS
+from conclave.core.policy.lint import KV_V2_DIRECTORIES
 from conclave.engines.kv.v2 import Kv
 from tests.clients import client, is_done
 
@@ -43,5 +43,5 @@ def test_warnings_come_only_on_request() -> None:
     assert warnings("secret/app") == warnings("nothing/*", check="paths") == []
 
 
-def test_the_folders_are_those_of_the_engine() -> None:
-    assert {each.pattern.partition("/")[0] for each in Kv.declarations()} == {*KV_V2_FOLDERS, "{path...}"}
+def test_the_directories_are_those_of_the_engine() -> None:
+    assert {each.pattern.partition("/")[0] for each in Kv.declarations()} == {*KV_V2_DIRECTORIES, "{path...}"}

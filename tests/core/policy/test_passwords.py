@@ -10,7 +10,7 @@ from hypothesis.strategies import integers, lists, text, tuples
 
 from conclave.core.policy.passwords import CharsetRule, PasswordPolicy, generate_password, parse_password_policy
 from conclave.sdk.errors import InvalidRequest
-from tests.clients import client, is_done, refusal
+from tests.clients import client, is_done, rejection
 
 POLICY = 'length = 20\nrule "charset" { charset = "cab" min-chars = 2 }\nrule "charset" { charset = "01" }'
 
@@ -44,7 +44,7 @@ def test_json_says_the_same() -> None:
         ("length = ", "unable to decode"),
     ],
 )
-def test_what_no_password_can_be_made_of_is_refused(document: str, problem: str) -> None:
+def test_what_no_password_can_be_made_of_is_rejected(document: str, problem: str) -> None:
     with pytest.raises(InvalidRequest, match=problem):
         parse_password_policy(document)
 
@@ -84,7 +84,7 @@ def test_a_policy_that_was_deleted_makes_no_password() -> None:
 
         assert is_done(vault.delete("sys/policies/password/pp"))
 
-        assert "policy does not exist" in refusal(vault.read("sys/policies/password/pp/generate"))
+        assert "policy does not exist" in rejection(vault.read("sys/policies/password/pp/generate"))
 
 
 def test_every_character_is_equally_likely_at_every_place() -> None:

@@ -1,4 +1,4 @@
-"""conclave/core/policy/policies.py and sys/policies: the language, its refusals, and the store."""
+"""conclave/core/policy/policies.py and sys/policies: the language, its rejections, and the store."""
 
 import base64
 
@@ -11,7 +11,7 @@ from conclave.formats.timestamps import rfc3339
 from conclave.sdk.engine import Response
 from conclave.sdk.errors import InvalidRequest
 from conclave.system.routes.policies import PolicyOperations
-from tests.clients import auth_of, client, is_done, refusal
+from tests.clients import auth_of, client, is_done, rejection
 from tests.support.fakes import data_of
 
 READ_X = 'path "x" { capabilities = ["read"] }'
@@ -60,11 +60,11 @@ def test_the_older_form_names_a_set(legacy: str, capabilities: set[str]) -> None
         ("path x", "At 1:8: key 'path x' expected start of object ('{') or assignment ('=')"),
     ],
 )
-def test_a_wrong_document_is_refused_in_vaults_words(text: str, message: str) -> None:
-    with pytest.raises(InvalidRequest) as refused:
+def test_a_wrong_document_is_rejected_in_vaults_words(text: str, message: str) -> None:
+    with pytest.raises(InvalidRequest) as rejected:
         parse_policy("p", text)
 
-    assert refused.value.messages == (f"failed to parse policy: {message}",)
+    assert rejected.value.messages == (f"failed to parse policy: {message}",)
 
 
 def test_the_default_policy_is_a_policy() -> None:
@@ -80,15 +80,15 @@ def test_a_policy_is_written_read_listed_and_deleted() -> None:
         assert vault.keys("sys/policies/acl") == ["app", "default", "default-ceiling", "root"]
 
         assert is_done(vault.delete("sys/policies/acl/app"))
-        assert refusal(vault.read("sys/policies/acl/app")) == "NotFound"
+        assert rejection(vault.read("sys/policies/acl/app")) == "NotFound"
 
 
 def test_the_older_path_calls_the_document_rules() -> None:
     with client() as vault:
-        answer = vault.write("sys/policy/app", {"rules": READ_X})
+        response = vault.write("sys/policy/app", {"rules": READ_X})
 
-        assert isinstance(answer, Response)
-        assert answer.warnings == ["'rules' is deprecated, please use 'policy' instead"]
+        assert isinstance(response, Response)
+        assert response.warnings == ["'rules' is deprecated, please use 'policy' instead"]
         assert vault.data("sys/policy/app")["rules"] == READ_X
         assert vault.data("sys/policy")["policies"] == ["app", "default", "default-ceiling", "root"]
 
@@ -117,7 +117,7 @@ def test_a_name_may_hold_slashes() -> None:
 )
 def test_some_policies_cannot_be_written(name: str, message: str) -> None:
     with client() as vault:
-        assert refusal(vault.write(f"sys/policies/acl/{name}", {"policy": READ_X})) == f"InvalidRequest: {message}"
+        assert rejection(vault.write(f"sys/policies/acl/{name}", {"policy": READ_X})) == f"InvalidRequest: {message}"
 
 
 @pytest.mark.parametrize(
@@ -125,7 +125,7 @@ def test_some_policies_cannot_be_written(name: str, message: str) -> None:
 )
 def test_some_policies_cannot_be_deleted(name: str, message: str) -> None:
     with client() as vault:
-        assert refusal(vault.delete(f"sys/policies/acl/{name}")) == f"InvalidRequest: {message}"
+        assert rejection(vault.delete(f"sys/policies/acl/{name}")) == f"InvalidRequest: {message}"
 
 
 def test_a_write_can_name_the_version_that_it_replaces() -> None:
@@ -135,8 +135,8 @@ def test_a_write_can_name_the_version_that_it_replaces() -> None:
         late = vault.write("sys/policies/acl/app", {"policy": READ_X, "cas": 0})
         blind = vault.write("sys/policies/acl/app", {"policy": READ_X, "cas_required": True})
 
-        assert refusal(late) == "InvalidRequest: check-and-set parameter 0 did not match the current version 1"
-        assert refusal(blind) == "InvalidRequest: check-and-set parameter required for this call"
+        assert rejection(late) == "InvalidRequest: check-and-set parameter 0 did not match the current version 1"
+        assert rejection(blind) == "InvalidRequest: check-and-set parameter required for this call"
         assert is_done(vault.write("sys/policies/acl/app", {"policy": READ_X, "cas": 1}))
 
 
@@ -144,11 +144,11 @@ def test_a_change_holds_for_tokens_that_exist() -> None:
     with client() as vault:
         vault.write("sys/policies/acl/app", {"policy": 'path "secret/data/*" { capabilities = ["read"] }'})
         token = vault.new_token(policies=["app"]).client_token
-        assert refusal(vault.read("secret/data/a", token=token)) == "NotFound"
+        assert rejection(vault.read("secret/data/a", token=token)) == "NotFound"
 
         vault.write("sys/policies/acl/app", {"policy": READ_X})
 
-        assert refusal(vault.read("secret/data/a", token=token)).startswith("PermissionDenied")
+        assert rejection(vault.read("secret/data/a", token=token)).startswith("PermissionDenied")
 
 
 def test_capabilities_are_told_of_oneself_a_token_and_an_accessor() -> None:
@@ -174,9 +174,9 @@ def test_capabilities_are_told_of_oneself_a_token_and_an_accessor() -> None:
         ("capabilities-accessor", {"paths": ["x"]}, "missing accessor"),
     ],
 )
-def test_a_question_without_sense_is_refused(path: str, fields: dict[str, object], message: str) -> None:
+def test_a_question_without_sense_is_rejected(path: str, fields: dict[str, object], message: str) -> None:
     with client() as vault:
-        assert refusal(vault.write(f"sys/{path}", fields)) == f"InvalidRequest: {message}"
+        assert rejection(vault.write(f"sys/{path}", fields)) == f"InvalidRequest: {message}"
 
 
 def test_user_interfaces_learn_everything_a_token_may_do() -> None:
@@ -203,12 +203,12 @@ def test_a_patch_changes_what_it_names_and_leaves_the_rest() -> None:
 
         shown = vault.data("sys/policies/acl/app")
         assert (shown["policy"], shown["version"], shown["cas_required"]) == (READ_X, 2, True)
-        assert "check-and-set parameter required" in refusal(vault.patch("sys/policies/acl/app", {"policy": READ_X}))
+        assert "check-and-set parameter required" in rejection(vault.patch("sys/policies/acl/app", {"policy": READ_X}))
 
 
 def test_what_is_not_there_cannot_be_patched() -> None:
     with client() as vault:
-        assert refusal(vault.patch("sys/policies/acl/none", {"cas_required": True})) == (
+        assert rejection(vault.patch("sys/policies/acl/none", {"cas_required": True})) == (
             "InvalidRequest: policy not found"
         )
 
@@ -235,24 +235,24 @@ def test_no_other_spelling_of_a_policy_gives_its_rights(spelling: str) -> None:
         vault.write("sys/policies/acl/admin", {"policy": 'path "*" { capabilities = ["read"] }'})
         token = vault.new_token(policies=[spelling], no_default_policy=True).client_token
 
-        assert refusal(vault.read("secret/data/a", token=token)).startswith("PermissionDenied")
+        assert rejection(vault.read("secret/data/a", token=token)).startswith("PermissionDenied")
 
 
-def test_a_long_document_is_refused_before_it_is_read() -> None:
+def test_a_long_document_is_rejected_before_it_is_read() -> None:
     with client() as vault:
         text = "}" * (POLICY_CHARACTERS_MAX + 1)
 
-        answer = vault.write("sys/policies/acl/p", {"policy": text})
+        response = vault.write("sys/policies/acl/p", {"policy": text})
 
-        assert refusal(answer) == (
+        assert rejection(response) == (
             "InvalidRequest: a policy has at most 131072 characters; split it into several policies"
         )
 
 
-def test_a_colon_is_refused_in_a_new_document_and_read_in_one_that_is_kept() -> None:
+def test_a_colon_is_rejected_in_a_new_document_and_read_in_one_that_is_kept() -> None:
     text = 'path "x" { capabilities: ["read"] }'
     with client() as vault:
-        assert refusal(vault.write("sys/policies/acl/p", {"policy": text})) == (
+        assert rejection(vault.write("sys/policies/acl/p", {"policy": text})) == (
             "InvalidRequest: failed to parse policy: At 1:24: illegal char ':': use '=' before a value"
         )
 
@@ -273,10 +273,10 @@ def test_a_disabled_entity_has_no_capabilities(whose: str) -> None:
 
         vault.write(f"identity/entity/id/{auth.entity_id}", {"disabled": True})
 
-        assert refusal(vault.write(path, {**fields, "path": "x"})) == (
+        assert rejection(vault.write(path, {**fields, "path": "x"})) == (
             "InvalidRequest: 1 error occurred:\n\t* invalid token\n\n"
         )
-        assert refusal(vault.read("sys/internal/ui/mounts", token=auth.client_token)) == (
+        assert rejection(vault.read("sys/internal/ui/mounts", token=auth.client_token)) == (
             "PermissionDenied: permission denied"
         )
 
@@ -287,8 +287,8 @@ def test_a_token_used_from_elsewhere_is_told_of_no_mounts() -> None:
         token = auth_of(vault.write("auth/token/create/here", {"policies": ["default"]})).client_token
 
         for path in ("sys/internal/ui/mounts", "sys/internal/ui/mounts/secret", "sys/internal/specs/openapi"):
-            answer = vault.read(path, token=token, remote_address="127.0.0.2")
-            assert refusal(answer) == "PermissionDenied: permission denied"
+            response = vault.read(path, token=token, remote_address="127.0.0.2")
+            assert rejection(response) == "PermissionDenied: permission denied"
 
 
 def test_a_rule_restricts_the_query_of_a_read() -> None:
@@ -299,7 +299,9 @@ def test_a_rule_restricts_the_query_of_a_read() -> None:
         token = vault.new_token(policies=["newest"]).client_token
 
         assert isinstance(vault.read("secret/data/a", token=token), Response)
-        assert refusal(vault.read("secret/data/a", token=token, query={"version": "1"})).startswith("PermissionDenied")
+        assert rejection(vault.read("secret/data/a", token=token, query={"version": "1"})).startswith(
+            "PermissionDenied"
+        )
 
 
 READ_A = 'path "secret/data/a" { capabilities = ["read"] }'
@@ -310,15 +312,15 @@ def test_a_policy_counts_until_it_ends_and_is_gone_then() -> None:
         vault.write("sys/policies/acl/app", {"policy": READ_A, "ttl": "1h"})
         token = vault.new_token(policies=["app"]).client_token
         assert vault.data("sys/policies/acl/app")["expiration"] == rfc3339(vault.fake.store.now_ns() + 3600 * 10**9)
-        assert refusal(vault.read("secret/data/a", token=token)) == "NotFound"
+        assert rejection(vault.read("secret/data/a", token=token)) == "NotFound"
 
         vault.fake.clock.advance(3600)
 
-        assert refusal(vault.read("secret/data/a", token=token)).startswith("PermissionDenied")
-        assert refusal(vault.read("sys/policies/acl/app")) == "NotFound"
+        assert rejection(vault.read("secret/data/a", token=token)).startswith("PermissionDenied")
+        assert rejection(vault.read("sys/policies/acl/app")) == "NotFound"
         assert vault.keys("sys/policies/acl") == ["default", "default-ceiling", "root"]
         assert is_done(vault.write("sys/policies/acl/app", {"policy": READ_A, "cas": -1}))
-        assert refusal(vault.read("secret/data/a", token=token)) == "NotFound"
+        assert rejection(vault.read("secret/data/a", token=token)) == "NotFound"
 
 
 def test_a_rule_counts_until_it_ends() -> None:
@@ -326,11 +328,11 @@ def test_a_rule_counts_until_it_ends() -> None:
         end = vault.fake.store.now_ns() // 10**9 + 60
         vault.write("sys/policies/acl/app", {"policy": READ_A.replace("{", f"{{ expiration = {end}")})
         token = vault.new_token(policies=["app"]).client_token
-        assert refusal(vault.read("secret/data/a", token=token)) == "NotFound"
+        assert rejection(vault.read("secret/data/a", token=token)) == "NotFound"
 
         vault.fake.clock.advance(60)
 
-        assert refusal(vault.read("secret/data/a", token=token)).startswith("PermissionDenied")
+        assert rejection(vault.read("secret/data/a", token=token)).startswith("PermissionDenied")
 
 
 @pytest.mark.parametrize(
@@ -345,11 +347,11 @@ def test_a_rule_counts_until_it_ends() -> None:
         ),
     ],
 )
-def test_an_end_that_cannot_be_is_refused(fields: dict[str, object], reason: str) -> None:
+def test_an_end_that_cannot_be_is_rejected(fields: dict[str, object], reason: str) -> None:
     with client() as vault:
-        answer = vault.write("sys/policies/acl/app", {"policy": READ_A, **fields})
+        response = vault.write("sys/policies/acl/app", {"policy": READ_A, **fields})
 
-        assert refusal(answer) == f"InvalidRequest: {reason}"
+        assert rejection(response) == f"InvalidRequest: {reason}"
 
 
 @pytest.mark.parametrize(
@@ -367,7 +369,7 @@ def test_what_a_node_of_an_earlier_version_could_not_read_waits_until_it_is_upgr
 ) -> None:
     with client() as vault:
         monkeypatch.setattr(Execution, "cluster_version", 0)
-        assert refusal(vault.write("sys/policies/acl/app", fields)).startswith(
+        assert rejection(vault.write("sys/policies/acl/app", fields)).startswith(
             "InvalidRequest: some nodes may run a version"
         )
         assert is_done(vault.write("sys/policies/acl/app", {"policy": "\ufeff# caf\xe9\r\n" + READ_A}))
@@ -387,7 +389,7 @@ def test_policies_are_listed_below_a_name() -> None:
         assert vault.keys("sys/policies/acl/Team/") == vault.keys("sys/policy/team") == ["team/a", "team/b/c"]
         assert detailed["keys"] == ["team/a", "team/b/c", "root"]
         assert detailed["key_info"]["team/a"]["policy"] == READ_X
-        assert refusal(vault.list("sys/policies/acl/none")) == "NotFound"
+        assert rejection(vault.list("sys/policies/acl/none")) == "NotFound"
 
 
 def test_many_paths_are_asked_for_at_once_but_not_any_number() -> None:
@@ -395,7 +397,7 @@ def test_many_paths_are_asked_for_at_once_but_not_any_number() -> None:
         paths = [f"x{number}" for number in range(1000)]
 
         assert data_of(vault.write("sys/capabilities-self", {"paths": paths})) == {path: ["root"] for path in paths}
-        assert refusal(vault.write("sys/capabilities-self", {"paths": paths * 11})) == (
+        assert rejection(vault.write("sys/capabilities-self", {"paths": paths * 11})) == (
             "InvalidRequest: at most 10000 paths can be asked for at once, not 11000"
         )
 
@@ -422,11 +424,11 @@ def test_a_document_is_parsed_once_when_it_is_written(monkeypatch: pytest.Monkey
     assert parsed.count("p") == 1
 
 
-def test_a_refusal_does_not_repeat_a_long_document() -> None:
-    with pytest.raises(InvalidRequest) as refused:
+def test_a_rejection_does_not_repeat_a_long_document() -> None:
+    with pytest.raises(InvalidRequest) as rejected:
         parse_policy("p", "a " * 10_000)
 
-    (message,) = refused.value.messages
+    (message,) = rejected.value.messages
     assert message.startswith("failed to parse policy: At 1:20002: key 'a a a")
     assert len(message) < 2100
 
@@ -444,7 +446,7 @@ def test_words_that_only_grant_something_unknown_are_stored() -> None:
         told = data_of(vault.write("sys/capabilities-self", {"path": "secret/data/a"}, token=token))
         assert told["capabilities"] == ["read", "recover", "subscribe"]
         assert vault.data("sys/policies/acl/events")["policy"] == EVENTS
-        assert refusal(vault.write("secret/data/a", {"data": {}}, token=token)).startswith("PermissionDenied")
+        assert rejection(vault.write("secret/data/a", {"data": {}}, token=token)).startswith("PermissionDenied")
 
 
 @pytest.mark.parametrize("words", ['capabilities = ["deny", "subscribe"]', "mfa_methods = []"])
@@ -452,16 +454,16 @@ def test_such_words_wait_for_older_members(words: str) -> None:
     with client() as vault:
         vault.add_member(protocol=3)
 
-        assert refusal(vault.write("sys/policy/p", {"policy": f'path "a" {{ {words} }}'})).startswith("Unavailable")
-        assert refusal(vault.read("sys/policy/p")) == "NotFound"
+        assert rejection(vault.write("sys/policy/p", {"policy": f'path "a" {{ {words} }}'})).startswith("Unavailable")
+        assert rejection(vault.read("sys/policy/p")) == "NotFound"
 
 
 @pytest.mark.parametrize(
     "words", ['mfa_methods = ["totp"]', 'control_group = { factor "ops" { } }', "pagination_limit = 5"]
 )
-def test_words_that_restrict_are_refused_with_the_reason(words: str) -> None:
+def test_words_that_restrict_are_rejected_with_the_reason(words: str) -> None:
     with client() as vault:
-        told = refusal(vault.write("sys/policy/p", {"policy": f'path "a" {{\ncapabilities = ["read"]\n{words}\n}}'}))
+        told = rejection(vault.write("sys/policy/p", {"policy": f'path "a" {{\ncapabilities = ["read"]\n{words}\n}}'}))
 
         assert f'"{words.split(maxsplit=1)[0]}" on line 3 is not supported' in told
         assert "would grant more" in told
@@ -474,7 +476,7 @@ def test_the_ceiling_policy_can_be_changed_but_not_deleted() -> None:
 
         assert is_done(vault.write(path, {"policy": EVENTS}))
 
-        assert refusal(vault.delete(path)) == "InvalidRequest: cannot delete default-ceiling policy"
+        assert rejection(vault.delete(path)) == "InvalidRequest: cannot delete default-ceiling policy"
         assert vault.data(path)["policy"] == EVENTS
         assert vault.keys("sys/policies/acl").count("default-ceiling") == 1
 
@@ -488,7 +490,7 @@ def test_the_default_policy_allows_the_older_path_of_renewals() -> None:
         ]
 
 
-def test_a_document_of_too_many_words_is_refused_unless_it_is_stored() -> None:
+def test_a_document_of_too_many_words_is_rejected_unless_it_is_stored() -> None:
     text = 'path"a"{}' * 14_000
 
     with pytest.raises(InvalidRequest, match="words and signs"):

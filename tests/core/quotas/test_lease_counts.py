@@ -9,7 +9,7 @@ from conclave.core.leases.store import COUNTED_MAX, LeaseKind, LeaseRecord, leas
 from conclave.core.quotas.lease_counts import LeaseQuota
 from conclave.core.request.outcomes import Outcome
 from conclave.sdk.engine import Response
-from tests.clients import Client, auth_of, client, is_done, refusal
+from tests.clients import Client, auth_of, client, is_done, rejection
 from tests.support.accounts import Accounts, Outside
 from tests.support.fakes import until
 
@@ -31,12 +31,12 @@ def login(vault: Client, role: str = "web") -> Outcome:
     return vault.write("auth/robots/login", {"role_id": f"{role}-id"}, token="", remote_address="127.0.0.1")
 
 
-def test_a_full_quota_refuses_logins_until_a_token_is_revoked(vault: Client) -> None:
+def test_a_full_quota_rejects_logins_until_a_token_is_revoked(vault: Client) -> None:
     first = auth_of(login(vault))
     assert is_done(vault.write(QUOTA, {"path": "auth/robots", "max_leases": 2}))
     auth_of(login(vault))
 
-    assert refusal(login(vault)) == FULL
+    assert rejection(login(vault)) == FULL
     assert auth_of(vault.write("auth/token/renew", {"token": first.client_token})).lease_duration == 60
     vault.write("auth/token/revoke", {"token": first.client_token})
     assert vault.data(QUOTA)["counter"] == 1
@@ -65,7 +65,7 @@ def test_a_lease_counts_for_its_narrowest_quota_only(vault: Client) -> None:
     assert vault.data(QUOTA)["counter"] == 3
 
 
-def test_root_tokens_are_free_and_batch_tokens_are_refused_but_not_counted(vault: Client) -> None:
+def test_root_tokens_are_free_and_batch_tokens_are_rejected_but_not_counted(vault: Client) -> None:
     batch = {"type": "batch", "policies": ["default"]}
     vault.write(QUOTA, {"max_leases": 1})
     vault.new_token(**batch)
@@ -74,7 +74,7 @@ def test_root_tokens_are_free_and_batch_tokens_are_refused_but_not_counted(vault
     vault.write("auth/token/revoke", {"token": vault.new_token().client_token})
 
     assert vault.data(QUOTA)["counter"] == 1
-    assert refusal(vault.write("auth/token/create", batch)).endswith("lease count quota exceeded")
+    assert rejection(vault.write("auth/token/create", batch)).endswith("lease count quota exceeded")
 
 
 def test_a_full_quota_creates_no_account() -> None:
@@ -85,7 +85,7 @@ def test_a_full_quota_creates_no_account() -> None:
         vault.write(QUOTA, {"path": "outside/creds/app", "max_leases": 1})
         vault.read("outside/creds/app")
 
-        assert refusal(vault.read("outside/creds/app")).endswith("lease count quota exceeded")
+        assert rejection(vault.read("outside/creds/app")).endswith("lease count quota exceeded")
         assert len(outside.accounts) == 1
 
 
@@ -94,14 +94,14 @@ def test_many_existing_leases_are_counted_in_the_background(vault: Client) -> No
         login(vault)
 
     vault.write(QUOTA, {"max_leases": 1000})
-    vault.run(until(lambda: leases_of(vault.fake.services()).quotas.cursor is None))
+    vault.run(until(lambda: leases_of(vault.fake.view()).quotas.cursor is None))
 
     assert vault.data(QUOTA)["counter"] == 2 * COUNTED_MAX + 1
 
 
 @pytest.mark.parametrize("seed", range(5))
 def test_the_count_is_exact_although_leases_change_while_they_are_counted(vault: Client, seed: int) -> None:
-    random, leases, quota = Random(seed), leases_of(vault.fake.services()), LeaseQuota("q", "a/", "", 1000)
+    random, leases, quota = Random(seed), leases_of(vault.fake.view()), LeaseQuota("q", "a/", "", 1000)
     waiting = [LeaseRecord(f"a/b/{number}", LeaseKind.SECRET, 0, random.randint(1, 30)) for number in range(300)]
     live = [waiting.pop() for _ in range(60)]
     for lease in live:
@@ -123,7 +123,7 @@ def test_a_quota_moves_and_ends_with_its_mount(vault: Client) -> None:
     vault.write("sys/remount", {"from": "auth/robots", "to": "auth/machines"})
     assert vault.data(QUOTA)["path"] == "auth/machines/"
     vault.delete("sys/auth/machines")
-    assert refusal(vault.list("sys/quotas/lease-count")) == "NotFound"
+    assert rejection(vault.list("sys/quotas/lease-count")) == "NotFound"
 
 
 @pytest.mark.parametrize(
@@ -138,10 +138,10 @@ def test_a_quota_moves_and_ends_with_its_mount(vault: Client) -> None:
         ({}, 'exists under the name "q"'),
     ],
 )
-def test_an_invalid_quota_is_refused(vault: Client, fields: dict[str, object], message: str) -> None:
+def test_an_invalid_quota_is_rejected(vault: Client, fields: dict[str, object], message: str) -> None:
     vault.write(QUOTA, {"max_leases": 1})
 
-    assert message in refusal(vault.write(f"{QUOTA}2", {"max_leases": 1} | fields))
+    assert message in rejection(vault.write(f"{QUOTA}2", {"max_leases": 1} | fields))
 
 
 def test_the_rate_limit_of_a_role_counts_only_its_logins(vault: Client) -> None:

@@ -1,4 +1,4 @@
-"""Rate limits: how many requests an address may make, and what is refused as a limit."""
+"""Rate limits: how many requests an address may make, and what is rejected as a limit."""
 
 from pathlib import Path
 from typing import Any
@@ -9,7 +9,7 @@ from conclave.core.quotas import rate_limits
 from conclave.core.quotas.rate_limits import RateLimit, RateLimiter
 from conclave.sdk.engine import Operation, Request
 from conclave.sdk.errors import TooManyRequests
-from tests.clients import client, is_done, refusal
+from tests.clients import client, is_done, rejection
 
 SECOND_NS = 10**9
 
@@ -103,12 +103,12 @@ def test_a_limit_holds_from_the_moment_it_is_made_until_it_is_removed() -> None:
         assert is_done(vault.write("sys/quotas/rate-limit/l", {"rate": 1, "path": "cubbyhole", "interval": "1m"}))
         vault.read("cubbyhole/x")
 
-        assert refusal(vault.read("cubbyhole/x")) == (
+        assert rejection(vault.read("cubbyhole/x")) == (
             'TooManyRequests: request path "cubbyhole/x": rate limit quota exceeded'
         )
 
         vault.delete("sys/quotas/rate-limit/l")
-        assert refusal(vault.read("cubbyhole/x")) == "NotFound"
+        assert rejection(vault.read("cubbyhole/x")) == "NotFound"
 
 
 def test_a_limit_is_described_as_vault_describes_it() -> None:
@@ -145,9 +145,9 @@ def test_a_limit_is_described_as_vault_describes_it() -> None:
         ({"rate": 1, "interval": "x"}, "time: invalid duration"),
     ],
 )
-def test_what_is_no_limit_is_refused(fields: dict[str, Any], problem: str) -> None:
+def test_what_is_no_limit_is_rejected(fields: dict[str, Any], problem: str) -> None:
     with client() as vault:
-        assert problem in refusal(vault.write("sys/quotas/rate-limit/l", fields))
+        assert problem in rejection(vault.write("sys/quotas/rate-limit/l", fields))
 
 
 def test_two_limits_cannot_be_about_the_same_path() -> None:
@@ -155,7 +155,7 @@ def test_two_limits_cannot_be_about_the_same_path() -> None:
         vault.write("sys/quotas/rate-limit/a", {"rate": 100})
         assert is_done(vault.write("sys/quotas/rate-limit/a", {"rate": 200}))
 
-        assert 'exists under the name "a"' in refusal(vault.write("sys/quotas/rate-limit/b", {"rate": 500}))
+        assert 'exists under the name "a"' in rejection(vault.write("sys/quotas/rate-limit/b", {"rate": 500}))
 
 
 def test_limits_can_be_asked_what_holds_for_all_of_them() -> None:
@@ -163,7 +163,7 @@ def test_limits_can_be_asked_what_holds_for_all_of_them() -> None:
         assert "sys/health" in vault.data("sys/quotas/config")["rate_limit_exempt_paths"]
 
 
-def test_answers_tell_what_is_left_and_refusals_are_audited_if_that_is_wanted(tmp_path: Path) -> None:
+def test_answers_tell_what_is_left_and_rejections_are_audited_if_that_is_wanted(tmp_path: Path) -> None:
     log = tmp_path / "audit.log"
     with client() as vault:
         vault.write("sys/audit/file", {"type": "file", "options": {"file_path": str(log)}})
@@ -171,12 +171,12 @@ def test_answers_tell_what_is_left_and_refusals_are_audited_if_that_is_wanted(tm
         wanted = {"enable_rate_limit_response_headers": True, "enable_rate_limit_audit_logging": True}
         assert is_done(vault.write("sys/quotas/config", wanted))
 
-        first, _, refused = (vault.read("secret/data/a") for _ in range(3))
+        first, _, rejected = (vault.read("secret/data/a") for _ in range(3))
 
         assert first.headers["X-Ratelimit-Limit"] == "2"
         assert first.headers["X-Ratelimit-Remaining"] == "1"
-        assert isinstance(refused, TooManyRequests)
-        assert refused.headers["Retry-After"] == "3600"
+        assert isinstance(rejected, TooManyRequests)
+        assert rejected.headers["Retry-After"] == "3600"
         assert "rate limit quota exceeded" in log.read_text().splitlines()[-1]
 
 
@@ -185,10 +185,10 @@ def test_an_exempt_path_is_not_counted() -> None:
         vault.write("sys/quotas/rate-limit/l", {"path": "secret/", "rate": 1, "interval": "1h"})
         vault.write("sys/quotas/config", {"rate_limit_exempt_paths": ["secret/data/open/*", "secret/config"]})
 
-        answers = [vault.read(path) for path in ("secret/data/open/a", "secret/config", "secret/data/open/b")]
+        responses = [vault.read(path) for path in ("secret/data/open/a", "secret/config", "secret/data/open/b")]
         vault.read("secret/data/a")
 
-        assert not any(isinstance(answer, TooManyRequests) for answer in answers)
+        assert not any(isinstance(response, TooManyRequests) for response in responses)
         assert isinstance(vault.read("secret/data/a"), TooManyRequests)
 
 

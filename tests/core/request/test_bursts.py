@@ -81,22 +81,22 @@ async def test_a_large_waiting_write_is_hashed_in_a_thread_for_a_new_device(tmp_
 
 
 @on_loop
-async def test_all_waiting_writes_have_their_answer_when_a_stop_returns():
+async def test_all_waiting_writes_have_their_response_when_a_stop_returns():
     async with started_vault() as fake:
-        answers = start_writes(fake, 40 * SLICE_WRITES)
+        responses = start_writes(fake, 40 * SLICE_WRITES)
 
         await fake.vault.stop()
 
-        assert all(isinstance(each.result(), Unavailable) for each in answers[SLICE_WRITES:])
+        assert all(isinstance(each.result(), Unavailable) for each in responses[SLICE_WRITES:])
 
 
 @on_loop
-async def test_a_stop_refuses_waiting_writes_after_a_step_down():
+async def test_a_stop_rejects_waiting_writes_after_a_step_down():
     async with started_vault() as fake:
-        answers = start_writes(fake, 3 * SLICE_WRITES)
+        responses = start_writes(fake, 3 * SLICE_WRITES)
         fake.replica.follow()
 
         await fake.vault.stop()
 
-        outcomes = await asyncio.wait_for(asyncio.gather(*answers[SLICE_WRITES:]), 30)
+        outcomes = await asyncio.wait_for(asyncio.gather(*responses[SLICE_WRITES:]), 30)
         assert all(isinstance(each, (Sealed, Unavailable)) for each in outcomes)

@@ -29,15 +29,15 @@ def vault() -> Iterator[Client]:
 
 def order(vault: Client) -> Response:
     sent = {"x-client": ["a", "b"], "authorization": [f"Bearer {vault.fake.root}", "Basic x"], "x-other": ["c"]}
-    answer = vault.write("orders/new", passed_headers=sent)
-    assert isinstance(answer, Response)
-    return answer
+    response = vault.write("orders/new", passed_headers=sent)
+    assert isinstance(response, Response)
+    return response
 
 
 def test_no_header_passes_unless_the_mount_says_so(vault: Client) -> None:
-    answer = order(vault)
+    response = order(vault)
 
-    assert (answer.status, answer.data, answer.headers) == (201, {}, {})
+    assert (response.status, response.data, response.headers) == (201, {}, {})
     assert vault.fake.vault.http_rules.passed_headers == {"authorization", "x-vault-mfa"}
 
 
@@ -45,8 +45,8 @@ def test_headers_pass_that_the_mount_names(vault: Client) -> None:
     tuning = {"passthrough_request_headers": ["X-Client", "Authorization"], "allowed_response_headers": ["location"]}
     vault.write("sys/mounts/orders/tune", tuning)
 
-    answer = order(vault)
+    response = order(vault)
 
-    assert answer.data == {"x-client": ["a", "b"], "authorization": ["Basic x"]}
-    assert answer.headers == {"Location": "/orders/1"}
+    assert response.data == {"x-client": ["a", "b"], "authorization": ["Basic x"]}
+    assert response.headers == {"Location": "/orders/1"}
     assert vault.fake.vault.http_rules.passed_headers == {"x-client", "authorization", "x-vault-mfa"}

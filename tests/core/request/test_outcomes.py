@@ -35,7 +35,7 @@ VALUES = recursive(nothing() | booleans() | integers(-(2**53), 2**53) | text(), 
     doubled=booleans(),
     status=sampled_from([0, 200, 201, 202, 207, 400, 404]),
 )
-def test_an_answer_comes_out_as_it_went_in(
+def test_a_response_comes_out_as_it_went_in(
     data: dict[str, Any], warnings: list[str], bare: bool, doubled: bool, status: int
 ) -> None:
     before = Response(data, warnings=warnings, is_bare=bare, is_doubled=doubled, status=status, headers={"x-a": "b"})
@@ -48,7 +48,7 @@ def test_an_answer_comes_out_as_it_went_in(
     assert (after.status, after.headers) == (status, {"x-a": "b"})
 
 
-def test_tokens_leases_and_wrapped_answers_come_out_as_they_went_in() -> None:
+def test_tokens_leases_and_wrapped_responses_come_out_as_they_went_in() -> None:
     before = Response(
         auth=AUTH,
         lease=Lease("x/y", 60, renewable=True),
@@ -76,18 +76,18 @@ def test_numbers_keep_their_spelling() -> None:
         if isinstance(kind, type) and issubclass(kind, errors.RequestError) and kind is not errors.Redirected
     ],
 )
-def test_every_refusal_comes_out_as_it_went_in(kind: type[errors.RequestError]) -> None:
+def test_every_rejection_comes_out_as_it_went_in(kind: type[errors.RequestError]) -> None:
     after = outcomes.decode(outcomes.encode(kind("one", "two")))
 
     assert type(after) is kind
     assert after.messages == ("one", "two")
 
 
-def test_a_refusal_keeps_its_headers() -> None:
-    refused = outcomes.decode(outcomes.encode(errors.TooManyRequests("later", headers={"Retry-After": "7"})))
+def test_a_rejection_keeps_its_headers() -> None:
+    rejected = outcomes.decode(outcomes.encode(errors.TooManyRequests("later", headers={"Retry-After": "7"})))
 
-    assert isinstance(refused, errors.TooManyRequests)
-    assert refused.headers == {"Retry-After": "7"}
+    assert isinstance(rejected, errors.TooManyRequests)
+    assert rejected.headers == {"Retry-After": "7"}
 
 
 def test_a_redirection_keeps_its_address() -> None:
@@ -97,13 +97,13 @@ def test_a_redirection_keeps_its_address() -> None:
     assert after.location == "http://x/v1/y"
 
 
-def test_a_refusal_of_a_kind_that_this_node_does_not_know_is_still_a_refusal() -> None:
+def test_a_rejection_of_a_kind_that_this_node_does_not_know_is_still_a_rejection() -> None:
     encoded = outcomes.encode(errors.NotFound("x")).replace(b"NotFound", b"NotFoumd")
 
     assert isinstance(outcomes.decode(encoded), errors.InternalError)
 
 
-def test_an_outcome_of_a_newer_version_is_refused() -> None:
+def test_an_outcome_of_a_newer_version_is_rejected() -> None:
     version, *fields = msgspec.msgpack.decode(outcomes.encode(Response({"a": 1})))
     assert version == outcomes.VERSION
 
@@ -122,10 +122,10 @@ def test_what_the_first_version_wrote_is_read() -> None:
 
 
 def test_a_narrower_error_of_an_engine_travels_as_its_kind() -> None:
-    class Refused(errors.InvalidRequest):
+    class Rejected(errors.InvalidRequest):
         pass
 
-    decoded = outcomes.decode(outcomes.encode(Refused("no such table")))
+    decoded = outcomes.decode(outcomes.encode(Rejected("no such table")))
 
     assert type(decoded) is errors.InvalidRequest
     assert str(decoded) == "no such table"

@@ -106,15 +106,15 @@ async def test_only_costly_writes_beside_many_reads_rest_after_a_burst(count, is
 
 
 @on_loop
-async def test_a_waiting_write_is_refused_if_the_node_is_sealed_before_its_turn() -> None:
+async def test_a_waiting_write_is_rejected_if_the_node_is_sealed_before_its_turn() -> None:
     async with started_vault() as fake:
         await fake.write("sys/mounts/pki", {"type": "pki"})
         request = partial(request_for, Operation.UPDATE, "pki/issue/any", token=fake.root)
-        answers = [fake.start(request()) for _ in range(SLICE_COSTLY_WRITES + 1)]
+        responses = [fake.start(request()) for _ in range(SLICE_COSTLY_WRITES + 1)]
 
         fake.vault.seal()
 
-        assert isinstance(await answers[-1], Sealed)
+        assert isinstance(await responses[-1], Sealed)
 
 
 def test_background_work_is_slowed_only_while_the_leader_is_busy() -> None:

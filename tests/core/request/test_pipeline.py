@@ -1,4 +1,4 @@
-"""The steps of a request: who is refused with which words, what policies see, and what becomes of an answer."""
+"""The steps of a request: who is rejected with which words, what policies see, and what becomes of a response."""
 
 from typing import Any
 
@@ -55,7 +55,7 @@ async def token_with(fake: FakeVault, policy: str, **fields: Any) -> str:
     return made.auth.client_token
 
 
-# -- who is refused, and how --
+# -- who is rejected, and how --
 
 
 @pytest.mark.parametrize("path", ["secret/data/a", "nomount/x", "sys/mounts", "sys/nonexist", "auth/nope/login"])
@@ -70,7 +70,7 @@ async def test_without_a_good_token_nothing_is_learned(path: str, token: str) ->
 
 
 @on_loop
-async def test_a_policy_that_does_not_allow_it_refuses_in_its_own_words() -> None:
+async def test_a_policy_that_does_not_allow_it_rejects_in_its_own_words() -> None:
     async with started_vault() as fake:
         token = await token_with(fake, 'path "secret/data/mine" { capabilities = ["read"] }')
 
@@ -109,7 +109,7 @@ async def test_an_operation_that_a_path_lacks_is_unsupported() -> None:
 
 @pytest.mark.parametrize("path", ["sys/health", "sys/seal-status", "sys/init"])
 @on_loop
-async def test_an_operation_that_a_path_for_everybody_lacks_is_refused_without_words(path: str) -> None:
+async def test_an_operation_that_a_path_for_everybody_lacks_is_rejected_without_words(path: str) -> None:
     async with started_vault() as fake:
         outcome = await fake.delete(path, token="")
 
@@ -162,11 +162,11 @@ async def test_a_listing_is_allowed_with_and_without_its_slash() -> None:
 async def test_a_token_bound_to_addresses_is_good_from_there_alone() -> None:
     async with started_vault() as fake:
         token = await token_with(fake, 'path "secret/*" { capabilities = ["list"] }')
-        services = fake.services()
-        text, _ = tokens_of(services).create(
-            services.area(AREA_TOKENS), now_ns=services.now_ns, policies=["root"], path="x", bound_cidrs=["10.0.0.0/8"]
+        view = fake.view()
+        text, _ = tokens_of(view).create(
+            view.area(AREA_TOKENS), now_ns=view.now_ns, policies=["root"], path="x", bound_cidrs=["10.0.0.0/8"]
         )
-        await fake.commit(services)
+        await fake.commit(view)
         assert token
 
         assert isinstance(await fake.read("sys/mounts", token=text, remote_address="10.1.2.3"), Response)
@@ -237,7 +237,7 @@ async def test_a_token_with_a_use_limit_is_good_so_many_times() -> None:
 
 
 @on_loop
-async def test_a_refused_request_is_a_use_too() -> None:
+async def test_a_rejected_request_is_a_use_too() -> None:
     async with started_vault() as fake:
         token = await token_with(fake, 'path "sys/mounts" { capabilities = ["read"] }', num_uses=1)
 
@@ -246,7 +246,7 @@ async def test_a_refused_request_is_a_use_too() -> None:
 
 
 @on_loop
-async def test_a_refused_login_is_no_use_of_a_token_that_came_with_it() -> None:
+async def test_a_rejected_login_is_no_use_of_a_token_that_came_with_it() -> None:
     async with started_vault() as fake:
         await _mount_doors(fake)
         token = await token_with(fake, 'path "sys/mounts" { capabilities = ["read"] }', num_uses=1)
@@ -353,7 +353,7 @@ async def test_a_configuration_can_turn_the_lockout_of_a_kind_of_method_off() ->
             await fake.write("auth/userpass/login/bob", {"password": "wrong"}, token="")
 
         assert isinstance(await fake.write("auth/userpass/login/bob", {"password": "pw"}, token=""), Response)
-        assert fake.pipeline.locked_names(fake.services()) == {}
+        assert fake.pipeline.locked_names(fake.view()) == {}
 
 
 @on_loop
@@ -373,7 +373,7 @@ async def test_somebody_who_is_locked_out_can_be_let_in_again() -> None:
 
 
 @on_loop
-async def test_a_wrapped_answer_is_got_once() -> None:
+async def test_a_wrapped_response_is_got_once() -> None:
     async with started_vault() as fake:
         await fake.write("secret/data/a", {"data": {"v": 1}})
 
@@ -423,7 +423,7 @@ async def test_a_wrapped_token_is_told_by_its_accessor() -> None:
 
 
 @on_loop
-async def test_looking_at_a_wrapped_answer_is_no_use_of_it() -> None:
+async def test_looking_at_a_wrapped_response_is_no_use_of_it() -> None:
     async with started_vault() as fake:
         wrapped = await fake.write("sys/wrapping/wrap", {"a": 1}, wrap_ttl_seconds=60)
         assert isinstance(wrapped, Response)

@@ -1,4 +1,4 @@
-"""The audit log on a request's way: a record of the request, one of its answer, and none without devices."""
+"""The audit log on a request's way: a record of the request, one of its response, and none without devices."""
 
 import gc
 import weakref
@@ -10,7 +10,7 @@ import pytest
 
 from conclave.sdk.engine import Response
 from conclave.sdk.errors import InternalError, InvalidRequest, RequestError
-from conclave.system.lifecycle import Allowances
+from conclave.system.lifecycle import UnsafeOptions
 from tests.clients import INVALID_TOKEN
 from tests.core.node.test_vault import Slow
 from tests.support.fakes import FakeVault, on_loop, started_vault
@@ -19,8 +19,8 @@ from tests.support.fakes import FakeVault, on_loop, started_vault
 class Log:
     """One audit log in a file."""
 
-    def __init__(self, folder: Path) -> None:
-        self.path = folder / "audit.log"
+    def __init__(self, directory: Path) -> None:
+        self.path = directory / "audit.log"
         self.seen = 0
 
     async def enable(self, fake: FakeVault, name: str = "file") -> None:
@@ -36,7 +36,7 @@ class Log:
 
 
 @on_loop
-async def test_a_request_is_recorded_and_so_is_its_answer(tmp_path: Path) -> None:
+async def test_a_request_is_recorded_and_so_is_its_response(tmp_path: Path) -> None:
     async with started_vault() as fake:
         log = Log(tmp_path)
         await log.enable(fake)
@@ -101,45 +101,45 @@ async def test_what_no_device_records_does_not_happen(tmp_path: Path) -> None:
     async with started_vault() as fake:
         log = Log(tmp_path)
         await log.enable(fake)
-        opened = fake.vault.auditor._open["file/"]
+        opened = fake.vault.audit_broker._open["file/"]
         assert opened.device is not None
         opened.device.close()
-        fake.vault.auditor._open["file/"] = msgspec.structs.replace(opened, device=None)
+        fake.vault.audit_broker._open["file/"] = msgspec.structs.replace(opened, device=None)
 
         written = await fake.write("secret/data/a", {"data": {}})
         read = await fake.read("sys/mounts")
 
         assert isinstance(written, InternalError)
         assert isinstance(read, InternalError)
-        fake.vault.auditor.close()
+        fake.vault.audit_broker.close()
         assert isinstance(await fake.read("secret/data/a"), RequestError)
 
 
 @on_loop
 async def test_requests_make_no_device_unless_the_configuration_says_so(tmp_path: Path) -> None:
     async with started_vault() as fake:
-        fake.lifecycle.allowances = Allowances()
+        fake.lifecycle.unsafe_options = UnsafeOptions()
 
-        refused = await fake.write("sys/audit/file", {"type": "file", "options": {"file_path": str(tmp_path / "log")}})
+        rejected = await fake.write("sys/audit/file", {"type": "file", "options": {"file_path": str(tmp_path / "log")}})
 
-        assert isinstance(refused, InvalidRequest)
-        assert refused.messages[0].startswith("cannot enable audit device via API")
+        assert isinstance(rejected, InvalidRequest)
+        assert rejected.messages[0].startswith("cannot enable audit device via API")
         assert not (tmp_path / "log").exists()
 
 
 @on_loop
 async def test_devices_follow_the_log_and_end_with_sealing(tmp_path: Path) -> None:
     async with started_vault() as fake:
-        auditor = fake.vault.auditor
+        audit_broker = fake.vault.audit_broker
         await Log(tmp_path).enable(fake)
-        idle = [auditor.is_idle]
+        idle = [audit_broker.is_idle]
         fake.vault.seal()
-        idle.append(auditor.is_idle)
+        idle.append(audit_broker.is_idle)
         await fake.unseal()
-        idle.append(auditor.is_idle)
+        idle.append(audit_broker.is_idle)
 
         await fake.delete("sys/audit/file")
-        idle.append(auditor.is_idle)
+        idle.append(audit_broker.is_idle)
 
         assert idle == [False, True, False, True]
 
@@ -150,7 +150,7 @@ class Query(dict[str, str]):
 
 @pytest.mark.parametrize("path", ["secret/data/a", "transit/keys/k", "nowhere"])
 @on_loop
-async def test_a_request_that_was_refused_is_forgotten_at_once(path: str) -> None:
+async def test_a_request_that_was_rejected_is_forgotten_at_once(path: str) -> None:
     async with started_vault() as fake:
         await fake.write("sys/mounts/transit", {"type": "transit"})
         query = Query()

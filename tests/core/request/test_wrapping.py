@@ -1,4 +1,4 @@
-"""Wrapped answers: what is wrapped, what is told of it, and how it comes out. Texts and shapes as a real server has them."""
+"""Wrapping, lookup and unwrapping of responses. Messages and fields are those of a real server."""
 
 import pytest
 
@@ -6,14 +6,14 @@ from conclave.core.node.vault import OLDER_LEADER
 from conclave.core.request.outcomes import Outcome
 from conclave.core.request.wrapping import NOTHING_GIVEN
 from conclave.sdk.engine import Operation, Response, WrapInfo
-from tests.clients import Client, client, refusal
+from tests.clients import Client, client, rejection
 from tests.support.fakes import data_of, on_loop, started_standby, started_vault
 
 NODE_PATHS = ["sys/host-info", "sys/loggers", "sys/config/state/sanitized"]
 
 
 def wrap_info_of(outcome: Outcome) -> WrapInfo:
-    """Return where an answer was put, of which nothing else may be told."""
+    """Return where a response was put, of which nothing else may be told."""
     assert isinstance(outcome, Response), outcome
     assert outcome.wrap_info is not None
     assert (outcome.data, outcome.auth) == (None, None)
@@ -79,9 +79,9 @@ def test_a_batch_with_errors_comes_out_with_its_code() -> None:
 
 
 @pytest.mark.parametrize("path", ["unwrap", "rewrap", "lookup"])
-def test_without_any_token_the_refusal_says_that_one_is_missing(path: str) -> None:
+def test_without_any_token_the_rejection_says_that_one_is_missing(path: str) -> None:
     with client() as vault:
-        assert refusal(vault.write(f"sys/wrapping/{path}", {}, token="")) == f"PermissionDenied: {NOTHING_GIVEN}"
+        assert rejection(vault.write(f"sys/wrapping/{path}", {}, token="")) == f"PermissionDenied: {NOTHING_GIVEN}"
 
 
 @pytest.mark.parametrize("path", NODE_PATHS)
@@ -98,7 +98,7 @@ async def test_what_a_node_tells_of_itself_is_wrapped_by_the_leader(path: str) -
 
 
 @on_loop
-async def test_a_wrapped_answer_of_a_node_is_not_lost_with_its_leader() -> None:
+async def test_a_wrapped_response_of_a_node_is_not_lost_with_its_leader() -> None:
     async with started_vault() as leader, started_standby(leader) as standby:
         leader.replica.follow()
         standby.replica.is_leased = False
@@ -115,4 +115,4 @@ async def test_an_older_leader_is_not_asked_to_wrap_what_a_node_tells_of_itself(
 
         outcome = await standby.ask(Operation.READ, "sys/host-info", token=leader.root, wrap_ttl_seconds=60)
 
-        assert refusal(outcome) == f"Unavailable: {OLDER_LEADER}"
+        assert rejection(outcome) == f"Unavailable: {OLDER_LEADER}"

@@ -6,7 +6,7 @@ import pytest
 
 from conclave.core.leases.revocation import clear_step
 from conclave.system.routes.mounts import MIGRATIONS_MAX
-from tests.clients import DEAD_TOKEN, Client, auth_of, client, is_done, refusal
+from tests.clients import DEAD_TOKEN, Client, auth_of, client, is_done, rejection
 from tests.support.fakes import data_of
 
 
@@ -96,16 +96,16 @@ def test_options_are_shown_as_they_were_sent(fields: dict[str, Any], options: An
         ("auth/token", {"type": "userpass"}, "path is already in use at token/"),
     ],
 )
-def test_a_mount_that_cannot_be_is_refused(path: str, fields: dict[str, Any], message: str) -> None:
+def test_a_mount_that_cannot_be_is_rejected(path: str, fields: dict[str, Any], message: str) -> None:
     with client() as vault:
-        assert refusal(vault.write(f"sys/{path}", fields)) == f"InvalidRequest: {message}"
+        assert rejection(vault.write(f"sys/{path}", fields)) == f"InvalidRequest: {message}"
 
 
 def test_no_mount_lies_above_another() -> None:
     with client() as vault:
         vault.write("sys/mounts/a/b/c", {"type": "kv"})
 
-        assert refusal(vault.write("sys/mounts/a/b", {"type": "kv"})) == (
+        assert rejection(vault.write("sys/mounts/a/b", {"type": "kv"})) == (
             "InvalidRequest: path is already in use at a/b/c/"
         )
 
@@ -119,9 +119,9 @@ def test_no_mount_lies_above_another() -> None:
         ("auth/none/tune", 'cannot fetch sysview for path "auth/none/"'),
     ],
 )
-def test_what_is_not_mounted_is_refused(path: str, message: str) -> None:
+def test_what_is_not_mounted_is_rejected(path: str, message: str) -> None:
     with client() as vault:
-        assert refusal(vault.read(f"sys/{path}")) == f"InvalidRequest: {message}"
+        assert rejection(vault.read(f"sys/{path}")) == f"InvalidRequest: {message}"
 
 
 # -- tuning --
@@ -177,9 +177,9 @@ def test_a_lifetime_can_be_given_back_to_the_system() -> None:
         ("auth/token", {"token_type": "batch"}, "'token_type' cannot be set for 'token' or 'ns_token' auth mounts"),
     ],
 )
-def test_tuning_that_makes_no_sense_is_refused(path: str, fields: dict[str, Any], message: str) -> None:
+def test_tuning_that_makes_no_sense_is_rejected(path: str, fields: dict[str, Any], message: str) -> None:
     with client() as vault:
-        assert refusal(vault.write(f"sys/{path}/tune", fields)) == f"InvalidRequest: {message}"
+        assert rejection(vault.write(f"sys/{path}/tune", fields)) == f"InvalidRequest: {message}"
 
 
 def test_an_empty_kv_mount_can_become_versioned() -> None:
@@ -206,10 +206,10 @@ def test_a_disabled_mount_is_gone_with_its_data() -> None:
         vault.write("m/a", {"x": 1})
 
         assert is_done(vault.delete("sys/mounts/m"))
-        assert refusal(vault.read("m/a")).startswith("NotFound: no handler for route")
+        assert rejection(vault.read("m/a")).startswith("NotFound: no handler for route")
 
         vault.write("sys/mounts/m", {"type": "kv"})
-        assert refusal(vault.read("m/a")) == "NotFound"
+        assert rejection(vault.read("m/a")) == "NotFound"
 
 
 def test_disabling_what_is_not_there_is_no_error() -> None:
@@ -229,7 +229,7 @@ def test_disabling_what_is_not_there_is_no_error() -> None:
 )
 def test_some_mounts_must_stay(path: str, message: str) -> None:
     with client() as vault:
-        assert refusal(vault.delete(f"sys/{path}")) == f"InvalidRequest: {message}"
+        assert rejection(vault.delete(f"sys/{path}")) == f"InvalidRequest: {message}"
 
 
 def test_disabling_an_auth_method_ends_its_tokens_at_once() -> None:
@@ -239,7 +239,7 @@ def test_disabling_an_auth_method_ends_its_tokens_at_once() -> None:
 
         vault.delete("sys/auth/up")
 
-        assert refusal(vault.read("auth/token/lookup-self", token=token)) == DEAD_TOKEN
+        assert rejection(vault.read("auth/token/lookup-self", token=token)) == DEAD_TOKEN
 
 
 def test_enabling_it_again_does_not_bring_them_back() -> None:
@@ -250,7 +250,7 @@ def test_enabling_it_again_does_not_bring_them_back() -> None:
 
         new = login(vault)
 
-        assert refusal(vault.read("auth/token/lookup-self", token=old)).startswith("PermissionDenied")
+        assert rejection(vault.read("auth/token/lookup-self", token=old)).startswith("PermissionDenied")
         assert data_of(vault.read("auth/token/lookup-self", token=new))
 
 
@@ -264,7 +264,7 @@ def test_a_mount_moves_with_its_data() -> None:
         moved = data_of(vault.write("sys/remount", {"from": "secret", "to": "team/secret/"}))
 
         assert vault.data("team/secret/data/a")["data"] == {"x": 1}
-        assert refusal(vault.read("secret/data/a")).startswith("NotFound: no handler")
+        assert rejection(vault.read("secret/data/a")).startswith("NotFound: no handler")
         assert vault.data(f"sys/remount/status/{moved['migration_id']}")["migration_info"] == {
             "source_mount": "secret/",
             "target_mount": "team/secret/",
@@ -275,13 +275,13 @@ def test_a_mount_moves_with_its_data() -> None:
 def test_a_move_is_over_when_the_old_leases_have_been_cleared() -> None:
     with client() as vault:
         moved = data_of(vault.write("sys/remount", {"from": "secret", "to": "team/secret/"}))
-        services = vault.fake.services()
-        assert clear_step(services) == 0  # whoever asks at once learns that it goes on
+        view = vault.fake.view()
+        assert clear_step(view) == 0  # whoever asks at once learns that it goes on
         vault.fake.clock.advance(1)
 
-        services = vault.fake.services()
-        assert clear_step(services)
-        vault.commit(services)
+        view = vault.fake.view()
+        assert clear_step(view)
+        vault.commit(view)
 
         status = vault.data(f"sys/remount/status/{moved['migration_id']}")
         assert status["migration_info"]["status"] == "success"
@@ -293,7 +293,7 @@ def test_moving_an_auth_method_ends_its_tokens() -> None:
 
         vault.write("sys/remount", {"from": "auth/up", "to": "auth/people"})
 
-        assert refusal(vault.read("auth/token/lookup-self", token=token)).startswith("PermissionDenied")
+        assert rejection(vault.read("auth/token/lookup-self", token=token)).startswith("PermissionDenied")
         assert auth_of(vault.write("auth/people/login/bob", {"password": "pw"}, token=""))
 
 
@@ -311,9 +311,9 @@ def test_moving_an_auth_method_ends_its_tokens() -> None:
         ("auth/a", "b", 'cannot remount auth mount to non-auth mount "b/"'),
     ],
 )
-def test_a_move_that_cannot_be_is_refused(source: str, target: str, message: str) -> None:
+def test_a_move_that_cannot_be_is_rejected(source: str, target: str, message: str) -> None:
     with client() as vault:
-        assert refusal(vault.write("sys/remount", {"from": source, "to": target})) == f"InvalidRequest: {message}"
+        assert rejection(vault.write("sys/remount", {"from": source, "to": target})) == f"InvalidRequest: {message}"
 
 
 def test_only_the_last_moves_are_remembered() -> None:
@@ -322,7 +322,7 @@ def test_only_the_last_moves_are_remembered() -> None:
         for number in range(MIGRATIONS_MAX):
             vault.write("sys/remount", {"from": f"m{number}", "to": f"m{number + 1}"})
 
-        assert refusal(vault.read(f"sys/remount/status/{first}")) == "NotFound"
+        assert rejection(vault.read(f"sys/remount/status/{first}")) == "NotFound"
 
 
 # -- what user interfaces ask --
@@ -357,16 +357,16 @@ def test_preflight_tells_the_mount_of_a_path(path: str) -> None:
         assert (told["path"], told["type"], told["options"]) == ("secret/", "kv", {"version": "2"})
 
 
-def test_preflight_refuses_who_reaches_nothing_there() -> None:
+def test_preflight_rejects_who_reaches_nothing_there() -> None:
     with client() as vault:
         token = vault.new_token(policies=["default"]).client_token
 
         denied = "PermissionDenied: preflight capability check returned 403, please ensure client's policies grant "
-        assert refusal(vault.read("sys/internal/ui/mounts/secret/a", token=token)) == (
+        assert rejection(vault.read("sys/internal/ui/mounts/secret/a", token=token)) == (
             denied + 'access to path "secret/a/"'
         )
-        assert refusal(vault.read("sys/internal/ui/mounts/none")) == denied + 'access to path "none/"'
-        assert refusal(vault.read("sys/internal/ui/mounts/secret", token="")) == "PermissionDenied: permission denied"
+        assert rejection(vault.read("sys/internal/ui/mounts/none")) == denied + 'access to path "none/"'
+        assert rejection(vault.read("sys/internal/ui/mounts/secret", token="")) == "PermissionDenied: permission denied"
 
 
 # -- auth methods are not to be had by the paths of secrets engines, which ask for less --
@@ -385,7 +385,7 @@ def test_no_auth_method_is_disabled_by_the_path_of_a_mount() -> None:
     with client() as vault:
         vault.write("sys/auth/up", {"type": "userpass"})
 
-        assert refusal(vault.delete("sys/mounts/auth/up")) == 'InvalidRequest: cannot unmount "auth/up/"'
+        assert rejection(vault.delete("sys/mounts/auth/up")) == 'InvalidRequest: cannot unmount "auth/up/"'
 
         assert is_done(vault.delete("sys/mounts/auth/none"))
         assert vault.data("sys/auth/up")["type"] == "userpass"
@@ -393,7 +393,7 @@ def test_no_auth_method_is_disabled_by_the_path_of_a_mount() -> None:
 
 def test_nothing_is_mounted_below_auth_by_the_path_of_a_mount() -> None:
     with client() as vault:
-        assert refusal(vault.write("sys/mounts/auth/x", {"type": "kv"})) == 'InvalidRequest: cannot mount "auth/x/"'
+        assert rejection(vault.write("sys/mounts/auth/x", {"type": "kv"})) == 'InvalidRequest: cannot mount "auth/x/"'
 
 
 def test_a_mount_of_type_generic_is_kv_version_1() -> None:
@@ -420,7 +420,7 @@ def test_the_lockout_of_an_auth_method_is_tuned_and_shown() -> None:
         }
         assert vault.data("sys/auth/up")["config"]["user_lockout_config"] == shown
         assert vault.data("sys/auth/up/tune").items() >= shown.items()
-        assert refusal(vault.write("sys/mounts/secret/tune", {"user_lockout_config": sent})) == (
+        assert rejection(vault.write("sys/mounts/secret/tune", {"user_lockout_config": sent})) == (
             'InvalidRequest: tuning of user lockout configuration for auth type "kv" not allowed'
         )
 
@@ -440,8 +440,8 @@ def test_openldap_is_ldap_under_its_older_name() -> None:
         assert is_done(vault.write("sys/mounts/m", {"type": "openldap"}))
 
         assert vault.data("sys/mounts/m")["type"] == "openldap"
-        assert refusal(vault.list("m/static-role")) == "NotFound"
-        assert "not found in the catalog" in refusal(vault.write("sys/auth/m", {"type": "openldap"}))
+        assert rejection(vault.list("m/static-role")) == "NotFound"
+        assert "not found in the catalog" in rejection(vault.write("sys/auth/m", {"type": "openldap"}))
 
 
 @pytest.mark.parametrize(("table", "kind"), [("mounts", "kv"), ("auth", "userpass")])
@@ -463,13 +463,13 @@ def test_mounts_that_older_members_would_misread_wait_for_them(fields: dict[str,
     with client() as vault:
         vault.add_member(protocol=3)
 
-        assert refusal(vault.write("sys/mounts/m", fields)).startswith("Unavailable")
+        assert rejection(vault.write("sys/mounts/m", fields)).startswith("Unavailable")
 
 
 def test_the_key_for_identity_tokens_must_exist() -> None:
     with client() as vault:
         fields = {"identity_token_key": "k"}
-        assert refusal(vault.write("sys/mounts/secret/tune", fields)) == 'InvalidRequest: key "k" does not exist'
+        assert rejection(vault.write("sys/mounts/secret/tune", fields)) == 'InvalidRequest: key "k" does not exist'
 
         vault.write("identity/oidc/key/k", {"algorithm": "EdDSA"})
 
@@ -480,7 +480,7 @@ def test_a_mount_can_only_have_the_running_version() -> None:
     with client() as vault:
         running = vault.data("sys/mounts/secret")["running_plugin_version"]
 
-        assert "no version v9.0.0" in refusal(vault.write("sys/mounts/secret/tune", {"plugin_version": "v9.0.0"}))
+        assert "no version v9.0.0" in rejection(vault.write("sys/mounts/secret/tune", {"plugin_version": "v9.0.0"}))
         assert is_done(vault.write("sys/mounts/secret/tune", {"plugin_version": running}))
         assert vault.data("sys/mounts/secret")["plugin_version"] == running
 
@@ -494,7 +494,7 @@ def test_a_mount_can_trim_the_trailing_slash_of_writes(namespace: str) -> None:
         assert is_done(vault.write(f"{namespace}m/a/", {"x": 1}))
 
         assert vault.data(f"{namespace}m/a") == {"x": 1}
-        assert refusal(vault.read(f"{namespace}m/a/")) == "NotFound"
+        assert rejection(vault.read(f"{namespace}m/a/")) == "NotFound"
 
 
 def test_a_patch_is_trimmed_too() -> None:
@@ -515,6 +515,6 @@ def test_policies_and_rate_limits_see_the_trimmed_path() -> None:
         vault.write("sys/quotas/rate-limit/b", {"path": "m/b", "rate": 1, "interval": "1h"})
         token = vault.new_token(policies=["p"]).client_token
 
-        assert refusal(vault.write("m/a/", {"x": 1}, token=token)).startswith("PermissionDenied")
+        assert rejection(vault.write("m/a/", {"x": 1}, token=token)).startswith("PermissionDenied")
         assert is_done(vault.write("m/b", {"x": 1}, token=token))
-        assert refusal(vault.write("m/b/", {"x": 1}, token=token)).startswith("TooManyRequests")
+        assert rejection(vault.write("m/b/", {"x": 1}, token=token)).startswith("TooManyRequests")

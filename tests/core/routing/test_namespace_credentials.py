@@ -10,7 +10,7 @@ from conclave.core.request.outcomes import Outcome
 from conclave.methods import kubernetes
 from conclave.sdk.connectors import kubernetes_client
 from conclave.sdk.connectors.kubernetes_client import is_pod_cluster
-from tests.clients import Client, client, refusal
+from tests.clients import Client, client, rejection
 from tests.methods.test_kubernetes import World
 from tests.support.fakes import data_of
 from tests.support.kubernetes_cluster import AUTHORITY, Cluster
@@ -21,7 +21,7 @@ from tests.support.teams import Within
 @pytest.fixture
 def team(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[Client]:
     """A namespace of a node in a pod."""
-    monkeypatch.setattr(kubernetes_client, "POD_FOLDER", tmp_path)
+    monkeypatch.setattr(kubernetes_client, "POD_DIRECTORY", tmp_path)
     (tmp_path / "ca.crt").write_text(AUTHORITY)
     (tmp_path / "token").write_text("of-the-pod")
     with client() as vault:
@@ -36,7 +36,7 @@ def test_a_login_sends_the_pods_token_only_to_the_pods_cluster(
     if is_own:
         monkeypatch.setattr(kubernetes, "is_pod_cluster", lambda _: True)
     cluster = Cluster()
-    with outside_server(cluster.answer) as server:
+    with outside_server(cluster.respond) as server:
         world = World(team, cluster, server)
         data_of(team.write("sys/auth/kubernetes", {"type": "kubernetes"}))
         data_of(world.configure(token_reviewer_jwt=""))
@@ -56,15 +56,15 @@ def test_the_addresses_of_the_pods_cluster(monkeypatch: pytest.MonkeyPatch) -> N
 
 
 def test_the_kubernetes_engine_needs_its_own_token(team: Client) -> None:
-    with outside_server(Cluster().answer) as server:
+    with outside_server(Cluster().respond) as server:
         data_of(team.write("sys/mounts/k", {"type": "kubernetes"}))
         data_of(team.write("k/config", {"kubernetes_host": server.address}))
         data_of(team.write("k/roles/r", {"allowed_kubernetes_namespaces": "*", "service_account_name": "cart"}))
 
-        answer = team.write("k/creds/r", {"kubernetes_namespace": "shop"})
+        response = team.write("k/creds/r", {"kubernetes_namespace": "shop"})
 
         assert not server.asked
-        assert "service_account_jwt" in refusal(answer)
+        assert "service_account_jwt" in rejection(response)
 
 
 def configure(vault: Client, kind: str, url: str) -> Outcome:
@@ -88,7 +88,7 @@ def configure(vault: Client, kind: str, url: str) -> Outcome:
     ],
 )
 def test_only_the_root_namespace_connects_with_the_nodes_files(team: Client, kind: str, url: str) -> None:
-    assert "in a namespace" in refusal(configure(team, kind, url))
+    assert "in a namespace" in rejection(configure(team, kind, url))
     data_of(configure(Within(team, ""), kind, url))
 
 
@@ -105,4 +105,4 @@ def test_a_connection_that_moves_into_a_namespace_is_checked(team: Client, tmp_p
 
     data_of(root.write("sys/remount", {"from": "db", "to": "team/db"}))
 
-    assert "in a namespace" in refusal(team.read("db/creds/r"))
+    assert "in a namespace" in rejection(team.read("db/creds/r"))

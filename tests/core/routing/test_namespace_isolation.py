@@ -59,9 +59,9 @@ class Party(Within):
 
     def contents(self) -> list[dict[str, bytes | None]]:
         """Return all records of the namespace and its mounts."""
-        root = self.fake.services()
-        services = root.within(root.namespaces.descend(ROOT_NAMESPACE, self.namespace)[0])
-        areas = [*map(services.area, NAMESPACE_AREAS), *map(services.mount_storage, sorted(services.router.by_uuid))]
+        root = self.fake.view()
+        view = root.within(root.namespaces.descend(ROOT_NAMESPACE, self.namespace)[0])
+        areas = [*map(view.area, NAMESPACE_AREAS), *map(view.mount_storage, sorted(view.router.by_uuid))]
         return [dict(records_in(area)) for area in areas]
 
 

@@ -15,7 +15,7 @@ from conclave.core.state.view import AREA_BUSY
 from conclave.sdk.engine import Operation, Response
 from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, TooManyRequests, Unavailable
 from conclave.sdk.messages import ALL_HEADERS
-from tests.clients import auth_of, is_done, refusal
+from tests.clients import auth_of, is_done, rejection
 from tests.core.leases.test_secret_leases_failover import nodes
 from tests.support.fakes import data_of, on_loop, until
 from tests.support.teams import Teams, started_teams, token_for
@@ -36,7 +36,7 @@ def test_the_stored_form_of_a_namespace_stays_the_same() -> None:
 def test_header_and_path_select_a_namespace_together(teams: Teams) -> None:
     for header, path in [("team/app/", "kv/a"), ("team/", "app/kv/a"), ("", "team/app/kv/a")]:
         assert teams.vault.data(path, namespace=header) == {"where": "team/app/"}
-    assert refusal(teams.vault.read("a", namespace="team/kv/")) == "NotFound: namespace not found"
+    assert rejection(teams.vault.read("a", namespace="team/kv/")) == "NotFound: namespace not found"
     assert teams.vault.keys("sys/namespaces") == ["team/"]
     assert data_of(teams.vault.ask(Operation.SCAN, "sys/namespaces"))["keys"] == ["team/", "team/app/"]
     assert teams.vault.data("sys/internal/ui/mounts/team/app/kv/a")["path"] == "team/app/kv/"
@@ -54,7 +54,7 @@ def test_header_and_path_select_a_namespace_together(teams: Teams) -> None:
         ("a", {"seal": 'seal "transit" {}'}),
     ],
 )
-def test_an_invalid_namespace_is_refused(teams: Teams, name: str, fields: dict[str, Any]) -> None:
+def test_an_invalid_namespace_is_rejected(teams: Teams, name: str, fields: dict[str, Any]) -> None:
     assert isinstance(teams.vault.write(f"sys/namespaces/{name}", fields), InvalidRequest)
     assert teams.vault.keys("sys/namespaces") == ["team/"]
 
@@ -63,7 +63,7 @@ def test_the_depth_is_limited(teams: Teams) -> None:
     for depth in range(DEPTH_MAX):
         data_of(teams.vault.write("n/" * depth + "sys/namespaces/n"))
 
-    assert "16 levels" in refusal(teams.vault.write("n/" * DEPTH_MAX + "sys/namespaces/n"))
+    assert "16 levels" in rejection(teams.vault.write("n/" * DEPTH_MAX + "sys/namespaces/n"))
 
 
 def test_a_dropped_router_is_built_again_with_the_present_mounts(teams: Teams, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -160,7 +160,7 @@ def test_a_mount_that_leaves_its_namespace_ends_its_leases_and_keeps_its_tasks(t
 
     assert teams.outside.accounts == {}
     assert teams.vault.data(f"{target}/notes/n") == {"count": 1}
-    assert teams.vault.fake.services().area(AREA_BUSY).list() == []
+    assert teams.vault.fake.view().area(AREA_BUSY).list() == []
 
 
 @pytest.mark.parametrize(
@@ -176,7 +176,7 @@ def test_a_deletion_just_after_a_move_leaves_no_account(teams: Teams, target: st
     teams.pass_time(11)
 
     assert teams.outside.accounts == {}
-    assert teams.vault.fake.services().area(AREA_MOVED).list() == []
+    assert teams.vault.fake.view().area(AREA_MOVED).list() == []
 
 
 def test_expired_records_of_engines_are_swept(teams: Teams) -> None:
@@ -278,7 +278,7 @@ def test_a_team_needs_the_key_to_lift_its_own_lock(teams: Teams) -> None:
 
 
 def test_a_namespace_cannot_be_moved_like_a_mount(teams: Teams) -> None:
-    assert "is a namespace" in refusal(teams.vault.write("sys/remount", {"from": "team", "to": "other"}))
+    assert "is a namespace" in rejection(teams.vault.write("sys/remount", {"from": "team", "to": "other"}))
 
 
 def test_a_pasted_token_finds_its_namespace(teams: Teams) -> None:
@@ -289,16 +289,16 @@ def test_a_pasted_token_finds_its_namespace(teams: Teams) -> None:
 
 @pytest.mark.parametrize(("namespace", "is_allowed"), [("", True), ("team/", False)])
 def test_only_the_root_namespace_explains_a_root_policy(teams: Teams, namespace: str, is_allowed: bool) -> None:
-    answer = teams.vault.write(f"{namespace}sys/policies/explain", {"policies": ["root"], "path": "kv/a"})
+    response = teams.vault.write(f"{namespace}sys/policies/explain", {"policies": ["root"], "path": "kv/a"})
 
-    assert data_of(answer)["allowed"] is is_allowed
+    assert data_of(response)["allowed"] is is_allowed
 
 
 def test_one_namespace_cannot_use_up_the_headers_of_others(teams: Teams) -> None:
     vault, field = teams.vault, "passthrough_request_headers"
     names = [f"x-{n}" for n in range(HEADERS_MAX)]
     data_of(vault.write("team/app/sys/mounts/kv/tune", {field: names}))
-    assert "different headers" in refusal(vault.write("team/app/sys/mounts/kv/tune", {field: [*names, "more"]}))
+    assert "different headers" in rejection(vault.write("team/app/sys/mounts/kv/tune", {field: [*names, "more"]}))
 
     assert is_done(vault.write("team/sys/mounts/kv/tune", {field: ["If-Modified-Since"]}))
     assert ALL_HEADERS in vault.fake.vault.http_rules.passed_headers
@@ -317,7 +317,7 @@ def test_a_deletion_frees_the_headers_that_no_other_mount_passes_on(teams: Teams
     teams.settle()
 
     data_of(vault.write("team/sys/mounts/outside/tune", {field: ["new"]}))
-    assert vault.fake.services().namespaces.passed_headers() == {"x-0", "new"}
+    assert vault.fake.view().namespaces.passed_headers() == {"x-0", "new"}
 
 
 def test_during_a_deletion_a_failed_revocation_is_reported_and_nothing_is_wrapped(teams: Teams) -> None:
@@ -326,8 +326,8 @@ def test_during_a_deletion_a_failed_revocation_is_reported_and_nothing_is_wrappe
     vault.delete("team/sys/namespaces/app")
     teams.settle()
 
-    assert "failed to revoke" in refusal(vault.write("sys/leases/revoke", lease))
-    assert "being deleted" in refusal(vault.write("team/app/sys/leases/lookup", lease, wrap_ttl_seconds=3600))
+    assert "failed to revoke" in rejection(vault.write("sys/leases/revoke", lease))
+    assert "being deleted" in rejection(vault.write("team/app/sys/leases/lookup", lease, wrap_ttl_seconds=3600))
 
 
 def test_a_deletion_leaves_no_record_account_or_connection(teams: Teams) -> None:
@@ -381,7 +381,7 @@ async def test_the_next_leader_finishes_a_deletion(steps: int) -> None:
         pair.fail_over()
 
         vault = pair.standby.vault
-        await until(lambda: not vault.services(vault.serving_keys(), vault.store.reading()).area(AREA_BUSY).list())
+        await until(lambda: not vault.view(vault.serving_keys(), vault.store.reading()).area(AREA_BUSY).list())
         assert isinstance(await pair.standby.read("sys/namespaces/team"), NotFound)
         assert pair.outside.accounts == {}
 
@@ -391,9 +391,9 @@ async def test_the_first_namespace_waits_for_the_upgrade_of_all_nodes() -> None:
     async with nodes() as pair:
         pair.standby.replica.protocol = 0
 
-        assert "upgraded" in refusal(await pair.leader.write("sys/namespaces/team"))
+        assert "upgraded" in rejection(await pair.leader.write("sys/namespaces/team"))
 
 
 @pytest.mark.parametrize("fields", [{"seal": 'seal "shamir" { shares = 1 threshold = 1 }'}, {"pgp_keys": ["a"]}])
 def test_a_patch_cannot_give_a_namespace_a_seal(teams: Teams, fields: dict[str, Any]) -> None:
-    assert "when a namespace is created" in refusal(teams.vault.patch("sys/namespaces/team", fields))
+    assert "when a namespace is created" in rejection(teams.vault.patch("sys/namespaces/team", fields))

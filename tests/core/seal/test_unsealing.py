@@ -14,7 +14,7 @@ from conclave.sdk.errors import InvalidRequest
 from conclave.storage.barrier import shamir
 
 KEY = unsealing.join_key(b"k" * 32)
-PETITION = unsealing.Petition("127.0.0.1:8211", b"request", b"i" * 16, is_voter=True)
+PETITION = unsealing.JoinClaims("127.0.0.1:8211", b"request", b"i" * 16, is_voter=True)
 
 
 @given(share=binary(min_size=16, max_size=64))
@@ -57,7 +57,7 @@ def test_a_share_may_be_in_base64_for_addresses_and_without_padding() -> None:
 
 
 @pytest.mark.parametrize("given_text", ["", "zzz", "ab", "!" * 40, "ü" * 20])
-def test_what_is_no_share_is_refused(given_text: str) -> None:
+def test_what_is_no_share_is_rejected(given_text: str) -> None:
     with pytest.raises(InvalidRequest):
         unsealing.parse_share(given_text)
 
@@ -91,10 +91,10 @@ def test_a_nonce_names_one_attempt() -> None:
 def test_whoever_holds_the_key_opens_the_challenge_and_proves_it(node_id: str, now: int) -> None:
     challenge = unsealing.make_challenge(KEY, node_id, now_seconds=now, random=random.Random(0).randbytes)
 
-    answer = unsealing.open_challenge(KEY, node_id, challenge)
+    response = unsealing.open_challenge(KEY, node_id, challenge)
 
-    assert answer is not None
-    proof = unsealing.prove(answer, PETITION)
+    assert response is not None
+    proof = unsealing.prove(response, PETITION)
     assert unsealing.is_proof(KEY, node_id, proof, PETITION, now_seconds=now)
     assert unsealing.is_proof(KEY, node_id, proof, PETITION, now_seconds=now + unsealing.CHALLENGE_SLOT_SECONDS)
     later = now + 2 * unsealing.CHALLENGE_SLOT_SECONDS
@@ -111,7 +111,7 @@ def test_another_key_another_node_and_a_changed_challenge_open_nothing() -> None
 
 
 def test_a_proof_is_one_nodes_own() -> None:
-    proof = unsealing.prove(unsealing.expected_answer(KEY, "n1", 0), PETITION)
+    proof = unsealing.prove(unsealing.expected_response(KEY, "n1", 0), PETITION)
 
     assert not unsealing.is_proof(KEY, "n2", proof, PETITION, now_seconds=0)
     assert not unsealing.is_proof(KEY, "n1", b"", PETITION, now_seconds=0)
@@ -127,14 +127,14 @@ def test_a_proof_is_one_nodes_own() -> None:
     ],
 )
 def test_an_overheard_proof_is_good_for_nothing_else(changed: dict[str, Any]) -> None:
-    proof = unsealing.prove(unsealing.expected_answer(KEY, "n1", 0), PETITION)
+    proof = unsealing.prove(unsealing.expected_response(KEY, "n1", 0), PETITION)
 
     other = structs.replace(PETITION, **changed)
 
     assert not unsealing.is_proof(KEY, "n1", proof, other, now_seconds=0)
 
 
-def test_the_answer_itself_is_no_proof() -> None:
-    answer = unsealing.expected_answer(KEY, "n1", 0)
+def test_the_response_itself_is_no_proof() -> None:
+    response = unsealing.expected_response(KEY, "n1", 0)
 
-    assert not unsealing.is_proof(KEY, "n1", answer, PETITION, now_seconds=0)
+    assert not unsealing.is_proof(KEY, "n1", response, PETITION, now_seconds=0)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from conclave.core.state.clock import WalkingClock
+from conclave.core.state.clock import SlewedClock
 from tests.support.fakes import START_NS
 
 HOUR_NS = 3600 * 10**9
@@ -15,7 +15,7 @@ class Machine:
         self.wall_ns = START_NS
         self.steady_ns = 7
         self.reached_ns = 0
-        self.clock = WalkingClock(lambda: self.wall_ns, lambda: self.steady_ns, lambda: self.reached_ns)
+        self.clock = SlewedClock(lambda: self.wall_ns, lambda: self.steady_ns, lambda: self.reached_ns)
 
     def pass_time(self, nanoseconds: int) -> None:
         self.wall_ns += nanoseconds

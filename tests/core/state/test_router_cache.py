@@ -5,13 +5,13 @@ from typing import Any
 import pytest
 
 from conclave.core.routing.mounts import Mount, MountTable
-from conclave.core.state.view import AREA_MOUNTS, Services
+from conclave.core.state.view import AREA_MOUNTS, StateView
 from conclave.sdk.records import Records
 from tests.support.fakes import FakeVault, on_loop, started_standby, started_vault, until
 
 
-def uuid_at(services: Services, path: str) -> str | None:
-    mount = services.router.locate(path).mount
+def uuid_at(view: StateView, path: str) -> str | None:
+    mount = view.router.locate(path).mount
     return None if mount is None else mount.uuid
 
 
@@ -34,17 +34,17 @@ def opened(monkeypatch: pytest.MonkeyPatch) -> list[str]:
 async def test_a_new_a_changed_and_a_removed_mount_are_seen_by_the_next_request() -> None:
     async with started_vault() as fake:
         await fake.write("sys/mounts/a", {"type": "kv"})
-        first = uuid_at(fake.services(), "a/x")
+        first = uuid_at(fake.view(), "a/x")
         await fake.write("sys/mounts/a/tune", {"description": "changed"})
-        mount = fake.services().router.locate("a/x").mount
+        mount = fake.view().router.locate("a/x").mount
         assert mount is not None
         assert (mount.uuid, mount.description) == (first, "changed")
 
         await fake.write("sys/remount", {"from": "a", "to": "b/c"})
-        assert (uuid_at(fake.services(), "a/x"), uuid_at(fake.services(), "b/c/x")) == (None, first)
+        assert (uuid_at(fake.view(), "a/x"), uuid_at(fake.view(), "b/c/x")) == (None, first)
 
         await fake.delete("sys/mounts/b/c")
-        assert uuid_at(fake.services(), "b/c/x") is None
+        assert uuid_at(fake.view(), "b/c/x") is None
 
 
 @on_loop
@@ -53,11 +53,11 @@ async def test_a_standby_follows_the_mounts_of_its_leader() -> None:
 
         def seen() -> str | None:
             assert standby.vault.keys is not None
-            return uuid_at(standby.pipeline.services(standby.store.reading(), standby.vault.keys.barrier, 0), "a/x")
+            return uuid_at(standby.pipeline.view(standby.store.reading(), standby.vault.keys.barrier, 0), "a/x")
 
         assert seen() is None
         await leader.write("sys/mounts/a", {"type": "kv"})
-        await until(lambda: seen() == uuid_at(leader.services(), "a/x") is not None)
+        await until(lambda: seen() == uuid_at(leader.view(), "a/x") is not None)
         await leader.delete("sys/mounts/a")
         await until(lambda: seen() is None)
 
@@ -65,7 +65,7 @@ async def test_a_standby_follows_the_mounts_of_its_leader() -> None:
 async def with_mounts(fake: FakeVault) -> None:
     for number in range(20):
         await fake.mount(f"m{number}/", "kv")
-    assert fake.services().router
+    assert fake.view().router
 
 
 def test_after_a_change_only_that_mount_is_read(opened: list[str]) -> None:
@@ -91,19 +91,19 @@ def test_a_writer_reads_no_more_than_what_is_not_settled(opened: list[str]) -> N
         async with started_vault() as fake:
             await with_mounts(fake)
             fake.replica.holds = True
-            proposing = fake.services()
+            proposing = fake.view()
             MountTable(proposing.area(AREA_MOUNTS)).remove("m1/")
             fake.store.commit(proposing.transaction, lambda _: None)
             opened.clear()
 
-            services = fake.services()
-            MountTable(services.area(AREA_MOUNTS)).remove("m2/")
-            found = [uuid_at(services, path) is not None for path in ("m1/x", "m2/x", "m3/x")]
+            view = fake.view()
+            MountTable(view.area(AREA_MOUNTS)).remove("m2/")
+            found = [uuid_at(view, path) is not None for path in ("m1/x", "m2/x", "m3/x")]
 
             assert found == [False, False, True]
             assert set(opened) == {"m2%2F"}
             assert fake.vault.keys is not None
-            reading = fake.pipeline.services(fake.store.reading(), fake.vault.keys.barrier, 0)
+            reading = fake.pipeline.view(fake.store.reading(), fake.vault.keys.barrier, 0)
             assert uuid_at(reading, "m1/x") is not None
 
     play()

@@ -6,7 +6,7 @@ import threading
 import pytest
 
 from conclave.cluster.errors import NotLeader, Overloaded
-from conclave.core.state.state_machine import FULL_RETRY_SECONDS, SETTLE_SECONDS_MAX, Settlement, Store
+from conclave.core.state.state_machine import FULL_RETRY_SECONDS, SETTLE_SECONDS_MAX, ProposalResult, ReplicatedState
 from conclave.storage.errors import Fenced, Full
 from conclave.storage.state.memory import MemoryState
 from conclave.storage.state.overlay import Overlay
@@ -38,14 +38,14 @@ class Harness:
         self.disk = Disk()
         self.clock = Clock()
         self.replica = FakeReplica()
-        self.store = Store(
+        self.store = ReplicatedState(
             Overlay(self.disk), wall_clock_ns=self.clock.wall_ns, monotonic_seconds=self.clock.monotonic_seconds
         )
         self.replica.machine = self.store
         self.store.connect(self.replica)
         self.replica.holds = True
         self.replica.lead()
-        self.heard: list[Settlement] = []
+        self.heard: list[ProposalResult] = []
 
     def put(self, value: bytes) -> None:
         transaction = self.store.writing()
@@ -83,7 +83,7 @@ async def test_what_was_proposed_behind_an_entry_of_a_later_term_is_lost_at_once
 
     harness.store.apply(first_index, harness.replica.term + 1, b"")
 
-    assert harness.heard == [Settlement.LOST] * 3
+    assert harness.heard == [ProposalResult.LOST] * 3
 
 
 @on_loop
@@ -94,7 +94,7 @@ async def test_what_was_proposed_in_this_term_waits_for_its_own_entry() -> None:
 
     harness.replica.commit(1)
 
-    assert harness.heard == [Settlement.COMMITTED]
+    assert harness.heard == [ProposalResult.COMMITTED]
 
 
 @on_loop
@@ -105,7 +105,7 @@ async def test_a_proposal_settles_when_it_is_applied() -> None:
     assert harness.heard == []
     harness.replica.commit()
 
-    assert harness.heard == [Settlement.COMMITTED]
+    assert harness.heard == [ProposalResult.COMMITTED]
 
 
 @on_loop
@@ -115,7 +115,7 @@ async def test_another_entry_at_its_index_means_that_it_is_lost() -> None:
 
     harness.replica.lose_leadership()
 
-    assert harness.heard == [Settlement.LOST]
+    assert harness.heard == [ProposalResult.LOST]
     assert harness.store.reading().get(KEY) is None
 
 
@@ -125,7 +125,7 @@ async def test_what_changes_nothing_settles_at_once_if_nothing_is_in_flight() ->
 
     harness.look()
 
-    assert harness.heard == [Settlement.NOTHING]
+    assert harness.heard == [ProposalResult.NOTHING]
 
 
 @on_loop
@@ -136,7 +136,7 @@ async def test_what_changes_nothing_settles_with_what_it_may_have_seen() -> None
 
     harness.replica.lose()
 
-    assert harness.heard == [Settlement.LOST, Settlement.LOST]
+    assert harness.heard == [ProposalResult.LOST, ProposalResult.LOST]
 
 
 @on_loop
@@ -146,7 +146,7 @@ async def test_what_is_not_heard_of_in_time_is_unknown() -> None:
 
     harness.give_up_waiting()
 
-    assert harness.heard == [Settlement.UNKNOWN]
+    assert harness.heard == [ProposalResult.UNKNOWN]
 
 
 @on_loop
@@ -162,7 +162,7 @@ async def test_whoever_proposed_at_an_index_that_was_used_again_hears_what_becam
 
     harness.replica.commit()
 
-    assert harness.heard == [Settlement.LOST, Settlement.LOST, Settlement.COMMITTED]
+    assert harness.heard == [ProposalResult.LOST, ProposalResult.LOST, ProposalResult.COMMITTED]
 
 
 @on_loop
@@ -172,10 +172,10 @@ async def test_what_was_given_up_waiting_for_is_still_in_flight() -> None:
     harness.give_up_waiting()
 
     harness.look()
-    assert harness.heard == [Settlement.UNKNOWN]
+    assert harness.heard == [ProposalResult.UNKNOWN]
     harness.replica.commit()
 
-    assert harness.heard == [Settlement.UNKNOWN, Settlement.COMMITTED]
+    assert harness.heard == [ProposalResult.UNKNOWN, ProposalResult.COMMITTED]
 
 
 @on_loop
@@ -189,12 +189,12 @@ async def test_a_snapshot_leaves_what_it_covers_unknown() -> None:
     harness.store.overlay._state = other.disk
     harness.store.state_replaced()
 
-    assert harness.heard == [Settlement.UNKNOWN]
+    assert harness.heard == [ProposalResult.UNKNOWN]
     assert harness.store.reading().get(KEY) == b"y"
 
 
 @on_loop
-async def test_an_answer_that_fails_to_be_delivered_does_not_stop_the_log(caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_response_that_fails_to_be_delivered_does_not_stop_the_log(caplog: pytest.LogCaptureFixture) -> None:
     harness = Harness()
     transaction = harness.store.writing()
     transaction.put(KEY, b"x")
@@ -203,7 +203,7 @@ async def test_an_answer_that_fails_to_be_delivered_does_not_stop_the_log(caplog
 
     harness.replica.commit()
 
-    assert harness.heard == [Settlement.COMMITTED]
+    assert harness.heard == [ProposalResult.COMMITTED]
     assert "could not be delivered" in caplog.text
 
 

@@ -33,7 +33,7 @@ async def test_a_burst_of_guesses_is_limited_and_blocks_nobody_else(monkeypatch:
 
         try:
             guesses = [login(f"auth/userpass/login/nobody{number}", "guess") for number in range(12)]
-            refused = await guesses[-1]
+            rejected = await guesses[-1]
             neighbour = login("auth/userpass/login/alice", "pw", remote_address="192.0.2.9")
             others = [
                 await login("team/auth/userpass/login/alice", "pw"),
@@ -42,7 +42,7 @@ async def test_a_burst_of_guesses_is_limited_and_blocks_nobody_else(monkeypatch:
         finally:
             release.set()
 
-        assert isinstance(refused, TooManyRequests)
-        assert refused.headers == {"Retry-After": "1"}
+        assert isinstance(rejected, TooManyRequests)
+        assert rejected.headers == {"Retry-After": "1"}
         assert [type(each) for each in (*others, await neighbour)] == [Response] * 3
         assert {type(each) for each in await asyncio.gather(*guesses)} == {InvalidCredentials, TooManyRequests}

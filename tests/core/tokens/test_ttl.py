@@ -67,7 +67,7 @@ def test_a_period_goes_on_for_ever_unless_there_is_an_explicit_maximum() -> None
 @pytest.mark.parametrize(
     "said", [{"max_ttl_seconds": HOUR}, {"period_seconds": MINUTE, "explicit_max_ttl_seconds": HOUR}]
 )
-def test_what_is_as_old_as_it_can_become_is_refused_and_left_as_it_is(said: dict[str, Any]) -> None:
+def test_what_is_as_old_as_it_can_become_is_rejected_and_left_as_it_is(said: dict[str, Any]) -> None:
     with pytest.raises(InvalidRequest, match="past the max TTL, cannot renew"):
         renewed(HOUR, **said)
 

@@ -31,7 +31,7 @@ class Reply(NamedTuple):
 
     @property
     def problem(self) -> str:
-        """The status and kind of a refusal: "400 badNonce"."""
+        """The status and kind of a rejection: "400 badNonce"."""
         assert self.headers["Content-Type"] == "application/problem+json", self.body
         return f"{self.status} {json.loads(self.body)['type'].removeprefix('urn:ietf:params:acme:error:')}"
 

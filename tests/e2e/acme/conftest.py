@@ -53,7 +53,7 @@ class Authority:
 
     def pass_time(self, seconds: float) -> None:
         self.vault.fake.clock.advance(seconds)
-        self.vault.fake.vault.errands._wake.set()
+        self.vault.fake.vault.jobs._wake.set()
         self.vault.turn(100)
 
 

@@ -20,7 +20,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 
 from conclave.formats.pem import as_file
 from tests.e2e.acme.client import b64
-from tests.support.outside import Answer, outside_server
+from tests.support.outside import HttpResponse, outside_server
 
 WELL_KNOWN = "/.well-known/acme-challenge/"
 
@@ -44,7 +44,7 @@ class Hosts(ExitStack):
     def __init__(self, dns_port: int = 0) -> None:
         super().__init__()
         self.records: dict[tuple[str, str], list[str]] = {}  # by name and type
-        self.pages: dict[str, Answer] = {}
+        self.pages: dict[str, HttpResponse] = {}
         self.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         self.web = self.enter_context(outside_server(lambda asked: self.pages.get(asked.path, (404, None))))
         self.resolver = f"127.0.0.1:{self.enter_context(serving(socketserver.UDPServer, self._resolve, dns_port))}"
@@ -54,7 +54,7 @@ class Hosts(ExitStack):
         }
 
     def present(self, kind: str, host: str, key_authorization: str) -> None:
-        """Prepare the answer to a challenge."""
+        """Prepare the response to a challenge."""
         if kind == "http-01":
             self.pages[WELL_KNOWN + key_authorization.partition(".")[0]] = (200, key_authorization.encode() + b"\r\n")
         elif kind == "dns-01":

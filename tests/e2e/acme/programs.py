@@ -21,7 +21,7 @@ def running(command: Sequence[str], log: Path, ready: str, variables: Mapping[st
 
 
 def shell(script: str, variables: Mapping[str, str], stdin: str = "") -> str:
-    """Run commands that must succeed in the home folder, and return their output."""
+    """Run commands that must succeed in the home directory, and return their output."""
     command = ["bash", "-euo", "pipefail", "-c", script]
     done = subprocess.run(
         command, input=stdin, capture_output=True, text=True, check=False, env=variables, cwd=variables["HOME"]

@@ -16,7 +16,7 @@ from tests.e2e.acme.conftest import NAME, SETUP
 from tests.e2e.acme.hosts import Hosts
 from tests.e2e.acme.programs import running, shell
 from tests.e2e.processes.nodes import conclave, environment, wait_until
-from tests.support.outside import Answer, Asked
+from tests.support.outside import Asked, HttpResponse
 
 ADDRESS = "https://127.0.0.1:8200"
 Variables = dict[str, str]
@@ -39,11 +39,11 @@ def variables(tmp_path: Path) -> Iterator[Variables]:
     }
     with Hosts(dns_port=53) as hosts, running(server, tmp_path / "conclave.log", "server started!", found):
 
-        def add_record(asked: Asked) -> Answer:
+        def add_record(asked: Asked) -> HttpResponse:
             hosts.records[asked.body["fqdn"].rstrip("."), "TXT"] = [asked.body["value"]]
             return 200, None
 
-        hosts.web.answer = add_record  # the API of lego's DNS provider "httpreq"
+        hosts.web.respond = add_record  # the API of lego's DNS provider "httpreq"
         for path, fields in steps.items():
             shell(f"conclave write {path} -", found, json.dumps(fields))
         shell("conclave read -field=certificate pki/cert/ca > root.pem", found)

@@ -7,7 +7,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 
 from conclave.engines.pki.acme.nonces import Nonces
 from conclave.engines.pki.acme.problems import Problem
-from tests.clients import refusal
+from tests.clients import rejection
 from tests.e2e.acme.client import Acme, Reply, b64, new_key, signed
 from tests.e2e.acme.conftest import NAME, Authority
 from tests.support.fakes import data_of
@@ -37,7 +37,7 @@ def test_a_key_has_one_account(ca: Authority) -> None:
     assert (first.headers["Location"], first.json) == (second.headers["Location"], second.json)
 
 
-def test_a_nonce_works_once_and_the_refusal_has_a_new_one(acme: Acme) -> None:
+def test_a_nonce_works_once_and_the_rejection_has_a_new_one(acme: Acme) -> None:
     nonce = acme.nonce()
     assert acme.post("orders", nonce=nonce).status == 200
 
@@ -80,12 +80,12 @@ def test_a_used_nonce_stays_invalid_when_its_bit_is_used_again() -> None:
         ({"jwk": {"kty": "RSA", "e": "AQAB", "n": b64(b"\xff" * 2048)}}, "400 badPublicKey"),
     ],
 )
-def test_an_invalid_header_is_refused(ca: Authority, header: dict[str, Any], problem: str) -> None:
+def test_an_invalid_header_is_rejected(ca: Authority, header: dict[str, Any], problem: str) -> None:
     assert ca.stranger().post("new-account", {}, **header).problem == problem
 
 
 @pytest.mark.parametrize("path", ["new-order", "key-change", "revoke-cert"])
-def test_a_payload_of_another_form_is_refused(acme: Acme, path: str) -> None:
+def test_a_payload_of_another_form_is_rejected(acme: Acme, path: str) -> None:
     payloads = (None, [1], "\ud800", {"identifiers": [1], "protected": "!", "certificate": "AAAA"})
 
     assert {acme.post(path, payload).problem for payload in payloads} == {"400 malformed"}
@@ -130,8 +130,8 @@ def test_an_operator_inspects_revokes_and_restores_an_account(ca: Authority, acm
     assert acme.order(NAME).problem == "401 unauthorized"
     ca.write(path, status="valid")
     assert acme.post(acme.kid, {"status": "deactivated"}).status == 200
-    assert "final" in refusal(ca.vault.write(f"pki/{path}", {"status": "valid"}))
-    assert "valid or revoked" in refusal(ca.vault.write(f"pki/{path}", {"status": "ready"}))
+    assert "final" in rejection(ca.vault.write(f"pki/{path}", {"status": "valid"}))
+    assert "valid or revoked" in rejection(ca.vault.write(f"pki/{path}", {"status": "ready"}))
 
 
 def change_key(acme: Acme, new: Acme, signer: Any = None, **changes: Any) -> Reply:
@@ -175,7 +175,7 @@ def test_the_environment_can_require_bindings(ca: Authority, acme: Acme, monkeyp
     monkeypatch.setenv("VAULT_DISABLE_PUBLIC_ACME", "true")
 
     assert acme.post("orders").problem == "401 externalAccountRequired"
-    assert "must be always-required" in refusal(ca.vault.write("pki/config/acme", {"enabled": True}))
+    assert "must be always-required" in rejection(ca.vault.write("pki/config/acme", {"enabled": True}))
 
 
 def test_a_binding_registers_one_account(ca: Authority) -> None:
@@ -186,7 +186,7 @@ def test_a_binding_registers_one_account(ca: Authority) -> None:
     assert first.register(externalAccountBinding=first.binding(eab)).status == 201
 
     assert second.register(externalAccountBinding=second.binding(eab)).problem == "401 unauthorized"
-    assert refusal(ca.vault.list("pki/eab")) == "NotFound"
+    assert rejection(ca.vault.list("pki/eab")) == "NotFound"
 
 
 def test_a_binding_must_match_and_is_kept_if_it_does_not(ca: Authority) -> None:

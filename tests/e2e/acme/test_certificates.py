@@ -26,7 +26,7 @@ def revoked(ca: Authority) -> list[int]:
     ]
 
 
-def test_invalid_identifiers_are_refused(acme: Acme) -> None:
+def test_invalid_identifiers_are_rejected(acme: Acme) -> None:
     names = [
         "",
         "*",
@@ -219,7 +219,7 @@ def test_a_request_that_is_not_strict_der_is_finalized(acme: Acme, kind: str) ->
     assert names_of(acme.download(order)[0]) == {NAME}
 
 
-def test_an_order_outside_the_name_constraints_is_refused(ca: Authority) -> None:
+def test_an_order_outside_the_name_constraints_is_rejected(ca: Authority) -> None:
     ca.write("root/generate/internal", common_name="A B", issuer_name="few", key_type="ec", permitted_dns_domains=NAME)
     acme = ca.account("issuer/few/")
 

@@ -6,12 +6,12 @@ from typing import Any
 import pytest
 
 from conclave.engines.pki.acme import probes, validation
-from tests.clients import refusal
+from tests.clients import rejection
 from tests.e2e.acme.client import Acme, csr, names_of
 from tests.e2e.acme.conftest import NAME, Authority
 from tests.e2e.acme.hosts import WELL_KNOWN, Hosts, alpn_context
 from tests.e2e.processes.nodes import wait_until
-from tests.support.outside import Answer, outside_server
+from tests.support.outside import HttpResponse, outside_server
 
 KINDS = ["http-01", "dns-01", "tls-alpn-01"]
 PERMITTED, EXCLUDED = "challenge_permitted_ip_ranges", "challenge_excluded_ip_ranges"
@@ -28,11 +28,11 @@ def page_of(proof: str) -> str:
 @pytest.mark.parametrize(("name", "kinds"), [(NAME, KINDS), ("*.acme.test", ["dns-01"]), ("127.0.0.1", ["http-01"])])
 def test_exactly_the_offered_challenges_prove_an_identifier(acme: Acme, name: str, kinds: list[str]) -> None:
     offered = acme.post(acme.order(name).json["authorizations"][0]).json
-    folder = offered["challenges"][0]["url"].rpartition("/")[0]
+    directory = offered["challenges"][0]["url"].rpartition("/")[0]
 
     assert [each["type"] for each in offered["challenges"]] == kinds
     assert offered.get("wildcard", False) == name.startswith("*")
-    assert [kind for kind in KINDS if acme.post(f"{folder}/{kind}").status == 200] == kinds
+    assert [kind for kind in KINDS if acme.post(f"{directory}/{kind}").status == 200] == kinds
     assert all(names_of(acme.obtain(name, kind=kind)) == {name} for kind in kinds)
 
 
@@ -104,7 +104,7 @@ def test_a_redirect_to_another_port_is_not_followed(acme: Acme, hosts: Hosts) ->
         ((200, b"x", {"Content-Length": "no number"}), "invalid"),
     ],
 )
-def test_a_broken_web_server_fails_with_a_reason(acme: Acme, hosts: Hosts, page: Answer, detail: str) -> None:
+def test_a_broken_web_server_fails_with_a_reason(acme: Acme, hosts: Hosts, page: HttpResponse, detail: str) -> None:
     url, proof = challenge(acme)
     hosts.pages[page_of(proof)] = page
 
@@ -121,8 +121,8 @@ def test_a_silent_host_fails(acme: Acme, hosts: Hosts, monkeypatch: pytest.Monke
 
 def test_the_next_address_is_tried(acme: Acme, hosts: Hosts) -> None:
     hosts.records[NAME, "A"] = ["127.0.0.2", "127.0.0.1"]
-    with socket.socket() as refusing:
-        refusing.bind(("127.0.0.2", hosts.ports["http"]))
+    with socket.socket() as rejecting:
+        rejecting.bind(("127.0.0.2", hosts.ports["http"]))
 
         assert acme.post(acme.proven(NAME)).json["status"] == "ready"
 
@@ -189,7 +189,7 @@ def test_the_ranges_are_returned_unchanged_and_admit_their_addresses(ca: Authori
 
     assert {name: list(ca.vault.data("pki/config/acme")[name]) for name in ranges} == ranges
     assert acme.post(acme.proven(NAME)).json["status"] == "ready"
-    assert EXCLUDED in refusal(ca.vault.write("pki/config/acme", {EXCLUDED: "localhost"}))
+    assert EXCLUDED in rejection(ca.vault.write("pki/config/acme", {EXCLUDED: "localhost"}))
 
 
 def test_only_unicast_addresses_beyond_the_link_are_permitted() -> None:
@@ -221,7 +221,7 @@ def test_an_unexpected_error_fails_only_its_challenge(acme: Acme, monkeypatch: p
     assert acme.post(acme.proven(NAME, kind="dns-01")).json["status"] == "ready"
 
 
-def test_a_full_queue_refuses_a_challenge_and_leaves_it_pending(acme: Acme, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_full_queue_rejects_a_challenge_and_leaves_it_pending(acme: Acme, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(validation, "WAITING_MAX", 1)
     acme.attempt(challenge(acme)[0])
     url, _ = challenge(acme)

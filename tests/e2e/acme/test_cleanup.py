@@ -25,9 +25,9 @@ def tidy(ca: Authority, *, after_days: int) -> list[int]:
 
 
 def stored(ca: Authority) -> list[str]:
-    services = ca.vault.fake.services()
-    mount = next(each for each in services.router.mounts if each.path == "pki/")
-    return services.mount_storage(mount.uuid).list("acme")
+    view = ca.vault.fake.view()
+    mount = next(each for each in view.router.mounts if each.path == "pki/")
+    return view.mount_storage(mount.uuid).list("acme")
 
 
 def test_tidy_removes_orders_then_accounts_and_leaves_nothing(ca: Authority, acme: Acme) -> None:
@@ -130,7 +130,7 @@ def test_tidy_removes_unfinished_orders_that_an_earlier_release_left_to_a_revoke
     assert tidy(ca, after_days=0) == [1, 0, 0]
 
 
-def test_a_refused_client_is_told_when_to_retry(acme: Acme, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_rejected_client_is_told_when_to_retry(acme: Acme, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "ACCOUNT_OPEN_NAMES_MAX", 0)
 
     assert acme.order(NAME).headers["Retry-After"] == "3600"

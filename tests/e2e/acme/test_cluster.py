@@ -27,15 +27,17 @@ def send(method: str, url: str, body: Any = None) -> Reply:
 
 
 def write(cluster: Cluster, path: str, fields: Any = None) -> Any:
-    status, answer = cluster.leader().request("POST", path, fields, cluster.token)
-    assert status < 300, answer
-    return answer
+    status, response = cluster.leader().request("POST", path, fields, cluster.token)
+    assert status < 300, response
+    return response
 
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     with started(tmp_path_factory.mktemp("acme")) as running:
-        write(running, "sys/audit/file", {"type": "file", "options": {"file_path": str(running.folder / "audit.log")}})
+        write(
+            running, "sys/audit/file", {"type": "file", "options": {"file_path": str(running.directory / "audit.log")}}
+        )
         for path, fields in SETUP.items():
             write(running, path, fields)
         yield running
@@ -57,7 +59,7 @@ def test_head_and_get_return_nonces(base: str) -> None:
     assert (head.headers["Link"], head.headers["Cache-Control"]) == (f'<{base}directory>;rel="index"', "no-store")
 
 
-def test_nonces_and_refusals_add_nothing_to_the_log(cluster: Cluster, base: str, hosts: Hosts) -> None:
+def test_nonces_and_rejections_add_nothing_to_the_log(cluster: Cluster, base: str, hosts: Hosts) -> None:
     acme, before = Acme(send, base, hosts), cluster._last_index(cluster.leader())
 
     assert {acme.register(onlyReturnExisting=True).status for _ in range(30)} == {400}
@@ -66,7 +68,7 @@ def test_nonces_and_refusals_add_nothing_to_the_log(cluster: Cluster, base: str,
 
 
 def test_the_calls_of_cert_manager_issue_and_renew(cluster: Cluster, base: str, hosts: Hosts) -> None:
-    """Its client is golang.org/x/crypto/acme, which insists on exact statuses and takes each nonce from the last answer."""
+    """Its client is golang.org/x/crypto/acme, which insists on exact statuses and takes each nonce from the last response."""
     acme = Acme(send, base, hosts, rsa.generate_private_key(65537, 2048), "RS256")
     urls, nonces, names = send("GET", base + "directory").json, [acme.nonce()], (NAME, f"*.{NAME}")
 

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from conclave.sdk.engine import Response
-from tests.clients import refusal
+from tests.clients import rejection
 from tests.e2e.acme.conftest import API, NAME, ROLE, Authority
 
 
@@ -77,7 +77,7 @@ def test_the_settings_close_directories(ca: Authority, directory: str, fields: d
 def test_invalid_settings_change_nothing(ca: Authority, fields: dict[str, Any], message: str) -> None:
     before = ca.vault.data("pki/config/acme")
 
-    assert message in refusal(ca.vault.write("pki/config/acme", fields))
+    assert message in rejection(ca.vault.write("pki/config/acme", fields))
     assert ca.vault.data("pki/config/acme") == before
 
 
@@ -90,7 +90,7 @@ def test_acme_can_be_disabled_after_its_role_was_deleted(ca: Authority) -> None:
 
 def test_the_operator_learns_of_a_missing_address_and_missing_headers(ca: Authority) -> None:
     ca.vault.write("sys/mounts/new", {"type": "pki"})
-    assert "config/cluster" in refusal(ca.vault.write("new/config/acme", {"enabled": True}))
+    assert "config/cluster" in rejection(ca.vault.write("new/config/acme", {"enabled": True}))
     ca.vault.write("new/config/cluster", {"path": API + "new"})
 
     enabled = ca.vault.write("new/config/acme", {"enabled": True})

@@ -13,14 +13,14 @@ from tests.e2e.processes.nodes import environment, free_ports, wait_until
 DOCS = Path(__file__).resolve().parents[3] / "docs"
 
 
-def nginx_in(folder: Path) -> list[str]:
+def nginx_in(directory: Path) -> list[str]:
     temporary = "".join(f"{kind}_temp_path temp;" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
-    (folder / "sites").mkdir()
-    (folder / "nginx.conf").write_text(
+    (directory / "sites").mkdir()
+    (directory / "nginx.conf").write_text(
         f"user {getpass.getuser()}; daemon off; pid nginx.pid; error_log stderr notice; events {{}}"
         f"http {{ access_log off; {temporary} include sites/*.conf; }}"
     )
-    return ["/usr/sbin/nginx", "-p", str(folder), "-c", "nginx.conf"]
+    return ["/usr/sbin/nginx", "-p", str(directory), "-c", "nginx.conf"]
 
 
 def test_the_commands_give_nginx_a_certificate_and_renew_it(hosts: Hosts, tmp_path: Path) -> None:

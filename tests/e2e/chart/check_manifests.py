@@ -17,8 +17,8 @@ from tests.e2e.chart.rendering import CHART, HA, KUBERNETES, TLS, Manifests, Not
 from tests.kubernetes.api_server import Json
 
 OWN = Path(__file__).parent / "values"
-FOLDERS = [Path(each) for each in (OWN, os.environ.get("CHART_VALUES")) if each]
-FILES = [file for folder in FOLDERS for file in sorted(folder.iterdir()) if file.suffix in {".yaml", ".yml"}]
+DIRECTORIES = [Path(each) for each in (OWN, os.environ.get("CHART_VALUES")) if each]
+FILES = [file for directory in DIRECTORIES for file in sorted(directory.iterdir()) if file.suffix in {".yaml", ".yml"}]
 MODES = ["server.dev.enabled=true", "server.standalone.enabled=true", HA, f"{HA},{TLS}", "global.openshift=true"]
 WITHOUT_SCHEMA = ("cert-manager.io/", "gateway.networking.k8s.io/", "monitoring.coreos.com/", "route.openshift.io/")
 
@@ -29,11 +29,11 @@ def pod_specs(manifests: Manifests) -> Iterator[Json]:
             yield each["spec"].get("template", each)["spec"]
 
 
-def configurations(manifests: Manifests, folder: Path) -> Iterator[Loaded]:
+def configurations(manifests: Manifests, directory: Path) -> Iterator[Loaded]:
     for each in manifests.values():
         if text := each.get("stringData", {}).get("extraconfig-from-values.hcl"):
-            (folder / "node.hcl").write_text(text.replace("[POD_IP]", "[::1]"))
-            yield load([folder / "node.hcl"], {})
+            (directory / "node.hcl").write_text(text.replace("[POD_IP]", "[::1]"))
+            yield load([directory / "node.hcl"], {})
 
 
 def server(*values: str | Path) -> Json:
@@ -152,6 +152,6 @@ def test_alerts_use_metrics_that_exist() -> None:
         ("fullnameOverride=1.vault", "begin with a letter"),
     ],
 )
-def test_bad_values_are_refused_with_the_reason(values: str, reason: str) -> None:
+def test_bad_values_are_rejected_with_the_reason(values: str, reason: str) -> None:
     with pytest.raises(NotRendered, match=reason):
         render(values)

@@ -74,9 +74,9 @@ def write_and_read(release: Release, service: str, token: str, done: threading.E
         target = release.route(service)
         assert target, f"{service} has no endpoint"
         connection = http.client.HTTPConnection(*target, timeout=30)
-        status, answer = ask(connection, method, f"secret/data/{service}", body, token)
-        assert status == 200, (service, target, status, answer)
-        return dict(answer["data"])
+        status, response = ask(connection, method, f"secret/data/{service}", body, token)
+        assert status == 200, (service, target, status, response)
+        return dict(response["data"])
 
     count = 0
     while not done.wait(0.005):
@@ -129,8 +129,8 @@ def admitted(release: Release, pod: Json) -> Json:
     trust = ssl.create_default_context(cadata=release.api.bundle("vault-agent-injector-cfg"))
     with httpx.Client(verify=trust, trust_env=False, timeout=30) as client:
         name = {"sni_hostname": f"{service}.{NAMESPACE}.svc"}
-        answer = client.post("https://{}:{}/mutate".format(*target), json=review_of(pod), extensions=name)
-    return patched(pod, answer.json()["response"])
+        response = client.post("https://{}:{}/mutate".format(*target), json=review_of(pod), extensions=name)
+    return patched(pod, response.json()["response"])
 
 
 def application(release: Release) -> Json:

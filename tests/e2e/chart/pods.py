@@ -44,7 +44,7 @@ class Pod:
         api: has its Secrets.
         manifest: its metadata and spec.
         address: its IP address.
-        machine: a folder with the file `hosts`, and for volumes.
+        machine: a directory with the file `hosts`, and for volumes.
     """
 
     def __init__(self, api: ApiServer, manifest: Json, address: str, machine: Path) -> None:
@@ -128,16 +128,16 @@ class Pod:
 
     def _volume(self, volume: Json) -> Path:
         claim = volume.get("persistentVolumeClaim", {}).get("claimName")
-        folder = self.machine / (claim or f"{self._id}-{volume['name']}")
-        folder.mkdir(exist_ok=True)
-        os.chown(folder, 0, self.spec["securityContext"].get("fsGroup", 0))
-        folder.chmod(0o2770 if claim else 0o777 if "emptyDir" in volume else 0o755)
+        directory = self.machine / (claim or f"{self._id}-{volume['name']}")
+        directory.mkdir(exist_ok=True)
+        os.chown(directory, 0, self.spec["securityContext"].get("fsGroup", 0))
+        directory.chmod(0o2770 if claim else 0o777 if "emptyDir" in volume else 0o755)
         if "projected" in volume:
-            self.api.write_credentials(folder, self.spec.get("serviceAccountName", "default"))
+            self.api.write_credentials(directory, self.spec.get("serviceAccountName", "default"))
         if "secret" in volume:
             for name, content in self.api.secret(volume["secret"]["secretName"]).items():
-                (folder / name).write_bytes(content)
-        return folder
+                (directory / name).write_bytes(content)
+        return directory
 
     def _environment(self, container: Json) -> dict[str, str]:
         fields = {"name": self.name, "namespace": NAMESPACE, "podIP": self.address, "hostIP": GATEWAY}

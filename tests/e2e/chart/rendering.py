@@ -16,7 +16,7 @@ Manifests = dict[tuple[str, str], Json]
 
 
 class NotRendered(Exception):
-    """Helm has refused the values."""
+    """Helm has rejected the values."""
 
 
 def render(*values: str | Path, version: str = KUBERNETES) -> Manifests:

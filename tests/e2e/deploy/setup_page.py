@@ -1,7 +1,8 @@
 """Follow docs/tutorials/setup.md on three containers with a real systemd: `make test-setup`.
 
 The containers share one loopback interface and reach no other network. So the addresses are 127.0.0.1 to 127.0.0.3, pip reads
-from a folder, and `scp` writes to a folder whose files are copied into the other containers. All else is typed as it stands.
+from a directory, and `scp` writes to a directory whose files are copied into the other containers. All else is typed as
+it stands.
 """
 
 import subprocess
@@ -27,7 +28,7 @@ class Container:
     """One machine.
 
     Args:
-        work: a folder with `source`, a checkout, and `wheels`, which installing it takes.
+        work: a directory with `source`, a checkout, and `wheels`, which installing it takes.
         image: Debian with systemd.
         name: of the containers, before their numbers.
     """
@@ -48,7 +49,7 @@ class Container:
         podman("cp", file, f"{self._name}:{path}")
 
     def type(self, block: str, typed: Typed) -> str:
-        """Type a block in the folder of the checkout."""
+        """Type a block in the directory of the checkout."""
         block = block.replace("NODE=1", f"NODE={self._number}").replace("10.0.0.", "127.0.0.")
         self._put("/block", f"set -e\n[ ! -f /exported ] || . /exported\n{block}\nexport -p >/exported\n")
         options = ["-it", "-w", "/source", "-e", "PIP_NO_INDEX=1", "-e", "PIP_FIND_LINKS=/wheels", "-e", "NO_COLOR=1"]

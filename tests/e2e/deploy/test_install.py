@@ -73,7 +73,7 @@ def test_an_environment_whose_interpreter_no_longer_runs_is_out_of_date(checkout
 
 
 @pytest.mark.parametrize(("python", "cause"), [("pyhton3", "pyhton3 was not found"), ("false", "3.11 or newer")])
-def test_an_unusable_interpreter_is_refused_and_the_environment_stays(checkout: Path, python: str, cause: str) -> None:
+def test_an_unusable_interpreter_is_rejected_and_the_environment_stays(checkout: Path, python: str, cause: str) -> None:
     done = make(checkout, "tools", f"PYTHON={python}")
 
     assert done.returncode != 0

@@ -41,7 +41,7 @@ def metadata(wheel: Path) -> str:
 
 @pytest.fixture(scope="module")
 def source(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Return a repository whose only commit is what this folder holds, committed or not."""
+    """Return a repository whose only commit is what this directory holds, committed or not."""
     clone = tmp_path_factory.mktemp("source") / "conclave"
     shutil.copytree(
         ROOT, clone, symlinks=True, ignore=shutil.ignore_patterns(".git", ".venv", ".demo", ".*_cache", "__pycache__")
@@ -57,10 +57,10 @@ def source(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.fixture(scope="module")
 def wheel(source: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return the package that the build backend makes of a checkout."""
-    folder = tmp_path_factory.mktemp("wheel")
-    made = hatchling("wheel", source, folder)
+    directory = tmp_path_factory.mktemp("wheel")
+    made = hatchling("wheel", source, directory)
     assert made.returncode == 0, made.stderr
-    return next(folder.glob("*.whl"))
+    return next(directory.glob("*.whl"))
 
 
 def test_pip_makes_the_same_package_of_each_form_of_the_source(source: Path, wheel: Path, tmp_path: Path) -> None:

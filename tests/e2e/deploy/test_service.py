@@ -35,12 +35,12 @@ def test_the_unit_allows_each_kind_of_socket_that_the_server_opens() -> None:
 def test_the_unit_lets_the_example_write_where_it_wants_to() -> None:
     unit = (DEPLOY / "systemd" / "conclave.service").read_text()
     written = re.findall(r'"(/var/[^"]+)"', (DEPLOY / "conclave.hcl").read_text())
-    folders = [f"/var/lib/{name}" for name in re.findall(r"^StateDirectory=(.+)$", unit, re.MULTILINE)]
-    folders += [f"/var/log/{name}" for name in re.findall(r"^LogsDirectory=(.+)$", unit, re.MULTILINE)]
-    folders += re.findall(r"^ReadWritePaths=-(.+)$", unit, re.MULTILINE)
+    directories = [f"/var/lib/{name}" for name in re.findall(r"^StateDirectory=(.+)$", unit, re.MULTILINE)]
+    directories += [f"/var/log/{name}" for name in re.findall(r"^LogsDirectory=(.+)$", unit, re.MULTILINE)]
+    directories += re.findall(r"^ReadWritePaths=-(.+)$", unit, re.MULTILINE)
 
-    assert len(written) == len(folders) == 3
-    assert all(any(Path(path).is_relative_to(folder) for folder in folders) for path in written)
+    assert len(written) == len(directories) == 3
+    assert all(any(Path(path).is_relative_to(directory) for directory in directories) for path in written)
 
 
 def test_a_server_runs_with_the_example_configuration(tmp_path: Path) -> None:
@@ -53,15 +53,15 @@ def test_a_server_runs_with_the_example_configuration(tmp_path: Path) -> None:
     ports |= {"node-2.example:8200": absent[0], "node-3.example:8200": absent[1]}
     for address, port in ports.items():
         text = text.replace(address, f"127.0.0.1:{port}")
-    folder = tmp_path / "etc" / "conclave"
-    (folder / "conclave.hcl").write_text(text)
+    directory = tmp_path / "etc" / "conclave"
+    (directory / "conclave.hcl").write_text(text)
     log = tmp_path / "log"
-    client = environment(tmp_path, VAULT_ADDR=f"https://127.0.0.1:{api}", VAULT_CACERT=str(folder / "ca.pem"))
+    client = environment(tmp_path, VAULT_ADDR=f"https://127.0.0.1:{api}", VAULT_CACERT=str(directory / "ca.pem"))
 
     with certificates(str(tmp_path / "made"), ()) as made, log.open("wb") as opened:
         for source, target in ((AUTHORITY_FILE, "ca"), (CERTIFICATE_FILE, "tls"), (KEY_FILE, "tls-key")):
-            shutil.copy(made / source, folder / f"{target}.pem")
-        server = subprocess.Popen(conclave("server", f"-config={folder}"), stdout=opened, stderr=opened, env=client)
+            shutil.copy(made / source, directory / f"{target}.pem")
+        server = subprocess.Popen(conclave("server", f"-config={directory}"), stdout=opened, stderr=opened, env=client)
     try:
         wait_until(lambda: "server started!" in log.read_text() or server.poll() is not None, "it has started")
         keys = json.loads(said(client, "operator", "init", "-key-shares=1", "-key-threshold=1", "-format=json"))

@@ -45,8 +45,8 @@ class Engine:
     def ask(self, **fields: Any) -> tuple[int, Any]:
         return self.server.send(f"{self.namespace}/creds/my_role", **fields)
 
-    def lists_pods(self, answer: Any) -> bool:
-        token = answer["data"]["service_account_token"]
+    def lists_pods(self, response: Any) -> bool:
+        token = response["data"]["service_account_token"]
         return self.cluster.succeeds("get", "pods", f"--namespace={self.namespace}", f"--token={token}")
 
     def objects(self, name: str) -> list[str]:
@@ -75,13 +75,13 @@ def test_a_revocation_deletes_the_objects_and_ends_the_token(
     engine: Engine, fields: dict[str, str], is_wide: bool
 ) -> None:
     engine.role(**fields)
-    _, answer = engine.ask(cluster_role_binding=is_wide)
-    wait_until(lambda: engine.lists_pods(answer), "the token works", WAIT_SECONDS_MAX)
+    _, response = engine.ask(cluster_role_binding=is_wide)
+    wait_until(lambda: engine.lists_pods(response), "the token works", WAIT_SECONDS_MAX)
 
-    engine.server.write("sys/leases/revoke", lease_id=answer["lease_id"], sync=True)
+    engine.server.write("sys/leases/revoke", lease_id=response["lease_id"], sync=True)
 
-    assert engine.objects(answer["data"]["service_account_name"]) == []
-    wait_until(lambda: not engine.lists_pods(answer), "the token is refused", WAIT_SECONDS_MAX)
+    assert engine.objects(response["data"]["service_account_name"]) == []
+    wait_until(lambda: not engine.lists_pods(response), "the token is rejected", WAIT_SECONDS_MAX)
 
 
 def test_an_account_ends_with_its_lease(engine: Engine) -> None:

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from conclave.kubernetes.injector.certificates import new_pair
-from tests.e2e.kubernetes.control_plane import WAIT_SECONDS_MAX, Refused
+from tests.e2e.kubernetes.control_plane import WAIT_SECONDS_MAX, Rejected
 from tests.e2e.kubernetes.releases import CHARTS, Release
 from tests.e2e.processes.nodes import free_ports, wait_until
 from tests.kubernetes.proxy import proxy
@@ -25,8 +25,8 @@ AUTOMATIC = ("--reuse-values", "injector.certs.secretName=,injector.certs.caBund
 class Injector:
     """Stands in for the kubelet and kube-proxy: runs the Deployment's pod, behind the address of its Service."""
 
-    def __init__(self, release: Release, folder: Path) -> None:
-        self.release, self.folder = release, folder
+    def __init__(self, release: Release, directory: Path) -> None:
+        self.release, self.directory = release, directory
         self.port = 0
         self.pod = contextlib.ExitStack()
 
@@ -34,9 +34,9 @@ class Injector:
         """Create a Secret, and return the values that use it."""
         pair = new_pair([f"{NAME}-svc.{self.release.namespace}.svc"], dt.datetime.now(dt.UTC))
         for name, content in pair.items():
-            (self.folder / f"{secret}.{name}").write_bytes(content)
+            (self.directory / f"{secret}.{name}").write_bytes(content)
         self.release.kubectl(
-            "create", "secret", "tls", secret, *(f"--{key}={self.folder}/{secret}.{key}" for key in pair)
+            "create", "secret", "tls", secret, *(f"--{key}={self.directory}/{secret}.{key}" for key in pair)
         )
         bundle = base64.b64encode(pair["cert"]).decode()
         return "--reuse-values", f"injector.certs.secretName={secret},injector.certs.caBundle={bundle}"
@@ -48,8 +48,8 @@ class Injector:
         variables = {each["name"]: each.get("value", namespace) for each in spec["containers"][0]["env"]}
         variables["AGENT_INJECT_LISTEN"] = f"127.0.0.1:{port}"
         for secret in (each["secret"]["secretName"] for each in spec.get("volumes", [])):
-            variables["AGENT_INJECT_TLS_CERT_FILE"] = f"{self.folder}/{secret}.cert"
-            variables["AGENT_INJECT_TLS_KEY_FILE"] = f"{self.folder}/{secret}.key"
+            variables["AGENT_INJECT_TLS_CERT_FILE"] = f"{self.directory}/{secret}.cert"
+            variables["AGENT_INJECT_TLS_KEY_FILE"] = f"{self.directory}/{secret}.key"
         with self.pod:
             self.pod = contextlib.ExitStack()
             self.pod.enter_context(
@@ -83,8 +83,8 @@ def injector(request: pytest.FixtureRequest, release: Release, tmp_path: Path) -
             injector.pod.close()
 
 
-def test_an_invalid_annotation_refuses_the_pod(injector: Injector) -> None:
-    with pytest.raises(Refused, match="agent-limits-cpu"):
+def test_an_invalid_annotation_rejects_the_pod(injector: Injector) -> None:
+    with pytest.raises(Rejected, match="agent-limits-cpu"):
         injector.injects({"agent-limits-cpu": "much"})
 
 
@@ -131,10 +131,10 @@ def test_a_bundle_beside_the_automatic_certificate_does_not_block_upgrades(injec
 
 
 @pytest.mark.parametrize(("bundle", "reason"), [("", "would not trust"), ("ca.crt", "in base64")])
-def test_a_certificate_that_would_not_be_trusted_is_refused(release: Release, bundle: str, reason: str) -> None:
+def test_a_certificate_that_would_not_be_trusted_is_rejected(release: Release, bundle: str, reason: str) -> None:
     release.install()
 
-    with pytest.raises(Refused, match=reason):
+    with pytest.raises(Rejected, match=reason):
         release.upgrade(f"injector.certs.secretName=own,injector.certs.caBundle={bundle}")
 
     assert release.statuses() == ["deployed"]

@@ -75,7 +75,7 @@ def test_a_pod_logs_in_and_renews_until_its_account_is_deleted(method: Method) -
 
     method.kubectl("delete", "serviceaccount", "cart")
 
-    wait_until(lambda: method.renew(login) == 403, "the renewal is refused", WAIT_SECONDS_MAX)
+    wait_until(lambda: method.renew(login) == 403, "the renewal is rejected", WAIT_SECONDS_MAX)
 
 
 def test_a_token_needs_the_audience_of_the_role(method: Method) -> None:
@@ -96,10 +96,10 @@ def test_a_token_is_renewed_while_the_api_server_is_unreachable(method: Method) 
 def test_a_selector_without_the_right_to_read_namespaces_names_the_cause(method: Method) -> None:
     method.role(**BLUE)
 
-    status, answer = method.login()
+    status, response = method.login()
 
     assert status == 403
-    assert 'cannot get resource "namespaces"' in answer["errors"][0]
+    assert 'cannot get resource "namespaces"' in response["errors"][0]
 
 
 @pytest.mark.usefixtures("_further_rights")

@@ -1,16 +1,16 @@
-"""An installation or upgrade of the chart works, or is refused before it changes anything."""
+"""An installation or upgrade of the chart works, or is rejected before it changes anything."""
 
 from collections.abc import Iterator
 
 import pytest
 
 from tests.e2e.chart.rendering import HA, TLS
-from tests.e2e.kubernetes.control_plane import ControlPlane, Refused
+from tests.e2e.kubernetes.control_plane import ControlPlane, Rejected
 from tests.e2e.kubernetes.releases import CHARTS, RELEASED_CHART, Release
 
 AUDIT = "server.auditStorage.enabled=true"
 BASE = (HA, "csi.enabled=true,ui.enabled=true,ui.serviceType=LoadBalancer")
-REFUSED = {
+REJECTED = {
     AUDIT: "volume claims",
     "server.dataStorage.enabled=false": "volume claims",
     "server.dev.enabled=true": "volume claims",
@@ -41,7 +41,7 @@ ACCEPTED = [
 ]
 
 
-class TestRefusals:
+class TestRejections:
     @pytest.fixture(scope="class", params=CHARTS)
     @staticmethod
     def installed(request: pytest.FixtureRequest, cluster: ControlPlane) -> Iterator[Release]:
@@ -50,9 +50,9 @@ class TestRefusals:
         yield release
         release.uninstall()
 
-    @pytest.mark.parametrize("values", REFUSED)
+    @pytest.mark.parametrize("values", REJECTED)
     def test_an_upgrade_that_would_fail_changes_nothing(self, installed: Release, values: str) -> None:
-        with pytest.raises(Refused, match=REFUSED[values]):
+        with pytest.raises(Rejected, match=REJECTED[values]):
             installed.upgrade("--reuse-values", values)
 
         assert installed.statuses() == ["deployed"]
@@ -98,7 +98,7 @@ def test_the_audit_log_waits_until_every_pod_can_write_it(release: Release) -> N
     release.wait_for("pod/vault-2")
     _orphan_pods(release)
 
-    with pytest.raises(Refused, match="vault-2 cannot write to /vault/audit"):
+    with pytest.raises(Rejected, match="vault-2 cannot write to /vault/audit"):
         release.upgrade("--reuse-values", AUDIT)
 
 
@@ -115,7 +115,7 @@ def test_replicas_that_were_scaled_by_hand_are_not_overwritten_halfway(release: 
     release.install(HA)
     release.kubectl("scale", "statefulset/vault", "--replicas=5")
 
-    with pytest.raises(Refused, match="has set 5 replicas"):
+    with pytest.raises(Rejected, match="has set 5 replicas"):
         release.upgrade("--reuse-values")
     release.upgrade("--reuse-values", "server.ha.replicas=5")
 
@@ -125,7 +125,7 @@ def test_replicas_that_were_scaled_by_hand_are_not_overwritten_halfway(release: 
 def test_members_keep_their_node_ids(release: Release) -> None:
     release.install(HA, "server.ha.raft.setNodeId=false")
 
-    with pytest.raises(Refused, match="other node ids"):
+    with pytest.raises(Rejected, match="other node ids"):
         release.upgrade(HA)
 
 
@@ -137,8 +137,8 @@ def test_the_checks_can_be_turned_off(release: Release) -> None:
     assert release.get("statefulset/vault")["spec"]["replicas"] == 1
 
 
-def test_the_longest_name_is_installed_and_a_longer_one_is_refused(release: Release) -> None:
-    with pytest.raises(Refused, match="more than 63 characters"):
+def test_the_longest_name_is_installed_and_a_longer_one_is_rejected(release: Release) -> None:
+    with pytest.raises(Rejected, match="more than 63 characters"):
         release.install(f"fullnameOverride={'a' * 45}")
 
     release.install(f"fullnameOverride={'a' * 44}")

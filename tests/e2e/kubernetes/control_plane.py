@@ -12,7 +12,7 @@ from typing import Any
 from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
-from conclave.sdk.connectors.kubernetes_client import POD_FOLDER
+from conclave.sdk.connectors.kubernetes_client import POD_DIRECTORY
 from conclave.server import dev_certificates
 from tests.e2e.processes.nodes import conclave, environment, free_ports, wait_until
 from tests.kubernetes.api_server import Json
@@ -20,10 +20,10 @@ from tests.kubernetes.api_server import Json
 SERVICES = "10.96.0.0/16"
 """`tests/e2e/kubernetes/run` makes these addresses local."""
 WAIT_SECONDS_MAX = 180
-_AS_POD = f'mount -t tmpfs none /var/run && mkdir -p {POD_FOLDER} && cp "$0"/* {POD_FOLDER} && exec "$@"'
+_AS_POD = f'mount -t tmpfs none /var/run && mkdir -p {POD_DIRECTORY} && cp "$0"/* {POD_DIRECTORY} && exec "$@"'
 
 
-class Refused(Exception):
+class Rejected(Exception):
     """kubectl or helm has failed."""
 
 
@@ -42,35 +42,35 @@ def running(command: list[str], log: Path, variables: Mapping[str, str] | None =
 class ControlPlane:
     """The programs, and an administrator's kubectl and helm."""
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
         self.port, self._etcd_port, self._peer_port = free_ports(3)
         self.address = f"https://127.0.0.1:{self.port}"
-        self.authority = folder / dev_certificates.AUTHORITY_FILE
-        self._kubeconfig = folder / "kubeconfig"
+        self.authority = directory / dev_certificates.AUTHORITY_FILE
+        self._kubeconfig = directory / "kubeconfig"
 
     @contextlib.contextmanager
     def started(self) -> Iterator[None]:
-        with dev_certificates.certificates(str(self.folder), []), contextlib.ExitStack() as stack:
+        with dev_certificates.certificates(str(self.directory), []), contextlib.ExitStack() as stack:
             self._write_credentials()
-            stack.enter_context(running(self._etcd(), self.folder / "etcd.log"))
-            stack.enter_context(running(self._api_server(), self.folder / "api-server.log"))
+            stack.enter_context(running(self._etcd(), self.directory / "etcd.log"))
+            stack.enter_context(running(self._api_server(), self.directory / "api-server.log"))
             self.wait_for("get", "--raw=/readyz")
-            stack.enter_context(running(self._controllers(), self.folder / "controllers.log"))
+            stack.enter_context(running(self._controllers(), self.directory / "controllers.log"))
             self.wait_for("get", "serviceaccount/default")
             yield
 
     def run(self, *command: str, text: str = "") -> str:
-        variables = os.environ | {"KUBECONFIG": str(self._kubeconfig), "HOME": str(self.folder)}
+        variables = os.environ | {"KUBECONFIG": str(self._kubeconfig), "HOME": str(self.directory)}
         done = subprocess.run(command, input=text, capture_output=True, text=True, check=False, env=variables)
         if done.returncode:
-            raise Refused(done.stderr)
+            raise Rejected(done.stderr)
         return done.stdout
 
     def succeeds(self, *arguments: str) -> bool:
         try:
             self.run("kubectl", *arguments)
-        except Refused:
+        except Rejected:
             return False
         return True
 
@@ -96,20 +96,20 @@ class ControlPlane:
     @contextlib.contextmanager
     def pod(self, namespace: str, account: str, *arguments: str, **variables: str) -> Iterator[None]:
         """Run `conclave` with the credentials and variables that a pod of this account gets."""
-        folder = self.folder / f"pod-{secrets.token_hex(4)}"
-        (credentials := folder / "credentials").mkdir(parents=True)
+        directory = self.directory / f"pod-{secrets.token_hex(4)}"
+        (credentials := directory / "credentials").mkdir(parents=True)
         (credentials / "ca.crt").write_text(self.authority.read_text())
         (credentials / "token").write_text(self.token(namespace, account))
         variables |= {"KUBERNETES_SERVICE_HOST": "127.0.0.1", "KUBERNETES_SERVICE_PORT_HTTPS": str(self.port)}
         command = ["unshare", "--mount", "sh", "-c", _AS_POD, str(credentials), *conclave(*arguments)]
-        with running(command, folder / "log", environment(folder, **variables)):
+        with running(command, directory / "log", environment(directory, **variables)):
             yield
 
     def _write_credentials(self) -> None:
         token = secrets.token_hex()
         key = rsa.generate_private_key(65537, 2048).private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
-        (self.folder / "accounts.key").write_bytes(key)
-        (self.folder / "tokens.csv").write_text(f"{token},admin,admin,system:masters\n")
+        (self.directory / "accounts.key").write_bytes(key)
+        (self.directory / "tokens.csv").write_text(f"{token},admin,admin,system:masters\n")
         cluster = {"server": self.address, "certificate-authority": str(self.authority)}
         config = {
             "apiVersion": "v1",
@@ -126,7 +126,7 @@ class ControlPlane:
         clients, peers = f"http://127.0.0.1:{self._etcd_port}", f"http://127.0.0.1:{self._peer_port}"
         return [
             "etcd",
-            f"--data-dir={self.folder}/etcd",
+            f"--data-dir={self.directory}/etcd",
             f"--listen-client-urls={clients}",
             f"--advertise-client-urls={clients}",
             f"--listen-peer-urls={peers}",
@@ -140,13 +140,13 @@ class ControlPlane:
             "--advertise-address=127.0.0.1",
             "--endpoint-reconciler-type=none",
             f"--secure-port={self.port}",
-            f"--tls-cert-file={self.folder / dev_certificates.CERTIFICATE_FILE}",
-            f"--tls-private-key-file={self.folder / dev_certificates.KEY_FILE}",
-            f"--token-auth-file={self.folder}/tokens.csv",
+            f"--tls-cert-file={self.directory / dev_certificates.CERTIFICATE_FILE}",
+            f"--tls-private-key-file={self.directory / dev_certificates.KEY_FILE}",
+            f"--token-auth-file={self.directory}/tokens.csv",
             "--authorization-mode=RBAC",
             "--service-account-issuer=https://kubernetes.default.svc",
-            f"--service-account-key-file={self.folder}/accounts.key",
-            f"--service-account-signing-key-file={self.folder}/accounts.key",
+            f"--service-account-key-file={self.directory}/accounts.key",
+            f"--service-account-signing-key-file={self.directory}/accounts.key",
             f"--service-cluster-ip-range={SERVICES}",
         ]
 

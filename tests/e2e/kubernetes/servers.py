@@ -20,9 +20,9 @@ class Server:
         return ask(http.client.HTTPConnection("127.0.0.1", self.port, timeout=30), "PUT", path, fields, token)
 
     def write(self, path: str, /, **fields: Any) -> Any:
-        status, answer = self.send(path, **fields)
-        assert status in {200, 204}, answer
-        return answer
+        status, response = self.send(path, **fields)
+        assert status in {200, 204}, response
+        return response
 
 
 @contextlib.contextmanager

@@ -42,8 +42,8 @@ def _play(options: argparse.Namespace) -> int:
             sys.exit(f"{error}; scripts/chaos installs it, and --without-clock-jumps goes without")
     # What is measured is not to be the relays', so they are there only where wires are cut.
     wires = {"kills": [False], "failover": [False, True], "steady": [False], "chaos": [True]}[plan]
-    folders = [Path(tempfile.mkdtemp(prefix="conclave-chaos-")) for _ in wires]
-    verdicts = [_run(options, folder, has_wires=has) for folder, has in zip(folders, wires, strict=True)]
+    directories = [Path(tempfile.mkdtemp(prefix="conclave-chaos-")) for _ in wires]
+    verdicts = [_run(options, directory, has_wires=has) for directory, has in zip(directories, wires, strict=True)]
     told = report(plan, options.seed, verdicts)
     text = describe(told)
     _say(text)
@@ -54,16 +54,16 @@ def _play(options: argparse.Namespace) -> int:
     _say(f"{path.with_suffix('.txt')} and .json have this, too")
     if told.wrong:
         return 1
-    for folder in folders:
-        shutil.rmtree(folder)
+    for directory in directories:
+        shutil.rmtree(directory)
     return 0
 
 
-def _run(options: argparse.Namespace, folder: Path, *, has_wires: bool) -> Verdict:
+def _run(options: argparse.Namespace, directory: Path, *, has_wires: bool) -> Verdict:
     has_small_disks = bool(options.chaos) and can_have_small_disks()
-    _say(f"seed {options.seed}, nodes in {folder}")
+    _say(f"seed {options.seed}, nodes in {directory}")
     with running(
-        folder,
+        directory,
         options.seed,
         has_wires=has_wires,
         has_small_disks=has_small_disks,
@@ -82,15 +82,15 @@ def _run(options: argparse.Namespace, folder: Path, *, has_wires: bool) -> Verdi
 
 
 def _play_orphans(options: argparse.Namespace) -> int:
-    folder = Path(tempfile.mkdtemp(prefix="conclave-orphans-"))
-    _say(f"seed {options.seed}, nodes in {folder}")
-    with lending(folder, options.seed) as run:
+    directory = Path(tempfile.mkdtemp(prefix="conclave-orphans-"))
+    _say(f"seed {options.seed}, nodes in {directory}")
+    with lending(directory, options.seed) as run:
         asyncio.run(run.play(options.orphans, _say))
     _say(run.report())
     if run.complaints:
         _say(f"again: python -m tests.e2e.processes --orphans {len(run.rounds)} --seed {options.seed}")
         return 1
-    shutil.rmtree(folder)
+    shutil.rmtree(directory)
     return 0
 
 

@@ -8,7 +8,7 @@ from typing import Any, Final
 import asyncpg
 
 from tests.e2e.processes.ledger import Ledger, Loan
-from tests.e2e.processes.load import ANSWER_SECONDS_MAX, Connection, NotSent, Place, Unanswered
+from tests.e2e.processes.load import RESPONSE_SECONDS_MAX, Connection, NotSent, Place, Unanswered
 
 MOUNT: Final = "database"
 BRIEF: Final = "brief"
@@ -76,17 +76,17 @@ class Borrower:
     async def _borrow(self, role: str) -> tuple[Loan, str] | None:
         """Ask for credentials; return them with their password."""
         asked_at = time.time()
-        status, answer = await self._ask("borrow", "GET", f"{MOUNT}/creds/{role}")
+        status, response = await self._ask("borrow", "GET", f"{MOUNT}/creds/{role}")
         if status != 200:
             return None
-        seconds = answer["lease_duration"]
+        seconds = response["lease_duration"]
         # The lease begins between request and answer.
-        loan = Loan(answer["lease_id"], answer["data"]["username"], asked_at + seconds, time.time() + seconds)
+        loan = Loan(response["lease_id"], response["data"]["username"], asked_at + seconds, time.time() + seconds)
         self._ledger.lent(loan)
-        return loan, answer["data"]["password"]
+        return loan, response["data"]["password"]
 
     async def _try(self, loan: Loan, password: str) -> None:
-        """Log in at the database; if it is away, again until the lease is over or the answer known."""
+        """Log in at the database; if it is away, again until the lease is over or the response known."""
         while time.time() < loan.lives_until:
             try:
                 connection = await connected(self._database_port, loan.username, password)
@@ -98,44 +98,44 @@ class Borrower:
                 await asyncio.sleep(self._chooser.uniform(0, PAUSE_SECONDS_MAX))
             else:
                 connection.terminate()
-                self._ledger.answers["log in: works"] += 1
+                self._ledger.responses["log in: works"] += 1
                 return
-        self._ledger.answers["log in: the database was away"] += 1
+        self._ledger.responses["log in: the database was away"] += 1
 
     async def _renew(self, loan: Loan, seconds: int) -> None:
         asked_at = time.time()
-        before, loan.ends_at = loan.ends_at, max(loan.ends_at, asked_at + ANSWER_SECONDS_MAX + seconds)
-        status, answer = await self._ask("renew", "PUT", "sys/leases/renew", {"lease_id": loan.lease_id})
+        before, loan.ends_at = loan.ends_at, max(loan.ends_at, asked_at + RESPONSE_SECONDS_MAX + seconds)
+        status, response = await self._ask("renew", "PUT", "sys/leases/renew", {"lease_id": loan.lease_id})
         if status == 200:
-            loan.lives_until = asked_at + answer["lease_duration"]
-            loan.ends_at = time.time() + answer["lease_duration"]
+            loan.lives_until = asked_at + response["lease_duration"]
+            loan.ends_at = time.time() + response["lease_duration"]
         elif status == 400:
             loan.ends_at = before
             if time.time() < loan.lives_until:
-                self._ledger.complaints.append(f"the lease of {loan.username} cannot be renewed: {answer}")
+                self._ledger.complaints.append(f"the lease of {loan.username} cannot be renewed: {response}")
 
     async def _give_back(self, loan: Loan) -> None:
         """Revoke a lease; whoever waits for the account to be gone hears that the database is away."""
         lived_until, loan.lives_until = loan.lives_until, 0.0
         fields = {"lease_id": loan.lease_id, "sync": self._chooser.random() < AWAITED_SHARE}
-        status, answer = await self._ask("revoke", "PUT", "sys/leases/revoke", fields)
-        if status in (202, 204) or (status == 400 and FAILED in str(answer)):
+        status, response = await self._ask("revoke", "PUT", "sys/leases/revoke", fields)
+        if status in (202, 204) or (status == 400 and FAILED in str(response)):
             loan.ends_at = min(loan.ends_at, time.time())
         elif status == 400 and time.time() < lived_until:
-            self._ledger.complaints.append(f"the lease of {loan.username} cannot be revoked: {answer}")
+            self._ledger.complaints.append(f"the lease of {loan.username} cannot be revoked: {response}")
 
     async def _ask(self, kind: str, method: str, path: str, fields: Any = None) -> tuple[int, Any]:
         """Ask any node; status 0 means that nobody answered."""
         await self._connection.go_to(self._chooser.choice(self._places))
         try:
-            status, answer = await self._connection.request(method, path, fields, self._token)
+            status, response = await self._connection.request(method, path, fields, self._token)
         except NotSent:
-            self._ledger.answers[f"{kind}: not sent"] += 1
+            self._ledger.responses[f"{kind}: not sent"] += 1
             return 0, None
         except Unanswered:
-            self._ledger.answers[f"{kind}: unanswered"] += 1
+            self._ledger.responses[f"{kind}: unanswered"] += 1
             return 0, None
-        self._ledger.answers[f"{kind}: {status}"] += 1
+        self._ledger.responses[f"{kind}: {status}"] += 1
         if status not in (200, 202, 204, 400, 503) or (kind == "borrow" and status == 400):
-            self._ledger.complaints.append(f"a request to {kind} was answered {status}: {answer}")
-        return status, answer
+            self._ledger.complaints.append(f"a request to {kind} was answered {status}: {response}")
+        return status, response

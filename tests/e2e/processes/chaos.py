@@ -70,7 +70,7 @@ class Event(Struct, frozen=True):
     Attributes:
         gap_seconds: the longest time without an accepted write while the harm lasted.
         pause_seconds: the same until all was whole again, with new processes that want the same cores.
-        failed: requests to nodes that were not harmed themselves that got no answer, or a 503.
+        failed: requests to nodes that were not harmed themselves that got no response, or a 503.
     """
 
     fault: str
@@ -92,11 +92,11 @@ class Verdict(Struct, frozen=True):
     accepted: int
     keys: int
     seconds: float
-    answers: dict[str, int]
+    responses: dict[str, int]
     notes: list[str] = field(default_factory=list)
 
 
-class Surroundings(Struct, frozen=True):
+class NodeRuntime(Struct, frozen=True):
     """What can fail nodes, by name of the node, beside the wires."""
 
     sick_disks: dict[str, SickDisk]
@@ -117,18 +117,18 @@ class Run:
         cluster: started.
         load: started.
         wires: between the nodes, if they can be cut.
-        surroundings: what else can fail the nodes.
+        runtime: what else can fail the nodes.
         chooser: chooses victims.
     """
 
     def __init__(
-        self, cluster: Cluster, load: Load, wires: Wires | None, surroundings: Surroundings, chooser: random.Random
+        self, cluster: Cluster, load: Load, wires: Wires | None, runtime: NodeRuntime, chooser: random.Random
     ) -> None:
         self.cluster = cluster
         self.load = load
         self.wires = wires
-        self.surroundings = surroundings
-        self.workers = WorkerWatch(surroundings.workers, load)
+        self.runtime = runtime
+        self.workers = WorkerWatch(runtime.workers, load)
         self.places = load.places
         self.chooser = chooser
         self.harm_seconds = HARM_SECONDS
@@ -226,8 +226,8 @@ class Run:
         """Hand leadership over on request."""
         node = victim or self.cluster.leader()
         with self.fault("step down", node):
-            status, answer = node.request("PUT", "sys/step-down", token=self.cluster.token)
-            assert status == 204, answer
+            status, response = node.request("PUT", "sys/step-down", token=self.cluster.token)
+            assert status == 204, response
             self.observe()
 
     def leave_sealed(self) -> None:
@@ -306,7 +306,7 @@ class Run:
 
     def fill_disk(self) -> None:
         """Leave a node no room to write; it comes back by itself when it has some."""
-        disks = self.surroundings.small_disks
+        disks = self.runtime.small_disks
         name = self.chooser.choice(list(disks))
         node = next(node for node in self.cluster.nodes if node.name == name)
         with self.fault("full disk", node):
@@ -318,7 +318,7 @@ class Run:
     def hang_disk(self, victim: Node | None = None) -> None:
         """Let no sync of a node's log end; it comes back by itself when they do."""
         node = victim or self.any_node()
-        disk = self.surroundings.sick_disks[node.name]
+        disk = self.runtime.sick_disks[node.name]
         with self.fault("disk hangs", node):
             disk.hang()
             self.observe()
@@ -328,7 +328,7 @@ class Run:
     def fail_disk(self, victim: Node | None = None) -> None:
         """Let every sync of a node's log fail: it stays up and takes no part, though the disk is well, until a restart."""
         node = victim or self.any_node()
-        disk = self.surroundings.sick_disks[node.name]
+        disk = self.runtime.sick_disks[node.name]
         with self.fault("disk fails", node):
             disk.fail()
             self.observe()
@@ -342,7 +342,7 @@ class Run:
             self.cluster.wait_whole()
 
     def rot_log(self) -> None:
-        """Damage the log of a stopped follower: it notices, or what it shows is right; then it is replaced."""
+        """Corruption the log of a stopped follower: it notices, or what it shows is right; then it is replaced."""
         node = self.chooser.choice(self.cluster.standbys())
         with self.fault("rotten log", node):
             node.end(signal.SIGKILL)
@@ -352,7 +352,7 @@ class Run:
             self._replace(node)
 
     def rot_state(self) -> None:
-        """Damage records of a stopped node's state: what it shows is right, it says so, and it is replaced."""
+        """Corruption records of a stopped node's state: what it shows is right, it says so, and it is replaced."""
         node = self.any_node()
         with self.fault("rotten state", node):
             wait_until(
@@ -362,7 +362,7 @@ class Run:
             rot_records(node.data / "state", self.chooser)
             node.start()
             node.request("PUT", "sys/unseal", {"key": self.cluster.key})
-            wait_until(lambda: node.health() == UNHEALTHY, f"{node.name} says that its state is damaged")
+            wait_until(lambda: node.health() == UNHEALTHY, f"{node.name} says that its state is corrupt")
             self.observe()
             self._replace(node)
 
@@ -385,7 +385,7 @@ class Run:
     def grow_and_shrink(self) -> None:
         """Let a fourth node join, vote and answer clients, and remove it again."""
         nodes = self.cluster.nodes
-        node = Node(self.cluster.folder, FOURTH, more_environment=self.surroundings.environment(FOURTH))
+        node = Node(self.cluster.directory, FOURTH, more_environment=self.runtime.environment(FOURTH))
         with self.fault("fourth node", node):
             nodes.append(node)
             node.start()
@@ -426,28 +426,28 @@ class Run:
     def jump_clock(self) -> None:
         """Set a node's clock hours ahead or back while it runs, and right again; no token ends early, late or for a while."""
         node = self.any_node()
-        clock = self.surroundings.clocks[node.name]
+        clock = self.runtime.clocks[node.name]
         seconds = self.chooser.choice((-1, 1)) * self.chooser.randrange(3600, JUMP_HOURS_MAX * 3600)
         lasting = self._make_token(LASTING_TTL)
         with self.fault("clock ahead" if seconds > 0 else "clock back", node):
             clock.jump(seconds)
-            brief = self._make_token(BRIEF_TTL)
+            sync_config = self._make_token(BRIEF_TTL)
             began_at = time.monotonic()
             self.observe()
             self._expect_of_tokens(f"{seconds / 3600:+.1f} h at {node.name}", [lasting], 200)
-            wait_until(lambda: self._is_over(brief), "a brief token is over")
+            wait_until(lambda: self._is_over(sync_config), "a brief token is over")
             if time.monotonic() - began_at > BRIEF_SECONDS_MAX:
                 self.complaints.append(f"a token of {BRIEF_TTL} took {time.monotonic() - began_at:.0f} s to end")
             clock.back()
             self.cluster.wait_whole()
             self._expect_of_tokens(f"{node.name} is right again", [lasting], 200)
-            self._expect_of_tokens(f"{node.name} is right again", [brief], 403)
+            self._expect_of_tokens(f"{node.name} is right again", [sync_config], 403)
 
     def _make_token(self, ttl: str) -> str:
         def make() -> str:
             fields = {"ttl": ttl, "policies": ["default"]}
-            status, answer = self.cluster.leader().request("POST", "auth/token/create", fields, self.cluster.token)
-            return str(answer["auth"]["client_token"]) if status == 200 else ""
+            status, response = self.cluster.leader().request("POST", "auth/token/create", fields, self.cluster.token)
+            return str(response["auth"]["client_token"]) if status == 200 else ""
 
         token: str = wait_until(make, "a token is made")
         return token
@@ -497,7 +497,7 @@ class Run:
             len(history.accepted_at),
             len(keys),
             seconds,
-            dict(history.answers),
+            dict(history.responses),
             [*self.notes, f"load average at the end: {os.getloadavg()[0]:.1f} on {os.cpu_count()} cores"],
         )
 
@@ -516,11 +516,11 @@ class Run:
             memory = max(_memory_bytes(pid) for pid in (node.process.pid, *workers_of(node)))
             if memory > MEMORY_BYTES_MAX:
                 complaints.append(f"{node.name} holds {memory >> 20} MiB of memory")
-            sizes = {file.relative_to(node.folder): file.stat().st_blocks * 512 for file in _files(node)}
+            sizes = {file.relative_to(node.directory): file.stat().st_blocks * 512 for file in _files(node)}
             state = node.data / "state"
             live = _live_bytes(state)
             state_bound = max(FILE_BYTES_MAX, int(STATE_SHARE_MAX * live) + STATE_SLACK_BYTES)
-            bounds = {(state / LMDB_FILE).relative_to(node.folder): state_bound}
+            bounds = {(state / LMDB_FILE).relative_to(node.directory): state_bound}
             complaints += [
                 f"{name} takes {size >> 20} MiB"
                 for name, size in sizes.items()
@@ -551,9 +551,9 @@ def _memory_bytes(pid: int) -> int:
     return next(int(line.split()[1]) * 1024 for line in status if line.startswith("RssAnon:"))
 
 
-def _live_bytes(folder: Path) -> int:
+def _live_bytes(directory: Path) -> int:
     """Return how many bytes of a state's file are in use; the rest is used again."""
-    with lmdb.open(str(folder), readonly=True, max_dbs=len(TABLES)) as env, env.begin() as transaction:
+    with lmdb.open(str(directory), readonly=True, max_dbs=len(TABLES)) as env, env.begin() as transaction:
         stats = [transaction.stat(env.open_db(name.encode(), transaction, create=False)) for name in TABLES]
     return sum(each["psize"] * (each["branch_pages"] + each["leaf_pages"] + each["overflow_pages"]) for each in stats)
 
@@ -588,7 +588,7 @@ RANDOM_FAULTS: Final[dict[str, Callable[[Run], None]]] = {
 
 @contextlib.contextmanager
 def running(
-    folder: Path,
+    directory: Path,
     seed: int,
     *,
     has_wires: bool = True,
@@ -604,19 +604,19 @@ def running(
     chooser = random.Random(seed)
     with contextlib.ExitStack() as stack:
         wires = stack.enter_context(Wires(NAMES)) if has_wires else None
-        around = Surroundings(
-            {name: SickDisk(folder / f"disk-{name}") for name in (*NAMES, FOURTH)},
+        around = NodeRuntime(
+            {name: SickDisk(directory / f"disk-{name}") for name in (*NAMES, FOURTH)},
             {},
-            {name: WallClock(folder / f"clock-{name}") for name in (*NAMES, FOURTH)} if has_clocks else {},
+            {name: WallClock(directory / f"clock-{name}") for name in (*NAMES, FOURTH)} if has_clocks else {},
             workers,
         )
         for name in NAMES if has_small_disks else ():
-            around.small_disks[name] = SmallDisk(folder / f"data-{name}")
+            around.small_disks[name] = SmallDisk(directory / f"data-{name}")
             stack.callback(around.small_disks[name].close)
-        cluster = Cluster(folder)
+        cluster = Cluster(directory)
         ports = wires.ports if wires is not None else {}
         cluster.nodes = [
-            Node(folder, name, known_port=ports.get(name, 0), more_environment=around.environment(name))
+            Node(directory, name, known_port=ports.get(name, 0), more_environment=around.environment(name))
             for name in NAMES
         ]
         if wires is not None:
@@ -624,8 +624,8 @@ def running(
         stack.callback(cluster.stop)
         cluster.start()
         body = {"max_versions": VERSIONS_MAX}
-        status, answer = cluster.leader().request("POST", f"{MOUNT}/config", body, cluster.token)
-        assert status in (200, 204), answer
+        status, response = cluster.leader().request("POST", f"{MOUNT}/config", body, cluster.token)
+        assert status in (200, 204), response
         places = places_of(cluster.nodes)
         load = Load(places, cluster.token, canary=f"canary{secrets.token_hex(8)}", seed=seed)
         stack.enter_context(load)
@@ -636,11 +636,11 @@ def running(
 
 def can_have_small_disks() -> bool:
     """Tell whether this user may mount."""
-    folder = Path(tempfile.mkdtemp(prefix="conclave-chaos-"))
+    directory = Path(tempfile.mkdtemp(prefix="conclave-chaos-"))
     try:
-        SmallDisk(folder / "disk").close()
+        SmallDisk(directory / "disk").close()
     except OSError:
         return False
     finally:
-        shutil.rmtree(folder)
+        shutil.rmtree(directory)
     return True

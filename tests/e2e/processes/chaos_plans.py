@@ -104,7 +104,7 @@ def failover(run: Run, rounds: int) -> None:
 
 def chaos(run: Run, seconds: float) -> None:
     """Draw faults until the time is up, each kind once before any comes again."""
-    around = run.surroundings
+    around = run.runtime
     absent = {"" if around.small_disks else "fill-disk", "" if around.clocks else "jump-clock"}
     faults = RANDOM_FAULTS | (WORKER_FAULTS if run.workers.count else {})
     names = [name for name in faults if name not in absent]
@@ -125,9 +125,9 @@ def steady(run: Run, seconds: float, burners: int) -> None:
         leader_now, term_now = run.cluster.leader().name, _term(run)
     if (leader, term) != (leader_now, term_now):
         run.complaints.append(f"{leader} led in term {term}, and {leader_now} leads in term {term_now}")
-    failures, answers = run.load.history.failures, run.load.history.answers
+    failures, responses = run.load.history.failures, run.load.history.responses
     run.complaints += [f"a request at {moment.node} failed: {moment.what}" for moment in failures]
-    run.complaints += [f"{answers[bad]} requests were {bad}" for bad in ("503", UNREACHED) if answers[bad]]
+    run.complaints += [f"{responses[bad]} requests were {bad}" for bad in ("503", UNREACHED) if responses[bad]]
     run.notes.append(f"{burners} burners beside; {leader_now} led in term {term_now} to the end")
 
 
@@ -137,8 +137,8 @@ def _term(run: Run) -> int:
 
     def find() -> int:
         leader = run.cluster.leader()
-        status, answer = leader.request("GET", path, token=run.cluster.token)
-        return int(answer["data"]["servers"][leader.name]["last_term"]) if status == 200 else 0
+        status, response = leader.request("GET", path, token=run.cluster.token)
+        return int(response["data"]["servers"][leader.name]["last_term"]) if status == 200 else 0
 
     term: int = wait_until(find, "the leader tells its term")
     return term
@@ -220,10 +220,10 @@ def describe(told: Report) -> str:
     """Return a report for people."""
     lines = [f"{told.plan}, seed {told.seed}", ""]
     for verdict in told.verdicts:
-        answers = ", ".join(f"{count} times {status}" for status, count in sorted(verdict.answers.items()))
+        responses = ", ".join(f"{count} times {status}" for status, count in sorted(verdict.responses.items()))
         lines += [
             f"{verdict.operations} operations on {verdict.keys} keys in {verdict.seconds:.0f} s",
-            f"{verdict.accepted} writes accepted; answers: {answers}",
+            f"{verdict.accepted} writes accepted; answers: {responses}",
             *verdict.notes,
             "",
         ]

@@ -36,52 +36,55 @@ class SmallDisk:
     """A file system of its own for a node's data, so that it can be full; root alone may make one.
 
     Args:
-        folder: where it is mounted; created.
+        directory: where it is mounted; created.
         size_bytes: of the whole.
 
     Raises:
         OSError: this user may not mount, or cannot here.
     """
 
-    def __init__(self, folder: Path, size_bytes: int = SMALL_DISK_BYTES) -> None:
-        self.folder = folder
-        folder.mkdir(mode=0o700)
+    def __init__(self, directory: Path, size_bytes: int = SMALL_DISK_BYTES) -> None:
+        self.directory = directory
+        directory.mkdir(mode=0o700)
         size = f"size={size_bytes},mode=0700"
         mounted = subprocess.run(
-            ["mount", "-t", "tmpfs", "-o", size, "conclave-test", folder], capture_output=True, text=True, check=False
+            ["mount", "-t", "tmpfs", "-o", size, "conclave-test", directory],
+            capture_output=True,
+            text=True,
+            check=False,
         )
         if mounted.returncode != 0:
             raise OSError(mounted.stderr.strip())
 
     def fill(self) -> None:
         """Leave no room."""
-        with contextlib.suppress(OSError), (self.folder / BALLAST).open("ab", buffering=0) as ballast:
+        with contextlib.suppress(OSError), (self.directory / BALLAST).open("ab", buffering=0) as ballast:
             while True:
                 ballast.write(bytes(PAGE_BYTES))
 
     def free(self) -> None:
         """Give the room back."""
-        (self.folder / BALLAST).unlink()
+        (self.directory / BALLAST).unlink()
 
     def close(self) -> None:
         """Unmount it, whoever still has a file open."""
-        subprocess.run(["umount", "--lazy", self.folder], check=True)
+        subprocess.run(["umount", "--lazy", self.directory], check=True)
 
 
 class SickDisk:
     """What makes the log's syncs of a node hang or fail (`sick_disks/sitecustomize.py`).
 
     Args:
-        folder: for the files that say so; made here.
+        directory: for the files that say so; made here.
     """
 
-    def __init__(self, folder: Path) -> None:
-        folder.mkdir()
-        self._hang = folder / "hang"
-        self._fail = folder / "fail"
+    def __init__(self, directory: Path) -> None:
+        directory.mkdir()
+        self._hang = directory / "hang"
+        self._fail = directory / "fail"
         before = os.environ.get("PYTHONPATH")
         path = f"{SICK_DISKS}:{before}" if before else str(SICK_DISKS)
-        self.environment = {"PYTHONPATH": path, "CONCLAVE_TEST_DISK": str(folder)}
+        self.environment = {"PYTHONPATH": path, "CONCLAVE_TEST_DISK": str(directory)}
 
     def hang(self) -> None:
         """Let no sync end."""
@@ -152,9 +155,9 @@ def burning(count: int) -> Iterator[None]:
         yield
 
 
-def wipe(folder: Path) -> None:
-    """Remove what a folder holds; the folder may be where a file system is mounted."""
-    for path in folder.iterdir():
+def wipe(directory: Path) -> None:
+    """Remove what a directory holds; the directory may be where a file system is mounted."""
+    for path in directory.iterdir():
         if path.is_dir():
             shutil.rmtree(path)
         else:
@@ -172,15 +175,15 @@ def rot(file: Path, chooser: random.Random) -> None:
             opened.write(bytes([old[0] ^ 0xFF]))
 
 
-def rot_records(folder: Path, chooser: random.Random) -> None:
+def rot_records(directory: Path, chooser: random.Random) -> None:
     """Change a bit in each of some sealed records of a stopped node's state, all if it has but a few.
 
     What LMDB keeps around them is left alone: it has no checksums, and might crash on it.
     """
-    with lmdb.open(str(folder), readonly=True, max_dbs=len(TABLES)) as env, env.begin() as transaction:
+    with lmdb.open(str(directory), readonly=True, max_dbs=len(TABLES)) as env, env.begin() as transaction:
         tables = [env.open_db(name.encode(), transaction, create=False) for name in DATA_TABLES]
         records = [value for table in tables for key, value in transaction.cursor(table) if key not in CLEAR_KEYS]
-    file = folder / LMDB_FILE
+    file = directory / LMDB_FILE
     content = file.read_bytes()
     with file.open("r+b") as opened:
         for sealed in chooser.sample(records, min(len(records), ROTTEN_RECORDS)):

@@ -3,7 +3,7 @@
 Clients write a value never more than once, so that every value tells which request made it. The rules that `judge` holds a
 history to, against what the cluster holds once all is healed:
 
-* An acknowledged write is there, under the version that its answer named.
+* An acknowledged write is there, under the version that its response named.
 * No value is there twice, or was never sent: no request happened twice.
 * The operations on each key are linearizable (`tests.simulator.linearizability`), with the last reads on every node among
   them: so no node shows what is old. A write whose outcome nobody heard, and whose value is nowhere, did not happen.
@@ -40,7 +40,7 @@ class History:
         self.accepted_at: list[float] = []
         self.failures: list[Moment] = []
         self.surprises: list[Moment] = []
-        self.answers: Counter[str] = Counter()
+        self.responses: Counter[str] = Counter()
 
     def wrote(self, operation: Operation, version: int) -> None:
         """Record a write that was acknowledged as a version of its key."""
@@ -62,7 +62,7 @@ class History:
         return min(recent, default=None)
 
     def failures_between(self, since: float, until: float) -> list[Moment]:
-        """Return what clients were refused between two moments."""
+        """Return what clients were rejected between two moments."""
         return [failure for failure in self.failures if since <= failure.at <= until]
 
 

@@ -43,7 +43,7 @@ class Ledger:
     def __init__(self) -> None:
         self.loans: dict[str, Loan] = {}
         self.usernames: dict[str, Loan] = {}
-        self.answers: Counter[str] = Counter()
+        self.responses: Counter[str] = Counter()
         self.complaints: list[str] = []
         self.outlived_seconds = 0.0
         self._too_old: set[str] = set()
@@ -77,7 +77,7 @@ class Ledger:
     def differences(self, leases: AbstractSet[str], accounts: AbstractSet[str], now: float) -> list[str]:
         """Return how leases and accounts differ; nothing if there is an account for each lease, and no other.
 
-        Leases whose answers nobody has received cannot be told apart: there must be as many as there are such accounts.
+        Leases whose responses nobody has received cannot be told apart: there must be as many as there are such accounts.
         """
         found = []
         for loan in self.loans.values():

@@ -31,10 +31,10 @@ GROUPS: Final = 2
 KEYS_OF_A_GROUP: Final = 4
 OPERATIONS_OF_A_KEY_MAX: Final = 110
 """Below 150, with room for the reads at the end."""
-ANSWER_SECONDS_MAX: Final = 15.0
+RESPONSE_SECONDS_MAX: Final = 15.0
 """Above the 12 s for which a node holds a request: so that who gives up first is the node, and says so."""
 PAUSE_SECONDS: Final = 0.02
-"""Between a refusal and the next try elsewhere."""
+"""Between a rejection and the next try elsewhere."""
 OPERATIONS_AWAY: Final = 100
 """After so many operations elsewhere a client goes back to its own node."""
 MOUNT: Final = "secret"
@@ -46,7 +46,7 @@ Step = Callable[[str], Coroutine[Any, Any, object]]
 
 
 class Unanswered(Exception):
-    """Nothing, or only a part of an answer came: the outcome is unknown."""
+    """Nothing, or only a part of a response came: the outcome is unknown."""
 
 
 class NotSent(Exception):
@@ -66,10 +66,10 @@ def places_of(nodes: Iterable[Node]) -> list[Place]:
 
 
 class Tally(Struct, eq=False):
-    """The answers on one TCP connection, without server errors."""
+    """The responses on one TCP connection, without server errors."""
 
     ports: tuple[int, int]  # of the node and of the client
-    answers: int = 0
+    responses: int = 0
     is_retired: bool = False  # the client opens another connection before its next operation
 
 
@@ -104,16 +104,16 @@ class Connection:
             "\r\n",
         )
         try:
-            async with asyncio.timeout(ANSWER_SECONDS_MAX):
+            async with asyncio.timeout(RESPONSE_SECONDS_MAX):
                 reader, writer = await self._open(self.place)
                 try:
                     writer.write("\r\n".join(lines).encode() + body)
-                    return await _answer(reader)
+                    return await _respond(reader)
                 except (OSError, EOFError) as error:
                     raise Unanswered(type(error).__name__) from error
         except TimeoutError:
             await self.close()
-            raise Unanswered(f"no answer within {ANSWER_SECONDS_MAX:.0f} s") from None
+            raise Unanswered(f"no response within {RESPONSE_SECONDS_MAX:.0f} s") from None
         except (Unanswered, asyncio.CancelledError):
             await self.close()
             raise
@@ -160,10 +160,10 @@ async def _read_all(
     await connection.go_to(place)
 
     async def read(path: str) -> Any:
-        status, answer = await connection.request("GET", f"{MOUNT}/data/{path}", token=token)
+        status, response = await connection.request("GET", f"{MOUNT}/data/{path}", token=token)
         if status not in (200, 404):
-            raise Unanswered(f"{place.name} answers {status}: {answer}")
-        return answer["data"] if status == 200 else None
+            raise Unanswered(f"{place.name} answers {status}: {response}")
+        return response["data"] if status == 200 else None
 
     reads, versions = [], {}
     for position, key in enumerate(keys):
@@ -179,7 +179,7 @@ async def _read_all(
     return reads, versions
 
 
-async def _answer(reader: asyncio.StreamReader) -> tuple[int, Any]:
+async def _respond(reader: asyncio.StreamReader) -> tuple[int, Any]:
     head = (await reader.readuntil(b"\r\n\r\n")).decode("latin-1")
     status = int(head[9:12])
     length = 0
@@ -204,8 +204,8 @@ class Keys:
         """Return a key for one operation."""
         if not self._uses:
             self._generation += 1
-            folder = f"{self._canary}-{self._name}-{self._generation}"
-            self._uses = {f"{folder}/{number}": 0 for number in range(KEYS_OF_A_GROUP)}
+            directory = f"{self._canary}-{self._name}-{self._generation}"
+            self._uses = {f"{directory}/{number}": 0 for number in range(KEYS_OF_A_GROUP)}
         key = chooser.choice(list(self._uses))
         self._uses[key] += 1
         if self._uses[key] >= OPERATIONS_OF_A_KEY_MAX:
@@ -239,7 +239,7 @@ class Load:
 
     def __enter__(self) -> Self:
         # Looking through a history of half a million operations for garbage takes a third of a second, in which no client
-        # asks and no answer is taken in: it would count as the cluster's.
+        # asks and no response is taken in: it would count as the cluster's.
         gc.disable()
         self._thread.start()
         return self
@@ -349,27 +349,27 @@ class Client:
         if cas is not None:
             fields["options"] = {"cas": cas}
         try:
-            status, answer = await self._ask("POST", f"{MOUNT}/data/{key}", fields)
+            status, response = await self._ask("POST", f"{MOUNT}/data/{key}", fields)
         except Unanswered:
             self.history.operations.append(sent)
             raise
         operation = Operation(key, kind, sent.begin, time.monotonic(), sent.value, expected, status == 200)
         if status == 200:
-            self.history.wrote(operation, answer["data"]["version"])
-        elif status == 400 and cas is not None and "check-and-set" in str(answer):
+            self.history.wrote(operation, response["data"]["version"])
+        elif status == 400 and cas is not None and "check-and-set" in str(response):
             self.history.operations.append(operation)
         else:
-            self._surprised(f"a write was answered {status}: {answer}")
+            self._surprised(f"a write was answered {status}: {response}")
 
     async def read(self, key: str) -> tuple[str | None, int]:
         """Read a key, and return its value and version; None and 0 if it is not there."""
         begin = time.monotonic()
-        status, answer = await self._ask("GET", f"{MOUNT}/data/{key}")
+        status, response = await self._ask("GET", f"{MOUNT}/data/{key}")
         value, version = None, 0
         if status == 200:
-            value, version = answer["data"]["data"]["value"], answer["data"]["metadata"]["version"]
+            value, version = response["data"]["data"]["value"], response["data"]["metadata"]["version"]
         elif status != 404:
-            self._surprised(f"a read was answered {status}: {answer}")
+            self._surprised(f"a read was answered {status}: {response}")
             return None, 0
         self.history.operations.append(Operation(key, Kind.READ, begin, time.monotonic(), value))
         return value, version
@@ -381,56 +381,56 @@ class Client:
 
     async def list_beside(self, key: str) -> None:
         """List the keys beside a key."""
-        folder, _, name = key.rpartition("/")
+        directory, _, name = key.rpartition("/")
         begin = time.monotonic()
-        status, answer = await self._ask("GET", f"{MOUNT}/metadata/{folder}?list=true")
+        status, response = await self._ask("GET", f"{MOUNT}/metadata/{directory}?list=true")
         if status not in (200, 404):
-            self._surprised(f"a listing was answered {status}: {answer}")
+            self._surprised(f"a listing was answered {status}: {response}")
             return
-        is_there = status == 200 and name in answer["data"]["keys"]
+        is_there = status == 200 and name in response["data"]["keys"]
         self.history.operations.append(Operation(key, Kind.LIST, begin, time.monotonic(), succeeded=is_there))
 
     async def use_a_token(self, _: str) -> None:
         """Make a token, see that any node knows it, revoke it, see that none does."""
-        status, answer = await self._ask("POST", "auth/token/create", {"ttl": "1h", "policies": ["default"]})
+        status, response = await self._ask("POST", "auth/token/create", {"ttl": "1h", "policies": ["default"]})
         if status != 200:
-            self._surprised(f"the making of a token was answered {status}: {answer}")
+            self._surprised(f"the making of a token was answered {status}: {response}")
             return
-        token = answer["auth"]["client_token"]
+        token = response["auth"]["client_token"]
         await self._expect_of_token(token, 200)
-        status, answer = await self._ask("POST", "auth/token/revoke", {"token": token})
+        status, response = await self._ask("POST", "auth/token/revoke", {"token": token})
         if status != 204:
-            self._surprised(f"a revocation was answered {status}: {answer}")
+            self._surprised(f"a revocation was answered {status}: {response}")
             return
         await self._expect_of_token(token, 403)
 
     async def _expect_of_token(self, token: str, expected: int) -> None:
         self.away = max(self.away, 1)
         await self.connection.go_to(self.chooser.choice(self.load.places))
-        status, answer = await self._ask("GET", "auth/token/lookup-self", token=token)
+        status, response = await self._ask("GET", "auth/token/lookup-self", token=token)
         if status != expected:
-            self._surprised(f"a token that should be answered {expected} was answered {status}: {answer}")
+            self._surprised(f"a token that should be answered {expected} was answered {status}: {response}")
 
     async def _ask(self, method: str, path: str, fields: Any = None, token: str = "") -> tuple[int, Any]:
-        """Send one request; a 503 tells as little as no answer.
+        """Send one request; a 503 tells as little as no response.
 
         Raises:
             NotSent, Unanswered: see there.
         """
         try:
-            status, answer = await self.connection.request(method, path, fields, token or self.load.token)
+            status, response = await self.connection.request(method, path, fields, token or self.load.token)
         except NotSent:
-            self.history.answers[UNREACHED] += 1
+            self.history.responses[UNREACHED] += 1
             raise
-        self.history.answers[str(status)] += 1
+        self.history.responses[str(status)] += 1
         if status == 503:
-            errors = (answer or {}).get("errors") or [""]
+            errors = (response or {}).get("errors") or [""]
             if "sealed" in errors[0]:
                 raise NotSent(errors[0])
             raise Unanswered(f"503 {errors[0]}")
         assert self.connection.tally is not None
-        self.connection.tally.answers += 1
-        return status, answer
+        self.connection.tally.responses += 1
+        return status, response
 
     def _surprised(self, what: str) -> None:
         self._note(self.history.surprises, what)

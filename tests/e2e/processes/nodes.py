@@ -23,7 +23,7 @@ WORKERS_MAX = 8
 """How many workers of pytest are told different ones."""
 CONFIG = """\
 storage "raft" {{
-  path    = "{folder}/data-{name}"
+  path    = "{directory}/data-{name}"
   node_id = "{name}"
 }}
 listener "tcp" {{
@@ -88,9 +88,9 @@ def ask(
     try:
         headers = {"X-Vault-Token": token} if token else {}
         connection.request(method, f"/v1/{path}", None if body is None else json.dumps(body), headers)
-        answer = connection.getresponse()
-        text = answer.read()
-        return answer.status, json.loads(text) if text else None
+        response = connection.getresponse()
+        text = response.read()
+        return response.status, json.loads(text) if text else None
     except (OSError, http.client.HTTPException):
         return 0, None
     finally:
@@ -101,7 +101,7 @@ class Node:
     """One node.
 
     Args:
-        folder: for its configuration, log and data.
+        directory: for its configuration, log and data.
         name: its id in the cluster.
         known_port: the cluster port that it names to its peers, if something stands between them and the node.
         more_environment: variables for its process beside our own.
@@ -110,28 +110,28 @@ class Node:
 
     def __init__(
         self,
-        folder: Path,
+        directory: Path,
         name: str,
         *,
         known_port: int = 0,
         more_environment: Mapping[str, str] | None = None,
         program: Sequence[str] = (),
     ) -> None:
-        self.folder = folder
+        self.directory = directory
         self.name = name
         self.program = program or conclave()
         self.api_port, self.cluster_port = free_ports(2)
-        self.config = folder / f"{name}.hcl"
+        self.config = directory / f"{name}.hcl"
         self.config.write_text(
             CONFIG.format(
-                folder=folder,
+                directory=directory,
                 name=name,
                 api_port=self.api_port,
                 cluster_port=self.cluster_port,
                 known_port=known_port or self.cluster_port,
             )
         )
-        self.log = folder / f"{name}.log"
+        self.log = directory / f"{name}.log"
         self.more_environment = more_environment or {}
         self.process: subprocess.Popen[bytes] | None = None
 
@@ -141,7 +141,7 @@ class Node:
 
     @property
     def data(self) -> Path:
-        return self.folder / f"data-{self.name}"
+        return self.directory / f"data-{self.name}"
 
     def start(self, umask: int = 0o022) -> None:
         """Start the process and wait until it answers."""
@@ -155,9 +155,9 @@ class Node:
                 umask=umask,
                 start_new_session=True,
             )
-        wait_until(self._answers, f"{self.name} answers:\n{self.log.read_text()}")
+        wait_until(self._responses, f"{self.name} answers:\n{self.log.read_text()}")
 
-    def _answers(self) -> bool:
+    def _responses(self) -> bool:
         assert self.process is not None
         assert self.process.poll() is None, self.log.read_text()
         return self.request("GET", "sys/seal-status")[0] == 200
@@ -188,9 +188,9 @@ class Node:
 class Cluster:
     """Three nodes, unsealed, with kv-v2 at secret/."""
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
-        self.nodes = [Node(folder, name) for name in ("a", "b", "c")]
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.nodes = [Node(directory, name) for name in ("a", "b", "c")]
         self.key = self.token = ""
 
     def start(self, umask: int = 0o022) -> None:
@@ -201,10 +201,10 @@ class Cluster:
         for node in others:
             self.join(node, first)
         wait_until(lambda: self.voters() == len(self.nodes), "all nodes vote")
-        status, answer = first.request(
+        status, response = first.request(
             "POST", "sys/mounts/secret", {"type": "kv", "options": {"version": "2"}}, self.token
         )
-        assert status == 204, answer
+        assert status == 204, response
 
     def initialize(self) -> None:
         """Make the first node, which has been started, a cluster of its own, unsealed."""
@@ -220,14 +220,14 @@ class Cluster:
 
     def join(self, node: Node, through: Node) -> None:
         """Let a new node become a member, and unseal it."""
-        status, answer = node.request("PUT", "sys/storage/raft/join", {"leader_api_addr": through.address})
-        assert status == 200, answer
+        status, response = node.request("PUT", "sys/storage/raft/join", {"leader_api_addr": through.address})
+        assert status == 200, response
         self.unseal(node)
 
     def voters(self) -> int:
         """Return how many members vote, as the leader knows."""
-        status, answer = self.leader().request("GET", "sys/storage/raft/configuration", token=self.token)
-        return sum(each["voter"] for each in answer["data"]["config"]["servers"]) if status == 200 else 0
+        status, response = self.leader().request("GET", "sys/storage/raft/configuration", token=self.token)
+        return sum(each["voter"] for each in response["data"]["config"]["servers"]) if status == 200 else 0
 
     def wait_caught_up(self, node: Node) -> None:
         """Wait until a node, sealed or not, holds what the leader had committed a moment ago, as the leader knows."""
@@ -235,8 +235,8 @@ class Cluster:
         wait_until(lambda: self._last_index(node) >= index, f"{node.name} has caught up")
 
     def _last_index(self, node: Node) -> int:
-        status, answer = self.leader().request("GET", "sys/storage/raft/autopilot/state", token=self.token)
-        servers = answer["data"]["servers"] if status == 200 else {}
+        status, response = self.leader().request("GET", "sys/storage/raft/autopilot/state", token=self.token)
+        servers = response["data"]["servers"] if status == 200 else {}
         return int(servers[node.name]["last_index"]) if node.name in servers else 0
 
     def wait_serving(self, node: Node) -> None:
@@ -268,9 +268,9 @@ class Cluster:
         return node.request("POST", f"secret/data/{path}", {"data": data}, self.token)
 
     def read(self, node: Node, path: str) -> Any:
-        status, answer = node.request("GET", f"secret/data/{path}", token=self.token)
-        assert status == 200, answer
-        return answer["data"]["data"]
+        status, response = node.request("GET", f"secret/data/{path}", token=self.token)
+        assert status == 200, response
+        return response["data"]["data"]
 
     def stop(self) -> None:
         for node in self.nodes:
@@ -279,9 +279,9 @@ class Cluster:
 
 
 @contextlib.contextmanager
-def started(folder: Path, umask: int = 0o022) -> Iterator[Cluster]:
+def started(directory: Path, umask: int = 0o022) -> Iterator[Cluster]:
     """Yield a running cluster and end it."""
-    cluster = Cluster(folder)
+    cluster = Cluster(directory)
     try:
         cluster.start(umask)
         yield cluster

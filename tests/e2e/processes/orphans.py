@@ -35,9 +35,9 @@ ACCOUNTS: Final = "SELECT rolname, extract(epoch FROM rolvaliduntil)::float8 FRO
 LOOK_SECONDS: Final = 0.25
 """How often the accounts are looked at."""
 HANGING_SECONDS: Final = 1.0
-"""A database that takes longer for an answer counts as away until then."""
+"""A database that takes longer for a response counts as away until then."""
 LONG_SECONDS: Final = 14.0
-"""Longer than anybody waits for an answer of the database."""
+"""Longer than anybody waits for a response of the database."""
 LONG_ROUNDS: Final = 10
 """In one of so many rounds the leader is frozen for that long, or the database hangs."""
 
@@ -193,12 +193,12 @@ class Orphans:
 
     def report(self) -> str:
         """Return what happened, for people."""
-        answers = ", ".join(f"{count} times {answer}" for answer, count in sorted(self.ledger.answers.items()))
+        responses = ", ".join(f"{count} times {response}" for response, count in sorted(self.ledger.responses.items()))
         losses = Counter(each.plan.loss.value for each in self.rounds)
         outages = Counter(each.plan.outage.value for each in self.rounds)
         lines = [
             f"{len(self.rounds)} rounds; leaders: {dict(losses)}; database: {dict(outages)}",
-            answers,
+            responses,
             f"an account outlived its lease by {self.ledger.outlived_seconds:.1f} s at most while the database was up",
             *(f"WRONG: {complaint}" for complaint in self.complaints),
             f"{len(self.complaints)} complaints" if self.complaints else "no orphans",
@@ -275,9 +275,9 @@ class Orphans:
         for role in TTLS:
             path = f"{MOUNT}/creds/{role}"
             leader = self._cluster.leader()
-            status, answer = leader.request("GET", f"sys/leases/lookup/{path}?list=true", token=self._cluster.token)
-            assert status in (200, 404), answer
-            found |= {f"{path}/{name}" for name in answer["data"]["keys"]} if status == 200 else set()
+            status, response = leader.request("GET", f"sys/leases/lookup/{path}?list=true", token=self._cluster.token)
+            assert status in (200, 404), response
+            found |= {f"{path}/{name}" for name in response["data"]["keys"]} if status == 200 else set()
         return found
 
     async def _end(self) -> None:
@@ -286,8 +286,8 @@ class Orphans:
             loan.lives_until = 0.0
         request = self._cluster.leader().request
         path = f"sys/leases/revoke-prefix/{MOUNT}"
-        status, answer = await asyncio.to_thread(request, "PUT", path, {}, self._cluster.token, 60)
-        assert status in (202, 204), answer  # 202: the revocation of many leases continues after the answer
+        status, response = await asyncio.to_thread(request, "PUT", path, {}, self._cluster.token, 60)
+        assert status in (202, 204), response  # 202: the revocation of many leases continues after the response
         self.ledger.complaints += await self._compared()
         self.ledger.complaints += [f"{name} is left at the end" for name in self._watch.accounts]
 
@@ -301,11 +301,11 @@ def described(plan: Plan) -> str:
 
 
 @contextlib.contextmanager
-def lending(folder: Path, seed: int) -> Iterator[Orphans]:
+def lending(directory: Path, seed: int) -> Iterator[Orphans]:
     """Yield a cluster that lends accounts of a PostgreSQL, and end both."""
     with postgres_server() as server, Wires(NAMES) as wires, contextlib.ExitStack() as stack:
-        cluster = Cluster(folder)
-        cluster.nodes = [Node(folder, name, known_port=wires.ports[name]) for name in NAMES]
+        cluster = Cluster(directory)
+        cluster.nodes = [Node(directory, name, known_port=wires.ports[name]) for name in NAMES]
         wires.connect(cluster.nodes)
         stack.callback(cluster.stop)
         cluster.start()
@@ -330,5 +330,5 @@ def _configure(cluster: Cluster, server: PostgresServer) -> None:
         settings.append((f"{MOUNT}/roles/{role}", fields))
     leader = cluster.leader()
     for path, body in settings:
-        status, answer = leader.request("POST", path, body, cluster.token)
-        assert status in (200, 204), answer
+        status, response = leader.request("POST", path, body, cluster.token)
+        assert status in (200, 204), response

@@ -13,9 +13,9 @@ def test_what_one_node_has_acknowledged_every_other_shows_at_once(cluster: Clust
     for number in range(30):
         writer, reader = cluster.nodes[number % 3], cluster.nodes[(number + 1) % 3]
 
-        status, answer = cluster.write(writer, "shown", number=number)
+        status, response = cluster.write(writer, "shown", number=number)
 
-        assert status == 200, answer
+        assert status == 200, response
         assert cluster.read(reader, "shown") == {"number": number}
 
 
@@ -47,7 +47,7 @@ def test_no_name_and_no_value_stands_in_clear_in_any_file(cluster: Cluster) -> N
             assert canary.encode() not in content, f"{canary} stands in {file.name}"
 
 
-def test_files_and_folders_are_private_whatever_the_umask(cluster: Cluster) -> None:
+def test_files_and_directories_are_private_whatever_the_umask(cluster: Cluster) -> None:
     modes = {
         stat.S_IMODE(path.stat().st_mode) | (0o1000 if path.is_dir() else 0)
         for node in cluster.nodes
@@ -63,10 +63,10 @@ def test_a_killed_leader_is_replaced_and_nothing_acknowledged_is_lost(cluster: C
 
     dead.end(signal.SIGKILL)
     began = time.monotonic()
-    status, answer = cluster.write(cluster.alive()[0], "after", value="after")
+    status, response = cluster.write(cluster.alive()[0], "after", value="after")
     seconds = time.monotonic() - began
 
-    assert status == 200, answer
+    assert status == 200, response
     assert seconds < 5  # 0.2 s on an idle machine; here it shares two cores with all other tests
     for node in cluster.alive():
         assert cluster.read(node, "kept") == {"value": "before"}
@@ -81,10 +81,10 @@ def test_a_frozen_leader_never_shows_what_is_old(cluster: Cluster) -> None:
 
     frozen.send(signal.SIGSTOP)
     other = next(node for node in cluster.nodes if node is not frozen)
-    status, answer = cluster.write(other, "frozen", value="new")
+    status, response = cluster.write(other, "frozen", value="new")
     frozen.send(signal.SIGCONT)
 
-    assert status == 200, answer
+    assert status == 200, response
     assert cluster.read(frozen, "frozen") == {"value": "new"}
 
 
@@ -93,9 +93,9 @@ def test_no_request_fails_while_the_leader_is_told_to_stop(cluster: Cluster) -> 
     standby = cluster.standbys()[0]
 
     leader.send(signal.SIGTERM)
-    answers = [cluster.write(standby, "gap", number=number)[0] for number in range(20)]
+    responses = [cluster.write(standby, "gap", number=number)[0] for number in range(20)]
 
-    assert answers == [200] * 20
+    assert responses == [200] * 20
     assert leader.end(signal.SIGTERM) == 0
     leader.start()
     cluster.unseal(leader)

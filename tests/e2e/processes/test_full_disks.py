@@ -19,12 +19,12 @@ def small(tmp_path: Path) -> Iterator[Cluster]:
     with contextlib.ExitStack() as stack:
         disk = SmallDisk(tmp_path / "disk", DISK_BYTES)
         stack.callback(disk.close)
-        cluster = Cluster(disk.folder)
-        cluster.nodes = [Node(disk.folder, "a")]
+        cluster = Cluster(disk.directory)
+        cluster.nodes = [Node(disk.directory, "a")]
         cluster.nodes[0].log = tmp_path / "a.log"
         stack.callback(cluster.stop)
         with cluster.nodes[0].config.open("a") as config:
-            config.write(f'snapshots {{\n  path = "{disk.folder}/backup"\n  interval = "1s"\n  retain = 1000\n}}\n')
+            config.write(f'snapshots {{\n  path = "{disk.directory}/backup"\n  interval = "1s"\n  retain = 1000\n}}\n')
         cluster.nodes[0].start()
         cluster.initialize()
         node = cluster.nodes[0]
@@ -39,6 +39,6 @@ def test_snapshots_stop_before_they_take_the_room_that_the_node_needs(small: Clu
 
     wait_until(lambda: "MiB are needed" in node.log.read_text(), "a snapshot finds no room")
 
-    assert not (small.folder / "backup" / ".unfinished.snap").exists()
+    assert not (small.directory / "backup" / ".unfinished.snap").exists()
     for number in range(20):
         assert small.write(node, f"later/{number}", value=VALUE)[0] == 200

@@ -11,7 +11,7 @@ from tests.e2e.processes.load import MOUNT, Load, places_of, read_everything
 from tests.e2e.processes.nodes import Cluster, Node, wait_until
 
 SETTLING_WRITES = 200
-"""So many writes after clients were told to use other nodes, nobody waits for an answer of the nodes before."""
+"""So many writes after clients were told to use other nodes, nobody waits for a response of the nodes before."""
 
 
 def join(cluster: Cluster, node: Node) -> None:
@@ -26,10 +26,10 @@ def remove(cluster: Cluster, node: Node) -> None:
     """Remove a node, and stop it."""
     cluster.nodes.remove(node)
     try:
-        status, answer = cluster.nodes[0].request(
+        status, response = cluster.nodes[0].request(
             "POST", "sys/storage/raft/remove-peer", {"server_id": node.name}, cluster.token
         )
-        assert status == 204, answer
+        assert status == 204, response
         wait_until(lambda: cluster.voters() == len(cluster.nodes), f"{node.name} votes no more")
     finally:
         code = node.end(signal.SIGTERM)
@@ -37,7 +37,7 @@ def remove(cluster: Cluster, node: Node) -> None:
 
 
 def wait_moved(load: Load) -> None:
-    """Wait until nobody waits for an answer of a node that the clients were told to leave."""
+    """Wait until nobody waits for a response of a node that the clients were told to leave."""
     enough = len(load.history.accepted_at) + SETTLING_WRITES
     wait_until(lambda: len(load.history.accepted_at) >= enough, "clients have moved")
 
@@ -48,15 +48,15 @@ def test_no_request_fails_while_members_come_and_go(tmp_path: Path) -> None:
     with contextlib.ExitStack() as stack:
         stack.callback(cluster.stop)
         cluster.start()
-        status, answer = cluster.nodes[0].request(
+        status, response = cluster.nodes[0].request(
             "POST", f"{MOUNT}/config", {"max_versions": VERSIONS_MAX}, cluster.token
         )
-        assert status in (200, 204), answer
+        assert status in (200, 204), response
         rules = {"server_stabilization_time": "1s"}  # a new node is let vote by then
-        status, answer = cluster.nodes[0].request(
+        status, response = cluster.nodes[0].request(
             "POST", "sys/storage/raft/autopilot/configuration", rules, cluster.token
         )
-        assert status == 204, answer
+        assert status == 204, response
         load = stack.enter_context(Load(places_of(cluster.nodes), cluster.token, canary="growth", seed=1))
 
         for name in "bcde":

@@ -24,7 +24,7 @@ def listens(node: Node, **keys: str) -> None:
     node.config.write_text(node.config.read_text().replace(PLAIN, f"{PLAIN}\n{lines}"))
 
 
-def answer_to(port: int, sent: bytes) -> bytes:
+def respond_to_to(port: int, sent: bytes) -> bytes:
     """Send bytes on a new connection and return all that comes back until it is closed."""
     received = b""
     with (
@@ -37,21 +37,21 @@ def answer_to(port: int, sent: bytes) -> bytes:
     return received
 
 
-def starts_with_answer(node: Node, sent: bytes, wanted: bytes) -> None:
+def starts_with_response(node: Node, sent: bytes, wanted: bytes) -> None:
     """Start a node that answers as it should once it answers these bytes like that."""
 
-    def answers() -> bool:
+    def responses() -> bool:
         try:
-            return wanted in answer_to(node.api_port, sent)
+            return wanted in respond_to_to(node.api_port, sent)
         except ConnectionRefusedError:
             return False
 
-    node._answers = answers  # type: ignore[method-assign]  # it refuses what others are asked
+    node._responses = responses  # type: ignore[method-assign]  # it rejects what others are asked
     node.start()
 
 
 def ask(node: Node, path: str, headers: dict[str, str]) -> http.client.HTTPResponse:
-    """Return the answer to a GET with headers of its own, without its body."""
+    """Return the response to a GET with headers of its own, without its body."""
     connection = http.client.HTTPConnection("127.0.0.1", node.api_port, timeout=20)
     try:
         connection.request("GET", f"/v1/{path}", headers=headers)
@@ -94,12 +94,12 @@ def test_a_token_is_bound_to_the_address_that_a_proxy_names(node: Node) -> None:
     assert [status("192.0.2.1, 10.1.1.1"), status("10.1.1.1, 192.0.2.1")] == [200, 403]
 
 
-def test_a_request_without_the_forwarding_header_is_refused_unless_allowed(node: Node) -> None:
+def test_a_request_without_the_forwarding_header_is_rejected_unless_allowed(node: Node) -> None:
     listens(node, x_forwarded_for_authorized_addrs='["127.0.0.1"]')
 
-    starts_with_answer(node, HEALTH, b"missing x-forwarded-for header")
+    starts_with_response(node, HEALTH, b"missing x-forwarded-for header")
 
-    assert answer_to(node.api_port, HEALTH).startswith(b"HTTP/1.1 400 ")
+    assert respond_to_to(node.api_port, HEALTH).startswith(b"HTTP/1.1 400 ")
 
 
 @pytest.mark.parametrize(
@@ -117,17 +117,17 @@ def test_a_balancer_names_the_client_ahead_of_the_connection(node: Node, header:
     log = tmp_path / "audit.log"
     node.request("PUT", "sys/audit/file", {"type": "file", "options": {"file_path": str(log)}}, root)
 
-    answer = answer_to(node.api_port, header + HEALTH.replace(b"sys/health", b"sys/mounts"))
+    response = respond_to_to(node.api_port, header + HEALTH.replace(b"sys/health", b"sys/mounts"))
 
-    assert answer.startswith(b"HTTP/1.1 403 ")
+    assert response.startswith(b"HTTP/1.1 403 ")
     assert '"remote_address":"192.0.2.7"' in log.read_text()
 
 
 def test_only_authorized_balancers_may_connect(node: Node) -> None:
     listens(node, proxy_protocol_behavior='"deny_unauthorized"', proxy_protocol_authorized_addrs='"10.0.0.0/8"')
-    starts_with_answer(node, b"", b"")
+    starts_with_response(node, b"", b"")
 
-    assert answer_to(node.api_port, b"PROXY TCP4 10.0.0.1 127.0.0.1 56324 443\r\n" + HEALTH) == b""
+    assert respond_to_to(node.api_port, b"PROXY TCP4 10.0.0.1 127.0.0.1 56324 443\r\n" + HEALTH) == b""
 
 
 def test_plain_http_at_a_tls_port_is_answered_with_a_sentence(tmp_path: Path) -> None:
@@ -135,10 +135,10 @@ def test_plain_http_at_a_tls_port_is_answered_with_a_sentence(tmp_path: Path) ->
     try:
         node.start()
 
-        answer = answer_to(node.api_port, HEALTH)
+        response = respond_to_to(node.api_port, HEALTH)
 
-        assert answer.startswith(b"HTTP/1.1 400 Bad Request\r\n")
-        assert b"Client sent an HTTP request to an HTTPS server." in answer
+        assert response.startswith(b"HTTP/1.1 400 Bad Request\r\n")
+        assert b"Client sent an HTTP request to an HTTPS server." in response
     finally:
         node.end()
 
@@ -170,7 +170,7 @@ def test_a_renewal_that_is_half_done_leaves_the_certificate_before_in_use(tmp_pa
 
         node.key_file.write_bytes(old_key)
         node.send(signal.SIGHUP)
-        wait_until(lambda: "does not belong to the certificate" in node.log.read_text(), "the renewal is refused")
+        wait_until(lambda: "does not belong to the certificate" in node.log.read_text(), "the renewal is rejected")
         assert node.serial_number() == before
 
         node.key_file.write_bytes(new_key)
@@ -240,9 +240,9 @@ def test_metrics_may_have_a_listener_of_their_own(node: Node) -> None:
     node.start()
     metrics = HEALTH.replace(b"health", b"metrics?format=prometheus")
 
-    assert answer_to(node.api_port, metrics).startswith(b"HTTP/1.1 403 ")
-    assert answer_to(port, metrics).startswith(b"HTTP/1.1 200 ")
-    assert answer_to(port, HEALTH).startswith(b"HTTP/1.1 404 ")
+    assert respond_to_to(node.api_port, metrics).startswith(b"HTTP/1.1 403 ")
+    assert respond_to_to(port, metrics).startswith(b"HTTP/1.1 200 ")
+    assert respond_to_to(port, HEALTH).startswith(b"HTTP/1.1 404 ")
 
 
 def test_a_connection_without_a_request_ends_when_it_was_configured_to(node: Node) -> None:
@@ -264,7 +264,7 @@ def test_a_request_that_does_not_arrive_ends_when_it_was_configured_to(node: Nod
     listens(node, **{key: '"1s"'})
     node.start()
 
-    assert answer_to(node.api_port, sent).startswith(b"HTTP/1.1 408 ")
+    assert respond_to_to(node.api_port, sent).startswith(b"HTTP/1.1 408 ")
 
 
 @pytest.mark.parametrize(
@@ -290,7 +290,7 @@ def test_a_server_that_cannot_use_its_certificate_names_the_file(
     assert problem in node.log.read_text()
 
 
-def test_old_tls_is_refused_where_the_configuration_wants_the_newest(tmp_path: Path) -> None:
+def test_old_tls_is_rejected_where_the_configuration_wants_the_newest(tmp_path: Path) -> None:
     node = TlsNode(tmp_path, "a", Authority(tmp_path), tls_min_version="tls13")
     context = node.context()
     context.maximum_version = ssl.TLSVersion.TLSv1_2

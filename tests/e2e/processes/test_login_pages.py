@@ -14,7 +14,7 @@ from tests.e2e.processes.nodes import conclave, environment, free_ports, wait_un
 from tests.support.certificates import CA, LOOPBACK, issue
 from tests.support.identity_provider import IdentityProvider
 from tests.support.kubernetes_cluster import Cluster
-from tests.support.outside import Answer, Asked, outside_server
+from tests.support.outside import Asked, HttpResponse, outside_server
 from tests.support.radius_server import SECRET, radius_server
 from tests.support.slapd import ADMIN, BASE, slapd_server
 
@@ -26,36 +26,38 @@ BROWSER = f"{sys.executable} -c 'import sys, urllib.request as web; web.urlopen(
 class Shell:
     """An administrator's shell for a server with TLS."""
 
-    def __init__(self, folder: Path, address: str) -> None:
-        self._folder = folder
+    def __init__(self, directory: Path, address: str) -> None:
+        self._directory = directory
         self._settings = {"VAULT_ADDR": f"https://{address}", "VAULT_TOKEN": "root", "VAULT_CACERT": "vault-ca.pem"}
 
     def run(self, page: str, files: dict[str, str], replacements: dict[str, str], **variables: str) -> str:
         """Return the output of a page's commands."""
         script = "".join(re.findall(r"^```sh\n(.*?)^```", (DOCS / page).read_text("utf-8"), re.DOTALL | re.MULTILINE))
         for name, text in files.items():
-            (self._folder / name).write_text(text)
+            (self._directory / name).write_text(text)
         for example, local in replacements.items():
             assert example in script
             script = script.replace(example, local)
-        env = environment(self._folder, **self._settings, **variables)
-        done = subprocess.run(["bash", "-euc", script], capture_output=True, check=False, cwd=self._folder, env=env)
+        env = environment(self._directory, **self._settings, **variables)
+        done = subprocess.run(["bash", "-euc", script], capture_output=True, check=False, cwd=self._directory, env=env)
         assert done.returncode == 0, (done.stdout + done.stderr).decode()
         return done.stdout.decode()
 
 
 @pytest.fixture(scope="module")
 def shell(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shell]:
-    folder, address = tmp_path_factory.mktemp("pages"), f"127.0.0.1:{free_ports(1)[0]}"
-    flags = "-dev-tls", f"-dev-tls-cert-dir={folder}", "-dev-root-token-id=root", f"-dev-listen-address={address}"
-    log = folder / "log"
+    directory, address = tmp_path_factory.mktemp("pages"), f"127.0.0.1:{free_ports(1)[0]}"
+    flags = "-dev-tls", f"-dev-tls-cert-dir={directory}", "-dev-root-token-id=root", f"-dev-listen-address={address}"
+    log = directory / "log"
     with (
         log.open("wb") as opened,
-        subprocess.Popen(conclave("server", *flags), stdout=opened, stderr=opened, env=environment(folder)) as server,
+        subprocess.Popen(
+            conclave("server", *flags), stdout=opened, stderr=opened, env=environment(directory)
+        ) as server,
     ):
         try:
             wait_until(lambda: "server started!" in log.read_text(), "the server has started")
-            yield Shell(folder, address)
+            yield Shell(directory, address)
         finally:
             server.terminate()
 
@@ -68,13 +70,13 @@ def test_single_sign_on(shell: Shell) -> None:
     provider, own = IdentityProvider(int(time.time())), issue("CN=slapd", ROOT, LOOPBACK)
     provider.user["groups"] = ["devs"]
 
-    def answer(asked: Asked) -> Answer:
+    def respond(asked: Asked) -> HttpResponse:
         if asked.path != "/authorization":
-            return provider.answer(asked)
+            return provider.respond(asked)
         query = provider.visit(f"?{urlencode(asked.query)}")
         return 302, None, {"Location": f"{asked.query['redirect_uri']}?{urlencode(query)}"}
 
-    with outside_server(answer) as web, slapd_server((own.pem, own.key_pem)) as slapd, radius_server() as radius:
+    with outside_server(respond) as web, slapd_server((own.pem, own.key_pem)) as slapd, radius_server() as radius:
         provider.address = web.address
         slapd.add_group("ops", slapd.add_person("alice", uid=["alice"]))
         output = shell.run(
@@ -104,7 +106,7 @@ def test_single_sign_on(shell: Shell) -> None:
 def test_let_pods_log_in(shell: Shell) -> None:
     cluster, now = Cluster(), int(time.time())
     files = {"ca.crt": ROOT.pem, "reviewer.jwt": "reviewer\n", "token": cluster.token(iat=now, exp=now + 3600)}
-    with outside_server(cluster.answer) as api:
+    with outside_server(cluster.respond) as api:
         local = {
             "https://kubernetes.example.com:6443": api.address,
             "/var/run/secrets/kubernetes.io/serviceaccount/": "",

@@ -12,7 +12,7 @@ from tests.e2e.processes.nodes import Cluster, Node, started, wait_until
 
 REQUESTS_OF_A_NODE: Final = 1000
 JUNK_OF_A_PORT: Final = 100
-ANSWER_SECONDS_MAX: Final = 10.0
+RESPONSE_SECONDS_MAX: Final = 10.0
 CANARY: Final = "canary-in-a-malformed-request"
 PATHS: Final = (
     "sys/health", "sys/mounts", "sys/init", "sys/unseal", "sys/policies/acl/p", "sys/leases/lookup", "sys/wrapping/wrap",
@@ -60,14 +60,14 @@ def exchange(port: int, sent: bytes) -> bytes:
         TimeoutError: the node neither answers nor closes.
     """
     received = b""
-    with socket.create_connection(("127.0.0.1", port), timeout=ANSWER_SECONDS_MAX) as client:
+    with socket.create_connection(("127.0.0.1", port), timeout=RESPONSE_SECONDS_MAX) as client:
         try:
             client.sendall(sent)
             client.shutdown(socket.SHUT_WR)
             while piece := client.recv(65536):
                 received += piece
         except (ConnectionError, BrokenPipeError):
-            pass  # refused while it was still being sent
+            pass  # rejected while it was still being sent
     return received
 
 

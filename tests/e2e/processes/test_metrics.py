@@ -20,10 +20,10 @@ def single(tmp_path: Path) -> Iterator[Cluster]:
 
 def page(cluster: Cluster) -> dict[str, float]:
     """Return the values by name, summed over labels."""
-    status, answer = cluster.nodes[0].request("GET", "sys/metrics", token=cluster.token)
+    status, response = cluster.nodes[0].request("GET", "sys/metrics", token=cluster.token)
     assert status == 200
     found: dict[str, float] = {}
-    for each in [*answer["Gauges"], *answer["Counters"], *answer["Samples"]]:
+    for each in [*response["Gauges"], *response["Counters"], *response["Samples"]]:
         value = each["Value"] if "Value" in each else each["Count"]
         found[each["Name"]] = found.get(each["Name"], 0) + value
     return found

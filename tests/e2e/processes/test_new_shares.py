@@ -14,9 +14,9 @@ INIT, UPDATE = "sys/rotate/root/init", "sys/rotate/root/update"
 
 
 def begin(cluster: Cluster, node: Node) -> str:
-    status, answer = node.request("POST", INIT, {"secret_shares": 1, "secret_threshold": 1}, cluster.token)
-    assert status == 200, answer
-    return str(answer["data"]["nonce"])
+    status, response = node.request("POST", INIT, {"secret_shares": 1, "secret_threshold": 1}, cluster.token)
+    assert status == 200, response
+    return str(response["data"]["nonce"])
 
 
 def give(cluster: Cluster, node: Node, nonce: str) -> tuple[int, Any]:
@@ -25,19 +25,19 @@ def give(cluster: Cluster, node: Node, nonce: str) -> tuple[int, Any]:
 
 def new_share(cluster: Cluster, node: Node) -> None:
     """Replace the cluster's only key share, through one node."""
-    status, answer = give(cluster, node, begin(cluster, node))
-    assert status == 200, answer
-    cluster.key = answer["data"]["keys_base64"][0]
+    status, response = give(cluster, node, begin(cluster, node))
+    assert status == 200, response
+    cluster.key = response["data"]["keys_base64"][0]
 
 
-def run(folder: Path, cluster: Cluster, node: Node, *arguments: str) -> subprocess.CompletedProcess[str]:
-    variables = environment(folder, VAULT_ADDR=node.address, VAULT_TOKEN=cluster.token)
+def run(directory: Path, cluster: Cluster, node: Node, *arguments: str) -> subprocess.CompletedProcess[str]:
+    variables = environment(directory, VAULT_ADDR=node.address, VAULT_TOKEN=cluster.token)
     return subprocess.run(conclave(*arguments), env=variables, capture_output=True, text=True, check=False, timeout=60)
 
 
-def save(folder: Path, cluster: Cluster, name: str) -> Path:
-    file = folder / name
-    done = run(folder, cluster, cluster.standbys()[0], "operator", "raft", "snapshot", "save", str(file))
+def save(directory: Path, cluster: Cluster, name: str) -> Path:
+    file = directory / name
+    done = run(directory, cluster, cluster.standbys()[0], "operator", "raft", "snapshot", "save", str(file))
     assert done.returncode == 0, done
     return file
 
@@ -64,8 +64,8 @@ def test_old_shares_open_the_backup_of_their_time_and_none_of_later(cluster: Clu
         wait_until(lambda: node.health() == 200, "it leads")
         assert thief.read(node, "x") == {"kind": "before"}
 
-        refused = run(tmp_path, thief, node, *restore, str(second))
-        assert "taken from a vault with other keys" in refused.stderr
+        rejected = run(tmp_path, thief, node, *restore, str(second))
+        assert "taken from a vault with other keys" in rejected.stderr
         assert run(tmp_path, thief, node, *restore, "-force", str(second)).returncode == 0
         assert node.request("PUT", "sys/unseal", {"key": old_key})[0] == 400
         thief.key = cluster.key
@@ -97,11 +97,11 @@ def test_a_leader_killed_while_shares_change_leaves_a_vault_that_can_be_opened(c
         dead.end(signal.SIGKILL)
         giving.join()
 
-        status, answer = give(cluster, cluster.leader(), nonce)
-        if status == 200:  # the new share is in force, and its answer was lost
-            cluster.key = answer["data"]["keys_base64"][0]
+        status, response = give(cluster, cluster.leader(), nonce)
+        if status == 200:  # the new share is in force, and its response was lost
+            cluster.key = response["data"]["keys_base64"][0]
         else:
-            assert answer == {"errors": ["no rekey in progress"]}
+            assert response == {"errors": ["no rekey in progress"]}
 
         dead.start()
         cluster.unseal(dead)

@@ -15,9 +15,9 @@ RECOVER = ("operator", "raft", "recover")
 
 def members(cluster: Cluster, node: Node) -> dict[str, dict[str, object]]:
     """Return the members as a node shows them, by name."""
-    status, answer = node.request("GET", "sys/storage/raft/configuration", token=cluster.token)
-    assert status == 200, answer
-    return {server["node_id"]: server for server in answer["data"]["config"]["servers"]}
+    status, response = node.request("GET", "sys/storage/raft/configuration", token=cluster.token)
+    assert status == 200, response
+    return {server["node_id"]: server for server in response["data"]["config"]["servers"]}
 
 
 def addresses(cluster: Cluster, node: Node) -> set[tuple[str, object]]:
@@ -27,8 +27,8 @@ def addresses(cluster: Cluster, node: Node) -> set[tuple[str, object]]:
 
 def change(cluster: Cluster, node: Node, operation: str, name: str) -> None:
     """Remove, promote or demote a member, asking this node."""
-    status, answer = node.request("POST", f"sys/storage/raft/{operation}", {"server_id": name}, cluster.token)
-    assert status == 204, answer
+    status, response = node.request("POST", f"sys/storage/raft/{operation}", {"server_id": name}, cluster.token)
+    assert status == 204, response
 
 
 def move(node: Node, host: str) -> None:
@@ -143,7 +143,7 @@ def test_all_nodes_that_come_back_under_other_addresses_find_each_other_by_joini
             assert cluster.read(node, "kept") == {"value": 1}
 
 
-def test_a_removed_node_refuses_at_once_and_says_why(tmp_path: Path) -> None:
+def test_a_removed_node_rejects_at_once_and_says_why(tmp_path: Path) -> None:
     with started(tmp_path) as cluster:
         leader, gone = cluster.leader(), cluster.standbys()[0]
         cluster.write(leader, "kept", value="secret")
@@ -151,9 +151,9 @@ def test_a_removed_node_refuses_at_once_and_says_why(tmp_path: Path) -> None:
         change(cluster, leader, "remove-peer", gone.name)
 
         wait_until(lambda: gone.health() == 530, "the removed node says so")
-        status, answer = gone.request("GET", "secret/data/kept", token=cluster.token)
+        status, response = gone.request("GET", "secret/data/kept", token=cluster.token)
         assert status == 503
-        assert "removed from the cluster" in answer["errors"][0]
+        assert "removed from the cluster" in response["errors"][0]
         gone.end()
         gone.start()
         assert gone.health() == 530
@@ -188,16 +188,16 @@ def test_a_voter_without_which_the_cluster_would_stand_still_is_not_removed(tmp_
         dead.end()
 
         def is_seen_dead() -> bool:
-            _, answer = leader.request("GET", "sys/storage/raft/autopilot/state", token=cluster.token)
-            return bool(answer["data"]["servers"][dead.name]["node_status"] == "failed")
+            _, response = leader.request("GET", "sys/storage/raft/autopilot/state", token=cluster.token)
+            return bool(response["data"]["servers"][dead.name]["node_status"] == "failed")
 
         wait_until(is_seen_dead, "the dead node is seen to be dead")
-        status, answer = leader.request(
+        status, response = leader.request(
             "POST", "sys/storage/raft/remove-peer", {"server_id": alive.name}, cluster.token
         )
 
         assert status == 400
-        assert "no majority" in answer["errors"][0]
+        assert "no majority" in response["errors"][0]
         change(cluster, leader, "remove-peer", dead.name)
         assert cluster.write(alive, "after", value=1)[0] == 200
 
@@ -212,7 +212,7 @@ def test_a_lost_quorum_is_got_back_from_one_survivor(tmp_path: Path) -> None:
         assert "Nothing has been changed" in shown
         assert all(f"{node.name}  127.0.0.1:{node.cluster_port}  voter" in shown for node in cluster.nodes)
         removed = ", ".join(line.split()[0] for line in shown.splitlines() if line.endswith("  voter"))
-        assert f"Removed       {removed}; the cluster refuses them afterwards" in shown
+        assert f"Removed       {removed}; the cluster rejects them afterwards" in shown
         assert "only member now" in recover(survivor, "-apply")
         survivor.start()
         cluster.unseal(survivor)
@@ -230,7 +230,7 @@ def test_a_lost_quorum_is_got_back_from_one_survivor(tmp_path: Path) -> None:
         assert cluster.read(former, "kept") == {"value": "after"}
 
 
-def test_a_node_on_an_older_copy_of_its_data_folder_is_refused(tmp_path: Path) -> None:
+def test_a_node_on_an_older_copy_of_its_data_directory_is_rejected(tmp_path: Path) -> None:
     with started(tmp_path) as cluster:
         leader, node = cluster.leader(), cluster.standbys()[0]
         node.end()
@@ -263,11 +263,11 @@ def test_a_peers_file_that_names_the_survivor_alone_is_used_once(tmp_path: Path)
         file = survivor.data / "peers.json"
         peers = [{"id": node.name, "address": f"127.0.0.1:{node.cluster_port}"} for node in cluster.nodes]
         file.write_text(json.dumps(peers))
-        refused = subprocess.run(
+        rejected = subprocess.run(
             conclave("server", f"-config={survivor.config}"), capture_output=True, text=True, check=False, timeout=60
         )
-        assert refused.returncode == 1
-        assert "must name this node" in refused.stderr
+        assert rejected.returncode == 1
+        assert "must name this node" in rejected.stderr
 
         file.write_text(json.dumps([peer for peer in peers if peer["id"] == survivor.name]))
         survivor.start()
@@ -278,7 +278,7 @@ def test_a_peers_file_that_names_the_survivor_alone_is_used_once(tmp_path: Path)
         assert file.with_name("peers.json.used").exists()
 
 
-def test_a_folder_that_holds_no_node_is_no_survivor(tmp_path: Path) -> None:
+def test_a_directory_that_holds_no_node_is_no_survivor(tmp_path: Path) -> None:
     done = subprocess.run(
         conclave(*RECOVER, f"-path={tmp_path}"), capture_output=True, text=True, check=False, timeout=60
     )
@@ -290,22 +290,22 @@ def test_a_folder_that_holds_no_node_is_no_survivor(tmp_path: Path) -> None:
 
 def test_a_node_saves_snapshots_by_itself_if_its_configuration_says_so(tmp_path: Path) -> None:
     node = Node(tmp_path, "a")
-    folder = tmp_path / "backup"
+    directory = tmp_path / "backup"
     with node.config.open("a") as config:
-        config.write(f'snapshots {{\n  path = "{folder}"\n  interval = "1s"\n  retain = 2\n}}\n')
+        config.write(f'snapshots {{\n  path = "{directory}"\n  interval = "1s"\n  retain = 2\n}}\n')
     try:
         node.start()
         status, made = node.request("PUT", "sys/init", {"secret_shares": 1, "secret_threshold": 1})
         assert status == 200, made
         node.request("PUT", "sys/unseal", {"key": made["keys_base64"][0]})
 
-        first = wait_until(lambda: next(folder.glob("*Z.snap"), None), "a snapshot is there")
+        first = wait_until(lambda: next(directory.glob("*Z.snap"), None), "a snapshot is there")
 
         shown = subprocess.run(
             conclave("operator", "raft", "snapshot", "inspect", str(first)), capture_output=True, text=True, check=True
         )
         assert "Index" in shown.stdout
         wait_until(lambda: not first.exists(), "it has been replaced by two newer ones")
-        assert len(list(folder.glob("conclave-*.snap"))) in (2, 3)  # the oldest goes after the newest has come
+        assert len(list(directory.glob("conclave-*.snap"))) in (2, 3)  # the oldest goes after the newest has come
     finally:
         node.end()

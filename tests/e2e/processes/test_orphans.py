@@ -22,7 +22,7 @@ def test_accounts_and_leases_agree_whatever_dies(tmp_path: Path) -> None:
         asyncio.run(run.play(ROUNDS, told.append))
 
     assert run.complaints == [], "\n".join([*told, run.report()])
-    assert run.ledger.answers["log in: works"] > ROUNDS
+    assert run.ledger.responses["log in: works"] > ROUNDS
 
 
 def test_ten_rounds_have_every_kind_of_fault() -> None:

@@ -6,7 +6,7 @@ from tests.e2e.processes.chaos_plans import BOUNDS, describe, report
 
 def verdict(gaps: dict[str, float], *, has_led: bool = True) -> Verdict:
     events = [Event(fault, "a", has_led, 0.0, 9.0, gap, gap, []) for fault, gap in gaps.items()]
-    return Verdict([], events, operations=10, accepted=5, keys=1, seconds=9.0, answers={"200": 10})
+    return Verdict([], events, operations=10, accepted=5, keys=1, seconds=9.0, responses={"200": 10})
 
 
 def test_every_way_to_lose_a_leader_is_held_to_its_bound() -> None:

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 import conclave as conclave_package
-from conclave.core.state.state_machine import WHAT_TO_DO_ABOUT_DAMAGE
+from conclave.core.state.state_machine import WHAT_TO_DO_ABOUT_CORRUPTION
 from tests.e2e.processes.nodes import Cluster, Node, conclave, environment, free_ports, wait_until
 
 
@@ -24,7 +24,7 @@ def node(tmp_path: Path) -> Iterator[Node]:
         made.end()
 
 
-def refused(*arguments: str) -> str:
+def rejected(*arguments: str) -> str:
     """Run a server that cannot start, and return what it says."""
     done = subprocess.run(
         conclave("server", *arguments), capture_output=True, text=True, timeout=30, check=False, cwd="/"
@@ -50,7 +50,7 @@ def test_it_ends_cleanly_when_it_is_told_to(node: Node, number: signal.Signals) 
     code = node.end(number)
 
     assert code == 0
-    assert node.log.read_text().rstrip().endswith("server: stopped")
+    assert node.log.read_text().rstrip().endswith("server.assembly: stopped")
 
 
 def test_it_ends_cleanly_while_a_client_stays_connected(node: Node) -> None:
@@ -67,7 +67,7 @@ def test_an_address_in_use_is_named(node: Node) -> None:
         taken.bind(("127.0.0.1", node.api_port))
         taken.listen()
 
-        said = refused(f"-config={node.config}")
+        said = rejected(f"-config={node.config}")
 
     assert f"127.0.0.1:{node.api_port}" in said
     assert "in use" in said
@@ -78,7 +78,7 @@ def test_a_cluster_address_in_use_is_named(node: Node) -> None:
         taken.bind(("127.0.0.1", node.cluster_port))
         taken.listen()
 
-        said = refused(f"-config={node.config}")
+        said = rejected(f"-config={node.config}")
 
     assert f"127.0.0.1:{node.cluster_port}" in said
     assert "in use" in said
@@ -119,32 +119,32 @@ def test_a_node_that_could_not_listen_when_it_was_to_join_joins_later(tmp_path: 
         wait_until(lambda: cluster.voters() == 2, "both nodes vote")
 
 
-def test_a_data_folder_in_use_is_named(node: Node, tmp_path: Path) -> None:
+def test_a_data_directory_in_use_is_named(node: Node, tmp_path: Path) -> None:
     node.start()
     other = Node(tmp_path, "b")
     other.config.write_text(other.config.read_text().replace(str(other.data), str(node.data)))
 
-    said = refused(f"-config={other.config}")
+    said = rejected(f"-config={other.config}")
 
     assert str(node.data) in said
-    assert "another process has this folder open" in said
+    assert "another process has this directory open" in said
 
 
 def test_a_wrong_configuration_is_named_with_its_place(node: Node) -> None:
     node.config.write_text('storage "raft" {\n  path = "/d"\n}\nlog_level = "loud"\n')
 
-    assert f"{node.config}:4: log_level: 'loud' is not one of" in refused(f"-config={node.config}")
+    assert f"{node.config}:4: log_level: 'loud' is not one of" in rejected(f"-config={node.config}")
 
 
-def test_no_configuration_at_all_is_refused() -> None:
-    assert "-config=FILE" in refused()
+def test_no_configuration_at_all_is_rejected() -> None:
+    assert "-config=FILE" in rejected()
 
 
 def test_certificates_that_are_not_there_are_named(node: Node, tmp_path: Path) -> None:
     with_tls = f'tls_cert_file = "{tmp_path}/none.pem"\n  tls_key_file = "{tmp_path}/none.pem"'
     node.config.write_text(node.config.read_text().replace("tls_disable     = true", with_tls))
 
-    assert f"{tmp_path}/none.pem" in refused(f"-config={node.config}")
+    assert f"{tmp_path}/none.pem" in rejected(f"-config={node.config}")
 
 
 def test_unknown_keys_are_warned_of_and_do_not_stop_it(node: Node) -> None:
@@ -182,19 +182,19 @@ def test_sighup_begins_audit_logs_anew(node: Node, tmp_path: Path) -> None:
     assert "sys/mounts" in file.read_text()
 
 
-def test_a_damaged_log_is_refused_with_what_to_do(node: Node) -> None:
+def test_a_corrupt_log_is_rejected_with_what_to_do(node: Node) -> None:
     node.start()
     node.request("PUT", "sys/init", {"secret_shares": 1, "secret_threshold": 1})
     node.end(signal.SIGTERM)
     segment = max(node.data.glob("log/*.log"))
-    damaged = bytearray(segment.read_bytes())
-    damaged[20] ^= 1  # in its head, which was durable before anything else
-    segment.write_bytes(damaged)
+    corrupt = bytearray(segment.read_bytes())
+    corrupt[20] ^= 1  # in its head, which was durable before anything else
+    segment.write_bytes(corrupt)
 
-    shown = refused(f"-config={node.config}")
+    shown = rejected(f"-config={node.config}")
 
     assert "cannot be opened" in shown
-    assert WHAT_TO_DO_ABOUT_DAMAGE in shown
+    assert WHAT_TO_DO_ABOUT_CORRUPTION in shown
 
 
 def test_the_pid_file_lives_as_long_as_the_process(node: Node, tmp_path: Path) -> None:
@@ -231,13 +231,13 @@ def test_clients_read_one_version_everywhere_that_is_not_below_vault_s_1_11(node
     assert tuple(map(int, re.findall(r"\d+", versions.pop())[:2])) >= (1, 11)
 
 
-def test_a_data_folder_of_another_node_is_refused(node: Node) -> None:
+def test_a_data_directory_of_another_node_is_rejected(node: Node) -> None:
     node.start()
     node.request("PUT", "sys/init", {"secret_shares": 1, "secret_threshold": 1})
     node.end(signal.SIGTERM)
     node.config.write_text(node.config.read_text().replace('node_id = "a"', 'node_id = "z"'))
 
-    assert "belongs to node_id 'a'" in refused(f"-config={node.config}")
+    assert "belongs to node_id 'a'" in rejected(f"-config={node.config}")
 
 
 @pytest.mark.parametrize("prefix", ["", "VAULT_", "BAO_"])
@@ -271,4 +271,4 @@ def test_it_serves_without_standard_streams(node: Node, tmp_path: Path) -> None:
 
     wait_until(lambda: node.health() == 501, "it answers")
     assert node.end(signal.SIGTERM) == 0
-    assert file.read_text().endswith("server: stopped\n")
+    assert file.read_text().endswith("server.assembly: stopped\n")

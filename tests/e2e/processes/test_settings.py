@@ -43,19 +43,19 @@ def test_a_browser_learns_which_origins_may_ask(single: Cluster) -> None:
     assert node.request("POST", "sys/config/cors", rules, single.token)[0] == 204
 
     headers = {"Origin": "https://ui.test", "Access-Control-Request-Method": "GET"}
-    answer = headers_of(node, "OPTIONS", "/v1/secret/a", headers)
+    response = headers_of(node, "OPTIONS", "/v1/secret/a", headers)
 
-    assert answer["Access-Control-Allow-Origin"] == "https://ui.test"
+    assert response["Access-Control-Allow-Origin"] == "https://ui.test"
 
 
 def headers_of(node: Node, method: str, path: str, headers: dict[str, str]) -> http.client.HTTPMessage:
-    """Return the headers of an answer."""
+    """Return the headers of a response."""
     connection = http.client.HTTPConnection("127.0.0.1", node.api_port, timeout=20)
     connection.request(method, path, headers=headers)
-    answer = connection.getresponse()
-    answer.read()
+    response = connection.getresponse()
+    response.read()
     connection.close()
-    return answer.headers
+    return response.headers
 
 
 def test_settings_of_headers_hold_after_a_restart(single: Cluster, tmp_path: Path) -> None:

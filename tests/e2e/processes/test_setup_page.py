@@ -1,14 +1,14 @@
-"""The shell blocks of "Set up a production cluster", typed as a reader would, on three machines that are folders of this one.
+"""The shell blocks of "Set up a production cluster", on three machines that are directories of this one.
 
 Only this is replaced on the page:
 
 | on the page | here |
 |---|---|
-| `/etc`, `/opt`, `/usr`, `/var` | folders of each machine's own |
+| `/etc`, `/opt`, `/usr`, `/var` | directories of each machine's own |
 | 10.0.0.1 to 10.0.0.3; ports 8200, 8201 | 127.0.0.1 to 127.0.0.3; free ports |
 | `NODE=1` | the machine's number, as the page asks for |
 | `python3 -m venv`, `pip` | the package that is being tested; test_packages.py installs a real one |
-| `useradd`, `chown`, `scp`, `systemctl` | scripts that do for such a folder what these do for a machine |
+| `useradd`, `chown`, `scp`, `systemctl` | scripts that do for such a directory what these do for a machine |
 
 `make test-setup` follows the page on three containers with a real systemd.
 """
@@ -43,7 +43,7 @@ echo $! >{root}/pid
 """
 SCP = """\
 number=$(expr "$2" : 'root@127.0.0.\\([123]\\):')
-cp "$1" "$(echo "${{2#*:}}" | sed "s#{root}#{folder}/$number#")"
+cp "$1" "$(echo "${{2#*:}}" | sed "s#{root}#{directory}/$number#")"
 """
 
 
@@ -55,7 +55,7 @@ def converse(
     Args:
         typed: answers by the beginning of their question; each is given once, the last one again and again.
     """
-    answers = {question: list(each) for question, each in typed.items()}
+    responses = {question: list(each) for question, each in typed.items()}
     shown, answered = "", 0
     terminal = subprocess.Popen(
         [sys.executable, "-c", TERMINAL, *command], stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=env, cwd=cwd
@@ -65,7 +65,7 @@ def converse(
     with terminal:
         while part := os.read(terminal.stdout.fileno(), 65536):
             shown += part.decode()
-            for question, left in answers.items():
+            for question, left in responses.items():
                 if re.search(rf"{question}[^\n]*: $", shown[answered:]):
                     answered = len(shown)
                     terminal.stdin.write((left.pop(0) if len(left) > 1 else left[0]).encode() + b"\n")
@@ -81,16 +81,16 @@ class Reader(Protocol):
 
 
 class Machine:
-    """One of three: a folder that stands for its file system, with a shell."""
+    """One of three: a directory that stands for its file system, with a shell."""
 
-    def __init__(self, folder: Path, number: int, ports: list[int]) -> None:
+    def __init__(self, directory: Path, number: int, ports: list[int]) -> None:
         self.number, self.ports = number, ports
-        self.root = folder / str(number)
+        self.root = directory / str(number)
         commands = self.root / "usr" / "local" / "bin"
         for made in ("home", "etc/systemd/system", "opt/conclave/bin", "opt/conclave/share/conclave", "usr/local/bin"):
             (self.root / made).mkdir(parents=True)
         for name, text in {"systemctl": SYSTEMCTL, "scp": SCP, "useradd": "", "chown": "", "python3": ""}.items():
-            self._script(commands / name, text.format(root=self.root, folder=folder))
+            self._script(commands / name, text.format(root=self.root, directory=directory))
         self._script(self.root / "opt/conclave/bin/pip", "")
         self._script(self.root / "opt/conclave/bin/conclave", f'exec {sys.executable} -W error -m conclave "$@"\n')
         shutil.copy(ROOT / "deploy/systemd/conclave.service", self.root / "opt/conclave/share/conclave")

@@ -30,7 +30,7 @@ def test_signals_that_come_while_it_starts_are_obeyed_once_it_serves(node: Node)
         node.send(number)
 
     wait_until(lambda: "reloaded: " in node.log.read_text(), "it has reloaded")
-    assert "diagnosis: thread MainThread: stack=" in node.log.read_text()
+    assert "telemetry.stack_dumps: thread MainThread: stack=" in node.log.read_text()
     assert "vault_core_unsealed 0" in node.log.read_text()
     assert node.health() == 501
 

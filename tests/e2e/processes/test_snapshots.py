@@ -23,8 +23,8 @@ def exchange(cluster: Cluster, node: Node, method: str, body: bytes | None = Non
     connection = http.client.HTTPConnection("127.0.0.1", node.api_port, timeout=60)
     try:
         connection.request(method, PATH, body, {"X-Vault-Token": cluster.token})
-        answer = connection.getresponse()
-        return answer.status, answer.read()
+        response = connection.getresponse()
+        return response.status, response.read()
     except (OSError, http.client.HTTPException):
         return 0, b""
     finally:
@@ -33,10 +33,10 @@ def exchange(cluster: Cluster, node: Node, method: str, body: bytes | None = Non
 
 def fill(cluster: Cluster, kind: str) -> None:
     for number in range(KEYS):
-        status, answer = cluster.write(
+        status, response = cluster.write(
             cluster.nodes[number % 3], f"restored/{number}", kind=kind, filler="x" * VALUE_BYTES
         )
-        assert status == 200, answer
+        assert status == 200, response
 
 
 def kinds(cluster: Cluster, node: Node) -> set[str]:
@@ -70,8 +70,8 @@ def test_a_leader_killed_while_it_restores_leaves_one_state_on_all_nodes(cluster
     assert status == 200
     fill(cluster, "after")
     dead = cluster.leader()
-    answers: list[tuple[int, bytes]] = []
-    restoring = threading.Thread(target=lambda: answers.append(exchange(cluster, dead, "POST", content)))
+    responses: list[tuple[int, bytes]] = []
+    restoring = threading.Thread(target=lambda: responses.append(exchange(cluster, dead, "POST", content)))
 
     before = applied(cluster, cluster.standbys()[0])
     follower = cluster.standbys()[0]
@@ -86,15 +86,15 @@ def test_a_leader_killed_while_it_restores_leaves_one_state_on_all_nodes(cluster
     seen.append(kinds(cluster, dead))
 
     assert seen[0] == seen[1] == seen[2]
-    assert seen[0] == {"before"} or (seen[0] == {"after"} and answers[0][0] != 204)
+    assert seen[0] == {"before"} or (seen[0] == {"after"} and responses[0][0] != 204)
     assert exchange(cluster, cluster.leader(), "POST", content) == (204, b"")
     assert kinds(cluster, dead) == {"before"}
 
 
 def applied(cluster: Cluster, node: Node) -> int:
-    status, answer = node.request("GET", "sys/leader", token=cluster.token)
-    assert status == 200, answer
-    index = answer["raft_applied_index"]
+    status, response = node.request("GET", "sys/leader", token=cluster.token)
+    assert status == 200, response
+    index = response["raft_applied_index"]
     assert isinstance(index, int)
     return index
 
@@ -103,14 +103,14 @@ class Rescue:
     """What an operator does who has a snapshot of a cluster, its shares, and two new machines.
 
     Args:
-        folder: with room for the file and two nodes.
+        directory: with room for the file and two nodes.
         lost: the cluster.
     """
 
-    def __init__(self, folder: Path, lost: Cluster) -> None:
-        self.folder = folder
-        self.file = folder / "lost.snap"
-        self.cluster = Cluster(folder)
+    def __init__(self, directory: Path, lost: Cluster) -> None:
+        self.directory = directory
+        self.file = directory / "lost.snap"
+        self.cluster = Cluster(directory)
         self.cluster.nodes = self.cluster.nodes[:2]
         self.cluster.key, self.cluster.token = lost.key, lost.token
         self.first, self.second = self.cluster.nodes
@@ -128,7 +128,7 @@ class Rescue:
         """Return what a command prints that asks the first node."""
         done = subprocess.run(
             conclave(*arguments),
-            env=environment(self.folder, VAULT_ADDR=self.first.address, VAULT_TOKEN=self.throwaway_token),
+            env=environment(self.directory, VAULT_ADDR=self.first.address, VAULT_TOKEN=self.throwaway_token),
             capture_output=True,
             text=True,
             check=False,
@@ -145,8 +145,8 @@ class Rescue:
 
 @pytest.fixture
 def rescue(cluster: Cluster, tmp_path: Path) -> Iterator[Rescue]:
-    status, answer = cluster.write(cluster.leader(), "rescued", kind="old")
-    assert status == 200, answer
+    status, response = cluster.write(cluster.leader(), "rescued", kind="old")
+    assert status == 200, response
     found = Rescue(tmp_path, cluster)
     status, content = exchange(cluster, cluster.standbys()[0], "GET")
     assert status == 200

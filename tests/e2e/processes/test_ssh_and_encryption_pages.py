@@ -63,8 +63,8 @@ def typed(script: str, variables: dict[str, str]) -> list[str]:
 
 
 def set_up_openssh(home: Path) -> None:
-    for folder in ("etc/sshd_config.d", ".ssh", "bin"):
-        (home / folder).mkdir(parents=True)
+    for directory in ("etc/sshd_config.d", ".ssh", "bin"):
+        (home / directory).mkdir(parents=True)
     for key in ("etc/ssh_host_ed25519_key", ".ssh/id_ed25519"):
         subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", home / key], check=True)
     (home / "etc/sshd_config").write_text(SSHD_CONFIG.format(home=home))

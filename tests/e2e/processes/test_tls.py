@@ -20,17 +20,17 @@ from tests.e2e.processes.nodes import WAIT_SECONDS_MAX, Node, ask, wait_until
 class Authority:
     """A CA for tests, and certificates for 127.0.0.1."""
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
         self.key = ec.generate_private_key(ec.SECP256R1())
         self.certificate = self._sign("a test's authority", self.key.public_key(), is_authority=True)
-        self.file = folder / "ca.pem"
+        self.file = directory / "ca.pem"
         self.file.write_bytes(self.certificate.public_bytes(serialization.Encoding.PEM))
 
     def issue(self, name: str) -> tuple[Path, Path]:
         """Return the files of a new certificate and its key."""
         key = ec.generate_private_key(ec.SECP256R1())
-        certificate, key_file = self.folder / f"{name}.pem", self.folder / f"{name}-key.pem"
+        certificate, key_file = self.directory / f"{name}.pem", self.directory / f"{name}-key.pem"
         signed = self._sign(name, key.public_key(), is_authority=False)
         certificate.write_bytes(signed.public_bytes(serialization.Encoding.PEM))
         key_file.write_bytes(
@@ -65,8 +65,8 @@ class Authority:
 class TlsNode(Node):
     """A node whose API speaks TLS."""
 
-    def __init__(self, folder: Path, name: str, authority: Authority, **listener: str) -> None:
-        super().__init__(folder, name)
+    def __init__(self, directory: Path, name: str, authority: Authority, **listener: str) -> None:
+        super().__init__(directory, name)
         self.authority = authority
         self.certificate, self.key_file = authority.issue(name)
         keys = {"tls_cert_file": self.certificate, "tls_key_file": self.key_file, **listener}
@@ -75,7 +75,7 @@ class TlsNode(Node):
         self.config.write_text(text.replace("http://", "https://"))
 
     def joins(self, *others: "TlsNode") -> None:
-        """Let the node join whichever of these answers."""
+        """Let the node join whichever of these responses."""
         blocks = "".join(
             f'  retry_join {{\n    leader_api_addr = "https://127.0.0.1:{other.api_port}"\n'
             f'    leader_ca_cert_file = "{self.authority.file}"\n  }}\n'
@@ -102,8 +102,8 @@ class TlsNode(Node):
         return ask(connection, method, path, body, token)
 
     def knows_whom_to_join(self) -> bool:
-        status, answer = self.request("GET", "sys/init")
-        return status == 200 and bool(answer["initialized"])
+        status, response = self.request("GET", "sys/init")
+        return status == 200 and bool(response["initialized"])
 
     def serial_number(self) -> int:
         """Return which certificate a client is shown."""
@@ -129,8 +129,8 @@ def test_nodes_join_by_themselves_and_are_unsealed_with_the_same_key(tmp_path: P
             node.request("PUT", "sys/unseal", {"key": made["keys"][0]})
 
         def votes() -> int:
-            answer = nodes[0].request("GET", "sys/storage/raft/configuration", token=made["root_token"])[1]
-            return sum(each["voter"] for each in answer["data"]["config"]["servers"])
+            response = nodes[0].request("GET", "sys/storage/raft/configuration", token=made["root_token"])[1]
+            return sum(each["voter"] for each in response["data"]["config"]["servers"])
 
         wait_until(lambda: votes() == 3, "all three vote")
         assert [node.request("GET", "sys/health?standbyok=true")[0] for node in nodes] == [200] * 3
@@ -155,12 +155,12 @@ def test_sighup_reads_the_certificate_anew(tmp_path: Path) -> None:
         node.end()
 
 
-def test_a_client_without_the_wanted_certificate_is_refused(tmp_path: Path) -> None:
+def test_a_client_without_the_wanted_certificate_is_rejected(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     listener = {"tls_client_ca_file": str(authority.file), "tls_require_and_verify_client_cert": "true"}
     node = TlsNode(tmp_path, "a", authority, **listener)
     client = authority.issue("client")
-    node._answers = lambda: node.request("GET", "sys/seal-status", client=client)[0] == 200  # type: ignore[method-assign]  # nobody else gets an answer
+    node._responses = lambda: node.request("GET", "sys/seal-status", client=client)[0] == 200  # type: ignore[method-assign]  # nobody else gets a response
     try:
         node.start()
 
@@ -181,13 +181,13 @@ def test_a_node_joins_by_a_name_that_the_certificate_does_not_have(tmp_path: Pat
         first.request("PUT", "sys/unseal", {"key": made["keys"][0]})
         wait_until(lambda: first.request("GET", "sys/health")[0] == 200, "the first serves")
 
-        refused = second.request("PUT", "sys/storage/raft/join", by_name)
+        rejected = second.request("PUT", "sys/storage/raft/join", by_name)
         joined = second.request("PUT", "sys/storage/raft/join", by_name | {"leader_tls_servername": "127.0.0.1"})
     finally:
         for node in (first, second):
             if node.process is not None:
                 node.end()
 
-    assert refused[0] == 500
-    assert "is not valid for this name" in refused[1]["errors"][0]
+    assert rejected[0] == 500
+    assert "is not valid for this name" in rejected[1]["errors"][0]
     assert joined == (200, {"joined": True})

@@ -81,7 +81,7 @@ class WorkerWatch:
 
     def share(self) -> tuple[bool, str]:
         """Return whether workers have carried enough of the load, and a line for the report."""
-        traced, proven = (sum(tally.answers for tally in each) for each in (self._traced, self._in_workers))
+        traced, proven = (sum(tally.responses for tally in each) for each in (self._traced, self._in_workers))
         return proven > SHARE_MIN * traced, f"worker processes sent {proven} of {traced} answers on traced connections"
 
     def complaints(self, node: Node) -> list[str]:

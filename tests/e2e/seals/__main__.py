@@ -19,17 +19,19 @@ CLUSTERS_MAX = 3
 
 def run(kind: str, rounds: int, seed: int) -> bool:
     """Drill one type, print the result, and return whether it passed."""
-    folder, began = Path(tempfile.mkdtemp(prefix=f"conclave-{kind}-")), time.monotonic()
+    directory, began = Path(tempfile.mkdtemp(prefix=f"conclave-{kind}-")), time.monotonic()
     try:
-        with drilled(kind, folder, seed) as drill:
+        with drilled(kind, directory, seed) as drill:
             for number in range(rounds):
                 drill.play_round(number)
     except AssertionError:
-        sys.stderr.write(f"{traceback.format_exc()}{kind}: FAILED with --seed {seed}; logs and data are in {folder}\n")
+        sys.stderr.write(
+            f"{traceback.format_exc()}{kind}: FAILED with --seed {seed}; logs and data are in {directory}\n"
+        )
         return False
     counts = ", ".join(f"{count} {name}" for name, count in drill.counts.items())
     sys.stdout.write(f"{kind}: passed in {time.monotonic() - began:.0f} s: {counts}\n")
-    shutil.rmtree(folder)
+    shutil.rmtree(directory)
     return True
 
 

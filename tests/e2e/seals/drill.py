@@ -30,10 +30,10 @@ class Drill:
         counts: what has happened so far.
     """
 
-    def __init__(self, folder: Path, service: Service, seed: int, names: str) -> None:
+    def __init__(self, directory: Path, service: Service, seed: int, names: str) -> None:
         self.service = service
         self.type = service.type
-        self.nodes = tuple(ForkedNode(folder, name, service.environment) for name in names)
+        self.nodes = tuple(ForkedNode(directory, name, service.environment) for name in names)
         self.counts: Counter[str] = Counter()
         self.shares: list[str] = []
         self.token = ""
@@ -124,9 +124,9 @@ class Drill:
             node.start()
 
     def must(self, method: str, path: str, body: Any = None) -> Any:
-        status, answer = self.nodes[0].request(method, path, body, self.token)
-        assert status in (200, 204), answer
-        return answer
+        status, response = self.nodes[0].request(method, path, body, self.token)
+        assert status in (200, 204), response
+        return response
 
     def logs(self) -> str:
         return "".join(node.log.read_text() for node in self.nodes)
@@ -152,11 +152,11 @@ class Drill:
         return is_done
 
     def _ask(self, node: ForkedNode, method: str, path: str, body: Any = None) -> tuple[int, Any]:
-        status, answer = node.request(method, path, body, self.token)
-        assert status in (0, 200, 204, 503), answer
+        status, response = node.request(method, path, body, self.token)
+        assert status in (0, 200, 204, 503), response
         if status == 503:
             self._operate()  # with key shares, a node that has missed a new root key needs them again
-        return status, answer
+        return status, response
 
     def _read(self, node: ForkedNode, path: str) -> Any:
         return self._wait(lambda: (self._ask(node, "GET", path)[1] or {}).get("data"), f"{node.name} reads {path}")
@@ -176,10 +176,10 @@ class Drill:
 
 
 @contextlib.contextmanager
-def drilled(kind: str, folder: Path, seed: int = 0, names: str = "abc") -> Iterator[Drill]:
+def drilled(kind: str, directory: Path, seed: int = 0, names: str = "abc") -> Iterator[Drill]:
     """Yield a running cluster with an automatic seal; afterwards, check its logs."""
-    with key_service(kind, folder) as service:
-        drill = Drill(folder, service, seed, names)
+    with key_service(kind, directory) as service:
+        drill = Drill(directory, service, seed, names)
         try:
             drill.begin()
             yield drill

@@ -28,8 +28,8 @@ def _serve(config: Path, log: Path, environment: Mapping[str, str]) -> None:
 class ForkedNode(Node):
     """A node whose seal can change between starts."""
 
-    def __init__(self, folder: Path, name: str, environment: Mapping[str, str]) -> None:
-        super().__init__(folder, name, more_environment=environment)
+    def __init__(self, directory: Path, name: str, environment: Mapping[str, str]) -> None:
+        super().__init__(directory, name, more_environment=environment)
         self._base = self.config.read_text()
         self._child: BaseProcess | None = None
 
@@ -41,9 +41,9 @@ class ForkedNode(Node):
         del umask
         self._child = _FORKS.Process(target=_serve, args=(self.config, self.log, self.more_environment), daemon=True)
         self._child.start()
-        wait_until(self._answers, f"{self.name} answers")
+        wait_until(self._responses, f"{self.name} answers")
 
-    def _answers(self) -> bool:
+    def _responses(self) -> bool:
         assert self._child is not None
         assert self._child.is_alive(), self.log.read_text()
         return bool(self.status())
@@ -58,5 +58,5 @@ class ForkedNode(Node):
         return child.exitcode or 0
 
     def status(self) -> dict[str, Any]:
-        """Return the seal status; empty without an answer."""
+        """Return the seal status; empty without a response."""
         return self.request("GET", "sys/seal-status")[1] or {}

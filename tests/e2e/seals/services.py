@@ -22,7 +22,7 @@ from jwt.utils import base64url_decode, base64url_encode, to_base64url_uint
 
 from conclave.server import dev_certificates
 from tests.e2e.seals.forked import ForkedNode
-from tests.support.outside import Answer, Asked, OutsideServer
+from tests.support.outside import Asked, HttpResponse, OutsideServer
 
 SECRET = "credential-of-the-seal"
 POLICY = 'path "transit/+/unseal" { capabilities = ["update"] }'
@@ -39,9 +39,9 @@ class Service:
 
     type: str
 
-    def __init__(self, folder: Path, stack: contextlib.ExitStack) -> None:
-        self.folder, self.stack = folder, stack
-        self.environment = {"HOME": str(folder), "AWS_EC2_METADATA_DISABLED": "true", "NO_GCE_CHECK": "true"}
+    def __init__(self, directory: Path, stack: contextlib.ExitStack) -> None:
+        self.directory, self.stack = directory, stack
+        self.environment = {"HOME": str(directory), "AWS_EC2_METADATA_DISABLED": "true", "NO_GCE_CHECK": "true"}
         self.secrets = {SECRET}
         self.is_down = False
         self.keys = self.start()
@@ -60,21 +60,21 @@ class Service:
         return f'seal "{self.type}" {{\n{lines}}}\n'
 
     def serve(self) -> str:
-        """Start a server with TLS for `answer`, and return its address."""
-        files = self.stack.enter_context(dev_certificates.certificates(str(self.folder), ["keys.test"]))
+        """Start a server with TLS for `response`, and return its address."""
+        files = self.stack.enter_context(dev_certificates.certificates(str(self.directory), ["keys.test"]))
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.load_cert_chain(files / dev_certificates.CERTIFICATE_FILE, files / dev_certificates.KEY_FILE)
         self.authority = str(files / dev_certificates.AUTHORITY_FILE)
         self.environment |= {"REQUESTS_CA_BUNDLE": self.authority, "AWS_CA_BUNDLE": self.authority}
-        self.server = OutsideServer(self._answer_if_up, context)
+        self.server = OutsideServer(self._respond_to_if_up, context)
         self.stack.callback(self.server.stop)
         return self.server.address
 
-    def _answer_if_up(self, asked: Asked) -> Answer:
+    def _respond_to_if_up(self, asked: Asked) -> HttpResponse:
         is_cut_off = asked.body is None and int(asked.headers.get("content-length", 0)) > 0  # its sender was killed
-        return (503, {}) if self.is_down or is_cut_off else self.answer(asked)
+        return (503, {}) if self.is_down or is_cut_off else self.respond(asked)
 
-    def answer(self, asked: Asked) -> Answer:
+    def respond(self, asked: Asked) -> HttpResponse:
         raise NotImplementedError
 
 
@@ -85,11 +85,11 @@ class Static(Service):
         self._key = os.urandom(32).hex()
         self.secrets.add(self._key)
         self.set_down(False)
-        return {"current_key_id": "one", "current_key": f"file://{self.folder}/key"}
+        return {"current_key_id": "one", "current_key": f"file://{self.directory}/key"}
 
     def set_down(self, is_down: bool) -> None:
         """The platform provides a wrong key."""
-        (self.folder / "key").write_text("00" * 32 if is_down else self._key)
+        (self.directory / "key").write_text("00" * 32 if is_down else self._key)
 
 
 class Transit(Service):
@@ -98,8 +98,8 @@ class Transit(Service):
     type = "transit"
 
     def start(self) -> dict[str, str]:
-        self.node = ForkedNode(self.folder, "keys", self.environment)
-        self.node.configure(Static(self.folder, self.stack).block())
+        self.node = ForkedNode(self.directory, "keys", self.environment)
+        self.node.configure(Static(self.directory, self.stack).block())
         self.stack.callback(self.node.end)
         self.node.start()
         self.root = self.node.request("PUT", "sys/init", {})[1]["root_token"]
@@ -113,7 +113,7 @@ class Transit(Service):
         keys = {"address": self.serve(), "token": SECRET, "mount_path": "transit/", "key_name": "unseal"}
         return keys | {"tls_ca_cert": self.authority}
 
-    def answer(self, asked: Asked) -> Answer:
+    def respond(self, asked: Asked) -> HttpResponse:
         token = asked.headers.get("x-vault-token", "")
         return self.node.request(asked.method, asked.path.removeprefix("/v1/"), asked.body, token)
 
@@ -122,12 +122,12 @@ class SoftHsm(Service):
     type = "pkcs11"
 
     def start(self) -> dict[str, str]:
-        (self.folder / "tokens").mkdir()
-        (self.folder / "no-tokens").mkdir()
-        self.environment["SOFTHSM2_CONF"] = str(self.folder / "softhsm2.conf")
+        (self.directory / "tokens").mkdir()
+        (self.directory / "no-tokens").mkdir()
+        self.environment["SOFTHSM2_CONF"] = str(self.directory / "softhsm2.conf")
         self.set_down(False)
         self.tool("--init-token", "--free", "--label", "conclave", "--so-pin", "officer")
-        (self._token_file,) = self.folder.glob("tokens/*/token.object")
+        (self._token_file,) = self.directory.glob("tokens/*/token.object")
         self._token = self._token_file.read_bytes()
         keys = {"lib": "/usr/lib/softhsm/libsofthsm2.so", "token_label": "conclave", "pin": SECRET}
         return keys | {"key_label": "unseal", "generate_key": "true"}
@@ -145,8 +145,8 @@ class SoftHsm(Service):
 
     def set_down(self, is_down: bool) -> None:
         """The token is unplugged."""
-        written = self.folder / "softhsm2.new"
-        written.write_text(f"directories.tokendir = {self.folder / ('no-tokens' if is_down else 'tokens')}\n")
+        written = self.directory / "softhsm2.new"
+        written.write_text(f"directories.tokendir = {self.directory / ('no-tokens' if is_down else 'tokens')}\n")
         written.replace(self.environment["SOFTHSM2_CONF"])
 
 
@@ -168,7 +168,7 @@ class Aws(SymmetricCloud):
         keys = {"endpoint": self.serve(), "region": "eu-west-1", "kms_key_id": "alias/unseal"}
         return keys | {"access_key": "TESTKEY", "secret_key": SECRET}
 
-    def answer(self, asked: Asked) -> Answer:
+    def respond(self, asked: Asked) -> HttpResponse:
         if not all(part in asked.headers["authorization"] for part in ("Credential=TESTKEY/", "/eu-west-1/kms/")):
             return 400, {"__type": "UnrecognizedClientException", "message": "unknown access key"}
         arn = "arn:aws:kms:eu-west-1:000000000000:key/1"
@@ -189,7 +189,7 @@ class Google(SymmetricCloud):
     NAME = "projects/p/locations/global/keyRings/ring/cryptoKeys/unseal"
 
     def start(self) -> dict[str, str]:
-        address, file = self.serve(), self.folder / "account.json"
+        address, file = self.serve(), self.directory / "account.json"
         self._key = rsa.generate_private_key(65537, 2048)
         account = {"type": "service_account", "client_email": "seal@p.test", "token_uri": f"{address}/token"}
         file.write_text(json.dumps(account | {"private_key": pem_of(self._key)}))
@@ -201,7 +201,7 @@ class Google(SymmetricCloud):
             "crypto_key": "unseal",
         }
 
-    def answer(self, asked: Asked) -> Answer:
+    def respond(self, asked: Asked) -> HttpResponse:
         jwt.PyJWS().decode(asked.headers["authorization"].removeprefix("Bearer "), self._key.public_key(), ["RS256"])
         if asked.path == f"/v1/{self.NAME}:encrypt":
             return 200, {
@@ -224,7 +224,7 @@ class Azure(Service):
         keys = {"endpoint": address, "authority_host": address, "vault_name": "keys", "key_name": "unseal"}
         return keys | {"tenant_id": "tenant", "client_id": "client", "client_secret": SECRET}
 
-    def answer(self, asked: Asked) -> Answer:
+    def respond(self, asked: Asked) -> HttpResponse:
         login = f"{self.server.address}/tenant"
         if asked.path.endswith("/openid-configuration"):
             return 200, {"authorization_endpoint": login, "token_endpoint": f"{login}/token", "issuer": f"{login}/v2.0"}
@@ -254,8 +254,8 @@ SERVICES: dict[str, type[Service]] = {kind.type: kind for kind in (Static, Trans
 
 
 @contextlib.contextmanager
-def key_service(kind: str, folder: Path) -> Iterator[Service]:
-    """Yield a running service with its files below `folder`."""
-    (folder / kind).mkdir()
+def key_service(kind: str, directory: Path) -> Iterator[Service]:
+    """Yield a running service with its files below `directory`."""
+    (directory / kind).mkdir()
     with contextlib.ExitStack() as stack:
-        yield SERVICES[kind](folder / kind, stack)
+        yield SERVICES[kind](directory / kind, stack)

@@ -29,8 +29,8 @@ STATIC = f'seal "static" {{\ncurrent_key_id = "a"\ncurrent_key = "{KEY.hex()}"\n
 Start = Callable[[str], Service]
 
 
-def configured(folder: Path, blocks: str, **variables: str) -> ServerConfig:
-    file = folder / "server.hcl"
+def configured(directory: Path, blocks: str, **variables: str) -> ServerConfig:
+    file = directory / "server.hcl"
     file.write_text(f'storage "inmem" {{}}\nlistener "tcp" {{ tls_disable = true }}\n{blocks}')
     return load([file], variables).config
 
@@ -42,7 +42,7 @@ def loaded(*blocks: Seal) -> KeyService:
 
 
 def client_of(service: Service, **keys: str) -> KeyService:
-    return loaded(*configured(service.folder, service.block(**keys)).seal)
+    return loaded(*configured(service.directory, service.block(**keys)).seal)
 
 
 @pytest.fixture
@@ -182,7 +182,7 @@ def test_a_static_key_that_changes_under_its_id_is_not_used(start: Start) -> Non
         ("transit", {"tls_client_cert": "client.pem", "tls_client_key": SECRET}, "tls_client_key must be"),
         ("awskms", {"session_token": f"{SECRET}\nmore"}, "session_token must be one line"),
         ("awskms", {"access_key": f"id\n{SECRET}"}, "access_key must be one line"),
-        ("pkcs11", {"pin": "wrong"}, "refused the PIN"),
+        ("pkcs11", {"pin": "wrong"}, "rejected the PIN"),
         ("pkcs11", {"generate_key": "false"}, "no suitable key 'unseal'"),
         ("awskms", {"kms_key_id": "other"}, "NotFoundException"),
         ("gcpckms", {"crypto_key": "other"}, "no such key"),
@@ -190,7 +190,7 @@ def test_a_static_key_that_changes_under_its_id_is_not_used(start: Start) -> Non
         ("azurekeyvault", {"client_secret": "other"}, "wrong secret"),
     ],
 )
-def test_a_refusal_names_the_seal_and_the_cause(start: Start, kind: str, keys: dict[str, str], cause: str) -> None:
+def test_a_rejection_names_the_seal_and_the_cause(start: Start, kind: str, keys: dict[str, str], cause: str) -> None:
     client = client_of(start(kind), **keys)
 
     with pytest.raises(SealFailed, match=f'seal "{kind}" cannot encrypt: .*{cause}') as failure:
@@ -199,7 +199,7 @@ def test_a_refusal_names_the_seal_and_the_cause(start: Start, kind: str, keys: d
     assert SECRET not in str(failure.value)
 
 
-def test_a_refusal_hides_the_password_in_an_address(start: Start) -> None:
+def test_a_rejection_hides_the_password_in_an_address(start: Start) -> None:
     service = start("transit")
     client = client_of(service, address=service.keys["address"].replace("//", f"//user:{SECRET}@"), token="unknown")
 
@@ -235,8 +235,8 @@ def test_transit_keeps_renewing_its_token(start: Start, monkeypatch: pytest.Monk
 def test_a_module_opens_data_of_its_old_rsa_key_after_the_label_has_changed(start: Start) -> None:
     service = start("pkcs11")
     assert isinstance(service, SoftHsm)
-    (service.folder / "rsa.pem").write_text(pem_of(rsa.generate_private_key(65537, 2048)))
-    service.tool("--import", str(service.folder / "rsa.pem"), "--token", "conclave", "--label", "old", "--id", "01")
+    (service.directory / "rsa.pem").write_text(pem_of(rsa.generate_private_key(65537, 2048)))
+    service.tool("--import", str(service.directory / "rsa.pem"), "--token", "conclave", "--label", "old", "--id", "01")
 
     stored = asyncio.run(client_of(service, key_label="old", rsa_oaep_hash="sha1").store(KEY))
 

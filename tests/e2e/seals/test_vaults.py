@@ -9,13 +9,13 @@ from typing import Any
 import pytest
 from msgspec import structs
 
-from conclave.api.restrictions import REKEY_PREFIX, Gate, Rules
+from conclave.api.restrictions import REKEY_PREFIX, Restrictions, Rules
 from conclave.cluster.features import PROTOCOL
 from conclave.config.seals import StaticSeal
 from conclave.core.request.outcomes import Outcome
 from conclave.sdk.engine import Operation
 from conclave.storage.barrier.seal import SEAL_CONFIG_KEY, SealConfig, StoredKey
-from conclave.system.lifecycle import Allowances
+from conclave.system.lifecycle import UnsafeOptions
 from conclave.system.seals import service as service_module
 from conclave.system.seals.choice import Seals
 from conclave.system.seals.service import SealFailed
@@ -24,7 +24,7 @@ from conclave.system.unseal import retrying
 from conclave.system.unseal.migration import MIGRATING, NOT_UPGRADED
 from conclave.system.unseal.recovery_keys import NO_RECOVERY_KEYS, WRONG_RECOVERY_KEY
 from conclave.system.unseal.unsealer import MIGRATION_PENDING, NO_MIGRATION
-from tests.clients import is_done, refusal
+from tests.clients import is_done, rejection
 from tests.support.fakes import FakeVault, data_of, on_loop, request_for, started_standby
 from tests.system.ceremony import NEW, give, new_shares, state_of, thief
 from tests.system.snapshot_files import FORCE, come_true, lead_again, restore, saved, value, written
@@ -137,7 +137,7 @@ def test_the_stored_form_stays_the_same() -> None:
         (NEW, "is_down", "parameters secret_shares,secret_threshold not applicable to seal type static"),
         ({"recovery_shares": 1, "recovery_threshold": 2}, "is_down", "invalid recovery configuration"),
         ({}, "is_down", "cannot decrypt: down"),
-        ({}, "hangs", "no answer within"),
+        ({}, "hangs", "no response within"),
     ],
 )
 @on_loop
@@ -147,7 +147,7 @@ async def test_a_failed_initialisation_changes_nothing(
     monkeypatch.setattr(service_module, "CALL_SECONDS_MAX", 0.01)
     monkeypatch.setattr(Key, fault, True)
     async with node(Key("a")) as fake:
-        assert message in refusal(await fake.write("sys/init", fields))
+        assert message in rejection(await fake.write("sys/init", fields))
         assert not fake.lifecycle.is_initialized
 
 
@@ -157,10 +157,10 @@ async def test_a_node_that_an_operator_has_sealed_needs_recovery_keys_and_the_se
     async with founded(key) as fake, founded(key) as other:
         await fake.write("sys/seal")
 
-        assert WRONG_RECOVERY_KEY in refusal(await enter(fake, shares_of(other)))
-        assert NO_MIGRATION in refusal(await enter(fake, shares_of(fake), migrate=True))
+        assert WRONG_RECOVERY_KEY in rejection(await enter(fake, shares_of(other)))
+        assert NO_MIGRATION in rejection(await enter(fake, shares_of(fake), migrate=True))
         key.is_down = True
-        assert "cannot decrypt" in refusal(await enter(fake, shares_of(fake)))
+        assert "cannot decrypt" in rejection(await enter(fake, shares_of(fake)))
         key.is_down = False
         assert not data_of(await enter(fake, shares_of(fake)))["sealed"]
 
@@ -172,7 +172,7 @@ async def test_recovery_keys_generate_a_root_token_without_the_service() -> None
         key.is_down = True
         nonce = data_of(await fake.write("sys/generate-root-token/attempt"))["nonce"]
 
-        assert WRONG_RECOVERY_KEY in refusal(await give(fake, nonce, shares_of(other), path))
+        assert WRONG_RECOVERY_KEY in rejection(await give(fake, nonce, shares_of(other), path))
         assert data_of(await give(fake, nonce, shares_of(fake), path))["encoded_token"]
 
 
@@ -180,13 +180,13 @@ async def test_recovery_keys_generate_a_root_token_without_the_service() -> None
 @on_loop
 async def test_new_recovery_keys_replace_the_old_ones(base: str) -> None:
     async with founded(Key("a")) as fake:
-        fake.lifecycle.allowances = Allowances(unauthed_rekey=True)
+        fake.lifecycle.unsafe_options = UnsafeOptions(unauthed_rekey=True)
         nonce = data_of(await fake.write(f"{base}/init", NEW | {"require_verification": True}))["nonce"]
         made = data_of(await give(fake, nonce, shares_of(fake), f"{base}/update"))
         data_of(await give(fake, made["verification_nonce"], made["keys"][:2], f"{base}/verify"))
         await fake.write("sys/seal")
 
-        assert WRONG_RECOVERY_KEY in refusal(await enter(fake, shares_of(fake)))
+        assert WRONG_RECOVERY_KEY in rejection(await enter(fake, shares_of(fake)))
         assert not data_of(await enter(fake, made["keys"][1:]))["sealed"]
 
 
@@ -196,16 +196,16 @@ async def test_a_replaced_recovery_key_does_not_complete_an_earlier_ceremony() -
     async with founded(key) as fake:
         key.is_down = True
         earlier = data_of(await fake.write("sys/rotate/root/init"))["nonce"]
-        assert "cannot decrypt" in refusal(await give(fake, earlier, shares_of(fake)))
+        assert "cannot decrypt" in rejection(await give(fake, earlier, shares_of(fake)))
         key.is_down = False
         nonce = data_of(await fake.write(f"{RECOVERY}/init", NEW))["nonce"]
         data_of(await give(fake, nonce, shares_of(fake), f"{RECOVERY}/update"))
 
-        assert "no rekey in progress" in refusal(await give(fake, earlier, shares_of(fake)[-1:]))
+        assert "no rekey in progress" in rejection(await give(fake, earlier, shares_of(fake)[-1:]))
 
 
 @on_loop
-async def test_a_lost_answer_with_new_recovery_keys_survives_rotations() -> None:
+async def test_a_lost_response_with_new_recovery_keys_survives_rotations() -> None:
     async with founded(Key("a")) as old:
         nonce = data_of(await old.write(f"{RECOVERY}/init", NEW))["nonce"]
         lost = data_of(await give(old, nonce, shares_of(old), f"{RECOVERY}/update"))
@@ -214,25 +214,25 @@ async def test_a_lost_answer_with_new_recovery_keys_survives_rotations() -> None
             assert is_done(await new.write("sys/rotate/root"))
 
             assert data_of(await give(new, nonce, shares_of(old)[-1:], f"{RECOVERY}/update")) == lost
-            assert "no rekey" in refusal(await give(new, nonce, shares_of(old)[:1], f"{RECOVERY}/update"))
+            assert "no rekey" in rejection(await give(new, nonce, shares_of(old)[:1], f"{RECOVERY}/update"))
 
 
 @on_loop
-async def test_a_listener_that_refuses_rekeying_refuses_it_for_recovery_keys() -> None:
+async def test_a_listener_that_rejects_rekeying_rejects_it_for_recovery_keys() -> None:
     async with founded(Key("a")) as fake:
-        fake.lifecycle.allowances = Allowances(unauthed_rekey=True)
-        gate = Gate(fake.vault, Rules(closed_prefixes=(REKEY_PREFIX,)))
-        answer: asyncio.Future[Outcome] = asyncio.Future()
+        fake.lifecycle.unsafe_options = UnsafeOptions(unauthed_rekey=True)
+        gate = Restrictions(fake.vault, Rules(closed_prefixes=(REKEY_PREFIX,)))
+        response: asyncio.Future[Outcome] = asyncio.Future()
 
-        gate.handle(request_for(Operation.READ, "sys/rekey-recovery-key/init"), answer.set_result)
+        gate.handle(request_for(Operation.READ, "sys/rekey-recovery-key/init"), response.set_result)
 
-        assert "permission denied" in refusal(await answer)
+        assert "permission denied" in rejection(await response)
 
 
 @on_loop
 async def test_only_the_first_recovery_keys_need_no_quorum() -> None:
     async with founded(Key("a"), shares=0) as fake:
-        assert NO_RECOVERY_KEYS in refusal(await fake.write("sys/generate-root-token/attempt"))
+        assert NO_RECOVERY_KEYS in rejection(await fake.write("sys/generate-root-token/attempt"))
         assert len(data_of(await fake.write(f"{RECOVERY}/init", NEW))["keys"]) == 3
         assert data_of(await fake.write(f"{RECOVERY}/init", NEW))["required"] == 2
 
@@ -240,17 +240,17 @@ async def test_only_the_first_recovery_keys_need_no_quorum() -> None:
 @on_loop
 async def test_changed_numbers_in_the_clear_record_do_not_replace_a_quorum() -> None:
     async with founded(Key("a")) as fake:
-        services, changed = fake.services(), structs.replace(config_of(fake), secret_shares=0, secret_threshold=0)
-        services.transaction.put(SEAL_CONFIG_KEY, changed.encode())
-        await fake.commit(services)
+        view, changed = fake.view(), structs.replace(config_of(fake), secret_shares=0, secret_threshold=0)
+        view.transaction.put(SEAL_CONFIG_KEY, changed.encode())
+        await fake.commit(view)
 
-        assert WRONG_RECOVERY_KEY in refusal(await fake.write(f"{RECOVERY}/init", NEW))
+        assert WRONG_RECOVERY_KEY in rejection(await fake.write(f"{RECOVERY}/init", NEW))
 
 
 @on_loop
 async def test_key_shares_have_no_recovery_keys() -> None:
     async with founded(None) as fake:
-        assert "recovery keys not supported" in refusal(await fake.write(f"{RECOVERY}/init", NEW))
+        assert "recovery keys not supported" in rejection(await fake.write(f"{RECOVERY}/init", NEW))
 
 
 # -- rotation and migration --
@@ -288,7 +288,7 @@ async def test_a_leader_with_an_outdated_configuration_does_not_return_to_the_ol
             await come_true(lambda: config_of(outdated).key_id == "a" or "warnings" in outdated.lifecycle.seal_status())
 
             assert config_of(outdated).key_id == "b"
-            assert "names the previous key" in refusal(await outdated.write("sys/rotate/root"))
+            assert "names the previous key" in rejection(await outdated.write("sys/rotate/root"))
 
 
 @on_loop
@@ -298,7 +298,7 @@ async def test_only_another_migration_undoes_a_migration() -> None:
         assert await opens(new)
         async with restarted(new, Key("a", previous="b")) as outdated:
             assert await opens(outdated)
-            assert "names the previous key" in refusal(await outdated.write("sys/rotate/root"))
+            assert "names the previous key" in rejection(await outdated.write("sys/rotate/root"))
 
             async with restarted(outdated, Key("a"), disabled=Key("b")) as back:
                 await enter(back, shares_of(old), migrate=True)
@@ -312,7 +312,7 @@ async def test_a_migration_keeps_data_shares_and_earlier_snapshots(source: Key |
     async with founded(source) as old:
         snapshot = await saved(old)
         async with restarted(old, target, disabled=source) as migrating:
-            assert MIGRATION_PENDING in refusal(await enter(migrating, shares_of(old)))
+            assert MIGRATION_PENDING in rejection(await enter(migrating, shares_of(old)))
             data_of(await enter(migrating, shares_of(old), migrate=True))
             assert await opens(migrating)
             await written(migrating, "later")
@@ -343,10 +343,10 @@ async def test_a_migration_waits_for_the_new_service_and_for_older_members() -> 
     async with founded(None) as old, restarted(old, key) as new:
         await enter(new, shares_of(old), migrate=True)
         assert "cannot check or change its seal" in await warning_of(new)
-        assert MIGRATING in refusal(await new.write("sys/rotate/root"))
+        assert MIGRATING in rejection(await new.write("sys/rotate/root"))
         async with started_standby(new) as standby:
             standby.replica.protocol, key.is_down = 0, False
-            await come_true(lambda: new.lifecycle.resealing.upkeep.fault == NOT_UPGRADED)
+            await come_true(lambda: new.lifecycle.resealing.housekeeping.fault == NOT_UPGRADED)
             standby.replica.protocol = PROTOCOL
 
             assert await opens(new)
@@ -372,7 +372,7 @@ async def test_a_migration_whose_entry_is_lost_is_repeated() -> None:
 async def test_a_node_without_the_seal_of_its_data_says_so() -> None:
     async with founded(Key("a")) as old, restarted(old, None) as new:
         assert 'protected by seal "static"' in await warning_of(new)
-        assert 'protected by seal "static"' in refusal(await enter(new, shares_of(old)))
+        assert 'protected by seal "static"' in rejection(await enter(new, shares_of(old)))
 
 
 # -- snapshots of other clusters --
@@ -396,7 +396,7 @@ async def test_a_forced_snapshot_with_another_key_names_that_key() -> None:
 
 
 class RemoteKey(Key):
-    """A key in a service whose refusals name its address and its accounts."""
+    """A key in a service whose rejections name its address and its accounts."""
 
     in_public = service_module.KeyService.in_public
 
@@ -412,11 +412,11 @@ async def test_a_sealed_node_shows_the_kind_of_a_failure_and_logs_its_words(capl
     async with founded(key) as fake:
         await fake.write("sys/seal")
         key.is_down = True
-        refused = refusal(await enter(fake, shares_of(fake)))
+        rejected = rejection(await enter(fake, shares_of(fake)))
         fake.lifecycle._unsealer._is_held = False  # as after a restart
         fake.lifecycle._unsealer.automatic.wake()
         warning = await warning_of(fake)
 
-    assert refused.endswith(warning)
+    assert rejected.endswith(warning)
     assert warning == 'seal "static" cannot decrypt: permission denied; the log has the details'
     assert any("role/canary" in getattr(record, "reason", "") for record in caplog.records)

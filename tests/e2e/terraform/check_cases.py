@@ -46,10 +46,10 @@ def inputs() -> Iterator[dict[str, str]]:
         directory.remove()
 
 
-def play(folder: Path, case: Path, variables: dict[str, str]) -> dict[str, object]:
+def play(directory: Path, case: Path, variables: dict[str, str]) -> dict[str, object]:
     """Return the attributes after both applies."""
-    (folder / "terraform").mkdir()
-    workspace = Workspace(folder / "terraform", case, variables)
+    (directory / "terraform").mkdir()
+    workspace = Workspace(directory / "terraform", case, variables)
     ignored = re.findall(r"# ignore: (\S+)", case.read_text())
     found = {
         f"{step}: {name}": value
@@ -65,12 +65,12 @@ def play(folder: Path, case: Path, variables: dict[str, str]) -> dict[str, objec
 def test_terraform_sees_no_difference_from_vault(
     case: Path, inputs: dict[str, str], tmp_path_factory: pytest.TempPathFactory
 ) -> None:
-    folder = tmp_path_factory.mktemp("vault")
-    with dev_server(["vault"], folder) as vault:
-        expected = play(folder, case, inputs | {"address": vault.address, "token": "root"})
-    folder = tmp_path_factory.mktemp("conclave")
-    with started(folder) as cluster:
-        found = play(folder, case, inputs | {"address": cluster.standbys()[0].address, "token": cluster.token})
+    directory = tmp_path_factory.mktemp("vault")
+    with dev_server(["vault"], directory) as vault:
+        expected = play(directory, case, inputs | {"address": vault.address, "token": "root"})
+    directory = tmp_path_factory.mktemp("conclave")
+    with started(directory) as cluster:
+        found = play(directory, case, inputs | {"address": cluster.standbys()[0].address, "token": cluster.token})
 
     differences = [
         f"{name}: {found.get(name)!r}, Vault has {expected.get(name)!r}"

@@ -34,29 +34,32 @@ class Workspace:
     """One configuration, with its state.
 
     Args:
-        folder: an empty directory.
+        directory: an empty directory.
         case: the configuration.
         variables: its inputs beside `changed`; `address` and `token` name the server.
     """
 
-    def __init__(self, folder: Path, case: Path, variables: Mapping[str, str]) -> None:
+    def __init__(self, directory: Path, case: Path, variables: Mapping[str, str]) -> None:
         program = shutil.which("terraform")
         assert program, "terraform is missing: run make test-terraform"
-        self._folder = folder
+        self._directory = directory
         self._variables = dict(variables)
-        shutil.copy(case, folder)
+        shutil.copy(case, directory)
         declared = "".join(f'variable "{name}" {{}}\n' for name in variables)
-        (folder / "inputs.tf").write_text(f'{declared}variable "changed" {{ type = bool }}\n{PROVIDER}')
+        (directory / "inputs.tf").write_text(f'{declared}variable "changed" {{ type = bool }}\n{PROVIDER}')
         mirror = Path(program).parents[1] / "plugins"
-        (folder / "rc").write_text(f'provider_installation {{\n  filesystem_mirror {{ path = "{mirror}" }}\n}}\n')
+        (directory / "rc").write_text(f'provider_installation {{\n  filesystem_mirror {{ path = "{mirror}" }}\n}}\n')
         self._environment = environment(
-            folder, TF_CLI_CONFIG_FILE=str(folder / "rc"), CHECKPOINT_DISABLE="1", AWS_EC2_METADATA_DISABLED="true"
+            directory,
+            TF_CLI_CONFIG_FILE=str(directory / "rc"),
+            CHECKPOINT_DISABLE="1",
+            AWS_EC2_METADATA_DISABLED="true",
         )
         self._run("init")
 
     def apply(self, *, changed: bool) -> dict[str, Any]:
         """Apply the first or the changed values. Return the refreshed state, and the changes that a plan still has."""
-        (self._folder / "terraform.tfvars.json").write_text(json.dumps(self._variables | {"changed": changed}))
+        (self._directory / "terraform.tfvars.json").write_text(json.dumps(self._variables | {"changed": changed}))
         self._run("apply", "-auto-approve")
         self._run("plan", "-out=plan")
         plan = json.loads(self._run("show", "-json", "plan"))
@@ -91,7 +94,7 @@ class Workspace:
     def _run(self, command: str, *arguments: str) -> str:
         done = subprocess.run(
             ["terraform", command, "-no-color", *arguments],
-            cwd=self._folder,
+            cwd=self._directory,
             env=self._environment,
             stdin=subprocess.DEVNULL,
             capture_output=True,

@@ -1,10 +1,10 @@
-"""What the packed data holds: one of everything a release can store, and questions whose answers must stay."""
+"""What the packed data holds: one of everything a release can store, and questions whose responses must stay."""
 
 import base64
 from collections.abc import Callable
 from typing import Any, Final
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 POLICY: Final = """
 path "secret/data/{{identity.entity.metadata.team}}/*" { capabilities = ["create", "read", "update"] }
@@ -47,14 +47,14 @@ class Question(Struct):
     token: str = "root"
     is_asked_once: bool = False
     status: int = 0
-    answer: Any = None
+    response: Any = field(default=None, name="answer")
 
 
 def fill(do: Callable[..., Any], tokens: dict[str, str]) -> list[Question]:
-    """Store one of everything, add the tokens that were made, and return questions without answers.
+    """Store one of everything, add the tokens that were made, and return questions without responses.
 
     Args:
-        do: from method, path, fields, the name of a token and more headers to the answer, which is a success.
+        do: from method, path, fields, the name of a token and more headers to the response, which is a success.
         tokens: by their names.
     """
     return [
@@ -146,7 +146,7 @@ def _policies_and_people(do: Callable[..., Any], tokens: dict[str, str]) -> list
     tokens["ci"] = do("POST", "auth/approle/login", machine, "")["auth"]["client_token"]
     do("POST", f"identity/entity/id/{bob['entity_id']}", {"name": "bob", "metadata": {"team": "blue"}})
     do("POST", "identity/group", {"name": "readers", "member_entity_ids": [bob["entity_id"]], "policies": ["limited"]})
-    refused = {"errors": ["invalid username or password"]}
+    rejected = {"errors": ["invalid username or password"]}
     return [
         Question("GET", "sys/policies/acl/team"),
         Question("GET", "sys/policies/password/short"),
@@ -162,7 +162,13 @@ def _policies_and_people(do: Callable[..., Any], tokens: dict[str, str]) -> list
         Question("GET", "auth/token/lookup-self", token="ci"),
         Question("POST", "auth/userpass/login/bob", {"password": "correct horse"}, token=""),
         Question(
-            "POST", "auth/userpass/login/bob", {"password": "wrong"}, "", is_asked_once=True, status=400, answer=refused
+            "POST",
+            "auth/userpass/login/bob",
+            {"password": "wrong"},
+            "",
+            is_asked_once=True,
+            status=400,
+            response=rejected,
         ),
         Question("POST", "auth/approle/login", machine, token=""),
         Question("POST", "auth/token/renew-self", {}, token="bob"),
@@ -192,7 +198,7 @@ def _tokens(do: Callable[..., Any], tokens: dict[str, str]) -> list[Question]:
         Question("GET", "secret/data/shared/app/config", token="orphan"),
         Question("GET", "cubbyhole/own", token="service"),
         Question("GET", "auth/token/roles/job"),
-        Question("POST", "sys/wrapping/unwrap", {}, "wrapped", is_asked_once=True, status=200, answer=unwrapped),
+        Question("POST", "sys/wrapping/unwrap", {}, "wrapped", is_asked_once=True, status=200, response=unwrapped),
     ]
 
 

@@ -12,12 +12,12 @@ from tests.support.identity_provider import pem, sign
 Do = Callable[..., Any]
 
 NOWHERE: Final = "127.0.0.1:9"
-"""The address of the other systems. Nothing that the questions ask contacts it."""
+"""The address of the external systems. Nothing that the questions ask contacts it."""
 YEARS_SECONDS: Final = 5 * 365 * 86400
 
 
 def fill(do: Do, tokens: dict[str, str]) -> list[Question]:
-    """Store one of everything, add the tokens that were made, and return questions without answers."""
+    """Store one of everything, add the tokens that were made, and return questions without responses."""
     return [
         *_pki(do),
         *_keys(do),

@@ -22,50 +22,50 @@ ROOMS: Final = ("conclave", "api", "cli", "cluster", "core", "engines", "methods
 def main(arguments: Sequence[str]) -> int:
     """Pack the release of a commit as the one of a storage format."""
     commit, number = arguments
-    folder = Path(tempfile.mkdtemp(prefix="conclave-pack-"))
+    directory = Path(tempfile.mkdtemp(prefix="conclave-pack-"))
     try:
-        _export(commit, folder / PROGRAM)
-        cluster = cluster_in(folder)
+        _export(commit, directory / PROGRAM)
+        cluster = cluster_in(directory)
         try:
             cluster.start()
-            made = _filled(cluster, commit, int(number), folder)
+            made = _filled(cluster, commit, int(number), directory)
         finally:
             cluster.stop()
-        (folder / QUESTIONS).write_bytes(msgspec.json.format(msgspec.json.encode(made)))
+        (directory / QUESTIONS).write_bytes(msgspec.json.format(msgspec.json.encode(made)))
         with tarfile.open(HERE / f"format-{number}.tar.xz", "w:xz", preset=9) as archive:
             for name in (PROGRAM, QUESTIONS, SNAPSHOT, *(node.data.name for node in cluster.nodes)):
-                archive.add(folder / name, name, filter=_anonymous)
+                archive.add(directory / name, name, filter=_anonymous)
     finally:
-        shutil.rmtree(folder)
+        shutil.rmtree(directory)
     return 0
 
 
-def _export(commit: str, folder: Path) -> None:
+def _export(commit: str, directory: Path) -> None:
     present = subprocess.run(
         ("git", "ls-tree", "--name-only", commit, *ROOMS), capture_output=True, text=True, check=True
     )
     done = subprocess.run(("git", "archive", commit, *present.stdout.split()), capture_output=True, check=True)
     with tarfile.open(fileobj=io.BytesIO(done.stdout)) as archive:
-        extract(archive, folder)
+        extract(archive, directory)
 
 
-def _filled(cluster: Cluster, commit: str, number: int, folder: Path) -> Pack:
+def _filled(cluster: Cluster, commit: str, number: int, directory: Path) -> Pack:
     first = cluster.nodes[0]
     tokens = {"": "", "root": cluster.token}
 
     def do(method: str, path: str, fields: Any = None, token: str = "root", **headers: str) -> Any:
-        status, answer = ask(first, method, path, fields, tokens[token], **headers)
-        assert status in (200, 204), (method, path, status, answer)
-        return answer
+        status, response = ask(first, method, path, fields, tokens[token], **headers)
+        assert status in (200, 204), (method, path, status, response)
+        return response
 
     questions = contents.fill(do, tokens) + (contents_6.fill(do, tokens) if number >= 6 else [])
     for question in questions:
         if not question.is_asked_once:
             token = tokens[question.token]
-            question.status, question.answer = ask(first, question.method, question.path, question.fields, token)
+            question.status, question.response = ask(first, question.method, question.path, question.fields, token)
     status, snapshot = ask(first, "GET", "sys/storage/raft/snapshot", token=cluster.token)
     assert status == 200, snapshot
-    (folder / SNAPSHOT).write_bytes(snapshot)
+    (directory / SNAPSHOT).write_bytes(snapshot)
     return Pack(commit, cluster.key, tokens, questions)
 
 

@@ -34,11 +34,11 @@ PASSING: Final = frozenset(
 )
 """Fields that change by themselves, or that say something to people alone."""
 DRAWN: Final = frozenset({"client_token", "accessor"})
-"""Fields that are drawn at random where an answer hands out a new token."""
+"""Fields that are drawn at random where a response hands out a new token."""
 
 
 class Pack(Struct):
-    """What is known of the packed data: the release's commit, its keys, and its answers."""
+    """What is known of the packed data: the release's commit, its keys, and its responses."""
 
     commit: str
     key: str
@@ -51,28 +51,28 @@ def packs() -> list[Path]:
     return sorted(HERE.glob("format-*.tar.xz"))
 
 
-def extract(archive: tarfile.TarFile, folder: Path) -> None:
+def extract(archive: tarfile.TarFile, directory: Path) -> None:
     """Extract one of our own archives. Debian 12's Python has no extraction filters; later ones warn without a filter."""
     archive.extraction_filter = getattr(tarfile, "data_filter", None)
-    archive.extractall(folder)
+    archive.extractall(directory)
 
 
-def unpacked(pack: Path, folder: Path) -> Pack:
-    """Unpack a release into a folder and return what is known of it."""
+def unpacked(pack: Path, directory: Path) -> Pack:
+    """Unpack a release into a directory and return what is known of it."""
     with tarfile.open(pack) as archive:
-        extract(archive, folder)
-    return msgspec.json.decode((folder / QUESTIONS).read_bytes(), type=Pack)
+        extract(archive, directory)
+    return msgspec.json.decode((directory / QUESTIONS).read_bytes(), type=Pack)
 
 
-def program_of(folder: Path) -> Mapping[str, str]:
+def program_of(directory: Path) -> Mapping[str, str]:
     """Return the variables by which a node runs the release's program instead of this one, and compiles it only once."""
-    return {"PYTHONPATH": str(folder / PROGRAM), "PYTHONSAFEPATH": "1", "PYTHONDONTWRITEBYTECODE": ""}
+    return {"PYTHONPATH": str(directory / PROGRAM), "PYTHONSAFEPATH": "1", "PYTHONDONTWRITEBYTECODE": ""}
 
 
-def cluster_in(folder: Path) -> Cluster:
-    """Return three nodes over the folder's data, on free ports, that will find each other; none is started."""
-    cluster = Cluster(folder)
-    cluster.nodes = [Node(folder, name, more_environment=program_of(folder)) for name in NAMES]
+def cluster_in(directory: Path) -> Cluster:
+    """Return three nodes over the directory's data, on free ports, that will find each other; none is started."""
+    cluster = Cluster(directory)
+    cluster.nodes = [Node(directory, name, more_environment=program_of(directory)) for name in NAMES]
     blocks = "".join(f'  retry_join {{ leader_api_addr = "{node.address}" }}\n' for node in cluster.nodes)
     for node in cluster.nodes:
         text = node.config.read_text().replace("node_id", f"{blocks}  node_id", 1)
@@ -88,22 +88,23 @@ def ask(node: Node, method: str, path: str, fields: Any = None, token: str = "",
             f"X-Vault-{name.replace('_', '-')}": value for name, value in {"token": token, **headers}.items() if value
         }
         connection.request(method, quote(f"/v1/{path}", "/?=&"), None if fields is None else json.dumps(fields), named)
-        answer = connection.getresponse()
-        text = answer.read()
-        is_json = answer.getheader("Content-Type", "").startswith("application/json")
-        return answer.status, (json.loads(text) if is_json else text) if text else None
+        response = connection.getresponse()
+        text = response.read()
+        is_json = response.getheader("Content-Type", "").startswith("application/json")
+        return response.status, (json.loads(text) if is_json else text) if text else None
     finally:
         connection.close()
 
 
-def differences(question: Question, status: int, answer: Any) -> list[str]:
-    """Return where an answer lacks what the release's answer had; new fields are no difference."""
+def differences(question: Question, status: int, response: Any) -> list[str]:
+    """Return where a response lacks what the release's response had; new fields are no difference."""
     name = f"{question.method} {question.path}"
     if status != question.status:
-        return [f"{name} as {question.token or 'nobody'}: status {status} instead of {question.status}: {answer}"]
+        return [f"{name} as {question.token or 'nobody'}: status {status} instead of {question.status}: {response}"]
     is_login = "/login" in question.path
     return [
-        f"{name}: {place}" for place in _lacking(question.answer, answer, "", PASSING | (DRAWN if is_login else set()))
+        f"{name}: {place}"
+        for place in _lacking(question.response, response, "", PASSING | (DRAWN if is_login else set()))
     ]
 
 

@@ -42,13 +42,13 @@ class Applications(threading.Thread):
                     self.logins.append((data["username"], data["password"]))
 
     def _ask(self, node: Node, method: str, path: str, fields: Any) -> Any:
-        status, answer = node.request(method, path, fields, self._cluster.token)
-        if status == 503 and answer["errors"][0] in (LOST_IN_THE_MIDST, UNKNOWN_OUTCOME):
+        status, response = node.request(method, path, fields, self._cluster.token)
+        if status == 503 and response["errors"][0] in (LOST_IN_THE_MIDST, UNKNOWN_OUTCOME):
             # A handover rolls back an account that is half created. Vault's clients repeat a request after 503.
-            status, answer = node.request(method, path, fields, self._cluster.token)
+            status, response = node.request(method, path, fields, self._cluster.token)
         if status != 200:
-            self.failures.append((f"{node.name} {path}", status, answer))
-        return answer["data"] if status == 200 else None
+            self.failures.append((f"{node.name} {path}", status, response))
+        return response["data"] if status == 200 else None
 
     def use(self, nodes: list[Node]) -> None:
         """Send further requests to these nodes only, as a load balancer would."""
@@ -118,7 +118,7 @@ def test_certificates_and_accounts_are_issued_throughout_an_upgrade(tmp_path: Pa
     assert working == ["1", "1"]
 
 
-def test_the_last_release_refuses_a_snapshot_of_this_version(tmp_path: Path) -> None:
+def test_the_last_release_rejects_a_snapshot_of_this_version(tmp_path: Path) -> None:
     unpacked(packs()[-1], tmp_path)
     (tmp_path / "new").mkdir()
     old, new = cluster_in(tmp_path), Cluster(tmp_path / "new")
@@ -129,9 +129,9 @@ def test_the_last_release_refuses_a_snapshot_of_this_version(tmp_path: Path) -> 
             cluster.initialize()
         snapshot = ask(new.nodes[0], "GET", "sys/storage/raft/snapshot", token=new.token)[1]
 
-        status, answer = restore(old.nodes[0], snapshot, old.token)
+        status, response = restore(old.nodes[0], snapshot, old.token)
     finally:
         old.stop()
         new.stop()
 
-    assert (status, b"snapshot version" in answer) == (400, True)
+    assert (status, b"snapshot version" in response) == (400, True)

@@ -1,4 +1,4 @@
-"""New key shares while a cluster is upgraded: refused as long as a member could not follow, and then as anywhere."""
+"""New key shares while a cluster is upgraded: rejected as long as a member could not follow, and then as anywhere."""
 
 import signal
 from pathlib import Path
@@ -29,7 +29,7 @@ def test_new_shares_wait_for_the_last_member_of_the_first_release_to_be_upgraded
         last.request("PUT", "sys/step-down", token=cluster.token)
         wait_until(lambda: cluster.leader() in upgraded, "an upgraded node leads")
 
-        refused = upgraded[0].request("POST", INIT, ONE, cluster.token)
+        rejected = upgraded[0].request("POST", INIT, ONE, cluster.token)
         last.end(signal.SIGTERM)
         last.more_environment = {}
         last.start()
@@ -38,8 +38,8 @@ def test_new_shares_wait_for_the_last_member_of_the_first_release_to_be_upgraded
         assert upgraded[0].request("DELETE", INIT, token=cluster.token)[0] == 204
         new_share(cluster, upgraded[1])
 
-        assert refused[0] == 400
-        assert f"upgrade these first: {last.name}" in refused[1]["errors"][0]
+        assert rejected[0] == 400
+        assert f"upgrade these first: {last.name}" in rejected[1]["errors"][0]
         assert last.request("POST", "sys/rotate/root", token=cluster.token)[0] == 204
         for node in cluster.nodes:
             node.end(signal.SIGKILL)

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.processes.chaos import VERSIONS_MAX, Run, Surroundings
+from tests.e2e.processes.chaos import VERSIONS_MAX, NodeRuntime, Run
 from tests.e2e.processes.load import MOUNT, Load, places_of
 from tests.e2e.processes.nodes import Cluster, Node, conclave, environment, wait_until
 from tests.e2e.upgrade.released import SNAPSHOT, Pack, ask, cluster_in, differences, packs, program_of, unpacked
@@ -18,7 +18,7 @@ CLIENTS = 4
 
 
 def differing(pack: Pack, node: Node, *, last: bool = False) -> list[str]:
-    """Ask a node all questions of a release and return where the answers differ; `last` asks those that can be asked once."""
+    """Send a release's requests to a node, and return where the responses differ; `last` adds single-use ones."""
     found = []
     for question in pack.questions:
         if question.is_asked_once is last:
@@ -68,9 +68,9 @@ def lose_a_node_and_restart_the_others(cluster: Cluster) -> None:
         cluster.unseal(node)
 
 
-def start_the_release(node: Node, folder: Path) -> subprocess.CompletedProcess[str]:
+def start_the_release(node: Node, directory: Path) -> subprocess.CompletedProcess[str]:
     """Run the release's program on the data of a stopped node, until it ends."""
-    command, variables = conclave("server", f"-config={node.config}"), environment(folder, **program_of(folder))
+    command, variables = conclave("server", f"-config={node.config}"), environment(directory, **program_of(directory))
     return subprocess.run(command, env=variables, capture_output=True, text=True, timeout=60, check=False)
 
 
@@ -88,7 +88,7 @@ def test_a_released_cluster_is_upgraded_node_by_node_under_load(packed: Path, tm
         assert cluster.leader().request("POST", f"{MOUNT}/config", keep_all, cluster.token)[0] in (200, 204)
         load = Load(places_of(cluster.nodes), cluster.token, canary="canary-of-an-upgrade", seed=1, clients=CLIENTS)
         with load:
-            run = Run(cluster, load, None, Surroundings({}, {}, {}), random.Random(1))
+            run = Run(cluster, load, None, NodeRuntime({}, {}, {}), random.Random(1))
             run.cluster.wait_whole()
             assert differing(pack, cluster.leader()) == []
             for node in [*cluster.standbys(), cluster.leader()]:
@@ -100,7 +100,7 @@ def test_a_released_cluster_is_upgraded_node_by_node_under_load(packed: Path, tm
                 let_lead(cluster, node)  # by turns an old node follows a new one, and a new one an old one
                 assert [differing(pack, each) for each in cluster.nodes] == [[], [], []]
                 token = use_a_new_token(cluster)
-            assert token.startswith("hvs.A")  # a direct token; the old nodes would have refused one
+            assert token.startswith("hvs.A")  # a direct token; the old nodes would have rejected one
             with run.fault("first namespace", cluster.leader()):
                 use_a_namespace(cluster)
             verdict = run.finish()
@@ -108,11 +108,11 @@ def test_a_released_cluster_is_upgraded_node_by_node_under_load(packed: Path, tm
         lose_a_node_and_restart_the_others(cluster)
         assert ask(cluster.leader(), "POST", "sys/mounts/pki", {"type": "pki"}, cluster.token)[0] == 204
         cluster.stop()
-        refusals = [start_the_release(node, tmp_path) for node in cluster.nodes]
+        rejections = [start_the_release(node, tmp_path) for node in cluster.nodes]
     finally:
         cluster.stop()
 
-    assert [(each.returncode, "a newer version wrote it" in each.stderr) for each in refusals] == [(1, True)] * 3
+    assert [(each.returncode, "a newer version wrote it" in each.stderr) for each in rejections] == [(1, True)] * 3
     assert verdict.complaints == []
     assert [event.failed for event in verdict.events] == [[], [], [], []]
 
@@ -122,8 +122,8 @@ def restore(node: Node, snapshot: bytes, token: str) -> tuple[int, bytes]:
     connection = http.client.HTTPConnection("127.0.0.1", node.api_port, timeout=20)
     try:
         connection.request("POST", "/v1/sys/storage/raft/snapshot-force", snapshot, {"X-Vault-Token": token})
-        answer = connection.getresponse()
-        return answer.status, answer.read()
+        response = connection.getresponse()
+        return response.status, response.read()
     finally:
         connection.close()
 
@@ -136,8 +136,8 @@ def test_a_released_snapshot_is_restored(packed: Path, tmp_path: Path) -> None:
     try:
         node.start()
         cluster.initialize()
-        status, answer = restore(node, (tmp_path / SNAPSHOT).read_bytes(), cluster.token)
-        assert status == 204, answer
+        status, response = restore(node, (tmp_path / SNAPSHOT).read_bytes(), cluster.token)
+        assert status == 204, response
         cluster.key, cluster.token = pack.key, pack.tokens["root"]
         cluster.unseal(node)
 

@@ -16,8 +16,8 @@ def start(pair: Pair, agents: Agents, command: str, **config: Any) -> str:
     """Start an agent or a proxy that logs in with approle, and return its token."""
     pair.run("policy", "write", "app", "-", stdin=POLICY)
     pair.run("write", "auth/approle/role/app", "token_policies=app", "token_ttl=1h")
-    (agents.folder / "role-id").write_text(pair.run("read", "-field=role_id", "auth/approle/role/app/role-id"))
-    (agents.folder / "secret-id").write_text(
+    (agents.directory / "role-id").write_text(pair.run("read", "-field=role_id", "auth/approle/role/app/role-id"))
+    (agents.directory / "secret-id").write_text(
         pair.run("write", "-f", "-field=secret_id", "auth/approle/role/app/secret-id")
     )
     files = {"role_id_file_path": "role-id", "secret_id_file_path": "secret-id"}
@@ -35,8 +35,8 @@ def start_proxy(pair: Pair, agents: Agents, **config: Any) -> tuple[int, str]:
 
 
 def proxied(port: int, path: str) -> str | None:
-    status, answer = ask(http.client.HTTPConnection("127.0.0.1", port, timeout=20), "GET", path)
-    return answer["data"]["data"]["value"] if status == 200 else None
+    status, response = ask(http.client.HTTPConnection("127.0.0.1", port, timeout=20), "GET", path)
+    return response["data"]["data"]["value"] if status == 200 else None
 
 
 def test_the_agent_logs_in_again_when_its_token_is_revoked(pair: Pair, agents: Agents) -> None:

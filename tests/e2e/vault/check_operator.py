@@ -14,9 +14,9 @@ from tests.e2e.vault.pairs import Pair
 class Keyring:
     """GnuPG with one key, whose public part is in `file`."""
 
-    def __init__(self, folder: Path) -> None:
-        folder.mkdir(mode=0o700)
-        self.folder, self.file = folder, folder / "ann.asc"
+    def __init__(self, directory: Path) -> None:
+        directory.mkdir(mode=0o700)
+        self.directory, self.file = directory, directory / "ann.asc"
         self._gpg("--passphrase=", "--quick-generate-key", "ann@shop.example", "default", "default", "never")
         self.file.write_bytes(self._gpg("--armor", "--export"))
 
@@ -24,7 +24,7 @@ class Keyring:
         return self._gpg("--decrypt", stdin=base64.b64decode(message)).decode()
 
     def _gpg(self, *arguments: str, stdin: bytes = b"") -> bytes:
-        command = ["gpg", "--batch", f"--homedir={self.folder}", *arguments]
+        command = ["gpg", "--batch", f"--homedir={self.directory}", *arguments]
         return subprocess.run(command, input=stdin, capture_output=True, check=True).stdout
 
 
@@ -32,7 +32,7 @@ class Keyring:
 def keyring(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Keyring]:
     made = Keyring(tmp_path_factory.mktemp("gpg") / "home")
     yield made
-    subprocess.run(["gpgconf", f"--homedir={made.folder}", "--kill", "gpg-agent"], check=True)
+    subprocess.run(["gpgconf", f"--homedir={made.directory}", "--kill", "gpg-agent"], check=True)
 
 
 def enter_shares(pair: Pair, command: str, nonce: str) -> Any:

@@ -30,7 +30,7 @@ class Pair:
     def run(self, *arguments: str, token: str | None = None, code: int = 0, stdin: str = "") -> str:
         """Return the output of a command; the error output if it is expected to end with another code than 0."""
         token = self.token if token is None else token
-        variables = environment(self.node.folder, VAULT_ADDR=self.node.address, VAULT_TOKEN=token)
+        variables = environment(self.node.directory, VAULT_ADDR=self.node.address, VAULT_TOKEN=token)
         done = subprocess.run(
             [*self.client, *arguments], env=variables, input=stdin, capture_output=True, text=True, check=False
         )
@@ -54,10 +54,10 @@ class Pair:
 
 
 @contextmanager
-def started_pair(name: str, folder: Path) -> Iterator[Pair]:
+def started_pair(name: str, directory: Path) -> Iterator[Pair]:
     """Yield a pair whose server runs, and is not initialised."""
     client, server = PROGRAMS[name]
-    node = Node(folder, "a", program=server, more_environment={"HOME": str(folder)})
+    node = Node(directory, "a", program=server, more_environment={"HOME": str(directory)})
     node.data.mkdir(mode=0o700)
     config = node.config.read_text().replace("node_id", "performance_multiplier = 1\n  node_id")
     node.config.write_text(f"{config}disable_mlock = true\n")

@@ -1,4 +1,4 @@
-"""Addresses of databases: what is refused before a connection is opened, and what a read shows."""
+"""Addresses of databases: what is rejected before a connection is opened, and what a read shows."""
 
 from pathlib import Path
 
@@ -36,13 +36,13 @@ def settings(kind: str, url: str, *, is_confined: bool = False, **fields: str) -
         ("mysql", "u:p@tcp(db.invalid)/?serverPubKey=k", {}, "not supported"),
     ],
 )
-def test_an_unusable_address_is_refused_without_quoting_it(
+def test_an_unusable_address_is_rejected_without_quoting_it(
     kind: str, url: str, fields: dict[str, str], cause: str
 ) -> None:
-    with pytest.raises(InvalidRequest, match=cause) as refused:
+    with pytest.raises(InvalidRequest, match=cause) as rejected:
         open_plugin(settings(kind, url, is_confined=False, **fields))
 
-    assert "hunter" not in str(refused.value)
+    assert "hunter" not in str(rejected.value)
 
 
 def test_a_service_and_variables_count_only_in_the_root_namespace(

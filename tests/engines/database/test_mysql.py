@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.clients import is_done, refusal
+from tests.clients import is_done, rejection
 from tests.engines.database.world import AUTHORITY, CERTIFICATE, HOLDER, OTHER_AUTHORITY, WILD, World, database_world
 from tests.support.database_servers import MariaDbServer, running
 
@@ -50,7 +50,7 @@ def test_a_failed_revocation_locks_the_account_until_the_role_is_corrected(world
     world.role(revocation_statements=statements)
     login, lease = world.credentials()
 
-    assert "failed to revoke" in refusal(world.revoke(lease))
+    assert "failed to revoke" in rejection(world.revoke(lease))
     assert not world.is_served(login)
     assert "shop" not in world.server.ask(f"SHOW GRANTS FOR '{login[0]}'")
 
@@ -74,7 +74,7 @@ def test_a_failed_statement_leaves_no_account_and_quotes_no_password(world: Worl
     world.role(creation_statements=[CREATE, "SET SET PASSWORD '{{password}}'"])
     before = accounts(world)
 
-    said = refusal(world.vault.read("database/creds/app"))
+    said = rejection(world.vault.read("database/creds/app"))
 
     assert "syntax" in said
     assert sum(map(said.count, "XYZ")) < 8
@@ -146,13 +146,13 @@ def test_addresses_of_vaults_driver_work(world: World, parameters: str) -> None:
 def test_a_protection_that_the_server_lacks_is_never_given_up(
     world: World, parameters: str, fields: dict[str, str], cause: str
 ) -> None:
-    assert cause in refusal(world.configure(connection_url=world.server.url(parameters), **fields))
+    assert cause in rejection(world.configure(connection_url=world.server.url(parameters), **fields))
 
 
 def test_an_unverified_connection_does_not_give_tls_up_later(world: World) -> None:
     assert is_done(world.configure(connection_url=world.server.url("?tls=skip-verify"), verify_connection=False))
 
-    assert "TLS requested" in refusal(world.vault.write("database/rotate-root/db"))
+    assert "TLS requested" in rejection(world.vault.write("database/rotate-root/db"))
 
 
 def test_certificates_are_checked_as_the_fields_say(world: World) -> None:
@@ -163,8 +163,8 @@ def test_certificates_are_checked_as_the_fields_say(world: World) -> None:
     holder = {"username": "holder", "tls_certificate_key": HOLDER.pem + HOLDER.key_pem}
     try:
         assert is_done(world.revoke(world.credentials()[1])), "the connection that the restart has closed is not used"
-        assert "not trusted" in refusal(world.configure(tls_ca=OTHER_AUTHORITY.pem))
-        assert "not trusted" in refusal(world.configure(connection_url=by_name, tls_ca=AUTHORITY.pem))
+        assert "not trusted" in rejection(world.configure(tls_ca=OTHER_AUTHORITY.pem))
+        assert "not trusted" in rejection(world.configure(connection_url=by_name, tls_ca=AUTHORITY.pem))
         assert is_done(world.configure(connection_url=world.server.url("?tls=skip-verify")))
         assert is_done(
             world.configure(connection_url=by_name, tls_ca=AUTHORITY.pem, tls_server_name="127.0.0.1", **holder)
@@ -178,6 +178,6 @@ def test_a_request_for_a_name_that_is_taken_leaves_that_account(world: World) ->
     world.configure(username_template="taken")
     login, _ = world.credentials()
 
-    assert "taken" in refusal(world.vault.read("database/creds/app"))
+    assert "taken" in rejection(world.vault.read("database/creds/app"))
 
     assert world.is_served(login)

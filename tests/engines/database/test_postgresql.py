@@ -9,7 +9,7 @@ import pytest
 
 from conclave.core.request.outcomes import Outcome
 from conclave.sdk.engine import Operation, Response
-from tests.clients import is_done, refusal
+from tests.clients import is_done, rejection
 from tests.engines.database.world import AUTHORITY, CERTIFICATE, HOLDER, OTHER_AUTHORITY, WILD, World, database_world
 from tests.support.database_servers import PgBouncer, running
 from tests.support.servers import PostgresServer, free_port
@@ -73,7 +73,7 @@ def test_a_failed_statement_leaves_no_account(world: World) -> None:
     before = world.server.ask(count)
     world.role(creation_statements=[CREATE, "SELECT 1 FROM nowhere"])
 
-    assert 'relation "nowhere" does not exist' in refusal(world.vault.read("database/creds/app"))
+    assert 'relation "nowhere" does not exist' in rejection(world.vault.read("database/creds/app"))
 
     assert world.server.ask(count) == before
 
@@ -103,7 +103,7 @@ def test_a_statement_may_begin_a_transaction_of_its_own(world: World) -> None:
 def test_a_database_that_ends_in_the_midst_counts_as_unavailable(world: World) -> None:
     world.role(creation_statements=[CREATE, "SELECT pg_terminate_backend(pg_backend_pid())"])
 
-    assert refusal(world.vault.read("database/creds/app")).startswith("Unavailable")
+    assert rejection(world.vault.read("database/creds/app")).startswith("Unavailable")
 
 
 def test_a_static_role_takes_an_account_over_and_changes_its_password(world: World) -> None:
@@ -129,7 +129,7 @@ def test_a_change_that_was_interrupted_is_finished(world: World) -> None:
     assert is_done(world.vault.write("database/static-roles/bob", fields))
 
     world.server.stop()
-    refusal(world.vault.write("database/rotate-role/bob"))
+    rejection(world.vault.write("database/rotate-role/bob"))
     world.server.resume()
     before = world.vault.data("database/static-creds/bob")["password"]
     world.pass_time(30)
@@ -141,9 +141,9 @@ def test_a_change_that_was_interrupted_is_finished(world: World) -> None:
 def test_an_account_that_does_not_exist_gets_no_role(world: World) -> None:
     fields = {"db_name": "db", "username": "ghost", "rotation_period": 3600}
 
-    assert "ghost" in refusal(world.vault.write("database/static-roles/ghost", fields))
+    assert "ghost" in rejection(world.vault.write("database/static-roles/ghost", fields))
 
-    assert "unknown role: ghost" in refusal(world.vault.read("database/static-creds/ghost"))
+    assert "unknown role: ghost" in rejection(world.vault.read("database/static-creds/ghost"))
 
 
 def test_the_engines_own_password_changes_and_nobody_can_read_it(world: World) -> None:
@@ -162,7 +162,7 @@ def test_the_databases_log_has_no_password_with_scram(world: World) -> None:
     login, _ = world.credentials()
 
     assert world.is_served(login)
-    log = (world.server.folder / "log").read_text()
+    log = (world.server.directory / "log").read_text()
     assert login[0] in log
     assert login[1] not in log
 
@@ -186,18 +186,18 @@ def test_the_databases_log_has_no_password_with_scram(world: World) -> None:
         ({"tls": True}, "does not use tls"),
     ],
 )
-def test_a_connection_that_cannot_work_is_refused(world: World, fields: dict[str, object], cause: str) -> None:
-    said = refusal(world.configure(**fields))
+def test_a_connection_that_cannot_work_is_rejected(world: World, fields: dict[str, object], cause: str) -> None:
+    said = rejection(world.configure(**fields))
 
     assert cause in said
     assert "wrong-0" not in said
 
 
 def test_a_password_in_the_address_is_hidden(world: World) -> None:
-    answer = world.configure(connection_url=world.server.url("keeper", "keeper-0"))
+    response = world.configure(connection_url=world.server.url("keeper", "keeper-0"))
 
-    assert isinstance(answer, Response)
-    assert "templated url" in answer.warnings[0]
+    assert isinstance(response, Response)
+    assert "templated url" in response.warnings[0]
     assert ":xxxxx@" in world.vault.data("database/config/db")["connection_details"]["connection_url"]
 
 
@@ -212,7 +212,7 @@ def test_an_account_that_cannot_be_dropped_loses_its_access(world: World, grant:
     login, lease = world.credentials()
     assert world.server.ask(f'CREATE TABLE "{login[0]}" (i int); SELECT count(*) FROM cards', login) == "0"
 
-    assert "depend on it" in refusal(world.revoke(lease))
+    assert "depend on it" in rejection(world.revoke(lease))
 
     assert not world.is_served(login)
     assert world.server.ask(f"SELECT has_table_privilege('{login[0]}', 'cards', 'SELECT')") == "f"
@@ -221,7 +221,7 @@ def test_an_account_that_cannot_be_dropped_loses_its_access(world: World, grant:
 def test_the_present_statements_of_a_role_free_a_stuck_lease(world: World) -> None:
     login, lease = world.credentials()
     world.server.ask("CREATE TABLE own (i int)", login)
-    refusal(world.revoke(lease))
+    rejection(world.revoke(lease))
 
     world.role(revocation_statements='REASSIGN OWNED BY "{{name}}" TO keeper; DROP ROLE "{{name}}";')
 
@@ -233,7 +233,7 @@ def test_no_statement_runs_after_one_that_failed(world: World) -> None:
     login, lease = world.credentials()
     world.server.ask("CREATE TABLE precious (i int)", login)
 
-    assert "nobody" in refusal(world.revoke(lease))
+    assert "nobody" in rejection(world.revoke(lease))
 
     assert world.server.ask("SELECT count(*) FROM precious") == "0"
     assert not world.is_served(login)
@@ -323,9 +323,9 @@ def test_the_name_of_a_static_role_never_becomes_sql(world: World) -> None:
     statement = """DO $$ BEGIN EXECUTE 'ALTER ROLE "{{name}}" PASSWORD ''{{password}}'''; END $$"""
     fields = {"db_name": "db", "username": 'modest" SUPERUSER --', "rotation_period": 3600}
 
-    refused = world.vault.write("database/static-roles/odd", fields | {"rotation_statements": statement})
+    rejected = world.vault.write("database/static-roles/odd", fields | {"rotation_statements": statement})
 
-    assert "cannot be quoted" in refusal(refused)
+    assert "cannot be quoted" in rejection(rejected)
 
 
 def test_statements_in_base64_may_have_several_lines(world: World) -> None:
@@ -338,8 +338,8 @@ def test_statements_in_base64_may_have_several_lines(world: World) -> None:
 @pytest.mark.parametrize(
     "statements", ["", [], [""], " \n", ";", "-- soon\n", "[]", "Cg==", "SELECT 1\0", "U0VMRUNUIDEA"]
 )
-def test_a_role_without_usable_statements_is_refused(world: World, statements: object) -> None:
-    assert refusal(world.role(creation_statements=statements)).startswith("InvalidRequest")
+def test_a_role_without_usable_statements_is_rejected(world: World, statements: object) -> None:
+    assert rejection(world.role(creation_statements=statements)).startswith("InvalidRequest")
 
 
 # -- addresses and TLS --
@@ -355,7 +355,7 @@ def test_a_role_without_usable_statements_is_refused(world: World, statements: o
         "postgres:///?host=127.0.0.1&port={port}&user={{username}}&password={{password}}&database=postgres",
         "host=127.0.0.1,127.0.0.1 port={closed},{port} user={{username}} password={{password}} dbname=postgres",
         "\ufeff host = 127.0.0.1,localhost port={port}\r\nuser='{{username}}' password='{{password}}' dbname=postgres\n",
-        "host={folder} port={port} user={{username}} password={{password}} dbname=postgres",
+        "host={directory} port={port} user={{username}} password={{password}} dbname=postgres",
     ],
 )
 def test_addresses_of_vaults_driver_work(world: World, address: str) -> None:
@@ -366,7 +366,7 @@ def test_addresses_of_vaults_driver_work(world: World, address: str) -> None:
         "url": url,
         "port": world.server.port,
         "closed": free_port(),
-        "folder": world.server.folder,
+        "directory": world.server.directory,
     }.items():
         address = address.replace(f"{{{name}}}", str(value))
 
@@ -389,26 +389,26 @@ def test_accounts_come_and_go_through_pgbouncer(world: World) -> None:
 
         assert [is_done(each) for each in world.vault.run(at_once(Operation.UPDATE, paths))] == [True] * 8
         # PgBouncer offers no TLS here.
-        assert "SSL" in refusal(world.configure(connection_url=url, tls_ca=AUTHORITY.pem))
-        assert "SSL" in refusal(world.configure(connection_url=url + "?sslmode=require"))
+        assert "SSL" in rejection(world.configure(connection_url=url, tls_ca=AUTHORITY.pem))
+        assert "SSL" in rejection(world.configure(connection_url=url + "?sslmode=require"))
 
 
 @pytest.mark.parametrize("mode", ["prefer", "require", "verify-ca", "verify-full"])
 def test_the_servers_certificate_must_lead_to_the_given_authority(world: World, mode: str) -> None:
     url = world.server.url().replace("disable", mode)
 
-    assert "certificate verify failed" in refusal(world.configure(connection_url=url, tls_ca=OTHER_AUTHORITY.pem))
+    assert "certificate verify failed" in rejection(world.configure(connection_url=url, tls_ca=OTHER_AUTHORITY.pem))
     assert is_done(world.configure(connection_url=url, tls_ca=AUTHORITY.pem.replace("\n", "\r\n")))
 
 
 def test_only_verify_full_checks_the_servers_name(world: World) -> None:
-    root = world.server.folder / "data/root.crt"
+    root = world.server.directory / "data/root.crt"
     url = (
         world.server.url().replace("127.0.0.1", "localhost").replace("sslmode=disable", f"sslrootcert={root}&sslmode=")
     )
 
     assert is_done(world.configure(connection_url=url + "verify-ca"))
-    assert "mismatch" in refusal(world.configure(connection_url=url + "verify-full"))
+    assert "mismatch" in rejection(world.configure(connection_url=url + "verify-full"))
 
 
 def test_the_engine_logs_in_with_a_client_certificate(world: World) -> None:
@@ -442,7 +442,7 @@ def test_a_connection_is_read_with_vaults_fields(world: World) -> None:
 def test_what_an_older_leader_would_misread_waits_for_the_upgrade(world: World, fields: dict[str, str]) -> None:
     world.vault.fake.replica.cluster_version = lambda: 3  # type: ignore[method-assign]  # of this fake only
 
-    assert "upgraded" in refusal(world.configure(**{"connection_url": "host=127.0.0.1"} | fields))
+    assert "upgraded" in rejection(world.configure(**{"connection_url": "host=127.0.0.1"} | fields))
     assert is_done(world.configure())
     assert is_done(world.revoke(world.credentials()[1]))
 
@@ -450,7 +450,7 @@ def test_what_an_older_leader_would_misread_waits_for_the_upgrade(world: World, 
 def test_a_password_in_the_address_cannot_be_rotated(world: World) -> None:
     world.configure(connection_url=world.server.url("keeper", "keeper-0"))
 
-    assert "connection_url" in refusal(world.vault.write("database/rotate-root/db"))
+    assert "connection_url" in rejection(world.vault.write("database/rotate-root/db"))
 
 
 def test_a_missed_window_delays_the_change_to_the_next_one(world: World) -> None:
@@ -471,7 +471,7 @@ def test_a_missed_window_delays_the_change_to_the_next_one(world: World) -> None
 def test_a_schedule_that_never_matches_leaves_the_password(world: World) -> None:
     fields = {"db_name": "db", "username": "keeper", "rotation_schedule": "0 0 31 2 *"}
 
-    assert "never matches" in refusal(world.vault.write("database/static-roles/k", fields))
+    assert "never matches" in rejection(world.vault.write("database/static-roles/k", fields))
 
     assert world.is_served(("keeper", "keeper-0"))
 
@@ -480,6 +480,6 @@ def test_a_request_for_a_name_that_is_taken_leaves_that_account(world: World) ->
     world.configure(username_template="taken")
     login, _ = world.credentials()
 
-    assert "taken" in refusal(world.vault.read("database/creds/app"))
+    assert "taken" in rejection(world.vault.read("database/creds/app"))
 
     assert world.is_served(login)

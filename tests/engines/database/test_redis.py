@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.clients import is_done, refusal
+from tests.clients import is_done, rejection
 from tests.engines.database.world import AUTHORITY, CERTIFICATE, OTHER_AUTHORITY, WILD, World, database_world
 from tests.support.database_servers import RedisServer, running
 
@@ -37,7 +37,7 @@ def test_names_and_passwords_never_become_rules(world: World, monkeypatch: pytes
 def test_the_field_tls_counts_whatever_the_scheme_is(world: World) -> None:
     url = f"redis://127.0.0.1:{world.server.secure_port}"
 
-    assert "verify failed" in refusal(world.configure(connection_url=url, tls=True, ca_cert=OTHER_AUTHORITY.pem))
+    assert "verify failed" in rejection(world.configure(connection_url=url, tls=True, ca_cert=OTHER_AUTHORITY.pem))
     assert is_done(world.configure(connection_url=url, tls=True, ca_cert=AUTHORITY.pem))
 
 
@@ -55,8 +55,8 @@ def test_terraforms_value_for_an_unset_authority_is_accepted(world: World) -> No
         ({"connection_url": "redis://keeper:hunter/2@127.0.0.1:1"}, "invalid host or port"),
     ],
 )
-def test_settings_that_would_be_ignored_are_refused(world: World, fields: dict[str, object], cause: str) -> None:
-    said = refusal(world.configure(**fields))
+def test_settings_that_would_be_ignored_are_rejected(world: World, fields: dict[str, object], cause: str) -> None:
+    said = rejection(world.configure(**fields))
 
     assert cause in said
     assert "hunter" not in said

@@ -1,4 +1,4 @@
-"""Database plugins accept authorities without key identifiers, which Python refuses by default from 3.13 on."""
+"""Database plugins accept authorities without key identifiers, which Python rejects by default from 3.13 on."""
 
 import ssl
 

@@ -34,10 +34,10 @@ class World:
         return self.vault.new_token(display_name=name).client_token
 
     def credentials(self, token: str = "") -> tuple[tuple[str, str], str]:
-        answer = self.vault.read("database/creds/app", **({"token": token} if token else {}))
-        assert isinstance(answer, Response), answer
-        assert answer.lease is not None
-        return (data_of(answer)["username"], data_of(answer)["password"]), answer.lease.lease_id
+        response = self.vault.read("database/creds/app", **({"token": token} if token else {}))
+        assert isinstance(response, Response), response
+        assert response.lease is not None
+        return (data_of(response)["username"], data_of(response)["password"]), response.lease.lease_id
 
     def revoke(self, lease: str) -> Outcome:
         return self.vault.write("sys/leases/revoke", {"lease_id": lease})
@@ -48,7 +48,7 @@ class World:
     def pass_time(self, seconds: float) -> None:
         """Let time pass; what is due then begins."""
         self.vault.fake.clock.advance(seconds)
-        self.vault.fake.vault.errands._wake.set()
+        self.vault.fake.vault.jobs._wake.set()
         self.vault.turn(200)
 
     def wait(self, condition: Callable[[], bool]) -> None:

@@ -11,11 +11,11 @@ from conclave.cluster.features import PROTOCOL
 from conclave.core.context.system_context import rights_of
 from conclave.core.identity.entities import Identities
 from conclave.core.login.issue import entity_of
-from conclave.core.state.view import AREA_IDENTITY, Services
+from conclave.core.state.view import AREA_IDENTITY, StateView
 from conclave.engines.identity.members import SUPERSEDED
 from conclave.sdk.engine import Login, TokenParameters
 from conclave.sdk.errors import Unavailable
-from tests.clients import Client, auth_of, client, is_done, refusal
+from tests.clients import Client, auth_of, client, is_done, rejection
 from tests.support.fakes import data_of
 from tests.support.teams import SEAL, started_teams
 
@@ -40,15 +40,15 @@ def vault() -> Iterator[Client]:
         yield vault
 
 
-def identities(services: Services) -> Identities:
-    return Identities(services.area(AREA_IDENTITY), services.random, services.now_ns)
+def identities(view: StateView) -> Identities:
+    return Identities(view.area(AREA_IDENTITY), view.random, view.now_ns)
 
 
 def people(vault: Client, count: int) -> list[str]:
-    services = vault.fake.services()
-    store = identities(services)
+    view = vault.fake.view()
+    store = identities(view)
     ids = [store.save_entity(store.new_entity()).id for _ in range(count)]
-    vault.commit(services)
+    vault.commit(view)
     return sorted(ids)
 
 
@@ -64,10 +64,10 @@ def log_in(vault: Client, names: str, groups: tuple[str, ...] = ("g",), namespac
     mount = vault.data(f"{namespace}sys/auth/token")
     ids = []
     for name in names:
-        root = vault.fake.services()
-        services = root.within(root.namespaces.descend(root.namespace, namespace)[0])
+        root = vault.fake.view()
+        view = root.within(root.namespaces.descend(root.namespace, namespace)[0])
         login = Login(name, name, TokenParameters(), groups=groups)
-        ids.append(entity_of(services, mount["accessor"], login, partial(rights_of, services))[0])
+        ids.append(entity_of(view, mount["accessor"], login, partial(rights_of, view))[0])
         vault.commit(root)
     return sorted(ids)
 
@@ -83,7 +83,7 @@ def settle(vault: Client) -> None:
 
 def check_members(vault: Client, expected: list[str]) -> None:
     """Check that a read, a listing, a lookup and the rights of all entities agree on the members."""
-    shown, store = vault.data(GROUP), identities(vault.fake.services())
+    shown, store = vault.data(GROUP), identities(vault.fake.view())
     assert sorted(shown["member_entity_ids"] or []) == sorted(expected)
     assert data_of(vault.write("identity/lookup/group", {"name": "g"})) == shown
     assert data_of(vault.list("identity/group/id"))["key_info"][shown["id"]]["num_member_entities"] == len(expected)
@@ -115,7 +115,7 @@ def test_an_invalid_request_changes_no_member(vault: Client, fault: dict[str, An
     vault.write(GROUP, {"policies": ["g"], "member_entity_ids": ids[:5]})
     members = ids[5:] + (["unknown"] if "member_entity_ids" in fault else [])
 
-    assert refusal(vault.write(GROUP, fault | {"member_entity_ids": members})).startswith("InvalidRequest")
+    assert rejection(vault.write(GROUP, fault | {"member_entity_ids": members})).startswith("InvalidRequest")
 
     check_members(vault, ids[:5])
 
@@ -130,7 +130,7 @@ def test_no_step_gives_the_new_policies_to_a_former_member_or_the_old_ones_to_a_
         writing = asyncio.ensure_future(vault.fake.write(GROUP, fields))
         while not writing.done():
             await asyncio.sleep(0)
-            store = identities(vault.fake.services())
+            store = identities(vault.fake.view())
             seen.update((each in ids[:5], policy) for each in ids for policy in store.rights(each).policies)
 
     vault.run(watch())
@@ -149,7 +149,7 @@ def test_of_two_simultaneous_writes_the_later_one_applies(vault: Client) -> None
 
     first, second = vault.run(both())
 
-    assert (refusal(first), is_done(second)) == (f"InvalidRequest: {SUPERSEDED}", True)
+    assert (rejection(first), is_done(second)) == (f"InvalidRequest: {SUPERSEDED}", True)
     check_members(vault, ids[6:])
 
 
@@ -195,7 +195,7 @@ def test_a_deleted_group_gives_no_rights_at_once_and_leaves_no_records(vault: Cl
 
     assert [vault.data(f"identity/entity/id/{each}")["direct_group_ids"] for each in ids] == [[]] * 5
     settle(vault)
-    assert {"member/", "group_member/"}.isdisjoint(vault.fake.services().area(AREA_IDENTITY).list())
+    assert {"member/", "group_member/"}.isdisjoint(vault.fake.view().area(AREA_IDENTITY).list())
 
 
 @pytest.mark.parametrize("protocol", [OLD_PROTOCOL, PROTOCOL])
@@ -218,7 +218,7 @@ def test_members_from_before_an_upgrade_are_right_at_each_step_of_their_indexing
     members = set(log_in(vault, "abcdefgh", ("g", "gone")))
     vault.delete("identity/group/name/gone")
     settle(vault)
-    assert not identities(vault.fake.services()).groups.index.is_begun
+    assert not identities(vault.fake.view()).groups.index.is_begun
     set_version(vault, PROTOCOL)
 
     for leaving, joining in zip("ahc", "xyz", strict=True):
@@ -227,7 +227,7 @@ def test_members_from_before_an_upgrade_are_right_at_each_step_of_their_indexing
         check_members(vault, sorted(members))
     settle(vault)
 
-    store = identities(vault.fake.services())
+    store = identities(vault.fake.view())
     assert store.groups.index.is_complete
     assert {len(store.direct_group_ids(each)) for each in members} == {1}
     check_members(vault, sorted(members))

@@ -10,7 +10,7 @@ from conclave.core.background.sweeper import Sweeper
 from conclave.core.login import tickets
 from conclave.core.request.outcomes import Outcome
 from conclave.sdk.engine import Response
-from tests.clients import auth_of, refusal
+from tests.clients import auth_of, rejection
 from tests.engines.identity.company import Company, code_at, request_id
 from tests.support.fakes import data_of
 
@@ -45,21 +45,21 @@ def validate(company: Company, begun: str, payload: Any) -> Outcome:
 def test_the_token_is_created_by_the_second_request_and_only_once(company: Company, phone: App) -> None:
     before = company.vault.keys("auth/token/accessors")
     begun = request_id(company.login())
-    assert "failed to satisfy enforcement rule" in refusal(validate(company, begun, "phone:wrong"))
+    assert "failed to satisfy enforcement rule" in rejection(validate(company, begun, "phone:wrong"))
     assert company.vault.keys("auth/token/accessors") == before
 
     auth = auth_of(validate(company, begun, {phone.id: [f" passcode={phone.code()[-6:]}\r\n"]}))
 
     assert (auth.entity_id, auth.policies, auth.metadata) == (company.alice, ["default", "own"], {"username": "alice"})
     assert auth_of(company.vault.write("auth/token/renew-self", token=auth.client_token)).renewable
-    assert refusal(validate(company, begun, phone.code(30))) == "InvalidRequest: invalid request ID"
+    assert rejection(validate(company, begun, phone.code(30))) == "InvalidRequest: invalid request ID"
 
 
 def test_each_code_within_the_skew_works_once(company: Company, phone: App) -> None:
     codes = [phone.code(shift) for shift in (30, -30, 0)]
 
     assert all(auth_of(company.login(code)).client_token for code in codes)
-    assert {refusal(company.login(code)) for code in [*codes, phone.code(60)]} == {DENIED}
+    assert {rejection(company.login(code)) for code in [*codes, phone.code(60)]} == {DENIED}
 
 
 @pytest.mark.parametrize(
@@ -88,31 +88,31 @@ def test_every_enforcement_needs_one_of_its_methods_even_if_it_is_new(company: C
     company.put(RULE + "2", mfa_method_ids=[watch.id, card.id], identity_group_ids=company.ops)
     company.put(RULE + "3", mfa_method_ids=phone.id, identity_group_ids=company.ops)
 
-    assert "enforcement rule2" in refusal(validate(company, begun, phone.code()))
+    assert "enforcement rule2" in rejection(validate(company, begun, phone.code()))
     assert auth_of(validate(company, begun, f"{phone.code()}, {card.code()}")).client_token
 
 
 def test_wrong_codes_cause_a_pause_that_doubles(company: Company, phone: App) -> None:
     begun = request_id(company.login())
     for seconds in (30, 60):
-        assert [refusal(company.login("phone:wrong")) for _ in range(5)] == [DENIED] * 5
-        assert f"try again in {seconds} seconds" in refusal(validate(company, begun, phone.code()))
+        assert [rejection(company.login("phone:wrong")) for _ in range(5)] == [DENIED] * 5
+        assert f"try again in {seconds} seconds" in rejection(validate(company, begun, phone.code()))
         company.wait(seconds)
 
     assert auth_of(validate(company, begun, phone.code())).client_token
 
 
 def test_a_request_has_one_guess_for_a_method(company: Company, phone: App) -> None:
-    assert refusal(company.login(phone.code(), f"{phone.id}:000000")) == DENIED
+    assert rejection(company.login(phone.code(), f"{phone.id}:000000")) == DENIED
 
 
 @pytest.mark.parametrize(
     "payload", [{}, 5, [[]], ":", "phone", {"phone": []}, {"phone": [1]}, {"": [""]}, "a:1," * 999]
 )
-def test_an_odd_payload_is_refused(company: Company, phone: App, payload: Any) -> None:
+def test_an_odd_payload_is_rejected(company: Company, phone: App, payload: Any) -> None:
     begun = request_id(company.login())
 
-    assert refusal(validate(company, begun, payload)).startswith(("InvalidRequest", "PermissionDenied"))
+    assert rejection(validate(company, begun, payload)).startswith(("InvalidRequest", "PermissionDenied"))
     assert auth_of(validate(company, begun, phone.code())).client_token
 
 
@@ -132,7 +132,7 @@ def test_a_change_between_the_requests_ends_the_login(company: Company, phone: A
 
     change(company)
 
-    assert refusal(validate(company, begun, phone.code())).startswith("PermissionDenied")
+    assert rejection(validate(company, begun, phone.code())).startswith("PermissionDenied")
 
 
 def test_an_unfinished_login_expires_and_is_swept(company: Company, phone: App) -> None:
@@ -141,11 +141,11 @@ def test_an_unfinished_login_expires_and_is_swept(company: Company, phone: App) 
     company.login()
     company.wait(100)
 
-    assert refusal(validate(company, begun, phone.code())) == "InvalidRequest: invalid request ID"
-    services = company.vault.fake.services()
-    while sweeper.step(services, 64):
+    assert rejection(validate(company, begun, phone.code())) == "InvalidRequest: invalid request ID"
+    view = company.vault.fake.view()
+    while sweeper.step(view, 64):
         pass
-    assert len(tickets._storage(services).list(tickets.DIRECTORY)) == 1
+    assert len(tickets._storage(view).list(tickets.DIRECTORY)) == 1
 
 
 def test_a_wrapped_login_for_a_batch_token_needs_a_code_too(company: Company, phone: App) -> None:
@@ -171,7 +171,7 @@ def test_merging_two_authenticators_needs_force(company: Company, phone: App) ->
     company.put(f"{TOTP}/admin-generate", method_id=phone.id, entity_id=other)
     merge = {"from_entity_ids": other, "to_entity_id": company.alice}
 
-    assert "conflicting MFA" in refusal(company.vault.write("identity/entity/merge", merge))
+    assert "conflicting MFA" in rejection(company.vault.write("identity/entity/merge", merge))
     company.put("identity/entity/merge", **merge, force=True)
     assert auth_of(company.login(phone.code())).client_token
 
@@ -184,28 +184,28 @@ def test_a_secret_is_replaced_only_after_it_is_destroyed(company: Company, phone
         warnings=['Entity already has a secret for MFA method "phone"'], mount_type="identity"
     )
     company.put(f"{TOTP}/admin-destroy", method_id=phone.id, entity_id=company.alice)
-    assert refusal(company.login(phone.code())) == DENIED
+    assert rejection(company.login(phone.code())) == DENIED
     phone.url = data_of(generate())["url"]
     assert auth_of(company.login(phone.code())).client_token
 
 
 def test_a_method_is_deleted_only_after_its_enforcement(company: Company, phone: App) -> None:
-    assert "still used" in refusal(company.vault.delete(f"{TOTP}/{phone.id}"))
+    assert "still used" in rejection(company.vault.delete(f"{TOTP}/{phone.id}"))
     assert company.vault.keys(TOTP) == company.vault.data(RULE)["mfa_method_ids"] == [phone.id]
 
     company.vault.delete(RULE)
     company.vault.delete(f"{TOTP}/{phone.id}")
 
-    assert refusal(company.vault.list(TOTP)) == "NotFound"
+    assert rejection(company.vault.list(TOTP)) == "NotFound"
     assert auth_of(company.login()).client_token
 
 
-def test_invalid_settings_are_refused_by_name(company: Company, phone: App) -> None:
+def test_invalid_settings_are_rejected_by_name(company: Company, phone: App) -> None:
     of_method = {"digits": 7, "skew": 2, "key_size": 1, "qr_size": -1, "algorithm": "MD5", "method_name": "a:b"}
     for name, value in of_method.items():
-        assert name in refusal(company.vault.write(f"{TOTP}/{phone.id}", {name: value}))
+        assert name in rejection(company.vault.write(f"{TOTP}/{phone.id}", {name: value}))
     for name in ("mfa_method_ids", "auth_method_accessors", "auth_method_types", "identity_group_ids"):
-        assert name in refusal(company.vault.write(RULE, {name: "typo/"}))
+        assert name in rejection(company.vault.write(RULE, {name: "typo/"}))
 
 
 def test_the_audit_log_has_the_login_but_no_secret(company: Company, phone: App, tmp_path: Path) -> None:

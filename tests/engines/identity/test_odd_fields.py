@@ -28,7 +28,7 @@ VALUES: list[Any] = [
 ]
 
 
-def test_odd_values_are_accepted_or_refused(company: Company) -> None:
+def test_odd_values_are_accepted_or_rejected(company: Company) -> None:
     method = company.put("identity/mfa/method/totp", issuer="Corp", qr_size=0)["method_id"]
     company.put("identity/mfa/login-enforcement/x", mfa_method_ids=method, auth_method_types="userpass")
     company.put("identity/oidc/key/x", algorithm="EdDSA", allowed_client_ids="*")

@@ -8,7 +8,7 @@ import pytest
 from conclave.core.request.outcomes import Outcome
 from conclave.sdk.engine import Operation, Response
 from conclave.sdk.errors import PermissionDenied
-from tests.clients import auth_of, refusal
+from tests.clients import auth_of, rejection
 from tests.core.node.test_three_vaults import Member, trio
 from tests.engines.identity.company import ALICE, code_at, request_id
 from tests.support.fakes import data_of, on_loop, started_standby, started_vault
@@ -71,7 +71,9 @@ async def test_a_code_works_once_in_the_cluster_and_a_login_survives_its_leader(
 
         assert sorted(type(outcome).__name__ for outcome in outcomes) == ["PermissionDenied"] * 5 + ["Response"]
         assert cluster.leader is not before
-        assert "already used" in refusal(await cluster.write(before, "sys/mfa/validate", begun | {"mfa_payload": used}))
+        assert "already used" in rejection(
+            await cluster.write(before, "sys/mfa/validate", begun | {"mfa_payload": used})
+        )
         assert auth_of(await cluster.write(before, "sys/mfa/validate", begun | {"mfa_payload": fresh})).client_token
 
 
@@ -83,4 +85,4 @@ async def test_enforcements_and_keys_wait_for_the_end_of_an_upgrade(path: str) -
     async with started_vault() as leader, started_standby(leader, "n2") as standby:
         standby.replica.protocol = 0
 
-        assert "upgrade them first" in refusal(await leader.write(path))
+        assert "upgrade them first" in rejection(await leader.write(path))

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from tests.clients import refusal
+from tests.clients import rejection
 from tests.engines.identity.company import Company
 from tests.support.fakes import data_of
 
@@ -80,9 +80,9 @@ def test_a_code_gives_tokens_with_the_supported_scopes_once(company: Company, ap
 def test_a_bad_request_gets_no_code(company: Company, app: Application, fields: Any, error: str) -> None:
     company.wait(5)
 
-    answer = app.authorize(**fields)
+    response = app.authorize(**fields)
 
-    assert (answer["error"], answer["state"]) == (error, "s")
+    assert (response["error"], response["state"]) == (error, "s")
 
 
 def test_a_code_is_bound_to_client_provider_address_and_time(company: Company, app: Application) -> None:
@@ -121,7 +121,7 @@ def test_an_access_token_is_for_its_providers_userinfo_only(company: Company, ap
     similar = company.vault.new_token(type="batch", policies=["default"], meta=meta).client_token
 
     for path in ("identity/entity/name/alice", "auth/token/lookup-self", f"{PROVIDER}/authorize"):
-        assert "permission denied" in refusal(company.vault.read(path, token=token))
+        assert "permission denied" in rejection(company.vault.read(path, token=token))
     assert userinfo(company, token, f"{OIDC}/provider/default")["error"] == "invalid_token"
     company.wait(86_400)
     assert {userinfo(company, each)["error"] for each in (token, similar, company.token, "")} == {"invalid_token"}
@@ -157,7 +157,7 @@ def test_a_client_has_only_the_enabled_grants(company: Company, app: Application
 
 def test_built_in_and_used_records_stay(company: Company, app: Application) -> None:
     for path in ("key/default", "provider/default", "assignment/allow_all", "key/k", "assignment/staff", "scope/team"):
-        assert "delet" in refusal(company.vault.delete(f"{OIDC}/{path}"))
+        assert "delet" in rejection(company.vault.delete(f"{OIDC}/{path}"))
 
     company.vault.delete(f"{OIDC}/client/app")
     company.vault.delete(f"{OIDC}/assignment/staff")

@@ -8,7 +8,7 @@ import pytest
 
 from conclave.engines.identity.oidc.keys import RETIRED_MAX
 from conclave.engines.identity.oidc.signing import ALGORITHMS
-from tests.clients import refusal
+from tests.clients import rejection
 from tests.engines.identity.company import Company
 
 OIDC = "identity/oidc"
@@ -30,8 +30,8 @@ def key_ids(company: Company) -> list[str]:
 
 
 def verdict(company: Company, token: str, **more: str) -> str:
-    answer = company.put(f"{OIDC}/introspect", token=token, **more)
-    return "active" if answer["active"] else str(answer["error"])
+    response = company.put(f"{OIDC}/introspect", token=token, **more)
+    return "active" if response["active"] else str(response["error"])
 
 
 @pytest.mark.parametrize("algorithm", ALGORITHMS)
@@ -52,7 +52,7 @@ def test_the_schedule_moves_to_the_next_key_and_the_old_one_expires(company: Com
         current, following = key_ids(company)
 
         company.wait(86_401)
-        company.vault.fake.vault.errands._wake.set()
+        company.vault.fake.vault.jobs._wake.set()
         while key_ids(company)[0] == current:
             company.vault.run(asyncio.sleep(0.001))
 
@@ -66,7 +66,7 @@ def test_rotations_are_limited_but_a_leaked_key_can_always_be_dropped(company: C
         company.put(f"{KEY}/rotate")
     token = signed(company)
 
-    assert "old public keys" in refusal(company.vault.write(f"{KEY}/rotate"))
+    assert "old public keys" in rejection(company.vault.write(f"{KEY}/rotate"))
     company.put(f"{KEY}/rotate", verification_ttl=0)
     assert "signature" in verdict(company, token)
 
@@ -120,7 +120,7 @@ def test_metadata_cannot_set_reserved_claims_or_exceed_the_limit(company: Compan
 
     assert (claims["sub"], claims.get("nonce"), claims["x"]) == (company.alice, None, '","y":"{{time.now}}')
     company.put("identity/entity/name/alice", metadata={"x": "x" * 50_000})
-    assert "at most 44 KiB" in refusal(company.vault.read(f"{OIDC}/token/r", token=company.token))
+    assert "at most 44 KiB" in rejection(company.vault.read(f"{OIDC}/token/r", token=company.token))
 
 
 @pytest.mark.parametrize(
@@ -144,18 +144,18 @@ def test_metadata_cannot_set_reserved_claims_or_exceed_the_limit(company: Compan
 def test_an_invalid_setting_changes_nothing(company: Company, path: str, fields: Any, reason: str) -> None:
     before = company.vault.data(path)
 
-    assert reason in refusal(company.vault.write(path, fields))
+    assert reason in rejection(company.vault.write(path, fields))
     assert company.vault.data(path) == before
 
 
 def test_a_key_signs_only_for_its_client_ids(company: Company) -> None:
     company.put(KEY, allowed_client_ids="")
 
-    assert "allowed client ID" in refusal(company.vault.read(f"{OIDC}/token/r", token=company.token))
+    assert "allowed client ID" in rejection(company.vault.read(f"{OIDC}/token/r", token=company.token))
 
 
 def test_a_key_is_deleted_after_its_role_has_moved_to_the_built_in_one(company: Company) -> None:
-    assert "these roles: r" in refusal(company.vault.delete(KEY))
+    assert "these roles: r" in rejection(company.vault.delete(KEY))
 
     company.put(ROLE, key="default")
     company.vault.delete(KEY)
@@ -165,4 +165,4 @@ def test_a_key_is_deleted_after_its_role_has_moved_to_the_built_in_one(company: 
 
 
 def test_a_new_record_needs_the_capability_create(company: Company) -> None:
-    assert "permission denied" in refusal(company.vault.write(f"{OIDC}/scope/new", token=company.token))
+    assert "permission denied" in rejection(company.vault.write(f"{OIDC}/scope/new", token=company.token))

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.clients import is_done, refusal
+from tests.clients import is_done, rejection
 from tests.engines.identity.company import Company
 
 
@@ -14,7 +14,9 @@ def test_an_external_id_names_one_entity(company: Company) -> None:
 
     shown = vault.data(f"identity/entity/id/{made}")
     assert (shown["name"], shown["external_id"]) == ("renamed", "E1")
-    assert "external_id is already in use" in refusal(vault.write("identity/entity/name/alice", {"external_id": "E1"}))
+    assert "external_id is already in use" in rejection(
+        vault.write("identity/entity/name/alice", {"external_id": "E1"})
+    )
 
 
 def test_an_external_id_is_free_after_a_change_or_a_deletion(company: Company) -> None:
@@ -35,7 +37,7 @@ def test_an_alias_keeps_the_external_id_and_issuer_of_its_creation(company: Comp
     company.put(path, name="rob")
     company.put(path, **{field: "one"})
 
-    assert f"changes to {field} after" in refusal(company.vault.write(path, {field: "two"}))
+    assert f"changes to {field} after" in rejection(company.vault.write(path, {field: "two"}))
     assert company.vault.data(path)[field] == "one"
 
 
@@ -52,17 +54,17 @@ def test_a_persona_is_an_alias(company: Company) -> None:
 
 
 @pytest.mark.parametrize(
-    ("path", "field", "refused", "accepted"),
+    ("path", "field", "rejected", "accepted"),
     [
         ("entity", "scim_client_id", "a", ""),
         ("group", "scim_client_id", "a", ""),
         ("mfa/method/totp", "enable_self_enrollment", True, False),
     ],
 )
-def test_features_of_the_enterprise_edition_are_refused(
-    company: Company, path: str, field: str, refused: object, accepted: object
+def test_features_of_the_enterprise_edition_are_rejected(
+    company: Company, path: str, field: str, rejected: object, accepted: object
 ) -> None:
     more = {"issuer": "Corp"} if "mfa" in path else {}
 
-    assert field in refusal(company.vault.write(f"identity/{path}", more | {field: refused}))
+    assert field in rejection(company.vault.write(f"identity/{path}", more | {field: rejected}))
     assert company.put(f"identity/{path}", **more, **{field: accepted})

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from conclave.core.routing.mounts import MountTable
-from conclave.core.state.view import AREA_MOUNTS, Services
+from conclave.core.state.view import AREA_MOUNTS, StateView
 from conclave.engines.kv.records import BESIDE_BYTES_MAX, REMOVED_MAX, VERSIONS_MAX, Secret, Version
 from conclave.engines.kv.v2 import DETAILED_VERSIONS_MAX, SUBKEYS_BYTES_MAX
 from conclave.sdk.engine import Operation, Response
@@ -15,24 +15,24 @@ from conclave.sdk.fields import values
 from conclave.sdk.fields.values import SENT_BYTES_MAX
 from conclave.sdk.listing import PIECE_NAMES
 from conclave.sdk.records import Records
-from tests.clients import Client, client, refusal
+from tests.clients import Client, client, rejection
 from tests.support.fakes import data_of, on_loop, request_for, started_vault
 
 MANY = 3 * REMOVED_MAX + 7
 
 
-def storage(services: Services) -> Records:
+def storage(view: StateView) -> Records:
     """Return what lies at secret/."""
-    mount = next(each for each in MountTable(services.area(AREA_MOUNTS)).all() if each.path == "secret/")
-    return services.mount_storage(mount.uuid)
+    mount = next(each for each in MountTable(view.area(AREA_MOUNTS)).all() if each.path == "secret/")
+    return view.mount_storage(mount.uuid)
 
 
 def stored_secret(vault: Client, name: str, versions: int) -> None:
     """Keep a secret with so many versions, whose data is not there."""
-    services = vault.fake.services()
+    view = vault.fake.view()
     known = dict.fromkeys(range(1, versions + 1), Version(1, is_destroyed=True))
-    storage(services).put(f"meta/{name}", Secret(1, 1, versions, 1, known, max_versions=versions))
-    vault.commit(services)
+    storage(view).put(f"meta/{name}", Secret(1, 1, versions, 1, known, max_versions=versions))
+    vault.commit(view)
 
 
 def with_versions(vault: Client, count: int) -> None:
@@ -43,7 +43,7 @@ def with_versions(vault: Client, count: int) -> None:
 
 
 def records_of_versions(vault: Client) -> int:
-    return len(storage(vault.fake.services()).list("version"))
+    return len(storage(vault.fake.view()).list("version"))
 
 
 def test_a_secret_with_many_versions_is_removed_in_steps_with_all_its_data() -> None:
@@ -86,9 +86,9 @@ def test_writes_push_out_what_is_too_much_a_piece_at_a_time() -> None:
 @pytest.mark.parametrize("path", ["config", "metadata/s"])
 def test_max_versions_has_an_upper_bound(path: str) -> None:
     with client() as vault:
-        refused = vault.write(f"secret/{path}", {"max_versions": VERSIONS_MAX + 1})
+        rejected = vault.write(f"secret/{path}", {"max_versions": VERSIONS_MAX + 1})
 
-        assert refusal(refused) == f"InvalidRequest: max_versions must be at most {VERSIONS_MAX}"
+        assert rejection(rejected) == f"InvalidRequest: max_versions must be at most {VERSIONS_MAX}"
         assert isinstance(vault.write(f"secret/{path}", {"max_versions": VERSIONS_MAX}), Response)
 
 
@@ -106,16 +106,16 @@ def test_a_detailed_listing_ends_before_it_describes_too_many_versions() -> None
         for name in "abc":
             stored_secret(vault, name, DETAILED_VERSIONS_MAX // 2)
 
-        answer = vault.list("secret/detailed-metadata")
+        response = vault.list("secret/detailed-metadata")
 
-        assert data_of(answer)["keys"] == ["a", "b"]
-        assert isinstance(answer, Response)
-        assert answer.warnings == ["Only 2 entries are listed in detail at once; continue with `after`."]
+        assert data_of(response)["keys"] == ["a", "b"]
+        assert isinstance(response, Response)
+        assert response.warnings == ["Only 2 entries are listed in detail at once; continue with `after`."]
 
 
-def fill(services: Services, names: list[str]) -> None:
+def fill(view: StateView, names: list[str]) -> None:
     for name in names:
-        storage(services).put(f"meta/{name}", Secret(1, 1))
+        storage(view).put(f"meta/{name}", Secret(1, 1))
 
 
 @pytest.mark.parametrize(
@@ -125,9 +125,9 @@ def fill(services: Services, names: list[str]) -> None:
 async def test_others_are_answered_while_a_large_directory_is_listed(operation: Operation, path: str) -> None:
     async with started_vault() as fake:
         names = [f"n{number:05}" for number in range(5 * PIECE_NAMES)]
-        services = fake.services()
-        fill(services, [f"d/{name}" for name in names])
-        await fake.commit(services)
+        view = fake.view()
+        fill(view, [f"d/{name}" for name in names])
+        await fake.commit(view)
 
         listing = fake.start(request_for(operation, path, token=fake.root))
         other = await fake.read("secret/metadata/d/n00000")
@@ -184,11 +184,11 @@ def test_a_detailed_scan_describes_each_secret() -> None:
 @pytest.mark.parametrize("path", ["secret/data/a", "cubbyhole", "sys/policies/acl"])
 def test_what_is_no_directory_of_secrets_has_no_scan(path: str) -> None:
     with client() as vault:
-        assert refusal(vault.ask(Operation.SCAN, path)).startswith("UnsupportedOperation")
+        assert rejection(vault.ask(Operation.SCAN, path)).startswith("UnsupportedOperation")
 
 
 @pytest.mark.parametrize("path", ["secret/data/a", "cubbyhole/a", "one/a"])
-def test_a_value_that_cannot_fit_is_refused_before_it_is_read(path: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_value_that_cannot_fit_is_rejected_before_it_is_read(path: str, monkeypatch: pytest.MonkeyPatch) -> None:
     def read(text: bytes) -> bytes:
         raise AssertionError(f"{len(text)} bytes were read")
 
@@ -199,7 +199,7 @@ def test_a_value_that_cannot_fit_is_refused_before_it_is_read(path: str, monkeyp
 
         outcome = vault.write(path, {"data": {"x": "x" * SENT_BYTES_MAX}})
 
-        assert refusal(outcome).startswith("TooLarge: put failed due to value being too large")
+        assert rejection(outcome).startswith("TooLarge: put failed due to value being too large")
 
 
 def test_the_keys_of_a_long_secret_are_shown() -> None:

@@ -12,7 +12,7 @@ from conclave.engines.kv.records import UNVERSIONED, Config
 from conclave.sdk.engine import Operation
 from conclave.sdk.fields.bodies import VALUE_BYTES_MAX
 from conclave.sdk.records import Records
-from tests.clients import Client, client, is_done, refusal
+from tests.clients import Client, client, is_done, rejection
 from tests.core.leases.test_secret_leases_failover import nodes, pass_time
 from tests.support.fakes import FakeVault, data_of, on_loop, request_for, until
 
@@ -21,10 +21,10 @@ VERSIONED = {"options": {"version": "2"}}
 
 
 def storage_of(fake: FakeVault) -> Records:
-    services = fake.services()
-    mount = MountTable(services.area(AREA_MOUNTS)).at("m/")
+    view = fake.view()
+    mount = MountTable(view.area(AREA_MOUNTS)).at("m/")
     assert mount is not None
-    return services.mount_storage(mount.uuid)
+    return view.mount_storage(mount.uuid)
 
 
 def fill(vault: Client, kind: str = "kv") -> None:
@@ -47,7 +47,7 @@ def vault(request: pytest.FixtureRequest) -> Iterator[Client]:
     with client() as made:
         fill(made)
         if request.param == "unconverted":
-            made.fake.vault.errands.stop()
+            made.fake.vault.jobs.stop()
         assert is_done(made.write("sys/mounts/m/tune", VERSIONED))
         if request.param == "converted":
             finish(made)
@@ -82,7 +82,7 @@ def test_a_write_needs_the_right_to_update(vault: Client) -> None:
     vault.write("sys/policies/acl/p", {"policy": 'path "m/data/*" { capabilities = ["create"] }'})
     token = vault.new_token(policies=["p"]).client_token
 
-    assert refusal(vault.write("m/data/a", {"data": {}}, token=token)).startswith("PermissionDenied")
+    assert rejection(vault.write("m/data/a", {"data": {}}, token=token)).startswith("PermissionDenied")
 
 
 def test_removed_data_does_not_come_back(vault: Client) -> None:
@@ -92,7 +92,7 @@ def test_removed_data_does_not_come_back(vault: Client) -> None:
 
     assert not storage_of(vault.fake).exists(UNVERSIONED)
     assert not storage_of(vault.fake).exists("version/")
-    assert refusal(vault.read("m/data/a")) == "NotFound"
+    assert rejection(vault.read("m/data/a")) == "NotFound"
     assert vault.data("m/data/a/b")["data"] == SECRETS["a/b"]
 
 
@@ -117,7 +117,7 @@ def test_the_upgrade_waits_for_older_members() -> None:
         fill(vault)
         vault.add_member(protocol=3)
 
-        assert refusal(vault.write("sys/mounts/m/tune", VERSIONED)).startswith("Unavailable")
+        assert rejection(vault.write("sys/mounts/m/tune", VERSIONED)).startswith("Unavailable")
         assert vault.data("m/a") == SECRETS["a"]
 
 

@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 from conclave.sdk.engine import Response
-from tests.clients import Client, client, is_done, refusal
+from tests.clients import Client, client, is_done, rejection
 
 
 @pytest.fixture
@@ -22,16 +22,16 @@ def test_a_secret_is_written_read_and_deleted(vault: Client) -> None:
     assert vault.data("kv/a/b") == {"foo": "bar"}
 
     assert is_done(vault.delete("kv/a/b"))
-    assert refusal(vault.read("kv/a/b")) == "NotFound"
+    assert rejection(vault.read("kv/a/b")) == "NotFound"
 
 
 def test_a_body_is_kept_as_it_was_sent(vault: Client) -> None:
     vault.write("kv/n", msgspec.Raw(b'{"x":1.50,"big":123456789012345678901234567890}'))
 
-    answer = vault.read("kv/n")
+    response = vault.read("kv/n")
 
-    assert isinstance(answer, Response)
-    assert bytes(answer.data) == b'{"big":123456789012345678901234567890,"x":1.50}'
+    assert isinstance(response, Response)
+    assert bytes(response.data) == b'{"big":123456789012345678901234567890,"x":1.50}'
 
 
 @pytest.mark.parametrize(
@@ -47,20 +47,20 @@ def test_a_body_is_kept_as_it_was_sent(vault: Client) -> None:
 def test_a_secret_may_say_how_long_to_keep_it(vault: Client, fields: dict[str, Any], seconds: int) -> None:
     vault.write("kv/a", fields)
 
-    answer = vault.read("kv/a")
+    response = vault.read("kv/a")
 
-    assert isinstance(answer, Response)
-    assert answer.lease is not None
-    assert (answer.lease.lease_id, answer.lease.duration_seconds, answer.lease.renewable) == ("", seconds, False)
+    assert isinstance(response, Response)
+    assert response.lease is not None
+    assert (response.lease.lease_id, response.lease.duration_seconds, response.lease.renewable) == ("", seconds, False)
 
 
 @pytest.mark.parametrize("fields", [{}, None])
-def test_a_write_without_fields_is_refused(vault: Client, fields: Any) -> None:
-    assert refusal(vault.write("kv/a", fields)) == "InvalidRequest: missing data fields"
+def test_a_write_without_fields_is_rejected(vault: Client, fields: Any) -> None:
+    assert rejection(vault.write("kv/a", fields)) == "InvalidRequest: missing data fields"
 
 
 def test_a_name_ends_in_no_slash(vault: Client) -> None:
-    assert refusal(vault.write("kv/a/", {"x": 1})) == "InvalidRequest: cannot write to a path ending in '/'"
+    assert rejection(vault.write("kv/a/", {"x": 1})) == "InvalidRequest: cannot write to a path ending in '/'"
 
 
 def test_names_are_listed_level_by_level(vault: Client) -> None:
@@ -69,13 +69,13 @@ def test_names_are_listed_level_by_level(vault: Client) -> None:
 
     assert vault.keys("kv") == ["a/", "c"]
     assert vault.keys("kv/a/") == ["b"]
-    assert refusal(vault.list("kv/none")) == "NotFound"
+    assert rejection(vault.list("kv/none")) == "NotFound"
 
 
 def test_a_secret_is_not_patched(vault: Client) -> None:
     vault.write("kv/a", {"x": 1})
 
-    assert refusal(vault.patch("kv/a", {"x": 2})).startswith("UnsupportedOperation")
+    assert rejection(vault.patch("kv/a", {"x": 2})).startswith("UnsupportedOperation")
 
 
 def test_a_name_and_a_directory_can_be_called_alike(vault: Client) -> None:

@@ -8,12 +8,12 @@ import pytest
 
 from conclave.core.request.outcomes import Outcome
 from conclave.core.routing.mounts import MountTable
-from conclave.core.state.view import AREA_MOUNTS, Services
+from conclave.core.state.view import AREA_MOUNTS, StateView
 from conclave.engines.kv.records import BESIDE_BYTES_MAX, Secret
 from conclave.engines.kv.v2 import CUSTOM_KEYS_MAX, DETAILED_MAX
 from conclave.sdk.engine import Response
 from conclave.sdk.records import Records
-from tests.clients import Client, client, is_done, refusal
+from tests.clients import Client, client, is_done, rejection
 from tests.support.fakes import data_of
 
 
@@ -29,10 +29,10 @@ def put(vault: Client, path: str, data: Any, **options: Any) -> Outcome:
 
 
 def raw(vault: Client, path: str) -> bytes:
-    answer = vault.read(path)
-    assert isinstance(answer, Response)
-    assert isinstance(answer.data, msgspec.Raw)
-    return bytes(answer.data)
+    response = vault.read(path)
+    assert isinstance(response, Response)
+    assert isinstance(response.data, msgspec.Raw)
+    return bytes(response.data)
 
 
 # -- versions --
@@ -74,14 +74,14 @@ def test_what_was_never_there_is_not_found(path: str) -> None:
     with client() as vault:
         put(vault, "app", {})
 
-        assert refusal(vault.read(f"secret/data/{path}")) == "NotFound"
+        assert rejection(vault.read(f"secret/data/{path}")) == "NotFound"
 
 
 def test_a_version_that_was_never_there_is_not_found() -> None:
     with client() as vault:
         put(vault, "app", {})
 
-        assert refusal(vault.read("secret/data/app", query={"version": "9"})) == "NotFound"
+        assert rejection(vault.read("secret/data/app", query={"version": "9"})) == "NotFound"
 
 
 def test_only_so_many_versions_are_kept() -> None:
@@ -92,7 +92,7 @@ def test_only_so_many_versions_are_kept() -> None:
 
         known = vault.data("secret/metadata/app")
         assert (sorted(known["versions"]), known["oldest_version"], known["current_version"]) == (["4", "5"], 4, 5)
-        assert refusal(vault.read("secret/data/app", query={"version": "3"})) == "NotFound"
+        assert rejection(vault.read("secret/data/app", query={"version": "3"})) == "NotFound"
 
 
 def test_ten_versions_are_kept_where_nothing_is_said() -> None:
@@ -117,9 +117,9 @@ def test_ten_versions_are_kept_where_nothing_is_said() -> None:
         ),
     ],
 )
-def test_a_write_without_data_is_refused(fields: Any, message: str) -> None:
+def test_a_write_without_data_is_rejected(fields: Any, message: str) -> None:
     with client() as vault:
-        assert refusal(vault.write("secret/data/app", fields)) == f"InvalidRequest: {message}"
+        assert rejection(vault.write("secret/data/app", fields)) == f"InvalidRequest: {message}"
 
 
 def test_null_is_data() -> None:
@@ -141,19 +141,19 @@ def test_a_write_that_names_the_version_it_replaces_is_made(cas: Any) -> None:
 
 
 @pytest.mark.parametrize("cas", [0, 2, -5])
-def test_a_write_that_names_another_is_refused(cas: int) -> None:
+def test_a_write_that_names_another_is_rejected(cas: int) -> None:
     with client() as vault:
         put(vault, "app", {})
 
-        refused = put(vault, "app", {}, cas=cas)
+        rejected = put(vault, "app", {}, cas=cas)
 
-        assert refusal(refused) == "InvalidRequest: check-and-set parameter did not match the current version"
+        assert rejection(rejected) == "InvalidRequest: check-and-set parameter did not match the current version"
 
 
 @pytest.mark.parametrize("cas", ["x", 1.5, [1]])
-def test_a_version_that_is_no_number_is_refused(cas: Any) -> None:
+def test_a_version_that_is_no_number_is_rejected(cas: Any) -> None:
     with client() as vault:
-        assert refusal(put(vault, "app", {}, cas=cas)) == "InvalidRequest: error parsing check-and-set parameter"
+        assert rejection(put(vault, "app", {}, cas=cas)) == "InvalidRequest: error parsing check-and-set parameter"
 
 
 @pytest.mark.parametrize("where", ["config", "metadata/app"])
@@ -161,9 +161,9 @@ def test_naming_the_version_can_be_required(where: str) -> None:
     with client() as vault:
         vault.write(f"secret/{where}", {"cas_required": True})
 
-        refused = put(vault, "app", {})
+        rejected = put(vault, "app", {})
 
-        assert refusal(refused) == "InvalidRequest: check-and-set parameter required for this call"
+        assert rejection(rejected) == "InvalidRequest: check-and-set parameter required for this call"
         assert data_of(put(vault, "app", {}, cas=0))["version"] == 1
 
 
@@ -200,7 +200,9 @@ def test_a_patch_can_name_the_version_too() -> None:
     with client() as vault:
         put(vault, "app", {})
 
-        assert refusal(vault.patch("secret/data/app", {"data": {}, "options": {"cas": 9}})).startswith("InvalidRequest")
+        assert rejection(vault.patch("secret/data/app", {"data": {}, "options": {"cas": 9}})).startswith(
+            "InvalidRequest"
+        )
 
 
 # -- delete, undelete, destroy --
@@ -241,7 +243,7 @@ def test_several_versions_are_deleted_at_once() -> None:
 @pytest.mark.parametrize(("path", "first"), [("delete", "N"), ("undelete", "N"), ("destroy", "n")])
 def test_versions_must_be_named(path: str, first: str) -> None:
     with client() as vault:
-        assert refusal(vault.write(f"secret/{path}/app", {})) == f"InvalidRequest: {first}o version number provided"
+        assert rejection(vault.write(f"secret/{path}/app", {})) == f"InvalidRequest: {first}o version number provided"
 
 
 @pytest.mark.parametrize("path", ["delete", "undelete", "destroy"])
@@ -258,7 +260,7 @@ def test_deleting_the_metadata_leaves_nothing() -> None:
 
         vault.delete("secret/metadata/app")
 
-        assert refusal(vault.read("secret/metadata/app")) == "NotFound"
+        assert rejection(vault.read("secret/metadata/app")) == "NotFound"
         assert data_of(put(vault, "app", {}))["version"] == 1
 
 
@@ -283,14 +285,14 @@ def test_a_version_can_be_deleted_by_time(mounts: str | None, secrets: str | Non
 
 def stored(vault: Client) -> tuple[dict[str, Secret], list[str]]:
     """Return what is kept of each secret at the top of the mount, and the names of versions in records of their own."""
-    storage = storage_of(vault.fake.services())
+    storage = storage_of(vault.fake.view())
     secrets = {name: storage.get(f"meta/{name}", Secret) for name in storage.list("meta/")}
     return {name: secret for name, secret in secrets.items() if secret is not None}, storage.list("version/")
 
 
-def storage_of(services: Services) -> Records:
-    mounts = MountTable(services.area(AREA_MOUNTS)).all()
-    return services.mount_storage(next(mount.uuid for mount in mounts if mount.path == "secret/"))
+def storage_of(view: StateView) -> Records:
+    mounts = MountTable(view.area(AREA_MOUNTS)).all()
+    return view.mount_storage(next(mount.uuid for mount in mounts if mount.path == "secret/"))
 
 
 def of_size(size_bytes: int, mark: str) -> dict[str, str]:
@@ -430,14 +432,14 @@ def test_data_in_a_record_of_its_own_is_found_also_if_it_is_small() -> None:
     with client() as vault:
         put(vault, "app", of_size(LARGE, "1"))
         put(vault, "app", {"x": 2})
-        services = vault.fake.services()
-        storage = storage_of(services)
+        view = vault.fake.view()
+        storage = storage_of(view)
         secret = storage.get("meta/app", Secret)
         assert secret is not None
         (first,) = storage.list("version/")
         storage.put("version/" + first.replace(".1", ".2"), secret.newest_data)
         storage.put("meta/app", msgspec.structs.replace(secret, newest_data=b""))
-        vault.commit(services)
+        vault.commit(view)
         assert vault.data("secret/data/app")["data"] == {"x": 2}
 
         vault.patch("secret/data/app", {"data": {"y": 3}})
@@ -496,9 +498,9 @@ def test_custom_metadata_is_shown_with_the_secret() -> None:
 )
 def test_custom_metadata_has_bounds(custom: dict[str, str], problem: str) -> None:
     with client() as vault:
-        refused = vault.write("secret/metadata/app", {"custom_metadata": custom})
+        rejected = vault.write("secret/metadata/app", {"custom_metadata": custom})
 
-        assert refusal(refused) == (
+        assert rejection(rejected) == (
             f"InvalidRequest: 1 error occurred:\n\t* custom_metadata validation failed: {problem}\n\n"
         )
 
@@ -510,8 +512,8 @@ def test_metadata_has_versions_of_its_own() -> None:
         blind = vault.write("secret/metadata/app", {"max_versions": 4})
         late = vault.write("secret/metadata/app", {"max_versions": 4, "metadata_cas": 0})
 
-        assert refusal(blind) == "InvalidRequest: metadata check-and-set parameter required for this call"
-        assert refusal(late) == "InvalidRequest: metadata check-and-set parameter does not match the current version"
+        assert rejection(blind) == "InvalidRequest: metadata check-and-set parameter required for this call"
+        assert rejection(late) == "InvalidRequest: metadata check-and-set parameter does not match the current version"
         assert is_done(vault.write("secret/metadata/app", {"max_versions": 4, "metadata_cas": 1}))
 
 
@@ -538,7 +540,7 @@ def test_names_are_listed_level_by_level() -> None:
         assert vault.keys("secret/metadata") == ["app", "dir/"]
         assert vault.keys("secret/metadata/dir/") == ["deep/", "sub"]
         assert vault.keys("secret/metadata", query={"after": "app", "limit": "1"}) == ["dir/"]
-        assert refusal(vault.list("secret/metadata/none")) == "NotFound"
+        assert rejection(vault.list("secret/metadata/none")) == "NotFound"
 
 
 def test_a_listing_can_show_what_is_known() -> None:
@@ -558,11 +560,13 @@ def test_a_detailed_listing_is_bounded_and_says_so() -> None:
         for number in range(DETAILED_MAX + 1):
             put(vault, f"s{number:04d}", {})
 
-        answer = vault.list("secret/detailed-metadata")
+        response = vault.list("secret/detailed-metadata")
 
-        assert len(data_of(answer)["keys"]) == DETAILED_MAX
-        assert isinstance(answer, Response)
-        assert answer.warnings == [f"Only {DETAILED_MAX} entries are listed in detail at once; continue with `after`."]
+        assert len(data_of(response)["keys"]) == DETAILED_MAX
+        assert isinstance(response, Response)
+        assert response.warnings == [
+            f"Only {DETAILED_MAX} entries are listed in detail at once; continue with `after`."
+        ]
 
 
 @pytest.mark.parametrize(
@@ -586,24 +590,24 @@ def test_keys_are_shown_without_their_values(depth: str, subkeys: Any) -> None:
 @pytest.mark.parametrize("path", ["app", "dir/sub", ""])
 def test_a_path_of_version_1_is_told_apart(path: str) -> None:
     with client() as vault:
-        answer = vault.read(f"secret/{path}")
+        response = vault.read(f"secret/{path}")
 
-        assert absent(answer) is None
-        assert isinstance(answer, Response)
-        assert answer.warnings[0].startswith("Invalid path for a versioned K/V secrets engine.")
+        assert absent(response) is None
+        assert isinstance(response, Response)
+        assert response.warnings[0].startswith("Invalid path for a versioned K/V secrets engine.")
 
 
 @pytest.mark.parametrize("path", ["delete/x", "destroy/x", "undelete/x"])
 def test_a_path_without_the_operation_is_told_apart(path: str) -> None:
     with client() as vault:
-        assert refusal(vault.read(f"secret/{path}")).startswith("UnsupportedOperation")
+        assert rejection(vault.read(f"secret/{path}")).startswith("UnsupportedOperation")
 
 
 def test_the_data_has_no_listing_of_its_own() -> None:
     with client() as vault:
         put(vault, "app", {})
 
-        assert refusal(vault.list("secret/data")).startswith("UnsupportedOperation")
+        assert rejection(vault.list("secret/data")).startswith("UnsupportedOperation")
 
 
 def test_create_and_update_are_told_apart() -> None:
@@ -612,7 +616,7 @@ def test_create_and_update_are_told_apart() -> None:
         token = vault.new_token(policies=["p"]).client_token
 
         assert data_of(vault.write("secret/data/app", {"data": {}}, token=token))["version"] == 1
-        assert refusal(vault.write("secret/data/app", {"data": {}}, token=token)).startswith("PermissionDenied")
+        assert rejection(vault.write("secret/data/app", {"data": {}}, token=token)).startswith("PermissionDenied")
 
 
 @pytest.mark.parametrize(("mounts", "secrets", "kept"), [(2, 0, 2), (0, 2, 2), (2, 4, 4), (4, 2, 4), (0, 0, 10)])
@@ -659,7 +663,7 @@ def test_a_patch_of_what_is_deleted_must_say_the_version_too_where_all_writes_mu
         vault.delete("secret/data/app")
         vault.write("secret/metadata/app", {"cas_required": True})
 
-        assert "check-and-set parameter required" in refusal(vault.patch("secret/data/app", {"data": {"n": 2}}))
+        assert "check-and-set parameter required" in rejection(vault.patch("secret/data/app", {"data": {"n": 2}}))
 
 
 def test_an_empty_secret_has_no_subkeys() -> None:

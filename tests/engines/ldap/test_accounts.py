@@ -10,7 +10,7 @@ import pytest
 from conclave.core.request.outcomes import Outcome
 from conclave.engines.ldap.calls import ask, in_turn
 from conclave.sdk.engine import Operation, Response
-from tests.clients import is_done, refusal
+from tests.clients import is_done, rejection
 from tests.core.node.test_forwarding import Pair
 from tests.engines.ldap.world import (
     CONFIG,
@@ -50,22 +50,22 @@ def test_only_the_engine_knows_its_password_after_a_rotation(world: World) -> No
     assert is_done(take_over(world))
 
 
-def test_a_rotation_whose_answer_was_lost_is_finished_by_itself(world: World) -> None:
-    world.directory.loses_answers = True
-    assert "the connection broke" in refusal(world.vault.write("ldap/rotate-root"))
+def test_a_rotation_whose_response_was_lost_is_finished_by_itself(world: World) -> None:
+    world.directory.loses_responses = True
+    assert "the connection broke" in rejection(world.vault.write("ldap/rotate-root"))
     assert not world.directory.opens(KEEPER, "keeper-0")
 
-    world.directory.loses_answers = world.directory.is_away = False
+    world.directory.loses_responses = world.directory.is_away = False
 
     assert is_done(take_over(world))
     world.pass_time(10)
     world.wait(lambda: "last_bind_password_rotation" in world.vault.data("ldap/config"))
 
 
-def test_a_root_password_that_the_directory_refuses_changes_nothing(world: World) -> None:
-    world.directory.refusals = 1
+def test_a_root_password_that_the_directory_rejects_changes_nothing(world: World) -> None:
+    world.directory.rejections = 1
 
-    said = refusal(world.vault.write("ldap/rotate-root"))
+    said = rejection(world.vault.write("ldap/rotate-root"))
 
     assert said == 'InvalidRequest: LDAP Result Code 19 "Constraint Violation": [password] is too old'
     assert world.directory.opens(KEEPER, "keeper-0")
@@ -109,14 +109,14 @@ def test_a_task_that_has_waited_for_a_slow_request_changes_nothing(
         monkeypatch.setattr("conclave.engines.ldap.accounts.ask", ask)
         monkeypatch.setattr("conclave.engines.ldap.accounts.in_turn", late_turn)
         world.pass_time(4)
-        await come_about(lambda: bool(world.vault.fake.vault.errands._running))
+        await come_about(lambda: bool(world.vault.fake.vault.jobs._running))
         await ask(*arguments, **named)
 
     monkeypatch.setattr("conclave.engines.ldap.accounts.ask", slow_ask)
     assert is_done(take_over(world))
 
     is_released.set()
-    world.wait(lambda: not world.vault.fake.vault.errands._running)
+    world.wait(lambda: not world.vault.fake.vault.jobs._running)
 
     assert world.vault.data("ldap/static-cred/web")["last_password"] == ""
 
@@ -152,13 +152,13 @@ def test_an_import_can_leave_the_password_until_it_is_due(world: World) -> None:
 
 def test_a_role_is_there_while_its_first_change_fails(world: World) -> None:
     take_over(world, skip_import_rotation=True)
-    world.directory.refusals = 1
+    world.directory.rejections = 1
     world.pass_time(3600)
 
-    world.wait(lambda: world.directory.refusals == 0)
+    world.wait(lambda: world.directory.rejections == 0)
 
     assert world.vault.data("ldap/static-role/web")["username"] == "alice"
-    assert "already managed" in refusal(take_over(world, "other"))
+    assert "already managed" in rejection(take_over(world, "other"))
 
 
 def test_the_configuration_can_say_that_imports_leave_passwords(world: World) -> None:
@@ -184,22 +184,22 @@ def test_the_configuration_can_say_that_imports_leave_passwords(world: World) ->
         ({"username": "x" * 2000}, "username"),
     ],
 )
-def test_a_static_role_that_cannot_work_is_refused_and_not_kept(
+def test_a_static_role_that_cannot_work_is_rejected_and_not_kept(
     world: World, fields: dict[str, Any], cause: str
 ) -> None:
-    assert cause in refusal(take_over(world, **fields))
-    assert refusal(world.vault.read("ldap/static-role/web")).startswith("NotFound")
+    assert cause in rejection(take_over(world, **fields))
+    assert rejection(world.vault.read("ldap/static-role/web")).startswith("NotFound")
     assert is_done(take_over(world))
 
 
 def test_a_directory_that_is_away_leaves_no_half_a_role(world: World) -> None:
     world.directory.is_away = True
-    assert "connection refused" in refusal(take_over(world))
+    assert "connection refused" in rejection(take_over(world))
     world.directory.is_away = False
 
     world.pass_time(60)
 
-    assert refusal(world.vault.list("ldap/static-role")).startswith("NotFound")
+    assert rejection(world.vault.list("ldap/static-role")).startswith("NotFound")
     assert world.opens("alice", "alice-0")
 
 
@@ -212,10 +212,10 @@ def test_a_directory_that_is_away_leaves_no_half_a_role(world: World) -> None:
         ({"rotation_period": 1}, "rotation_period must be 5 seconds or more"),
     ],
 )
-def test_what_a_static_role_cannot_change_is_refused(world: World, fields: dict[str, object], cause: str) -> None:
+def test_what_a_static_role_cannot_change_is_rejected(world: World, fields: dict[str, object], cause: str) -> None:
     take_over(world)
 
-    assert cause in refusal(world.vault.write("ldap/static-role/web", fields))
+    assert cause in rejection(world.vault.write("ldap/static-role/web", fields))
 
 
 def test_another_period_counts_from_the_last_change(world: World) -> None:
@@ -235,32 +235,32 @@ def test_an_account_belongs_to_one_role_or_library(world: World) -> None:
     world.vault.write("ldap/library/team", {"service_account_names": ["svc1"]})
     managed = "is already managed by the secrets engine"
 
-    assert f'"ALICE" {managed}' in refusal(take_over(world, "other", username="ALICE"))
-    assert f'"svc1" {managed}' in refusal(take_over(world, "other", username="svc1"))
-    assert managed in refusal(world.vault.write("ldap/library/b", {"service_account_names": ["svc2", "alice"]}))
+    assert f'"ALICE" {managed}' in rejection(take_over(world, "other", username="ALICE"))
+    assert f'"svc1" {managed}' in rejection(take_over(world, "other", username="svc1"))
+    assert managed in rejection(world.vault.write("ldap/library/b", {"service_account_names": ["svc2", "alice"]}))
     assert is_done(world.vault.delete("ldap/static-role/web"))
     assert is_done(take_over(world, "other"))
 
 
-def test_a_password_whose_answer_was_lost_is_set_again_and_shown(world: World) -> None:
+def test_a_password_whose_response_was_lost_is_set_again_and_shown(world: World) -> None:
     take_over(world)
     before = shown(world)
-    world.directory.loses_answers = True
-    said = refusal(world.vault.write("ldap/rotate-role/web"))
+    world.directory.loses_responses = True
+    said = rejection(world.vault.write("ldap/rotate-role/web"))
     assert said.startswith("InternalError: unable to finish rotating credentials; retries will continue")
     assert not world.opens("alice", before)
-    world.directory.loses_answers = world.directory.is_away = False
+    world.directory.loses_responses = world.directory.is_away = False
 
     world.pass_time(10)
 
     world.wait(lambda: world.opens("alice", shown(world)))
 
 
-def test_a_password_that_the_directory_refuses_is_replaced_by_another(world: World) -> None:
+def test_a_password_that_the_directory_rejects_is_replaced_by_another(world: World) -> None:
     take_over(world)
     before = shown(world)
-    world.directory.refusals = 2
-    said = refusal(world.vault.write("ldap/rotate-role/web"))
+    world.directory.rejections = 2
+    said = rejection(world.vault.write("ldap/rotate-role/web"))
     assert "[password] is too old" in said
     assert world.opens("alice", before)
 
@@ -269,7 +269,7 @@ def test_a_password_that_the_directory_refuses_is_replaced_by_another(world: Wor
         return shown(world) != before
 
     world.wait(is_changed_later)
-    assert world.directory.refusals == 0
+    assert world.directory.rejections == 0
     assert world.opens("alice", shown(world))
 
 
@@ -291,7 +291,7 @@ def test_wherever_the_leader_dies_the_shown_password_is_valid(commits: int, monk
 
             Pair(leader, standby).fail_over()
             standby.clock.advance(10)
-            standby.vault.errands._wake.set()
+            standby.vault.jobs._wake.set()
 
             async with asyncio.timeout(WAIT_SECONDS_MAX):
                 password = ""
@@ -315,10 +315,10 @@ def library(world: World) -> World:
 
 def borrow(world: World, **more: object) -> tuple[str, str, str]:
     """Return the name, the password and the lease of an account that is borrowed."""
-    answer = world.vault.write("ldap/library/team/check-out", **more)
-    assert isinstance(answer, Response), answer
-    assert answer.lease is not None
-    return data_of(answer)["service_account_name"], data_of(answer)["password"], answer.lease.lease_id
+    response = world.vault.write("ldap/library/team/check-out", **more)
+    assert isinstance(response, Response), response
+    assert response.lease is not None
+    return data_of(response)["service_account_name"], data_of(response)["password"], response.lease.lease_id
 
 
 def available(world: World) -> dict[str, bool]:
@@ -345,8 +345,8 @@ def test_an_account_is_lent_to_one_borrower_at_a_time(library: World) -> None:
     assert {first, second} == {"svc1", "svc2"}
     assert library.opens(first, password)
     assert lease.startswith("ldap/library/team/check-out/")
-    refused = refusal(library.vault.write("ldap/library/team/check-out"))
-    assert refused == "InvalidRequest: No service accounts available for check-out."
+    rejected = rejection(library.vault.write("ldap/library/team/check-out"))
+    assert rejected == "InvalidRequest: No service accounts available for check-out."
     status = library.vault.data("ldap/library/team/status")["svc1"]
     assert status.keys() == {"available", "borrower_client_token"}
     assert library.vault.fake.root not in status["borrower_client_token"]
@@ -355,12 +355,12 @@ def test_an_account_is_lent_to_one_borrower_at_a_time(library: World) -> None:
 def test_a_check_in_ends_the_password_and_the_old_lease_does_no_harm(library: World) -> None:
     name, password, lease = borrow(library)
 
-    answer = library.vault.write("ldap/library/team/check-in", {"service_account_names": [name]})
+    response = library.vault.write("ldap/library/team/check-in", {"service_account_names": [name]})
 
-    assert data_of(answer) == {"check_ins": [name]}
+    assert data_of(response) == {"check_ins": [name]}
     assert not library.opens(name, password)
     assert available(library) == {"svc1": True, "svc2": True}
-    assert "is already checked in" in refusal(library.vault.write("sys/leases/renew", {"lease_id": lease}))
+    assert "is already checked in" in rejection(library.vault.write("sys/leases/renew", {"lease_id": lease}))
     again, new_password, _ = borrow(library)
     assert again == name
     assert is_done(library.vault.write("sys/leases/revoke", {"lease_id": lease, "sync": True}))
@@ -381,11 +381,11 @@ def test_a_loan_ends_with_its_lease(library: World) -> None:
 
 @pytest.mark.parametrize(("ttl", "expected"), [(60, 60), (7200, 3600), (0, 3600)])
 def test_a_loan_can_be_shorter_than_the_library_says(library: World, ttl: int, expected: int) -> None:
-    answer = library.vault.write("ldap/library/team/check-out", {"ttl": ttl})
+    response = library.vault.write("ldap/library/team/check-out", {"ttl": ttl})
 
-    assert isinstance(answer, Response)
-    assert answer.lease is not None
-    assert answer.lease.duration_seconds == expected
+    assert isinstance(response, Response)
+    assert response.lease is not None
+    assert response.lease.duration_seconds == expected
 
 
 def test_only_the_borrower_checks_in_unless_the_library_or_the_path_allows_it(library: World) -> None:
@@ -393,11 +393,11 @@ def test_only_the_borrower_checks_in_unless_the_library_or_the_path_allows_it(li
     other = library.vault.new_token(policies=["root"]).client_token
     mine = {"service_account_names": [name]}
 
-    refused = refusal(library.vault.write("ldap/library/team/check-in", mine, token=other))
+    rejected = rejection(library.vault.write("ldap/library/team/check-in", mine, token=other))
     nothing = library.vault.write("ldap/library/team/check-in", token=other)
     forced = library.vault.write("ldap/library/manage/team/check-in", token=other)
 
-    assert refused == f"InvalidRequest: \"{name}\" can't be checked in because it wasn't checked out by the caller"
+    assert rejected == f"InvalidRequest: \"{name}\" can't be checked in because it wasn't checked out by the caller"
     assert data_of(nothing) == {"check_ins": []}
     assert data_of(forced) == {"check_ins": [name]}
     borrow(library)
@@ -409,7 +409,7 @@ def test_several_accounts_are_checked_in_by_name(library: World) -> None:
     borrow(library)
     borrow(library)
 
-    assert "must be provided" in refusal(library.vault.write("ldap/library/team/check-in"))
+    assert "must be provided" in rejection(library.vault.write("ldap/library/team/check-in"))
     both = library.vault.write("ldap/library/team/check-in", {"service_account_names": "svc2,svc1"})
 
     assert data_of(both) == {"check_ins": ["svc2", "svc1"]}
@@ -427,8 +427,8 @@ def test_what_is_borrowed_cannot_leave_its_library(library: World) -> None:
     others = [each for each in ("svc1", "svc2") if each != name]
     borrowed = f'InvalidRequest: "{name}" can\'t be deleted because it is currently checked out'
 
-    assert refusal(library.vault.delete("ldap/library/team")) == borrowed
-    assert refusal(library.vault.write("ldap/library/team", {"service_account_names": others})) == borrowed
+    assert rejection(library.vault.delete("ldap/library/team")) == borrowed
+    assert rejection(library.vault.write("ldap/library/team", {"service_account_names": others})) == borrowed
     library.vault.write("ldap/library/team/check-in")
     assert is_done(library.vault.write("ldap/library/team", {"service_account_names": [*others, "svc3"]}))
     assert available(library) == {others[0]: True, "svc3": True}
@@ -439,7 +439,7 @@ def test_what_is_borrowed_cannot_leave_its_library(library: World) -> None:
 def test_a_change_that_fails_leaves_the_library_as_it_was(library: World) -> None:
     changed = library.vault.write("ldap/library/team", {"service_account_names": ["svc2", "svc3", "nobody"]})
 
-    assert "expected one matching entry" in refusal(changed)
+    assert "expected one matching entry" in rejection(changed)
     assert library.vault.data("ldap/library/team")["service_account_names"] == ["svc1", "svc2"]
     assert available(library) == {"svc1": True, "svc2": True}
     assert is_done(take_over(library, username="svc3"))
@@ -457,25 +457,25 @@ def test_a_change_that_fails_leaves_the_library_as_it_was(library: World) -> Non
         ({"service_account_names": [f"svc{number}" for number in range(300)]}, "at the most"),
     ],
 )
-def test_a_library_that_cannot_work_is_refused(world: World, fields: dict[str, object], cause: str) -> None:
-    assert cause in refusal(world.vault.write("ldap/library/new", fields))
-    assert refusal(world.vault.list("ldap/library")).startswith("NotFound")
+def test_a_library_that_cannot_work_is_rejected(world: World, fields: dict[str, object], cause: str) -> None:
+    assert cause in rejection(world.vault.write("ldap/library/new", fields))
+    assert rejection(world.vault.list("ldap/library")).startswith("NotFound")
 
 
 def test_a_library_that_is_absent_is_named(world: World) -> None:
     for path in ("check-out", "check-in"):
-        assert refusal(world.vault.write(f"ldap/library/none/{path}")) == 'InvalidRequest: "none" doesn\'t exist'
-    assert "doesn't exist" in refusal(world.vault.read("ldap/library/none/status"))
-    assert refusal(world.vault.read("ldap/library/none")).startswith("NotFound")
+        assert rejection(world.vault.write(f"ldap/library/none/{path}")) == 'InvalidRequest: "none" doesn\'t exist'
+    assert "doesn't exist" in rejection(world.vault.read("ldap/library/none/status"))
+    assert rejection(world.vault.read("ldap/library/none")).startswith("NotFound")
 
 
-def test_a_check_in_whose_answer_was_lost_is_finished_by_itself(library: World) -> None:
+def test_a_check_in_whose_response_was_lost_is_finished_by_itself(library: World) -> None:
     name, password, _ = borrow(library)
-    library.directory.loses_answers = True
-    assert "the connection broke" in refusal(library.vault.write("ldap/library/team/check-in"))
+    library.directory.loses_responses = True
+    assert "the connection broke" in rejection(library.vault.write("ldap/library/team/check-in"))
     assert not library.opens(name, password)
     assert not available(library)[name]
-    library.directory.loses_answers = library.directory.is_away = False
+    library.directory.loses_responses = library.directory.is_away = False
 
     library.pass_time(10)
 

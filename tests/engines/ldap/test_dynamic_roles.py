@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from conclave.sdk.engine import Response
-from tests.clients import is_done, refusal
+from tests.clients import is_done, rejection
 from tests.engines.ldap.world import BASE, CREATE, DELETE, ENTRY, KEEPER, PEOPLE, USERS, World, ldap_world
 from tests.support.directories import MemoryDirectory
 
@@ -76,8 +76,8 @@ def test_each_schema_has_its_own_name_attribute(world: World, schema: str, attri
         ({"request_timeout": "-5s"}, "request_timeout"),
     ],
 )
-def test_a_configuration_that_cannot_work_is_refused(world: World, fields: dict[str, object], cause: str) -> None:
-    assert cause in refusal(world.configure(**fields))
+def test_a_configuration_that_cannot_work_is_rejected(world: World, fields: dict[str, object], cause: str) -> None:
+    assert cause in rejection(world.configure(**fields))
 
 
 def test_an_entry_lives_as_long_as_its_lease(world: World) -> None:
@@ -127,7 +127,7 @@ def test_a_failed_creation_is_rolled_back_and_tells_the_reason(world: World) -> 
     note = f"dn: cn=note,{PEOPLE}\nobjectClass: note\n"
     world.write_role(creation_ldif=CREATE + second, rollback_ldif=note)
 
-    said = refusal(world.vault.read("ldap/creds/app"))
+    said = rejection(world.vault.read("ldap/creds/app"))
 
     assert said == 'InvalidRequest: failed to create user: LDAP Result Code 32 "No Such Object"'
     world.wait(lambda: made(world.directory) == [f"cn=note,{PEOPLE}"])
@@ -192,14 +192,14 @@ def test_templates_know_the_times_and_the_same_letters_come_in_every_text(world:
         ({"username_template": 'a{{"\\n"}}b'}, "cannot be printed"),
     ],
 )
-def test_a_role_that_cannot_work_is_refused(world: World, fields: dict[str, str], cause: str) -> None:
-    said = refusal(world.write_role(**fields))
+def test_a_role_that_cannot_work_is_rejected(world: World, fields: dict[str, str], cause: str) -> None:
+    said = rejection(world.write_role(**fields))
 
     assert said.startswith("InternalError: 1 error occurred:\n\t* ")
     assert cause in said
 
 
-def test_roles_are_changed_field_by_field_and_lie_in_folders(world: World) -> None:
+def test_roles_are_changed_field_by_field_and_lie_in_directories(world: World) -> None:
     assert is_done(world.write_role("Team/App", default_ttl=60))
     assert is_done(world.vault.write("ldap/role/team/app", {"max_ttl": "2m"}))
 
@@ -215,8 +215,8 @@ def test_roles_are_changed_field_by_field_and_lie_in_folders(world: World) -> No
     assert world.vault.keys("ldap/role/team") == ["app"]
     assert world.credentials("creds/team/app")[1].startswith("ldap/creds/team/app/")
     assert is_done(world.vault.delete("ldap/role/team/app"))
-    assert refusal(world.vault.read("ldap/creds/team/app")).startswith("NotFound")
-    assert refusal(world.write_role("a b")).startswith("NotFound")
+    assert rejection(world.vault.read("ldap/creds/team/app")).startswith("NotFound")
+    assert rejection(world.write_role("a b")).startswith("NotFound")
 
 
 def test_passwords_follow_the_policy_and_hold_in_ldif(world: World) -> None:
@@ -242,7 +242,7 @@ def test_a_wrong_password_of_the_engine_is_told_and_not_quoted(world: World) -> 
     world.write_role()
     world.configure(bindpass="wrong-one")
 
-    said = refusal(world.vault.read("ldap/creds/app"))
+    said = rejection(world.vault.read("ldap/creds/app"))
 
     assert f"failed to bind as {KEEPER}" in said
     assert "wrong-one" not in said
@@ -258,8 +258,8 @@ def test_everything_needs_a_configuration(world: World) -> None:
         world.vault.write("ldap/static-role/a", {"username": "alice", "rotation_period": 60}),
         world.vault.write("ldap/library/a", {"service_account_names": "svc1"}),
     ):
-        assert refusal(outcome) == "InvalidRequest: missing LDAP configuration"
-    assert refusal(world.vault.read("ldap/config")).startswith("NotFound")
+        assert rejection(outcome) == "InvalidRequest: missing LDAP configuration"
+    assert rejection(world.vault.read("ldap/config")).startswith("NotFound")
 
 
 @pytest.mark.parametrize("is_deleted", [False, True])
@@ -288,8 +288,8 @@ def test_the_present_deletion_replaces_the_first(world: World) -> None:
 def test_roles_have_password_policies_of_their_own(world: World) -> None:
     world.vault.write("sys/policies/password/x", {"policy": 'length = 8\nrule "charset" { charset = "x" }'})
     static = {"username": "alice", "rotation_period": 60}
-    assert "none" in refusal(world.write_role(password_policy="none"))
-    assert "none" in refusal(world.vault.write("ldap/static-role/web", static | {"password_policy": "none"}))
+    assert "none" in rejection(world.write_role(password_policy="none"))
+    assert "none" in rejection(world.vault.write("ldap/static-role/web", static | {"password_policy": "none"}))
 
     assert is_done(world.write_role(password_policy="x"))
     assert is_done(world.vault.write("ldap/static-role/web", static | {"password_policy": "x"}))
@@ -309,4 +309,4 @@ def test_the_configuration_keeps_the_fields_that_vault_only_stores(world: World)
 
     defaults = {"credential_type": "password", "groupattr": "cn", "rotation_period": 0, "rotation_schedule": ""}
     assert world.vault.data("ldap/config").items() >= (fields | defaults).items()
-    assert "rotation_period is not supported" in refusal(world.configure(rotation_period="24h"))
+    assert "rotation_period is not supported" in rejection(world.configure(rotation_period="24h"))

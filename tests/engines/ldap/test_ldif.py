@@ -102,13 +102,13 @@ def test_names_are_escaped_where_a_line_holds_a_dn_and_nowhere_else() -> None:
         ("#" * (CHARACTERS_MAX + 1), "more than"),
     ],
 )
-def test_what_is_no_ldif_is_refused_with_the_reason(text: str, cause: str) -> None:
-    with pytest.raises(LdifError) as refused:
+def test_what_is_no_ldif_is_rejected_with_the_reason(text: str, cause: str) -> None:
+    with pytest.raises(LdifError) as rejected:
         parse_ldif(text)
 
-    assert cause in str(refused.value)
+    assert cause in str(rejected.value)
 
 
-def test_a_text_whose_lines_depend_on_escaping_is_refused() -> None:
+def test_a_text_whose_lines_depend_on_escaping_is_rejected() -> None:
     with pytest.raises(LdifError, match="depend"):
         parse_ldif("dn: cn=a\nobjectClass: a", "dn: cn=a\n\nobjectClass: a")

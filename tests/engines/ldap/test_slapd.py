@@ -5,10 +5,10 @@ from collections.abc import Iterator
 import pytest
 from msgspec.structs import replace
 
-from conclave.sdk.connectors.ldap_client import DirectoryRefusal, connected
+from conclave.sdk.connectors.ldap_client import DirectoryRejection, connected
 from conclave.sdk.engine import Response
 from conclave.sdk.errors import Unavailable
-from tests.clients import client, is_done, refusal
+from tests.clients import client, is_done, rejection
 from tests.engines.ldap.world import CREATE, DELETE
 from tests.support.fakes import data_of
 from tests.support.slapd import ADMIN, PEOPLE, Slapd, slapd_server
@@ -24,7 +24,7 @@ def opens(server: Slapd, dn: str, password: str) -> bool:
     try:
         with connected(server.settings(dn, password)):
             return True
-    except DirectoryRefusal:
+    except DirectoryRejection:
         return False
 
 
@@ -66,7 +66,7 @@ def test_an_entry_that_cannot_be_deleted_loses_its_password_until_the_role_is_co
         (dn,), password = data_of(made)["distinguished_names"], data_of(made)["password"]
         server.add(f"ou=own,{dn}", {"objectClass": ["organizationalUnit"], "ou": ["own"]})
 
-        assert "Result Code 66" in refusal(vault.write(f"sys/leases/revoke/{made.lease.lease_id}"))
+        assert "Result Code 66" in rejection(vault.write(f"sys/leases/revoke/{made.lease.lease_id}"))
         assert not opens(server, dn, password)
 
         vault.write("ldap/role/app", {"deletion_ldif": DELETE.replace("dn: ", "dn: ou=own,") + "\n" + DELETE})

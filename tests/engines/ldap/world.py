@@ -40,15 +40,15 @@ class World:
 
     def credentials(self, path: str = "creds/app") -> tuple[dict[str, Any], str]:
         """Return new credentials and their lease."""
-        answer = self.vault.read(f"ldap/{path}")
-        assert isinstance(answer, Response), answer
-        assert answer.lease is not None
-        return data_of(answer), answer.lease.lease_id
+        response = self.vault.read(f"ldap/{path}")
+        assert isinstance(response, Response), response
+        assert response.lease is not None
+        return data_of(response), response.lease.lease_id
 
     def pass_time(self, seconds: float) -> None:
         """Let time pass; what is due then begins."""
         self.vault.fake.clock.advance(seconds)
-        self.vault.fake.vault.errands._wake.set()
+        self.vault.fake.vault.jobs._wake.set()
         self.vault.fake.vault.background._wake.set()
 
     def wait(self, condition: Callable[[], bool]) -> None:

@@ -21,7 +21,7 @@ from tests.engines.pki.world import Mount, authority
 from tests.support.fakes import data_of
 
 Result: TypeAlias = set[Fact] | str
-"""The content of a certificate, or the message of a refusal."""
+"""The content of a certificate, or the message of a rejection."""
 UNEXPLAINED: Final = "unexplained"
 
 
@@ -50,28 +50,28 @@ def run(count: int, compared: int) -> Report:
 
 
 def _ours(pki: Mount, asked: Case) -> Result:
-    pki.answer("roles/random", **asked.role)
+    pki.respond("roles/random", **asked.role)
     outcome = pki.vault.write(f"pki/{asked.operation}/random", asked.fields)
     return str(outcome) if isinstance(outcome, InvalidRequest) else facts(data_of(outcome)["certificate"])
 
 
 def _theirs(peer: Server, asked: Case) -> Result:
     assert peer.ask("POST", "pki/roles/random", asked.role)[0] == 200
-    status, answer = peer.ask("POST", f"pki/{asked.operation}/random", asked.fields)
-    return facts(answer["data"]["certificate"]) if status == 200 else str(answer["errors"][0])
+    status, response = peer.ask("POST", f"pki/{asked.operation}/random", asked.fields)
+    return facts(response["data"]["certificate"]) if status == 200 else str(response["errors"][0])
 
 
 def _difference(ours: Result, theirs: Result) -> str:
     if isinstance(ours, str):
-        return "" if isinstance(theirs, str) else f"only Conclave refuses: {ours!a}"
+        return "" if isinstance(theirs, str) else f"only Conclave rejects: {ours!a}"
     if isinstance(theirs, str):
-        return f"only OpenBao refuses: {theirs!a}"
+        return f"only OpenBao rejects: {theirs!a}"
     return "" if ours == theirs else f"Conclave adds {sorted(ours - theirs)!a}, OpenBao {sorted(theirs - ours)!a}"
 
 
 def _reason(peer: Server, asked: Case, ours: Result, theirs: Result) -> str:
     if isinstance(theirs, str):
-        return _reason_of_their_refusal(peer, asked, theirs)
+        return _reason_of_their_rejection(peer, asked, theirs)
     if isinstance(ours, set):
         return "punycode" if all(_has_capital_punycode(asked, value) for _, value in ours ^ theirs) else UNEXPLAINED
     for kind, value in sorted(forbidden(asked.role, theirs)):
@@ -86,7 +86,7 @@ def _reason(peer: Server, asked: Case, ours: Result, theirs: Result) -> str:
     return "Kelvin sign" if "\u212a" in ours else UNEXPLAINED
 
 
-def _reason_of_their_refusal(peer: Server, asked: Case, message: str) -> str:
+def _reason_of_their_rejection(peer: Server, asked: Case, message: str) -> str:
     if "IPv4-mapped" in message:
         return "mapped address"
     if message.startswith("URI"):
@@ -94,19 +94,19 @@ def _reason_of_their_refusal(peer: Server, asked: Case, message: str) -> str:
         return "URI scheme" if isinstance(_theirs(peer, asked._replace(fields=fields)), set) else UNEXPLAINED
     if re.fullmatch(r'idna: invalid label ".* .*"', message):
         return "text as name"
-    refused = re.fullmatch(
+    rejected = re.fullmatch(
         r"(?:common name|subject alternate name|email address) (.*) not allowed by this role", message
     )
-    if refused is None:
+    if rejected is None:
         return UNEXPLAINED
     role = asked.role | {
         "allowed_domains": [each.lower() for each in asked.role["allowed_domains"]],
         "cn_validations": [],
     }
-    in_lower_case = Case(role, "issue", {"common_name": refused[1].lower(), "exclude_cn_from_sans": True}, [])
+    in_lower_case = Case(role, "issue", {"common_name": rejected[1].lower(), "exclude_cn_from_sans": True}, [])
     if isinstance(_theirs(peer, in_lower_case), set):
         return "upper case"
-    return "punycode" if _has_capital_punycode(asked, refused[1]) else UNEXPLAINED
+    return "punycode" if _has_capital_punycode(asked, rejected[1]) else UNEXPLAINED
 
 
 def _has_capital_punycode(asked: Case, name: str) -> bool:

@@ -12,7 +12,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 from conclave.core.node.execution import Execution
 from conclave.formats import pem
-from tests.clients import refusal
+from tests.clients import rejection
 from tests.engines.pki.world import Mount, parsed
 from tests.support import loose_der
 from tests.support.fakes import data_of
@@ -39,14 +39,14 @@ def test_the_role_sees_the_names_of_a_loose_request(pki: Mount) -> None:
     pki.write("roles/narrow", allowed_domains=HOST, allow_bare_domains=True, key_type="ec")
     names = ext(17, seq(loose_der.tlv(0x82, b"other.test")), loose_der.FALSE)
 
-    assert "other.test not allowed" in pki.refusal("sign/narrow", csr=request_pem(extensions=[names]))
+    assert "other.test not allowed" in pki.rejection("sign/narrow", csr=request_pem(extensions=[names]))
 
 
 def test_a_usage_that_nobody_can_read_is_not_copied(pki: Mount) -> None:
     csr = request_pem(extensions=[ext(15, b"\x05\x00")])
 
     assert pki.write("sign/any", csr=csr)
-    assert "key usage is malformed" in pki.refusal("sign-verbatim", csr=csr, ttl="1h")
+    assert "key usage is malformed" in pki.rejection("sign-verbatim", csr=csr, ttl="1h")
 
 
 @pytest.mark.parametrize("fields", AUTHORITIES.values(), ids=list(AUTHORITIES))
@@ -79,10 +79,10 @@ def test_ocsp_knows_an_issuer_by_its_original_name(pki: Mount) -> None:
     }
     request = ocsp.OCSPRequest({"tbs_request": {"request_list": [{"req_cert": asked}]}})
 
-    answer = ocsp.OCSPResponse.load(pki.download(f"ocsp/{b64encode(request.dump()).decode()}")).response_data
+    response = ocsp.OCSPResponse.load(pki.download(f"ocsp/{b64encode(request.dump()).decode()}")).response_data
 
-    assert answer["responses"][0]["cert_status"].name == "revoked"
-    assert answer["responder_id"].native == asked["issuer_key_hash"]
+    assert response["responses"][0]["cert_status"].name == "revoked"
+    assert response["responder_id"].native == asked["issuer_key_hash"]
     assert pki.read("cert/02")["certificate"] == leaf
 
 
@@ -119,5 +119,5 @@ def test_during_an_upgrade_nothing_is_stored_that_older_members_cannot_read(
     csr, root = request_pem(subject=LATIN), as_pem(loose_der.certificate(LATIN))
 
     assert pki.write("sign/any", csr=csr)
-    assert "upgrade" in refusal(pki.vault.write("pki/sign-verbatim", {"csr": csr}))
-    assert "upgrade" in refusal(pki.vault.write("pki/config/ca", {"pem_bundle": root}))
+    assert "upgrade" in rejection(pki.vault.write("pki/sign-verbatim", {"csr": csr}))
+    assert "upgrade" in rejection(pki.vault.write("pki/config/ca", {"pem_bundle": root}))

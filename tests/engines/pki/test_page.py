@@ -16,7 +16,7 @@ def test_the_table_of_limits() -> None:
         f"{roles.DOMAINS_MAX:,} domains, of which {roles.PATTERNS_MAX} globs",
         f"{formats.OBJECT_CHARACTERS_MAX >> 10} KiB for a CSR",
         f"{imports.BUNDLE_CHARACTERS_MAX >> 10} KiB and {imports.BUNDLE_OBJECTS_MAX} objects",
-        f"{listings.SERIALS_MAX:,} serial numbers in one answer, {listings.DETAILED_MAX:,} with details",
+        f"{listings.SERIALS_MAX:,} serial numbers in one response, {listings.DETAILED_MAX:,} with details",
         f"{downloads.JSON_CRL_BYTES_MAX >> 20} MiB within JSON",
     ]
 

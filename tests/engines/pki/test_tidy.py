@@ -4,7 +4,7 @@ import pytest
 
 from conclave.engines.pki.operations import listings
 from conclave.engines.pki.store import ledger
-from tests.clients import refusal
+from tests.clients import rejection
 from tests.engines.pki.world import HOUR, Mount, opened_records
 
 
@@ -17,7 +17,7 @@ def test_pages_list_every_certificate_once_and_in_order(pki: Mount, monkeypatch:
         found += pki.vault.keys("pki/certs", query={"after": found[-1], "limit": "5"})
 
     assert found[1:] == serials
-    assert "ask for pages" in refusal(pki.vault.list("pki/certs"))
+    assert "ask for pages" in rejection(pki.vault.list("pki/certs"))
 
 
 def test_tidy_removes_exactly_the_certificates_that_are_past_the_buffer(pki: Mount) -> None:
@@ -62,14 +62,14 @@ def start_slow_run(pki: Mount) -> None:
     for _ in range(8):
         pki.issue(ttl=1)
     pki.pass_time(HOUR)
-    pki.answer("tidy", tidy_cert_store=True, safety_buffer=1, page_size=5, pause_duration="24h")
+    pki.respond("tidy", tidy_cert_store=True, safety_buffer=1, page_size=5, pause_duration="24h")
     pki.wait(lambda: pki.read("tidy-status")["cert_store_deleted_count"] == 5)
 
 
 def test_a_run_excludes_others_until_it_is_cancelled(pki: Mount) -> None:
     start_slow_run(pki)
 
-    assert "already in progress" in pki.answer("tidy").warnings[0]
+    assert "already in progress" in pki.respond("tidy").warnings[0]
     assert pki.write("tidy-cancel")["state"] == "Cancelled"
     assert pki.tidy(tidy_cert_store=True)["cert_store_deleted_count"] == 3
 

@@ -10,18 +10,18 @@ from tests.engines.pki.world import Mount, csr, parsed, value_of
 
 def test_answers_name_the_key_of_the_issuer(pki: Mount) -> None:
     issued = pki.issue()
-    answers = [issued, pki.write("sign/any", csr=csr("CN=a")), pki.write("sign-verbatim", csr=csr("CN=a"))]
-    answers += [pki.read(f"cert/{name}") for name in (issued["serial_number"], "ca", "ca_chain")]
+    responses = [issued, pki.write("sign/any", csr=csr("CN=a")), pki.write("sign-verbatim", csr=csr("CN=a"))]
+    responses += [pki.read(f"cert/{name}") for name in (issued["serial_number"], "ca", "ca_chain")]
 
     expected = value_of(parsed(issued), x509.AuthorityKeyIdentifier).key_identifier.hex(":")
-    assert {each["authority_key_id"] for each in answers} == {expected}
+    assert {each["authority_key_id"] for each in responses} == {expected}
 
 
 @pytest.mark.parametrize(("path", "fields"), [("issue/any", {"common_name": "a"}), ("sign/any", {"csr": csr("CN=a")})])
 def test_the_body_cannot_choose_another_issuer_than_the_role(pki: Mount, path: str, fields: dict[str, Any]) -> None:
     pki.root("other")
 
-    same, other = (pki.answer(path, issuer_ref=name, **fields) for name in ("root", "other"))
+    same, other = (pki.respond(path, issuer_ref=name, **fields) for name in ("root", "other"))
 
     assert same.data["issuing_ca"] == other.data["issuing_ca"]
     assert (same.warnings, other.warnings) == ([], ["issuer_ref has no effect: the path or the role names the issuer"])
@@ -41,23 +41,23 @@ def test_the_durations_of_auto_tidy_have_vaults_defaults_and_are_stored(pki: Mou
 
     pki.write("config/auto-tidy", **dict(zip(names, ["1m", "2m", "1h"], strict=True)))
 
-    assert pki.answer("config/auto-tidy", interval_duration="1h").warnings == []
+    assert pki.respond("config/auto-tidy", interval_duration="1h").warnings == []
     assert [pki.read("config/auto-tidy")[name] for name in names] == [60, 120, 3600]
-    assert "greater or equal" in pki.refusal("config/auto-tidy", min_startup_backoff_duration="3m")
-    assert "at least 1 second" in pki.refusal("config/auto-tidy", revocation_queue_safety_buffer=0)
+    assert "greater or equal" in pki.rejection("config/auto-tidy", min_startup_backoff_duration="3m")
+    assert "at least 1 second" in pki.rejection("config/auto-tidy", revocation_queue_safety_buffer=0)
 
 
 def test_a_signing_request_takes_the_backdating_that_terraform_sends(pki: Mount) -> None:
-    answer = pki.answer("intermediate/generate/internal", common_name="a", key_type="ec", not_before_duration="1m")
+    response = pki.respond("intermediate/generate/internal", common_name="a", key_type="ec", not_before_duration="1m")
 
-    assert answer.warnings == ["'not_before_duration' has no effect: the signer chooses the validity"]
+    assert response.warnings == ["'not_before_duration' has no effect: the signer chooses the validity"]
 
 
 @pytest.mark.parametrize("path", ["root/generate/internal", "intermediate/generate/internal", "keys/generate/internal"])
 @pytest.mark.parametrize("field", ["managed_key_name", "managed_key_id", "external_key_ref"])
-def test_a_key_outside_the_vault_is_refused(pki: Mount, path: str, field: str) -> None:
-    assert "managed keys" in pki.refusal(path, common_name="a", **{field: "hsm"})
+def test_a_key_outside_the_vault_is_rejected(pki: Mount, path: str, field: str) -> None:
+    assert "managed keys" in pki.rejection(path, common_name="a", **{field: "hsm"})
 
 
-def test_metadata_of_certificates_is_refused(pki: Mount) -> None:
-    assert "metadata is not supported" in pki.refusal("issue/any", common_name="a", cert_metadata="aGk=")
+def test_metadata_of_certificates_is_rejected(pki: Mount) -> None:
+    assert "metadata is not supported" in pki.rejection("issue/any", common_name="a", cert_metadata="aGk=")

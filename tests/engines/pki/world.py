@@ -16,7 +16,7 @@ from cryptography.x509 import ocsp
 
 from conclave.sdk.engine import Response
 from conclave.storage.barrier.cipher import Barrier
-from tests.clients import Client, client, refusal
+from tests.clients import Client, client, rejection
 from tests.support.fakes import data_of
 
 HOUR: Final = 3600
@@ -31,19 +31,19 @@ class Mount:
         self.vault, self.path = vault, path
         vault.write(f"sys/mounts/{path}", {"type": "pki", "config": {"max_lease_ttl": "87600h"}})
 
-    def answer(self, path: str, /, **fields: Any) -> Response:
+    def respond(self, path: str, /, **fields: Any) -> Response:
         outcome = self.vault.write(f"{self.path}/{path}", fields)
         assert isinstance(outcome, Response), outcome
         return outcome
 
     def write(self, path: str, /, **fields: Any) -> Any:
-        return data_of(self.answer(path, **fields))
+        return data_of(self.respond(path, **fields))
 
     def patch(self, path: str, /, **fields: Any) -> Any:
         return data_of(self.vault.patch(f"{self.path}/{path}", fields))
 
-    def refusal(self, path: str, /, **fields: Any) -> str:
-        text = refusal(self.vault.write(f"{self.path}/{path}", fields))
+    def rejection(self, path: str, /, **fields: Any) -> str:
+        text = rejection(self.vault.write(f"{self.path}/{path}", fields))
         assert text.startswith("InvalidRequest"), text
         return text
 
@@ -88,7 +88,7 @@ class Mount:
 
     def pass_time(self, seconds: float) -> None:
         self.vault.fake.clock.advance(seconds)
-        self.vault.fake.vault.errands._wake.set()
+        self.vault.fake.vault.jobs._wake.set()
 
     def wait(self, condition: Callable[[], bool]) -> None:
         """Wait for tasks. The clock moves slowly, because a task that schedules itself pauses for a second."""
@@ -99,7 +99,7 @@ class Mount:
             self.vault.run(asyncio.sleep(0.001))
 
     def tidy(self, **fields: Any) -> Any:
-        self.answer("tidy", **{"safety_buffer": 1} | fields)
+        self.respond("tidy", **{"safety_buffer": 1} | fields)
         return self.tidied()
 
     def tidied(self) -> Any:

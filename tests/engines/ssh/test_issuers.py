@@ -8,7 +8,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PrivateFormat
 
 from conclave.engines.ssh import issuers, keys
 from conclave.sdk.engine import Response
-from tests.clients import Client, refusal
+from tests.clients import Client, rejection
 from tests.support.fakes import data_of
 
 KEY = ed25519.Ed25519PrivateKey.generate()
@@ -44,7 +44,7 @@ def test_a_pasted_key_is_the_same_issuer(vault: Client, line_end: str) -> None:
 def test_a_second_configuration_does_not_replace_the_authority(vault: Client, fields: dict[str, Any]) -> None:
     before = data_of(vault.list("ssh/issuers"))
 
-    assert "keys are already configured" in refusal(vault.write("ssh/config/ca", fields))
+    assert "keys are already configured" in rejection(vault.write("ssh/config/ca", fields))
     assert data_of(vault.list("ssh/issuers")) == before
 
 
@@ -76,7 +76,7 @@ def test_a_renamed_issuer_keeps_its_id_and_key(vault: Client) -> None:
     vault.write("ssh/issuer/first", {"issuer_name": "old"})
 
     assert vault.data(f"ssh/issuer/{before['issuer_id']}") == before | {"issuer_name": "old"}
-    assert "unable to find" in refusal(vault.read("ssh/issuer/first"))
+    assert "unable to find" in rejection(vault.read("ssh/issuer/first"))
 
 
 def test_no_issuer_replaces_a_deleted_default(vault: Client) -> None:
@@ -85,7 +85,7 @@ def test_no_issuer_replaces_a_deleted_default(vault: Client) -> None:
     vault.delete("ssh/issuer/default")
 
     assert vault.keys("ssh/issuers") == [second["issuer_id"]]
-    assert "no default issuer" in refusal(vault.read("ssh/config/ca"))
+    assert "no default issuer" in rejection(vault.read("ssh/config/ca"))
 
 
 def test_all_issuers_are_deleted_at_once(vault: Client) -> None:
@@ -93,13 +93,13 @@ def test_all_issuers_are_deleted_at_once(vault: Client) -> None:
 
     vault.delete("ssh/config/ca")
 
-    assert refusal(vault.list("ssh/issuers")) == "NotFound"
+    assert rejection(vault.list("ssh/issuers")) == "NotFound"
 
 
 def test_the_number_of_issuers_is_limited(vault: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(issuers, "ISSUERS_MAX", 1)
 
-    assert "at most 1 issuers" in refusal(vault.write("ssh/issuers/import", PAIR))
+    assert "at most 1 issuers" in rejection(vault.write("ssh/issuers/import", PAIR))
 
 
 @pytest.mark.parametrize(
@@ -126,5 +126,5 @@ def test_the_number_of_issuers_is_limited(vault: Client, monkeypatch: pytest.Mon
 def test_an_invalid_issuer_changes_nothing(vault: Client, fields: dict[str, Any], message: str) -> None:
     before = data_of(vault.list("ssh/issuers"))
 
-    assert message in refusal(vault.write("ssh/issuers/import", fields))
+    assert message in rejection(vault.write("ssh/issuers/import", fields))
     assert data_of(vault.list("ssh/issuers")) == before

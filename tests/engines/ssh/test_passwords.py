@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from tests.clients import Client, refusal
+from tests.clients import Client, rejection
 from tests.support.fakes import data_of
 
 ROLE = {
@@ -30,24 +30,24 @@ def test_a_password_works_once_and_without_a_token(vault: Client) -> None:
         "role_name": "r",
         "username": "bob",
     }
-    assert "OTP not found" in refusal(vault.write("ssh/verify", fields, token=""))
+    assert "OTP not found" in rejection(vault.write("ssh/verify", fields, token=""))
 
 
 def test_a_password_expires_with_its_lease(vault: Client) -> None:
     vault.write("sys/mounts/ssh/tune", {"default_lease_ttl": 60})
-    answer = password(vault, {})
+    response = password(vault, {})
 
     vault.fake.clock.advance(60)
 
-    assert "OTP not found" in refusal(vault.write("ssh/verify", {"otp": answer.data["key"]}))
+    assert "OTP not found" in rejection(vault.write("ssh/verify", {"otp": response.data["key"]}))
 
 
 def test_a_password_is_revoked_with_its_lease(vault: Client) -> None:
-    answer = password(vault, {})
+    response = password(vault, {})
 
-    vault.write("sys/leases/revoke", {"lease_id": answer.lease.lease_id})
+    vault.write("sys/leases/revoke", {"lease_id": response.lease.lease_id})
 
-    assert "OTP not found" in refusal(vault.write("ssh/verify", {"otp": answer.data["key"]}))
+    assert "OTP not found" in rejection(vault.write("ssh/verify", {"otp": response.data["key"]}))
 
 
 @pytest.mark.parametrize(
@@ -63,8 +63,8 @@ def test_a_password_is_revoked_with_its_lease(vault: Client) -> None:
         (CA, {}, "has no passwords"),
     ],
 )
-def test_a_password_beyond_its_role_is_refused(vault: Client, role: Fields, fields: Fields, message: str) -> None:
-    assert message in refusal(password(vault, role, **fields))
+def test_a_password_beyond_its_role_is_rejected(vault: Client, role: Fields, fields: Fields, message: str) -> None:
+    assert message in rejection(password(vault, role, **fields))
 
 
 def test_a_role_is_for_any_address_until_it_is_deleted(vault: Client) -> None:
@@ -74,7 +74,7 @@ def test_a_role_is_for_any_address_until_it_is_deleted(vault: Client) -> None:
 
     vault.delete("ssh/roles/r")
 
-    assert "does not belong" in refusal(password(vault, {}, ip="192.0.2.1"))
+    assert "does not belong" in rejection(password(vault, {}, ip="192.0.2.1"))
 
 
 def test_many_roles_are_listed_and_searched(vault: Client) -> None:
@@ -86,9 +86,9 @@ def test_many_roles_are_listed_and_searched(vault: Client) -> None:
 
 
 def test_a_field_of_the_other_type_gives_a_warning(vault: Client) -> None:
-    answer: Any = vault.write("ssh/roles/r", ROLE | {"ttl": "1m"})
+    response: Any = vault.write("ssh/roles/r", ROLE | {"ttl": "1m"})
 
-    assert answer.warnings == ["'ttl' has no effect: the role has key_type=otp"]
+    assert response.warnings == ["'ttl' has no effect: the role has key_type=otp"]
     assert vault.data("ssh/roles/r") == ROLE | {"allowed_users": "", "port": 22}
 
 
@@ -105,5 +105,5 @@ def test_a_field_of_the_other_type_gives_a_warning(vault: Client) -> None:
         (CA | {"allowed_user_key_lengths": {"rsa": "long"}}, "numbers of bits"),
     ],
 )
-def test_an_invalid_role_is_refused(vault: Client, role: Fields, message: str) -> None:
-    assert message in refusal(vault.write("ssh/roles/r", role))
+def test_an_invalid_role_is_rejected(vault: Client, role: Fields, message: str) -> None:
+    assert message in rejection(vault.write("ssh/roles/r", role))

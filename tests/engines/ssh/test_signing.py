@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from conclave.core.request.outcomes import Outcome
 from conclave.engines.ssh import keys
 from conclave.sdk.errors import InvalidRequest
-from tests.clients import Client, auth_of, is_done, refusal
+from tests.clients import Client, auth_of, is_done, rejection
 from tests.support.fakes import data_of
 
 KEY = keys.public_line(ed25519.Ed25519PrivateKey.generate())
@@ -117,8 +117,8 @@ def test_requested_values_replace_the_defaults(vault: Client) -> None:
         ({}, {"public_key": "A" * 40_000}, "TooLarge"),
     ],
 )
-def test_a_request_beyond_its_role_is_refused(vault: Client, role: Fields, fields: Fields, message: str) -> None:
-    assert message in refusal(sign(vault, role, fields))
+def test_a_request_beyond_its_role_is_rejected(vault: Client, role: Fields, fields: Fields, message: str) -> None:
+    assert message in rejection(sign(vault, role, fields))
 
 
 @pytest.mark.parametrize(
@@ -157,7 +157,7 @@ def test_a_template_widens_a_role_only_if_the_role_allows_it(vault: Client, valu
     role = {"allowed_users": UNIX_NAME, "allowed_users_template": True, "default_user": "root"}
     token = token_of_entity(vault, value)
 
-    assert "forbidden" in refusal(sign(vault, role, {}, token=token))
+    assert "forbidden" in rejection(sign(vault, role, {}, token=token))
     role[f"allow_{kind}_in_identity_templates"] = True
     assert certificate(sign(vault, role, {}, token=token)).valid_principals == [b"root"]
 
@@ -172,7 +172,7 @@ def test_only_allow_empty_principals_permits_a_certificate_for_everybody(
     vault.write("ssh/roles/open", role | {"allow_empty_principals": True})
     request = key | {"cert_type": cert_type}
 
-    assert "empty valid principals not allowed by role" in refusal(vault.write(f"ssh/{path}/closed", request))
+    assert "empty valid principals not allowed by role" in rejection(vault.write(f"ssh/{path}/closed", request))
     assert certificate(vault.write(f"ssh/{path}/open", request)).valid_principals == []
 
 
@@ -186,7 +186,7 @@ def test_only_allow_empty_principals_permits_a_certificate_for_everybody(
     ],
 )
 def test_templates_are_limited_by_their_results(vault: Client, role: Fields, message: str) -> None:
-    assert message in refusal(sign(vault, role, {}, token=token_of_entity(vault, "x" * 1000)))
+    assert message in rejection(sign(vault, role, {}, token=token_of_entity(vault, "x" * 1000)))
 
 
 @pytest.mark.parametrize("bits", [256, 384, 521])
@@ -228,12 +228,12 @@ def test_an_issued_certificate_is_for_the_issued_key(vault: Client, fields: Fiel
 def test_only_allowed_keys_are_issued(vault: Client) -> None:
     vault.write("ssh/roles/r", ROLE | {"allowed_user_key_lengths": {"ed25519": 0}})
 
-    assert "type rsa is not allowed" in refusal(vault.write("ssh/issue/r"))
+    assert "type rsa is not allowed" in rejection(vault.write("ssh/issue/r"))
 
 
 @settings(derandomize=True, deadline=None)
 @given(st.sampled_from(sorted(keys.KINDS)), st.lists(st.binary(max_size=8) | st.just(b"nistp256"), max_size=3))
-def test_a_damaged_public_key_is_refused(name: str, parts: list[bytes]) -> None:
+def test_a_corrupt_public_key_is_rejected(name: str, parts: list[bytes]) -> None:
     blob = b"".join(len(part).to_bytes(4) + part for part in (name.encode(), *parts))
 
     with pytest.raises(InvalidRequest):

@@ -39,10 +39,10 @@ def context_with_key(kind: str, body: Any) -> Threads:
     return ctx
 
 
-def finished(answer: Response | Coroutine[Any, Any, Response]) -> Any:
-    """Return the data of an answer that waits."""
-    assert not isinstance(answer, Response), "this takes too long for the event loop"
-    return data_of(asyncio.run(answer))
+def finished(response: Response | Coroutine[Any, Any, Response]) -> Any:
+    """Return the data of a response that waits."""
+    assert not isinstance(response, Response), "this takes too long for the event loop"
+    return data_of(asyncio.run(response))
 
 
 def raw(items: list[Any]) -> Any:
@@ -54,9 +54,9 @@ def test_a_batch_of_signatures_is_made_in_a_thread_in_pieces(kind: str) -> None:
     ctx = context_with_key(kind, {})
     count = PIECE_MICROSECONDS // KEY_TYPES[kind].private_microseconds + 1
 
-    answer = Transit().sign(ctx, "k", Sign(batch_input=raw([{"input": HELLO}] * count)))
+    response = Transit().sign(ctx, "k", Sign(batch_input=raw([{"input": HELLO}] * count)))
 
-    signed = finished(answer)["batch_results"]
+    signed = finished(response)["batch_results"]
     assert len(signed) == count
     assert ctx.pieces == 2
 
@@ -102,9 +102,9 @@ def test_one_long_value_is_worked_on_in_a_thread(begin: Callable[[FakeContext, s
 def test_a_small_request_is_answered_at_once() -> None:
     ctx = context_with_key("aes256-gcm96", {"plaintext": HELLO})
 
-    answer = Transit().encrypt(ctx, "k", Encrypt(plaintext=HELLO))
+    response = Transit().encrypt(ctx, "k", Encrypt(plaintext=HELLO))
 
-    assert isinstance(answer, Response)
+    assert isinstance(response, Response)
 
 
 def test_a_long_batch_for_a_key_that_is_not_there_makes_the_key() -> None:

@@ -1,4 +1,4 @@
-"""Transit together with other systems: exports, certificates, agreed keys, Vault's derivations, and older nodes."""
+"""Transit together with external systems: exports, certificates, agreed keys, Vault's derivations, and older nodes."""
 
 import datetime as dt
 import hmac
@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from conclave.core.node.execution import Execution
 from conclave.engines.transit import imports, primitives
 from conclave.formats.base64_text import encode
-from tests.clients import Client, client, is_done, refusal
+from tests.clients import Client, client, is_done, rejection
 from tests.support.fakes import data_of
 
 HI = encode(b"hi")
@@ -63,7 +63,7 @@ def test_all_formats_hold_the_same_key(vault: Client, kind: str) -> None:
         serialization.load_pem_public_key(exported(vault, "public-key/k/v1", format="pem").encode()),
         serialization.load_der_public_key(b64decode(exported(vault, "public-key/k", format="der"))),
     ] == [shown] * 4
-    assert "invalid format" in refusal(vault.read("transit/export/hmac-key/k", query={"format": "pem"}))
+    assert "invalid format" in rejection(vault.read("transit/export/hmac-key/k", query={"format": "pem"}))
 
 
 @pytest.mark.parametrize(("kind", "use"), [("xchacha20-poly1305", "encryption-key"), ("mldsa-65", "signing-key")])
@@ -78,8 +78,8 @@ def test_a_wrapped_export_can_be_imported(vault: Client, monkeypatch: pytest.Mon
     )
 
     assert exported(vault, f"{use}/copy") == exported(vault, f"{use}/k")
-    assert "not exportable" in refusal(vault.read("transit/byok-export/receiver/receiver"))
-    assert "must be an RSA key" in refusal(vault.read("transit/byok-export/k/k"))
+    assert "not exportable" in rejection(vault.read("transit/byok-export/receiver/receiver"))
+    assert "must be an RSA key" in rejection(vault.read("transit/byok-export/k/k"))
 
 
 def test_a_soft_deleted_key_is_not_exported(vault: Client) -> None:
@@ -87,7 +87,7 @@ def test_a_soft_deleted_key_is_not_exported(vault: Client) -> None:
 
     vault.delete("transit/keys/k/soft-delete")
 
-    assert "soft-deleted" in refusal(vault.read("transit/export/encryption-key/k"))
+    assert "soft-deleted" in rejection(vault.read("transit/export/encryption-key/k"))
 
 
 @pytest.mark.parametrize("kind", SIGNING)
@@ -142,7 +142,7 @@ def test_a_peer_computes_the_same_agreed_key(vault: Client) -> None:
 def test_a_mistake_is_named(vault: Client, path: str, fields: dict[str, Any], message: str) -> None:
     post(vault, "keys/k", type="ecdsa-p384")
 
-    assert message in refusal(vault.write(f"transit/{path}", fields))
+    assert message in rejection(vault.write(f"transit/{path}", fields))
 
 
 @pytest.mark.parametrize(("kind", "length"), [("aes128-gcm96", 12), ("xchacha20-poly1305", 24)])
@@ -154,7 +154,7 @@ def test_a_convergent_nonce_is_vaults_unless_there_is_associated_data(vault: Cli
     plain, bound = (post(vault, "encrypt/k", plaintext=HI, context=HI, associated_data=data) for data in ("", HI))
 
     assert payload(plain["ciphertext"])[:length] == nonce != payload(bound["ciphertext"])[:length]
-    assert "authentication failed" in refusal(vault.write("transit/decrypt/k", bound | {"context": HI}))
+    assert "authentication failed" in rejection(vault.write("transit/decrypt/k", bound | {"context": HI}))
 
 
 @pytest.mark.parametrize(("is_upgraded", "length"), [(True, 64), (False, 32)])
@@ -195,7 +195,7 @@ def test_nothing_is_stored_that_older_nodes_would_misread(vault: Client, monkeyp
         "restore/new": vault.data("transit/backup/k"),
         "keys/k/set-certificate": {"certificate_chain": ""},
     }.items():
-        assert "upgrade them first" in refusal(vault.write(f"transit/{path}", fields))
+        assert "upgrade them first" in rejection(vault.write(f"transit/{path}", fields))
 
 
 def test_rsa_ciphertext_of_an_old_system_is_rewrapped_to_oaep(vault: Client) -> None:
@@ -220,6 +220,6 @@ def test_a_batch_with_contexts_creates_a_derived_key(vault: Client) -> None:
 def test_the_requested_status_is_for_partial_failures(vault: Client, other: str, code: int, status: int) -> None:
     fields = {"batch_input": [{"plaintext": "!"}, {"plaintext": other}], "partial_failure_response_code": code}
 
-    answer: Any = vault.write("transit/encrypt/k", fields)
+    response: Any = vault.write("transit/encrypt/k", fields)
 
-    assert answer.status == status
+    assert response.status == status

@@ -14,7 +14,7 @@ from conclave.core.node.execution import Execution
 from conclave.engines.transit import imports, primitives
 from conclave.engines.transit.primitives import KEY_TYPES, PrivateKey
 from conclave.sdk.engine import Response
-from tests.clients import Client, client, refusal
+from tests.clients import Client, client, rejection
 from tests.support.fakes import data_of
 
 HELLO = base64.b64encode(b"hello").decode()
@@ -104,7 +104,7 @@ def test_the_hash_function_of_the_wrapping_can_be_named(name: str, algorithm: ha
         other = vault.write("transit/keys/b/import", {"ciphertext": ciphertext})
 
         assert isinstance(named, Response)
-        assert "cannot decrypt the AES key" in refusal(other)
+        assert "cannot decrypt the AES key" in rejection(other)
 
 
 @pytest.mark.parametrize(
@@ -121,9 +121,9 @@ def test_the_hash_function_of_the_wrapping_can_be_named(name: str, algorithm: ha
         ("rsa-2048", bytes(5000), "longer than any of these types"),
     ],
 )
-def test_a_key_of_another_type_or_size_is_refused(kind: str, key: bytes, message: str) -> None:
+def test_a_key_of_another_type_or_size_is_rejected(kind: str, key: bytes, message: str) -> None:
     with client() as vault:
-        assert message in refusal(imported(mounted(vault), key, type=kind))
+        assert message in rejection(imported(mounted(vault), key, type=kind))
 
 
 @pytest.mark.parametrize(
@@ -141,11 +141,11 @@ def test_a_key_of_another_type_or_size_is_refused(kind: str, key: bytes, message
         ({"public_key": "x"}, "provided type does not support public_key import"),
     ],
 )
-def test_an_import_that_cannot_be_is_refused_with_the_reason(fields: dict[str, Any], message: str) -> None:
+def test_an_import_that_cannot_be_is_rejected_with_the_reason(fields: dict[str, Any], message: str) -> None:
     with client() as vault:
         mounted(vault).read("transit/wrapping_key")
 
-        assert message in refusal(vault.write("transit/keys/k/import", fields))
+        assert message in rejection(vault.write("transit/keys/k/import", fields))
 
 
 def test_the_aes_key_must_have_256_bits() -> None:
@@ -154,7 +154,7 @@ def test_the_aes_key_must_have_256_bits() -> None:
 
         outcome = vault.write("transit/keys/k/import", {"ciphertext": ciphertext})
 
-        assert refusal(outcome) == "InvalidRequest: expected ephemeral AES key to be 256-bit"
+        assert rejection(outcome) == "InvalidRequest: expected ephemeral AES key to be 256-bit"
 
 
 def test_the_wrapping_key_stays_the_same() -> None:
@@ -165,11 +165,11 @@ def test_the_wrapping_key_stays_the_same() -> None:
 def test_an_imported_key_is_rotated_here_only_if_that_was_allowed() -> None:
     with client() as vault:
         imported(mounted(vault), os.urandom(32))
-        refused = vault.write("transit/keys/k/rotate")
+        rejected = vault.write("transit/keys/k/rotate")
         vault.write("transit/keys/own/import", {"ciphertext": wrapped(vault, os.urandom(32)), "allow_rotation": True})
         rotated = data_of(vault.write("transit/keys/own/rotate"))
 
-        assert "does not allow rotation" in refusal(refused)
+        assert "does not allow rotation" in rejection(rejected)
         assert (rotated["latest_version"], rotated["imported_key"]) == (2, False)
 
 
@@ -188,9 +188,9 @@ def test_a_key_that_was_made_here_takes_no_version_from_outside() -> None:
         mounted(vault).write("transit/keys/made", {})
         fields = {"ciphertext": wrapped(vault, os.urandom(32))}
 
-        assert "only be used with an imported key" in refusal(vault.write("transit/keys/made/import_version", fields))
-        assert "cannot be used with an existing key" in refusal(vault.write("transit/keys/made/import", fields))
-        assert "no key found with name none" in refusal(vault.write("transit/keys/none/import_version", fields))
+        assert "only be used with an imported key" in rejection(vault.write("transit/keys/made/import_version", fields))
+        assert "cannot be used with an existing key" in rejection(vault.write("transit/keys/made/import", fields))
+        assert "no key found with name none" in rejection(vault.write("transit/keys/none/import_version", fields))
 
 
 def test_a_public_key_encrypts_and_verifies_and_gets_its_private_half_later() -> None:
@@ -198,13 +198,13 @@ def test_a_public_key_encrypts_and_verifies_and_gets_its_private_half_later() ->
         public = primitives.public_text(RSA.public_key())
         mounted(vault).write("transit/keys/k/import", {"type": "rsa-2048", "public_key": public})
         sealed = data_of(vault.write("transit/encrypt/k", {"plaintext": HELLO}))
-        refused = vault.write("transit/decrypt/k", sealed)
+        rejected = vault.write("transit/decrypt/k", sealed)
         other = vault.write("transit/keys/k/import_version", {"ciphertext": wrapped(vault, key_of("rsa-2048"))})
 
         completed = vault.write("transit/keys/k/import_version", {"ciphertext": wrapped(vault, der(RSA))})
 
-        assert refusal(refused) == "InvalidRequest: version 1 of this key does not have a private part"
-        assert refusal(other) == "InvalidRequest: cannot import key, key pair does not match"
+        assert rejection(rejected) == "InvalidRequest: version 1 of this key does not have a private part"
+        assert rejection(other) == "InvalidRequest: cannot import key, key pair does not match"
         assert isinstance(completed, Response)
         assert data_of(vault.write("transit/decrypt/k", sealed))["plaintext"] == HELLO
         assert vault.data("transit/keys/k")["latest_version"] == 1
@@ -225,9 +225,11 @@ def test_keys_are_imported_only_once_every_node_can_use_them(monkeypatch: pytest
         fields = {"ciphertext": wrapped(mounted(vault), os.urandom(32))}
         with monkeypatch.context() as patch:
             patch.setattr(Execution, "cluster_version", 0)
-            refused = vault.write("transit/keys/k/import", fields)
+            rejected = vault.write("transit/keys/k/import", fields)
 
-        assert refusal(refused).startswith("InvalidRequest: nodes of an earlier version could not use an imported key")
+        assert rejection(rejected).startswith(
+            "InvalidRequest: nodes of an earlier version could not use an imported key"
+        )
         assert isinstance(vault.write("transit/keys/k/import", fields), Response)
 
 
@@ -238,9 +240,9 @@ def test_a_backup_of_an_imported_key_restores_it(monkeypatch: pytest.MonkeyPatch
         sealed = data_of(vault.write("transit/encrypt/k", {"plaintext": HELLO}))
         with monkeypatch.context() as patch:
             patch.setattr(Execution, "cluster_version", 0)
-            refused = vault.write("transit/restore/copy", {"backup": backup})
+            rejected = vault.write("transit/restore/copy", {"backup": backup})
 
-        assert "nodes of an earlier version" in refusal(refused)
+        assert "nodes of an earlier version" in rejection(rejected)
         assert isinstance(vault.write("transit/restore/copy", {"backup": backup}), Response)
         assert data_of(vault.write("transit/decrypt/copy", sealed))["plaintext"] == HELLO
         assert vault.data("transit/keys/copy")["imported_key"]

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 import pytest
 
 from conclave.sdk.engine import Response
-from tests.clients import Client, client, refusal
+from tests.clients import Client, client, rejection
 from tests.support.fakes import data_of
 
 HOUR = 3600
@@ -20,7 +20,7 @@ def vault() -> Iterator[Client]:
 
 def pass_time(vault: Client, seconds: float) -> None:
     vault.fake.clock.advance(seconds)
-    vault.fake.vault.errands._wake.set()
+    vault.fake.vault.jobs._wake.set()
     vault.turn(100)
 
 
@@ -79,7 +79,7 @@ def test_what_is_deleted_is_rotated_no_more(vault: Client, end: str) -> None:
 
     pass_time(vault, HOUR + 1)
 
-    assert vault.fake.services().area("errands").list() == []
+    assert vault.fake.view().area("errands").list() == []
 
 
 def test_a_restored_key_keeps_the_period_of_its_backup(vault: Client) -> None:
@@ -108,6 +108,6 @@ def test_a_key_without_room_for_a_version_is_tried_again(vault: Client, monkeypa
 def test_no_period_is_taken_that_a_node_could_not_act_on(vault: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("conclave.core.node.execution.Execution.cluster_version", 0)
 
-    refused = vault.write("transit/keys/k", {"auto_rotate_period": "1h"})
+    rejected = vault.write("transit/keys/k", {"auto_rotate_period": "1h"})
 
-    assert "upgrade them first" in refusal(refused)
+    assert "upgrade them first" in rejection(rejected)

@@ -10,7 +10,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import padding, rsa, utils
 
 from conclave.sdk.engine import Response
-from tests.clients import Client, client, refusal
+from tests.clients import Client, client, rejection
 from tests.support.fakes import data_of
 
 MESSAGE = b"what do ya want for nothing?"
@@ -82,11 +82,11 @@ def test_a_salt_of_another_length_does_not_verify(given: str | int, is_valid: bo
         (LONGEST_SALT + 1, "cannot sign this input: "),
     ],
 )
-def test_an_impossible_salt_is_refused(given: str | float, message: str) -> None:
+def test_an_impossible_salt_is_rejected(given: str | float, message: str) -> None:
     with client() as vault:
         rsa_key(vault)
 
-        assert message in refusal(vault.write("transit/sign/k", {"input": TEXT, "salt_length": given}))
+        assert message in rejection(vault.write("transit/sign/k", {"input": TEXT, "salt_length": given}))
 
 
 def test_a_hash_of_no_named_kind_is_signed_as_it_is() -> None:
@@ -122,7 +122,7 @@ def test_no_hash_needs_a_prehashed_input_and_pkcs1v15(left_out: str) -> None:
 
         outcome = vault.write("transit/sign/k", {"input": DIGEST_TEXT, **fields})
 
-        assert "requires both prehashed=true and signature_algorithm=pkcs1v15" in refusal(outcome)
+        assert "requires both prehashed=true and signature_algorithm=pkcs1v15" in rejection(outcome)
 
 
 def test_an_hmac_needs_a_hash() -> None:
@@ -130,7 +130,7 @@ def test_an_hmac_needs_a_hash() -> None:
         rsa_key(vault)
 
         assert (
-            refusal(vault.write("transit/hmac/k/none", {"input": TEXT})) == "InvalidRequest: algorithm cannot be none"
+            rejection(vault.write("transit/hmac/k/none", {"input": TEXT})) == "InvalidRequest: algorithm cannot be none"
         )
 
 
@@ -170,7 +170,7 @@ def test_a_message_that_was_not_sent_is_not_an_empty_one(path: str, fields: dict
     with client() as vault:
         rsa_key(vault)
 
-        assert message in refusal(vault.write(f"transit/{path}", fields))
+        assert message in rejection(vault.write(f"transit/{path}", fields))
 
 
 def test_an_item_without_a_message_has_an_error() -> None:

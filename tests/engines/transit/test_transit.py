@@ -1,4 +1,4 @@
-"""transit through a whole vault: keys and versions, encryption, signatures, hashes, batches, and what is refused."""
+"""transit through a whole vault: keys and versions, encryption, signatures, hashes, batches, and what is rejected."""
 
 import base64
 from typing import Any
@@ -27,7 +27,7 @@ async def _with_key(vault: FakeVault, name: str = "k", **fields: Any) -> None:
     assert isinstance(made, Response), made
 
 
-def refusal(outcome: Outcome) -> str:
+def rejection(outcome: Outcome) -> str:
     assert isinstance(outcome, InvalidRequest), outcome
     return outcome.messages[0]
 
@@ -57,7 +57,7 @@ async def test_a_changed_ciphertext_does_not_open() -> None:
 
         outcome = await vault.write("transit/decrypt/k", {"ciphertext": flipped})
 
-        assert refusal(outcome) == "cipher: message authentication failed"
+        assert rejection(outcome) == "cipher: message authentication failed"
 
 
 @on_loop
@@ -69,7 +69,7 @@ async def test_associated_data_must_be_the_same() -> None:
         without = await vault.write("transit/decrypt/k", {"ciphertext": sealed["ciphertext"]})
         with_it = await vault.write("transit/decrypt/k", {"ciphertext": sealed["ciphertext"], "associated_data": HELLO})
 
-        assert refusal(without) == "cipher: message authentication failed"
+        assert rejection(without) == "cipher: message authentication failed"
         assert data_of(with_it)["plaintext"] == HELLO
 
 
@@ -88,7 +88,7 @@ async def test_an_old_version_decrypts_until_the_minimum_is_raised() -> None:
 
         assert rewrapped["key_version"] == 2
         assert data_of(before)["plaintext"] == HELLO
-        assert "too old" in refusal(after)
+        assert "too old" in rejection(after)
         assert data_of(newer)["plaintext"] == HELLO
 
 
@@ -99,10 +99,10 @@ async def test_a_missing_key_is_made_by_encrypting_unless_the_mount_forbids_it()
 
         made = await vault.write("transit/encrypt/new", {"plaintext": HELLO})
         await vault.write("transit/config/keys", {"disable_upsert": True})
-        refused = await vault.write("transit/encrypt/other", {"plaintext": HELLO})
+        rejected = await vault.write("transit/encrypt/other", {"plaintext": HELLO})
 
         assert data_of(made)["key_version"] == 1
-        assert refusal(refused) == "encryption key not found"
+        assert rejection(rejected) == "encryption key not found"
 
 
 @on_loop
@@ -116,8 +116,8 @@ async def test_a_derived_key_needs_its_context() -> None:
         other = await vault.write("transit/decrypt/k", {"ciphertext": sealed["ciphertext"], "context": HELLO})
         right = await vault.write("transit/decrypt/k", {"ciphertext": sealed["ciphertext"], "context": context})
 
-        assert refusal(without).startswith("missing 'context' for key derivation")
-        assert refusal(other) == "cipher: message authentication failed"
+        assert rejection(without).startswith("missing 'context' for key derivation")
+        assert rejection(other) == "cipher: message authentication failed"
         assert data_of(right)["plaintext"] == HELLO
 
 
@@ -226,7 +226,7 @@ async def test_a_batch_answers_each_item_in_its_place() -> None:
         ([{"plaintext": 1}], "'[0].plaintext' expected type 'string', got unconvertible type 'json.Number'"),
     ],
 )
-def test_a_batch_of_a_wrong_shape_is_refused_as_a_whole(batch: Any, message: str) -> None:
+def test_a_batch_of_a_wrong_shape_is_rejected_as_a_whole(batch: Any, message: str) -> None:
     @on_loop
     async def run() -> None:
         async with started_vault() as vault:
@@ -234,7 +234,7 @@ def test_a_batch_of_a_wrong_shape_is_refused_as_a_whole(batch: Any, message: str
 
             outcome = await vault.write("transit/encrypt/k", {"batch_input": batch})
 
-            assert message in refusal(outcome)
+            assert message in rejection(outcome)
 
     run()
 
@@ -287,7 +287,7 @@ def test_a_batch_of_a_wrong_shape_is_refused_as_a_whole(batch: Any, message: str
         ("transit/keys/k/trim", {}, "missing min_available_version"),
     ],
 )
-def test_wrong_requests_are_refused_in_the_words_that_were_measured(
+def test_wrong_requests_are_rejected_in_the_words_that_were_measured(
     path: str, fields: dict[str, Any], message: str
 ) -> None:
     @on_loop
@@ -297,7 +297,7 @@ def test_wrong_requests_are_refused_in_the_words_that_were_measured(
 
             outcome = await vault.write(path, fields)
 
-            assert refusal(outcome) == message
+            assert rejection(outcome) == message
 
     run()
 
@@ -306,13 +306,13 @@ def test_wrong_requests_are_refused_in_the_words_that_were_measured(
 async def test_a_key_leaves_only_if_it_may() -> None:
     async with started_vault() as vault:
         await _with_key(vault)
-        refused = await vault.read("transit/export/encryption-key/k")
+        rejected = await vault.read("transit/export/encryption-key/k")
         await vault.write("transit/keys/k/config", {"exportable": True, "allow_plaintext_backup": True})
 
         exported = data_of(await vault.read("transit/export/encryption-key/k"))
         back = await vault.write("transit/keys/k/config", {"exportable": False})
 
-        assert refusal(refused) == "private key material is not exportable"
+        assert rejection(rejected) == "private key material is not exportable"
         assert len(base64.b64decode(exported["keys"]["1"])) == 32
         assert isinstance(back, Response)
         assert back.data["exportable"]
@@ -346,7 +346,7 @@ async def test_a_backup_with_an_unsound_key_is_not_restored(kind: str) -> None:
 
         outcome = await vault.write("transit/restore/copy", {"backup": backup})
 
-        assert refusal(outcome) == "the backup contains an invalid key"
+        assert rejection(outcome) == "the backup contains an invalid key"
         assert isinstance(await vault.read("transit/keys/copy"), NotFound)
 
 
@@ -355,11 +355,11 @@ async def test_a_key_is_deleted_only_if_that_was_allowed() -> None:
     async with started_vault() as vault:
         await _with_key(vault)
 
-        refused = await vault.delete("transit/keys/k")
+        rejected = await vault.delete("transit/keys/k")
         await vault.write("transit/keys/k/config", {"deletion_allowed": True})
         await vault.delete("transit/keys/k")
 
-        assert refusal(refused) == "error deleting policy k: deletion is not allowed for this key"
+        assert rejection(rejected) == "error deleting policy k: deletion is not allowed for this key"
         assert isinstance(await vault.read("transit/keys/k"), NotFound)
 
 
@@ -374,7 +374,7 @@ async def test_a_backup_with_too_many_versions_is_not_restored() -> None:
 
         outcome = await vault.write("transit/restore/copy", {"backup": backup})
 
-        assert refusal(outcome) == f"a key has at most {VERSIONS_MAX} versions; trim it first"
+        assert rejection(outcome) == f"a key has at most {VERSIONS_MAX} versions; trim it first"
 
 
 @on_loop
@@ -401,10 +401,10 @@ async def test_a_soft_deleted_key_is_not_used_until_it_is_restored() -> None:
         await _with_key(vault)
         await vault.delete("transit/keys/k/soft-delete")
 
-        refused = await vault.write("transit/encrypt/k", {"plaintext": HELLO})
+        rejected = await vault.write("transit/encrypt/k", {"plaintext": HELLO})
         await vault.write("transit/keys/k/soft-delete-restore")
 
-        assert refusal(refused) == "refusing to use soft-deleted key"
+        assert rejection(rejected) == "refusing to use soft-deleted key"
         assert isinstance(await vault.write("transit/encrypt/k", {"plaintext": HELLO}), Response)
 
 

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from conclave.core.node.execution import Execution
-from tests.clients import Client, client, is_done, refusal
+from tests.clients import Client, client, is_done, rejection
 from tests.support.fakes import data_of
 
 HI = "aGk="
@@ -89,42 +89,42 @@ def test_a_version_without_an_hmac_key_gets_a_secret_one(vault: Client) -> None:
     ("name", "policy", "version", "message"),
     [
         ("aes256-gcm96", {"type": 10}, {}, "type 10"),
-        ("aes256-gcm96", {"latest_version": 9}, {}, "damaged"),
-        ("aes256-gcm96", {"min_decryption_version": 9}, {}, "damaged"),
-        ("aes256-gcm96", {"keys": 1}, {}, "damaged"),
+        ("aes256-gcm96", {"latest_version": 9}, {}, "corrupt"),
+        ("aes256-gcm96", {"min_decryption_version": 9}, {}, "corrupt"),
+        ("aes256-gcm96", {"keys": 1}, {}, "corrupt"),
         ("aes256-gcm96", {"version_template": "x{{version}}"}, {}, "version_template"),
         ("aes256-gcm96", {"padding": [0] * 200_000}, {}, "at most 4096 versions"),
         ("aes256-gcm96", {}, {"key": HI}, "invalid key"),
-        ("aes256-gcm96", {}, {"time": "9999-01-01T00:00:00Z"}, "damaged"),
+        ("aes256-gcm96", {}, {"time": "9999-01-01T00:00:00Z"}, "corrupt"),
         ("convergent", {}, {"convergent_version": 1}, "first scheme"),
         ("convergent", {"latest_version": 1}, {"convergent_version": 2}, "unsafe scheme"),
-        ("ecdsa-p256", {}, {"ec_d": 5}, "damaged"),
-        ("ecdsa-p256", {}, {"ec_d": -5}, "damaged"),
-        ("ecdsa-p256", {"derived": True, "kdf": 1}, {}, "damaged"),
-        ("ed25519", {}, {"key": HI}, "damaged"),
+        ("ecdsa-p256", {}, {"ec_d": 5}, "corrupt"),
+        ("ecdsa-p256", {}, {"ec_d": -5}, "corrupt"),
+        ("ecdsa-p256", {"derived": True, "kdf": 1}, {}, "corrupt"),
+        ("ed25519", {}, {"key": HI}, "corrupt"),
         ("rsa-2048", {"type": 4}, {}, "invalid key"),
-        ("rsa-2048", {}, {"rsa_key": {"N": 2**8000, "E": 3}}, "damaged"),
-        ("rsa-2048", {}, {"rsa_key": {"N": 15, "E": 3, "D": 3, "Primes": [3]}}, "damaged"),
+        ("rsa-2048", {}, {"rsa_key": {"N": 2**8000, "E": 3}}, "corrupt"),
+        ("rsa-2048", {}, {"rsa_key": {"N": 15, "E": 3, "D": 3, "Primes": [3]}}, "corrupt"),
     ],
 )
-def test_a_damaged_or_unsupported_backup_is_refused(
+def test_a_corrupt_or_unsupported_backup_is_rejected(
     vault: Client, name: str, policy: dict[str, Any], version: dict[str, Any], message: str
 ) -> None:
-    assert message in refusal(restore(vault, changed(f"vault {name}", policy, version)))
+    assert message in rejection(restore(vault, changed(f"vault {name}", policy, version)))
 
 
 def test_a_backup_of_vault_waits_for_the_end_of_an_upgrade(vault: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Execution, "cluster_version", 3)
 
-    assert "upgrade" in refusal(restore(vault, RECORDED["vault counter-kdf"]["backup"]))
+    assert "upgrade" in rejection(restore(vault, RECORDED["vault counter-kdf"]["backup"]))
 
 
-def test_a_nonce_of_the_client_is_refused(vault: Client) -> None:
+def test_a_nonce_of_the_client_is_rejected(vault: Client) -> None:
     sealed = data_of(vault.write("transit/encrypt/aes", {"plaintext": HI}))["ciphertext"]
     fields = {"plaintext": HI, "ciphertext": sealed, "nonce": "A" * 16}
 
     for path in ("encrypt/aes", "encrypt/new", "rewrap/aes", "datakey/wrapped/aes"):
-        assert "provided nonce not allowed" in refusal(vault.write(f"transit/{path}", fields))
+        assert "provided nonce not allowed" in rejection(vault.write(f"transit/{path}", fields))
     for path in ("encrypt/aes", "rewrap/aes"):
         (result,) = data_of(vault.write(f"transit/{path}", {"batch_input": [fields]}))["batch_results"]
         assert result["error"] == "provided nonce not allowed for this key"
@@ -139,16 +139,16 @@ def test_ed25519_has_only_its_pure_scheme(vault: Client, path: str, fields: dict
 
     outcome = vault.write(f"transit/{path}/ed", fields | ({"batch_input": [item]} if is_batch else item))
 
-    assert f"{next(iter(fields))} must be" in refusal(outcome)
+    assert f"{next(iter(fields))} must be" in rejection(outcome)
 
 
-def test_a_key_outside_the_vault_is_refused(vault: Client) -> None:
-    assert "managed keys" in refusal(vault.write("transit/keys/hsm", {"managed_key_name": "hsm"}))
+def test_a_key_outside_the_vault_is_rejected(vault: Client) -> None:
+    assert "managed keys" in rejection(vault.write("transit/keys/hsm", {"managed_key_name": "hsm"}))
 
 
 @pytest.mark.parametrize("field", ["managed_key_name", "managed_key_id", "external_key_ref"])
-def test_a_rotation_to_a_key_outside_the_vault_is_refused(vault: Client, field: str) -> None:
+def test_a_rotation_to_a_key_outside_the_vault_is_rejected(vault: Client, field: str) -> None:
     vault.write("transit/keys/own")
 
-    assert "managed keys" in refusal(vault.write("transit/keys/own/rotate", {field: "hsm"}))
+    assert "managed keys" in rejection(vault.write("transit/keys/own/rotate", {field: "hsm"}))
     assert vault.data("transit/keys/own")["latest_version"] == 1

@@ -12,7 +12,7 @@ from conclave.engines.transit.keyset import Key, KeyVersion
 from conclave.sdk.engine import Response
 from conclave.sdk.errors import InvalidRequest
 from conclave.storage.state.writeset import ENTRY_BYTES_MAX
-from tests.clients import Client, client, refusal
+from tests.clients import Client, client, rejection
 from tests.support.fakes import data_of
 
 HELLO = base64.b64encode(b"hello").decode()
@@ -21,10 +21,10 @@ RETIRED = "InvalidRequest: no such key version"
 
 def keep(vault: Client, key: Key) -> None:
     """Put a key's record as another version of the program may have written it."""
-    services = vault.fake.services()
-    mount = next(each for each in MountTable(services.area(AREA_MOUNTS)).all() if each.path == "transit/")
-    services.mount_storage(mount.uuid).put(f"key/{key.name}", key)
-    vault.commit(services)
+    view = vault.fake.view()
+    mount = next(each for each in MountTable(view.area(AREA_MOUNTS)).all() if each.path == "transit/")
+    view.mount_storage(mount.uuid).put(f"key/{key.name}", key)
+    vault.commit(view)
 
 
 def with_retired_version(vault: Client, kind: str) -> None:
@@ -49,7 +49,7 @@ def test_a_retired_version_makes_nothing(kind: str, path: str, fields: dict[str,
     with client() as vault:
         with_retired_version(vault, kind)
 
-        assert "no such key version" in refusal(vault.write(f"transit/{path}", {**fields, "key_version": 1}))
+        assert "no such key version" in rejection(vault.write(f"transit/{path}", {**fields, "key_version": 1}))
         assert isinstance(vault.write(f"transit/{path}", {**fields, "key_version": 2}), Response)
 
 
@@ -85,7 +85,7 @@ def test_the_greater_of_both_minima_counts() -> None:
         outcomes = [vault.write("transit/encrypt/k", {"plaintext": HELLO, "key_version": n}) for n in (1, 2, 3)]
 
         older = "InvalidRequest: requested version for encryption is less than the minimum encryption key version"
-        assert [refusal(each) for each in outcomes[:2]] == [older, older]
+        assert [rejection(each) for each in outcomes[:2]] == [older, older]
         assert data_of(outcomes[2])["key_version"] == 3
 
 
@@ -104,7 +104,7 @@ def test_a_key_has_no_more_versions_than_fit_into_one_entry() -> None:
 
     full = key.with_version(longest)
 
-    assert len(msgspec.msgpack.encode(full)) < ENTRY_BYTES_MAX - 16_384  # with room for the answer beside it
+    assert len(msgspec.msgpack.encode(full)) < ENTRY_BYTES_MAX - 16_384  # with room for the response beside it
     with pytest.raises(InvalidRequest, match="trim it first"):
         full.with_version(longest)
 

@@ -1,4 +1,4 @@
-"""A template is refused before its work or its values grow large."""
+"""A template is rejected before its work or its values grow large."""
 
 import tracemalloc
 
@@ -47,7 +47,7 @@ COSTLY = {
 
 
 @pytest.mark.parametrize("name", COSTLY)
-def test_a_costly_template_is_refused_before_it_takes_memory(name: str) -> None:
+def test_a_costly_template_is_rejected_before_it_takes_memory(name: str) -> None:
     tracemalloc.start()
     try:
         with pytest.raises(TemplateError, match=r"more than \d+"):

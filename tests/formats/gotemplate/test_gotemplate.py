@@ -58,12 +58,12 @@ def test_functions_are_called_with_values_of_their_types() -> None:
             Template.parse(f"{{{{{wrong}}}}}", {"truncate": truncate}).render({"name": "abc"})
 
 
-def test_what_a_function_refuses_is_an_error_with_its_name() -> None:
-    def refuse() -> str:
+def test_what_a_function_rejects_is_an_error_with_its_name() -> None:
+    def reject() -> str:
         raise ValueError("no such file")
 
-    with pytest.raises(TemplateError, match="error calling refuse: no such file"):
-        Template.parse("{{refuse}}", {"refuse": refuse}).render({})
+    with pytest.raises(TemplateError, match="error calling reject: no such file"):
+        Template.parse("{{refuse}}", {"refuse": reject}).render({})
 
 
 def test_other_delimiters_enclose_actions() -> None:

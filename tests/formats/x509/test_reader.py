@@ -45,7 +45,7 @@ def test_sha1_links_no_certificates() -> None:
     ],
     ids=lambda value: value if isinstance(value, str) else "",
 )
-def test_damage_is_not_repaired(der: bytes, message: str) -> None:
+def test_corruption_is_not_repaired(der: bytes, message: str) -> None:
     with pytest.raises(ValueError, match=message):
         Certificate(der)
 

@@ -14,10 +14,10 @@ from conclave.core.request.outcomes import Outcome
 from conclave.methods.jwt import provider
 from conclave.sdk.auth.redirect_uris import is_allowed
 from conclave.sdk.engine import Operation, Response
-from tests.clients import Client, auth_of, client, is_done, refusal
+from tests.clients import Client, auth_of, client, is_done, rejection
 from tests.support.fakes import request_for
 from tests.support.identity_provider import CURVE, NOW, OTHER_RSA, IdentityProvider, packed
-from tests.support.outside import Answer, outside_server
+from tests.support.outside import HttpResponse, outside_server
 from tests.support.provider_reports import unhealthy
 
 BACK = "https://app.example/cb"
@@ -44,8 +44,8 @@ class World:
     def page(self, redirect_uri: str = BACK, **fields: Any) -> str:
         """Return the address of the login page."""
         sent = {"role": "web", "redirect_uri": redirect_uri} | fields
-        answer = self.vault.write("auth/oidc/oidc/auth_url", sent, token="")
-        return str(getattr(answer, "data", {})["auth_url"])
+        response = self.vault.write("auth/oidc/oidc/auth_url", sent, token="")
+        return str(getattr(response, "data", {})["auth_url"])
 
     def back(self, **query: str) -> Outcome:
         request = request_for(Operation.READ, "auth/oidc/oidc/callback", None, token="")
@@ -60,7 +60,7 @@ class World:
 def world(monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
     monkeypatch.setattr(provider, "PAUSE_SECONDS", 0.0)
     idp = IdentityProvider()
-    with outside_server(idp.answer) as server, client() as vault:
+    with outside_server(idp.respond) as server, client() as vault:
         idp.address = server.address
         vault.write("sys/auth/oidc", {"type": "oidc"})
         world = World(vault, idp)
@@ -100,20 +100,20 @@ def test_a_login_ends_once(world: World) -> None:
     back = world.idp.visit(world.page())
     auth_of(world.back(**back))
 
-    assert refusal(world.back(**back)) == FAILED + "Expired or missing OAuth state."
+    assert rejection(world.back(**back)) == FAILED + "Expired or missing OAuth state."
 
 
 def test_a_login_ends_within_ten_minutes(world: World) -> None:
     back = world.idp.visit(world.page())
     world.vault.fake.clock.advance(601)
 
-    assert refusal(world.back(**back)) == FAILED + "Expired or missing OAuth state."
+    assert rejection(world.back(**back)) == FAILED + "Expired or missing OAuth state."
 
 
 def test_logins_that_have_ended_are_forgotten_when_they_could_not_end_any_more(world: World) -> None:
     auth_of(world.login())
-    mount = next(each for each in world.vault.fake.services().router.mounts if each.path == "auth/oidc/")
-    storage = world.vault.fake.services().mount_storage(mount.uuid)
+    mount = next(each for each in world.vault.fake.view().router.mounts if each.path == "auth/oidc/")
+    storage = world.vault.fake.view().mount_storage(mount.uuid)
     (name,) = storage.list("ended")
     engine = world.vault.fake.pipeline.engine_of(mount)
     assert engine is not None
@@ -125,15 +125,15 @@ def test_logins_that_have_ended_are_forgotten_when_they_could_not_end_any_more(w
 
 
 @pytest.mark.parametrize("state", ["", "x", "A" * 300, "!", "ä"])
-def test_a_state_that_was_never_given_is_refused(world: World, state: str) -> None:
-    assert refusal(world.back(state=state, code="x")) == FAILED + "Expired or missing OAuth state."
+def test_a_state_that_was_never_given_is_rejected(world: World, state: str) -> None:
+    assert rejection(world.back(state=state, code="x")) == FAILED + "Expired or missing OAuth state."
 
 
 def test_the_program_that_began_has_to_know_its_nonce(world: World) -> None:
     back = world.idp.visit(world.page(client_nonce="n"))
 
-    assert refusal(world.back(**back, client_nonce="m")) == "InvalidRequest: invalid client_nonce"
-    assert refusal(world.back(**back, client_nonce="n")) == FAILED + "Expired or missing OAuth state."
+    assert rejection(world.back(**back, client_nonce="m")) == "InvalidRequest: invalid client_nonce"
+    assert rejection(world.back(**back, client_nonce="n")) == FAILED + "Expired or missing OAuth state."
     assert auth_of(world.back(**world.idp.visit(world.page(client_nonce="n")), client_nonce="n"))
     assert auth_of(world.back(**world.idp.visit(world.page()), client_nonce="n"))
 
@@ -157,19 +157,19 @@ def test_the_program_that_began_has_to_know_its_nonce(world: World) -> None:
         ({"c_hash": "AAAAAAAAAAAAAAAAAAAAAA"}, "c_hash"),
     ],
 )
-def test_an_id_token_of_another_login_is_refused(world: World, lies: dict[str, Any], reason: str) -> None:
+def test_an_id_token_of_another_login_is_rejected(world: World, lies: dict[str, Any], reason: str) -> None:
     world.idp.lies = lies
 
-    answer = refusal(world.login())
+    response = rejection(world.login())
 
-    assert answer.startswith(FAILED)
-    assert reason in answer
+    assert response.startswith(FAILED)
+    assert reason in response
 
 
-def test_an_id_token_that_the_provider_has_not_signed_is_refused(world: World) -> None:
+def test_an_id_token_that_the_provider_has_not_signed_is_rejected(world: World) -> None:
     world.idp.forger = OTHER_RSA
 
-    assert "no known key" in refusal(world.login())
+    assert "no known key" in rejection(world.login())
 
 
 def test_a_new_key_of_the_provider_counts_at_once(world: World) -> None:
@@ -187,15 +187,15 @@ def test_the_hashes_of_the_code_and_the_access_token_are_accepted(world: World) 
     assert auth_of(world.back(**back))
 
 
-@pytest.mark.parametrize("answer", [(403, {}), (500, b""), (200, b"a.b.c"), (200, {"sub": "mallory", "team": "red"})])
-def test_a_login_goes_on_without_a_failing_userinfo_endpoint(world: World, answer: Answer) -> None:
+@pytest.mark.parametrize("response", [(403, {}), (500, b""), (200, b"a.b.c"), (200, {"sub": "mallory", "team": "red"})])
+def test_a_login_goes_on_without_a_failing_userinfo_endpoint(world: World, response: HttpResponse) -> None:
     world.role(claim_mappings={"team": "team"})
-    world.idp.more["/userinfo"] = answer
+    world.idp.more["/userinfo"] = response
 
     assert auth_of(world.login()).metadata == {"role": "web"}
     assert unhealthy(world.vault) == ["jwt"]
     world.role(bound_claims={"team": "red"})
-    assert 'claim "team" is missing' in refusal(world.login())
+    assert 'claim "team" is missing' in rejection(world.login())
 
 
 def test_the_response_settings_are_returned_as_they_were_written(world: World) -> None:
@@ -221,11 +221,11 @@ def test_a_posted_result_finishes_one_login(world: World, types: str) -> None:
     assert message == {"source": "oidc-callback", "path": "oidc", "code": "no_code", "state": form["state"]}
     assert auth_of(world.back(state=form["state"], code="no_code", client_nonce="n"))
     assert world.post(**form).status == 400
-    assert "Expired or missing" in refusal(world.back(state=form["state"], code="no_code", client_nonce="n"))
+    assert "Expired or missing" in rejection(world.back(state=form["state"], code="no_code", client_nonce="n"))
 
 
 def test_a_post_needs_the_response_mode_and_a_state(world: World) -> None:
-    assert refusal(world.post(**world.idp.visit(world.page()))).startswith("UnsupportedOperation")
+    assert rejection(world.post(**world.idp.visit(world.page()))).startswith("UnsupportedOperation")
     world.configure(oidc_response_mode="form_post")
     assert world.post(state="x", code="y").status == 400
 
@@ -250,7 +250,7 @@ def test_a_posted_id_token_is_checked_like_any_other(world: World, lies: Any, fo
 
     world.post(**form)
 
-    assert reason in refusal(world.back(state=form["state"]))
+    assert reason in rejection(world.back(state=form["state"]))
 
 
 def test_an_id_token_cannot_replace_the_code(world: World) -> None:
@@ -259,14 +259,14 @@ def test_an_id_token_cannot_replace_the_code(world: World) -> None:
 
     world.post(**form)
 
-    assert refusal(world.back(**form)) == FAILED + "No code or id_token received."
+    assert rejection(world.back(**form)) == FAILED + "No code or id_token received."
 
 
 def test_a_posted_result_that_nobody_fetches_is_swept(world: World) -> None:
     world.configure(oidc_response_mode="form_post")
     world.post(**world.idp.visit(world.page()))
-    mount = next(each for each in world.vault.fake.services().router.mounts if each.path == "auth/oidc/")
-    storage, engine = world.vault.fake.services().mount_storage(mount.uuid), world.vault.fake.pipeline.engine_of(mount)
+    mount = next(each for each in world.vault.fake.view().router.mounts if each.path == "auth/oidc/")
+    storage, engine = world.vault.fake.view().mount_storage(mount.uuid), world.vault.fake.pipeline.engine_of(mount)
     (name,) = storage.list("ended")
     assert engine is not None
 
@@ -315,7 +315,7 @@ def test_a_browser_login_asks_for_the_groups_with_its_access_token(world: World)
 
 def test_only_rs256_counts_unless_the_configuration_says_more(world: World) -> None:
     world.idp.keys = {"two": CURVE}
-    assert "'ES256' is not among" in refusal(world.login())
+    assert "'ES256' is not among" in rejection(world.login())
 
     config = {"oidc_discovery_url": world.idp.address, "oidc_client_id": "app", "oidc_client_secret": "app-secret"}
     world.vault.write("auth/oidc/config", config | {"jwt_supported_algs": "ES256"})
@@ -325,32 +325,32 @@ def test_only_rs256_counts_unless_the_configuration_says_more(world: World) -> N
 
 def test_an_old_session_at_the_provider_is_not_enough_where_the_role_says_so(world: World) -> None:
     world.role(max_age="5m")
-    assert "missing auth_time" in refusal(world.login())
+    assert "missing auth_time" in rejection(world.login())
     world.idp.lies = {"auth_time": NOW - 400}
-    assert "expired" in refusal(world.login())
+    assert "expired" in rejection(world.login())
     world.idp.lies = {"auth_time": NOW - 200}
     assert auth_of(world.login())
 
 
 def test_a_role_binds_claims_here_too(world: World) -> None:
     world.role(bound_claims={"team": "red"})
-    assert 'claim "team" does not match' in refusal(world.login())
+    assert 'claim "team" does not match' in rejection(world.login())
     world.role(bound_claims={}, bound_subject="bob")
-    assert refusal(world.login()) == FAILED + "sub claim does not match bound subject"
+    assert rejection(world.login()) == FAILED + "sub claim does not match bound subject"
     world.role(bound_subject="", token_bound_cidrs="10.0.0.0/8")
-    assert refusal(world.login()) == "PermissionDenied: permission denied"
+    assert rejection(world.login()) == "PermissionDenied: permission denied"
 
 
-def test_the_provider_s_refusal_is_told(world: World) -> None:
+def test_the_provider_s_rejection_is_told(world: World) -> None:
     state = world.idp.visit(world.page())["state"]
-    assert "access_denied: not you" in refusal(
+    assert "access_denied: not you" in rejection(
         world.back(state=state, error="access_denied", error_description="not you")
     )
     state = world.idp.visit(world.page())["state"]
-    assert "rejects the code" in refusal(world.back(state=state, code="x"))
+    assert "rejects the code" in rejection(world.back(state=state, code="x"))
     page = world.page()
     world.idp.broken = (500, b"<html>")
-    assert refusal(world.back(**world.idp.visit(page))).startswith(FAILED)
+    assert rejection(world.back(**world.idp.visit(page))).startswith(FAILED)
 
 
 def test_an_address_that_is_not_allowed_gets_no_page(world: World) -> None:
@@ -361,7 +361,7 @@ def test_an_address_that_is_not_allowed_gets_no_page(world: World) -> None:
 
 def test_what_is_missing_at_the_beginning_is_named(world: World) -> None:
     def begin(**fields: str) -> str:
-        return refusal(world.vault.write("auth/oidc/oidc/auth_url", fields, token=""))
+        return rejection(world.vault.write("auth/oidc/oidc/auth_url", fields, token=""))
 
     assert begin(role="web") == "InvalidRequest: missing redirect_uri"
     assert begin(redirect_uri=BACK) == "InvalidRequest: missing role"
@@ -372,9 +372,9 @@ def test_what_is_missing_at_the_beginning_is_named(world: World) -> None:
 
 
 def test_no_token_is_taken_by_a_role_for_browsers(world: World) -> None:
-    answer = world.vault.write("auth/oidc/login", {"role": "web", "jwt": world.idp.token()}, token="")
+    response = world.vault.write("auth/oidc/login", {"role": "web", "jwt": world.idp.token()}, token="")
 
-    assert refusal(answer) == "InvalidRequest: role with oidc role_type is not allowed"
+    assert rejection(response) == "InvalidRequest: role with oidc role_type is not allowed"
 
 
 @pytest.mark.parametrize(

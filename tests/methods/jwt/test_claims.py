@@ -74,7 +74,7 @@ def test_each_bound_claim_has_one_of_its_values(bound: dict[str, Any]) -> None:
         ({"team": "blue", "roles": "x"}, 'claim "roles" does not match'),
     ],
 )
-def test_a_claim_with_another_value_is_refused(bound: dict[str, Any], reason: str) -> None:
+def test_a_claim_with_another_value_is_rejected(bound: dict[str, Any], reason: str) -> None:
     with pytest.raises(InvalidRequest, match=reason):
         check_bound(bound, CLAIMS, are_globs=False)
 
@@ -92,7 +92,7 @@ def test_nothing_but_a_star_is_special_in_a_glob(pattern: str) -> None:
 
 
 @pytest.mark.parametrize("value", [{"a": 1}, [["a"]], None, 1 << 70])
-def test_values_that_no_claim_can_have_are_refused(value: Any) -> None:
+def test_values_that_no_claim_can_have_are_rejected(value: Any) -> None:
     with pytest.raises(InvalidRequest, match="must be a string"):
         check_bindable({"a": value}, are_globs=False)
 

@@ -6,7 +6,7 @@ import pytest
 
 from conclave.core.request.outcomes import Outcome
 from conclave.sdk.engine import Operation, Response
-from tests.clients import auth_of, refusal
+from tests.clients import auth_of, rejection
 from tests.core.node.test_three_vaults import Member, trio
 from tests.support.fakes import data_of, on_loop
 from tests.support.identity_provider import IdentityProvider
@@ -23,7 +23,7 @@ async def test_one_node_ends_what_another_began_although_the_leader_has_changed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     idp = IdentityProvider(int(time.time()))
-    with outside_server(idp.answer) as server:
+    with outside_server(idp.respond) as server:
         idp.address = server.address
         async with trio(monkeypatch) as cluster:
             config = {"oidc_discovery_url": idp.address, "oidc_client_id": "app", "oidc_client_secret": "app-secret"}
@@ -44,4 +44,4 @@ async def test_one_node_ends_what_another_began_although_the_leader_has_changed(
 
             assert cluster.leader is not before
             assert auth_of(await back(before, query))
-            assert "Expired or missing OAuth state" in refusal(await back(cluster.leader, query))
+            assert "Expired or missing OAuth state" in rejection(await back(cluster.leader, query))

@@ -14,10 +14,10 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 
 from conclave.core.request.outcomes import Outcome
 from conclave.methods.jwt import entra, google_credentials, gsuite
-from tests.clients import Client, auth_of, client, is_done, refusal
+from tests.clients import Client, auth_of, client, is_done, rejection
 from tests.support.certificates import CA, LOOPBACK, issue
 from tests.support.identity_provider import OTHER_RSA, RSA, IdentityProvider, pem, sign
-from tests.support.outside import Answer, Asked, OutsideServer, outside_server
+from tests.support.outside import Asked, HttpResponse, OutsideServer, outside_server
 from tests.support.provider_reports import unhealthy
 
 IDP = IdentityProvider()
@@ -80,12 +80,12 @@ def test_a_text_of_groups_is_split_for_memberships_and_bound_claims(vault: Clien
         ("gsuite", {"gsuite_service_account": '{"private_key": "hidden"}'}, "error parsing service account"),
     ],
 )
-def test_invalid_settings_are_refused(vault: Client, provider: object, settings: Any, reason: str) -> None:
-    answer = refusal(configure(vault, provider, **settings))
+def test_invalid_settings_are_rejected(vault: Client, provider: object, settings: Any, reason: str) -> None:
+    response = rejection(configure(vault, provider, **settings))
 
-    assert answer.startswith("InvalidRequest")
-    assert reason in answer
-    assert "hidden" not in answer
+    assert response.startswith("InvalidRequest")
+    assert reason in response
+    assert "hidden" not in response
 
 
 def test_a_setting_of_another_provider_is_kept_with_a_warning(vault: Client) -> None:
@@ -108,7 +108,7 @@ def test_a_login_by_a_role_without_groups_leaves_those_of_the_mount(vault: Clien
 # -- azure --
 
 
-def graph(asked: Asked) -> Answer:
+def graph(asked: Asked) -> HttpResponse:
     if asked.headers["authorization"] != "Bearer access":
         return 401, {"error": {"code": "InvalidAuthenticationToken"}}
     assert (asked.method, asked.body) == ("POST", {"securityEnabledOnly": False})
@@ -127,26 +127,26 @@ def test_graph_is_asked_only_for_a_token_without_groups(vault: Client) -> None:
         assert groups_of(login(vault, "access", **overage(server.address))) == {"devs"}
 
 
-def test_a_login_without_an_answer_of_graph_fails_and_leaves_the_memberships(vault: Client) -> None:
+def test_a_login_without_a_response_of_graph_fails_and_leaves_the_memberships(vault: Client) -> None:
     configure(vault, "azure")
     with outside_server(graph) as server:
         claims = overage(server.address)
         token = auth_of(login(vault, "access", **claims)).client_token
 
-        assert "nor in _claim_names" in refusal(login(vault, "access"))
-        assert "needs an access token" in refusal(login(vault, **claims))
-        assert "401" in refusal(login(vault, "wrong", **claims))
+        assert "nor in _claim_names" in rejection(login(vault, "access"))
+        assert "needs an access token" in rejection(login(vault, **claims))
+        assert "401" in rejection(login(vault, "wrong", **claims))
         assert unhealthy(vault) == []
-    assert "failed to fetch groups" in refusal(login(vault, "access", **claims))
+    assert "failed to fetch groups" in rejection(login(vault, "access", **claims))
     assert unhealthy(vault) == ["jwt"]
     assert groups_of(vault.write("auth/token/renew-self", token=token)) == {"devs"}
 
 
-def test_a_token_that_the_role_refuses_causes_no_call(vault: Client) -> None:
+def test_a_token_that_the_role_rejects_causes_no_call(vault: Client) -> None:
     configure(vault, "azure")
     with outside_server(graph) as server:
-        assert "no known key" in refusal(login(vault, "access", key=OTHER_RSA, **overage(server.address)))
-        assert "audience" in refusal(login(vault, "access", aud="x", **overage(server.address)))
+        assert "no known key" in rejection(login(vault, "access", key=OTHER_RSA, **overage(server.address)))
+        assert "audience" in rejection(login(vault, "access", aud="x", **overage(server.address)))
         assert server.asked == []
 
 
@@ -168,7 +168,7 @@ def test_fetch_groups_always_asks_the_graph_of_the_provider(
     monkeypatch.setattr(entra, "GRAPH_HOST", "")  # Only the discovery document names a host.
     root, tls, idp = issue("CN=Root", None, CA), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), IdentityProvider()
     tls.load_cert_chain(issue("CN=idp", root, LOOPBACK).save(tmp_path / "idp.pem"))
-    server = OutsideServer(lambda it: graph(it) if it.path == "/v1.0/me/getMemberObjects" else idp.answer(it), tls)
+    server = OutsideServer(lambda it: graph(it) if it.path == "/v1.0/me/getMemberObjects" else idp.respond(it), tls)
     idp.address, idp.discovered = server.address, {"msgraph_host": server.address.removeprefix("https://")}
     fields = {"oidc_discovery_url": server.address, "oidc_discovery_ca_pem": root.pem}
     try:
@@ -182,7 +182,7 @@ def test_fetch_groups_always_asks_the_graph_of_the_provider(
 # -- gsuite --
 
 
-def google_answer(asked: Asked) -> Answer:
+def google_response(asked: Asked) -> HttpResponse:
     if asked.path == "/token":
         assertion = dict(parse_qsl(asked.body))["assertion"]
         unchecked: Any = dict.fromkeys(("verify_aud", "verify_exp", "verify_iat"), False)
@@ -206,7 +206,7 @@ def google_answer(asked: Asked) -> Answer:
 
 @pytest.fixture
 def google(monkeypatch: pytest.MonkeyPatch) -> Iterator[OutsideServer]:
-    with outside_server(google_answer) as server:
+    with outside_server(google_response) as server:
         monkeypatch.setattr(gsuite, "DIRECTORY_ADDRESS", f"{server.address}/directory")
         monkeypatch.setattr(google_credentials, "TOKEN_ADDRESS", f"{server.address}/token")
         monkeypatch.setattr(google_credentials, "SIGNING_ADDRESS", f"{server.address}/accounts")
@@ -258,10 +258,10 @@ def test_only_the_root_namespace_may_use_the_files_and_credentials_of_the_node(
     assert is_done(configure(vault, "gsuite", **with_key(google, gsuite_service_account=str(file))))
     assert groups_of(login(vault)) == {"devs"}
     assert is_done(configure(vault, "gsuite", "team/auth/jwt", **with_key(google)))
-    assert "nor a readable file" in refusal(configure(vault, "gsuite", gsuite_service_account=f"{file}.missing"))
+    assert "nor a readable file" in rejection(configure(vault, "gsuite", gsuite_service_account=f"{file}.missing"))
     for account in (str(file), ""):
         settings = with_key(google, gsuite_service_account=account)
-        assert "in a namespace" in refusal(configure(vault, "gsuite", "team/auth/jwt", **settings))
+        assert "in a namespace" in rejection(configure(vault, "gsuite", "team/auth/jwt", **settings))
 
 
 @pytest.mark.parametrize(
@@ -285,11 +285,11 @@ def test_the_credentials_of_the_node_read_the_directory_or_impersonate_an_accoun
 
 def test_failures_of_google_are_reported_but_unknown_users_are_not(vault: Client, google: OutsideServer) -> None:
     configure(vault, "gsuite", **with_key(google))
-    assert "404" in refusal(login(vault, sub="nobody"))
+    assert "404" in rejection(login(vault, sub="nobody"))
     assert unhealthy(vault) == []
 
     configure(vault, "gsuite", **with_key(google, gsuite_admin_impersonate="other"))
-    assert "Google refuses the service account: 401" in refusal(login(vault))
+    assert "Google rejects the service account: 401" in rejection(login(vault))
     assert unhealthy(vault) == ["jwt"]
 
 
@@ -297,6 +297,6 @@ def test_failures_of_google_are_reported_but_unknown_users_are_not(vault: Client
 def test_a_directory_that_never_ends_is_left(vault: Client, google: OutsideServer, count: int, reason: str) -> None:
     configure(vault, "gsuite", **with_key(google))
     page = {"groups": [{"email": str(number)} for number in range(count)], "nextPageToken": "1"}
-    google.answer = lambda asked: google_answer(asked) if asked.path == "/token" else (200, page)
+    google.respond = lambda asked: google_response(asked) if asked.path == "/token" else (200, page)
 
-    assert reason in refusal(login(vault))
+    assert reason in rejection(login(vault))

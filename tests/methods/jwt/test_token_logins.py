@@ -14,11 +14,11 @@ from cryptography import x509
 from conclave.core.request.outcomes import Outcome
 from conclave.methods.jwt import provider as provider_module
 from conclave.sdk.engine import Operation
-from tests.clients import Client, auth_of, client, is_done, refusal
+from tests.clients import Client, auth_of, client, is_done, rejection
 from tests.support.certificates import CA, LOOPBACK, issue
 from tests.support.fakes import data_of
 from tests.support.identity_provider import CURVE, NOW, OTHER_RSA, RSA, IdentityProvider, packed, pem, sign, signature
-from tests.support.outside import Answer, Asked, OutsideServer, outside_server
+from tests.support.outside import Asked, HttpResponse, OutsideServer, outside_server
 
 ROLE = {"role_type": "jwt", "user_claim": "sub", "bound_audiences": "app"}
 
@@ -47,7 +47,7 @@ class World:
 def world(monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
     monkeypatch.setattr(provider_module, "PAUSE_SECONDS", 0.0)
     idp = IdentityProvider()
-    with outside_server(idp.answer) as server, client() as vault:
+    with outside_server(idp.respond) as server, client() as vault:
         idp.address = server.address
         vault.write("sys/auth/jwt", {"type": "jwt"})
         world = World(vault, idp, server)
@@ -81,43 +81,43 @@ def test_a_signed_token_is_worth_a_token(world: World) -> None:
         ({"exp": None, "iat": None}, "no issued at"),
     ],
 )
-def test_a_token_that_claims_something_else_is_refused(world: World, claims: dict[str, Any], reason: str) -> None:
+def test_a_token_that_claims_something_else_is_rejected(world: World, claims: dict[str, Any], reason: str) -> None:
     world.configure(jwt_validation_pubkeys=pem(RSA), bound_issuer=world.idp.address)
     world.role(bound_subject="alice")
     assert auth_of(world.login())
 
-    answer = refusal(world.login(world.idp.token(**claims)))
+    response = rejection(world.login(world.idp.token(**claims)))
 
-    assert answer.startswith("InvalidRequest: error validating token: ")
-    assert reason in answer
+    assert response.startswith("InvalidRequest: error validating token: ")
+    assert reason in response
 
 
-def test_a_token_that_others_have_signed_is_refused(world: World) -> None:
+def test_a_token_that_others_have_signed_is_rejected(world: World) -> None:
     for token in (world.idp.token(OTHER_RSA), world.idp.token(CURVE), "junk", world.idp.token()[:-4] + "AAAA"):
-        assert refusal(world.login(token)).startswith("InvalidRequest: error validating token: ")
+        assert rejection(world.login(token)).startswith("InvalidRequest: error validating token: ")
 
 
-def test_a_token_for_somebody_is_refused_by_a_role_that_binds_nobody(world: World) -> None:
+def test_a_token_for_somebody_is_rejected_by_a_role_that_binds_nobody(world: World) -> None:
     world.role("open", bound_audiences="", bound_subject="alice")
 
-    assert "no audiences bound to the role" in refusal(world.login(role="open"))
+    assert "no audiences bound to the role" in rejection(world.login(role="open"))
     assert auth_of(world.login(world.idp.token(aud=None), role="open"))
 
 
 def test_what_is_missing_is_named(world: World) -> None:
     write = world.vault.write
-    assert refusal(write("auth/jwt/login", {"jwt": "x"}, token="")) == "InvalidRequest: missing role"
-    assert refusal(write("auth/jwt/login", {"role": "dev"}, token="")) == "InvalidRequest: missing token"
-    assert refusal(world.login(role="x")) == 'InvalidRequest: role "x" could not be found'
-    assert refusal(world.login(role="a/b")) == 'InvalidRequest: role "a/b" could not be found'
+    assert rejection(write("auth/jwt/login", {"jwt": "x"}, token="")) == "InvalidRequest: missing role"
+    assert rejection(write("auth/jwt/login", {"role": "dev"}, token="")) == "InvalidRequest: missing token"
+    assert rejection(world.login(role="x")) == 'InvalidRequest: role "x" could not be found'
+    assert rejection(world.login(role="a/b")) == 'InvalidRequest: role "a/b" could not be found'
     write("sys/auth/new", {"type": "oidc"})
-    assert refusal(write("auth/new/login", {"role": "x"}, token="")) == "InvalidRequest: could not load configuration"
+    assert rejection(write("auth/new/login", {"role": "x"}, token="")) == "InvalidRequest: could not load configuration"
 
 
-def test_a_login_from_elsewhere_is_refused(world: World) -> None:
+def test_a_login_from_elsewhere_is_rejected(world: World) -> None:
     world.role(token_bound_cidrs="10.0.0.0/8")
 
-    assert refusal(world.login(remote_address="192.0.2.1")) == "PermissionDenied: permission denied"
+    assert rejection(world.login(remote_address="192.0.2.1")) == "PermissionDenied: permission denied"
     assert auth_of(world.login(remote_address="10.1.2.3"))
 
 
@@ -127,7 +127,9 @@ def test_a_token_is_renewed_as_long_as_its_role_is_there(world: World) -> None:
 
     assert auth_of(world.vault.write("auth/token/renew-self", token=token)).lease_duration == 300
     world.vault.delete("auth/jwt/role/dev")
-    assert "role dev does not exist during renewal" in refusal(world.vault.write("auth/token/renew-self", token=token))
+    assert "role dev does not exist during renewal" in rejection(
+        world.vault.write("auth/token/renew-self", token=token)
+    )
 
 
 # -- groups --
@@ -201,7 +203,7 @@ def test_a_new_key_counts_at_once_and_the_old_one_no_more(remote: World) -> None
     remote.idp.keys = {"two": CURVE}
 
     assert auth_of(remote.login(remote.idp.token()))
-    assert "no known key" in refusal(remote.login(old))
+    assert "no known key" in rejection(remote.login(old))
 
 
 def test_another_key_of_the_same_name_counts_at_once(remote: World) -> None:
@@ -228,13 +230,13 @@ def test_another_key_of_the_same_name_counts_at_once(remote: World) -> None:
 def test_a_provider_that_answers_nonsense_lets_nobody_in(remote: World, broken: Any) -> None:
     remote.idp.broken = broken
 
-    assert "error verifying token signature: fetching keys: " in refusal(remote.login())
+    assert "error verifying token signature: fetching keys: " in rejection(remote.login())
     assert remote.vault.data("auth/jwt/config")["status"] != "valid"
 
 
 def test_a_provider_that_is_away_is_a_reason_and_comes_back(remote: World) -> None:
     remote.idp.broken = (503, None)
-    assert "503" in refusal(remote.login())
+    assert "503" in rejection(remote.login())
 
     remote.idp.broken = None
 
@@ -246,13 +248,13 @@ def test_a_slow_provider_holds_up_nobody_else(remote: World) -> None:
     known = remote.idp.token()
     auth_of(remote.login(known))
     remote.idp.keys["new"] = CURVE
-    answers, goes_on = remote.server.answer, threading.Event()
+    responses, goes_on = remote.server.respond, threading.Event()
 
-    def slow(asked: Asked) -> Answer:
+    def slow(asked: Asked) -> HttpResponse:
         goes_on.wait(20)
-        return answers(asked)
+        return responses(asked)
 
-    remote.server.answer = slow
+    remote.server.respond = slow
     ask = remote.vault.fake.ask
 
     async def others_are_answered() -> Outcome:
@@ -280,9 +282,9 @@ def test_many_forged_tokens_are_one_question(remote: World, monkeypatch: pytest.
         ask = remote.vault.fake.ask
         return await asyncio.gather(*(ask(Operation.UPDATE, "auth/jwt/login", forged, token="") for _ in range(50)))
 
-    answers = remote.vault.run(flood())
+    responses = remote.vault.run(flood())
 
-    assert all("no known key" in refusal(answer) for answer in answers)
+    assert all("no known key" in rejection(response) for response in responses)
     assert remote.asked_for("/keys") == before + 1
 
 
@@ -310,29 +312,29 @@ def test_many_forged_tokens_are_one_question(remote: World, monkeypatch: pytest.
         ({"jwt_validation_pubkeys": pem(RSA), "provider_config": {"provider": "x"}}, 'provider "x" not found'),
     ],
 )
-def test_a_configuration_that_cannot_work_is_refused(world: World, fields: dict[str, Any], reason: str) -> None:
-    assert reason in refusal(world.configure(**fields))
+def test_a_configuration_that_cannot_work_is_rejected(world: World, fields: dict[str, Any], reason: str) -> None:
+    assert reason in rejection(world.configure(**fields))
     assert auth_of(world.login())  # by the configuration before
 
 
 def test_a_provider_may_be_away_if_that_is_said(world: World) -> None:
     world.idp.broken = (503, None)
 
-    answer = world.configure(oidc_discovery_url=world.idp.address, skip_jwks_validation=True)
+    response = world.configure(oidc_discovery_url=world.idp.address, skip_jwks_validation=True)
 
-    assert "error checking oidc discovery URL" in data_warnings(answer)
+    assert "error checking oidc discovery URL" in data_warnings(response)
     world.idp.broken = None
     assert auth_of(world.login())
 
 
-def data_warnings(answer: Outcome) -> str:
-    return " ".join(getattr(answer, "warnings", []))
+def data_warnings(response: Outcome) -> str:
+    return " ".join(getattr(response, "warnings", []))
 
 
 def test_only_the_algorithms_of_the_configuration_count(world: World) -> None:
     world.configure(jwt_validation_pubkeys=[pem(RSA), pem(CURVE)], jwt_supported_algs="ES256")
 
-    assert "RS256" in refusal(world.login())
+    assert "RS256" in rejection(world.login())
     assert auth_of(world.login(world.idp.token(CURVE)))
 
 
@@ -366,7 +368,7 @@ def test_a_write_keeps_what_it_does_not_name_but_for_the_types(world: World) -> 
     read = world.vault.data("auth/jwt/role/app")
     assert (read["token_ttl"], read["token_max_ttl"], read["token_num_uses"]) == (300, 3600, 2)
     assert (read["bound_claims"], read["bound_claims_type"]) == ({"a": "x*"}, "string")
-    assert "allowed_redirect_uris" in refusal(world.vault.write("auth/jwt/role/app", {"token_ttl": 60}))
+    assert "allowed_redirect_uris" in rejection(world.vault.write("auth/jwt/role/app", {"token_ttl": 60}))
 
 
 @pytest.mark.parametrize(
@@ -384,9 +386,9 @@ def test_a_write_keeps_what_it_does_not_name_but_for_the_types(world: World) -> 
         ({"token_type": "batch", "token_period": "1h"}, "cannot be 'batch'"),
     ],
 )
-def test_a_role_that_makes_no_sense_is_refused(world: World, fields: dict[str, Any], reason: str) -> None:
-    assert reason in refusal(world.role("bad", **fields))
-    assert refusal(world.vault.read("auth/jwt/role/bad")) == "NotFound"
+def test_a_role_that_makes_no_sense_is_rejected(world: World, fields: dict[str, Any], reason: str) -> None:
+    assert reason in rejection(world.role("bad", **fields))
+    assert rejection(world.vault.read("auth/jwt/role/bad")) == "NotFound"
 
 
 def test_a_null_key_id_counts_as_none(world: World) -> None:
@@ -408,13 +410,13 @@ def test_thousands_of_bound_values_admit_only_their_own_users(world: World, kind
     world.role(bound_claims_type=kind, bound_claims={"groups": [form.format(number) for number in range(2500)]})
     others = [f"team-{number}-admins" for number in range(3000, 3999)]
 
-    assert "does not match" in refusal(world.login(world.idp.token(groups=others)))
+    assert "does not match" in rejection(world.login(world.idp.token(groups=others)))
     assert auth_of(world.login(world.idp.token(groups=[*others, "team-2499-admins"])))
 
 
 def test_bound_values_have_limits(world: World) -> None:
-    assert "at most 10000 values" in refusal(world.role(bound_claims={"a": ["x"] * 5001, "b": ["x"] * 5000}))
-    assert "at most 1024" in refusal(world.role(bound_claims_type="glob", bound_claims={"a": "*" * 1025}))
+    assert "at most 10000 values" in rejection(world.role(bound_claims={"a": ["x"] * 5001, "b": ["x"] * 5000}))
+    assert "at most 1024" in rejection(world.role(bound_claims_type="glob", bound_claims={"a": "*" * 1025}))
 
 
 def test_a_renewal_needs_all_policies_of_the_token_in_the_role(world: World) -> None:
@@ -424,24 +426,24 @@ def test_a_renewal_needs_all_policies_of_the_token_in_the_role(world: World) -> 
     world.role(token_policies="a,b,c")
     assert auth_of(world.vault.write("auth/token/renew-self", token=token)).policies == ["a", "b", "default"]
     world.role(token_policies="a")
-    assert "policies have changed" in refusal(world.vault.write("auth/token/renew-self", token=token))
+    assert "policies have changed" in rejection(world.vault.write("auth/token/renew-self", token=token))
 
 
 def test_each_of_several_key_sets_may_sign_while_another_fails(world: World) -> None:
     other = IdentityProvider()
     other.keys = {"one": OTHER_RSA}  # the same id as the first provider's key
-    with outside_server(other.answer) as server:
+    with outside_server(other.respond) as server:
         pairs = [{"jwks_url": f"{world.idp.address}/keys", "jwks_ca_pem": ""}, {"jwks_url": f"{server.address}/keys"}]
         assert is_done(world.configure(jwks_pairs=pairs))
 
         assert world.vault.data("auth/jwt/config")["jwks_pairs"] == pairs
         assert auth_of(world.login())
         assert auth_of(world.login(other.token()))
-        assert "no known key" in refusal(world.login(other.token(CURVE)))
+        assert "no known key" in rejection(world.login(other.token(CURVE)))
         world.idp.broken, other.keys = (503, b""), {"two": CURVE}
         assert auth_of(world.login(other.token()))
         assert auth_of(world.login())
-        assert "error checking jwks URL" in refusal(world.configure(jwks_pairs=pairs))
+        assert "error checking jwks URL" in rejection(world.configure(jwks_pairs=pairs))
 
 
 @pytest.mark.parametrize(
@@ -456,10 +458,10 @@ def test_each_of_several_key_sets_may_sign_while_another_fails(world: World) -> 
         ({"jwks_url": "KEYS", "unsupported_critical_cert_extensions": "x"}, "extension OID"),
     ],
 )
-def test_invalid_key_sets_are_refused(world: World, fields: dict[str, Any], reason: str) -> None:
+def test_invalid_key_sets_are_rejected(world: World, fields: dict[str, Any], reason: str) -> None:
     fields = json.loads(json.dumps(fields).replace("KEYS", f"{world.idp.address}/keys"))
 
-    assert reason in refusal(world.configure(**fields))
+    assert reason in rejection(world.configure(**fields))
 
 
 def test_only_the_named_critical_extensions_of_a_provider_are_tolerated(world: World, tmp_path: Path) -> None:
@@ -468,16 +470,16 @@ def test_only_the_named_critical_extensions_of_a_provider_are_tolerated(world: W
     middle = issue("CN=Middle", root, CA, critical=[first])
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.load_cert_chain(issue("CN=idp", middle, LOOPBACK, critical=[second]).save(tmp_path / "idp.pem", middle))
-    server = OutsideServer(world.idp.answer, tls)
+    server = OutsideServer(world.idp.respond, tls)
 
     def configure(oids: str, authority: str = root.pem) -> Outcome:
         address = f"{server.address}/keys"
         return world.configure(jwks_url=address, jwks_ca_pem=authority, unsupported_critical_cert_extensions=oids)
 
     try:
-        assert "critical extension" in refusal(configure(""))
-        assert "critical extension 1.2.3.1" in refusal(configure("1.2.3.2"))
-        assert "not trusted" in refusal(configure("1.2.3.1,1.2.3.2", issue("CN=Root", None, CA).pem))
+        assert "critical extension" in rejection(configure(""))
+        assert "critical extension 1.2.3.1" in rejection(configure("1.2.3.2"))
+        assert "not trusted" in rejection(configure("1.2.3.1,1.2.3.2", issue("CN=Root", None, CA).pem))
         assert server.asked == []
         assert is_done(configure("1.2.3.1,1.2.3.2"))
         assert auth_of(world.login())

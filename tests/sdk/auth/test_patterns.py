@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from conclave.formats.globs import matches_glob
 from conclave.sdk.auth import patterns
-from conclave.sdk.auth.patterns import any_in_turns, glob_steps
+from conclave.sdk.auth.patterns import any_cooperatively, glob_steps
 
 WORDS = st.lists(st.text("ab*\0", max_size=5), max_size=4)
 
@@ -30,6 +30,6 @@ def test_other_work_runs_between_the_steps(monkeypatch: pytest.MonkeyPatch) -> N
 
     async def run() -> bool:
         asyncio.get_running_loop().call_soon(done.append, "other work")
-        return await any_in_turns(bool(done) for _ in range(2))
+        return await any_cooperatively(bool(done) for _ in range(2))
 
     assert asyncio.run(run())

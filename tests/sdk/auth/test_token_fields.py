@@ -1,4 +1,4 @@
-"""The `token_*` fields of roles and users: what is refused, what is shown, and what data of earlier versions means."""
+"""The `token_*` fields of roles and users: what is rejected, what is shown, and what data of earlier versions means."""
 
 from typing import Any
 
@@ -27,11 +27,11 @@ NEW = TokenParameters()
         ({"token_policies": [str(n) for n in range(POLICIES_MAX + 1)]}, f"has at most {POLICIES_MAX} policies"),
     ],
 )
-def test_fields_that_make_no_sense_are_refused(fields: dict[str, Any], message: str) -> None:
-    with pytest.raises(InvalidRequest) as refused:
+def test_fields_that_make_no_sense_are_rejected(fields: dict[str, Any], message: str) -> None:
+    with pytest.raises(InvalidRequest) as rejected:
         merged(NEW, TokenFields(**fields))
 
-    assert message in refused.value.messages[0]
+    assert message in rejected.value.messages[0]
 
 
 @pytest.mark.parametrize("token_type", ["", "default", "service", "batch"])
@@ -70,6 +70,6 @@ def test_alias_metadata_stays_until_it_is_replaced() -> None:
     assert describe(merged(first, TokenFields(alias_metadata={})))["alias_metadata"] == {}
 
 
-def test_alias_metadata_that_no_alias_can_have_is_refused_before_any_login() -> None:
+def test_alias_metadata_that_no_alias_can_have_is_rejected_before_any_login() -> None:
     with pytest.raises(InvalidRequest, match="metadata has at most"):
         merged(NEW, TokenFields(alias_metadata={"team": "a" * 70_000}))

@@ -1,4 +1,4 @@
-"""Calls to other systems end in time, take no more than they should, and say what went wrong."""
+"""Calls to external systems end in time, take no more than they should, and say what went wrong."""
 
 import gzip
 import threading
@@ -15,12 +15,12 @@ from conclave.sdk.connectors.http_client import (
     Reply,
     _tls_context,
     check_address,
-    refused,
+    rejected,
 )
 from conclave.sdk.errors import InvalidRequest, Unavailable
 from tests.support.certificates import CA, issue
 from tests.support.fakes import on_loop
-from tests.support.outside import Answer, Asked, outside_server
+from tests.support.outside import Asked, HttpResponse, outside_server
 
 
 async def call(address: str, path: str = "/x") -> Reply:
@@ -59,7 +59,7 @@ async def test_a_server_that_does_not_answer_is_given_up(monkeypatch: pytest.Mon
     monkeypatch.setattr(http_client, "CALL_SECONDS_MAX", 0.05)
     gate = threading.Event()
 
-    def slow(_: Asked) -> Answer:
+    def slow(_: Asked) -> HttpResponse:
         gate.wait(30)
         return 200, None
 
@@ -97,10 +97,10 @@ def test_an_address_loses_spaces_and_its_last_slash() -> None:
     assert check_address(" https://host:1/a/ ", "url") == "https://host:1/a"
 
 
-def test_a_refusal_has_the_other_systems_words() -> None:
-    assert isinstance(refused(Reply(503, "Busy", b"x"), "asking failed"), Unavailable)
+def test_a_rejection_has_the_external_systems_words() -> None:
+    assert isinstance(rejected(Reply(503, "Busy", b"x"), "asking failed"), Unavailable)
     assert (
-        str(refused(Reply(403, "Forbidden", b'{"message": "no"}'), "asking failed"))
+        str(rejected(Reply(403, "Forbidden", b'{"message": "no"}'), "asking failed"))
         == "asking failed: 403 Forbidden: no"
     )
 
@@ -111,7 +111,7 @@ def test_authorities_may_be_pasted_with_a_byte_order_mark_and_windows_line_ends(
     assert _tls_context(HttpSettings("https://x", authorities_pem=pasted)).cert_store_stats()["x509_ca"] == 1
 
 
-def test_authorities_that_cannot_be_read_are_refused() -> None:
+def test_authorities_that_cannot_be_read_are_rejected() -> None:
     with pytest.raises(InvalidRequest, match="PEM is expected"):
         HttpClient(HttpSettings("https://x", authorities_pem="nonsense")).check()
 
@@ -150,11 +150,11 @@ async def test_a_compressed_answer_is_limited_while_it_is_decompressed(layers: i
 
 
 @pytest.mark.parametrize("body", [b"[" + b"[]," * 500_000 + b"1]", b"[" * 50_000, b'"\xff"'], ids=range(3))
-def test_json_that_is_costly_or_broken_is_a_failure_of_the_other_system(body: bytes) -> None:
+def test_json_that_is_costly_or_broken_is_a_failure_of_the_external_system(body: bytes) -> None:
     with pytest.raises(Unavailable):
         Reply(200, "OK", body).json()
 
-    assert refused(Reply(400, "Bad", body), "reading").messages == ("reading: 400 Bad",)
+    assert rejected(Reply(400, "Bad", body), "reading").messages == ("reading: 400 Bad",)
 
 
 @pytest.mark.parametrize(

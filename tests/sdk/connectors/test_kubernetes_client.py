@@ -25,7 +25,7 @@ def test_the_address_comes_from_the_pod(monkeypatch: pytest.MonkeyPatch) -> None
 
 
 def test_a_node_outside_of_a_pod_has_no_credentials(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    monkeypatch.setattr(kubernetes_client, "POD_FOLDER", tmp_path)
+    monkeypatch.setattr(kubernetes_client, "POD_DIRECTORY", tmp_path)
     with pytest.raises(InvalidRequest, match="no credentials of a pod"):
         pod_credentials()
     (tmp_path / "token").write_text("t")
@@ -59,7 +59,7 @@ def test_a_stored_token_with_a_line_break_is_not_quoted() -> None:
 
 
 @pytest.mark.parametrize(
-    ("answer", "error"),
+    ("response", "error"),
     [
         ((403, {"message": "no"}), InvalidRequest),
         ((500, None), Unavailable),
@@ -67,6 +67,6 @@ def test_a_stored_token_with_a_line_break_is_not_quoted() -> None:
         ((200, {"metadata": 5}), Unavailable),
     ],
 )
-def test_an_answer_without_an_object_is_an_error(answer: Any, error: type[Exception]) -> None:
-    with outside_server(lambda _: answer) as server, pytest.raises(error):
+def test_a_response_without_an_object_is_an_error(response: Any, error: type[Exception]) -> None:
+    with outside_server(lambda _: response) as server, pytest.raises(error):
         asyncio.run(labels_of(server.address))

@@ -53,7 +53,7 @@ def test_all_parts_of_a_selector_must_hold(text: str, labels: dict[str, str], is
         ("matchLabels: {version: 1.10}", "Expected `str`"),
     ],
 )
-def test_a_selector_that_could_admit_too_much_is_refused(text: str, cause: str) -> None:
+def test_a_selector_that_could_admit_too_much_is_rejected(text: str, cause: str) -> None:
     with pytest.raises(ValueError, match=cause):
         read_selector(text)
 
@@ -64,6 +64,6 @@ def test_rules_are_read_in_any_case_and_from_a_whole_role() -> None:
     assert parsed.value.rules == [Rule(["get"], resource_names=["a"], non_resource_urls=["/b"])]
 
 
-def test_a_misspelt_restriction_of_a_rule_is_refused() -> None:
+def test_a_misspelt_restriction_of_a_rule_is_rejected() -> None:
     with pytest.raises(ValueError, match="unknown key 'resourceName'"):
         read_rules("rules: [{verbs: [get], resourceName: [a]}]")

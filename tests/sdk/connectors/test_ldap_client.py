@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from conclave.sdk.connectors.ldap_client import (
-    DirectoryRefusal,
+    DirectoryRejection,
     DirectorySettings,
     Entry,
     EntryChange,
@@ -69,10 +69,10 @@ def test_the_dn_of_an_address_is_ignored() -> None:
 
 
 def test_a_password_in_an_address_is_not_quoted() -> None:
-    with pytest.raises(InvalidRequest) as refused:
+    with pytest.raises(InvalidRequest) as rejected:
         check_urls("ldap://admin:hunter,2@a")
 
-    assert "hunter" not in str(refused.value)
+    assert "hunter" not in str(rejected.value)
 
 
 @pytest.mark.parametrize(
@@ -90,7 +90,7 @@ def test_a_password_in_an_address_is_not_quoted() -> None:
         "ldap://a/????!StartTLS",
     ],
 )
-def test_what_is_no_address_is_refused(text: str) -> None:
+def test_what_is_no_address_is_rejected(text: str) -> None:
     with pytest.raises(InvalidRequest, match="url"):
         check_urls(text)
 
@@ -117,7 +117,7 @@ def test_messages_lose_their_passwords_the_longest_first() -> None:
         ({"tls_min_version": "tls13", "tls_max_version": "tls12"}, "greater than or equal"),
     ],
 )
-def test_tls_settings_that_cannot_work_are_refused(fields: dict[str, str], cause: str) -> None:
+def test_tls_settings_that_cannot_work_are_rejected(fields: dict[str, str], cause: str) -> None:
     with pytest.raises(InvalidRequest, match=cause):
         check_tls(DirectorySettings(("ldaps://a.example",), **fields))  # type: ignore[arg-type]
 
@@ -156,16 +156,16 @@ def test_entries_are_added_found_changed_renamed_and_deleted(world: World) -> No
         assert [each.dn for each in directory.search(BASE, "(sn=y)", scope="one")] == [f"cn=al,{BASE}"]
         directory.change(EntryChange("delete", f"cn=al,{BASE}"))
         assert directory.search(BASE, "(sn=y)") == []
-        with pytest.raises(DirectoryRefusal, match="expected one matching entry, but received 0"):
+        with pytest.raises(DirectoryRejection, match="expected one matching entry, but received 0"):
             directory.find_one(BASE, "cn", "*")
 
 
-def test_a_refusal_has_the_code_and_its_name(world: World) -> None:
-    with connected(world.server.settings()) as directory, pytest.raises(DirectoryRefusal) as refused:
+def test_a_rejection_has_the_code_and_its_name(world: World) -> None:
+    with connected(world.server.settings()) as directory, pytest.raises(DirectoryRejection) as rejected:
         directory.change(EntryChange("delete", f"cn=nobody,{PEOPLE}"))
 
-    assert refused.value.code == 32
-    assert str(refused.value).startswith('LDAP Result Code 32 "No Such Object"')
+    assert rejected.value.code == 32
+    assert str(rejected.value).startswith('LDAP Result Code 32 "No Such Object"')
 
 
 def test_the_first_valid_password_counts(world: World) -> None:
@@ -173,18 +173,18 @@ def test_the_first_valid_password_counts(world: World) -> None:
 
     with connected(world.server.settings(dn, "", "wrong-one", "carol-0")) as directory:
         assert directory.password == "carol-0"
-    with pytest.raises(DirectoryRefusal) as refused, connected(world.server.settings(dn, "wrong-one")):
+    with pytest.raises(DirectoryRejection) as rejected, connected(world.server.settings(dn, "wrong-one")):
         pass
 
-    assert refused.value.is_login
-    assert "Invalid Credentials" in str(refused.value)
-    assert "wrong-one" not in str(refused.value)
+    assert rejected.value.is_login
+    assert "Invalid Credentials" in str(rejected.value)
+    assert "wrong-one" not in str(rejected.value)
 
 
 def test_an_empty_password_is_not_sent(world: World) -> None:
     """A directory would take it as a login of nobody, and succeed."""
     with (
-        pytest.raises(DirectoryRefusal, match="lack of configured password"),
+        pytest.raises(DirectoryRejection, match="lack of configured password"),
         connected(replace(world.server.settings(), passwords=("",))),
     ):
         pass

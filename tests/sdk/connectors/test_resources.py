@@ -7,7 +7,7 @@ import pytest
 from msgspec import Struct
 
 from conclave.sdk.connectors import resources
-from conclave.sdk.connectors.resources import BlockingCalls, OpenThings
+from conclave.sdk.connectors.resources import BlockingCalls, ResourcePool
 from tests.support.fakes import on_loop
 
 
@@ -33,7 +33,7 @@ async def turns() -> None:
 
 @on_loop
 async def test_a_thing_stays_open_as_long_as_its_settings_are_the_same() -> None:
-    things = OpenThings(asyncio.ensure_future)
+    things = ResourcePool(asyncio.ensure_future)
     first = things.get("mount", "name", Settings("a"), Thing)
     assert things.get("mount", "name", Settings("a"), Thing) is first
     assert things.get("other", "name", Settings("a"), Thing) is not first
@@ -47,7 +47,7 @@ async def test_a_thing_stays_open_as_long_as_its_settings_are_the_same() -> None
 @on_loop
 async def test_what_was_not_used_for_longest_makes_room(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(resources, "OPEN_MAX", 2)
-    things = OpenThings(asyncio.ensure_future)
+    things = ResourcePool(asyncio.ensure_future)
     opened = [things.get("mount", name, Settings("a"), Thing) for name in "ab"]
     things.get("mount", "a", Settings("a"), Thing)
 
@@ -59,7 +59,7 @@ async def test_what_was_not_used_for_longest_makes_room(monkeypatch: pytest.Monk
 
 @on_loop
 async def test_what_does_not_close_well_keeps_nothing_else_open() -> None:
-    things = OpenThings(asyncio.ensure_future)
+    things = ResourcePool(asyncio.ensure_future)
     opened = [things.get("mount", address, Settings(address), Thing) for address in ("bad", "good")]
 
     things.close()

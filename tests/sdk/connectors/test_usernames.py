@@ -53,7 +53,7 @@ def test_each_function_does_its_work(template: str, expected: str) -> None:
     ["{{", "{{nope}}", "{{.Rolename}}", "{{random -1}}", "{{random 1000000}}", '{{"x" | truncate 0}}',
      '{{"x" | truncate_sha256 8}}', '{{"zz" | decode_hex}}', '{{"?" | decode_base64}}', "x" * 20_000],
 )  # fmt: skip
-def test_a_broken_template_is_refused(template: str) -> None:
+def test_a_broken_template_is_rejected(template: str) -> None:
     with pytest.raises(InvalidRequest, match="template"):
         name(template)
 

@@ -77,11 +77,11 @@ def test_nothing_is_an_empty_object(body: bytes) -> None:
         (b'{"a": NaN}', "invalid character 'N' looking for beginning of value"),
     ],
 )
-def test_a_body_that_is_no_object_is_refused_in_gos_words(body: bytes, problem: str) -> None:
-    with pytest.raises(InvalidRequest) as refused:
+def test_a_body_that_is_no_object_is_rejected_in_gos_words(body: bytes, problem: str) -> None:
+    with pytest.raises(InvalidRequest) as rejected:
         decode_object(body)
 
-    assert refused.value.messages == (f"failed to decode JSON input: {problem}",)
+    assert rejected.value.messages == (f"failed to decode JSON input: {problem}",)
 
 
 def test_a_number_that_no_double_holds_is_kept_as_it_was_sent() -> None:
@@ -103,7 +103,7 @@ def test_what_go_escapes_is_escaped() -> None:
 
 
 @pytest.mark.parametrize("opening", ["[", '{"a":'])
-def test_deep_nesting_is_refused(opening: str) -> None:
+def test_deep_nesting_is_rejected(opening: str) -> None:
     with pytest.raises(InvalidRequest, match=f"exceeded max depth of {DEPTH_MAX}"):
         canonical_json(opening.encode() * (DEPTH_MAX + 1))
 
@@ -157,7 +157,7 @@ def test_canonical_json_means_the_same(value: Any) -> None:
 
 
 @given(binary(max_size=64))
-def test_no_bytes_raise_anything_but_a_refusal(body: bytes) -> None:
+def test_no_bytes_raise_anything_but_a_rejection(body: bytes) -> None:
     try:
         decode_object(body)
     except InvalidRequest:
@@ -206,10 +206,10 @@ def test_fields_are_taken_as_loosely_as_vault_takes_them(body: str, expected: Fi
     ],
 )
 def test_a_field_that_does_not_convert_is_named(body: str, problem: str) -> None:
-    with pytest.raises(InvalidRequest) as refused:
+    with pytest.raises(InvalidRequest) as rejected:
         fields(body)
 
-    assert refused.value.messages == (f"Field validation failed: error converting input for field {problem}",)
+    assert rejected.value.messages == (f"Field validation failed: error converting input for field {problem}",)
 
 
 def test_reads_take_their_fields_from_the_query() -> None:
@@ -230,7 +230,7 @@ def test_a_field_without_a_default_is_required() -> None:
         decode_fields(Needed, Request("1", Operation.UPDATE, "x"))
 
 
-def test_a_number_that_no_double_holds_is_refused() -> None:
+def test_a_number_that_no_double_holds_is_rejected() -> None:
     with pytest.raises(InvalidRequest, match='field "count": Number out of range'):
         decode_fields(Fields, Request("1", Operation.UPDATE, "x", body=b'{"count": 1e999}'))
 

@@ -1,4 +1,4 @@
-"""What is taken for the body of a request, and what is refused at the door."""
+"""What is taken for the body of a request, and what is rejected at the door."""
 
 import json
 
@@ -9,7 +9,7 @@ from hypothesis.strategies import binary, dictionaries, integers, lists, recursi
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.bodies import canonical_json, decode_as_sent
 from conclave.sdk.fields.body_check import COUNTED_BYTES_MIN, DEPTH_MAX, VALUES_MAX, ValueCount, check_body
-from tests.clients import client, refusal
+from tests.clients import client, rejection
 
 JSON = recursive(
     integers() | text(), lambda inner: lists(inner, max_size=3) | dictionaries(text(), inner, max_size=3), max_leaves=9
@@ -51,11 +51,11 @@ def test_what_stands_around_the_object_does_not_count(body: bytes) -> None:
         (b"\x1f\x8b\x08", "byte 2 is not UTF-8"),
     ],
 )
-def test_what_a_reader_might_take_for_something_else_is_refused(body: bytes, problem: str) -> None:
-    with pytest.raises(InvalidRequest, match="failed to decode JSON input: ") as refused:
+def test_what_a_reader_might_take_for_something_else_is_rejected(body: bytes, problem: str) -> None:
+    with pytest.raises(InvalidRequest, match="failed to decode JSON input: ") as rejected:
         check_body(body)
 
-    assert problem in refused.value.messages[0]
+    assert problem in rejected.value.messages[0]
 
 
 @given(binary(max_size=40))
@@ -104,20 +104,20 @@ def test_what_people_send_is_taken(body: str) -> None:
 
 
 @pytest.mark.parametrize("item", [b"[]", b"0", b'""', b"{}"])
-def test_too_many_values_are_refused_before_they_are_decoded(item: bytes) -> None:
+def test_too_many_values_are_rejected_before_they_are_decoded(item: bytes) -> None:
     with pytest.raises(InvalidRequest, match=f"high complexity: a request may have {VALUES_MAX} values"):
         check_body(b'{"role_id":[' + (item + b",") * VALUES_MAX + item + b"]}")
 
 
 @pytest.mark.parametrize("opening", [b"[", b'{"a":'])
 @pytest.mark.parametrize("depth", [DEPTH_MAX, COUNTED_BYTES_MIN])
-def test_deep_nesting_is_refused(opening: bytes, depth: int) -> None:
+def test_deep_nesting_is_rejected(opening: bytes, depth: int) -> None:
     with pytest.raises(InvalidRequest, match=f"exceeded max depth of {DEPTH_MAX}"):
         check_body(b'{"a":' + opening * depth)
 
 
 def test_a_list_in_one_text_has_the_same_limit() -> None:
     with client() as vault:
-        assert f"at most {VALUES_MAX} entries" in refusal(
+        assert f"at most {VALUES_MAX} entries" in rejection(
             vault.write("sys/capabilities-self", {"paths": "a," * VALUES_MAX})
         )

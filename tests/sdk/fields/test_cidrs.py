@@ -29,12 +29,12 @@ def test_ranges_come_back_as_they_were_written(written: str, of_a_token: str, of
 
 
 @pytest.mark.parametrize("text", ["localhost", "", "1.2.3", "1.2.3.4/33", "1.2.3.4:80", "010.1.1.1"])
-def test_what_is_no_address_is_refused(text: str) -> None:
+def test_what_is_no_address_is_rejected(text: str) -> None:
     with pytest.raises(InvalidRequest, match="Unable to convert to a CIDR address"):
         check_cidrs([text])
 
 
-def test_a_list_that_is_too_long_is_refused_before_it_is_read() -> None:
+def test_a_list_that_is_too_long_is_rejected_before_it_is_read() -> None:
     with pytest.raises(InvalidRequest, match=f"at most {CIDRS_MAX} address ranges"):
         check_cidrs(["no address"] * (CIDRS_MAX + 1))
 

@@ -45,17 +45,17 @@ def test_the_next_time_is_the_first_that_fits(schedule: str, expected: str) -> N
     "schedule",
     ["", "* * * *", "60 * * * *", "* 24 * * *", "* * 0 * *", "5-1 * * * *", "*/0 * * * *", "x * * * *", "* " * 500],
 )
-def test_a_schedule_that_cannot_be_read_is_refused(schedule: str) -> None:
+def test_a_schedule_that_cannot_be_read_is_rejected(schedule: str) -> None:
     with pytest.raises(InvalidRequest, match="schedule"):
         parse_schedule(schedule)
 
 
 @pytest.mark.parametrize("zone", ["No/Where", "../../etc/passwd", "/etc/passwd", "Europe", "zone.tab", "a\0"])
-def test_an_unknown_zone_is_refused(zone: str) -> None:
+def test_an_unknown_zone_is_rejected(zone: str) -> None:
     with pytest.raises(InvalidRequest, match="time zone"):
         parse_schedule(f"CRON_TZ={zone} 0 3 * * *")
 
 
-def test_a_day_that_never_comes_is_refused() -> None:
+def test_a_day_that_never_comes_is_rejected() -> None:
     with pytest.raises(InvalidRequest, match="never matches"):
         next_ns("0 0 31 2 *", 0)

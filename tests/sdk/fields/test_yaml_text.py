@@ -56,6 +56,6 @@ def test_dates_and_endless_numbers_are_texts() -> None:
     ],
     ids=range(14),
 )
-def test_a_refusal_names_its_cause(text: str, cause: str) -> None:
+def test_a_rejection_names_its_cause(text: str, cause: str) -> None:
     with pytest.raises(ValueError, match=cause):
         read_yaml(text)

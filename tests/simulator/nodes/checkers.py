@@ -8,7 +8,7 @@ import zlib
 from collections.abc import Callable
 
 from conclave.cluster.membership.records import MembershipRecord, decode_record
-from conclave.cluster.replica import Standing
+from conclave.cluster.replica import NodeState
 from tests.simulator.linearizability import Operation
 from tests.simulator.nodes.disk import Disk
 
@@ -101,10 +101,10 @@ class Checkers:
 
     # -- who is what --
 
-    def standing_changed(self, name: str, raft_id: int, standing: Standing, term: int, applied_index: int) -> None:
+    def node_state_changed(self, name: str, raft_id: int, node_state: NodeState, term: int, applied_index: int) -> None:
         """One leader a term, none that was removed before, and each has applied all that earlier terms committed."""
-        self._note("standing", f"{name} {standing.name} {term}")
-        if standing is not Standing.LEADER:
+        self._note("standing", f"{name} {node_state.name} {term}")
+        if node_state is not NodeState.LEADER:
             return
         if self.leaders.setdefault(term, raft_id) != raft_id:
             self.fail(f"{name} leads term {term}, which another node led before")
@@ -114,10 +114,10 @@ class Checkers:
         if raft_id in self._removed:
             self.fail(f"{name} leads term {term} although it was removed")
 
-    def started(self, name: str, *, was_removed: bool, standing: Standing) -> None:
+    def started(self, name: str, *, was_removed: bool, node_state: NodeState) -> None:
         """Who knows that it was removed stays so."""
-        if was_removed and standing is not Standing.REMOVED:
-            self.fail(f"{name} was removed, and begins again as {standing.name}")
+        if was_removed and node_state is not NodeState.REMOVED:
+            self.fail(f"{name} was removed, and begins again as {node_state.name}")
 
     # -- what clients are told --
 

@@ -7,7 +7,7 @@ from typing import Final, Protocol
 from tests.simulator.linearizability import OPERATIONS_MAX, UNKNOWN, Kind, Operation
 from tests.simulator.nodes.checkers import Checkers
 from tests.simulator.nodes.loop import VirtualLoop
-from tests.simulator.nodes.machine import REFUSED, Outcome, Reply, Request
+from tests.simulator.nodes.machine import REJECTED, Outcome, Reply, Request
 from tests.simulator.nodes.machine import UNKNOWN as NOT_KNOWN
 from tests.simulator.nodes.server import Server
 
@@ -61,7 +61,7 @@ class Client:
         self._write_down(request, begin)
         reply = await self._insist(request)
         del place.checkers.pending[self._number]
-        if reply.outcome is Outcome.REFUSED or (reply.outcome is Outcome.UNKNOWN and not is_write):
+        if reply.outcome is Outcome.REJECTED or (reply.outcome is Outcome.UNKNOWN and not is_write):
             return False
         is_known = reply.outcome is Outcome.DONE
         value = request.value if is_write else reply.value
@@ -90,7 +90,7 @@ class Client:
 
     async def _insist(self, request: Request) -> Reply:
         """Ask until somebody answers, a few times; what may have happened once stays unknown unless somebody knows."""
-        place, worst = self._place, REFUSED
+        place, worst = self._place, REJECTED
         for _ in range(ATTEMPTS_MAX):
             server = self._favourite
             if server is None or not server.is_up or place.random.random() < 0.3:
@@ -107,13 +107,13 @@ class Client:
     async def _ask(self, server: Server, request: Request) -> Reply:
         """Ask one node, over a connection of its own that nothing cuts."""
         if not server.is_up:
-            return REFUSED
-        place, answer = self._place, asyncio.get_running_loop().create_future()
+            return REJECTED
+        place, response = self._place, asyncio.get_running_loop().create_future()
         door = server.door()
 
         def arrived(reply: Reply) -> None:
-            if not answer.done():
-                answer.set_result(reply)
+            if not response.done():
+                response.set_result(reply)
 
         def answered(reply: Reply) -> None:
             place.loop.in_world(place.random.uniform(0.0002, 0.003), lambda: arrived(reply))
@@ -121,7 +121,7 @@ class Client:
         place.loop.in_world(place.random.uniform(0.0002, 0.003), lambda: door(request, answered))
         try:
             async with asyncio.timeout(PATIENCE_SECONDS):
-                reply: Reply = await answer
+                reply: Reply = await response
                 return reply
         except TimeoutError:
             return NOT_KNOWN

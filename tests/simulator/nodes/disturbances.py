@@ -5,7 +5,7 @@ import datetime as dt
 from collections.abc import Callable, Coroutine
 from typing import Any, Final
 
-from conclave.cluster.replica import Standing
+from conclave.cluster.replica import NodeState
 from tests.simulator.nodes.server import Server
 from tests.simulator.nodes.world import MEMBERS_MAX, World
 
@@ -166,8 +166,8 @@ async def add(world: World) -> None:
     """A new node joins, or one that was removed joins again."""
     if len(world.members) >= MEMBERS_MAX or world.leader is None:
         return
-    detached = [s for s in world.servers if s.is_up and s.standing is Standing.DETACHED and not s.is_wiped]
-    gone = [s for s in world.servers if s.standing is Standing.REMOVED]
+    detached = [s for s in world.servers if s.is_up and s.node_state is NodeState.DETACHED and not s.is_wiped]
+    gone = [s for s in world.servers if s.node_state is NodeState.REMOVED]
     if detached:
         server = world.random.choice(detached)
     elif gone:
@@ -213,7 +213,7 @@ async def replace(world: World) -> None:
         return  # what an earlier change has left open could take a vote as well
     voters = [peer.node_id for peer in leader.node.peers() if peer.is_voter]
     server = world.random.choice(world.servers)
-    if len(voters) < 3 or not server.is_up or server is leader or server.standing is not Standing.FOLLOWER:
+    if len(voters) < 3 or not server.is_up or server is leader or server.node_state is not NodeState.FOLLOWER:
         return
     server.crash(loses_power=False)
     server.wipe()

@@ -1,6 +1,6 @@
 """What is replicated: a few registers, each request at most once, whoever repeats it.
 
-A request carries its client's number and a sequence; the answer to a client's last request is part of the state, so a
+A request carries its client's number and a sequence; the response to a client's last request is part of the state, so a
 repeated one is answered and not executed again, also by a node that got the state as a snapshot.
 """
 
@@ -13,7 +13,7 @@ import msgspec
 from msgspec import Struct
 
 from conclave.cluster.membership.records import decode_record
-from conclave.cluster.replica import Standing, Ticket
+from conclave.cluster.replica import LogPosition, NodeState
 from conclave.storage.state.memory import MemoryState
 from conclave.storage.state.store import Applied
 from tests.simulator.linearizability import Kind
@@ -38,19 +38,19 @@ class Outcome(Enum):
     """What became of a request."""
 
     DONE = "done"
-    REFUSED = "refused"  # nothing was done
+    REJECTED = "refused"  # nothing was done
     UNKNOWN = "unknown"
 
 
 class Reply(Struct, frozen=True, array_like=True):
-    """The answer."""
+    """The response."""
 
     outcome: Outcome
     succeeded: bool = True
     value: str | None = None
 
 
-REFUSED = Reply(Outcome.REFUSED)
+REJECTED = Reply(Outcome.REJECTED)
 UNKNOWN = Reply(Outcome.UNKNOWN)
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -74,14 +74,14 @@ class Register:
         self.is_being_replaced = False
         self._state: StateStore = state
         self._checkers = checkers
-        self._answers: dict[int, tuple[int, bool]] = {}
+        self._responses: dict[int, tuple[int, bool]] = {}
         self._changed: set[str] = set()
         self._waiting: dict[int, list[tuple[int, bytes, asyncio.Future[Reply]]]] = {}
         self._load()
 
     def _load(self) -> None:
         self.applied, self.membership = self._state.applied, self._state.membership
-        self.values, self._answers = {}, {}
+        self.values, self._responses = {}, {}
         self._changed = set()
         for key in self._state.keys(b""):
             value = self._state.get(key)
@@ -91,7 +91,7 @@ class Register:
                 self.values[text[4:]] = value.decode()
             else:
                 sequence, _, succeeded = value.decode().partition(" ")
-                self._answers[int(text[7:])] = (int(sequence), succeeded == "True")
+                self._responses[int(text[7:])] = (int(sequence), succeeded == "True")
 
     @property
     def durable_index(self) -> int:
@@ -101,9 +101,11 @@ class Register:
     @property
     def digest(self) -> int:
         """What it holds, in four bytes."""
-        return zlib.crc32(repr((sorted(self.values.items()), sorted(self._answers.items()), self.membership)).encode())
+        return zlib.crc32(
+            repr((sorted(self.values.items()), sorted(self._responses.items()), self.membership)).encode()
+        )
 
-    def wait(self, ticket: Ticket, data: bytes) -> asyncio.Future[Reply]:
+    def wait(self, ticket: LogPosition, data: bytes) -> asyncio.Future[Reply]:
         """Wait for what becomes of a proposal."""
         future: asyncio.Future[Reply] = asyncio.get_running_loop().create_future()
         self._waiting.setdefault(ticket.index, []).append((ticket.term, data, future))
@@ -112,7 +114,7 @@ class Register:
     def apply(self, index: int, term: int, data: bytes) -> None:
         """See `replica.StateMachine`."""
         self._next(index, term)
-        reply = self._execute(decode_request(data), index) if data else REFUSED
+        reply = self._execute(decode_request(data), index) if data else REJECTED
         self._checkers.applied(self.name, index, term, data, self.digest)
         self._settle(index, term, data, reply)
 
@@ -122,7 +124,7 @@ class Register:
         self.membership = membership
         self._checkers.applied(self.name, index, term, membership, self.digest)
         self._checkers.membership(index, membership)
-        self._settle(index, term, b"", REFUSED)
+        self._settle(index, term, b"", REJECTED)
 
     def _next(self, index: int, term: int) -> None:
         if index != self.applied[0] + 1:
@@ -130,7 +132,7 @@ class Register:
         self.applied = (index, term)
 
     def _execute(self, request: Request, index: int) -> Reply:
-        sequence, succeeded = self._answers.get(request.client, (0, False))
+        sequence, succeeded = self._responses.get(request.client, (0, False))
         if request.sequence < sequence:
             return UNKNOWN  # its client has gone on long ago
         if request.sequence > sequence:
@@ -140,7 +142,7 @@ class Register:
                 self.values.pop(request.key, None)
             elif succeeded and request.value is not None:
                 self.values[request.key] = request.value
-            self._answers[request.client] = (request.sequence, succeeded)
+            self._responses[request.client] = (request.sequence, succeeded)
         return Reply(Outcome.DONE, succeeded)
 
     def _settle(self, index: int, term: int, data: bytes, reply: Reply) -> None:
@@ -151,15 +153,15 @@ class Register:
                 continue
             if proposed_term == term and reply.outcome is Outcome.DONE:
                 self._checkers.acknowledged(index, term)
-            future.set_result(reply if proposed_term == term else REFUSED)
+            future.set_result(reply if proposed_term == term else REJECTED)
 
     async def prepare_replacement(self) -> None:
         """See `replica.StateMachine`."""
         self.is_being_replaced = True
 
-    def standing_changed(self, standing: Standing, term: int) -> None:
+    def node_state_changed(self, node_state: NodeState, term: int) -> None:
         """See `replica.StateMachine`."""
-        self._checkers.standing_changed(self.name, self.raft_id, standing, term, self.applied[0])
+        self._checkers.node_state_changed(self.name, self.raft_id, node_state, term, self.applied[0])
 
     def state_replaced(self) -> None:
         """See `replica.StateMachine`."""
@@ -179,7 +181,7 @@ class Register:
         puts: dict[bytes, bytes | None] = dict.fromkeys(self._state.keys(b""))
         for key, value in self.values.items():
             puts[f"key/{key}".encode().ljust(32, b"\0")] = value.encode()
-        for client, (sequence, succeeded) in self._answers.items():
+        for client, (sequence, succeeded) in self._responses.items():
             puts[f"client/{client}".encode().ljust(32, b"\0")] = f"{sequence} {succeeded}".encode()
         self._state.flush(puts, Applied(*self.applied, 1, self.membership))
         self._state.refresh()

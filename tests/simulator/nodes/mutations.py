@@ -16,12 +16,12 @@ from conclave.cluster.errors import NotLeader, Unreachable
 from conclave.cluster.membership.records import Identity, decode_identity, encode_identity
 from conclave.cluster.node import node
 from conclave.cluster.raft import NO_NODE, AppendJob, Role
-from conclave.cluster.replica import Standing
+from conclave.cluster.replica import NodeState
 from conclave.cluster.replication import snapshot_install
 from conclave.cluster.replication.append_jobs import AppendJobs
 from conclave.cluster.replication.driver import Driver
 from conclave.cluster.replication.persistence import SaveIdentity, append_record
-from conclave.cluster.transport.rpc import Asks
+from conclave.cluster.transport.rpc import Rpcs
 from tests.simulator.mutations import Mutation, replaced
 from tests.simulator.nodes.disk import SimulatedWriter
 from tests.simulator.nodes.machine import Register
@@ -32,7 +32,7 @@ SEEDS_MAX: Final = 60
 """A rule that can be broken for so many seeds without being noticed counts as not noticed."""
 
 
-def answers_before_the_sync() -> AbstractContextManager[None]:
+def responses_before_the_sync() -> AbstractContextManager[None]:
     """What promises a peer that a job is durable is sent when the job is handed to the disk."""
 
     def hasty(self: Any, job: AppendJob) -> None:
@@ -49,12 +49,12 @@ def leads_before_everything_is_applied() -> AbstractContextManager[None]:
     def hasty(self: Any) -> None:
         raft = self._raft
         may_lead = raft.role is Role.LEADER and raft.transferee == NO_NODE and not self.fault and not self.is_halted
-        if self.standing is Standing.REMOVED or (self.standing is Standing.FOLLOWER and not may_lead):
+        if self.node_state is NodeState.REMOVED or (self.node_state is NodeState.FOLLOWER and not may_lead):
             return
-        if self.standing is Standing.LEADER and not (may_lead and raft.term == self._standing_term):
-            self._change_standing(Standing.FOLLOWER)
-        if self.standing is Standing.FOLLOWER and may_lead:
-            self._change_standing(Standing.LEADER)
+        if self.node_state is NodeState.LEADER and not (may_lead and raft.term == self._node_state_term):
+            self._change_node_state(NodeState.FOLLOWER)
+        if self.node_state is NodeState.FOLLOWER and may_lead:
+            self._change_node_state(NodeState.LEADER)
 
     return replaced(Driver, "_settle_standing", hasty)
 
@@ -72,9 +72,9 @@ def read_before_it_is_applied() -> AbstractContextManager[None]:
     """A read waits for the leader's word, and not until what that says is applied."""
 
     async def impatient(self: Any) -> int:
-        answer = self._rounds.join()
+        response = self._rounds.join()
         self.schedule()
-        await answer
+        await response
         return int(self._applied.index)
 
     return replaced(Driver, "read_barrier", impatient)
@@ -117,23 +117,23 @@ def failed_sync_taken_for_success() -> AbstractContextManager[None]:
     return replaced(SimulatedWriter, "_ended", blind)
 
 
-def lost_answer_taken_for_a_refusal() -> AbstractContextManager[None]:
-    """Whoever gets no answer from the leader is told that nothing was done."""
-    ask = Asks.ask
+def lost_response_taken_for_a_rejection() -> AbstractContextManager[None]:
+    """Whoever gets no response from the leader is told that nothing was done."""
+    ask = Rpcs.ask
 
-    async def sure(self: Asks, *arguments: Any, **options: Any) -> bytes:
+    async def sure(self: Rpcs, *arguments: Any, **options: Any) -> bytes:
         try:
             return await ask(self, *arguments, **options)
         except Unreachable as error:
             raise NotLeader(str(error)) from error
 
-    return replaced(Asks, "ask", sure)
+    return replaced(Rpcs, "ask", sure)
 
 
 MUTATIONS: Final[dict[str, Mutation]] = {
     mutation.__name__: mutation
     for mutation in (
-        answers_before_the_sync,
+        responses_before_the_sync,
         leads_before_everything_is_applied,
         read_barrier_without_a_round,
         read_before_it_is_applied,
@@ -141,7 +141,7 @@ MUTATIONS: Final[dict[str, Mutation]] = {
         removed_node_goes_on,
         log_cut_before_the_state_is_durable,
         failed_sync_taken_for_success,
-        lost_answer_taken_for_a_refusal,
+        lost_response_taken_for_a_rejection,
     )
 }
 

@@ -22,7 +22,7 @@ from conclave.cluster.transport.frames import (
     ForwardReply,
     Frame,
     Lane,
-    Refusal,
+    Rejection,
     encode,
 )
 from conclave.cluster.transport.tls import HANDSHAKE_SECONDS_MAX, Local, PeerAddress, Receiver
@@ -189,8 +189,8 @@ class _Connection:
             return
         local = self.dialer.local
         admittance = receiver.admit(local.raft_id, local.incarnation)
-        if admittance.refusal is not None:
-            self.refuse(admittance.refusal, admittance.text)
+        if admittance.rejection is not None:
+            self.reject(admittance.rejection, admittance.text)
         else:
             self._close_earlier()
             self.acceptor.is_there(local.raft_id)
@@ -202,13 +202,13 @@ class _Connection:
             if other is not self and (other.dialer.local.raft_id, other.acceptor, other.lane) == mine:
                 other.close()
 
-    def refuse(self, refusal: Refusal, text: str) -> None:
+    def reject(self, rejection: Rejection, text: str) -> None:
         """Tell the dialer that it is not talked to, and close."""
-        self.back.send(lambda: self._refused(refusal, text))
+        self.back.send(lambda: self._rejected(rejection, text))
 
-    def _refused(self, refusal: Refusal, text: str) -> None:
+    def _rejected(self, rejection: Rejection, text: str) -> None:
         if not self.is_closed and self.dialer.receiver is not None:
-            self.dialer.receiver.peer_refused(self.acceptor.local.raft_id, refusal, text)
+            self.dialer.receiver.peer_rejected(self.acceptor.local.raft_id, rejection, text)
         self.close()
 
     def send_forth(self, frame: Frame) -> bool:
@@ -291,11 +291,11 @@ class SimulatedTransport:
         """See `Transport`."""
         return (peer, lane) in self._open
 
-    def refuse(self, peer: int, refusal: Refusal, text: str) -> None:
+    def reject(self, peer: int, rejection: Rejection, text: str) -> None:
         """See `Transport`."""
         for connection in self.network.connections:
             if connection.acceptor is self and connection.dialer.local.raft_id == peer:
-                connection.refuse(refusal, text)
+                connection.reject(rejection, text)
 
     def renew(self, *, certificate_pem: bytes, private_key_pem: bytes, authority_pem: bytes) -> None:
         """See `Transport`. Nobody asks for a certificate here."""

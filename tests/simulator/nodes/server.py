@@ -9,8 +9,8 @@ from typing import Final
 from conclave.cluster.errors import ClusterError, NotLeader
 from conclave.cluster.membership.records import Identity, decode_identity
 from conclave.cluster.node.node import Node, NodeSettings
-from conclave.cluster.replica import AutopilotRules, Standing, StateMachine
-from conclave.cluster.runtime import Surroundings
+from conclave.cluster.replica import AutopilotRules, NodeState, StateMachine
+from conclave.cluster.runtime import NodeRuntime
 from conclave.cluster.transport.tls import Local, Transport
 from tests.simulator.linearizability import Kind
 from tests.simulator.nodes.checkers import Checkers
@@ -18,7 +18,7 @@ from tests.simulator.nodes.disk import Disk, SimulatedWriter
 from tests.simulator.nodes.faults import Faults
 from tests.simulator.nodes.loop import Process, VirtualLoop
 from tests.simulator.nodes.machine import (
-    REFUSED,
+    REJECTED,
     UNKNOWN,
     Outcome,
     Register,
@@ -109,10 +109,10 @@ class Server:
                 certificate_seconds=CERTIFICATE_SECONDS,
             ),
             use_threads=False,
-            surroundings=Surroundings(self.process.boot_seconds, self._utc_now, self._random.randbytes),
+            runtime=NodeRuntime(self.process.boot_seconds, self._utc_now, self._random.randbytes),
             open_writer=self._open_writer,
         )
-        self.node.serve(self._answer)
+        self.node.serve(self._respond)
         self.node.lend_authority(lambda: None if self.is_sealed else self._authority_key())
         self.announce(is_sealed=self.is_sealed)
 
@@ -125,7 +125,7 @@ class Server:
         identity = decode_identity(stored) if stored else None
         await self.node.start()
         was_removed = identity is not None and identity.is_removed
-        self._checkers.started(self.name, was_removed=was_removed, standing=self.node.standing)
+        self._checkers.started(self.name, was_removed=was_removed, node_state=self.node.node_state)
         self.process.start(self._flush_now_and_then(), name=f"flush {self.name}")
 
     def _utc_now(self) -> dt.datetime:
@@ -185,9 +185,9 @@ class Server:
         self._network.note("wipe", self.name)
 
     @property
-    def standing(self) -> Standing:
+    def node_state(self) -> NodeState:
         """What its node is; detached while there is none."""
-        return self.node.standing if self.is_up else Standing.DETACHED
+        return self.node.node_state if self.is_up else NodeState.DETACHED
 
     @property
     def may_return(self) -> bool:
@@ -203,7 +203,7 @@ class Server:
     # -- the door --
 
     def door(self) -> Door:
-        """Return a new connection, which takes a request and the callback for its answer."""
+        """Return a new connection, which takes a request and the callback for its response."""
         process = self.process
         return lambda request, answered: process.post(self.ask, request, answered)
 
@@ -213,10 +213,10 @@ class Server:
 
     async def _serve(self, request: Request, answered: Callable[[Reply], None]) -> None:
         if self.is_sealed:
-            reply = REFUSED
+            reply = REJECTED
         elif request.kind in (Kind.READ, Kind.LIST):
             reply = await self._read(request)
-        elif self.node.standing is Standing.LEADER:
+        elif self.node.node_state is NodeState.LEADER:
             reply = await self._propose(request)
         else:
             reply = await self._forward(request)
@@ -227,7 +227,7 @@ class Server:
             if not self.node.has_lease():
                 await self.node.read_barrier()
         except ClusterError:
-            return REFUSED
+            return REJECTED
         value = self.machine.values.get(request.key)
         self._checkers.reads += 1
         return Reply(Outcome.DONE, value is not None, value)
@@ -237,7 +237,7 @@ class Server:
         try:
             ticket = self.node.propose(data)
         except ClusterError:
-            return REFUSED
+            return REJECTED
         try:
             async with asyncio.timeout(APPLY_SECONDS_MAX):
                 return await self.machine.wait(ticket, data)
@@ -246,12 +246,12 @@ class Server:
 
     async def _forward(self, request: Request) -> Reply:
         try:
-            return decode_reply(await self.node.ask_leader(encoded(request), timeout_seconds=FORWARD_SECONDS_MAX))
+            return decode_reply(await self.node.call_leader(encoded(request), timeout_seconds=FORWARD_SECONDS_MAX))
         except NotLeader:
-            return REFUSED
+            return REJECTED
         except ClusterError:
             return UNKNOWN
 
-    async def _answer(self, body: bytes, asker: str) -> bytes:
+    async def _respond(self, body: bytes, asker: str) -> bytes:
         del asker
-        return encoded(REFUSED if self.is_sealed else await self._propose(decode_request(body)))
+        return encoded(REJECTED if self.is_sealed else await self._propose(decode_request(body)))

@@ -38,7 +38,7 @@ class SharedMemory(bytearray):
         self.emit("memory", partial(super().__setitem__, slice(start + half, place.stop), data[half:]))
 
 
-class Folder:
+class Directory:
     """An LMDB environment. After a snapshot has replaced it, its guests keep seeing its last flush."""
 
     def __init__(self, state: MemoryState) -> None:
@@ -48,21 +48,21 @@ class Folder:
 class GuestState(MemoryState):
     """A read transaction of another process."""
 
-    def __init__(self, folder: Folder) -> None:
+    def __init__(self, directory: Directory) -> None:
         super().__init__()
-        self._folder = folder
+        self._directory = directory
         self.refresh()
 
     def refresh(self) -> None:
-        self._seen = self._folder.flushed._seen
+        self._seen = self._directory.flushed._seen
 
 
 class FedRegister(Register):
-    """A register that calls its feed as `core.store.Store` does, with a write set for each entry."""
+    """A register that calls its feed as `core.store.ReplicatedState` does, with a write set for each entry."""
 
     def __init__(self, name: str, state: MemoryState, checkers: Checkers, random: Random, emit: Emit) -> None:
         super().__init__(name, state, checkers)
-        self.folder = Folder(state)
+        self.directory = Directory(state)
         self.memory = SharedMemory(PAGE_BYTES + random.choice(RING_BYTES))
         self.memory.emit = self._emit = emit
         self._random = random
@@ -89,12 +89,12 @@ class FedRegister(Register):
     def flush(self) -> None:
         """Flush. As with a thread, guests see the result before this process's event loop does."""
         super().flush()
-        self.folder.flushed = copy.copy(self._owned)
+        self.directory.flushed = copy.copy(self._owned)
         asyncio.get_running_loop().call_later(self._random.uniform(0, 0.1), self._overlay.reload)
 
     def state_replaced(self) -> None:
         super().state_replaced()
-        self.folder = Folder(self._owned)
+        self.directory = Directory(self._owned)
         self._overlay.reload()
         self._emit("snapshot", lambda: None)
         self.feed.publish()  # the snapshot's settings cause a briefing, before the new epoch

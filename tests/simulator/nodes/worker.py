@@ -1,4 +1,4 @@
-"""A worker process around a real `Mirror`. It takes the steps of `workers.view.View`, and may pause between any two."""
+"""A worker process around a real `Mirror`. It takes the steps of `LocalState`, and may pause between any two."""
 
 import asyncio
 import contextlib
@@ -11,7 +11,7 @@ from conclave.workers.ipc.lease_page import Status
 from conclave.workers.worker.mirror import Mirror
 from tests.simulator.nodes.checkers import Checkers
 from tests.simulator.nodes.clients import KEYS
-from tests.simulator.nodes.machine import REFUSED, Outcome, Reply, Request
+from tests.simulator.nodes.machine import REJECTED, Outcome, Reply, Request
 from tests.simulator.nodes.server import Server
 from tests.simulator.nodes.sharing import FedRegister, GuestState, storage_key
 
@@ -44,7 +44,7 @@ class Worker:
         self._server = server
         self._main = server.process
         self._feed = machine.feed
-        self._mirror = Mirror(machine.memory, lambda: GuestState(machine.folder))
+        self._mirror = Mirror(machine.memory, lambda: GuestState(machine.directory))
         self._checkers = checkers
         self._random = random
         self._note = lambda kind: note(kind, server.name)
@@ -86,7 +86,7 @@ class Worker:
                 await self._server.node.read_barrier()
                 self._feed.publish()
         except ClusterError:
-            read.answered(REFUSED)
+            read.answered(REJECTED)
         else:
             self._main.post(self.reads.put_nowait, read._replace(is_confirmed=True))
 

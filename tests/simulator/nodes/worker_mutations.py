@@ -61,7 +61,7 @@ def commit_not_revealed_by_the_frame() -> AbstractContextManager[None]:
     return replaced(Driver, "_send_frame", unrevealed)
 
 
-def commit_index_after_the_answer() -> AbstractContextManager[None]:
+def commit_index_after_the_response() -> AbstractContextManager[None]:
     """Entries are applied and answered before the page shows their commit."""
     return _without_report("_apply")
 
@@ -100,7 +100,7 @@ MUTATIONS: Final[dict[str, Mutation]] = {
         lease_never_withdrawn,
         lease_withdrawn_after_the_frame,
         commit_not_revealed_by_the_frame,
-        commit_index_after_the_answer,
+        commit_index_after_the_response,
         commit_index_one_behind,
         snapshot_without_a_new_epoch,
         overwritten_entries_skipped,

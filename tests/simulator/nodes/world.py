@@ -9,7 +9,7 @@ from random import Random
 from typing import Any, Final, TypeVar
 
 from conclave.cluster.errors import ClusterError
-from conclave.cluster.replica import Standing
+from conclave.cluster.replica import NodeState
 from tests.cluster.cluster_of_nodes import admit
 from tests.simulator.nodes.checkers import Checkers, LogWatch
 from tests.simulator.nodes.clients import KEYS, Client
@@ -164,13 +164,13 @@ class World:
     @property
     def leader(self) -> Server | None:
         """The machine whose node leads the newest term, if any says so."""
-        leading = [server for server in self.servers if server.standing is Standing.LEADER]
+        leading = [server for server in self.servers if server.node_state is NodeState.LEADER]
         return max(leading, key=lambda server: server.node.term, default=None)
 
     @property
     def members(self) -> list[Server]:
         """The machines that are up and take part."""
-        return [s for s in self.servers if s.standing in (Standing.LEADER, Standing.FOLLOWER)]
+        return [s for s in self.servers if s.node_state in (NodeState.LEADER, NodeState.FOLLOWER)]
 
     async def call(
         self, server: Server, coroutine: Coroutine[Any, Any, T], seconds: float = OPERATION_SECONDS_MAX
@@ -211,14 +211,14 @@ class World:
             await asyncio.wait([server.boot()], timeout=OPERATION_SECONDS_MAX)
         leader = self.leader
         key = self._authority_key
-        if leader is None or key is None or server.standing is not Standing.DETACHED:
+        if leader is None or key is None or server.node_state is not NodeState.DETACHED:
             return False
         try:
             request = server.process.context.copy().run(server.node.join_request)
         except ClusterError:
             return False
         ticket = await self.call(leader, admit(request, leader.node, key, is_voter=is_voter))
-        if ticket is None or not server.is_up or server.standing is not Standing.DETACHED:
+        if ticket is None or not server.is_up or server.node_state is not NodeState.DETACHED:
             return False
         self.note("join", server.name)
         await self.call(server, server.node.join(ticket, request.private_key_pem))
@@ -267,7 +267,7 @@ class World:
             member = next((p for p in leader.node.peers() if p.node_id == server.name), None)
             if server.is_wiped and member is not None and member.raft_id != server.raft_id:
                 await self.remove(server.name)
-            elif server.standing is Standing.DETACHED and member is not None:
+            elif server.node_state is NodeState.DETACHED and member is not None:
                 await self.join(server)
             if member is None or member.raft_id == server.raft_id:
                 server.is_wiped = False

@@ -60,7 +60,7 @@ def test_a_key_tells_its_queue_and_time_to_who_follows_the_table() -> None:
     assert (queue_of(key), time_of(key)) == (table.queue_id("one"), 10)
 
 
-def test_a_damaged_row_is_noticed() -> None:
+def test_a_corrupt_row_is_noticed() -> None:
     view = DictView()
     table = queues(view)
     queue = table.queue_id("one")

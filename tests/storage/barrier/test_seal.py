@@ -33,7 +33,7 @@ CLEAR_RECORDS = {
         (256, 2, "shares must be less than 256"),
     ],
 )
-def test_impossible_numbers_are_refused_in_vault_s_words(shares: int, threshold: int, text: str) -> None:
+def test_impossible_numbers_are_rejected_in_vault_s_words(shares: int, threshold: int, text: str) -> None:
     with pytest.raises(InvalidSealConfig, match=text):
         SealConfig(shares, threshold).validate()
 
@@ -42,7 +42,7 @@ def test_a_configuration_has_this_layout() -> None:
     assert SealConfig(5, 3).encode().hex() == "01" + "94" + "05" + "03" + "a6" + b"shamir".hex() + "a0"
 
 
-def test_a_configuration_of_another_version_is_refused() -> None:
+def test_a_configuration_of_another_version_is_rejected() -> None:
     with pytest.raises(Corrupt):
         SealConfig.decode(b"\x02" + SealConfig(5, 3).encode()[1:])
 
@@ -88,6 +88,6 @@ def test_what_a_lock_has_sealed_is_opened_by_its_unseal_key_alone() -> None:
         {KEYRING_KEY: CLEAR_RECORDS[KEYRING_KEY][:40]},
     ],
 )
-def test_records_that_no_shares_could_open_are_refused(changed: dict[bytes, bytes]) -> None:
+def test_records_that_no_shares_could_open_are_rejected(changed: dict[bytes, bytes]) -> None:
     with pytest.raises(Corrupt):
         check_clear_records(CLEAR_RECORDS | changed)

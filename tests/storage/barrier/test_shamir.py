@@ -71,12 +71,12 @@ def test_a_single_share_is_the_secret_itself() -> None:
     ],
     ids=["none", "of different length", "repeated", "at zero", "short"],
 )
-def test_shares_that_cannot_belong_together_are_refused(shares: list[bytes]) -> None:
+def test_shares_that_cannot_belong_together_are_rejected(shares: list[bytes]) -> None:
     with pytest.raises(InvalidShares):
         combine(shares)
 
 
 @pytest.mark.parametrize(("total", "threshold"), [(0, 0), (256, 2), (3, 4), (3, 1)])
-def test_numbers_that_make_no_sense_are_refused(total: int, threshold: int) -> None:
+def test_numbers_that_make_no_sense_are_rejected(total: int, threshold: int) -> None:
     with pytest.raises(ValueError, match=r"share|threshold"):
         split(bytes(32), total=total, threshold=threshold, random=Random(1).randbytes)

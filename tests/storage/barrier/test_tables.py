@@ -30,13 +30,13 @@ def test_a_deleted_row_is_not_due() -> None:
     assert len(table.due(10, 10)) == 1
 
 
-def test_rows_behind_a_damaged_one_are_still_found() -> None:
+def test_rows_behind_a_corrupt_one_are_still_found() -> None:
     view = DictView()
     table = OrderedTable(view, Barrier(Keyring.generate(0)), TABLE)
     for time_ns in (10, 20, 30):
         table.put(time_ns, b"lease", b"")
-    damaged = min(view.records)
-    view.records[damaged] = bytes(len(view.records[damaged]))
+    corrupt = min(view.records)
+    view.records[corrupt] = bytes(len(view.records[corrupt]))
 
     assert [time_ns for time_ns, _, _ in table.due(25, 10, skip=1)] == [20]
     with pytest.raises(Corrupt):

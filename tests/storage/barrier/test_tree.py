@@ -74,9 +74,9 @@ def test_no_record_has_an_empty_name_or_one_that_ends_in_a_slash(path: str, *, h
     if has_read:
         root.get("a")
 
-    for refused in (root.get, root.delete, lambda each: root.put(each, b""), lambda each: root.derived(each, len)):
+    for rejected in (root.get, root.delete, lambda each: root.put(each, b""), lambda each: root.derived(each, len)):
         with pytest.raises(ValueError, match="a record's path"):
-            refused(path)
+            rejected(path)
 
 
 @given(steps=lists(tuples(sampled_from(["put", "delete"]), sampled_from(PATHS)), max_size=40))
@@ -192,7 +192,7 @@ def test_a_large_directory_is_emptied_in_pieces() -> None:
     assert len(view.records) == 1
 
 
-def test_a_path_over_its_bound_is_refused() -> None:
+def test_a_path_over_its_bound_is_rejected() -> None:
     view = DictView()
     directory = Directory(view, BARRIER, ROOT)
     directory.put("d/" * DEPTH_MAX + "x", b"")
@@ -212,7 +212,7 @@ def test_storage_keys_are_short_however_long_names_are() -> None:
     assert {len(key) for key in view.records} == {32}, "LMDB takes 511 bytes"
 
 
-def test_a_name_over_its_bound_is_refused() -> None:
+def test_a_name_over_its_bound_is_rejected() -> None:
     with pytest.raises(LimitExceeded):
         Directory(DictView(), BARRIER, ROOT).put("x" * (NAME_BYTES_MAX + 1), b"")
 

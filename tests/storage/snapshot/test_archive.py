@@ -197,7 +197,7 @@ def test_a_file_of_other_keys_is_restored_by_force_only() -> None:
         verify_file(io.BytesIO(SMALL), open_seal=open_other_seal)
 
 
-def test_a_seal_of_other_sums_is_refused() -> None:
+def test_a_seal_of_other_sums_is_rejected() -> None:
     parts = members(SMALL)
     parts["SHA256SUMS.sealed"] = seal(b"others")
 
@@ -205,7 +205,7 @@ def test_a_seal_of_other_sums_is_refused() -> None:
         verify(packed(parts))
 
 
-def test_nothing_is_touched_by_a_file_that_is_damaged_at_its_end() -> None:
+def test_nothing_is_touched_by_a_file_that_is_corrupt_at_its_end() -> None:
     target = MemoryState()
     installer = target.open_installer()
 
@@ -247,25 +247,25 @@ def test_a_gzip_of_something_else_is_no_snapshot() -> None:
         verify(stored(b"x" * 1000))
 
 
-def test_a_file_that_was_packed_anew_is_refused() -> None:
+def test_a_file_that_was_packed_anew_is_rejected() -> None:
     with pytest.raises(Corrupt, match="gzip: invalid header"):
         verify(gzip.compress(gzip.decompress(SMALL)))
 
 
-def test_a_file_that_is_cut_short_anywhere_is_refused() -> None:
+def test_a_file_that_is_cut_short_anywhere_is_rejected() -> None:
     for end in range(len(SMALL)):
         with pytest.raises(Corrupt):
             verify(SMALL[:end])
 
 
-def test_a_file_with_any_bit_flipped_is_refused() -> None:
-    damaged = bytearray(SMALL)
+def test_a_file_with_any_bit_flipped_is_rejected() -> None:
+    corrupt = bytearray(SMALL)
     for position, byte in enumerate(SMALL):
         for bit in range(8):
-            damaged[position] = byte ^ 1 << bit
+            corrupt[position] = byte ^ 1 << bit
             with pytest.raises(StorageError):
-                verify(bytes(damaged))
-        damaged[position] = byte
+                verify(bytes(corrupt))
+        corrupt[position] = byte
 
 
 def test_the_last_byte_counts() -> None:
@@ -281,12 +281,12 @@ def test_a_missing_member_is_named() -> None:
         verify(packed(parts))
 
 
-def test_members_in_another_order_are_refused() -> None:
+def test_members_in_another_order_are_rejected() -> None:
     with pytest.raises(Corrupt, match=r"meta\.json is missing"):
         verify(packed(dict(reversed(members(SMALL).items()))))
 
 
-def test_a_member_too_many_is_refused() -> None:
+def test_a_member_too_many_is_rejected() -> None:
     with pytest.raises(Corrupt):
         verify(packed(members(SMALL) | {"../../etc/passwd": b"x"}))
 
@@ -300,7 +300,7 @@ def test_only_plain_files_are_members(kind: bytes) -> None:
         verify(stored(info.tobuf() + bytes(1024)))
 
 
-def test_a_huge_meta_is_refused_before_it_is_read() -> None:
+def test_a_huge_meta_is_rejected_before_it_is_read() -> None:
     info = tarfile.TarInfo("meta.json")
     info.size = 1 << 40
 
@@ -308,7 +308,7 @@ def test_a_huge_meta_is_refused_before_it_is_read() -> None:
         verify(stored(info.tobuf(tarfile.GNU_FORMAT)))
 
 
-def test_a_chunk_longer_than_its_member_is_refused() -> None:
+def test_a_chunk_longer_than_its_member_is_rejected() -> None:
     parts = members(SMALL)
     parts["state.bin"] = b"\xff\xff\xff\xff" + parts["state.bin"][4:]
 
@@ -316,7 +316,7 @@ def test_a_chunk_longer_than_its_member_is_refused() -> None:
         verify(packed(parts))
 
 
-def test_a_state_without_its_end_is_refused() -> None:
+def test_a_state_without_its_end_is_rejected() -> None:
     parts = members(SMALL)
     parts["state.bin"] = parts["state.bin"][: -4 - 5 - 35]
 
@@ -332,7 +332,7 @@ def test_a_changed_meta_is_found_by_its_sum() -> None:
         verify(packed(parts))
 
 
-def test_a_meta_of_another_snapshot_is_refused() -> None:
+def test_a_meta_of_another_snapshot_is_rejected() -> None:
     parts = members(SMALL)
     parts["meta.json"] = parts["meta.json"].replace(b'"Index":7', b'"Index":8')
 
@@ -344,7 +344,7 @@ def test_a_meta_of_another_snapshot_is_refused() -> None:
     "meta",
     [b"", b"[]", b'{"Version": "x"}', b"\xff", b'{"ID": "\xff"}', pytest.param(b'{"x":' + b"[" * 500_000, id="deep")],
 )
-def test_a_meta_of_junk_is_refused(meta: bytes) -> None:
+def test_a_meta_of_junk_is_rejected(meta: bytes) -> None:
     with pytest.raises(Corrupt, match=r"meta\.json does not decode"):
         verify(packed(members(SMALL) | {"meta.json": meta}))
 
@@ -357,7 +357,7 @@ def test_a_file_of_another_program_is_named_so() -> None:
         verify(packed(parts))
 
 
-def test_zeros_without_end_behind_the_end_are_refused() -> None:
+def test_zeros_without_end_behind_the_end_are_rejected() -> None:
     bomb = stored(gzip.decompress(SMALL) + bytes(100_000_000))
 
     with pytest.raises(Corrupt, match="extra data"):
@@ -365,7 +365,7 @@ def test_zeros_without_end_behind_the_end_are_refused() -> None:
 
 
 @given(junk=binary(max_size=2000))
-def test_a_tar_of_anything_is_refused(junk: bytes) -> None:
+def test_a_tar_of_anything_is_rejected(junk: bytes) -> None:
     with pytest.raises(StorageError):
         verify(stored(junk))
 

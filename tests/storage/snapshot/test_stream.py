@@ -185,16 +185,16 @@ def test_an_unfinished_installation_is_no_state(state: StateStore) -> None:
     assert content(state) == {}
 
 
-def test_a_damaged_chunk_is_refused_and_can_be_asked_for_again(state: StateStore) -> None:
+def test_a_corrupt_chunk_is_rejected_and_can_be_asked_for_again(state: StateStore) -> None:
     stream, records = filled_stream()
     installer = state.open_installer()
     installation = Installation(installer, SNAPSHOT_ID)
     pull(stream, installation, chunk_count=2)
-    damaged = bytearray(stream.chunk(installation.progress))
-    damaged[1000] ^= 1
+    corrupt = bytearray(stream.chunk(installation.progress))
+    corrupt[1000] ^= 1
 
     with pytest.raises(Corrupt):
-        installation.take(bytes(damaged))
+        installation.take(bytes(corrupt))
     pull(stream, installation)
     installer.close()
     state.install()
@@ -202,7 +202,7 @@ def test_a_damaged_chunk_is_refused_and_can_be_asked_for_again(state: StateStore
     assert content(state) == records
 
 
-def test_a_chunk_that_was_taken_already_is_refused() -> None:
+def test_a_chunk_that_was_taken_already_is_rejected() -> None:
     chunks = chunks_of({key(number): bytes(CHUNK_BYTES) for number in range(3)})
     progress, _ = advance(Progress(), chunks[0])
     progress, _ = advance(progress, chunks[1])
@@ -234,7 +234,7 @@ def test_a_stream_begins_with_its_manifest() -> None:
         advance(Progress(), chunk)
 
 
-def test_a_chunk_of_another_snapshot_is_refused() -> None:
+def test_a_chunk_of_another_snapshot_is_rejected() -> None:
     target = MemoryState()
     installation = Installation(target.open_installer(), SNAPSHOT_ID)
 
@@ -242,7 +242,7 @@ def test_a_chunk_of_another_snapshot_is_refused() -> None:
         installation.take(chunks_of({}, snapshot_id=bytes(16))[0])
 
 
-def test_records_out_of_order_are_refused() -> None:
+def test_records_out_of_order_are_rejected() -> None:
     progress, _ = advance(Progress(), chunks_of({})[0])
     body = snapshots._encode([(key(2), b""), (key(1), b"")])
     chunk = framed(ChunkKind.RECORDS, 1, body)
@@ -251,7 +251,7 @@ def test_records_out_of_order_are_refused() -> None:
         advance(progress, chunk)
 
 
-def test_an_end_with_another_digest_is_refused() -> None:
+def test_an_end_with_another_digest_is_rejected() -> None:
     progress, _ = advance(Progress(), chunks_of({})[0])
     body = snapshots._encode(End(bytes(32)))
     chunk = framed(ChunkKind.END, 1, body)
@@ -260,7 +260,7 @@ def test_an_end_with_another_digest_is_refused() -> None:
         advance(progress, chunk)
 
 
-def test_a_snapshot_with_too_few_records_is_refused() -> None:
+def test_a_snapshot_with_too_few_records_is_rejected() -> None:
     manifest = snapshots._encode(Manifest(SNAPSHOT_ID, APPLIED, 1))
     progress, _ = advance(Progress(), framed(ChunkKind.MANIFEST, 0, manifest))
     body = snapshots._encode(End(progress.position.digest))
@@ -269,14 +269,14 @@ def test_a_snapshot_with_too_few_records_is_refused() -> None:
         advance(progress, framed(ChunkKind.END, 1, body))
 
 
-def test_a_manifest_of_a_newer_format_is_refused() -> None:
+def test_a_manifest_of_a_newer_format_is_rejected() -> None:
     manifest = snapshots._encode(Manifest(SNAPSHOT_ID, APPLIED, 0, version=2))
 
     with pytest.raises(SnapshotMismatch, match="newer version"):
         advance(Progress(), framed(ChunkKind.MANIFEST, 0, manifest))
 
 
-def test_a_progress_that_the_stream_has_not_led_to_is_refused() -> None:
+def test_a_progress_that_the_stream_has_not_led_to_is_rejected() -> None:
     stream, _ = filled_stream()
 
     with pytest.raises(SnapshotMismatch, match="not the beginning"):
@@ -293,7 +293,7 @@ def test_a_stored_progress_of_another_version_begins_anew() -> None:
     assert Installation(installer, SNAPSHOT_ID).manifest is None
 
 
-def test_a_stored_progress_that_is_damaged_begins_anew() -> None:
+def test_a_stored_progress_that_is_corrupt_begins_anew() -> None:
     target = MemoryState()
     installer = target.open_installer()
     installer.start(b"\xc1")

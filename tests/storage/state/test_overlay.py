@@ -17,9 +17,9 @@ PREFIXES = [bytes(16), b"\x01" * 16]
 KEYS = [prefix + bytes([number]) * 16 for prefix in PREFIXES for number in range(3)]
 
 
-def write_set(key: bytes, value: bytes | None, *, request_id: bytes = b"", answer: bytes = b"") -> WriteSet:
+def write_set(key: bytes, value: bytes | None, *, request_id: bytes = b"", response: bytes = b"") -> WriteSet:
     puts, deletes = ([(key, value)], []) if value is not None else ([], [key])
-    return WriteSet(time_ns=1, puts=puts, deletes=deletes, request_id=request_id, answer=answer)
+    return WriteSet(time_ns=1, puts=puts, deletes=deletes, request_id=request_id, response=response)
 
 
 @given(
@@ -213,7 +213,7 @@ def test_the_feed_tells_of_each_key_in_order() -> None:
 
 def test_the_outcome_of_a_forwarded_request_is_remembered() -> None:
     overlay = Overlay(MemoryState())
-    overlay.apply(1, 1, write_set(KEYS[0], b"x", request_id=b"r" * 16, answer=b"sealed").encode())
+    overlay.apply(1, 1, write_set(KEYS[0], b"x", request_id=b"r" * 16, response=b"sealed").encode())
 
     assert overlay.outcome(b"r" * 16) == (1, b"sealed")
     assert overlay.outcome(b"s" * 16) is None
@@ -238,14 +238,14 @@ def test_a_transaction_without_changes_leaves_nothing() -> None:
     assert Transaction(Overlay(MemoryState()), uncommitted=True).write_set(5) is None
 
 
-def test_a_later_step_of_a_request_has_the_answer_that_counts() -> None:
+def test_a_later_step_of_a_request_has_the_response_that_counts() -> None:
     overlay = Overlay(MemoryState())
     name = b"r" * 16
-    overlay.apply(1, 1, write_set(KEYS[0], b"x", request_id=name, answer=b"first").encode())
-    overlay.apply(2, 1, write_set(KEYS[0], b"y", request_id=name, answer=b"second").encode())
+    overlay.apply(1, 1, write_set(KEYS[0], b"x", request_id=name, response=b"first").encode())
+    overlay.apply(2, 1, write_set(KEYS[0], b"y", request_id=name, response=b"second").encode())
 
     assert overlay.outcome(name) == (2, b"second")
-    late = WriteSet(time_ns=300 * 10**9, puts=[(KEYS[0], b"z")], request_id=b"s" * 16, answer=b"late")
+    late = WriteSet(time_ns=300 * 10**9, puts=[(KEYS[0], b"z")], request_id=b"s" * 16, response=b"late")
     overlay.apply(3, 1, late.encode())
     assert overlay.outcome(name) is None
 

@@ -98,8 +98,8 @@ def model_at(entries: list[WriteSet], index: int) -> Model:
     return model
 
 
-def on_disk(folder: Path) -> Callable[[], StateStore]:
-    return lambda: LmdbState(folder / "state", map_bytes=MAP_BYTES)
+def on_disk(directory: Path) -> Callable[[], StateStore]:
+    return lambda: LmdbState(directory / "state", map_bytes=MAP_BYTES)
 
 
 def in_memory() -> Callable[[], StateStore]:

@@ -44,7 +44,7 @@ class TornView:
         pass
 
 
-def test_what_lmdb_finds_wrong_with_its_pages_is_damage(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_what_lmdb_finds_wrong_with_its_pages_is_corruption(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     state = LmdbState(tmp_path / "state")
     state.flush({key(1): b"one"}, Applied(5, 2, 99, b"members"))
     monkeypatch.setattr(state, "_view", TornView())
@@ -124,7 +124,7 @@ def test_an_applied_record_without_the_newest_fields_can_be_read() -> None:
     assert decode_applied(checksum(written).to_bytes(4, "big") + written) == Applied(7, 3, 5, b"m")
 
 
-def test_a_damaged_applied_record_is_found() -> None:
+def test_a_corrupt_applied_record_is_found() -> None:
     stored = bytearray(encode_applied(Applied(7, 3, 5, b"m")))
     stored[5] ^= 1
 

@@ -1,4 +1,4 @@
-"""The append-only log: what a crash, damage, or a full or failing disk may leave, and what becomes of it."""
+"""The append-only log: what a crash, corruption, or a full or failing disk may leave, and what becomes of it."""
 
 import errno
 import os
@@ -32,19 +32,19 @@ def entries(first: int, last: int, term: int = 1, size: int = 90) -> list[EntryT
 
 
 @pytest.fixture
-def folder(tmp_path: Path) -> Path:
+def directory(tmp_path: Path) -> Path:
     return tmp_path / "log"
 
 
 @pytest.fixture
-def reopen(folder: Path) -> Iterator[Open]:
+def reopen(directory: Path) -> Iterator[Open]:
     opened: list[FileLog] = []
 
     def reopen() -> FileLog:
         for earlier in opened:
             earlier.close()
         opened.clear()
-        opened.append(FileLog(folder, segment_bytes_max=20_000))
+        opened.append(FileLog(directory, segment_bytes_max=20_000))
         return opened[0]
 
     yield reopen
@@ -52,8 +52,8 @@ def reopen(folder: Path) -> Iterator[Open]:
         store.close()
 
 
-def segments(folder: Path) -> list[Path]:
-    return sorted(folder.glob("*.log"))
+def segments(directory: Path) -> list[Path]:
+    return sorted(directory.glob("*.log"))
 
 
 def used_bytes(content: bytes) -> int:
@@ -61,13 +61,13 @@ def used_bytes(content: bytes) -> int:
 
 
 def test_what_is_found_at_the_start_is_on_the_disk_before_it_is_used(
-    reopen: Open, folder: Path, monkeypatch: pytest.MonkeyPatch
+    reopen: Open, directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     log = reopen()
     log.append((1, 0, 0), entries(1, 3))
     log.append(None, entries(4, 5))
     log.close()
-    written = used_bytes(segments(folder)[0].read_bytes())
+    written = used_bytes(segments(directory)[0].read_bytes())
     done: list[object] = []
 
     def pwrite(file: int, content: bytes, offset: int) -> int:
@@ -77,37 +77,37 @@ def test_what_is_found_at_the_start_is_on_the_disk_before_it_is_used(
     pwrite_really = os.pwrite
     monkeypatch.setattr(os, "pwrite", pwrite)
     monkeypatch.setattr(os, "fdatasync", lambda _: done.append("sync"))
-    monkeypatch.setattr(SystemFiles, "sync_folder", lambda _, which: done.append(which))
+    monkeypatch.setattr(SystemFiles, "sync_directory", lambda _, which: done.append(which))
 
     assert reopen().last_index == 5
 
-    assert done == [written, "sync", folder]
+    assert done == [written, "sync", directory]
 
 
-def test_a_disk_that_refuses_what_is_found_at_the_start_ends_it(reopen: Open, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_disk_that_rejects_what_is_found_at_the_start_ends_it(reopen: Open, monkeypatch: pytest.MonkeyPatch) -> None:
     reopen().append((1, 0, 0), entries(1, 3))
 
-    def refuse(_: int) -> None:
+    def reject(_: int) -> None:
         raise OSError(errno.EIO, "")
 
-    monkeypatch.setattr(os, "fdatasync", refuse)
+    monkeypatch.setattr(os, "fdatasync", reject)
 
     with pytest.raises(Fenced):
         reopen()
 
 
-def test_a_last_batch_that_is_torn_at_any_byte_is_cut_off(reopen: Open, folder: Path) -> None:
+def test_a_last_batch_that_is_torn_at_any_byte_is_cut_off(reopen: Open, directory: Path) -> None:
     log = reopen()
     log.append((1, 0, 0), entries(1, 3))
-    before = segments(folder)[0].read_bytes()
+    before = segments(directory)[0].read_bytes()
     log.append(None, entries(4, 9))
-    after = segments(folder)[0].read_bytes()
+    after = segments(directory)[0].read_bytes()
     begin, end = used_bytes(before), used_bytes(after)
     sectors = [begin, *range(begin // 512 * 512 + 512, end, 512)]
 
     for cut in sectors:
         log.close()
-        segments(folder)[0].write_bytes(after[:cut].ljust(len(after), b"\0"))
+        segments(directory)[0].write_bytes(after[:cut].ljust(len(after), b"\0"))
         log = reopen()
 
         assert log.read(1, 4, LIMITLESS) == entries(1, 3)
@@ -117,18 +117,18 @@ def test_a_last_batch_that_is_torn_at_any_byte_is_cut_off(reopen: Open, folder: 
 
 
 def test_bug_b37_a_torn_batch_that_was_to_cut_the_log_leaves_all_of_it_and_what_is_known_of_it(
-    reopen: Open, folder: Path
+    reopen: Open, directory: Path
 ) -> None:
     # What a log knows besides its entries (terms, positions, hard state) is made from them: neither is ahead of the other.
     log = reopen()
     log.append((1, 0, 0), entries(1, 9))
-    begin = used_bytes(segments(folder)[0].read_bytes())
+    begin = used_bytes(segments(directory)[0].read_bytes())
     log.append((2, 3, 4), entries(5, 14, term=2))
-    after = segments(folder)[0].read_bytes()
+    after = segments(directory)[0].read_bytes()
 
     for cut in [begin, *range(begin // 512 * 512 + 512, used_bytes(after), 512)]:
         log.close()
-        segments(folder)[0].write_bytes(after[:cut].ljust(len(after), b"\0"))
+        segments(directory)[0].write_bytes(after[:cut].ljust(len(after), b"\0"))
         log = reopen()
 
         assert log.read(1, 10, LIMITLESS) == entries(1, 9)
@@ -137,66 +137,68 @@ def test_bug_b37_a_torn_batch_that_was_to_cut_the_log_leaves_all_of_it_and_what_
         assert reopen().read(4, 7, LIMITLESS) == entries(4, 4) + entries(5, 6, term=2)
 
 
-def test_a_last_batch_that_lacks_any_of_its_sectors_is_cut_off(reopen: Open, folder: Path) -> None:
+def test_a_last_batch_that_lacks_any_of_its_sectors_is_cut_off(reopen: Open, directory: Path) -> None:
     log = reopen()
     log.append((1, 0, 0), entries(1, 3))
-    before = segments(folder)[0].read_bytes()
+    before = segments(directory)[0].read_bytes()
     log.append(None, entries(4, 30))
     log.close()
-    after = segments(folder)[0].read_bytes()
+    after = segments(directory)[0].read_bytes()
     begin, end = used_bytes(before), used_bytes(after)
 
     for sector in range(begin // 512 * 512, end, 512):
         torn = after[:sector] + before[sector : sector + 512] + after[sector + 512 :]
-        segments(folder)[0].write_bytes(torn)
+        segments(directory)[0].write_bytes(torn)
 
         log = reopen()
 
         assert log.last_index == 3
         log.close()
-        assert used_bytes(segments(folder)[0].read_bytes()) == begin
+        assert used_bytes(segments(directory)[0].read_bytes()) == begin
 
 
-def test_a_file_that_ends_in_its_last_batch_is_cut_off(reopen: Open, folder: Path) -> None:
+def test_a_file_that_ends_in_its_last_batch_is_cut_off(reopen: Open, directory: Path) -> None:
     log = reopen()
     log.append(None, entries(1, 3))
     log.append(None, entries(4, 9))
     log.close()
-    content = segments(folder)[0].read_bytes()
-    segments(folder)[0].write_bytes(content[: used_bytes(content) - 9])  # 8 may be padding
+    content = segments(directory)[0].read_bytes()
+    segments(directory)[0].write_bytes(content[: used_bytes(content) - 9])  # 8 may be padding
 
     assert reopen().last_index == 3
 
 
 @pytest.mark.parametrize("which", ["earlier", "last"])
-def test_a_flipped_bit_anywhere_in_a_batch_is_damage_and_nothing_is_cut(reopen: Open, folder: Path, which: str) -> None:
+def test_a_flipped_bit_anywhere_in_a_batch_is_corruption_and_nothing_is_cut(
+    reopen: Open, directory: Path, which: str
+) -> None:
     log = reopen()
     log.append(None, entries(1, 1))
-    marks = [used_bytes(segments(folder)[0].read_bytes())]
+    marks = [used_bytes(segments(directory)[0].read_bytes())]
     for index in (2, 3):
         log.append(None, entries(index, index))
-        marks.append(used_bytes(segments(folder)[0].read_bytes()))
+        marks.append(used_bytes(segments(directory)[0].read_bytes()))
     log.close()
-    good = segments(folder)[0].read_bytes()
+    good = segments(directory)[0].read_bytes()
     begin, end = marks[:2] if which == "earlier" else marks[1:]
 
     for position in range(begin, end - 8):  # the last bytes may be padding, which nobody reads
-        damaged = bytearray(good)
-        damaged[position] ^= 0x10
-        segments(folder)[0].write_bytes(damaged)
+        corrupt = bytearray(good)
+        corrupt[position] ^= 0x10
+        segments(directory)[0].write_bytes(corrupt)
 
         with pytest.raises(Corrupt):
-            FileLog(folder)
-        assert segments(folder)[0].read_bytes() == damaged
+            FileLog(directory)
+        assert segments(directory)[0].read_bytes() == corrupt
 
 
-def test_a_blank_sector_before_a_later_batch_is_damage(reopen: Open, folder: Path) -> None:
+def test_a_blank_sector_before_a_later_batch_is_corruption(reopen: Open, directory: Path) -> None:
     log = reopen()
     log.append(None, entries(1, 20))
     log.append(None, entries(21, 21))
     log.close()
-    content = segments(folder)[0].read_bytes()
-    segments(folder)[0].write_bytes(content[:512] + bytes(512) + content[1024:])
+    content = segments(directory)[0].read_bytes()
+    segments(directory)[0].write_bytes(content[:512] + bytes(512) + content[1024:])
 
     with pytest.raises(Corrupt):
         reopen()
@@ -214,35 +216,35 @@ def fill_segments(log: FileLog) -> None:
         log.append((1, 0, first), entries(first, first + 49))
 
 
-def test_segments_follow_each_other_and_compaction_drops_whole_ones(reopen: Open, folder: Path) -> None:
+def test_segments_follow_each_other_and_compaction_drops_whole_ones(reopen: Open, directory: Path) -> None:
     log = reopen()
     fill_segments(log)
-    count = len(segments(folder))
+    count = len(segments(directory))
 
     log.compact(500)
 
-    assert len(segments(folder)) < count
+    assert len(segments(directory)) < count
     log = reopen()
     assert (log.first_index, log.last_index, log.term(500)) == (501, 600, 1)
     assert log.read(501, 601, LIMITLESS) == entries(501, 600)
 
 
 @pytest.mark.parametrize("number", [0, 1])
-def test_a_missing_segment_is_damage(reopen: Open, folder: Path, number: int) -> None:
+def test_a_missing_segment_is_corruption(reopen: Open, directory: Path, number: int) -> None:
     log = reopen()
     fill_segments(log)
     log.close()
-    segments(folder)[number].unlink()
+    segments(directory)[number].unlink()
 
     with pytest.raises(Corrupt):
         reopen()
 
 
-def test_a_torn_batch_in_a_segment_that_is_not_the_last_is_damage(reopen: Open, folder: Path) -> None:
+def test_a_torn_batch_in_a_segment_that_is_not_the_last_is_corruption(reopen: Open, directory: Path) -> None:
     log = reopen()
     fill_segments(log)
     log.close()
-    first = segments(folder)[0]
+    first = segments(directory)[0]
     content = first.read_bytes()
     first.write_bytes(content[: used_bytes(content) - 600])
 
@@ -251,26 +253,26 @@ def test_a_torn_batch_in_a_segment_that_is_not_the_last_is_damage(reopen: Open, 
 
 
 @pytest.mark.parametrize("left", [slice(0, 1), slice(1, 2), slice(0, 2)])
-def test_segments_that_a_crash_left_behind_a_compaction_are_removed(reopen: Open, folder: Path, left: slice) -> None:
+def test_segments_that_a_crash_left_behind_a_compaction_are_removed(reopen: Open, directory: Path, left: slice) -> None:
     log = reopen()
     fill_segments(log)
-    kept = [(path, path.read_bytes()) for path in segments(folder)[:2]]
+    kept = [(path, path.read_bytes()) for path in segments(directory)[:2]]
     log.compact(500)
     log.close()
-    remaining = segments(folder)
+    remaining = segments(directory)
     for path, content in kept[left]:
         path.write_bytes(content)
 
     log = reopen()
 
     assert log.read(501, 601, LIMITLESS) == entries(501, 600)
-    assert segments(folder) == remaining
+    assert segments(directory) == remaining
 
 
-def test_a_crash_before_a_reset_has_dropped_the_old_segments_changes_nothing(reopen: Open, folder: Path) -> None:
+def test_a_crash_before_a_reset_has_dropped_the_old_segments_changes_nothing(reopen: Open, directory: Path) -> None:
     log = reopen()
     fill_segments(log)
-    kept = {path: path.read_bytes() for path in segments(folder)}
+    kept = {path: path.read_bytes() for path in segments(directory)}
     log.reset(2000, 5)
     log.append(None, entries(2001, 2003, term=5))
     log.close()
@@ -281,15 +283,15 @@ def test_a_crash_before_a_reset_has_dropped_the_old_segments_changes_nothing(reo
 
     assert (log.first_index, log.last_index, log.term(2000)) == (2001, 2003, 5)
     assert log.hard_state == (1, 0, 551)
-    assert len(segments(folder)) == 1
+    assert len(segments(directory)) == 1
 
 
-def test_a_segment_that_was_not_finished_is_forgotten(reopen: Open, folder: Path) -> None:
+def test_a_segment_that_was_not_finished_is_forgotten(reopen: Open, directory: Path) -> None:
     reopen().append(None, entries(1, 3))
-    (folder / f"{2:016x}.new").write_bytes(b"half of it")
+    (directory / f"{2:016x}.new").write_bytes(b"half of it")
 
     assert reopen().last_index == 3
-    assert not list(folder.glob("*.new"))
+    assert not list(directory.glob("*.new"))
 
 
 def test_a_full_disk_writes_nothing_and_lets_the_batch_be_tried_again(
@@ -310,8 +312,8 @@ def test_a_full_disk_writes_nothing_and_lets_the_batch_be_tried_again(
     assert reopen().read(4, 5, LIMITLESS) == large
 
 
-def test_a_full_disk_refuses_a_new_segment_and_leaves_nothing_behind(
-    reopen: Open, folder: Path, monkeypatch: pytest.MonkeyPatch
+def test_a_full_disk_rejects_a_new_segment_and_leaves_nothing_behind(
+    reopen: Open, directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     log = reopen()
     log.append(None, entries(1, 300))
@@ -322,7 +324,7 @@ def test_a_full_disk_refuses_a_new_segment_and_leaves_nothing_behind(
             log.append(None, entries(301, 301))
         with pytest.raises(Full):
             log.reset(900, 2)
-    assert len(list(folder.iterdir())) == 1
+    assert len(list(directory.iterdir())) == 1
 
     log.append(None, entries(301, 301))
 
@@ -381,40 +383,40 @@ def test_nothing_is_told_before_it_is_synced(reopen: Open, monkeypatch: pytest.M
     assert (log.last_index, log.hard_state) == (2, (2, 1, 3))
 
 
-def test_an_append_is_one_sync_and_few_bytes(reopen: Open, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_append_is_one_sync_and_few_bytes(reopen: Open, directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     log = reopen()
     log.append(None, entries(1, 1))
     syncs: list[int] = []
     monkeypatch.setattr(os, "fdatasync", syncs.append)
-    before = used_bytes(segments(folder)[0].read_bytes())
+    before = used_bytes(segments(directory)[0].read_bytes())
 
     log.append((1, 0, 1), entries(2, 2, size=100))
 
     assert len(syncs) == 1
-    assert used_bytes(segments(folder)[0].read_bytes()) - before < 220
+    assert used_bytes(segments(directory)[0].read_bytes()) - before < 220
 
 
-def test_the_folder_of_another_kind_of_log_is_refused(folder: Path) -> None:
-    LmdbLog(folder, map_bytes=1 << 28).close()
+def test_the_directory_of_another_kind_of_log_is_rejected(directory: Path) -> None:
+    LmdbLog(directory, map_bytes=1 << 28).close()
 
     with pytest.raises(Corrupt):
-        FileLog(folder)
+        FileLog(directory)
 
 
-def test_a_segment_has_the_published_bytes(reopen: Open, folder: Path) -> None:
+def test_a_segment_has_the_published_bytes(reopen: Open, directory: Path) -> None:
     log = reopen()
     log.append((2, 3, 1), [(2, 1, 0, b"entry")])
     log.compact(1)
     log.close()
 
-    content = segments(folder)[0].read_bytes()
+    content = segments(directory)[0].read_bytes()
 
     assert content.rstrip(b"\0").hex() == GOLDEN
     assert len(content) == file_log.FILL_BYTES
 
 
-def test_zeros_are_written_ahead_and_are_there_for_the_next_batches(folder: Path) -> None:
-    log = FileLog(folder)
+def test_zeros_are_written_ahead_and_are_there_for_the_next_batches(directory: Path) -> None:
+    log = FileLog(directory)
     log.append(None, entries(1, 1))
     filling = log._filling
     assert filling is not None
@@ -427,15 +429,15 @@ def test_zeros_are_written_ahead_and_are_there_for_the_next_batches(folder: Path
         None, entries(3, 3, size=2 * file_log.FILL_STEP_BYTES)
     )  # waits for what is being filled, and fills the rest
     log.close()
-    log = FileLog(folder)
+    log = FileLog(directory)
     assert log.read(1, 4, LIMITLESS) == [*entries(1, 2), *entries(3, 3, size=2 * file_log.FILL_STEP_BYTES)]
     log.close()
 
 
 def test_zeros_that_could_not_be_written_ahead_are_written_with_the_batch(
-    folder: Path, monkeypatch: pytest.MonkeyPatch
+    directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    log = FileLog(folder)
+    log = FileLog(directory)
     with monkeypatch.context() as patch:
         patch.setattr(os, "fsync", failing(errno.EIO))
         log.append(None, entries(1, 1))

@@ -8,18 +8,18 @@ from conclave.storage.errors import InUse
 from conclave.storage.wal.files import SystemFiles
 
 
-def test_a_folder_and_its_files_are_for_this_user_alone(tmp_path: Path) -> None:
+def test_a_directory_and_its_files_are_for_this_user_alone(tmp_path: Path) -> None:
     files = SystemFiles()
-    folder = tmp_path / "log"
+    directory = tmp_path / "log"
 
-    files.close(files.own(folder))
-    files.close(files.create(folder / "a"))
+    files.close(files.own(directory))
+    files.close(files.create(directory / "a"))
 
-    assert folder.stat().st_mode & 0o777 == 0o700
-    assert (folder / "a").stat().st_mode & 0o777 == 0o600
+    assert directory.stat().st_mode & 0o777 == 0o700
+    assert (directory / "a").stat().st_mode & 0o777 == 0o600
 
 
-def test_a_folder_has_one_owner_at_a_time(tmp_path: Path) -> None:
+def test_a_directory_has_one_owner_at_a_time(tmp_path: Path) -> None:
     files = SystemFiles()
     owned = files.own(tmp_path / "log")
 

@@ -144,13 +144,13 @@ def test_a_flipped_bit_in_an_old_entry_is_found_and_nothing_is_cut(
     log.append(None, [(1, 4, 0, b"later")])
     log.close()
     file = max((tmp_path / "log").iterdir(), key=lambda path: path.stat().st_size)
-    damaged = file.read_bytes().replace(b"a-marker-to-be-found", b"b-marker-to-be-found")
-    file.write_bytes(damaged)
+    corrupt = file.read_bytes().replace(b"a-marker-to-be-found", b"b-marker-to-be-found")
+    file.write_bytes(corrupt)
 
     with pytest.raises(Corrupt):
         open_log()
 
-    assert file.read_bytes() == damaged
+    assert file.read_bytes() == corrupt
 
 
 def test_a_log_is_opened_once_at_a_time(tmp_path: Path, open_log: Callable[[], LogStore]) -> None:

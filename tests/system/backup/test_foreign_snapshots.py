@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from conclave.cluster.features import PROTOCOL
-from conclave.cluster.replica import JoinTicket, Standing
+from conclave.cluster.replica import JoinTicket, NodeState
 from conclave.core.seal import unsealing
 from conclave.core.seal.unsealing import JOIN_KEY
 from conclave.core.state.state_machine import RESTORING
@@ -21,7 +21,7 @@ from conclave.storage.state.writeset import Stage, WriteSet
 from conclave.system.backup import snapshots
 from conclave.system.backup.snapshots import NOT_ALONE
 from conclave.system.routes import System
-from tests.clients import refusal
+from tests.clients import rejection
 from tests.support.fakes import FakeVault, on_loop, started_standby, started_vault, until
 from tests.system.snapshot_files import FORCE, restore, restoring_held_at, saved, saved_before, value, written
 
@@ -75,19 +75,19 @@ async def test_the_shares_of_a_vault_that_was_replaced_open_nothing() -> None:
 
 
 @on_loop
-async def test_a_state_of_other_keys_is_durable_when_the_answer_leaves() -> None:
+async def test_a_state_of_other_keys_is_durable_when_the_response_leaves() -> None:
     async with replaced_vault() as (_, fake):
         assert fake.overlay.durable_index == fake.overlay.swapped_at > 0
 
 
 @on_loop
-async def test_a_state_of_other_keys_is_refused_where_there_are_other_members() -> None:
+async def test_a_state_of_other_keys_is_rejected_where_there_are_other_members() -> None:
     async with started_vault() as old, started_vault() as fake:
         content = await saved(old)
         async with started_standby(fake) as standby:
             outcome = await restore(fake, content, FORCE)
 
-            assert refusal(outcome) == f"InvalidRequest: {NOT_ALONE}"
+            assert rejection(outcome) == f"InvalidRequest: {NOT_ALONE}"
             assert not fake.vault.is_sealed
             assert not standby.vault.is_sealed
             await written(fake, "more")
@@ -112,9 +112,9 @@ async def test_a_node_that_is_just_joining_keeps_a_state_of_other_keys_away(monk
     async with started_vault() as old, started_vault() as fake:
         content, may_go_on, take_in = await saved(old), asyncio.Event(), fake.replica.admit
 
-        async def held(**petition: Any) -> JoinTicket:
+        async def held(**claims: Any) -> JoinTicket:
             await may_go_on.wait()
-            return await take_in(**petition)
+            return await take_in(**claims)
 
         monkeypatch.setattr(fake.replica, "admit", held)
         joining = asyncio.ensure_future(admit(fake))
@@ -124,7 +124,7 @@ async def test_a_node_that_is_just_joining_keeps_a_state_of_other_keys_away(monk
         may_go_on.set()
         await joining
 
-        assert refusal(outcome) == f"InvalidRequest: {NOT_ALONE}"
+        assert rejection(outcome) == f"InvalidRequest: {NOT_ALONE}"
         assert await restore(fake, content, FORCE) == Response()
 
 
@@ -139,7 +139,7 @@ async def test_a_member_that_appears_before_the_swap_keeps_a_state_of_other_keys
             fake.replica.commit()
             outcome = await restored
 
-        assert refusal(outcome) == f"InvalidRequest: {NOT_ALONE}"
+        assert rejection(outcome) == f"InvalidRequest: {NOT_ALONE}"
         assert not fake.vault.is_sealed
         assert fake.overlay.swapped_at == 0
 
@@ -155,14 +155,14 @@ async def test_no_write_is_taken_between_the_swap_to_other_keys_and_sealing() ->
         index = fake.store.applied[0]
         at_once = await fake.write("secret/data/a", {"data": {"v": "lost"}})
 
-        assert refusal(before) == f"Unavailable: {RESTORING}"
+        assert rejection(before) == f"Unavailable: {RESTORING}"
         assert isinstance(at_once, Sealed)
         assert await restored == Response()
         assert fake.store.applied[0] == index
 
 
 @on_loop
-async def test_a_change_that_was_prepared_before_the_swap_is_refused_behind_it() -> None:
+async def test_a_change_that_was_prepared_before_the_swap_is_rejected_behind_it() -> None:
     async with started_vault() as old, started_vault() as fake:
         content = await saved(old)
         prepared = fake.store.writing()
@@ -239,7 +239,7 @@ async def test_an_authority_that_was_kept_by_the_node_alone_is_made_once_more() 
 
 
 @on_loop
-async def test_a_file_of_this_vault_whose_seal_was_changed_is_refused_with_force_too(
+async def test_a_file_of_this_vault_whose_seal_was_changed_is_rejected_with_force_too(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     async with started_vault() as fake:
@@ -253,7 +253,7 @@ async def test_a_file_of_this_vault_whose_seal_was_changed_is_refused_with_force
 
 
 @on_loop
-async def test_a_state_that_no_shares_could_unseal_is_refused_with_force_too() -> None:
+async def test_a_state_that_no_shares_could_unseal_is_rejected_with_force_too() -> None:
     async with started_vault() as old, started_vault() as fake:
         old.store.replica.propose(WriteSet(old.store.now_ns(), [], deletes=[ROOT_KEY_KEY]).encode())
         await until(lambda: old.overlay.get(ROOT_KEY_KEY, uncommitted=False) is None)
@@ -278,7 +278,7 @@ async def newly_joined(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[tuple[F
         await leader.initialize()
         await leader.unseal()
         assert await restore(leader, content, FORCE) == Response()
-        joined.replica.standing = Standing.FOLLOWER
+        joined.replica.node_state = NodeState.FOLLOWER
         is_last = [entry[0] == leader.overlay.swapped_at for entry in entries].index(True)
         for entry in entries[:is_last]:
             joined.store.apply(*entry)
@@ -333,13 +333,13 @@ async def admit(fake: FakeVault) -> None:
     key = fake.lifecycle._secret(JOIN_KEY)
     opened = unsealing.open_challenge(key, "n2", fake.lifecycle.make_challenge("n2", now_ns))
     assert opened is not None
-    petition = unsealing.Petition("127.0.0.1:8202", b"request", bytes(16), is_voter=True)
+    claims = unsealing.JoinClaims("127.0.0.1:8202", b"request", bytes(16), is_voter=True)
     await fake.lifecycle.admit(
         node_id="n2",
-        proof=unsealing.prove(opened, petition),
-        cluster_address=petition.cluster_address,
-        request_pem=petition.request_pem,
-        incarnation=petition.incarnation,
+        proof=unsealing.prove(opened, claims),
+        cluster_address=claims.cluster_address,
+        request_pem=claims.request_pem,
+        incarnation=claims.incarnation,
         is_voter=True,
         protocol=PROTOCOL,
         now_ns=now_ns,

@@ -7,11 +7,11 @@ from contextlib import asynccontextmanager
 import pytest
 
 from conclave.cluster.node import housekeeping
-from conclave.cluster.replica import Ticket
+from conclave.cluster.replica import LogPosition
 from conclave.cluster.replication.compaction import compaction_index
 from conclave.cluster.transport.loopback import LoopbackNetwork
 from conclave.core.request.outcomes import Outcome
-from conclave.core.state.state_machine import Settlement
+from conclave.core.state.state_machine import ProposalResult
 from conclave.sdk.engine import Operation, Response
 from conclave.sdk.errors import Redirected, RequestError
 from conclave.storage.state.memory import MemoryLog, MemoryState
@@ -78,7 +78,7 @@ class Death:
         self.task: asyncio.Task[None] | None = None
         monkeypatch.setattr(member.store, "_propose", self._watch)
 
-    def _watch(self, write_set: WriteSet, done: Callable[[Settlement], None]) -> Ticket:
+    def _watch(self, write_set: WriteSet, done: Callable[[ProposalResult], None]) -> LogPosition:
         ticket = self._propose(write_set, done)
         if write_set.stage is self._stage and self.task is None:
             self.task = asyncio.ensure_future(self._member.die())
@@ -120,7 +120,7 @@ async def test_a_follower_passes_an_upload_on_to_the_leader(monkeypatch: pytest.
 @on_loop
 async def test_a_follower_redirects_an_upload_that_is_not_to_be_passed_on(monkeypatch: pytest.MonkeyPatch) -> None:
     async with trio(monkeypatch) as cluster:
-        request = request_for(Operation.UPDATE, PATH, token=cluster.root, is_forwarding_refused=True)
+        request = request_for(Operation.UPDATE, PATH, token=cluster.root, is_forwarding_rejected=True)
         request.upload = pieces_of(b"")
         future: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
 
@@ -132,7 +132,7 @@ async def test_a_follower_redirects_an_upload_that_is_not_to_be_passed_on(monkey
 
 
 @on_loop
-async def test_the_leaders_refusal_comes_back_through_a_follower(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_leaders_rejection_comes_back_through_a_follower(monkeypatch: pytest.MonkeyPatch) -> None:
     async with trio(monkeypatch) as cluster:
         outcome = await restoring(cluster, cluster.followers[0], b"no snapshot" * 200_000)
 
@@ -316,7 +316,7 @@ async def test_a_node_that_dies_with_the_swap_to_other_keys_is_opened_by_the_old
 
 
 @on_loop
-async def test_three_nodes_refuse_a_state_of_other_keys_and_go_on(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_three_nodes_reject_a_state_of_other_keys_and_go_on(monkeypatch: pytest.MonkeyPatch) -> None:
     async with trio(monkeypatch) as other:
         content = await saved(other, other.leader)
     async with trio(monkeypatch) as cluster:

@@ -17,7 +17,7 @@ import pytest
 from conclave.sdk.engine import Operation, Response
 from conclave.storage.errors import Corrupt
 from conclave.system.backup import schedule
-from conclave.system.backup.schedule import NoRoom, Schedule, ScheduledSnapshots, remove_unfinished
+from conclave.system.backup.schedule import NoSpace, Schedule, ScheduledSnapshots, remove_unfinished
 from conclave.system.backup.snapshots import SavedFile, Snapshots
 from tests.support.fakes import FakeVault, data_of, on_loop, request_for, started_vault, until
 
@@ -27,15 +27,15 @@ START = dt.datetime(2026, 1, 1, tzinfo=dt.UTC)
 class Scheduled(ScheduledSnapshots):
     """Scheduled every hour, keeping two, by a clock that the test sets."""
 
-    def __init__(self, fake: FakeVault, folder: Path) -> None:
+    def __init__(self, fake: FakeVault, directory: Path) -> None:
         self.now = START
         super().__init__(
-            fake.vault, Snapshots(fake.vault), Schedule(folder, 3600.0, retain_count=2), utc_now=lambda: self.now
+            fake.vault, Snapshots(fake.vault), Schedule(directory, 3600.0, retain_count=2), utc_now=lambda: self.now
         )
 
 
-def names(folder: Path) -> list[str]:
-    return sorted(file.name for file in folder.iterdir())
+def names(directory: Path) -> list[str]:
+    return sorted(file.name for file in directory.iterdir())
 
 
 @on_loop
@@ -106,7 +106,7 @@ async def test_the_newest_are_kept_and_what_is_not_ours_is_left_alone(tmp_path: 
 async def test_what_is_not_read_back_as_it_was_saved_gets_no_name_and_replaces_nothing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def damaged(self: SavedFile) -> AsyncIterator[bytes]:
+    async def corrupt(self: SavedFile) -> AsyncIterator[bytes]:
         content = bytearray(b"".join([piece async for piece in original(self)]))
         content[len(content) // 2] ^= 1
         yield bytes(content)
@@ -115,7 +115,7 @@ async def test_what_is_not_read_back_as_it_was_saved_gets_no_name_and_replaces_n
         scheduled = Scheduled(fake, tmp_path)
         whole = await scheduled.save()
         original = SavedFile.__aiter__
-        monkeypatch.setattr(SavedFile, "__aiter__", damaged)
+        monkeypatch.setattr(SavedFile, "__aiter__", corrupt)
         scheduled.now = START + dt.timedelta(hours=1)
 
         with pytest.raises(Corrupt):
@@ -175,7 +175,7 @@ async def test_a_file_opened_after_its_save_was_cancelled_is_closed(
 
 
 @on_loop
-async def test_a_folder_that_cannot_be_written_ends_nothing_but_that_try(
+async def test_a_directory_that_cannot_be_written_ends_nothing_but_that_try(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with started_vault() as fake:
@@ -187,12 +187,12 @@ async def test_a_folder_that_cannot_be_written_ends_nothing_but_that_try(
 
 
 @on_loop
-async def test_a_folder_that_cannot_be_made_is_named(tmp_path: Path) -> None:
+async def test_a_directory_that_cannot_be_made_is_named(tmp_path: Path) -> None:
     (tmp_path / "file").write_bytes(b"")
 
     async with started_vault() as fake:
         with pytest.raises(
-            OSError, match=rf"^the folder for snapshots, {tmp_path}/file, cannot be created: File exists$"
+            OSError, match=rf"^the directory for snapshots, {tmp_path}/file, cannot be created: File exists$"
         ):
             Scheduled(fake, tmp_path / "file").start()
 
@@ -227,7 +227,7 @@ async def test_no_snapshot_is_begun_without_room_for_one_like_the_newest(
         disk = shutil.disk_usage(tmp_path)._replace(total=400 << 20, free=(100 << 20) + newest.stat().st_size - 1)
         monkeypatch.setattr(shutil, "disk_usage", lambda _: disk)
 
-        with pytest.raises(NoRoom, match="has 100 MiB free; 100 MiB are needed"):
+        with pytest.raises(NoSpace, match="has 100 MiB free; 100 MiB are needed"):
             await scheduled.save()
 
         assert names(tmp_path) == [newest.name]

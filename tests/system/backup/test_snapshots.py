@@ -1,4 +1,4 @@
-"""Saving the state to a file and restoring it, on one node: what is refused, and what a broken-off restoring leaves."""
+"""Saving the state to a file and restoring it, on one node: what is rejected, and what a broken-off restoring leaves."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Callable
 import pytest
 
 from conclave.cluster.features import PROTOCOL
-from conclave.cluster.replica import Standing
+from conclave.cluster.replica import NodeState
 from conclave.core.node.forwarding import UNKNOWN_OUTCOME
 from conclave.core.state.state_machine import RESTORING, SETTLE_SECONDS_MAX
 from conclave.sdk.engine import Response
@@ -14,7 +14,7 @@ from conclave.sdk.errors import InvalidRequest, PermissionDenied, RequestError, 
 from conclave.storage.state.writeset import Stage
 from conclave.system.backup import snapshots
 from conclave.system.backup.snapshots import BROKEN_OFF, DOWNLOADS_MAX, FOREIGN
-from tests.clients import auth_of, refusal
+from tests.clients import auth_of, rejection
 from tests.support.fakes import data_of, on_loop, started_vault
 from tests.system.snapshot_files import (
     FORCE,
@@ -135,7 +135,7 @@ async def test_a_file_of_this_vault_that_is_forced_is_restored_as_any_other() ->
         assert await value(fake) == "before"
 
 
-# -- what is refused --
+# -- what is rejected --
 
 
 @on_loop
@@ -146,7 +146,7 @@ async def test_a_file_of_this_vault_that_is_forced_is_restored_as_any_other() ->
         (b"", "failed to decompress snapshot: gzip: invalid header"),
     ],
 )
-async def test_junk_is_refused(content: bytes, text: str) -> None:
+async def test_junk_is_rejected(content: bytes, text: str) -> None:
     async with started_vault() as fake:
         index = fake.store.applied[0]
 
@@ -158,27 +158,27 @@ async def test_junk_is_refused(content: bytes, text: str) -> None:
 
 
 @on_loop
-async def test_a_damaged_or_shortened_file_is_refused_before_anything_changes() -> None:
+async def test_a_corrupt_or_shortened_file_is_rejected_before_anything_changes() -> None:
     async with started_vault() as fake:
         content = await saved(fake)
         index = fake.store.applied[0]
-        damaged = bytearray(content)
-        damaged[len(content) // 2] ^= 1
+        corrupt = bytearray(content)
+        corrupt[len(content) // 2] ^= 1
 
-        outcomes = [await restore(fake, bad) for bad in (bytes(damaged), content[:-100], content[: len(content) // 2])]
+        outcomes = [await restore(fake, bad) for bad in (bytes(corrupt), content[:-100], content[: len(content) // 2])]
 
         assert all(isinstance(outcome, InvalidRequest) for outcome in outcomes)
         assert fake.store.applied[0] == index
 
 
 @on_loop
-async def test_a_file_of_a_vault_with_other_keys_is_refused_unless_it_is_forced() -> None:
+async def test_a_file_of_a_vault_with_other_keys_is_rejected_unless_it_is_forced() -> None:
     async with started_vault() as other:
         content = await saved(other)
     async with started_vault() as fake:
         outcome = await restore(fake, content)
 
-        assert refusal(outcome) == f"InvalidRequest: {FOREIGN}"
+        assert rejection(outcome) == f"InvalidRequest: {FOREIGN}"
         assert isinstance(await fake.read("sys/mounts"), Response)
 
 
@@ -195,12 +195,12 @@ async def test_a_file_is_restored_only_by_a_cluster_of_its_version_or_later(save
 
         outcome = await restore(fake, content, path=FORCE)
 
-        assert outcome == Response() if is_taken else refusal(outcome) == f"InvalidRequest: {snapshots.NEWER}"
+        assert outcome == Response() if is_taken else rejection(outcome) == f"InvalidRequest: {snapshots.NEWER}"
         assert (await value(fake) == "before") is is_taken
 
 
 @on_loop
-async def test_a_request_without_a_body_is_refused() -> None:
+async def test_a_request_without_a_body_is_rejected() -> None:
     async with started_vault() as fake:
         assert isinstance(await fake.write(PATH), InvalidRequest)
 
@@ -217,7 +217,7 @@ async def test_both_take_a_token_whose_policies_allow_it() -> None:
 
 
 @on_loop
-async def test_an_upload_that_leaves_too_little_room_on_the_disk_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_upload_that_leaves_too_little_room_on_the_disk_is_rejected(monkeypatch: pytest.MonkeyPatch) -> None:
     async with started_vault() as fake:
         content = await saved(fake)
         monkeypatch.setattr(snapshots, "DISK_RESERVE_BYTES", 1 << 62)
@@ -244,17 +244,17 @@ async def test_an_upload_that_breaks_off_changes_nothing_and_another_may_follow(
 
 
 @on_loop
-async def test_while_a_snapshot_is_restored_reads_are_answered_and_writes_are_refused() -> None:
+async def test_while_a_snapshot_is_restored_reads_are_answered_and_writes_are_rejected() -> None:
     async with started_vault() as fake:
         content = await saved_before(fake)
         restored = await restoring_held_at(fake, Stage.SWAP, content)
 
-        refused = await fake.write("secret/data/a", {"data": {"v": "lost"}})
+        rejected = await fake.write("secret/data/a", {"data": {"v": "lost"}})
         seen = await value(fake)
         another = await restore(fake, content)
         fake.replica.commit()
 
-        assert refusal(refused) == f"Unavailable: {RESTORING}"
+        assert rejection(rejected) == f"Unavailable: {RESTORING}"
         assert seen == "after"
         assert isinstance(another, Unavailable)
         assert await restored == Response()
@@ -272,7 +272,7 @@ async def test_leadership_lost_at_any_stage_changes_nothing(stage: Stage) -> Non
         outcome = await restored
         lead_again(fake)
 
-        assert refusal(outcome) == f"Unavailable: {BROKEN_OFF}"
+        assert rejection(outcome) == f"Unavailable: {BROKEN_OFF}"
         assert await value(fake) == "after"
         await come_true(lambda: fake.overlay.staging_since == 0)
         await written(fake, "more")
@@ -306,7 +306,7 @@ async def test_leadership_lost_and_won_again_does_not_let_an_old_restorer_go_on(
         lead_again(fake)
 
         outcome = await restored
-        assert refusal(outcome) == f"Unavailable: {BROKEN_OFF}"
+        assert rejection(outcome) == f"Unavailable: {BROKEN_OFF}"
         assert fake.overlay.swapped_at == 0
 
 
@@ -320,12 +320,12 @@ async def test_nothing_is_proposed_while_a_swap_is_undecided() -> None:
 
         fake.clock.advance(SETTLE_SECONDS_MAX + 1)
         outcome = await restored
-        refused = await fake.write("secret/data/a", {"data": {}})
+        rejected = await fake.write("secret/data/a", {"data": {}})
         fake.replica.holds = False
         fake.replica.commit()
 
-        assert refusal(outcome) == f"Unavailable: {UNKNOWN_OUTCOME}"
-        assert refusal(refused) == f"Unavailable: {RESTORING}"
+        assert rejection(outcome) == f"Unavailable: {UNKNOWN_OUTCOME}"
+        assert rejection(rejected) == f"Unavailable: {RESTORING}"
         await written(fake, "after")
 
 
@@ -353,14 +353,14 @@ async def test_the_log_is_kept_from_where_staging_began() -> None:
 async def test_no_more_files_are_on_their_way_than_a_few() -> None:
     async with started_vault() as fake:
         outcomes = [await fake.read(PATH) for _ in range(DOWNLOADS_MAX)]
-        refused = await fake.read(PATH)
+        rejected = await fake.read(PATH)
         first = outcomes[0]
         assert isinstance(first, Response)
         assert first.download is not None
 
         first.download.close()
 
-        assert isinstance(refused, Unavailable)
+        assert isinstance(rejected, Unavailable)
         assert isinstance(await fake.read(PATH), Response)
 
 
@@ -381,7 +381,7 @@ async def test_a_node_that_follows_and_knows_no_leader_restores_nothing() -> Non
 
         outcome = await restore(fake, content)
 
-        assert fake.replica.standing is Standing.FOLLOWER
+        assert fake.replica.node_state is NodeState.FOLLOWER
         assert isinstance(outcome, Unavailable)
 
 

@@ -6,11 +6,11 @@ from collections.abc import Iterator
 
 import pytest
 
-from conclave.cluster.errors import StatementRefused
+from conclave.cluster.errors import SignedAddressRejected
 from conclave.core.request.outcomes import Outcome
 from conclave.sdk.errors import InternalError, InvalidRequest
 from conclave.system.join import discovery, requests
-from conclave.system.join.discovery import NOT_MET
+from conclave.system.join.discovery import NOT_CONTACTED
 from conclave.system.join.requests import JoinFailed, JoinTarget
 from tests.support.fakes import FakeVault, data_of, on_loop, until
 from tests.system.join.test_requests import Leader, leader  # noqa: F401  # a fixture
@@ -19,18 +19,18 @@ FIRST, SECOND = JoinTarget("http://127.0.0.1:1"), JoinTarget("http://127.0.0.1:2
 
 
 class FakeFinding:
-    """A part that lacks others until it has met `wanted`; it refuses what begins with `x`."""
+    """A part that lacks others until it has met `wanted`; it rejects what begins with `x`."""
 
     def __init__(self) -> None:
         self.is_needed = True
-        self.answers: list[tuple[bytes, bytes]] = []
+        self.responses: list[tuple[bytes, bytes]] = []
 
     def challenge(self) -> bytes:
         return b"challenge"
 
-    def answer(self, signed: bytes) -> bytes:
+    def respond(self, signed: bytes) -> bytes:
         if signed.startswith(b"x"):
-            raise StatementRefused("this node has been removed from the cluster")
+            raise SignedAddressRejected("this node has been removed from the cluster")
         return b"answer to " + signed
 
     def ask(self, challenge: bytes) -> tuple[bytes, bytes]:
@@ -38,8 +38,8 @@ class FakeFinding:
 
     def answered(self, signed: bytes, draw: bytes) -> None:
         if signed.startswith(b"x"):
-            raise StatementRefused("another cluster")
-        self.answers.append((signed, draw))
+            raise SignedAddressRejected("another cluster")
+        self.responses.append((signed, draw))
 
 
 class Meetings:
@@ -49,11 +49,11 @@ class Meetings:
         self.asked: list[JoinTarget] = []
         self.up: set[JoinTarget] = set()
 
-    async def meet(self, target: JoinTarget, finding: FakeFinding) -> None:
+    async def meet(self, target: JoinTarget, discovery: FakeFinding) -> None:
         self.asked.append(target)
         if target not in self.up:
             raise JoinFailed("cannot reach it")
-        finding.is_needed = False
+        discovery.is_needed = False
 
 
 @pytest.fixture
@@ -67,10 +67,10 @@ def meetings(monkeypatch: pytest.MonkeyPatch) -> Iterator[Meetings]:
 
 def member() -> tuple[FakeVault, FakeFinding]:
     """Return the vault of a member that is sealed and lacks others."""
-    fake, finding = FakeVault("n2"), FakeFinding()
+    fake, discovery = FakeVault("n2"), FakeFinding()
     fake.replica.follow()
-    fake.replica.finding = finding
-    return fake, finding
+    fake.replica.discovery = discovery
+    return fake, discovery
 
 
 async def turns(count: int) -> None:
@@ -85,14 +85,14 @@ async def join(fake: FakeVault, **more: object) -> Outcome:
 
 @on_loop
 async def test_all_are_asked_again_and_again_until_nobody_is_lacking(meetings: Meetings) -> None:
-    fake, finding = member()
+    fake, discovery = member()
     fake.lifecycle.retry_join([FIRST, SECOND])
     await until(lambda: meetings.asked.count(SECOND) > 2)
     assert FIRST in meetings.asked
 
     meetings.up.add(SECOND)
 
-    await until(lambda: not finding.is_needed)
+    await until(lambda: not discovery.is_needed)
     await turns(10)
     meetings.asked.clear()
     await turns(50)
@@ -102,37 +102,37 @@ async def test_all_are_asked_again_and_again_until_nobody_is_lacking(meetings: M
 
 @on_loop
 async def test_whoever_gets_lost_later_is_looked_for_again(meetings: Meetings) -> None:
-    fake, finding = member()
-    finding.is_needed = False
+    fake, discovery = member()
+    discovery.is_needed = False
     meetings.up.add(FIRST)
     fake.lifecycle.retry_join([FIRST])
     await turns(50)
     assert meetings.asked == []
 
-    finding.is_needed = True
+    discovery.is_needed = True
 
-    await until(lambda: not finding.is_needed)
+    await until(lambda: not discovery.is_needed)
     assert meetings.asked
     await fake.stop()
 
 
 @on_loop
 async def test_joining_again_meets_the_node_named(meetings: Meetings) -> None:
-    fake, finding = member()
+    fake, discovery = member()
     meetings.up.add(FIRST)
 
     assert data_of(await join(fake)) == {"joined": True}
 
     assert meetings.asked == [FIRST]
-    assert not finding.is_needed
+    assert not discovery.is_needed
     await fake.stop()
 
 
 @on_loop
 async def test_joining_again_asks_nobody_if_nobody_is_lacking(meetings: Meetings) -> None:
     """For anybody may say it, and could have a node send requests wherever he likes."""
-    fake, finding = member()
-    finding.is_needed = False
+    fake, discovery = member()
+    discovery.is_needed = False
 
     assert data_of(await join(fake)) == {"joined": True}
 
@@ -147,28 +147,28 @@ async def test_joining_again_in_vain_is_an_error_that_tells_nothing_of_what_answ
     outcome = await join(fake)
 
     assert isinstance(outcome, InternalError)
-    assert outcome.messages == (NOT_MET,)
+    assert outcome.messages == (NOT_CONTACTED,)
     assert meetings.asked == [FIRST]
     await fake.stop()
 
 
 @on_loop
 async def test_joining_again_goes_on_in_the_background_if_it_is_told_to(meetings: Meetings) -> None:
-    fake, finding = member()
+    fake, discovery = member()
     assert data_of(await join(fake, retry=True)) == {"joined": True}
 
     meetings.up.add(FIRST)
 
-    await until(lambda: not finding.is_needed)
+    await until(lambda: not discovery.is_needed)
     await fake.stop()
 
 
 # -- over HTTP --
 
 
-def meet(leader: Leader, finding: FakeFinding) -> str:  # noqa: F811  # the fixture's value
+def meet(leader: Leader, discovery: FakeFinding) -> str:  # noqa: F811  # the fixture's value
     try:
-        asyncio.run(requests.meet(leader.target, finding))
+        asyncio.run(requests.meet(leader.target, discovery))
     except JoinFailed as error:
         return str(error)
     return ""
@@ -178,13 +178,13 @@ def encoded(text: bytes) -> str:
     return base64.b64encode(text).decode()
 
 
-def test_a_meeting_is_a_challenge_and_an_answer(leader: Leader) -> None:  # noqa: F811
-    leader.answers({"challenge": encoded(b"challenge"), "statement": encoded(b"answer")})
-    finding = FakeFinding()
+def test_a_meeting_is_a_challenge_and_a_response(leader: Leader) -> None:  # noqa: F811
+    leader.responses({"challenge": encoded(b"challenge"), "statement": encoded(b"answer")})
+    discovery = FakeFinding()
 
-    assert meet(leader, finding) == ""
+    assert meet(leader, discovery) == ""
 
-    assert finding.answers == [(b"answer", b"draw")]
+    assert discovery.responses == [(b"answer", b"draw")]
     assert leader.asked == [
         (requests.ADDRESS_PATH, {}),
         (requests.ADDRESS_PATH, {"statement": encoded(b"over challenge")}),
@@ -192,7 +192,7 @@ def test_a_meeting_is_a_challenge_and_an_answer(leader: Leader) -> None:  # noqa
 
 
 @pytest.mark.parametrize(
-    "answer",
+    "response",
     [
         {},
         {"challenge": 1},
@@ -202,16 +202,16 @@ def test_a_meeting_is_a_challenge_and_an_answer(leader: Leader) -> None:  # noqa
     ],
     ids=str,
 )
-def test_an_answer_that_makes_no_sense_or_is_not_believed_is_no_meeting(
+def test_a_response_that_makes_no_sense_or_is_not_believed_is_no_meeting(
     leader: Leader,  # noqa: F811
-    answer: dict[str, object],
+    response: dict[str, object],
 ) -> None:
-    leader.answers(answer)
-    finding = FakeFinding()
+    leader.responses(response)
+    discovery = FakeFinding()
 
-    assert meet(leader, finding) != ""
+    assert meet(leader, discovery) != ""
 
-    assert finding.answers == []
+    assert discovery.responses == []
 
 
 # -- the node that is asked --
@@ -224,9 +224,9 @@ async def test_a_sealed_member_gives_a_challenge_and_answers_a_statement() -> No
     fake, _ = member()
 
     assert data_of(await fake.write(PATH, {}, token="")) == {"challenge": encoded(b"challenge")}
-    answer = data_of(await fake.write(PATH, {"statement": encoded(b"here")}, token=""))
+    response = data_of(await fake.write(PATH, {"statement": encoded(b"here")}, token=""))
 
-    assert answer == {"statement": encoded(b"answer to here")}
+    assert response == {"statement": encoded(b"answer to here")}
     await fake.stop()
 
 
@@ -240,7 +240,7 @@ async def test_a_sealed_member_gives_a_challenge_and_answers_a_statement() -> No
     ids=["no base64", "refused", "too long"],
 )
 @on_loop
-async def test_what_is_not_believed_is_refused(statement: str, problem: str) -> None:
+async def test_what_is_not_believed_is_rejected(statement: str, problem: str) -> None:
     fake, _ = member()
 
     outcome = await fake.write(PATH, {"statement": statement}, token="")

@@ -27,11 +27,11 @@ REQUEST = JoinRequest("n2", "127.0.0.1:8211", b"request", b"private key", b"i" *
 
 
 class Leader:
-    """An API that gives one answer to everything, and remembers what it was asked."""
+    """An API that gives one response to everything, and remembers what it was asked."""
 
     def __init__(self) -> None:
         self.status = 200
-        self.answer: bytes = b"{}"
+        self.response: bytes = b"{}"
         self.asked: list[tuple[str, dict[str, Any]]] = []
         leader = self
 
@@ -40,9 +40,9 @@ class Leader:
                 body = self.rfile.read(int(self.headers["Content-Length"]))
                 leader.asked.append((self.path, msgspec.json.decode(body)))
                 self.send_response(leader.status)
-                self.send_header("Content-Length", str(len(leader.answer)))
+                self.send_header("Content-Length", str(len(leader.response)))
                 self.end_headers()
-                self.wfile.write(leader.answer)
+                self.wfile.write(leader.response)
 
             def log_message(self, format: str, *args: object) -> None:  # noqa: A002  (its name there)
                 """Say nothing."""
@@ -50,11 +50,11 @@ class Leader:
         self.server = HTTPServer(("127.0.0.1", 0), Handler)
         self.target = JoinTarget(f"http://127.0.0.1:{self.server.server_port}")
 
-    def serve_tls(self, folder: Path) -> str:
+    def serve_tls(self, directory: Path) -> str:
         """Serve TLS with a certificate of a private authority, and return that authority's; it lacks extensions."""
         authority, key = _certificate("private authority")
         certificate, server_key = _certificate("127.0.0.1", authority, key)
-        file = folder / "server.pem"
+        file = directory / "server.pem"
         file.write_bytes(_key_pem(server_key) + certificate.public_bytes(serialization.Encoding.PEM))
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.load_cert_chain(file)
@@ -62,8 +62,8 @@ class Leader:
         self.target = JoinTarget(self.target.leader_api_address.replace("http:", "https:"))
         return authority.public_bytes(serialization.Encoding.PEM).decode()
 
-    def answers(self, data: Any) -> None:
-        self.answer = msgspec.json.encode({"data": data})
+    def responses(self, data: Any) -> None:
+        self.response = msgspec.json.encode({"data": data})
 
 
 def _certificate(
@@ -106,7 +106,7 @@ def ask(target: JoinTarget) -> Challenge:
     return asyncio.run(requests.ask_challenge(target, "n2"))
 
 
-def refusal(act: Callable[[], object]) -> JoinFailed:
+def rejection(act: Callable[[], object]) -> JoinFailed:
     with pytest.raises(JoinFailed) as caught:
         act()
     return caught.value
@@ -114,14 +114,14 @@ def refusal(act: Callable[[], object]) -> JoinFailed:
 
 def test_a_challenge_comes_with_what_unsealing_takes(leader: Leader) -> None:
     config = {"type": "shamir", "secret_shares": 5, "secret_threshold": 3}
-    leader.answers({"challenge": base64.b64encode(b"sealed").decode(), "seal_config": config})
+    leader.responses({"challenge": base64.b64encode(b"sealed").decode(), "seal_config": config})
 
     assert ask(leader.target) == Challenge(b"sealed", SealConfig(5, 3))
     assert leader.asked == [(requests.CHALLENGE_PATH, {"server_id": "n2"})]
 
 
 def test_the_proof_brings_a_membership(leader: Leader) -> None:
-    leader.answers(
+    leader.responses(
         {
             "cluster_id": "c",
             "raft_id": "18446744073709551615",
@@ -135,30 +135,30 @@ def test_the_proof_brings_a_membership(leader: Leader) -> None:
 
     assert (ticket.raft_id, ticket.certificate_pem, ticket.membership) == (2**64 - 1, b"C", b"m")
     path, fields = leader.asked[0]
-    assert path == requests.ANSWER_PATH
+    assert path == requests.RESPONSE_PATH
     assert fields["non_voter"] is True
     assert base64.b64decode(fields["incarnation"]) == b"i" * 16
     assert "private" not in str(fields)
 
 
-def test_a_refusal_is_told_in_the_leaders_words(leader: Leader) -> None:
-    leader.status, leader.answer = 400, b'{"errors":["node id \\"n2\\" is taken"]}'
+def test_a_rejection_is_told_in_the_leaders_words(leader: Leader) -> None:
+    leader.status, leader.response = 400, b'{"errors":["node id \\"n2\\" is taken"]}'
 
-    failed = refusal(lambda: ask(leader.target))
+    failed = rejection(lambda: ask(leader.target))
 
     assert str(failed) == 'node id "n2" is taken'
-    assert failed.is_refusal
+    assert failed.is_rejection
 
 
 @pytest.mark.parametrize("status", [500, 503])
-def test_a_leader_that_cannot_answer_now_has_not_refused(leader: Leader, status: int) -> None:
-    leader.status, leader.answer = status, b'{"errors":["Vault is sealed"]}'
+def test_a_leader_that_cannot_answer_now_has_not_rejected(leader: Leader, status: int) -> None:
+    leader.status, leader.response = status, b'{"errors":["Vault is sealed"]}'
 
-    assert not refusal(lambda: ask(leader.target)).is_refusal
+    assert not rejection(lambda: ask(leader.target)).is_rejection
 
 
 @pytest.mark.parametrize(
-    "answer",
+    "response",
     [
         b"",
         b"<html>",
@@ -167,30 +167,30 @@ def test_a_leader_that_cannot_answer_now_has_not_refused(leader: Leader, status:
         b'{"data":{}}',
         b'{"data":{"challenge":"?","seal_config":{"secret_shares":1,"secret_threshold":1}}}',
         b'{"data":{"challenge":"","seal_config":[]}}',
-        b'{"data":{"x":"' + b"y" * requests.ANSWER_BYTES_MAX + b'"}}',
+        b'{"data":{"x":"' + b"y" * requests.RESPONSE_BYTES_MAX + b'"}}',
     ],
 )
-def test_an_answer_that_makes_no_sense_is_a_failure(leader: Leader, answer: bytes) -> None:
-    leader.answer = answer
+def test_a_response_that_makes_no_sense_is_a_failure(leader: Leader, response: bytes) -> None:
+    leader.response = response
 
-    assert isinstance(refusal(lambda: ask(leader.target)), JoinFailed)
+    assert isinstance(rejection(lambda: ask(leader.target)), JoinFailed)
 
 
 @pytest.mark.parametrize("address", ["", "nonsense", "ftp://x", "http://127.0.0.1:1", "http://127.0.0.1:99999"])
 def test_an_address_that_leads_nowhere_is_a_failure(address: str) -> None:
-    assert not refusal(lambda: ask(JoinTarget(address))).is_refusal
+    assert not rejection(lambda: ask(JoinTarget(address))).is_rejection
 
 
 def test_a_plain_port_is_no_tls_server(leader: Leader) -> None:
     target = JoinTarget(leader.target.leader_api_address.replace("http:", "https:"))
 
-    assert "cannot reach" in str(refusal(lambda: ask(target)))
+    assert "cannot reach" in str(rejection(lambda: ask(target)))
 
 
 def test_an_authority_that_is_not_known_is_named_as_the_cause(leader: Leader, tmp_path: Path) -> None:
     leader.serve_tls(tmp_path)
 
-    text = str(refusal(lambda: ask(leader.target)))
+    text = str(rejection(lambda: ask(leader.target)))
 
     assert f"the certificate of {leader.target.leader_api_address} is not trusted" in text
     assert "-leader-ca-cert" in text
@@ -200,7 +200,7 @@ def test_a_name_that_is_not_in_the_certificate_is_named_as_the_cause(leader: Lea
     authority = leader.serve_tls(tmp_path)
     target = msgspec.structs.replace(leader.target, authority_pem=authority, server_name="other.example")
 
-    text = str(refusal(lambda: ask(target)))
+    text = str(rejection(lambda: ask(target)))
 
     assert "is not valid for this name or address" in text
     assert "subjectAltName" in text
@@ -210,7 +210,7 @@ def test_an_authority_without_the_newest_extensions_is_trusted_where_it_is_named
     leader: Leader, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     authority_pem = leader.serve_tls(tmp_path)
-    leader.answers({"challenge": "", "seal_config": {"secret_shares": 1, "secret_threshold": 1}})
+    leader.responses({"challenge": "", "seal_config": {"secret_shares": 1, "secret_threshold": 1}})
     make = ssl.create_default_context
 
     def strict(**options: Any) -> ssl.SSLContext:  # as newer Pythons have it

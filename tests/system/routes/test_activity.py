@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from conclave.core.request.activity import AREA_ACTIVITY, MONTHS
-from tests.clients import Client, auth_of, client, is_done, refusal
+from tests.clients import Client, auth_of, client, is_done, rejection
 from tests.support.fakes import data_of
 
 CONFIG = "sys/internal/counters/config"
@@ -82,7 +82,7 @@ def test_a_namespace_sees_only_its_own_clients(vault: Client) -> None:
 
     assert [each["namespace_path"] for each in vault.data(f"a/{REPORT}")["by_namespace"]] == ["a/"]
     assert vault.data(REPORT)["total"]["clients"] == 2
-    assert "root namespace" in refusal(vault.write(f"a/{CONFIG}", {"enabled": "disable"}))
+    assert "root namespace" in rejection(vault.write(f"a/{CONFIG}", {"enabled": "disable"}))
 
 
 def test_months_past_their_retention_are_deleted(vault: Client) -> None:
@@ -93,7 +93,7 @@ def test_months_past_their_retention_are_deleted(vault: Client) -> None:
     log_in(vault, "b")
 
     assert vault.data(REPORT)["total"]["clients"] == 1
-    assert len(vault.fake.services().area(AREA_ACTIVITY).list(MONTHS)) == 1
+    assert len(vault.fake.view().area(AREA_ACTIVITY).list(MONTHS)) == 1
 
 
 @pytest.mark.parametrize(
@@ -105,8 +105,8 @@ def test_months_past_their_retention_are_deleted(vault: Client) -> None:
         ("sys/billing/overview", {"end_month": "2026-13"}),
     ],
 )
-def test_an_invalid_period_is_refused(vault: Client, path: str, query: dict[str, str]) -> None:
-    assert refusal(vault.read(path, query=query)).startswith("InvalidRequest")
+def test_an_invalid_period_is_rejected(vault: Client, path: str, query: dict[str, str]) -> None:
+    assert rejection(vault.read(path, query=query)).startswith("InvalidRequest")
 
 
 def test_the_overview_counts_secrets_and_roles_in_all_namespaces(vault: Client) -> None:

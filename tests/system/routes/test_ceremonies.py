@@ -6,11 +6,11 @@ from conclave.api.handler import ask
 from conclave.api.restrictions import Rules, gated
 from conclave.sdk.engine import Operation, Response
 from conclave.sdk.errors import InvalidRequest, PermissionDenied
-from conclave.system.lifecycle import REKEY_PATHS, ROOT_GENERATION_PATHS, Allowances
+from conclave.system.lifecycle import REKEY_PATHS, ROOT_GENERATION_PATHS, UnsafeOptions
 from tests.support.fakes import FakeVault, data_of, on_loop, request_for, started_vault
 
 NEW = {"secret_shares": 1, "secret_threshold": 1}
-OPEN = Allowances(unauthed_rekey=True, unauthed_root_generation=True)
+OPEN = UnsafeOptions(unauthed_rekey=True, unauthed_root_generation=True)
 STATES = ["sys/rekey/init", "sys/generate-root/attempt", "sys/generate-root"]
 
 
@@ -30,7 +30,7 @@ async def test_a_token_with_the_rights_starts_a_ceremony(path: str) -> None:
 
 
 @on_loop
-async def test_all_others_are_refused() -> None:
+async def test_all_others_are_rejected() -> None:
     async with started_vault() as fake:
         tokens = ["", "hvs.unknown", await token_for(fake, "secret/*")]
 
@@ -40,16 +40,18 @@ async def test_all_others_are_refused() -> None:
 
 
 @pytest.mark.parametrize(
-    ("allowances", "paths"),
+    ("unsafe_options", "paths"),
     [
-        (Allowances(unauthed_rekey=True), REKEY_PATHS),
-        (Allowances(unauthed_root_generation=True), ROOT_GENERATION_PATHS),
+        (UnsafeOptions(unauthed_rekey=True), REKEY_PATHS),
+        (UnsafeOptions(unauthed_root_generation=True), ROOT_GENERATION_PATHS),
     ],
 )
 @on_loop
-async def test_the_configuration_opens_one_ceremony_and_nothing_else(allowances: Allowances, paths: set[str]) -> None:
+async def test_the_configuration_opens_one_ceremony_and_nothing_else(
+    unsafe_options: UnsafeOptions, paths: set[str]
+) -> None:
     async with started_vault() as fake:
-        fake.lifecycle.allowances = allowances
+        fake.lifecycle.unsafe_options = unsafe_options
         tried = {*OPEN.open_paths, "sys/rekey/backup", "sys/generate-root-token/attempt", "sys/rotate/root/init"}
 
         served = {path for path in tried if not isinstance(await fake.read(path, token=""), PermissionDenied)}
@@ -61,7 +63,7 @@ async def test_the_configuration_opens_one_ceremony_and_nothing_else(allowances:
 @on_loop
 async def test_a_closed_listener_checks_the_token_although_another_one_is_open(path: str) -> None:
     async with started_vault() as fake:
-        fake.lifecycle.allowances = OPEN
+        fake.lifecycle.unsafe_options = OPEN
         gate = gated(fake.vault, Rules(closed_prefixes=("sys/rekey", "sys/generate-root")))
 
         outcomes = [await ask(gate, request_for(Operation.READ, path, token=each)) for each in ("", "x", fake.root)]

@@ -1,4 +1,4 @@
-"""sys/config: which web pages may ask, which headers are audited or sent; every wrong value is refused with its name."""
+"""sys/config: which web pages may ask, which headers are audited or sent; every wrong value is rejected with its name."""
 
 from typing import Any
 
@@ -7,7 +7,7 @@ import pytest
 
 from conclave.core.state.cluster_settings import CORS_HEADERS, ENTRIES_MAX, Cors, HeaderNames, QuotaSettings, UiHeaders
 from conclave.sdk.engine import Operation
-from tests.clients import client, is_done, refusal
+from tests.clients import client, is_done, rejection
 
 
 def test_web_pages_are_allowed_by_origin_and_shown() -> None:
@@ -37,9 +37,9 @@ def test_web_pages_are_allowed_by_origin_and_shown() -> None:
         ({"allowed_origins": [f"http://{n}" for n in range(ENTRIES_MAX + 1)]}, f"at most {ENTRIES_MAX} entries"),
     ],
 )
-def test_origins_that_make_no_sense_are_refused(fields: dict[str, Any], cause: str) -> None:
+def test_origins_that_make_no_sense_are_rejected(fields: dict[str, Any], cause: str) -> None:
     with client() as vault:
-        assert cause in refusal(vault.write("sys/config/cors", fields))
+        assert cause in rejection(vault.write("sys/config/cors", fields))
         assert vault.data("sys/config/cors") == {"enabled": False}
 
 
@@ -53,7 +53,7 @@ def test_audited_headers_are_kept_in_lower_case_and_shown_as_they_are_asked_for(
         assert vault.data(f"{path}/X-Forwarded-For") == {"X-Forwarded-For": {"hmac": True}}
         assert vault.data(f"{path}/x-FORWARDED-for") == {"x-FORWARDED-for": {"hmac": True}}
         assert is_done(vault.delete(f"{path}/X-B"))
-        assert refusal(vault.read(f"{path}/x-b")) == "InvalidRequest: Could not find header in config"
+        assert rejection(vault.read(f"{path}/x-b")) == "InvalidRequest: Could not find header in config"
 
 
 def test_headers_of_the_interface_have_one_or_several_values() -> None:
@@ -64,19 +64,19 @@ def test_headers_of_the_interface_have_one_or_several_values() -> None:
         assert vault.keys(path) == ["X-Own"]
         assert vault.data(f"{path}/X-OWN") == {"value": "a"}
         assert vault.data(f"{path}/x-own", query={"multivalue": "true"}) == {"values": ["a", "b"]}
-        assert refusal(vault.write(f"{path}/X-Vault-Y", {"values": "a"})) == (
+        assert rejection(vault.write(f"{path}/X-Vault-Y", {"values": "a"})) == (
             "InvalidRequest: X-Vault headers cannot be set"
         )
-        assert refusal(vault.write(f"{path}/X-C")) == "InvalidRequest: header and values must be specified"
+        assert rejection(vault.write(f"{path}/X-C")) == "InvalidRequest: header and values must be specified"
         assert is_done(vault.delete(f"{path}/X-Own"))
-        assert refusal(vault.list(path)) == "NotFound"
+        assert rejection(vault.list(path)) == "NotFound"
 
 
 def test_a_vault_without_a_server_has_nothing_to_reload() -> None:
     with client() as vault:
         outcome = vault.ask(Operation.UPDATE, "sys/config/reload/listener")
 
-        assert refusal(outcome) == "InvalidRequest: this server has no configuration to reload"
+        assert rejection(outcome) == "InvalidRequest: this server has no configuration to reload"
 
 
 @pytest.mark.parametrize(
@@ -85,7 +85,7 @@ def test_a_vault_without_a_server_has_nothing_to_reload() -> None:
         (Cors(["*"], ["X-A"], allow_credentials=True), "9391a12a91a3582d41c3"),
         (HeaderNames({"x-a": True}), "9181a3782d61c3"),
         (UiHeaders({"X-A": ["b"]}), "9181a3582d4191a162"),
-        (QuotaSettings(is_refusal_audited=True, exempt_paths=["a/"]), "94c3c291a2612f90"),
+        (QuotaSettings(is_rejection_audited=True, exempt_paths=["a/"]), "94c3c291a2612f90"),
     ],
 )
 def test_settings_are_stored_like_this(value: msgspec.Struct, written: str) -> None:

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from conclave.sdk.engine import Response
-from tests.clients import Client, client, refusal
+from tests.clients import Client, client, rejection
 from tests.support.fakes import data_of
 
 APP = 'path "secret/data/app/*" {\n  capabilities = ["read"]\n}'
@@ -20,9 +20,9 @@ def vault() -> Iterator[Client]:
 
 
 def explained(vault: Client, **asked: Any) -> dict[str, Any]:
-    answer = vault.write("sys/policies/explain", asked)
-    assert isinstance(answer, Response), answer
-    return dict(data_of(answer))
+    response = vault.write("sys/policies/explain", asked)
+    assert isinstance(response, Response), response
+    return dict(data_of(response))
 
 
 def test_a_token_is_asked_about_by_itself_or_its_accessor(vault: Client) -> None:
@@ -40,7 +40,7 @@ def test_the_client_itself_is_asked_about_by_default(vault: Client) -> None:
     assert explained(vault, path="secret/data/x")["reason"] == "the policy 'root' allows everything"
 
 
-def test_a_refusal_proposes_the_rule_that_would_grant_access(vault: Client) -> None:
+def test_a_rejection_proposes_the_rule_that_would_grant_access(vault: Client) -> None:
     found = explained(vault, path="secret/data/app/db", operation="put", policies=["app"])
 
     assert not found["allowed"]
@@ -67,8 +67,8 @@ def test_paths_that_need_sudo_say_so(vault: Client) -> None:
         ({"path": "x", "document": "path {"}, "failed to parse policy"),
     ],
 )
-def test_a_question_without_an_answer_is_refused(vault: Client, asked: dict[str, Any], cause: str) -> None:
-    assert cause in refusal(vault.write("sys/policies/explain", asked))
+def test_a_question_without_a_response_is_rejected(vault: Client, asked: dict[str, Any], cause: str) -> None:
+    assert cause in rejection(vault.write("sys/policies/explain", asked))
 
 
 def test_a_large_policy_is_explained_once_however_often_it_is_named(vault: Client) -> None:

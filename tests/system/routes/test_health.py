@@ -38,7 +38,7 @@ async def test_a_node_with_which_nothing_is_wrong_says_nothing_of_it() -> None:
 
 
 @on_loop
-async def test_the_answers_have_the_fields_of_vault() -> None:
+async def test_the_responses_have_the_fields_of_vault() -> None:
     async with started_vault() as fake:
         health, status, leader = [data_of(await fake.read(f"sys/{path}", token="")) for path in PATHS]
 
@@ -61,12 +61,12 @@ async def test_a_listener_hides_fields_from_clients_without_a_valid_token(key: s
     async with started_vault() as fake:
         gate = gated(fake.vault, listener_settings(config)[0].rules)
 
-        async def answers(token: str) -> list[dict[str, Any]]:
+        async def responses(token: str) -> list[dict[str, Any]]:
             return [data_of(await ask(gate, request_for(Operation.READ, f"sys/{path}", token=token))) for path in PATHS]
 
-        whole, hidden = await answers(fake.root), await answers("")
+        whole, hidden = await responses(fake.root), await responses("")
 
-        assert await answers("hvs.unknown") == hidden
+        assert await responses("hvs.unknown") == hidden
         assert [
             {name for name, value in full.items() if value and not less.get(name)}
             for full, less in zip(whole, hidden, strict=True)

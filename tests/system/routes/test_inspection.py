@@ -6,7 +6,7 @@ from collections.abc import Iterator
 import pytest
 
 from conclave.system.routes.inspection import PROTECTED, Diagnostics
-from tests.clients import Client, auth_of, client, is_done, refusal
+from tests.clients import Client, auth_of, client, is_done, rejection
 
 UNSUPPORTED = "NotFound: 1 error occurred:\n\t* unsupported path\n\n"
 
@@ -20,18 +20,18 @@ def vault() -> Iterator[Client]:
 
 def test_without_the_configuration_none_of_these_paths_exists() -> None:
     with client() as vault:
-        assert refusal(vault.read("sys/raw/mounts/x")) == UNSUPPORTED
-        assert refusal(vault.list("sys/raw")) == UNSUPPORTED
-        assert refusal(vault.write("sys/raw/policies/x", {"value": "x"})) == UNSUPPORTED
-        assert refusal(vault.read("sys/internal/inspect/router/root")) == UNSUPPORTED
-        assert refusal(vault.read("sys/internal/inspect/request")) == UNSUPPORTED
+        assert rejection(vault.read("sys/raw/mounts/x")) == UNSUPPORTED
+        assert rejection(vault.list("sys/raw")) == UNSUPPORTED
+        assert rejection(vault.write("sys/raw/policies/x", {"value": "x"})) == UNSUPPORTED
+        assert rejection(vault.read("sys/internal/inspect/router/root")) == UNSUPPORTED
+        assert rejection(vault.read("sys/internal/inspect/request")) == UNSUPPORTED
 
 
 def test_the_router_lists_every_mount(vault: Client) -> None:
     shown = vault.data("sys/internal/inspect/router/root")["root"]
 
     assert [each["mount_path"] for each in shown] == ["token/", "cubbyhole/", "identity/", "secret/", "sys/"]
-    assert refusal(vault.read("sys/internal/inspect/router/none")) == UNSUPPORTED
+    assert rejection(vault.read("sys/internal/inspect/router/none")) == UNSUPPORTED
 
 
 def test_a_request_is_shown_without_its_token(vault: Client) -> None:
@@ -56,16 +56,16 @@ def test_a_record_is_listed_read_changed_and_deleted(vault: Client) -> None:
     assert is_done(vault.write("sys/raw/policies/copy", {"value": encoded, "encoding": "base64"}))
     assert vault.data("sys/policies/acl/copy") == vault.data("sys/policies/acl/default")
     assert is_done(vault.delete("sys/raw/policies/copy"))
-    assert refusal(vault.read("sys/raw/policies/copy")) == "NotFound"
+    assert rejection(vault.read("sys/raw/policies/copy")) == "NotFound"
 
 
 @pytest.mark.parametrize("path", sorted(PROTECTED))
 def test_the_keys_of_the_cluster_are_protected(vault: Client, path: str) -> None:
     protected = f"InvalidRequest: '{path}' is protected: it can neither be read nor changed"
 
-    assert refusal(vault.read(f"sys/raw/{path}")) == protected
-    assert refusal(vault.write(f"sys/raw/{path}", {"value": "x"})) == protected
-    assert refusal(vault.delete(f"sys/raw/{path}")) == protected
+    assert rejection(vault.read(f"sys/raw/{path}")) == protected
+    assert rejection(vault.write(f"sys/raw/{path}", {"value": "x"})) == protected
+    assert rejection(vault.delete(f"sys/raw/{path}")) == protected
 
 
 def test_a_changed_entity_takes_effect_on_its_tokens(vault: Client) -> None:
@@ -74,17 +74,17 @@ def test_a_changed_entity_takes_effect_on_its_tokens(vault: Client) -> None:
     record = f"sys/raw/identity/entity/{auth.entity_id}"
     enabled = vault.data(record, query={"encoding": "base64"})["value"]
     vault.write(f"identity/entity/id/{auth.entity_id}", {"disabled": True})
-    assert refusal(vault.read("auth/token/lookup-self", token=auth.client_token)).startswith("PermissionDenied")
+    assert rejection(vault.read("auth/token/lookup-self", token=auth.client_token)).startswith("PermissionDenied")
 
     vault.write(record, {"value": enabled, "encoding": "base64"})
     assert vault.data("auth/token/lookup-self", token=auth.client_token)["entity_id"] == auth.entity_id
 
     vault.delete(record)
-    assert refusal(vault.read("auth/token/lookup-self", token=auth.client_token)).startswith("PermissionDenied")
+    assert rejection(vault.read("auth/token/lookup-self", token=auth.client_token)).startswith("PermissionDenied")
 
 
-def test_a_directory_is_refused_as_a_record(vault: Client) -> None:
+def test_a_directory_is_rejected_as_a_record(vault: Client) -> None:
     path = "sys/raw/identity/entity/"
 
     for outcome in (vault.read(path), vault.write(path, {"value": "x"}), vault.delete(path)):
-        assert refusal(outcome) == "InvalidRequest: 'identity/entity/' is a directory: name a record in it"
+        assert rejection(outcome) == "InvalidRequest: 'identity/entity/' is a directory: name a record in it"

@@ -9,7 +9,7 @@ import pytest
 from conclave.core.state.http_settings import InFlight
 from conclave.sdk.engine import Operation
 from conclave.system.routes.monitor import LINES_MAX, WATCHERS_MAX, LogStream
-from tests.clients import client, refusal
+from tests.clients import client, rejection
 from tests.support.fakes import on_loop, request_for
 
 
@@ -70,9 +70,9 @@ async def test_a_client_that_reads_too_slowly_is_told_what_it_lost() -> None:
         ({}, "this server has no log"),
     ],
 )
-def test_what_cannot_be_shown_is_refused(query: dict[str, Any], cause: str) -> None:
+def test_what_cannot_be_shown_is_rejected(query: dict[str, Any], cause: str) -> None:
     with client() as vault:
-        assert refusal(vault.read("sys/monitor", query=query)) == f"InvalidRequest: {cause}"
+        assert rejection(vault.read("sys/monitor", query=query)) == f"InvalidRequest: {cause}"
 
 
 def test_only_some_clients_can_watch_at_once() -> None:
@@ -82,7 +82,7 @@ def test_only_some_clients_can_watch_at_once() -> None:
         system.watch_log = log.watch
         streams = [vault.read("sys/monitor") for _ in range(WATCHERS_MAX)]
 
-        assert refusal(vault.read("sys/monitor")).endswith("are already monitoring this node's log")
+        assert rejection(vault.read("sys/monitor")).endswith("are already monitoring this node's log")
         for each in streams:
             each.download.close()  # type: ignore[union-attr]
         assert system.watchers == 0

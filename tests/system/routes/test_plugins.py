@@ -6,9 +6,9 @@ from typing import Any
 import pytest
 from msgspec import Struct
 
-from conclave.sdk.connectors.resources import Lasting, OpenThings
+from conclave.sdk.connectors.resources import Lasting, ResourcePool
 from conclave.sdk.engine import Operation, Response
-from tests.clients import client, refusal
+from tests.clients import client, rejection
 from tests.support.fakes import data_of
 from tests.support.teams import Teams, started_teams
 
@@ -55,9 +55,9 @@ def test_the_catalog_lists_what_is_built_in(kind: str, name: str) -> None:
         (Operation.UPDATE, "reload/other/kv", {}, "unsupported path"),
     ],
 )
-def test_what_cannot_be_done_is_refused(operation: Operation, path: str, fields: Any, message: str) -> None:
+def test_what_cannot_be_done_is_rejected(operation: Operation, path: str, fields: Any, message: str) -> None:
     with client() as vault:
-        assert message in refusal(vault.ask(operation, f"sys/plugins/{path}", fields))
+        assert message in rejection(vault.ask(operation, f"sys/plugins/{path}", fields))
 
 
 @pytest.mark.parametrize(
@@ -110,7 +110,7 @@ def test_a_reload_keeps_locks() -> None:
         def __init__(self, _: Struct) -> None: ...
         async def aclose(self) -> None: ...
 
-    things = OpenThings(lambda work: work.close())
+    things = ResourcePool(lambda work: work.close())
     locks = things.get("mount", "locks", Response(), Locks)
 
     things.reopen("mount")

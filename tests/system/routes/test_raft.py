@@ -1,8 +1,8 @@
-"""sys/storage/raft/join: what names no node of a cluster is refused before anybody is asked."""
+"""sys/storage/raft/join: what names no node of a cluster is rejected before anybody is asked."""
 
 import pytest
 
-from tests.clients import client, refusal
+from tests.clients import client, rejection
 
 
 @pytest.mark.parametrize(
@@ -15,4 +15,4 @@ from tests.clients import client, refusal
 )
 def test_a_cluster_is_joined_by_the_address_of_a_node(fields: dict[str, str], cause: str) -> None:
     with client() as vault:
-        assert cause in refusal(vault.write("sys/storage/raft/join", fields))
+        assert cause in rejection(vault.write("sys/storage/raft/join", fields))

@@ -9,7 +9,7 @@ import pytest
 
 from conclave.sdk.engine import Operation, Response
 from conclave.system.routes.tools import HASHED_AT_ONCE_MAX, RANDOM_BYTES_MAX
-from tests.clients import client, is_done, refusal
+from tests.clients import client, is_done, rejection
 from tests.support.fakes import data_of, on_loop, request_for, started_vault
 
 
@@ -36,9 +36,9 @@ def test_random_bytes_come_in_any_number(path: str, fields: dict[str, Any], leng
         ("hash", {"format": "zz"}, 'unsupported encoding format zz; must be "hex" or "base64"'),
     ],
 )
-def test_what_cannot_be_had_is_refused(path: str, fields: dict[str, Any], message: str) -> None:
+def test_what_cannot_be_had_is_rejected(path: str, fields: dict[str, Any], message: str) -> None:
     with client() as vault:
-        assert refusal(vault.write(f"sys/tools/{path}", fields)) == f"InvalidRequest: {message}"
+        assert rejection(vault.write(f"sys/tools/{path}", fields)) == f"InvalidRequest: {message}"
 
 
 def test_data_is_hashed_by_any_algorithm() -> None:
@@ -91,9 +91,9 @@ def test_a_root_token_is_decoded_without_a_token(padding: str) -> None:
         ({"encoded_token": "A" * 5000, "otp": "a" * 3750}, "an encoded token has at most 4096 characters"),
     ],
 )
-def test_what_is_no_encoded_token_is_refused(fields: dict[str, Any], message: str) -> None:
+def test_what_is_no_encoded_token_is_rejected(fields: dict[str, Any], message: str) -> None:
     with client() as vault:
-        assert refusal(vault.write("sys/decode-token", fields, token="")) == f"InvalidRequest: {message}"
+        assert rejection(vault.write("sys/decode-token", fields, token="")) == f"InvalidRequest: {message}"
 
 
 def test_something_is_wrapped_looked_up_and_unwrapped_once() -> None:
@@ -110,14 +110,14 @@ def test_something_is_wrapped_looked_up_and_unwrapped_once() -> None:
 
         assert (looked_up["creation_path"], looked_up["creation_ttl"]) == ("sys/wrapping/wrap", 60)
         assert unwrapped == {"a": 1}
-        assert refusal(again) == "InvalidRequest: wrapping token is not valid or does not exist"
+        assert rejection(again) == "InvalidRequest: wrapping token is not valid or does not exist"
 
 
 def test_wrapping_needs_a_lifetime() -> None:
     with client() as vault:
         unwrapped = vault.write("sys/wrapping/wrap", {"a": 1})
 
-        assert refusal(unwrapped) == "InvalidRequest: endpoint requires response wrapping to be used"
+        assert rejection(unwrapped) == "InvalidRequest: endpoint requires response wrapping to be used"
 
 
 def test_a_logger_is_set_and_reset() -> None:
@@ -139,6 +139,6 @@ def test_a_logger_is_set_and_reset() -> None:
         ("loggers/none", {"level": "info"}, 'logger "none" not found'),
     ],
 )
-def test_a_logger_that_is_not_there_is_refused(path: str, fields: dict[str, Any], message: str) -> None:
+def test_a_logger_that_is_not_there_is_rejected(path: str, fields: dict[str, Any], message: str) -> None:
     with client() as vault:
-        assert refusal(vault.write(f"sys/{path}", fields)) == f"InvalidRequest: {message}"
+        assert rejection(vault.write(f"sys/{path}", fields)) == f"InvalidRequest: {message}"

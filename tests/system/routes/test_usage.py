@@ -1,7 +1,7 @@
 """sys/internal/counters: how much there is."""
 
 from conclave.system.routes.usage import COUNTED_MAX
-from tests.clients import client, refusal
+from tests.clients import client, rejection
 
 
 def test_tokens_are_counted() -> None:
@@ -22,4 +22,6 @@ def test_entities_are_counted_in_pieces() -> None:
 
 def test_requests_are_not_counted() -> None:
     with client() as vault:
-        assert refusal(vault.read("sys/internal/counters/requests")).startswith("NotFound: The functionality has been")
+        assert rejection(vault.read("sys/internal/counters/requests")).startswith(
+            "NotFound: The functionality has been"
+        )

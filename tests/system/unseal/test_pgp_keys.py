@@ -16,14 +16,14 @@ from tests.system.snapshot_files import restore, saved
 
 ANN, BOB = Holder(), Holder()
 TWO = {"secret_shares": 2, "secret_threshold": 2, "pgp_keys": [ANN.key, BOB.key]}
-DAMAGED = ANN.key[:40]
+CORRUPT = ANN.key[:40]
 
 
 def decrypted(keys: list[str]) -> list[str]:
     return [ANN.decrypt(keys[0]), BOB.decrypt(keys[1])]
 
 
-def refusal(outcome: Outcome) -> str:
+def rejection(outcome: Outcome) -> str:
     assert isinstance(outcome, InvalidRequest), outcome
     return outcome.messages[0]
 
@@ -53,7 +53,7 @@ async def test_the_holders_of_the_keys_open_a_new_vault() -> None:
     ("fields", "reason"),
     [
         ({"pgp_keys": [ANN.key]}, "incorrect number of PGP keys"),
-        ({"pgp_keys": [ANN.key, DAMAGED]}, "pgp_keys: key 2"),
+        ({"pgp_keys": [ANN.key, CORRUPT]}, "pgp_keys: key 2"),
         ({"pgp_keys": [], "root_token_pgp_key": "text"}, "root_token_pgp_key"),
         ({"recovery_pgp_keys": [ANN.key]}, "auto-unseal"),
     ],
@@ -62,7 +62,7 @@ async def test_the_holders_of_the_keys_open_a_new_vault() -> None:
 async def test_a_bad_key_initialises_nothing(fields: dict[str, Any], reason: str) -> None:
     fake = FakeVault()
 
-    assert reason in refusal(await fake.write("sys/init", TWO | fields))
+    assert reason in rejection(await fake.write("sys/init", TWO | fields))
     assert not fake.lifecycle.is_initialized
     await fake.stop()
 
@@ -79,7 +79,7 @@ async def test_new_shares_are_encrypted_and_kept_until_their_backup_is_deleted(b
         assert started["pgp_fingerprints"] == made["pgp_fingerprints"] == [ANN.fingerprint, BOB.fingerprint]
         assert backup["nonce"] == started["nonce"]
         assert backup["keys"] == {ANN.fingerprint: made["keys"][:1], BOB.fingerprint: made["keys"][1:]}
-        assert refusal(await fake.read(f"{base}/backup")) == "no backed-up keys found"
+        assert rejection(await fake.read(f"{base}/backup")) == "no backed-up keys found"
         assert await unseals(fake, decrypted(made["keys_base64"]))
 
 
@@ -120,23 +120,23 @@ async def test_a_restore_does_not_bring_back_a_deleted_backup() -> None:
         await fake.delete("sys/rotate/recovery/backup")
 
         assert await restore(fake, snapshot) == Response()
-        assert refusal(await fake.read("sys/rotate/recovery/backup")) == "no backed-up keys found"
+        assert rejection(await fake.read("sys/rotate/recovery/backup")) == "no backed-up keys found"
 
 
 @pytest.mark.parametrize(
     ("path", "fields", "reason"),
     [
-        ("sys/rekey/init", TWO | {"pgp_keys": [ANN.key, DAMAGED]}, "key 2"),
+        ("sys/rekey/init", TWO | {"pgp_keys": [ANN.key, CORRUPT]}, "key 2"),
         ("sys/rekey/init", TWO | {"secret_shares": 3}, "incorrect number"),
         ("sys/rekey/init", TWO | {"pgp_keys": None, "backup": True}, "without providing PGP keys"),
-        ("sys/generate-root/attempt", {"pgp_key": DAMAGED}, "pgp_key"),
+        ("sys/generate-root/attempt", {"pgp_key": CORRUPT}, "pgp_key"),
         ("sys/generate-root/attempt", {"pgp_key": ANN.key, "otp": "x" * 28}, "not both"),
     ],
 )
 @on_loop
 async def test_a_bad_key_starts_no_ceremony(path: str, fields: dict[str, Any], reason: str) -> None:
     async with started_vault() as fake:
-        assert reason in refusal(await fake.write(path, fields))
+        assert reason in rejection(await fake.write(path, fields))
         assert not data_of(await fake.read(path))["started"]
 
 
@@ -161,7 +161,7 @@ async def test_recovery_keys_are_encrypted_and_have_their_own_backup() -> None:
 
         assert data_of(await give(fake, nonce, decrypted(made["keys_base64"]), "sys/generate-root/update"))["complete"]
         assert data_of(await fake.read("sys/rekey/recovery-key-backup"))["nonce"] == made["nonce"]
-        assert refusal(await fake.read("sys/rekey/backup")) == "no backed-up keys found"
+        assert rejection(await fake.read("sys/rekey/backup")) == "no backed-up keys found"
 
 
 @on_loop

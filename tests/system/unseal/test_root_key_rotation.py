@@ -7,7 +7,7 @@ import pytest
 
 from conclave.core.request.outcomes import Outcome
 from conclave.core.seal import keys as keys_module
-from conclave.core.seal.rekey_results import ANSWER_SECONDS
+from conclave.core.seal.rekey_results import RESPONSE_SECONDS
 from conclave.core.seal.unseal_public_key import UNSEAL_LOCK
 from conclave.core.state.view import AREA_CLUSTER
 from conclave.sdk.engine import Operation, Response
@@ -16,7 +16,7 @@ from conclave.storage.state.writeset import WriteSet
 from conclave.system.backup.snapshots import FOREIGN
 from conclave.system.lifecycle import NO_LOCK
 from conclave.system.unseal.root_key_rotation import CHANGING, NOT_TAKEN, earlier_root_keys
-from tests.clients import refusal
+from tests.clients import rejection
 from tests.support.fakes import FakeVault, data_of, on_loop, request_for, started_standby, started_vault, until
 from tests.system.ceremony import INIT, UPDATE, VERIFY, begun, give, new_shares, state_of, thief
 from tests.system.snapshot_files import FORCE, come_true, restore, saved, saved_before, value, written
@@ -76,16 +76,16 @@ async def test_the_log_tells_old_shares_neither_the_new_ones_nor_anything_behind
         nonce = await begun(fake)
         await give(fake, nonce, shares_of(fake)[:1])
 
-        # Through a standby, so that the answer stands in the log, and wrapped, so that it lies in the state, too.
-        answer = await standby.write(UPDATE, {"key": shares_of(fake)[1], "nonce": nonce}, wrap_ttl_seconds=60)
+        # Through a standby, so that the response stands in the log, and wrapped, so that it lies in the state, too.
+        response = await standby.write(UPDATE, {"key": shares_of(fake)[1], "nonce": nonce}, wrap_ttl_seconds=60)
 
-        assert isinstance(answer, Response)
-        assert answer.wrap_info is not None
+        assert isinstance(response, Response)
+        assert response.wrap_info is not None
         at = next(number for number, entry in enumerate(entries) if len(entry.puts) > 3)
-        assert entries[at].answer
+        assert entries[at].response
         for entry in entries[at:]:
             assert old.opens(dict(entry.puts)) == []
-            assert old.opens({keys_module._outcome_location(entry.request_id): entry.answer}) == []
+            assert old.opens({keys_module._outcome_location(entry.request_id): entry.response}) == []
 
 
 @on_loop
@@ -122,7 +122,7 @@ async def test_new_shares_come_with_one_new_key_term_and_the_earlier_root_key_st
         assert key_term(fake) == 2
         assert fake.store.applied[0] == index + 1
         assert fake.vault.keys.root_key != before
-        assert earlier_root_keys(fake.services()) == (before,)
+        assert earlier_root_keys(fake.view()) == (before,)
 
 
 @on_loop
@@ -130,11 +130,11 @@ async def test_a_root_token_is_made_with_the_new_shares_only() -> None:
     async with started_vault(3, 2) as fake:
         made = await new_shares(fake, shares_of(fake))
 
-        refused = await generated(fake, shares_of(fake))
+        rejected = await generated(fake, shares_of(fake))
         await fake.delete("sys/generate-root-token/attempt")
         token = await generated(fake, made[:2])
 
-        assert isinstance(refused, InvalidRequest)
+        assert isinstance(rejected, InvalidRequest)
         assert data_of(token)["complete"]
 
 
@@ -168,16 +168,16 @@ async def test_a_vault_whose_state_lacks_the_lock_gets_it_from_a_node_that_is_un
     async with started_vault(3, 2) as fake:
         assert fake.vault.keys is not None
         lock, fake.vault.keys.lock = fake.vault.keys.lock, None
-        services = fake.services()
-        services.area(AREA_CLUSTER).delete(UNSEAL_LOCK)
-        await fake.commit(services)
+        view = fake.view()
+        view.area(AREA_CLUSTER).delete(UNSEAL_LOCK)
+        await fake.commit(view)
 
-        refused = await fake.write("sys/rotate/root")
+        rejected = await fake.write("sys/rotate/root")
         fake.vault.keys.lock = lock
         await fake.vault.background.step()
         fake.vault.keys.lock = None
 
-        assert refusal(refused) == f"InvalidRequest: {NO_LOCK}"
+        assert rejection(rejected) == f"InvalidRequest: {NO_LOCK}"
         assert await fake.write("sys/rotate/root") == Response()
         assert await reopened(fake, shares_of(fake))
 
@@ -189,11 +189,11 @@ async def test_a_lock_of_earlier_shares_is_not_used() -> None:
         earlier = fake.vault.keys.lock
         assert earlier is not None
         await new_shares(fake, shares_of(fake))
-        services = fake.services()
-        services.area(AREA_CLUSTER).put(UNSEAL_LOCK, earlier)
-        await fake.commit(services)
+        view = fake.view()
+        view.area(AREA_CLUSTER).put(UNSEAL_LOCK, earlier)
+        await fake.commit(view)
 
-        assert refusal(await fake.write("sys/rotate/root")) == f"InvalidRequest: {NO_LOCK}"
+        assert rejection(await fake.write("sys/rotate/root")) == f"InvalidRequest: {NO_LOCK}"
 
 
 # -- what goes wrong on the way --
@@ -212,7 +212,7 @@ async def test_a_leader_that_is_lost_before_the_entry_is_committed_has_changed_n
         fake.replica.holds = False
         fake.replica.lead()
 
-        assert refusal(await last) == "InvalidRequest: no rekey in progress"
+        assert rejection(await last) == "InvalidRequest: no rekey in progress"
         assert key_term(fake) == 1
         await written(fake, "after")
         assert await reopened(fake, shares_of(fake))
@@ -226,11 +226,11 @@ async def test_nothing_is_sealed_by_a_key_term_that_could_not_be_proposed() -> N
         await give(fake, nonce, shares_of(fake)[:1])
 
         fake.replica.is_overloaded = True
-        refused = await fake.write(UPDATE, {"key": shares_of(fake)[1], "nonce": nonce})
+        rejected = await fake.write(UPDATE, {"key": shares_of(fake)[1], "nonce": nonce})
         fake.replica.is_overloaded = False
         await written(fake, "after")
 
-        assert isinstance(refused, Unavailable)
+        assert isinstance(rejected, Unavailable)
         assert key_term(fake) == 1
         made = data_of(await give(fake, nonce, shares_of(fake)))["keys"]
         assert await reopened(fake, made[:2])
@@ -248,14 +248,14 @@ async def test_the_last_share_given_once_more_is_answered_the_same_for_some_minu
         again = data_of(await fake.write(UPDATE, {"key": shares_of(fake)[1], "nonce": nonce}))
         with_another_share = await fake.write(UPDATE, {"key": shares_of(fake)[0], "nonce": nonce})
         with_another_nonce = await fake.write(UPDATE, {"key": shares_of(fake)[1], "nonce": "x"})
-        fake.clock.advance(ANSWER_SECONDS)
+        fake.clock.advance(RESPONSE_SECONDS)
         too_late = await fake.write(UPDATE, {"key": shares_of(fake)[1], "nonce": nonce})
 
         assert again == first
-        for refused in (with_another_share, with_another_nonce, too_late):
-            assert refusal(refused) == "InvalidRequest: no rekey in progress"
+        for rejected in (with_another_share, with_another_nonce, too_late):
+            assert rejection(rejected) == "InvalidRequest: no rekey in progress"
         await fake.vault.background.step()
-        assert fake.services().area(AREA_CLUSTER).get("last-answer") is None
+        assert fake.view().area(AREA_CLUSTER).get("last-answer") is None
 
 
 @on_loop
@@ -267,7 +267,7 @@ async def test_a_standby_gets_the_new_shares_from_the_next_leader() -> None:
         last = started(standby, UPDATE, {"key": shares_of(fake)[1], "nonce": nonce})
         await until(lambda: bool(fake.replica.waiting))
 
-        fake.replica.loses_answers = True
+        fake.replica.loses_responses = True
         fake.replica.commit()
         fake.replica.broken.set()
         fake.replica.follow()
@@ -279,25 +279,25 @@ async def test_a_standby_gets_the_new_shares_from_the_next_leader() -> None:
 @on_loop
 async def test_a_ceremony_that_is_cancelled_in_the_last_moment_changes_nothing() -> None:
     async with started_vault(3, 2) as fake, started_standby(fake) as standby:
-        may_answer, serve = asyncio.Event(), standby.replica.member_handler
+        may_response, serve = asyncio.Event(), standby.replica.member_handler
         assert serve is not None
 
         async def slow(body: bytes, asker: str) -> bytes:
-            await may_answer.wait()
+            await may_response.wait()
             return await serve(body, asker)
 
         standby.replica.member_handler = slow
         nonce = await begun(fake)
         await give(fake, nonce, shares_of(fake)[:1])
         last = started(fake, UPDATE, {"key": shares_of(fake)[1], "nonce": nonce})
-        await until(lambda: fake.lifecycle.succession._is_changing)
+        await until(lambda: fake.lifecycle.root_key_rotation._is_changing)
 
         second = await fake.write("sys/rotate/root")
         await fake.delete(INIT)
-        may_answer.set()
+        may_response.set()
 
-        assert refusal(second) == f"Unavailable: {CHANGING}"
-        assert refusal(await last) == "InvalidRequest: no rekey in progress"
+        assert rejection(second) == f"Unavailable: {CHANGING}"
+        assert rejection(await last) == "InvalidRequest: no rekey in progress"
         assert key_term(fake) == 1
         await written(fake, "after")
         assert await value(standby) == "after"
@@ -309,10 +309,10 @@ async def test_a_restoring_keeps_new_shares_away() -> None:
         nonce = await begun(fake)
         freeze = fake.store.freeze()
 
-        refused = await give(fake, nonce, shares_of(fake))
+        rejected = await give(fake, nonce, shares_of(fake))
         fake.store.thaw(freeze)
 
-        assert refusal(refused) == "Unavailable: a snapshot is being restored"
+        assert rejection(rejected) == "Unavailable: a snapshot is being restored"
         assert await reopened(fake, shares_of(fake))
 
 
@@ -340,10 +340,10 @@ async def test_present_shares_verify_nothing() -> None:
     async with started_vault(3, 2) as fake:
         made = data_of(await give(fake, await begun(fake, require_verification=True), shares_of(fake)))
 
-        answers = [await give(fake, made["verification_nonce"], [share], VERIFY) for share in shares_of(fake)[::-1]]
+        responses = [await give(fake, made["verification_nonce"], [share], VERIFY) for share in shares_of(fake)[::-1]]
 
-        assert data_of(answers[0])["progress"] == 1
-        assert refusal(answers[1]) == "InvalidRequest: rekey verification failed; incorrect shares supplied"
+        assert data_of(responses[0])["progress"] == 1
+        assert rejection(responses[1]) == "InvalidRequest: rekey verification failed; incorrect shares supplied"
         assert await reopened(fake, shares_of(fake))
 
 
@@ -355,8 +355,8 @@ async def test_new_shares_that_were_not_verified_before_leadership_moved_are_wor
         fake.replica.follow()
         fake.replica.lead()
 
-        refused = await give(fake, made["verification_nonce"], made["keys"][:1], VERIFY)
-        assert refusal(refused) == "InvalidRequest: no rekey verification in progress"
+        rejected = await give(fake, made["verification_nonce"], made["keys"][:1], VERIFY)
+        assert rejection(rejected) == "InvalidRequest: no rekey verification in progress"
         assert not await reopened(fake, made["keys"][:2])
         assert await reopened(fake, shares_of(fake))
 
@@ -379,7 +379,7 @@ async def test_a_snapshot_from_before_new_shares_is_restored_without_force_and_t
         assert not await reopened(fake, shares_of(fake))
         assert await reopened(fake, made[:2])
         assert await value(fake) == "after"
-        assert len(earlier_root_keys(fake.services())) == 2
+        assert len(earlier_root_keys(fake.view())) == 2
 
 
 @on_loop
@@ -393,10 +393,10 @@ async def test_old_shares_open_the_snapshot_of_their_time_and_none_of_later() ->
         for share in shares_of(fake):
             await other.lifecycle.unseal(share)
         other.root = fake.root
-        refused = await restore(other, second)
+        rejected = await restore(other, second)
 
         assert await value(other) == "before"
-        assert refusal(refused) == f"InvalidRequest: {FOREIGN}"
+        assert rejection(rejected) == f"InvalidRequest: {FOREIGN}"
 
 
 @on_loop
@@ -478,7 +478,7 @@ async def test_who_was_sealed_when_the_root_key_changed_is_not_told_it(caplog: p
         made = await new_shares(fake, shares_of(fake))
 
         standby.vault.keys = earlier  # as if old shares had unsealed it on its old state
-        standby.lifecycle.succession.follow()
+        standby.lifecycle.root_key_rotation.follow()
         await until(lambda: "unseal this node with the present key shares" in caplog.text)
 
         assert standby.vault.is_sealed
@@ -491,11 +491,11 @@ async def test_new_shares_wait_until_another_unsealed_member_has_the_root_key() 
         nonce = await begun(fake)
         standby.replica.is_reachable = False
 
-        refused = await give(fake, nonce, shares_of(fake))
+        rejected = await give(fake, nonce, shares_of(fake))
         standby.replica.is_reachable = True
         made = data_of(await give(fake, nonce, shares_of(fake)))["keys"]
 
-        assert refusal(refused) == f"Unavailable: {NOT_TAKEN}"
+        assert rejection(rejected) == f"Unavailable: {NOT_TAKEN}"
         assert await reopened(standby, made[:2])
 
 
@@ -508,12 +508,12 @@ async def test_the_last_share_alone_tries_again_what_another_member_has_held_up(
             made = data_of(await give(fake, nonce, given))
             path, nonce, given = VERIFY, made["verification_nonce"], made["keys"][:2]
         standby.replica.is_reachable = False
-        refused = await give(fake, nonce, given, path)
+        rejected = await give(fake, nonce, given, path)
         standby.replica.is_reachable = True
 
         done = data_of(await give(fake, nonce, given[-1:], path))
 
-        assert refusal(refused) == f"Unavailable: {NOT_TAKEN}"
+        assert rejection(rejected) == f"Unavailable: {NOT_TAKEN}"
         assert done["complete"]
         assert await reopened(standby, given if require_verification else done["keys"][:2])
 
@@ -524,9 +524,9 @@ async def test_members_that_could_not_follow_are_named(path: str) -> None:
     async with started_vault(3, 2) as fake, started_standby(fake), started_standby(fake, "n3") as third:
         third.replica.protocol = 0
 
-        refused = await fake.write(path, {"secret_shares": 1, "secret_threshold": 1})
+        rejected = await fake.write(path, {"secret_shares": 1, "secret_threshold": 1})
 
-        assert refusal(refused) == (
+        assert rejection(rejected) == (
             "InvalidRequest: the root key cannot be changed while members run a version that does not support it; "
             "upgrade these first: n3"
         )

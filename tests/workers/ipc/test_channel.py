@@ -69,7 +69,7 @@ async def test_a_handler_that_fails_after_its_reply_causes_no_second_one():
 
 
 @in_loop
-async def test_a_failing_handler_refuses_only_its_own_question():
+async def test_a_failing_handler_rejects_only_its_own_question():
     channel = channel_to({Poll: fail, Pull: zeros})
 
     failed, other = await asyncio.gather(channel.call(Poll()), channel.call(Pull(0)))

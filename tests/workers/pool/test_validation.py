@@ -14,7 +14,7 @@ from conclave.sdk.engine import Operation
 from conclave.sdk.errors import NotFound
 from conclave.server.declared_audit import DeclaredAudit
 from conclave.storage.barrier.cipher import RECORDS_PER_KEY_MAX
-from tests.clients import auth_of, refusal
+from tests.clients import auth_of, rejection
 from tests.support.fakes import FakeReplica, data_of
 from tests.support.identity_provider import CURVE, IdentityProvider
 from tests.support.outside import outside_server
@@ -37,11 +37,11 @@ def worker():
         yield started
 
 
-def refused_again(worker):
-    """Return the refusal of a held write that the main process has executed itself."""
+def rejected_again(worker):
+    """Return the rejection of a held write that the main process has executed itself."""
     outcome = worker.finish()
     assert worker.sent == REDONE
-    return refusal(outcome)
+    return rejection(outcome)
 
 
 def test_unrelated_changes_are_no_conflict(worker):
@@ -104,7 +104,7 @@ def test_a_cached_permission_that_has_ended_commits_nothing(worker, end):
 
     data_of(end(worker.main, auth))
 
-    assert "permission denied" in refused_again(worker)
+    assert "permission denied" in rejected_again(worker)
 
 
 def test_a_removed_mount_gets_no_write(worker):
@@ -112,7 +112,7 @@ def test_a_removed_mount_gets_no_write(worker):
 
     worker.main.delete("sys/mounts/secret")
 
-    assert "no handler" in refused_again(worker)
+    assert "no handler" in rejected_again(worker)
 
 
 def test_the_last_use_of_a_token_is_spent_once(worker):
@@ -121,7 +121,7 @@ def test_the_last_use_of_a_token_is_spent_once(worker):
 
     data_of(worker.main.write("secret/data/b", VALUE, token=token))
 
-    assert "permission denied" in refused_again(worker)
+    assert "permission denied" in rejected_again(worker)
 
 
 def test_a_single_use_secret_id_gives_one_token(worker):
@@ -130,7 +130,7 @@ def test_a_single_use_secret_id_gives_one_token(worker):
 
     auth_of(worker.main.write(LOGIN, login))
 
-    assert "invalid" in refused_again(worker)
+    assert "invalid" in rejected_again(worker)
 
 
 def test_the_last_lease_of_a_quota_is_given_once(worker):
@@ -140,7 +140,7 @@ def test_the_last_lease_of_a_quota_is_given_once(worker):
 
     worker.main.new_token(ttl="1h")
 
-    assert "quota exceeded" in refused_again(worker)
+    assert "quota exceeded" in rejected_again(worker)
 
 
 def test_a_login_that_follows_a_revocation_by_prefix_is_valid(worker):
@@ -175,9 +175,9 @@ def test_a_closed_namespace_serves_nothing(worker, path, word):
 
     data_of(worker.main.write(f"sys/namespaces/{path}"))
 
-    assert word in refused_again(worker)
-    assert word in refusal(worker.read("team/kv/a"))
-    assert bool(worker.view.pipeline.namespace_keys) == (word == "locked")
+    assert word in rejected_again(worker)
+    assert word in rejection(worker.read("team/kv/a"))
+    assert bool(worker.local.pipeline.namespace_keys) == (word == "locked")
 
 
 # -- the other conditions --
@@ -188,25 +188,25 @@ def test_a_sealed_node_commits_nothing(worker):
 
     worker.main.write("sys/seal")
 
-    assert refused_again(worker) == "Sealed: Vault is sealed"
+    assert rejected_again(worker) == "Sealed: Vault is sealed"
 
 
 def test_a_former_leader_commits_and_records_nothing(worker, tmp_path):
     records = worker.audit(tmp_path / "log")
-    worker.hold(PATH, VALUE, is_forwarding_refused=True)
+    worker.hold(PATH, VALUE, is_forwarding_rejected=True)
 
     worker.fake.replica.follow()
 
-    assert refused_again(worker).startswith("Unavailable")
+    assert rejected_again(worker).startswith("Unavailable")
     assert records(PATH) == []
 
 
-def test_a_restore_in_progress_refuses_the_write(worker):
+def test_a_restore_in_progress_rejects_the_write(worker):
     worker.hold(PATH, VALUE)
 
     worker.fake.store.freeze()
 
-    assert RESTORING in refused_again(worker)
+    assert RESTORING in rejected_again(worker)
 
 
 def add_older_member(worker):
@@ -249,7 +249,7 @@ def test_an_exhausted_key_commits_nothing(worker):
 
     worker.fake.vault.keys.barrier.encryption_count = RECORDS_PER_KEY_MAX
 
-    assert refused_again(worker).startswith("InternalError")
+    assert rejected_again(worker).startswith("InternalError")
 
 
 def test_a_role_that_was_locked_meanwhile_gets_no_token(worker):
@@ -259,14 +259,14 @@ def test_a_role_that_was_locked_meanwhile_gets_no_token(worker):
     for _ in range(5):
         worker.main.write(LOGIN, login | {"secret_id": "wrong"})
 
-    assert "permission denied" in refused_again(worker)
+    assert "permission denied" in rejected_again(worker)
 
 
 @pytest.fixture
 def idp(worker, monkeypatch):
     monkeypatch.setattr(provider, "PAUSE_SECONDS", 0.0)
     idp, main = IdentityProvider(), worker.main
-    with outside_server(idp.answer) as server:
+    with outside_server(idp.respond) as server:
         main.write("sys/auth/jwt", {"type": "jwt"})
         main.write("auth/jwt/config", {"jwks_url": f"{server.address}/keys", "default_role": "r"})
         main.write("auth/jwt/role/r", {"role_type": "jwt", "user_claim": "sub", "bound_audiences": "app"})
@@ -282,7 +282,7 @@ def test_a_jwt_login_is_prepared_until_the_provider_withdraws_its_key(worker, id
     idp.keys = {"two": CURVE}
     auth_of(worker.main.write("auth/jwt/login", {"jwt": idp.token()}))
 
-    assert refused_again(worker).startswith("Invalid")
+    assert rejected_again(worker).startswith("Invalid")
 
 
 def test_a_worker_replaces_a_copy_that_lacks_the_new_key(worker, idp):
@@ -318,7 +318,7 @@ def test_an_entry_with_an_unknown_outcome_is_not_repeated(worker):
     worker.fake.clock.advance(SETTLE_SECONDS_MAX + 1)
     worker.call(worker.fake.store.start)
 
-    assert (refusal(worker.finish()), worker.sent) == (f"Unavailable: {UNKNOWN_OUTCOME}", PREPARED)
+    assert (rejection(worker.finish()), worker.sent) == (f"Unavailable: {UNKNOWN_OUTCOME}", PREPARED)
 
 
 # -- audit records --
@@ -344,17 +344,17 @@ def test_a_write_without_changes_needs_the_lease_and_is_recorded_once(worker, tm
     assert (records("auth/token/create"), worker.fake.replica.barriers) == (BOTH, barriers + 1)
 
 
-def test_the_refusal_of_an_overloaded_leader_is_recorded(worker, tmp_path):
+def test_the_rejection_of_an_overloaded_leader_is_recorded(worker, tmp_path):
     records = worker.audit(tmp_path / "log")
 
     worker.fake.replica.is_overloaded = True
 
-    assert OVERLOADED in refusal(worker.write(PATH, VALUE))
+    assert OVERLOADED in rejection(worker.write(PATH, VALUE))
     assert records(PATH) == ["request", *BOTH]  # Each attempt has a record, as after a lost entry.
 
 
 @pytest.mark.parametrize(("operation", "path"), [(Operation.UPDATE, PATH), (Operation.READ, "secret/data/first")])
-def test_a_request_that_no_device_records_is_refused(worker, tmp_path, monkeypatch, operation, path):
+def test_a_request_that_no_device_records_is_rejected(worker, tmp_path, monkeypatch, operation, path):
     def fail(*_):
         raise DeviceFailed("the disk is full")
 
@@ -362,7 +362,7 @@ def test_a_request_that_no_device_records_is_refused(worker, tmp_path, monkeypat
     with monkeypatch.context() as patch:
         patch.setattr("conclave.core.audit.broker._Open.take", fail)
 
-        assert "no audit device" in refusal(worker.ask(operation, path, VALUE))
+        assert "no audit device" in rejection(worker.ask(operation, path, VALUE))
     assert isinstance(worker.read(PATH), NotFound)
 
 

@@ -12,7 +12,7 @@ from conclave.storage.state.writeset import Stage, WriteSet
 from conclave.workers.ipc.lease_page import PAGE_BYTES
 from conclave.workers.pool.feed import Feed
 from conclave.workers.worker.mirror import LARGE_FLUSH_ENTRIES, STEP_ENTRIES, Mirror
-from tests.simulator.nodes.sharing import Folder, GuestState
+from tests.simulator.nodes.sharing import Directory, GuestState
 
 PREFIX = bytes(16)
 LEASE_UNTIL = 10.0
@@ -32,7 +32,7 @@ class Pair:
     def __init__(self, ring_bytes=1000):
         memory = bytearray(PAGE_BYTES + ring_bytes)
         self.state = MemoryState()
-        self.folder = Folder(self.state)
+        self.directory = Directory(self.state)
         self.overlay = Overlay(self.state)
         self.feed = Feed(memory, self.overlay, lambda: 0)
         self.mirror = Mirror(memory, self.open_state)
@@ -41,9 +41,9 @@ class Pair:
 
     def open_state(self):
         self.opened += 1
-        if self.folder is None:
+        if self.directory is None:
             raise FileNotFoundError
-        return GuestState(self.folder)
+        return GuestState(self.directory)
 
     def apply(self, **fields):
         index, data = self.overlay.applied_index + 1, WriteSet(1, **fields).encode()
@@ -70,13 +70,13 @@ class Pair:
         if job := self.overlay.begin_flush():
             job.run()
             self.overlay.finish_flush(job)
-            self.folder.flushed = copy.copy(self.state)
+            self.directory.flushed = copy.copy(self.state)
 
     def install_snapshot(self):
         self.state = MemoryState()
         self.state.flush({key(9): b"snapshot"}, Applied(self.overlay.applied_index + 5, 1))
         self.state.refresh()
-        self.folder = Folder(self.state)
+        self.directory = Directory(self.state)
         self.overlay.reload(self.state)
         self.truth[self.overlay.applied_index] = content(self.overlay)
 
@@ -171,7 +171,7 @@ def test_an_overtaken_mirror_starts_again_without_further_writes(pair):
 
 def test_a_state_that_cannot_be_opened_is_tried_again_in_the_next_epoch():
     pair = Pair()
-    pair.folder = None
+    pair.directory = None
     assert not pair.is_current()
 
     pair.install_snapshot()

@@ -9,7 +9,7 @@ import pytest
 from conclave.core.node.forwarding import NO_LEADER
 from conclave.sdk.engine import Engine, Operation, Response, operation
 from conclave.workers.worker.preparing import SKIPS_PER_FAILURE
-from tests.clients import DEAD_TOKEN, auth_of, refusal
+from tests.clients import DEAD_TOKEN, auth_of, rejection
 from tests.support.fakes import data_of
 from tests.workers.harness import PREPARED, RELAYED, started_worker
 
@@ -74,7 +74,7 @@ def test_a_cached_token_expires(worker):
 
     worker.fake.clock.advance(60)
 
-    assert (refusal(worker.read(PATH, token=token)), worker.sent) == (DEAD_TOKEN, [])
+    assert (rejection(worker.read(PATH, token=token)), worker.sent) == (DEAD_TOKEN, [])
 
 
 def test_a_read_counts_as_a_use_of_its_token(worker):
@@ -82,7 +82,7 @@ def test_a_read_counts_as_a_use_of_its_token(worker):
 
     worker.data(PATH, token=token)
 
-    assert "permission denied" in refusal(worker.read(PATH, token=token))
+    assert "permission denied" in rejection(worker.read(PATH, token=token))
 
 
 def test_a_read_without_the_lease_sees_the_writes_before_its_barrier(worker):
@@ -94,10 +94,10 @@ def test_a_read_without_the_lease_sees_the_writes_before_its_barrier(worker):
     assert (data_of(worker.finish())["data"], worker.sent) == ({"v": 2}, ["Barrier"])
 
 
-def test_a_read_without_a_quorum_is_refused(worker):
+def test_a_read_without_a_quorum_is_rejected(worker):
     worker.fake.replica.is_leased = worker.fake.replica.has_quorum = False
 
-    assert refusal(worker.read(PATH)) == f"Unavailable: {NO_LEADER}"
+    assert rejection(worker.read(PATH)) == f"Unavailable: {NO_LEADER}"
 
 
 def test_a_read_that_spans_a_seal_returns_no_data(worker):
@@ -109,7 +109,7 @@ def test_a_read_that_spans_a_seal_returns_no_data(worker):
     worker.main.write("sys/seal")
     slow.released.set()
 
-    assert refusal(worker.run(reading)) == "Sealed: Vault is sealed"
+    assert rejection(worker.run(reading)) == "Sealed: Vault is sealed"
 
 
 def test_a_seal_frees_the_keys_without_a_garbage_collection(worker):
@@ -119,10 +119,10 @@ def test_a_seal_frees_the_keys_without_a_garbage_collection(worker):
             for path in (PATH, "secret/data/absent", "nowhere/a"):
                 worker.read(path, token=token)
                 worker.write(path, VALUE | {"options": {"cas": 1}}, token=token)
-        barrier = weakref.ref(worker.view.barrier)
+        barrier = weakref.ref(worker.local.barrier)
 
         worker.main.write("sys/seal")
-        worker.view.status()
+        worker.local.status()
 
         assert barrier() is None
     finally:
@@ -180,8 +180,8 @@ def test_after_a_conflict_a_path_is_relayed_for_a_while(worker):
 def test_a_name_that_is_too_long_does_not_empty_the_caches(worker):
     worker.main.write("sys/mounts/kv", {"type": "kv"})
 
-    assert refusal(worker.write("kv/" + "a" * 5000, VALUE)).startswith("TooLarge")
-    assert worker.view.mirror.resets == 0
+    assert rejection(worker.write("kv/" + "a" * 5000, VALUE)).startswith("TooLarge")
+    assert worker.local.mirror.resets == 0
 
 
 def test_a_write_is_answered_if_the_main_process_ends(worker):
@@ -189,7 +189,7 @@ def test_a_write_is_answered_if_the_main_process_ends(worker):
 
     worker.channel.connection_lost(None)
 
-    assert "read before you repeat a write" in refusal(worker.finish())
+    assert "read before you repeat a write" in rejection(worker.finish())
 
 
 # -- audit records and rate limits --
@@ -221,5 +221,5 @@ def test_a_rate_limit_takes_a_message_only_within_its_scope(worker):
     worker.main.write("sys/quotas/rate-limit/q", {"path": "secret/", "rate": 1, "interval": "1h"})
 
     assert (worker.data(PATH)["data"], worker.sent) == ({"v": 1}, ["Count"])
-    assert refusal(worker.read(PATH)).startswith("TooManyRequests")
+    assert rejection(worker.read(PATH)).startswith("TooManyRequests")
     assert (worker.data("auth/token/lookup-self")["policies"], worker.sent) == (["root"], [])

@@ -58,12 +58,12 @@ def _contains(verdict: Callable[[list[bool]], bool]) -> Function:
 def _explode(flat: dict[str, Any]) -> dict[str, Any]:
     tree: dict[str, Any] = {}
     for path in sorted(flat):
-        *folders, name = path.split("/")
+        *directories, name = path.split("/")
         branch = tree
-        for folder in folders:
-            branch = branch.setdefault(folder, {})
+        for directory in directories:
+            branch = branch.setdefault(directory, {})
             if type(branch) is not dict:
-                raise ValueError("a key is both a value and a folder")
+                raise ValueError("a key is both a value and a directory")
         if name:
             branch[name] = flat[path]
     return tree

@@ -41,8 +41,8 @@ class Authorize(Application):
     max_age: Annotated[int | None, Meta(description="The maximum age of the caller's token, in seconds.")] = None
     code_challenge: Annotated[Parameter, Meta(description="For PKCE, which public clients must use.")] = ""
     code_challenge_method: Annotated[Parameter, Meta(description="`plain` (default) or `S256`.")] = ""
-    request: Annotated[str, Meta(description="Refused: request objects are not supported.")] = ""
-    request_uri: Annotated[str, Meta(description="Refused, like `request`.")] = ""
+    request: Annotated[str, Meta(description="Rejected: request objects are not supported.")] = ""
+    request_uri: Annotated[str, Meta(description="Rejected, like `request`.")] = ""
 
 
 class AuthorizeOperations(Engine):
@@ -54,9 +54,9 @@ class AuthorizeOperations(Engine):
         try:
             grant = _grant(ctx, oauth.provider_named(ctx, name), body)
         except OAuthError as error:
-            return error.answer(state=body.state)
+            return error.respond(state=body.state)
         code = new_base62(ctx.random, 32)
-        tickets.issue(ctx.services, oauth.CODE_TICKET, code, grant)
+        tickets.issue(ctx.view, oauth.CODE_TICKET, code, grant)
         return Response({"code": code, "state": body.state}, is_bare=True)
 
     @operation("oidc/provider/{name}/sign-in", read=Application, authenticated=False)
@@ -65,7 +65,7 @@ class AuthorizeOperations(Engine):
         try:
             _client(ctx, oauth.provider_named(ctx, name), body)  # the page trusts its redirect_uri
         except OAuthError as error:
-            return error.answer()
+            return error.respond()
         nonce = new_base62(ctx.random, 24)
         policy = (
             f"default-src 'none'; script-src 'nonce-{nonce}'; style-src 'nonce-{nonce}'; connect-src 'self'; "

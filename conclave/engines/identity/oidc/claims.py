@@ -4,7 +4,7 @@
     identity.entity.aliases.<mount accessor>.id | name | metadata[.<key>] | custom_metadata[.<key>]
     time.now | time.now.plus.<duration> | time.now.minus.<duration>
 
-A missing value is empty. Placeholders within strings or keys are refused, so an entity's data cannot change the structure.
+A missing value is empty. Placeholders within strings or keys are rejected, so an entity's data cannot change the structure.
 Source: Vault's page "Identity tokens", "Token contents and templates".
 """
 
@@ -19,7 +19,7 @@ from msgspec import Meta
 from conclave.core.context.system_context import VaultContext
 from conclave.core.identity.attributes import Alias
 from conclave.core.identity.entities import Entity
-from conclave.core.identity.templates import Person
+from conclave.core.identity.templates import TemplateEntity
 from conclave.formats import base64_text
 from conclave.formats.durations import NANOSECONDS, parse_seconds
 from conclave.formats.text import TextError, clean_value, decode_text, one_word
@@ -40,7 +40,7 @@ _PLACEHOLDER: Final = re.compile(r"\{\{([^{}]*)\}\}")
 _PAIR: Final = re.compile(r"([^={}]+)=\s*(\{\{[^{}]*\}\})\s*")
 _ONLY_A_VALUE: Final = '{"":0}'
 """JSON that is a syntax error within a string, and as a key."""
-_NOBODY: Final = Person(Entity("", "", 0, 0), list, list)
+_NOBODY: Final = TemplateEntity(Entity("", "", 0, 0), list, list)
 _NO_ALIAS: Final = Alias("", "", "", "", 0, 0)
 
 
@@ -67,7 +67,7 @@ def claim_names(template: str) -> list[str]:
     return [name for name in _parsed(_PLACEHOLDER.sub(_ONLY_A_VALUE, template)) if name]
 
 
-def filled(templates: Iterable[str], person: Person, now_ns: int) -> dict[str, Any]:
+def filled(templates: Iterable[str], person: TemplateEntity, now_ns: int) -> dict[str, Any]:
     """Return the claims of these templates for an entity.
 
     Raises:
@@ -96,7 +96,7 @@ def standard_claims(ctx: VaultContext, issuer: str, subject: str, audience: str,
         "aud": audience,
         "iat": now,
         "exp": now + ttl_seconds,
-        "namespace": ctx.services.namespace.shown_id,
+        "namespace": ctx.view.namespace.shown_id,
     }
 
 
@@ -113,7 +113,7 @@ def _parsed(text: str) -> dict[str, Any]:
         ) from None
 
 
-def _value(name: str, person: Person, now_seconds: int) -> object:
+def _value(name: str, person: TemplateEntity, now_seconds: int) -> object:
     value: object = None
     match name.split("."):
         case ["identity", "entity", "groups", "ids"]:

@@ -53,7 +53,7 @@ class ExchangeOperations(Engine):
         try:
             tokens = _tokens(ctx, oauth.provider_named(ctx, name), body)
         except OAuthError as error:
-            return error.answer()
+            return error.respond()
         return Response(tokens | {"token_type": "Bearer"}, is_bare=True, headers={"Pragma": "no-cache"})
 
     @operation("oidc/provider/{name}/userinfo", read=True, update=True, writes=False, authenticated=False)
@@ -62,7 +62,7 @@ class ExchangeOperations(Engine):
         try:
             return Response(_userinfo(ctx, oauth.provider_named(ctx, name)), is_bare=True)
         except OAuthError as error:
-            return error.answer() if error.code == INVALID_REQUEST else error.answer(HTTPStatus.FORBIDDEN)
+            return error.respond() if error.code == INVALID_REQUEST else error.respond(HTTPStatus.FORBIDDEN)
 
 
 def _tokens(ctx: VaultContext, provider: Provider, body: Exchange) -> dict[str, Any]:
@@ -105,7 +105,7 @@ def _redeem(ctx: VaultContext, provider: Provider, client: Client, body: Exchang
     """Return the grant behind a code. A failed attempt spends the code, too."""
     if not (body.code and body.redirect_uri):
         raise OAuthError(INVALID_REQUEST, f"{'redirect_uri' if body.code else 'code'} parameter is required")
-    grant = tickets.redeem(ctx.services, oauth.CODE_TICKET, body.code, Grant)
+    grant = tickets.redeem(ctx.view, oauth.CODE_TICKET, body.code, Grant)
     if grant is None:
         raise OAuthError(_INVALID_GRANT, "authorization grant is invalid or expired")
     if (grant.provider, grant.client_id, grant.redirect_uri) != (provider.name, client.client_id, body.redirect_uri):
@@ -124,8 +124,8 @@ def _redeem(ctx: VaultContext, provider: Provider, client: Client, body: Exchang
 def _user_tokens(ctx: VaultContext, provider: Provider, client: Client, key: Key, body: Exchange) -> dict[str, Any]:
     grant = _redeem(ctx, provider, client, body)
     entity = oauth.assigned_entity(ctx, client, grant.entity_id, INVALID_REQUEST)
-    access_token, _ = tokens_of(ctx.services).create(
-        ctx.services.area(AREA_TOKENS),
+    access_token, _ = tokens_of(ctx.view).create(
+        ctx.view.area(AREA_TOKENS),
         now_ns=ctx.now_ns,
         policies=[],
         path=_token_path(provider),
@@ -154,7 +154,7 @@ def _client_token(ctx: VaultContext, provider: Provider, client: Client, key: Ke
 
 
 def _userinfo(ctx: VaultContext, provider: Provider) -> dict[str, Any]:
-    token = tokens_of(ctx.services).lookup(ctx.services.area(AREA_TOKENS), ctx.request.token, ctx.now_ns)
+    token = tokens_of(ctx.view).lookup(ctx.view.area(AREA_TOKENS), ctx.request.token, ctx.now_ns)
     if token is None or not token.is_batch or token.path != _token_path(provider) or token.meta is None:
         raise OAuthError("invalid_token", "a valid access token of this provider must be sent as a Bearer token")
     client = Client.with_id(ctx, token.meta["client_id"])

@@ -77,7 +77,7 @@ class KeyOperations(Engine):
             if key is None:
                 raise InvalidRequest(f'no named key found at "{name}"')
             if body.verification_ttl != 0:
-                _check_room(step, key)
+                _check_capacity(step, key)
             return _retiring(step, key, body.verification_ttl)
 
         return await _change(ctx, rotated)
@@ -126,7 +126,7 @@ def _retiring(ctx: Context, key: Key, ttl_seconds: int | None = None) -> Key:
     return structs.replace(key, pairs=key.pairs[1:], retired=[old for old in retired if old.expires_ns > ctx.now_ns])
 
 
-def _check_room(ctx: Context, key: Key) -> None:
+def _check_capacity(ctx: Context, key: Key) -> None:
     if sum(old.expires_ns > ctx.now_ns for old in key.retired) >= RETIRED_MAX:
         raise InvalidRequest(f"this key has {RETIRED_MAX} old public keys; wait, or rotate with verification_ttl=0")
 
@@ -144,7 +144,7 @@ def _configured(ctx: Context, name: str, body: WriteKey) -> Key:
         _check_lifetimes(ctx, key)
     if key.algorithm == before.algorithm:
         return key
-    _check_room(ctx, key)
+    _check_capacity(ctx, key)
     return structs.replace(_retiring(ctx, key), pairs=[])
 
 

@@ -18,14 +18,14 @@ _CHALLENGES: Final = {"invalid_client": "Basic", "invalid_token": 'Bearer error=
 
 
 class OAuthError(Exception):
-    """A refusal in OAuth's format. It is sent as an answer, so the request's changes are kept."""
+    """A rejection in OAuth's format. It is sent as a response, so the request's changes are kept."""
 
     def __init__(self, code: str, description: str) -> None:
         super().__init__(description)
         self.code = code
 
-    def answer(self, status: int = HTTPStatus.BAD_REQUEST, **more: str) -> Response:
-        """Return the answer, with more fields; failed authentication always has the status 401."""
+    def respond(self, status: int = HTTPStatus.BAD_REQUEST, **more: str) -> Response:
+        """Return the response, with more fields; failed authentication always has the status 401."""
         data = {"error": self.code, "error_description": str(self), **more}
         if self.code in _CHALLENGES:
             headers = {"WWW-Authenticate": _CHALLENGES[self.code]}

@@ -1,7 +1,7 @@
 """ACME (RFC 8555): clients prove control of their names, and get certificates without a token.
 
 * `routes`       the paths of all directories               * `settings`     `config/acme`
-* `directory`    the role and issuer behind a URL           * `exchange`     authenticates a request, completes its answer
+* `directory`    the role and issuer behind a URL           * `exchange`     authenticates a request, completes its response
 * `jws`          signed messages and account keys           * `nonces`       protection against replays
 * `accounts`     registration, changes, new keys            * `bindings`     external account binding
 * `orders`       orders, authorizations and challenges      * `identifiers`  the names in orders and signing requests

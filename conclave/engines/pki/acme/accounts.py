@@ -7,7 +7,7 @@ from msgspec import Struct
 
 from conclave.crypto.primitives import new_uuid
 from conclave.engines.pki.acme import bindings, cleanup, jws, limits
-from conclave.engines.pki.acme.exchange import Call, answer, check_usable
+from conclave.engines.pki.acme.exchange import Call, check_usable, respond
 from conclave.engines.pki.acme.problems import Problem
 from conclave.engines.pki.acme.records import ACCOUNTS, BINDINGS, Account, Status, key_path
 from conclave.sdk.engine import Response
@@ -110,4 +110,4 @@ def _url(call: Call, account: Account) -> str:
 def _shown(call: Call, account: Account, *, status: int = 200, binding: jws.Signed | None = None) -> Response:
     document = {"status": account.status, "contact": account.contact, "orders": call.directory.url("orders")}
     echoed = {} if binding is None else {"externalAccountBinding": binding}
-    return answer({**document, **echoed}, status=status, location=_url(call, account))
+    return respond({**document, **echoed}, status=status, location=_url(call, account))

@@ -1,4 +1,4 @@
-"""How ACME uses the roles and issuers of its mount. Refusals are `InvalidRequest`, as in the rest of the engine.
+"""How ACME uses the roles and issuers of its mount. Rejections are `InvalidRequest`, as in the rest of the engine.
 
 A certificate gets the proven names and the key of the signing request, and nothing else from the client. This also holds for
 the policy `sign-verbatim`: an organization or an extension in a request is not proven.
@@ -67,7 +67,7 @@ def issuer_id(ctx: Context, reference: str) -> str:
 
 
 def check_names(ctx: MountContext, terms: Terms, identifiers: Sequence[Identifier]) -> None:
-    """Refuse identifiers that the role or the issuer's name constraints forbid."""
+    """Reject identifiers that the role or the issuer's name constraints forbid."""
     names, subject = _names(identifiers), x509.Name([])
     NameRules(ctx, terms.role).check(names, "the order")
     catalog_of(ctx.storage).check_constraints(terms.issuer, subject, names.alternatives(subject))
@@ -90,7 +90,7 @@ def draft(ctx: MountContext, terms: Terms, identifiers: Sequence[Identifier], re
 
 
 def _validity(ctx: Context, terms: Terms) -> tuple[int, int]:
-    # A client cannot ask for a shorter lifetime, so an issuer that ends soon shortens it instead of refusing.
+    # A client cannot ask for a shorter lifetime, so an issuer that ends soon shortens it instead of rejecting.
     behavior = "truncate" if terms.issuer.settings.leaf_not_after_behavior == "err" else ""
     role = structs.replace(
         terms.role, ttl=min(terms.role.ttl or ctx.mount.default_lease_ttl_seconds, terms.max_ttl_seconds)

@@ -36,13 +36,13 @@ ACCOUNT_TASK: Final = "acme/cancel/"
 STEP_RECORDS_MAX: Final = 32
 STEP_ORDERS_MAX: Final = 64
 """Orders of one account that a step ends."""
-_FOLDERS: Final = (ORDERS, ACCOUNTS, BINDINGS)
+_DIRECTORIES: Final = (ORDERS, ACCOUNTS, BINDINGS)
 
 
 class Progress(Struct, array_like=True):
     """The position and the results of a run of tidy. New fields go last, with defaults."""
 
-    folder: int = 0
+    directory: int = 0
     cursor: bytes = b""
     accounts: int = 0
     revoked_accounts: int = 0
@@ -80,35 +80,35 @@ def cancel_remaining(ctx: MountContext, account_id: str) -> None:
 
 
 def _cancel_orders(ctx: MountContext, account: Account, first_ids: list[str]) -> None:
-    storage, folder = ctx.storage, f"{UNFINISHED}{account.id}/"
+    storage, directory = ctx.storage, f"{UNFINISHED}{account.id}/"
     assert isinstance(storage, Records), "engines get this type"
-    listed, _ = storage.directory.list_piece(folder, b"", limit=STEP_ORDERS_MAX)
+    listed, _ = storage.directory.list_piece(directory, b"", limit=STEP_ORDERS_MAX)
     ids = list(dict.fromkeys([*first_ids, *listed]))[:STEP_ORDERS_MAX]
     orders = [order for each in ids if (order := storage.get(ORDERS + each, Order)) and not order.serial]
     _remove_orders(storage, account, orders)
     for each in ids:
-        storage.delete(folder + each)
+        storage.delete(directory + each)
         ctx.unschedule(TASK + each)
-    if storage.exists(folder):
+    if storage.exists(directory):
         ctx.schedule(ACCOUNT_TASK + account.id, ctx.now_ns)
 
 
 def tidy(ctx: MountContext, progress: Progress, buffer_seconds: int, account_buffer_seconds: int) -> bool:
     """Examine the next records and advance `progress`; return whether the run is complete."""
-    storage, folder = ctx.storage, _FOLDERS[progress.folder]
+    storage, directory = ctx.storage, _DIRECTORIES[progress.directory]
     assert isinstance(storage, Records), "engines get this type"
-    names, progress.cursor = storage.directory.list_piece(folder, progress.cursor, limit=STEP_RECORDS_MAX)
-    before_ns = ctx.now_ns - (buffer_seconds if folder == ORDERS else account_buffer_seconds) * NANOSECONDS
-    for path in (folder + name for name in names):
-        if folder == ORDERS:
+    names, progress.cursor = storage.directory.list_piece(directory, progress.cursor, limit=STEP_RECORDS_MAX)
+    before_ns = ctx.now_ns - (buffer_seconds if directory == ORDERS else account_buffer_seconds) * NANOSECONDS
+    for path in (directory + name for name in names):
+        if directory == ORDERS:
             _tidy_order(storage, path, before_ns, progress)
-        elif folder == ACCOUNTS:
+        elif directory == ACCOUNTS:
             _tidy_account(ctx, path, before_ns, progress)
         elif (binding := storage.get(path, Binding)) and binding.created_ns < before_ns:
             storage.delete(path)
     if not progress.cursor:
-        progress.folder += 1
-    return progress.folder == len(_FOLDERS)
+        progress.directory += 1
+    return progress.directory == len(_DIRECTORIES)
 
 
 def _tidy_order(storage: Storage, path: str, before_ns: int, progress: Progress) -> None:

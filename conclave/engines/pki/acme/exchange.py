@@ -1,4 +1,4 @@
-"""One exchange with a client: the checks of a signed request, and the headers of its answer.
+"""One exchange with a client: the checks of a signed request, and the headers of its response.
 
 A handler gets a request only after its URL, nonce, signature and account are verified. Source: RFC 8555, section 6.
 """
@@ -39,7 +39,7 @@ Responder: TypeAlias = Callable[[Call], Response]
 
 
 def serve(ctx: MountContext, directory: Directory, sent: jws.Signed, respond: Responder) -> Response:
-    """Verify a signed request, and return its answer or its problem, with a new nonce."""
+    """Verify a signed request, and return its response or its problem, with a new nonce."""
     return _completed(ctx, directory, lambda: respond(_verified(ctx, directory, sent)))
 
 
@@ -51,7 +51,7 @@ async def serve_slowly(
         call = _verified(ctx, directory, sent)
         respond = await prepare(call)
     except Problem as problem:
-        return with_nonce(ctx, directory, refusal(problem))
+        return with_nonce(ctx, directory, rejection(problem))
     return lambda step: _completed(step, directory, lambda: respond(_authenticated(step, directory, call.message)))
 
 
@@ -59,7 +59,7 @@ def _completed(ctx: MountContext, directory: Directory, respond: Callable[[], Re
     try:
         response = respond()
     except Problem as problem:
-        response = refusal(problem)
+        response = rejection(problem)
     return with_nonce(ctx, directory, response)
 
 
@@ -84,7 +84,7 @@ def _authenticated(ctx: MountContext, directory: Directory, message: jws.Message
 
 
 def check_usable(account: Account, directory: Directory) -> None:
-    """Refuse an account that has ended, or that lacks a required binding."""
+    """Reject an account that has ended, or that lacks a required binding."""
     if account.status is not Status.VALID:
         raise Problem("unauthorized", f"the account is {account.status}")
     if directory.settings.eab_policy == "always-required" and not account.binding_id:
@@ -92,13 +92,13 @@ def check_usable(account: Account, directory: Directory) -> None:
 
 
 def with_nonce(ctx: MountContext, directory: Directory, response: Response) -> Response:
-    """Add a new nonce and the link to the directory to an answer."""
+    """Add a new nonce and the link to the directory to a response."""
     links = filter(None, (response.headers.get("Link"), f'<{directory.url("directory")}>;rel="index"'))
     response.headers = {**response.headers, "Link": ", ".join(links), "Replay-Nonce": Nonces.of(ctx).issue()}
     return response
 
 
-def answer(document: object, *, status: int = 200, location: str = "") -> Response:
+def respond(document: object, *, status: int = 200, location: str = "") -> Response:
     """Return a JSON document without Vault's envelope."""
     return Response(
         raw=msgspec.json.encode(document),
@@ -108,9 +108,9 @@ def answer(document: object, *, status: int = 200, location: str = "") -> Respon
     )
 
 
-def refusal(problem: Problem) -> Response:
-    """Return the answer for a problem."""
-    response = answer(problem.document(), status=problem.status, location=problem.location)
+def rejection(problem: Problem) -> Response:
+    """Return the response for a problem."""
+    response = respond(problem.document(), status=problem.status, location=problem.location)
     if problem.retry_seconds:
         response.headers = {**response.headers, "Retry-After": str(problem.retry_seconds)}
     return response

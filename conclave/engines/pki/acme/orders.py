@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from conclave.crypto.primitives import new_uuid
 from conclave.engines.pki.acme import authority, cleanup, jws, limits, records, validation
-from conclave.engines.pki.acme.exchange import Call, answer, timestamp
+from conclave.engines.pki.acme.exchange import Call, respond, timestamp
 from conclave.engines.pki.acme.identifiers import Identifier, canonical
 from conclave.engines.pki.acme.problems import Problem, missing, reported_as
 from conclave.engines.pki.acme.records import ORDERS, Authorization, Order, Status
@@ -78,11 +78,11 @@ def listed(call: Call) -> Response:
     usable = (
         order for order in call.account.orders(call.ctx.storage) if order.status(call.ctx.now_ns) is not Status.INVALID
     )
-    return answer({"orders": [call.directory.url(f"order/{order.id}") for order in usable]})
+    return respond({"orders": [call.directory.url(f"order/{order.id}") for order in usable]})
 
 
 def shown(call: Call, order: Order, *, status: int = 200) -> Response:
-    """Return an order as an answer."""
+    """Return an order as a response."""
     url = call.directory.url(f"order/{order.id}")
     document: dict[str, Any] = {
         "status": order.status(call.ctx.now_ns),
@@ -95,7 +95,7 @@ def shown(call: Call, order: Order, *, status: int = 200) -> Response:
         document["certificate"] = f"{url}/cert"
     if errors := [each.error for each in order.authorizations if each.error and each.status is Status.INVALID]:
         document["error"] = Problem(*errors[0]).document()
-    return answer(document, status=status, location=url)
+    return respond(document, status=status, location=url)
 
 
 def authorization(call: Call, auth_id: str) -> Response:
@@ -115,7 +115,7 @@ def authorization(call: Call, auth_id: str) -> Response:
         "identifier": Identifier(proof.identifier.type, proof.identifier.host),
         "challenges": [_challenge(call, auth_id, proof, kind) for kind in kinds],
     }
-    return answer({**document, "wildcard": True} if proof.identifier.is_wildcard else document)
+    return respond({**document, "wildcard": True} if proof.identifier.is_wildcard else document)
 
 
 def challenge(call: Call, auth_id: str, kind: str) -> Response:
@@ -133,7 +133,7 @@ def challenge(call: Call, auth_id: str, kind: str) -> Response:
         validation.enqueue(call.ctx, call.account, order.id, position)
         proof.challenge = kind
         order.save(call.ctx.storage)
-    response = answer(_challenge(call, auth_id, proof, kind))
+    response = respond(_challenge(call, auth_id, proof, kind))
     response.headers = {"Link": f'<{call.directory.url(f"authorization/{auth_id}")}>;rel="up"'}
     return response
 

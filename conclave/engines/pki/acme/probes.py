@@ -151,12 +151,12 @@ class Prober:
         if of_text(host).type == "ip":
             return [host]
         if self._resolver:
-            answers = await asyncio.gather(
+            responses = await asyncio.gather(
                 self._records(host, "A"), self._records(host, "AAAA"), return_exceptions=True
             )
-            addresses = [record.address for each in answers if isinstance(each, list) for record in each]
-            if not addresses and isinstance(answers[0], BaseException):
-                raise answers[0]
+            addresses = [record.address for each in responses if isinstance(each, list) for record in each]
+            if not addresses and isinstance(responses[0], BaseException):
+                raise responses[0]
             return addresses
         try:
             found = await self._call(lambda: socket.getaddrinfo(host, None, type=socket.SOCK_STREAM))
@@ -190,7 +190,7 @@ async def _body(reply: httpx.Response) -> bytes:
     async for piece in reply.aiter_raw():
         body += piece
         if len(body) > BODY_BYTES_MAX:
-            raise Problem("incorrectResponse", f"the answer to the challenge has more than {BODY_BYTES_MAX} bytes")
+            raise Problem("incorrectResponse", f"the response to the challenge has more than {BODY_BYTES_MAX} bytes")
     return body
 
 

@@ -18,7 +18,7 @@ _STATUS: Final = {
 
 
 class Problem(Exception):
-    """A refused request or a failed challenge.
+    """A rejected request or a failed challenge.
 
     It becomes an ordinary answer, which does not undo changes. So handlers check everything before they write.
 
@@ -62,7 +62,7 @@ def missing(what: str) -> Problem:
 
 @contextmanager
 def reported_as(kind: str, prefix: str = "") -> Iterator[None]:
-    """Convert the engine's ordinary refusals into problems."""
+    """Convert the engine's ordinary rejections into problems."""
     try:
         yield
     except InvalidRequest as error:

@@ -23,7 +23,7 @@ BINDINGS: Final = "acme/bindings/"
 SERIALS: Final = "acme/serials/"
 """The id of the order for each issued certificate."""
 UNFINISHED: Final = "acme/unfinished/"
-"""A folder for each account, with an empty record for each order without a certificate. Earlier releases do not keep it."""
+"""A directory for each account, with an empty record for each order without a certificate. Older data lacks it."""
 _ID: Final = re.compile(r"[0-9a-f-]{36}")
 
 
@@ -135,9 +135,9 @@ class Binding(Struct, frozen=True, array_like=True):
     created_ns: int
 
 
-def find(storage: Storage, folder: str, record_id: str, as_type: type[T]) -> T | None:
+def find(storage: Storage, directory: str, record_id: str, as_type: type[T]) -> T | None:
     """Return a record by an id that may come from a client."""
-    return storage.get(folder + record_id, as_type) if _ID.fullmatch(record_id) else None
+    return storage.get(directory + record_id, as_type) if _ID.fullmatch(record_id) else None
 
 
 def key_path(directory: str, key: Key) -> str:

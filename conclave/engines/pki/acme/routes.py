@@ -82,7 +82,7 @@ class AcmeOperations(ManagementOperations):
     @_in_directories("directory", read=True, authenticated=False)
     def acme_directory(self, ctx: Context, issuer_ref: str = "", role: str = "") -> Response:
         """Return the URLs of an ACME directory."""
-        return _within(ctx, issuer_ref, role, lambda found: exchange.answer(found.document()))
+        return _within(ctx, issuer_ref, role, lambda found: exchange.respond(found.document()))
 
     @_in_directories("new-nonce", read=True, writes=True, authenticated=False)
     def acme_nonce(self, ctx: MountContext, issuer_ref: str = "", role: str = "") -> Response:
@@ -165,7 +165,7 @@ def _within(ctx: Context, issuer_ref: str, role: str, respond: Callable[[directo
     try:
         found = directory.find(ctx, issuer_ref, role)
     except Problem as problem:
-        return exchange.refusal(problem)
+        return exchange.rejection(problem)
     return respond(found)
 
 

@@ -97,7 +97,7 @@ def load(ctx: Context) -> Settings:
 
 
 def shown(ctx: Context) -> Response:
-    """Return the settings as an answer, with warnings about anything that stops clients."""
+    """Return the settings as a response, with warnings about anything that stops clients."""
     stored = _stored(ctx)
     missing = [name for name in _HEADERS if name.lower() not in ctx.mount.response_headers]
     if stored.enabled and missing:

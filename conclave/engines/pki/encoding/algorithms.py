@@ -132,7 +132,7 @@ def fingerprint(key: PublicKey) -> bytes:
 
 
 def check_signature_bits(bits: int) -> None:
-    """Refuse a size of hash that does not exist; 0 means the default."""
+    """Reject a size of hash that does not exist; 0 means the default."""
     if bits and bits not in _HASHES:
         raise InvalidRequest(f"unsupported hash signature algorithm: {bits}")
 

@@ -64,7 +64,7 @@ class CertificateFields(Struct):
     jks_private_key_alias: Annotated[Text, Meta(description="The name of the key in a `jks_bundle`.")] = "1"
 
     def check_formats(self) -> None:
-        """Refuse unknown formats and options."""
+        """Reject unknown formats and options."""
         if self.format not in ("pem", "der", "pem_bundle", *KEYSTORE_FORMATS):
             raise InvalidRequest(
                 'the "format" path parameter must be "pem", "der", or "pem_bundle", or a key store: "pkcs12_bundle" or '

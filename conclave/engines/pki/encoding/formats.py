@@ -91,7 +91,7 @@ def check_csr(der: bytes) -> SigningRequest:
     if len(request.subject) > SUBJECT_ATTRIBUTES_MAX:
         raise InvalidRequest(f"the subject of a CSR has at most {SUBJECT_ATTRIBUTES_MAX} attributes")
     if not request.is_signed_by(key):
-        raise InvalidRequest("request signature invalid: the request is damaged, or was not signed by its own key")
+        raise InvalidRequest("request signature invalid: the request is corrupt, or was not signed by its own key")
     return SigningRequest(request.subject, request.extensions, key, kind_of(key), request)
 
 

@@ -54,7 +54,7 @@ class Budget:
         self._left = LOOKUPS_MAX
 
     def spend(self, count: int) -> None:
-        """Refuse the certificate if it needs too many."""
+        """Reject the certificate if it needs too many."""
         self._left -= count
         if self._left < 0:
             raise InvalidRequest("the certificate has too many names to check them against the name constraints")
@@ -100,7 +100,7 @@ def constrained_names(subject: x509.Name, extensions: Iterable[Extension]) -> li
         hosts = (host_name(str(each.value)) for each in subject.get_attributes_for_oid(NameOID.COMMON_NAME))
         names += [x509.DNSName(host) for host in hosts if "." in host and not _is_address(host)]
     emails = subject.get_attributes_for_oid(NameOID.EMAIL_ADDRESS)
-    # The public constructor refuses malformed addresses; here they must count as names that match nothing.
+    # The public constructor rejects malformed addresses; here they must count as names that match nothing.
     names += [x509.RFC822Name._init_without_validation(str(each.value)) for each in emails]  # noqa: SLF001
     return [*names, x509.DirectoryName(subject)] if subject.rdns else names
 

@@ -102,7 +102,7 @@ class Names(Struct):
                 warn(f"a {type(name).__name__} of the CSR was left out, because roles cannot allow it")
 
     def check_form(self) -> None:
-        """Refuse too many names, and names that other programs could misread, such as "a.org", NUL, ".example.com"."""
+        """Reject too many names, and names that other programs could misread, such as "a.org", NUL, ".example.com"."""
         texts = [*dict.fromkeys(self.hosts), *self.emails, *self.uris, *(value for _, value in self.others)]
         if max(len(texts) + len(self.addresses), len(self.user_ids)) > NAMES_MAX:
             raise InvalidRequest(f"a certificate has at most {NAMES_MAX} alternative names, and as many user ids")

@@ -22,7 +22,7 @@ SPARE_NS_MAX: Final = 100_000_000
 
 
 class KeyOrder(NamedTuple):
-    """The kind of a key, and its format in the answer."""
+    """The kind of a key, and its format in the response."""
 
     kind: KeyKind
     form: str
@@ -30,7 +30,7 @@ class KeyOrder(NamedTuple):
 
 
 class NewKey(Struct, frozen=True):
-    """A key in the forms that its certificate and the answer need."""
+    """A key in the forms that its certificate and the response need."""
 
     type: str
     private_text: str

@@ -13,7 +13,7 @@ from conclave.engines.pki.encoding.fields import Text
 from conclave.formats.durations import parse_seconds
 from conclave.sdk.engine import Feature, Storage
 from conclave.sdk.errors import InvalidRequest
-from conclave.sdk.fields.ignored import idle
+from conclave.sdk.fields.ignored import ignored
 from conclave.sdk.fields.marks import needs
 
 CLUSTER: Final = "config/cluster"
@@ -24,7 +24,7 @@ URLS_MAX: Final = 16
 CRL_ENTRIES_DEFAULT: Final = 100_000
 _URL: Final = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://[!-z|~][ -z|~]*")  # paths of LDAP URLs often have spaces
 _UrlList: TypeAlias = Annotated[list[Text], Meta(max_length=URLS_MAX)]
-_Replicated: TypeAlias = Annotated[bool, idle("there is no replication between clusters")]
+_Replicated: TypeAlias = Annotated[bool, ignored("there is no replication between clusters")]
 
 
 class Cluster(Struct):
@@ -73,7 +73,7 @@ class Locations(Struct):
         return Locations(**{name: [fill(url) for url in urls] for name, urls in self.by_field().items()})
 
     def check(self, *, has_templates: bool) -> None:
-        """Refuse entries that are not URLs."""
+        """Reject entries that are not URLs."""
         example = self.filled(Cluster("http://cluster", "http://cluster"), "issuer") if has_templates else self
         for name, urls in example.by_field().items():
             for url in urls:
@@ -113,7 +113,7 @@ class CrlSettings(Struct):
     ] = CRL_ENTRIES_DEFAULT
 
     def check(self) -> None:
-        """Refuse malformed durations and options that contradict each other."""
+        """Reject malformed durations and options that contradict each other."""
         expiry = duration_seconds(self.expiry, "expiry")
         grace = duration_seconds(self.auto_rebuild_grace_period, "auto_rebuild_grace_period")
         interval = duration_seconds(self.delta_rebuild_interval, "delta_rebuild_interval")
@@ -145,7 +145,7 @@ def crl_settings_of(storage: Storage) -> CrlSettings:
 
 
 def check_url(url: str, field: str) -> None:
-    """Refuse a text that is not an absolute URL in ASCII."""
+    """Reject a text that is not an absolute URL in ASCII."""
     if not _URL.fullmatch(url):
         raise InvalidRequest(f"invalid URL found in {field}: {url}")
 

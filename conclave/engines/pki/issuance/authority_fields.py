@@ -16,7 +16,7 @@ from conclave.engines.pki.store.catalog import DEFAULT
 from conclave.formats.durations import Seconds
 from conclave.sdk.engine import Context
 from conclave.sdk.errors import InvalidRequest
-from conclave.sdk.fields.ignored import idle
+from conclave.sdk.fields.ignored import ignored
 from conclave.sdk.fields.managed_keys import ManagedKey
 
 
@@ -54,10 +54,10 @@ class GenerateCsr(AuthorityFields):
     managed_key_id: ManagedKey = ""
     external_key_ref: ManagedKey = ""
     add_basic_constraints: Annotated[bool, Meta(description="Ask for `CA:TRUE`, as Active Directory requires.")] = False
-    ttl: Annotated[Seconds, idle("the signer chooses the validity")] = 0
-    not_before_duration: Annotated[Seconds, idle("the signer chooses the validity")] = 0
-    not_before: Annotated[str, idle("the signer chooses the validity")] = ""
-    not_after: Annotated[str, idle("the signer chooses the validity")] = ""
+    ttl: Annotated[Seconds, ignored("the signer chooses the validity")] = 0
+    not_before_duration: Annotated[Seconds, ignored("the signer chooses the validity")] = 0
+    not_before: Annotated[str, ignored("the signer chooses the validity")] = ""
+    not_after: Annotated[str, ignored("the signer chooses the validity")] = ""
 
 
 class ConstrainedFields(AuthorityFields):
@@ -130,7 +130,7 @@ class SignIntermediate(ConstrainedFields):
 
     csr: fields.Csr = ""
     issuer_ref: fields.IssuerRef = DEFAULT
-    issuer_name: Annotated[Text, idle("the certificate becomes an issuer only by an import")] = ""
+    issuer_name: Annotated[Text, ignored("the certificate becomes an issuer only by an import")] = ""
     use_csr_values: Annotated[bool, Meta(description="Take the subject and the extensions from the CSR.")] = False
     skid: Annotated[Text, Meta(description="The subject key identifier in hexadecimal; computed by default.")] = ""
     enforce_leaf_not_after_behavior: Annotated[

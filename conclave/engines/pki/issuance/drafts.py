@@ -36,7 +36,7 @@ SUBJECT_FIELD: Final = 5
 
 
 class Issued(Struct, frozen=True):
-    """A new certificate. It is encoded once, for both its record and the answer."""
+    """A new certificate. It is encoded once, for both its record and the response."""
 
     serial: int
     not_before: int  # seconds since 1970
@@ -124,7 +124,7 @@ def serial_for(ctx: Context, not_after: int) -> int:
 
 
 def certificate_data(certificate: Issued, issuer: Issuer, chain: Iterable[Issuer], form: str) -> dict[str, Any]:
-    """Return the fields of an answer that describe a new certificate."""
+    """Return the fields of a response that describe a new certificate."""
     issuing, *shown = [written_der(each.der, form) if form == "der" else each.pem for each in (issuer, *chain)]
     own = written_der(certificate.der, form)
     data: dict[str, Any] = {
@@ -141,7 +141,7 @@ def certificate_data(certificate: Issued, issuer: Issuer, chain: Iterable[Issuer
 def add_private_key(
     data: dict[str, Any], key: PrivateKey, fields: CertificateFields, bundle: str = "certificate"
 ) -> None:
-    """Add a private key to an answer; with the format `pem_bundle`, also at the start of the field `bundle`."""
+    """Add a private key to a response; with the format `pem_bundle`, also at the start of the field `bundle`."""
     add_written_key(
         data, written_key(key, fields.format, fields.private_key_format), type_of(key), fields.format, bundle
     )
@@ -155,7 +155,7 @@ def add_written_key(data: dict[str, Any], text: str, key_type: str, form: str, b
 
 
 def add_keystore(ctx: Context, data: dict[str, Any], fields: CertificateFields) -> None:
-    """For the format of a key store, replace the answer's `certificate` by a file that also has its chain and its key."""
+    """For the format of a key store, replace the response's `certificate` by a file that also has its chain and its key."""
     if fields.format not in KEYSTORE_FORMATS:
         return
     from conclave.engines.pki.encoding import keystores  # noqa: PLC0415  # few nodes ever need its library

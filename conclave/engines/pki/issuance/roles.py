@@ -79,7 +79,7 @@ class Role(Struct, dict=True):
     allowed_other_sans: Annotated[Texts, Meta(description="Allowed other names, as `OID;UTF8:glob`; `*`: all.")] = []
     allowed_serial_numbers: Annotated[Texts, Meta(description="Allowed serial numbers of subjects, with globs.")] = []
     allowed_user_ids: Annotated[Texts, Meta(description="Allowed user ids, with globs.")] = []
-    require_cn: Annotated[bool, Meta(description="Refuse requests without a common name.")] = True
+    require_cn: Annotated[bool, Meta(description="Reject requests without a common name.")] = True
     cn_validations: Annotated[
         Texts, Meta(description="Kinds of common names: `email`, `hostname`; `disabled` allows any text.")
     ] = field(default_factory=lambda: ["email", "hostname"])
@@ -204,7 +204,7 @@ def _store(ctx: Context, name: str, role: Role) -> Response:
     _check_lifetimes(role)
     _check_name_rules(role)
     check_signature_bits(role.signature_bits)
-    _ = role.fixed_extensions  # refuses malformed usages and policies
+    _ = role.fixed_extensions  # rejects malformed usages and policies
     if catalog_of(ctx.storage).find_issuer(role.issuer_ref) is None:
         ctx.warn(f"the issuer {role.issuer_ref} does not exist yet; this role cannot issue certificates without it")
     ctx.storage.put(f"roles/{name}", role)

@@ -40,7 +40,7 @@ class NameRules:
             self._own |= {folded(ctx.token.display_name)}
 
     def check(self, names: Names, source: str = "the API") -> None:
-        """Refuse the first name that the role forbids; `source` is the origin of the alternative names, for messages."""
+        """Reject the first name that the role forbids; `source` is the origin of the alternative names, for messages."""
         role = self._role
         names.check_form()
         if names.common_name and not self._allows_common_name(names.common_name):
@@ -168,7 +168,7 @@ class NameRules:
 
 
 def check_key(role: Role, kind: KeyKind) -> None:
-    """Refuse the key of a signing request if it has another type than the role's, or is smaller."""
+    """Reject the key of a signing request if it has another type than the role's, or is smaller."""
     if role.key_type not in ("any", kind.type):
         raise InvalidRequest(f"role requires keys of type {role.key_type}")
     if role.key_type != "any" and kind.bits < role.key_bits:

@@ -50,7 +50,7 @@ from conclave.engines.pki.store.catalog import (
 from conclave.formats.x509.reader import Certificate
 from conclave.sdk.engine import Context, Engine, MountContext, Response, Step, operation
 from conclave.sdk.errors import InvalidRequest
-from conclave.sdk.fields.managed_keys import refuse_managed_key
+from conclave.sdk.fields.managed_keys import reject_managed_key
 
 
 class SignSelfIssued(Struct):
@@ -59,7 +59,7 @@ class SignSelfIssued(Struct):
     certificate: Annotated[str, Meta(description="The self-issued certificate of an authority, in PEM form.")] = ""
     issuer_ref: IssuerRef = DEFAULT
     require_matching_certificate_algorithms: Annotated[
-        bool, Meta(description="Refuse a key of another type than the issuer's.")
+        bool, Meta(description="Reject a key of another type than the issuer's.")
     ] = False
 
 
@@ -181,7 +181,7 @@ class AuthorityOperations(Engine):
 
 async def _key_for(ctx: Context, exported: str, body: GenerateRoot | GenerateCsr) -> PrivateKey:
     body.check_formats()
-    refuse_managed_key(body.managed_key_name, body.managed_key_id, body.external_key_ref)
+    reject_managed_key(body.managed_key_name, body.managed_key_id, body.external_key_ref)
     catalog = catalog_of(ctx.storage)
     if exported == "existing":
         if ctx.request.parameters().keys() & {"key_type", "key_bits", "key_name"}:

@@ -20,12 +20,12 @@ from conclave.engines.pki.store.catalog import CRL_SIGNING, DEFAULT, Issuer, cat
 from conclave.engines.pki.store.inventory import REVOCATIONS, find_certificate
 from conclave.engines.pki.store.ledger import DELTA, FULL, SMALL_PAGES_MAX, Book, Published
 from conclave.formats.x509.reader import Certificate
-from conclave.sdk.cooperative import in_turns
+from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Context, Engine, Handler, Later, MountContext, Response, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, Unavailable
 
 JSON_CRL_BYTES_MAX: Final = 4 << 20
-"""The largest CRL within JSON, about 100,000 entries: an answer is encoded in one step. Files have no limit."""
+"""The largest CRL within JSON, about 100,000 entries: a response is encoded in one step. Files have no limit."""
 _CERTIFICATE_TYPES: Final = {"der": "application/pkix-cert", "pem": "application/pem-certificate-chain"}
 _CRL_TYPES: Final = {"der": "application/pkix-crl", "pem": "application/x-pem-file"}
 _TRIMMED: Final = "trimmed pem"  # of the paths without an issuer
@@ -214,11 +214,11 @@ async def _assemble_later(
 ) -> Response:
     async with crl.assembling:
         if "der" not in crl.assembled:
-            pages = [page async for page in in_turns(book.read(crl.selection), SMALL_PAGES_MAX)]
+            pages = [page async for page in cooperatively(book.read(crl.selection), SMALL_PAGES_MAX)]
             if sum(map(len, pages)) != crl.entry_bytes:
                 raise Unavailable("tidy has replaced this CRL while it was being read; try again")
             crl.assembled["der"] = await ctx.in_thread(lambda: b"".join([crl.before, *pages, crl.after]))
         if form not in crl.assembled:
-            pieces = [piece async for piece in in_turns(crl_pem(crl.assembled["der"], form), 8)]
+            pieces = [piece async for piece in cooperatively(crl_pem(crl.assembled["der"], form), 8)]
             crl.assembled[form] = await ctx.in_thread(lambda: b"".join(pieces))
     return show(crl.assembled[form])

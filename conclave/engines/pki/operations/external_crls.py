@@ -17,7 +17,7 @@ from conclave.engines.pki.store.catalog import CRL_SIGNING, Issuer, catalog_of, 
 from conclave.engines.pki.store.crl import crl_extensions
 from conclave.formats.durations import NANOSECONDS, Seconds
 from conclave.formats.x509.reader import LIBRARY_ERRORS
-from conclave.sdk.cooperative import in_turns
+from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Context, Engine, Response, operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.bodies import convert_fields
@@ -77,8 +77,8 @@ class ExternalCrlOperations(Engine):
         if not body.crls:
             raise InvalidRequest("crls must contain at least one CRL")
         earliest: dict[int, tuple[int, bytes]] = {}
-        async for text in in_turns(body.crls, 1):
-            async for serial, entry in in_turns(_entries_of(text, issuer), _AT_ONCE):
+        async for text in cooperatively(body.crls, 1):
+            async for serial, entry in cooperatively(_entries_of(text, issuer), _AT_ONCE):
                 earliest[serial] = min(entry, earliest.get(serial, entry))
         return await _signed(ctx, issuer, body, [entry for _, entry in earliest.values()], [])
 
@@ -86,7 +86,7 @@ class ExternalCrlOperations(Engine):
     async def sign_revocation_list(self, ctx: Context, issuer_ref: str, body: SignRevocationList) -> Response:
         """Sign a CRL with the given entries and extensions."""
         issuer = catalog_of(ctx.storage).signer(issuer_ref, CRL_SIGNING)
-        entries = {serial: entry async for serial, entry in in_turns(map(_entry, body.revoked_certs), _AT_ONCE)}
+        entries = {serial: entry async for serial, entry in cooperatively(map(_entry, body.revoked_certs), _AT_ONCE)}
         if len(entries) < len(body.revoked_certs):
             raise InvalidRequest("revoked_certs contains a duplicate serial number")
         return await _signed(ctx, issuer, body, list(entries.values()), body.extensions)

@@ -22,7 +22,7 @@ from conclave.formats.durations import NANOSECONDS
 from conclave.sdk.engine import Context, Engine, MountContext, Response, Step, operation
 from conclave.sdk.errors import InvalidRequest
 
-Answer: TypeAlias = Response | Coroutine[Any, Any, Step]
+Result: TypeAlias = Response | Coroutine[Any, Any, Step]
 _NAME_FIELDS: Final = ("common_name", "alt_names", "ip_sans", "uri_sans", "other_sans", "serial_number", "user_ids")
 
 
@@ -70,7 +70,7 @@ class IssuingOperations(Engine):
 
     @operation("issuer/{issuer_ref}/issue/{role}", update=Issue)
     @operation("issue/{role}", update=Issue)
-    def issue(self, ctx: MountContext, role: str, body: Issue, issuer_ref: str = "") -> Answer:
+    def issue(self, ctx: MountContext, role: str, body: Issue, issuer_ref: str = "") -> Result:
         """Generate a private key and its certificate under a role; the key is not stored."""
         rules = role_of(ctx.storage, role)
         body.check_formats()
@@ -85,7 +85,7 @@ class IssuingOperations(Engine):
 
     @operation("issuer/{issuer_ref}/sign/{role}", update=Sign)
     @operation("sign/{role}", update=Sign)
-    def sign(self, ctx: MountContext, role: str, body: Sign, issuer_ref: str = "") -> Answer:
+    def sign(self, ctx: MountContext, role: str, body: Sign, issuer_ref: str = "") -> Result:
         """Issue a certificate for the key of a signing request, under a role."""
         return _sign(ctx, role_of(ctx.storage, role), body, issuer_ref, draft_leaf)
 
@@ -93,7 +93,7 @@ class IssuingOperations(Engine):
     @operation("issuer/{issuer_ref}/sign-verbatim", update=SignVerbatim)
     @operation("sign-verbatim/{role}", update=SignVerbatim)
     @operation("sign-verbatim", update=SignVerbatim)
-    def sign_verbatim(self, ctx: MountContext, body: SignVerbatim, role: str = "", issuer_ref: str = "") -> Answer:
+    def sign_verbatim(self, ctx: MountContext, body: SignVerbatim, role: str = "", issuer_ref: str = "") -> Result:
         """Issue a certificate with the subject and extensions of a signing request, without checking its names."""
         role = role or body.role
         base = role_of(ctx.storage, role) if role else Role(issuer_ref=body.issuer_ref or "default")
@@ -149,7 +149,7 @@ def _sign(
     body: Sign,
     issuer_ref: str,
     make_draft: Callable[[MountContext, Issuer, Role, Sign, SigningRequest], Draft],
-) -> Answer:
+) -> Result:
     body.check_formats()
     catalog = catalog_of(ctx.storage)
     issuer = _issuer_for(ctx, catalog, issuer_ref or role.issuer_ref, body)

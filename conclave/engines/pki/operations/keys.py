@@ -1,4 +1,4 @@
-"""The operations on the keys of issuers. A private key leaves the mount only in the answer that creates it as `exported`."""
+"""The operations on the keys of issuers. A private key is returned only once, and only if it is created `exported`."""
 
 from typing import Annotated
 
@@ -14,7 +14,7 @@ from conclave.engines.pki.store import crl
 from conclave.engines.pki.store.catalog import Key, catalog_of, check_name, editable_catalog, private_key_of
 from conclave.sdk.engine import Context, Engine, MountContext, Response, Step, operation
 from conclave.sdk.errors import InvalidRequest
-from conclave.sdk.fields.managed_keys import ManagedKey, refuse_managed_key
+from conclave.sdk.fields.managed_keys import ManagedKey, reject_managed_key
 from conclave.sdk.listing import Page
 
 
@@ -55,7 +55,7 @@ class KeyOperations(Engine):
     @operation("keys/generate/{exported}", update=GenerateKey)
     async def generate_key(self, ctx: Context, exported: str, body: GenerateKey) -> Step:
         """Create a key, `internal` or `exported`."""
-        refuse_managed_key(body.managed_key_name, body.managed_key_id, body.external_key_ref)
+        reject_managed_key(body.managed_key_name, body.managed_key_id, body.external_key_ref)
         if exported not in ("internal", "exported"):
             raise InvalidRequest('the "exported" path parameter must be "internal" or "exported"')
         check_name(catalog_of(ctx.storage).keys, "key", body.key_name)

@@ -15,13 +15,13 @@ from conclave.engines.pki.store.inventory import CERTIFICATES, REVOCATIONS, Shel
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.timestamps import rfc3339
 from conclave.formats.x509.reader import Certificate
-from conclave.sdk.cooperative import in_turns
+from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Context, Engine, Later, Response, operation, raw_json
 from conclave.sdk.errors import InvalidRequest, NotFound
 from conclave.sdk.listing import Page
 
 SERIALS_MAX: Final = 250_000
-"""Serial numbers in one answer (15 MB), which is encoded in one step."""
+"""Serial numbers in one response (15 MB), which is encoded in one step."""
 DETAILED_MAX: Final = 25_000
 """The same for certificates with their details."""
 _SHOWN_HOSTS_MAX: Final = 5
@@ -54,7 +54,7 @@ async def _listing(ctx: Context, shelf: Shelf[Any], page: Page) -> Response:
 async def _detailed_listing(ctx: Context, page: Page) -> Response:
     details = {
         serial: raw_json(msgspec.json.encode(_details(stored.certificate)))
-        async for serial in in_turns(await _serials(ctx, CERTIFICATES, page, DETAILED_MAX), _AT_ONCE)
+        async for serial in cooperatively(await _serials(ctx, CERTIFICATES, page, DETAILED_MAX), _AT_ONCE)
         if (stored := find_certificate(ctx.storage, serial))
     }
     return Response({"keys": list(details), "key_info": details})
@@ -67,7 +67,7 @@ async def _serials(ctx: Context, shelf: Shelf[Any], page: Page, most: int) -> li
         found += await _first(run, wanted)
     found = sorted(found)[:wanted]
     if len(found) > most:
-        raise InvalidRequest(f"an answer lists at most {most} certificates; ask for pages with `limit` and `after`")
+        raise InvalidRequest(f"a response lists at most {most} certificates; ask for pages with `limit` and `after`")
     if not found:
         raise NotFound
     return found
@@ -75,7 +75,7 @@ async def _serials(ctx: Context, shelf: Shelf[Any], page: Page, most: int) -> li
 
 async def _first(run: Iterator[list[str]], count: int) -> list[str]:
     found: list[str] = []
-    async for serials in in_turns(run, _AT_ONCE):
+    async for serials in cooperatively(run, _AT_ONCE):
         found += serials[: count - len(found)]
         if len(found) == count:
             break

@@ -44,16 +44,16 @@ class OcspOperations(Engine):
     def get_ocsp(self, ctx: Context, request: str) -> Response | Later:
         """Answer the OCSP request in the path, which is in Base64."""
         if crl_settings_of(ctx.storage).ocsp_disable:
-            return _refusal(ocsp.OCSPResponseStatus.UNAUTHORIZED, 401)
+            return _rejection(ocsp.OCSPResponseStatus.UNAUTHORIZED, 401)
         try:
             asked = _parse(request)
             authority = _authority(ctx, asked)
             signer = _signer(ctx, authority)
             if signer is None:
-                return _refusal(ocsp.OCSPResponseStatus.UNAUTHORIZED, 401)
+                return _rejection(ocsp.OCSPResponseStatus.UNAUTHORIZED, 401)
             builder = _status(ctx, asked, authority).responder_id(_naming(signer), signer.certificate.view)
         except (NotImplementedError, *LIBRARY_ERRORS):  # the first: several certificates in one request
-            return _refusal(ocsp.OCSPResponseStatus.MALFORMED_REQUEST, 400)
+            return _rejection(ocsp.OCSPResponseStatus.MALFORMED_REQUEST, 400)
         key = private_key_of(ctx.storage, signer.key_id)
 
         def sign() -> Response:
@@ -123,7 +123,7 @@ def _status(ctx: Context, asked: ocsp.OCSPRequest, authority: str) -> ocsp.OCSPR
     return builder
 
 
-def _refusal(reason: ocsp.OCSPResponseStatus, status: int) -> Response:
+def _rejection(reason: ocsp.OCSPResponseStatus, status: int) -> Response:
     return _response(ocsp.OCSPResponseBuilder.build_unsuccessful(reason), status)
 
 

@@ -56,7 +56,7 @@ class RevocationOperations(Engine):
     @operation("revoke", update=Revoke)
     def revoke_certificate(self, ctx: MountContext, body: Revoke) -> Response:
         """Revoke a certificate."""
-        return _answer(revoke(ctx, _named(ctx, body)))
+        return _respond(revoke(ctx, _named(ctx, body)))
 
     @operation("revoke-with-key", update=RevokeWithKey)
     def revoke_with_key(self, ctx: MountContext, body: RevokeWithKey) -> Response:
@@ -65,7 +65,7 @@ class RevocationOperations(Engine):
         key = load_private_key(first_object(body.private_key, "private_key", "PRIVATE KEY"))
         if key.public_key() != certificate.public_key():
             raise InvalidRequest("provided private key does not match certificate's public key")
-        return _answer(revoke(ctx, certificate))
+        return _respond(revoke(ctx, certificate))
 
     @operation("crl/rotate", read=True, writes=True)
     async def rotate_crls(self, ctx: MountContext) -> Response:
@@ -108,7 +108,7 @@ def revoke(ctx: MountContext, certificate: Certificate) -> Revocation | None:
     if has_expired and not crl_settings_of(ctx.storage).allow_expired_cert_revocation:
         ctx.warn(f"certificate with serial {serial_text(serial)} already expired; refusing to add to CRL")
         return None
-    _check_room(ctx, authority)
+    _check_capacity(ctx, authority)
     if stored is None:
         store_certificate(ctx, certificate, authority)
     revocation = record_revocation(ctx, serial, expiry_of(certificate), authority)
@@ -117,7 +117,7 @@ def revoke(ctx: MountContext, certificate: Certificate) -> Revocation | None:
     return revocation
 
 
-def _check_room(ctx: Context, authority: str) -> None:
+def _check_capacity(ctx: Context, authority: str) -> None:
     """Enforce `max_crl_entries`. Its default does not stop a CRL that is larger already, as earlier releases allowed."""
     settings, count = crl_settings_of(ctx.storage), Book(ctx.storage, authority).count()
     limit = settings.max_crl_entries
@@ -153,7 +153,7 @@ def record_revocation(ctx: Context, serial: int, not_after: int, authority: str)
 
 
 def revocation_times(revoked_ns: int) -> dict[str, Any]:
-    """Return the fields of an answer for the time of a revocation; 0 means none."""
+    """Return the fields of a response for the time of a revocation; 0 means none."""
     return {
         "revocation_time": revoked_ns // NANOSECONDS,
         "revocation_time_rfc3339": rfc3339(revoked_ns) if revoked_ns else "",
@@ -173,7 +173,7 @@ def _named(ctx: Context, body: Revoke) -> Certificate:
     return stored.certificate
 
 
-def _answer(revocation: Revocation | None) -> Response:
+def _respond(revocation: Revocation | None) -> Response:
     return Response(None if revocation is None else {"state": "revoked", **revocation_times(revocation.revoked_ns)})
 
 

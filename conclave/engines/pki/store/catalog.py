@@ -270,7 +270,7 @@ class Catalog(Struct, array_like=True):
         return chain
 
     def check_constraints(self, issuer: Issuer, subject: x509.Name, own: Sequence[extensions.Extension]) -> None:
-        """Refuse a certificate unless one path from its issuer to a topmost known ancestor allows its names."""
+        """Reject a certificate unless one path from its issuer to a topmost known ancestor allows its names."""
         if not any(each.constraints for each in self.issuers.values()):
             return
         names, budget = constrained_names(subject, own), Budget()
@@ -299,7 +299,7 @@ class Catalog(Struct, array_like=True):
             if known.fingerprint == key.fingerprint:
                 return known, False
         check_name(self.keys, "key", name)
-        _check_room(self.keys, "key")
+        _check_capacity(self.keys, "key")
         ctx.storage.put(
             f"keys/{key.id}", _Secret(private.private_bytes(Encoding.DER, PrivateFormat.PKCS8, NoEncryption()))
         )
@@ -318,7 +318,7 @@ class Catalog(Struct, array_like=True):
             if known.der == der:
                 return known, False
         check_name(self.issuers, "issuer", name)
-        _check_room(self.issuers, "issuer")
+        _check_capacity(self.issuers, "issuer")
         authority = sha256(key + certificate.subject_der).hexdigest()[:32]
         issuer = Issuer(issuer_id, der, authority, key, IssuerSettings(issuer_name=name))
         issuer.key_id = next((each.id for each in self.keys.values() if each.fingerprint == key), "")
@@ -372,7 +372,7 @@ def locations_of(storage: Storage, issuer_id: str, own: IssuerSettings) -> Locat
 
 
 def check_name(others: Mapping[str, Issuer | Key], kind: str, name: str, own_id: str = "") -> None:
-    """Refuse a name for an issuer or key that is malformed or taken; an empty one is valid."""
+    """Reject a name for an issuer or key that is malformed or taken; an empty one is valid."""
     if name.lower() == DEFAULT:
         raise InvalidRequest(f"reserved keyword 'default' can not be used as {kind} name")
     if name and not NAME.fullmatch(name):
@@ -387,7 +387,7 @@ def _id_of(entries: Mapping[str, Issuer | Key], reference: str) -> str:
     return next((entry.id for entry in entries.values() if entry.name == reference), "")
 
 
-def _check_room(entries: Mapping[str, Issuer | Key], kind: str) -> None:
+def _check_capacity(entries: Mapping[str, Issuer | Key], kind: str) -> None:
     if len(entries) >= ISSUERS_MAX:
         raise InvalidRequest(f"a mount has at most {ISSUERS_MAX} {kind}s; delete unused ones")
 

@@ -28,7 +28,7 @@ from conclave.engines.pki.store.ledger import (
     Selection,
 )
 from conclave.formats.durations import NANOSECONDS, parse_seconds
-from conclave.sdk.cooperative import in_turns
+from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Context, MountContext, Response, Step
 from conclave.sdk.errors import InvalidRequest
 
@@ -64,9 +64,9 @@ class _Build:
         self._sign(list(self._book.read_counted(self._selection)))(ctx)
         return True
 
-    async def in_turns(self, ctx: Context) -> Step:
+    async def cooperatively(self, ctx: Context) -> Step:
         """Build the CRL while other requests go on, and return the step that publishes it."""
-        pages = [page async for page in in_turns(self._book.read_counted(self._selection), SMALL_PAGES_MAX)]
+        pages = [page async for page in cooperatively(self._book.read_counted(self._selection), SMALL_PAGES_MAX)]
         return await ctx.in_thread(lambda: self._sign(pages))
 
     def _sign(self, pages: Sequence[Entries]) -> "partial[Response]":
@@ -138,7 +138,7 @@ def update(ctx: MountContext, authority: str) -> bool:
 async def run_task(ctx: MountContext, authority: str) -> Step:
     """Build a CRL that is due; the last step publishes it, and plans the next."""
     build = _due_build(ctx, authority)
-    publish = None if build is None else await build.in_turns(ctx)
+    publish = None if build is None else await build.cooperatively(ctx)
 
     def conclude(step: MountContext) -> Response:
         if publish is not None:
@@ -154,7 +154,7 @@ async def rotate(ctx: MountContext, authority: str, kind: str) -> None:
     book = Book(ctx.storage, authority)
     first = book.ledger()
     while (issuer := _signer(ctx, authority)) is not None:
-        await ctx.atomically(await _Build(ctx, issuer, kind).in_turns(ctx))
+        await ctx.atomically(await _Build(ctx, issuer, kind).cooperatively(ctx))
         crl = book.published(kind)
         if crl is not None and crl.number > first.crl_number and crl.selection.end >= first.end:
             return

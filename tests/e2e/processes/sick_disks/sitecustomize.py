@@ -1,6 +1,6 @@
-"""A disk that hangs or fails: Python imports this at its start, in processes that have this folder on PYTHONPATH.
+"""A disk that hangs or fails: Python imports this at its start, in processes that have this directory on PYTHONPATH.
 
-While there is a file `hang` in the folder that CONCLAVE_TEST_DISK names, `os.fsync` and `os.fdatasync` wait until it is
+While there is a file `hang` in the directory that CONCLAVE_TEST_DISK names, `os.fsync` and `os.fdatasync` wait until it is
 gone; while there is a file `fail`, they raise EIO and sync nothing. What C code syncs by itself (LMDB, for the state) is left
 alone.
 
@@ -34,7 +34,7 @@ def _sleep(seconds: float) -> None:
 if "FAKETIME_TIMESTAMP_FILE" in os.environ:
     time.sleep = _sleep  # type: ignore[assignment]  # narrower: takes floats only
 
-_folder = os.environ["CONCLAVE_TEST_DISK"]
-_paths = f"{_folder}/hang", f"{_folder}/fail"
+_directory = os.environ["CONCLAVE_TEST_DISK"]
+_paths = f"{_directory}/hang", f"{_directory}/fail"
 os.fsync = _sick(os.fsync, *_paths)  # type: ignore[assignment]  # narrower: takes descriptors only, as all callers give
 os.fdatasync = _sick(os.fdatasync, *_paths)  # type: ignore[assignment]

@@ -18,8 +18,8 @@ def der_of(text: str) -> bytes:
     return x509.load_pem_x509_certificate(text.encode()).public_bytes(Encoding.DER)
 
 
-def chain_of(pki: Mount, answer: Any) -> list[bytes]:
-    return [der_of(pki.read(f"cert/{answer['serial_number']}")["certificate"]), der_of(answer["issuing_ca"])]
+def chain_of(pki: Mount, response: Any) -> list[bytes]:
+    return [der_of(pki.read(f"cert/{response['serial_number']}")["certificate"]), der_of(response["issuing_ca"])]
 
 
 def read_jks(text: str, password: str) -> dict[str, list[bytes]]:
@@ -49,16 +49,18 @@ def read_jks(text: str, password: str) -> dict[str, list[bytes]]:
 @pytest.mark.parametrize("encoder", ["modern2026", "modern2023"])
 @pytest.mark.parametrize("password", [None, "", "pässword " * 9])
 def test_pkcs12_has_the_key_and_the_chain(pki: Mount, encoder: str, password: str | None) -> None:
-    answer = pki.issue(format="pkcs12_bundle", pkcs12_encoder=encoder, pkcs12_password=password)
+    response = pki.issue(format="pkcs12_bundle", pkcs12_encoder=encoder, pkcs12_password=password)
 
-    file = b64decode(answer["certificate"])
+    file = b64decode(response["certificate"])
     key, leaf, others = pkcs12.load_key_and_certificates(file, ("changeit" if password is None else password).encode())
     assert key is not None
     assert leaf is not None
     assert (
-        key.public_key() == leaf.public_key() == load_pem_private_key(answer["private_key"].encode(), None).public_key()
+        key.public_key()
+        == leaf.public_key()
+        == load_pem_private_key(response["private_key"].encode(), None).public_key()
     )
-    assert [each.public_bytes(Encoding.DER) for each in (leaf, *others)] == chain_of(pki, answer)
+    assert [each.public_bytes(Encoding.DER) for each in (leaf, *others)] == chain_of(pki, response)
     assert (bytes.fromhex("2a864886f70d01050e") in file) == (encoder == "modern2026")  # PBMAC1
     with pytest.raises(ValueError, match="Invalid password"):
         pkcs12.load_key_and_certificates(file, b"wrong")
@@ -75,10 +77,10 @@ def test_signing_returns_a_trust_store(pki: Mount, path: str) -> None:
 
 
 def test_jks_has_the_key_under_its_alias(pki: Mount) -> None:
-    answer = pki.issue(format="jks_bundle", jks_password="secret", jks_private_key_alias="Server")
+    response = pki.issue(format="jks_bundle", jks_password="secret", jks_private_key_alias="Server")
 
-    key, *chain = read_jks(answer["certificate"], "secret")["server"]
-    assert chain == chain_of(pki, answer)
+    key, *chain = read_jks(response["certificate"], "secret")["server"]
+    assert chain == chain_of(pki, response)
     assert load_der_private_key(key, None).public_key() == x509.load_der_x509_certificate(chain[0]).public_key()
 
 
@@ -95,5 +97,5 @@ def test_only_an_exported_root_has_its_key_in_the_file(pki: Mount, kind: str, en
         ("intermediate/generate/exported", {"format": "pkcs12_bundle"}, "no certificate"),
     ],
 )
-def test_invalid_options_are_refused(pki: Mount, path: str, fields: dict[str, str], message: str) -> None:
-    assert message in pki.refusal(path, common_name="a", **fields)
+def test_invalid_options_are_rejected(pki: Mount, path: str, fields: dict[str, str], message: str) -> None:
+    assert message in pki.rejection(path, common_name="a", **fields)

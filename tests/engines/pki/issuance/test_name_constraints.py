@@ -22,7 +22,7 @@ LIMITS = {
     "excluded_uri_domains": ".bad.a.example",
 }
 OUTSIDE = x509.SubjectAlternativeName([x509.DNSName("b.example")])
-REFUSED = "not authorized to sign for this name"
+REJECTED = "not authorized to sign for this name"
 
 
 @pytest.fixture(scope="module")
@@ -70,8 +70,8 @@ def test_names_within_the_constraints_are_issued(limited: Mount, fields: dict[st
         ({"uri_sans": "https://10.0.0.1/"}, "cannot be matched"),
     ],
 )
-def test_a_name_outside_the_constraints_is_refused(limited: Mount, fields: dict[str, Any], message: str) -> None:
-    assert message in limited.refusal("issue/any", **fields)
+def test_a_name_outside_the_constraints_is_rejected(limited: Mount, fields: dict[str, Any], message: str) -> None:
+    assert message in limited.rejection("issue/any", **fields)
 
 
 @pytest.mark.parametrize(
@@ -88,13 +88,15 @@ def test_a_name_outside_the_constraints_is_refused(limited: Mount, fields: dict[
     ],
 )
 def test_every_way_of_signing_checks_them(limited: Mount, path: str, fields: dict[str, Any]) -> None:
-    assert REFUSED in limited.refusal(path, ttl="1h", **fields)
+    assert REJECTED in limited.rejection(path, ttl="1h", **fields)
 
 
 def test_the_work_of_a_check_is_limited(limited: Mount, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(name_constraints, "LOOKUPS_MAX", 100)
 
-    assert "too many names" in limited.refusal("issue/any", alt_names=[f"h{number}.a.example" for number in range(20)])
+    assert "too many names" in limited.rejection(
+        "issue/any", alt_names=[f"h{number}.a.example" for number in range(20)]
+    )
 
 
 def test_the_constraints_of_an_ancestor_count_unless_another_path_avoids_them(pki: Mount) -> None:
@@ -105,7 +107,7 @@ def test_the_constraints_of_an_ancestor_count_unless_another_path_avoids_them(pk
     pki.patch(f"issuer/{below}", manual_chain="self")
 
     assert pki.issue(f"issuer/{below}/issue/any", common_name="x.a.example")
-    assert REFUSED in pki.refusal(f"issuer/{below}/issue/any", common_name="b.example")
+    assert REJECTED in pki.rejection(f"issuer/{below}/issue/any", common_name="b.example")
 
     pki.root("wider", "existing", common_name="Top CA", key_ref=top["key_id"])
     assert pki.issue(f"issuer/{below}/issue/any", common_name="b.example")
@@ -122,5 +124,5 @@ def test_an_imported_issuer_can_limit_subjects_and_user_principal_names(pki: Mou
     principal = "1.3.6.1.4.1.311.20.2.3;UTF8:ada@"
 
     assert pki.issue("issue/own", other_sans=principal + "a.example")
-    assert "other name" in pki.refusal("issue/own", common_name="x", other_sans=principal + "b.example")
-    assert "directory name" in pki.refusal("issue/other", common_name="x")
+    assert "other name" in pki.rejection("issue/own", common_name="x", other_sans=principal + "b.example")
+    assert "directory name" in pki.rejection("issue/other", common_name="x")

@@ -9,7 +9,7 @@ from cryptography.x509.verification import PolicyBuilder, Store
 
 from conclave.engines.pki.encoding.formats import written_key
 from conclave.engines.pki.store import catalog
-from tests.clients import refusal
+from tests.clients import rejection
 from tests.engines.pki.world import Mount, csr, parsed, value_of
 
 
@@ -33,7 +33,7 @@ def test_an_intermediate_is_trusted_within_its_name_constraints(pki: Mount) -> N
     child = intermediate(pki, permitted_dns_domains="example.com", excluded_dns_domains="hr.example.com")
 
     assert verify(child.issue(), pki.read("cert/ca"), "www.example.com") == 3
-    assert "excluded by a constraint" in child.refusal("issue/any", common_name="hr.example.com")
+    assert "excluded by a constraint" in child.rejection("issue/any", common_name="hr.example.com")
 
 
 def test_the_path_length_shrinks_with_each_level(pki: Mount) -> None:
@@ -41,7 +41,7 @@ def test_the_path_length_shrinks_with_each_level(pki: Mount) -> None:
 
     child = intermediate(pki, issuer_ref="limited")
 
-    assert "max path length of zero" in child.refusal("root/sign-intermediate", csr=csr("CN=a"))
+    assert "max path length of zero" in child.rejection("root/sign-intermediate", csr=csr("CN=a"))
 
 
 def test_roots_that_sign_each_other_have_finite_chains(pki: Mount) -> None:
@@ -74,7 +74,7 @@ def test_a_self_issued_certificate_is_cross_signed(pki: Mount) -> None:
 def test_an_issuer_signs_once_its_key_is_imported(pki: Mount) -> None:
     root = Mount(pki.vault, "elsewhere").root("far", "exported", key_type="rsa")
     (issuer,) = pki.write("issuers/import/cert", pem_bundle=root["certificate"])["imported_issuers"]
-    assert "import its key" in pki.refusal(f"issuer/{issuer}/issue/any", common_name="a")
+    assert "import its key" in pki.rejection(f"issuer/{issuer}/issue/any", common_name="a")
 
     key_id = pki.write("keys/import", pem_bundle=root["private_key"])["key_id"]
 
@@ -85,7 +85,7 @@ def test_an_issuer_signs_once_its_key_is_imported(pki: Mount) -> None:
 
 
 def test_a_bundle_with_a_leaf_imports_nothing(pki: Mount) -> None:
-    assert "non-CA" in pki.refusal("config/ca", pem_bundle=pki.issue(format="pem_bundle")["certificate"])
+    assert "non-CA" in pki.rejection("config/ca", pem_bundle=pki.issue(format="pem_bundle")["certificate"])
     assert len(pki.vault.keys("pki/keys")) == 1
 
 
@@ -96,7 +96,7 @@ def test_a_public_key_with_invented_private_numbers_proves_nothing(pki: Mount) -
     wrong = rsa.RSAPrivateNumbers(real.p, real.q, 3, 3, 3, real.iqmp, real.public_numbers)
     text = written_key(wrong.private_key(unsafe_skip_rsa_key_validation=True))
 
-    assert "do not belong together" in pki.refusal(
+    assert "do not belong together" in pki.rejection(
         "revoke-with-key", certificate=signed["certificate"], private_key=text
     )
 
@@ -112,12 +112,12 @@ def test_the_default_follows_the_latest_issuer_only_on_request(pki: Mount) -> No
 
 
 def test_a_key_can_be_deleted_only_after_its_issuer(pki: Mount) -> None:
-    assert "Key in Use" in refusal(pki.vault.delete("pki/key/default"))
+    assert "Key in Use" in rejection(pki.vault.delete("pki/key/default"))
 
     pki.vault.delete("pki/issuer/root")
     pki.vault.delete("pki/key/default")
 
-    assert refusal(pki.vault.list("pki/keys")) == "NotFound"
+    assert rejection(pki.vault.list("pki/keys")) == "NotFound"
     assert pki.download("ca") == pki.download("crl") == b""
 
 
@@ -125,9 +125,9 @@ def test_names_are_unique_and_issuers_are_limited(pki: Mount, monkeypatch: pytes
     monkeypatch.setattr(catalog, "ISSUERS_MAX", 2)
     pki.root("second")
 
-    assert "already in use" in pki.refusal("issuer/second", issuer_name="root")
-    assert "reserved" in pki.refusal("key/default", key_name="default")
-    assert "at most 2 issuers" in pki.refusal("root/generate/existing", common_name="third")
+    assert "already in use" in pki.rejection("issuer/second", issuer_name="root")
+    assert "reserved" in pki.rejection("key/default", key_name="default")
+    assert "at most 2 issuers" in pki.rejection("root/generate/existing", common_name="third")
 
 
 def test_a_certificate_is_cut_to_the_end_of_its_issuer(pki: Mount) -> None:
@@ -142,7 +142,7 @@ def test_urls_come_from_templates_unless_the_issuer_has_its_own(pki: Mount) -> N
         return value_of(parsed(pki.issue()), x509.CRLDistributionPoints)[0].full_name[0].value
 
     pki.write("config/urls", crl_distribution_points="{{cluster_aia_path}}/{{issuer_id}}", enable_templating=True)
-    assert "config/cluster has no value" in pki.refusal("issue/any", common_name="a")
+    assert "config/cluster has no value" in pki.rejection("issue/any", common_name="a")
     pki.write("config/cluster", aia_path="http://pki.test")
     assert url() == f"http://pki.test/{pki.read('issuer/root')['issuer_id']}"
     pki.patch("issuer/root", crl_distribution_points="http://own.test")
@@ -171,5 +171,5 @@ def test_a_revoked_issuer_is_on_the_crl_of_its_parent_and_stays_revoked(pki: Mou
     (second,) = pki.write("intermediate/set-signed", certificate=signed["certificate"])["imported_issuers"]
 
     assert pki.listed() == [parsed(signed).serial_number]
-    assert "only had usage" in pki.refusal(f"issuer/{second}/issue/any", common_name="a")
-    assert "was revoked" in pki.refusal(f"issuer/{second}", usage="issuing-certificates")
+    assert "only had usage" in pki.rejection(f"issuer/{second}/issue/any", common_name="a")
+    assert "was revoked" in pki.rejection(f"issuer/{second}", usage="issuing-certificates")

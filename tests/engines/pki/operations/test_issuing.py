@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.serialization import load_der_private_key, l
 from conclave.engines.pki import Pki
 from conclave.sdk.engine import Operation, Response
 from conclave.sdk.errors import InvalidRequest
-from tests.clients import auth_of, refusal
+from tests.clients import auth_of, rejection
 from tests.engines.pki.judge import facts
 from tests.engines.pki.world import HOUR, Mount, csr, parsed, value_of
 from tests.support.fakes import START_NS, data_of
@@ -94,7 +94,7 @@ def test_a_patch_keeps_the_other_fields_and_a_write_resets_them(pki: Mount) -> N
     ids=lambda fields: next(iter(fields)),
 )
 def test_a_malformed_role_is_not_stored(pki: Mount, fields: dict[str, Any]) -> None:
-    pki.refusal("roles/bad", **fields)
+    pki.rejection("roles/bad", **fields)
 
     assert pki.vault.keys("pki/roles") == ["any"]
 
@@ -127,10 +127,10 @@ def test_the_end_of_the_validity(pki: Mount, role: Any, fields: Any, end: int) -
         ({"enforce_hostnames": False}, {"alt_names": "a\0b@example.com"}, "control character"),
     ],
 )
-def test_a_request_beyond_a_bound_is_refused(pki: Mount, role: Any, fields: Any, message: str) -> None:
+def test_a_request_beyond_a_bound_is_rejected(pki: Mount, role: Any, fields: Any, message: str) -> None:
     pki.patch("roles/any", **role)
 
-    assert message in pki.refusal("issue/any", common_name="a", **fields)
+    assert message in pki.rejection("issue/any", common_name="a", **fields)
 
 
 def test_a_client_cannot_choose_the_issuer_by_a_field(pki: Mount) -> None:
@@ -179,9 +179,9 @@ def test_templates_allow_the_names_of_the_client_but_no_globs_in_them(pki: Mount
         return vault.write("pki/issue/any", {"common_name": name, "uri_sans": uri}, token=auth.client_token)
 
     assert isinstance(issue("ada.test", "spiffe://ada/web"), Response)
-    assert "not valid for this role" in refusal(issue("ada.test", "spiffe://bob/web"))
-    assert "not allowed" in refusal(issue("bob.test"))
-    assert "not allowed" in pki.refusal("issue/any", common_name="ada.test")
+    assert "not valid for this role" in rejection(issue("ada.test", "spiffe://bob/web"))
+    assert "not allowed" in rejection(issue("bob.test"))
+    assert "not allowed" in pki.rejection("issue/any", common_name="ada.test")
 
 
 @pytest.mark.parametrize(
@@ -209,16 +209,16 @@ def test_a_request_with_sha1_is_signed_only_if_its_signature_is_right(pki: Mount
     request["signature"] = key.sign(request["certification_request_info"].dump(), padding.PKCS1v15(), hashes.SHA1())
     right = asn1crypto.pem.armor(label, request.dump()).decode()
 
-    assert "signature invalid" in pki.refusal("sign-verbatim", csr=wrong)
+    assert "signature invalid" in pki.rejection("sign-verbatim", csr=wrong)
     assert parsed(pki.write("sign-verbatim", csr=right)).public_key() == key.public_key()
 
 
 def test_unfit_keys_are_not_signed(pki: Mount) -> None:
     weak = csr("CN=a", key=rsa.generate_private_key(65537, 1024))
 
-    assert "keys of type ec" in pki.refusal("sign/any", csr=weak)
-    assert "unsafe" in pki.refusal("sign-verbatim", csr=weak)
-    assert "minimum of a 256-bit" in pki.refusal(
+    assert "keys of type ec" in pki.rejection("sign/any", csr=weak)
+    assert "unsafe" in pki.rejection("sign-verbatim", csr=weak)
+    assert "minimum of a 256-bit" in pki.rejection(
         "sign/any", csr=csr("CN=a", key=ec.generate_private_key(ec.SECP224R1()))
     )
 
@@ -233,30 +233,30 @@ def test_sign_verbatim_copies_extensions_but_creates_no_authority(pki: Mount) ->
     assert value_of(signed, x509.BasicConstraints) is None
 
 
-def damaged(text: str, random: Random) -> str:
+def corrupt(text: str, random: Random) -> str:
     first, *lines, last = text.splitlines()
     der = bytearray(b64decode("".join(lines)))
     der[random.randrange(len(der))] ^= 1 << random.randrange(8)
     return f"{first}\n{b64encode(der).decode()}\n{last}"
 
 
-def test_a_damaged_request_is_never_signed(pki: Mount) -> None:
+def test_a_corrupt_request_is_never_signed(pki: Mount) -> None:
     random, request = Random(0), csr("CN=a", x509.SubjectAlternativeName([x509.DNSName("a")]))
 
-    assert "truncated" in pki.refusal("sign/any", csr=request[:-40])
+    assert "truncated" in pki.rejection("sign/any", csr=request[:-40])
     for _ in range(200):
-        outcome = pki.vault.write("pki/sign/any", {"csr": damaged(request, random)})
+        outcome = pki.vault.write("pki/sign/any", {"csr": corrupt(request, random)})
         # A flip in the count of a signature's unused bits can leave the request intact.
         assert isinstance(outcome, InvalidRequest) or parsed(data_of(outcome)).subject.rfc4514_string() == "CN=a"
 
 
 @pytest.mark.filterwarnings("ignore::UserWarning")  # the library's remarks on malformed certificates
-def test_damaged_certificates_and_keys_cause_no_internal_error(pki: Mount) -> None:
+def test_corrupt_certificates_and_keys_cause_no_internal_error(pki: Mount) -> None:
     random, root = Random(0), pki.root("other", "exported")
     paths = [("config/ca", "pem_bundle"), ("revoke", "certificate"), ("root/sign-self-issued", "certificate")]
 
     for path, field in paths * 100:
-        text = damaged(root[random.choice(("certificate", "certificate", "private_key"))], random)
+        text = corrupt(root[random.choice(("certificate", "certificate", "private_key"))], random)
 
         assert isinstance(pki.vault.write(f"pki/{path}", {field: text}), Response | InvalidRequest), (path, text)
 
@@ -290,7 +290,7 @@ def test_globs_are_limited_by_their_work(pki: Mount, allowed: str, asked: str, p
     pki.write("roles/globs", allow_any_name=True, key_type="ec", **{allowed: [*globs, "*"]})
     names = [prefix + "a" * 900 + str(number) for number in range(200)]
 
-    assert "take too long" in pki.refusal("issue/globs", common_name="x", **{asked: names})
+    assert "take too long" in pki.rejection("issue/globs", common_name="x", **{asked: names})
 
 
 def test_many_usual_names_and_globs_are_within_the_limit(pki: Mount) -> None:
@@ -301,4 +301,4 @@ def test_many_usual_names_and_globs_are_within_the_limit(pki: Mount) -> None:
 
 
 def test_the_subject_of_a_request_is_limited(pki: Mount) -> None:
-    assert "at most 512 attributes" in pki.refusal("sign-verbatim", csr=csr(",".join(["O=a"] * 513)))
+    assert "at most 512 attributes" in pki.rejection("sign-verbatim", csr=csr(",".join(["O=a"] * 513)))

@@ -59,8 +59,8 @@ def test_an_unstored_certificate_is_revoked_by_its_text_and_key(pki: Mount) -> N
     pki.patch("roles/any", no_store=True)
     issued, other = pki.issue(), pki.issue()
 
-    assert "not found" in pki.refusal("revoke", serial_number=issued["serial_number"])
-    assert "does not match" in pki.refusal(
+    assert "not found" in pki.rejection("revoke", serial_number=issued["serial_number"])
+    assert "does not match" in pki.rejection(
         "revoke-with-key", certificate=issued["certificate"], private_key=other["private_key"]
     )
     pki.write("revoke-with-key", certificate=issued["certificate"], private_key=issued["private_key"])
@@ -70,7 +70,7 @@ def test_an_unstored_certificate_is_revoked_by_its_text_and_key(pki: Mount) -> N
 def test_a_certificate_of_another_authority_with_the_same_name_is_unknown(pki: Mount) -> None:
     foreign = Mount(pki.vault, "elsewhere").root("root")
 
-    assert "unable to verify signature" in pki.refusal("revoke", certificate=foreign["certificate"])
+    assert "unable to verify signature" in pki.rejection("revoke", certificate=foreign["certificate"])
     assert pki.ocsp(foreign).certificate_status.name == "UNKNOWN"
 
 
@@ -78,14 +78,14 @@ def test_an_expired_certificate_is_revoked_only_if_configured(pki: Mount) -> Non
     issued = pki.issue(ttl=1)
     pki.pass_time(HOUR)
 
-    assert "already expired" in pki.answer("revoke", serial_number=issued["serial_number"]).warnings[0]
+    assert "already expired" in pki.respond("revoke", serial_number=issued["serial_number"]).warnings[0]
     pki.write("config/crl", allow_expired_cert_revocation=True)
     assert pki.write("revoke", serial_number=issued["serial_number"])["state"] == "revoked"
 
 
 def test_revoking_a_lease_revokes_its_certificate(pki: Mount) -> None:
     pki.patch("roles/any", generate_lease=True)
-    issued = pki.answer("issue/any", common_name="a")
+    issued = pki.respond("issue/any", common_name="a")
     assert issued.lease is not None
 
     pki.vault.write("sys/leases/revoke", {"lease_id": issued.lease.lease_id})
@@ -171,12 +171,12 @@ def test_ocsp_takes_binary_bodies_and_paths_with_double_slashes(pki: Mount) -> N
     translate.take_body(post, der)
     paths = [translate.path_of(f"/v1/pki/ocsp/{quote(b64encode(der), safe=safe)}".encode()) for safe in ("", "/+=")]
 
-    answers: list[Any] = [pki.vault.send(post), *map(pki.vault.read, paths)]
+    responses: list[Any] = [pki.vault.send(post), *map(pki.vault.read, paths)]
 
-    assert [ocsp.load_der_ocsp_response(each.raw).extensions[0].value for each in answers] == [nonce] * 3
+    assert [ocsp.load_der_ocsp_response(each.raw).extensions[0].value for each in responses] == [nonce] * 3
 
 
-def test_ocsp_refuses_in_its_own_format(pki: Mount) -> None:
+def test_ocsp_rejects_in_its_own_format(pki: Mount) -> None:
     issued = pki.issue()
     pki.patch("issuer/root", usage="crl-signing")
 
@@ -198,18 +198,18 @@ def test_crls_of_a_client_are_signed_and_merged(pki: Mount) -> None:
     merged = x509.load_pem_x509_crl(text.encode())
     assert (number(merged), [each.serial_number for each in merged]) == (9, [256, serial])
     assert merged[0].extensions[0].value == x509.CRLReason(x509.ReasonFlags.key_compromise)
-    assert "not signed by" in pki.refusal("issuer/other/resign-crls", crls=[own])
+    assert "not signed by" in pki.rejection("issuer/other/resign-crls", crls=[own])
 
 
 @pytest.mark.parametrize("auto_rebuild", [False, True])
-def test_a_full_crl_refuses_revocations_until_its_limit_is_raised(pki: Mount, auto_rebuild: bool) -> None:
+def test_a_full_crl_rejects_revocations_until_its_limit_is_raised(pki: Mount, auto_rebuild: bool) -> None:
     assert pki.read("config/crl")["max_crl_entries"] == 100_000
     pki.write("config/crl", max_crl_entries=2, auto_rebuild=auto_rebuild)
     pki.revoked()
     pki.revoked()
     serial = pki.issue()["serial_number"]
 
-    assert "exceeds configured maximum (2)" in pki.refusal("revoke", serial_number=serial)
+    assert "exceeds configured maximum (2)" in pki.rejection("revoke", serial_number=serial)
     assert pki.read(f"cert/{serial}")["revocation_time"] == 0
     assert pki.write("config/crl", max_crl_entries=0)["max_crl_entries"] == 2
 

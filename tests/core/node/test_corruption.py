@@ -11,8 +11,8 @@ from msgspec import Struct
 
 from conclave.core.audit.broker import UNKNOWN_DEVICES
 from conclave.core.background.scrubber import STEP_RECORDS
-from conclave.core.node.vault import DAMAGED
-from conclave.core.state.state_machine import WHAT_TO_DO_ABOUT_DAMAGE, settlement_of
+from conclave.core.node.vault import CORRUPT
+from conclave.core.state.state_machine import WHAT_TO_DO_ABOUT_CORRUPTION, result_of
 from conclave.sdk.engine import Context, Engine, Operation, Response, operation
 from conclave.sdk.errors import InternalError, Unavailable
 from conclave.storage.barrier.seal import CLEAR_KEYS
@@ -77,7 +77,7 @@ async def turns() -> None:
         await asyncio.sleep(0)
 
 
-async def damage_the_large_secret(fake: FakeVault) -> None:
+async def corruption_the_large_secret(fake: FakeVault) -> None:
     await fake.store.flush()
     key, sealed = max(records(fake), key=lambda pair: len(pair[1]))
     change(fake, [(key, flipped(sealed))])
@@ -93,9 +93,9 @@ async def until_scrubbed(fake: FakeVault) -> None:
 async def restore(fake: FakeVault, pairs: list[tuple[bytes, bytes]]) -> None:
     """Bring a state in through the log, as a restorer does."""
     freeze = fake.store.freeze()
-    await settlement_of(partial(fake.store.stage, freeze, Stage.BEGIN, []))
-    await settlement_of(partial(fake.store.stage, freeze, Stage.PUTS, pairs))
-    await settlement_of(partial(fake.store.swap, freeze, len(pairs)))
+    await result_of(partial(fake.store.stage, freeze, Stage.BEGIN, []))
+    await result_of(partial(fake.store.stage, freeze, Stage.PUTS, pairs))
+    await result_of(partial(fake.store.swap, freeze, len(pairs)))
     fake.store.thaw(freeze)
 
 
@@ -108,33 +108,33 @@ async def vault_with_a_secret() -> AsyncIterator[FakeVault]:
 
 
 @on_loop
-async def test_a_damaged_record_is_refused_and_the_fault_says_what_to_do() -> None:
+async def test_a_corrupt_record_is_rejected_and_the_fault_says_what_to_do() -> None:
     async with vault_with_a_secret() as fake:
-        await damage_the_large_secret(fake)
+        await corruption_the_large_secret(fake)
 
         outcome = await fake.read("secret/data/large")
 
         assert isinstance(outcome, Unavailable)
-        assert outcome.messages == (DAMAGED,)
+        assert outcome.messages == (CORRUPT,)
         assert fake.lifecycle.condition == "unhealthy"
-        assert WHAT_TO_DO_ABOUT_DAMAGE in fake.lifecycle.fault
+        assert WHAT_TO_DO_ABOUT_CORRUPTION in fake.lifecycle.fault
 
 
 @on_loop
-async def test_a_write_that_meets_a_damaged_record_is_refused() -> None:
+async def test_a_write_that_meets_a_corrupt_record_is_rejected() -> None:
     async with vault_with_a_secret() as fake:
-        await damage_the_large_secret(fake)
+        await corruption_the_large_secret(fake)
 
         outcome = await fake.ask(Operation.PATCH, "secret/data/large", {"data": {"more": 1}})
 
         assert isinstance(outcome, Unavailable)
-        assert outcome.messages == (DAMAGED,)
+        assert outcome.messages == (CORRUPT,)
 
 
 @on_loop
 async def test_what_is_whole_is_still_answered() -> None:
     async with vault_with_a_secret() as fake:
-        await damage_the_large_secret(fake)
+        await corruption_the_large_secret(fake)
         await fake.read("secret/data/large")
 
         assert data_of(await fake.read("secret/data/small"))["data"] == {"value": "y"}
@@ -142,7 +142,7 @@ async def test_what_is_whole_is_still_answered() -> None:
 
 
 @on_loop
-async def test_a_damaged_token_is_refused_as_damage_and_not_as_unknown() -> None:
+async def test_a_corrupt_token_is_rejected_as_corruption_and_not_as_unknown() -> None:
     async with vault_with_a_secret() as fake:
         await fake.store.flush()
         before = dict(records(fake))
@@ -156,9 +156,9 @@ async def test_a_damaged_token_is_refused_as_damage_and_not_as_unknown() -> None
 
 
 @on_loop
-async def test_a_standby_leaves_what_is_damaged_on_its_disk_to_the_leader() -> None:
+async def test_a_standby_leaves_what_is_corrupt_on_its_disk_to_the_leader() -> None:
     async with vault_with_a_secret() as leader, started_standby(leader) as standby:
-        await damage_the_large_secret(standby)
+        await corruption_the_large_secret(standby)
 
         assert data_of(await standby.read("secret/data/large"))["data"] == LARGE["data"]
         assert standby.lifecycle.condition == "unhealthy"
@@ -166,55 +166,55 @@ async def test_a_standby_leaves_what_is_damaged_on_its_disk_to_the_leader() -> N
 
 
 @on_loop
-async def test_the_peers_are_told_of_damage_until_it_is_over() -> None:
+async def test_the_peers_are_told_of_corruption_until_it_is_over() -> None:
     async with vault_with_a_secret() as fake:
         await fake.store.flush()
         before = records(fake)
-        await damage_the_large_secret(fake)
-        assert not fake.replica.announced["is_damaged"]
+        await corruption_the_large_secret(fake)
+        assert not fake.replica.announced["is_corrupt"]
 
         await fake.read("secret/data/large")
-        assert fake.replica.announced["is_damaged"]
+        assert fake.replica.announced["is_corrupt"]
 
         await restore(fake, before)
-        assert not fake.replica.announced["is_damaged"]
+        assert not fake.replica.announced["is_corrupt"]
 
 
 @on_loop
 async def test_leadership_stays_with_whoever_is_restoring_another_state() -> None:
     async with vault_with_a_secret() as fake:
-        await damage_the_large_secret(fake)
+        await corruption_the_large_secret(fake)
         freeze = fake.store.freeze()
         await fake.read("secret/data/large")
-        assert not fake.replica.announced["is_damaged"]
+        assert not fake.replica.announced["is_corrupt"]
 
         fake.store.thaw(freeze)
 
-        assert fake.replica.announced["is_damaged"]
+        assert fake.replica.announced["is_corrupt"]
 
 
 @on_loop
-async def test_what_is_damaged_is_saved_by_a_lone_node_only() -> None:
+async def test_what_is_corrupt_is_saved_by_a_lone_node_only() -> None:
     async with vault_with_a_secret() as leader:
-        await damage_the_large_secret(leader)
+        await corruption_the_large_secret(leader)
         await leader.read("secret/data/large")
 
         (await Snapshots(leader.vault).save()).close()
 
         async with started_standby(leader):
-            with pytest.raises(Unavailable, match="damaged"):
+            with pytest.raises(Unavailable, match="corrupt"):
                 await Snapshots(leader.vault).save()
 
 
 @on_loop
-async def test_nothing_that_is_damaged_takes_the_place_of_an_older_snapshot(tmp_path: Path) -> None:
+async def test_nothing_that_is_corrupt_takes_the_place_of_an_older_snapshot(tmp_path: Path) -> None:
     async with vault_with_a_secret() as fake:
         scheduled = ScheduledSnapshots(fake.vault, Snapshots(fake.vault), Schedule(tmp_path, 3600.0, retain_count=1))
         whole = await scheduled.save()
-        await damage_the_large_secret(fake)
+        await corruption_the_large_secret(fake)
         await fake.read("secret/data/large")
 
-        with pytest.raises(Unavailable, match="damaged"):
+        with pytest.raises(Unavailable, match="corrupt"):
             await scheduled.save()
 
         assert whole.exists()
@@ -247,7 +247,7 @@ async def test_no_snapshot_is_saved_by_itself_before_the_state_has_been_looked_t
 @on_loop
 async def test_a_lone_node_goes_on_with_what_is_whole() -> None:
     async with vault_with_a_secret() as fake:
-        await damage_the_large_secret(fake)
+        await corruption_the_large_secret(fake)
 
         await fake.read("secret/data/large")
         await turns()
@@ -256,7 +256,7 @@ async def test_a_lone_node_goes_on_with_what_is_whole() -> None:
 
 
 @on_loop
-async def test_a_record_of_another_form_is_an_error_and_no_damage() -> None:
+async def test_a_record_of_another_form_is_an_error_and_no_corruption() -> None:
     async with vault_with_a_secret() as fake:
         await fake.mount("misread/", "misread")
         await fake.write("misread/write")
@@ -266,9 +266,9 @@ async def test_a_record_of_another_form_is_an_error_and_no_damage() -> None:
 
 
 @on_loop
-async def test_the_scrubber_finds_damage_that_nobody_reads() -> None:
+async def test_the_scrubber_finds_corruption_that_nobody_reads() -> None:
     async with vault_with_a_secret() as fake:
-        await damage_the_large_secret(fake)
+        await corruption_the_large_secret(fake)
 
         await until_scrubbed(fake)
 
@@ -310,7 +310,7 @@ async def test_the_scrubber_goes_through_a_whole_state_and_begins_anew() -> None
 @on_loop
 async def test_the_scrubber_waits_while_another_state_is_restored() -> None:
     async with vault_with_a_secret() as fake:
-        await damage_the_large_secret(fake)
+        await corruption_the_large_secret(fake)
         await fake.store.flush()
         scrubber = fake.vault.scrubber
         scrubber.stop()
@@ -348,11 +348,11 @@ async def test_the_scrubber_waits_until_a_state_with_other_keys_is_durable() -> 
 
 
 @on_loop
-async def test_damage_is_over_when_another_state_has_taken_its_place() -> None:
+async def test_corruption_is_over_when_another_state_has_taken_its_place() -> None:
     async with vault_with_a_secret() as fake:
         await fake.store.flush()
         before = records(fake)
-        await damage_the_large_secret(fake)
+        await corruption_the_large_secret(fake)
         await fake.read("secret/data/large")
         assert fake.lifecycle.fault
 
@@ -376,9 +376,9 @@ async def test_a_node_leads_although_it_cannot_read_how_much_its_key_has_sealed(
 
 
 @on_loop
-async def test_a_state_that_came_as_a_snapshot_is_not_damaged_any_more() -> None:
+async def test_a_state_that_came_as_a_snapshot_is_not_corrupt_any_more() -> None:
     async with vault_with_a_secret() as fake:
-        await damage_the_large_secret(fake)
+        await corruption_the_large_secret(fake)
         await fake.read("secret/data/large")
         assert fake.lifecycle.fault
 

@@ -66,20 +66,20 @@ def test_metrics_are_given_to_whom_the_vault_allows_it(serve: Callable[..., Any]
         async with served.connect() as client:
             client.send(ASK)
             allowed = await client.receive()
-            served.vault.answer = lambda _: permission_denied()
+            served.vault.respond = lambda _: permission_denied()
             client.send(ASK)
             return allowed, await client.receive()
 
-    allowed, refused = serve(scenario)
+    allowed, rejected = serve(scenario)
 
     assert b"content-type: text/plain; version=0.0.4; charset=utf-8\r\n" in allowed
     assert b"vault_core_unsealed" in allowed
-    assert refused.startswith(b"HTTP/1.1 403 ")
+    assert rejected.startswith(b"HTTP/1.1 403 ")
 
 
 def test_a_listener_may_give_metrics_to_everybody(serve: Callable[..., Any]) -> None:
     async def scenario(served: Any) -> bytes:
-        served.vault.answer = lambda _: permission_denied()
+        served.vault.respond = lambda _: permission_denied()
         async with served.connect() as client:
             client.send(ASK)
             return bytes(await client.receive())
@@ -87,13 +87,13 @@ def test_a_listener_may_give_metrics_to_everybody(serve: Callable[..., Any]) -> 
     assert serve(scenario, has_open_metrics=True).startswith(b"HTTP/1.1 200 ")
 
 
-def test_prometheus_that_is_not_configured_is_refused_in_the_recorded_words(serve: Callable[..., Any]) -> None:
+def test_prometheus_that_is_not_configured_is_rejected_in_the_recorded_words(serve: Callable[..., Any]) -> None:
     async def scenario(served: Any) -> bytes:
         async with served.connect() as client:
             client.send(ASK)
             return bytes(await client.receive())
 
-    answer = serve(scenario, has_prometheus=False)
+    response = serve(scenario, has_prometheus=False)
 
-    assert answer.startswith(b"HTTP/1.1 400 ")
-    assert answer.endswith(b"\r\n\r\nprometheus is not enabled")
+    assert response.startswith(b"HTTP/1.1 400 ")
+    assert response.endswith(b"\r\n\r\nprometheus is not enabled")

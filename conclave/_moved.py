@@ -36,7 +36,7 @@ MODULES = {
     "conclave.core.redirect_uris": "conclave.sdk.auth.redirect_uris",
     "conclave.core.role_templates": "conclave.sdk.fields.role_templates",
     "conclave.core.root_rotation": "conclave.sdk.fields.root_rotation",
-    "conclave.core.signed_tokens": "conclave.crypto.jwt",
+    "conclave.core.signed_tokens": "conclave.sdk.jwt",
     "conclave.core.timestamps": "conclave.formats.timestamps",
     "conclave.core.token_fields": "conclave.sdk.auth.token_fields",
     "conclave.core.turns": "conclave.sdk.cooperative",
@@ -53,24 +53,55 @@ MODULES = {
     "conclave.x509_reader": "conclave.formats.x509.reader",
     "conclave.x509_repair": "conclave.formats.x509.repair",
 }
-"""The present module for each documented one."""
+"""The current module for each documented one."""
+NAMES = {
+    "conclave.core.bodies": {"refuse_long": "reject_long"},
+    "conclave.core.directory": {"DirectoryRefusal": "DirectoryRejection"},
+    "conclave.core.http_calls": {"refused": "rejected"},
+    "conclave.core.idle_fields": {
+        "idle": "ignored",
+        "idle_fields": "ignored_fields",
+        "idle_warnings": "ignored_warnings",
+    },
+    "conclave.core.kubernetes_api": {
+        "POD_FOLDER": "POD_DIRECTORY",
+        "Requirement": "conclave.sdk.connectors.kubernetes_objects:Requirement",
+        "Selector": "conclave.sdk.connectors.kubernetes_objects:Selector",
+        "read_object": "conclave._moved:read_object",
+    },
+    "conclave.core.managed_keys": {"refuse_managed_key": "reject_managed_key"},
+    "conclave.core.open_things": {"OpenThings": "ResourcePool"},
+    "conclave.core.root_rotation": {"refuse_schedule": "reject_schedule"},
+    "conclave.core.turns": {"in_turns": "cooperatively"},
+    "conclave.methods.patterns": {"any_in_turns": "any_cooperatively"},
+}
+"""The current name of each renamed member, with its module if that is another one."""
 
 
 class Finder:
-    """An import finder and loader that returns the present module itself, so that classes keep their identity."""
+    """An import finder and loader that returns the current module itself, so that classes keep their identity."""
 
     def find_spec(self, name: str, _path: object = None, _target: object = None) -> ModuleSpec | None:
         """Claim a documented name, or a name below a documented package."""
-        return ModuleSpec(name, self) if _present_name(name) else None  # type: ignore[arg-type]  # importlib.abc is slow to import
+        return ModuleSpec(name, self) if _current_name(name) else None  # type: ignore[arg-type]  # importlib.abc is slow to import
 
     def create_module(self, _spec: ModuleSpec) -> None:
         """Let Python create a placeholder."""
 
     def exec_module(self, module: ModuleType) -> None:
         """Replace the placeholder; `import` returns the entry of `sys.modules`."""
-        sys.modules[module.__name__] = import_module(_present_name(module.__name__))
+        current = import_module(_current_name(module.__name__))
+        for old, new in NAMES.get(module.__name__, {}).items():
+            place, _, name = new.rpartition(":")
+            setattr(current, old, getattr(import_module(place) if place else current, name))
+        sys.modules[module.__name__] = current
 
 
-def _present_name(name: str) -> str:
+def read_object(text: str, as_type: type) -> object:
+    """Return JSON or YAML as a type. The current module has a function for each type instead."""
+    return import_module("msgspec").convert(import_module("conclave.sdk.fields.yaml_text").read_yaml(text), as_type)
+
+
+def _current_name(name: str) -> str:
     package, _, child = name.rpartition(".")
     return f"{MODULES[package]}.{child}" if package in MODULES else MODULES.get(name, "")

@@ -160,7 +160,7 @@ def _applied(cluster: Cluster, node: NodeProcess) -> int:
 
 
 def snapshot(directory: Path, base_port: int, say: Say) -> Iterator[Check]:
-    """Save a large state during further writes, verify and corruption the file, and restore it."""
+    """Save a large state during further writes, verify and corrupt the file, and restore it."""
     file = directory / "large.snap"
     with _cluster(directory / "snapshot", base_port) as cluster:
         values = _fill(cluster)

@@ -1,4 +1,4 @@
-"""Cryptographic functions without state: ids, hashes, private keys, JWTs and OpenPGP.
+"""Cryptographic functions without state: ids, hashes, private keys and OpenPGP.
 
 The encryption of stored data is in `storage/barrier`.
 """

@@ -17,7 +17,7 @@ from conclave.engines.rabbitmq import RabbitMq
 from conclave.engines.ssh import Ssh
 from conclave.engines.totp import Totp
 from conclave.engines.transit import Transit
-from conclave.sdk.engine import Engine
+from conclave.sdk import Engine
 
 REGISTRY: Final[dict[str, type[Engine]]] = {
     "cubbyhole": Cubbyhole,

@@ -7,10 +7,8 @@ Vault's page "Cubbyhole secrets engine".
 import msgspec
 
 from conclave.core.tokens.cubbyholes import cubbyhole_of
-from conclave.sdk.engine import Context, Engine, Later, Response, operation
-from conclave.sdk.errors import InvalidRequest, NotFound
+from conclave.sdk import Context, Engine, InvalidRequest, Later, NotFound, Page, Response, list_names, operation
 from conclave.sdk.fields.values import SENT_BYTES_MAX, stored_object
-from conclave.sdk.listing import Page, list_names
 
 
 class Cubbyhole(Engine):

@@ -12,12 +12,22 @@ from urllib.parse import quote
 import msgspec
 from msgspec import Meta, Struct
 
-from conclave.formats.durations import Seconds
+from conclave.sdk import (
+    Context,
+    Engine,
+    HeldLease,
+    InvalidRequest,
+    Lease,
+    MountContext,
+    NotFound,
+    RequestError,
+    Response,
+    operation,
+)
 from conclave.sdk.connectors.http_client import HttpClient, HttpSettings, check_address, rejected
 from conclave.sdk.connectors.usernames import account_text
-from conclave.sdk.engine import Context, Engine, HeldLease, Lease, MountContext, Response, operation
-from conclave.sdk.errors import InvalidRequest, NotFound, RequestError
 from conclave.sdk.fields.root_rotation import RootRotation, reject_schedule
+from conclave.sdk.formats import Seconds
 
 NAME_TEMPLATE: Final = '{{ printf "%s-%s" (.DisplayName) (uuid) }}'
 RIGHTS_MAX: Final = 1_000

@@ -13,12 +13,8 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from conclave.formats import base64_text
-from conclave.formats.durations import NANOSECONDS, Seconds, format_duration
-from conclave.formats.text import clean_value, one_word
-from conclave.sdk.engine import Context, Engine, Later, Response, Step, operation
-from conclave.sdk.errors import InvalidRequest, NotFound
-from conclave.sdk.listing import Page, list_names
+from conclave.sdk import Context, Engine, InvalidRequest, Later, NotFound, Page, Response, Step, list_names, operation
+from conclave.sdk.formats import NANOSECONDS, Seconds, base64_text, clean_value, format_duration, one_word
 from conclave.sdk.totp import ALGORITHMS, DIGITS, CodeKey, qr_png
 
 BODY_BYTES_MAX: Final = 8 << 10

@@ -10,7 +10,7 @@ from conclave.methods.ldap import Ldap
 from conclave.methods.radius import Radius
 from conclave.methods.tokens import TokenMethod
 from conclave.methods.userpass import Userpass
-from conclave.sdk.engine import Engine
+from conclave.sdk import Engine
 
 REGISTRY: Final[dict[str, type[Engine]]] = {
     "approle": AppRole,

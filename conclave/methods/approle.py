@@ -16,30 +16,31 @@ from typing import Annotated, Any, Final
 import msgspec
 from msgspec import Meta, Struct
 
-from conclave.core.policy.policies import DEFAULT
-from conclave.crypto.primitives import hash_text, new_uuid
-from conclave.formats.durations import NANOSECONDS, Seconds
-from conclave.formats.text import clean_value
-from conclave.formats.timestamps import rfc3339
-from conclave.sdk.auth import token_fields
-from conclave.sdk.auth.checks import check_unchanged
-from conclave.sdk.auth.token_fields import TokenFields
-from conclave.sdk.engine import (
+from conclave.sdk import (
     Context,
     Engine,
+    InvalidCredentials,
+    InvalidRequest,
     IssuedToken,
     Later,
     Login,
+    NotFound,
+    Page,
     Response,
     Storage,
     TokenParameters,
+    ignored,
+    list_names,
     operation,
 )
-from conclave.sdk.errors import InvalidCredentials, InvalidRequest, NotFound
+from conclave.sdk.auth import token_fields
+from conclave.sdk.auth.checks import check_unchanged
+from conclave.sdk.auth.token_fields import TokenFields
+from conclave.sdk.crypto import hash_text, new_uuid
 from conclave.sdk.fields.bodies import FIELDS_BYTES_MAX, decode_fields
 from conclave.sdk.fields.cidrs import are_within, check_cidrs, contains
-from conclave.sdk.fields.ignored import ignored
-from conclave.sdk.listing import Page, list_names
+from conclave.sdk.formats import NANOSECONDS, Seconds, clean_value, rfc3339
+from conclave.sdk.names import DEFAULT
 
 ID_CHARACTERS_MAX: Final = 4096
 METADATA_MAX: Final = 64

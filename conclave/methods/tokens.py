@@ -23,7 +23,7 @@ from conclave.core.leases.revocation import (
 )
 from conclave.core.login import renewal
 from conclave.core.login.issue import auth_of
-from conclave.core.policy.policies import DEFAULT, ROOT, PolicyStore
+from conclave.core.policy.policies import PolicyStore
 from conclave.core.state.view import AREA_IDENTITY, AREA_POLICIES, AREA_TOKENS
 from conclave.core.tokens.roles import RoleFields, TokenRole, merged, role_warnings
 from conclave.core.tokens.store import (
@@ -38,13 +38,26 @@ from conclave.core.tokens.store import (
     with_default,
 )
 from conclave.core.tokens.ttl import least, lifetime, root_lifetime
-from conclave.formats.durations import NANOSECONDS, Seconds, parse_seconds
-from conclave.formats.text import clean_value
-from conclave.formats.timestamps import rfc3339
-from conclave.sdk.engine import Context, Engine, Feature, Later, Response, Step, TokenParameters, operation
-from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, unsupported_path
-from conclave.sdk.fields.ignored import ignored
-from conclave.sdk.listing import Page, list_names, list_selected
+from conclave.sdk import (
+    Context,
+    Engine,
+    Feature,
+    InvalidRequest,
+    Later,
+    NotFound,
+    Page,
+    PermissionDenied,
+    Response,
+    Step,
+    TokenParameters,
+    ignored,
+    list_names,
+    list_selected,
+    operation,
+    unsupported_path,
+)
+from conclave.sdk.formats import NANOSECONDS, Seconds, clean_value, parse_seconds, rfc3339
+from conclave.sdk.names import DEFAULT, ROOT
 
 TEXT_CHARACTERS_MAX: Final = 256
 """The longest token that a client can choose."""

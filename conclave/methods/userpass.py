@@ -10,24 +10,27 @@ from typing import Annotated, Final
 import msgspec
 from msgspec import Meta, Struct
 
-from conclave.crypto.primitives import PASSWORD_BYTES_MAX, check_password_hash, hash_password, password_fits
-from conclave.sdk.auth import token_fields
-from conclave.sdk.auth.checks import check_origin, check_same_policies
-from conclave.sdk.auth.token_fields import TokenFields
-from conclave.sdk.engine import (
+from conclave.sdk import (
     Context,
     Engine,
+    InvalidCredentials,
+    InvalidRequest,
     IssuedToken,
     Later,
     Login,
+    NotFound,
+    Page,
     Response,
     Step,
     Storage,
     TokenParameters,
+    list_names,
     operation,
 )
-from conclave.sdk.errors import InvalidCredentials, InvalidRequest, NotFound
-from conclave.sdk.listing import Page, list_names
+from conclave.sdk.auth import token_fields
+from conclave.sdk.auth.checks import check_origin, check_same_policies
+from conclave.sdk.auth.token_fields import TokenFields
+from conclave.sdk.crypto import PASSWORD_BYTES_MAX, check_password_hash, hash_password, password_fits
 
 _NOBODYS_HASH: Final = "$2b$10$wZ1IWsW38Yja5hGYOx8gqeHwa15y6icPZlMGiXwFKICAjLBPSbjoi"
 """The hash for unknown users, so that their logins take as long as others."""

@@ -1,1 +1,112 @@
-"""All that an engine or auth method imports. Start with `engine.py`."""
+"""All that a secrets engine or auth method imports. `docs/internals/writing-an-engine.md` is the guide.
+
+    from conclave.sdk import Context, Engine, Response, operation
+
+This module has what nearly every engine needs: declarations, the context, responses, errors and listings. The rest is in:
+
+* `formats`, `crypto`, `x509`, `jwt`, `totp`: durations and text; ids, hashes and keys; certificates; signed tokens; codes
+* `fields`: the bodies of requests, and kinds of values such as address ranges and schedules
+* `auth`: the `token_…` fields, roles and checks of auth methods
+* `connectors`: clients of external systems
+* `names`: the names that Vault's API fixes
+
+Start reading with `engine.py`.
+"""
+
+from conclave.sdk.cooperative import cooperatively
+from conclave.sdk.engine import (
+    CALL_SECONDS_MAX,
+    Context,
+    Ending,
+    Engine,
+    Feature,
+    Handler,
+    HeldLease,
+    IssuedToken,
+    Later,
+    Lease,
+    Login,
+    MountContext,
+    MountInfo,
+    Open,
+    Operation,
+    ParametersWithGroups,
+    Renewal,
+    Request,
+    Response,
+    Step,
+    Storage,
+    TokenParameters,
+    TokenView,
+    operation,
+    raw_json,
+)
+from conclave.sdk.errors import (
+    InternalError,
+    InvalidCredentials,
+    InvalidRequest,
+    NotFound,
+    PermissionDenied,
+    RequestError,
+    TooLarge,
+    TooManyRequests,
+    Unavailable,
+    UnsupportedOperation,
+    unsupported_operation,
+    unsupported_path,
+)
+from conclave.sdk.fields.ignored import ignored
+from conclave.sdk.fields.marks import needs
+from conclave.sdk.listing import PIECE_NAMES, Page, all_paths, list_merged, list_names, list_selected, scan_names
+from conclave.sdk.records import Records
+
+__all__ = [
+    "CALL_SECONDS_MAX",
+    "PIECE_NAMES",
+    "Context",
+    "Ending",
+    "Engine",
+    "Feature",
+    "Handler",
+    "HeldLease",
+    "InternalError",
+    "InvalidCredentials",
+    "InvalidRequest",
+    "IssuedToken",
+    "Later",
+    "Lease",
+    "Login",
+    "MountContext",
+    "MountInfo",
+    "NotFound",
+    "Open",
+    "Operation",
+    "Page",
+    "ParametersWithGroups",
+    "PermissionDenied",
+    "Records",
+    "Renewal",
+    "Request",
+    "RequestError",
+    "Response",
+    "Step",
+    "Storage",
+    "TokenParameters",
+    "TokenView",
+    "TooLarge",
+    "TooManyRequests",
+    "Unavailable",
+    "UnsupportedOperation",
+    "all_paths",
+    "cooperatively",
+    "ignored",
+    "list_merged",
+    "list_names",
+    "list_selected",
+    "needs",
+    "operation",
+    "raw_json",
+    "scan_names",
+    "unsupported_operation",
+    "unsupported_path",
+]

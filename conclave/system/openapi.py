@@ -12,10 +12,11 @@ from typing import Annotated, Any, Final, get_args, get_origin
 import msgspec
 from msgspec import Meta, Raw, Struct, structs
 
-from conclave.core.routing.mounts import AUTH_PREFIX, FIXED_PATHS, is_auth_path, table_path_of
+from conclave.core.routing.mounts import FIXED_PATHS, is_auth_path
 from conclave.formats.durations import SECONDS_KIND
 from conclave.sdk.engine import Declaration, Engine, Operation
 from conclave.sdk.fields.bodies import escape_html
+from conclave.sdk.names import AUTH_PREFIX, table_path_of
 
 OPENAPI_VERSION: Final = "3.0.2"
 LINE_CHARACTERS_MAX: Final = 79

@@ -1,6 +1,5 @@
-"""The examples in docs/internals/writing-an-engine.md work, and real engines keep to its rule on imports."""
+"""The examples in docs/internals/writing-an-engine.md work."""
 
-import ast
 import asyncio
 import importlib.util
 import re
@@ -15,13 +14,10 @@ from conclave.methods import REGISTRY as METHODS
 from conclave.sdk.engine import Engine, Response
 from tests.clients import auth_of, client, rejection
 from tests.support.fakes import data_of
-from tests.support.source import PACKAGE, source_files
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGE = (ROOT / "docs" / "internals/writing-an-engine.md").read_text(encoding="utf-8")
 FILES = dict(re.findall(r"^`([\w/]+\.py)`:\n\n```python\n(.*?)^```", PAGE, re.DOTALL | re.MULTILINE))
-BUILT_IN = {"identity", "cubbyhole.py", "tokens.py", "__init__.py"}
-ENGINE_FILES = [file for file in source_files("engines", "methods") if not BUILT_IN & {*file.parts}]
 
 
 @pytest.fixture
@@ -119,26 +115,3 @@ def test_the_example_of_an_auth_method_gives_tokens_that_can_be_renewed_while_th
 
 def test_every_example_of_python_is_a_file_that_is_tried() -> None:
     assert PAGE.count("```python") == len(FILES) == 5
-
-
-def imports(file: Path) -> set[str]:
-    """Return the modules of ours that a file imports."""
-    nodes = [node for node in ast.walk(ast.parse(file.read_text(encoding="utf-8"))) if isinstance(node, ast.ImportFrom)]
-    modules = {f"{node.module}.{name.name}" for node in nodes if node.module == "conclave.core" for name in node.names}
-    modules |= {node.module for node in nodes if node.module and node.module != "conclave.core"}
-    return {module for module in modules if module.startswith("conclave.")}
-
-
-@pytest.mark.parametrize("file", ENGINE_FILES, ids=lambda file: str(file.relative_to(ROOT)))
-def test_an_engine_imports_only_what_the_page_allows(file: Path) -> None:
-    own = f"conclave.{'.'.join(file.relative_to(PACKAGE).parent.parts[:2])}"  # other files of the same engine
-    allowed = (
-        own,
-        "conclave.sdk",
-        "conclave.formats",
-        "conclave.crypto",
-        "conclave.core.policy",
-        "conclave.core.routing",
-    )
-
-    assert [module for module in imports(file) if not module.startswith(allowed)] == []

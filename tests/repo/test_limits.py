@@ -7,7 +7,7 @@ import pytest
 from conclave.api import connection, listener_context
 from conclave.api.protocol import head, translate
 from conclave.core.audit import broker
-from conclave.core.identity.attributes import ENTRIES_MAX, METADATA_BYTES_MAX, NAME_CHARACTERS_MAX
+from conclave.core.identity.attributes import ENTRIES_MAX, NAME_CHARACTERS_MAX
 from conclave.core.policy import policies
 from conclave.core.quotas.scopes import QUOTAS_MAX
 from conclave.core.routing import mounts
@@ -20,6 +20,7 @@ from conclave.engines.transit import batches, keyset
 from conclave.methods import approle, tokens
 from conclave.sdk.auth import token_fields
 from conclave.sdk.fields import bodies, body_check, cidrs
+from conclave.sdk.fields.metadata import METADATA_BYTES_MAX
 from conclave.storage.barrier.tree import DEPTH_MAX
 from conclave.system.routes.policies import PATHS_MAX
 from conclave.system.routes.tools import RANDOM_BYTES_MAX

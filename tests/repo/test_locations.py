@@ -1,4 +1,4 @@
-"""Where a path leads is found out by the router; only the file that puts the paths of mounts together looks at how they
+"""Where a path leads is found out by the router; only the files that put the paths of mounts together look at how they
 begin."""
 
 import ast
@@ -27,5 +27,5 @@ def places() -> Iterator[str]:
                 yield f"{file.relative_to(ROOT)}"
 
 
-def test_only_one_file_looks_at_how_a_path_begins() -> None:
-    assert set(places()) == {"conclave/core/routing/mounts.py"}
+def test_only_two_files_look_at_how_a_path_begins() -> None:
+    assert set(places()) == {"conclave/core/routing/mounts.py", "conclave/sdk/names.py"}

@@ -219,7 +219,7 @@ class FakeReplica:
             "api_address": api_address,
             "version": version,
             "hostname": hostname,
-            "is_damaged": is_corrupt,
+            "is_corrupt": is_corrupt,
         }
 
     # -- Membership --

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from conclave.crypto.jwt import BadToken, read_public_key, read_token, verified_claims
+from conclave.sdk.jwt import BadToken, read_public_key, read_token, verified_claims
 from tests.cli.authority import certificate
 from tests.kubernetes.rights import REVIEW_TOKENS, allows_request, documented_rules
 from tests.support.identity_provider import NOW, RSA, PrivateKey, pem, sign

@@ -21,7 +21,7 @@ from msgspec import Raw, Struct
 
 from conclave.core.audit.jsonx import Converted, as_jsonx
 from conclave.core.routing.mounts import RUNNING_VERSION, Mount
-from conclave.core.routing.namespaces import ROOT_NAME, ROOT_NAMESPACE, Namespace
+from conclave.core.routing.namespaces import ROOT_NAMESPACE, Namespace
 from conclave.core.state.doorkeeper import RepeatCache
 from conclave.core.tokens.store import USES_SPENT, TokenRecord
 from conclave.formats.durations import NANOSECONDS
@@ -39,6 +39,7 @@ from conclave.sdk.errors import (
     kind_of,
 )
 from conclave.sdk.fields.bodies import decode_as_sent
+from conclave.sdk.names import ROOT_NAME
 
 Hide = Callable[[str], str]
 """A device's function for hashing texts."""

@@ -7,14 +7,12 @@ from urllib.parse import quote
 from msgspec import Struct
 
 from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.fields.metadata import check_metadata
 from conclave.storage.barrier.tree import NAME_BYTES_MAX
 
 NAME_CHARACTERS_MAX: Final = 512
 ENTRIES_MAX: Final = 1000
-"""Limit of policies, metadata entries, and members of each kind."""
-METADATA_BYTES_MAX: Final = 64 * 1024
-"""Limit of the size of all metadata, because each login and each change writes it again. Vault allows 40 KiB, in 64
-entries."""
+"""Limit of policies, and of members of each kind."""
 
 
 class Alias(Struct, array_like=True, frozen=True):
@@ -83,18 +81,3 @@ def _check_policies(policies: Sequence[str]) -> None:
         raise InvalidRequest(f"at most {ENTRIES_MAX} policies can be given, not {len(policies)}")
     if any(len(policy) > NAME_CHARACTERS_MAX for policy in policies):
         raise InvalidRequest(f"the name of a policy has at most {NAME_CHARACTERS_MAX} characters")
-
-
-def check_metadata(metadata: dict[str, str] | None) -> None:
-    """Check free text by name.
-
-    Raises:
-        InvalidRequest: there are too many entries, or too much text.
-    """
-    if not metadata:
-        return
-    if len(metadata) > ENTRIES_MAX:
-        raise InvalidRequest(f"metadata has at most {ENTRIES_MAX} entries, not {len(metadata)}")
-    size = sum(len(key.encode()) + len(value.encode()) for key, value in metadata.items())
-    if size > METADATA_BYTES_MAX:
-        raise InvalidRequest(f"metadata has at most {METADATA_BYTES_MAX} bytes, not {size}")

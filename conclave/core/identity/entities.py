@@ -21,7 +21,7 @@ from urllib.parse import quote
 import msgspec
 from msgspec import Struct
 
-from conclave.core.identity.attributes import ENTRIES_MAX, Alias, check_attributes, check_metadata, check_name, name_key
+from conclave.core.identity.attributes import ENTRIES_MAX, Alias, check_attributes, check_name, name_key
 from conclave.core.identity.group_aliases import GroupAliases
 from conclave.core.identity.groups import EXTERNAL, GENERATION, GroupHead, Groups, free_name, is_id
 from conclave.core.identity.mfa import MfaRecords
@@ -29,6 +29,7 @@ from conclave.core.routing.namespaces import qualified
 from conclave.core.state.namespace_view import namespace_id_of
 from conclave.crypto.primitives import Random, hash_text, new_uuid
 from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.fields.metadata import check_metadata
 from conclave.sdk.records import Records
 
 CLEARED_BYTES_MAX: Final = 256 * 1024

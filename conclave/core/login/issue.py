@@ -17,14 +17,13 @@ from conclave.core.context.system_context import RESPONSE_WRAPPING, policies_of
 from conclave.core.identity.entities import NOBODY, EntityRights, Identities
 from conclave.core.identity.groups import GENERATION
 from conclave.core.leases.revocation import register_token, tokens_of
-from conclave.core.policy.policies import ROOT
-from conclave.core.routing.mounts import table_path_of
 from conclave.core.state.view import AREA_IDENTITY, AREA_TOKENS, StateView
 from conclave.core.tokens.store import BATCH, SERVICE, TokenRecord, with_default
 from conclave.core.tokens.ttl import least, lifetime
 from conclave.sdk.engine import Auth, Login, MountInfo, TokenParameters
 from conclave.sdk.errors import InvalidRequest, PermissionDenied
 from conclave.sdk.fields.cidrs import check_cidrs, contains
+from conclave.sdk.names import ROOT, table_path_of
 from conclave.sdk.records import Records
 
 KNOWN_LOGINS_MAX: Final = 4096

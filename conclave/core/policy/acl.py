@@ -25,9 +25,10 @@ from typing import Any, Final
 from msgspec import Struct
 
 from conclave.core.policy.parameter_rules import parameters_fit
-from conclave.core.policy.policies import ROOT, Policy, Rule, Scalar
+from conclave.core.policy.policies import Policy, Rule, Scalar
 from conclave.core.state.doorkeeper import RepeatCache
 from conclave.sdk.engine import Operation
+from conclave.sdk.names import ROOT
 
 CACHED_PATHS_MAX: Final = 1024
 """Paths per Acl whose matching rule is cached."""

@@ -10,8 +10,9 @@ import msgspec
 from msgspec import Struct
 
 from conclave.core.policy.acl import Acl, covering, is_pattern
-from conclave.core.policy.policies import ROOT, Policy, Rule, Scalar
+from conclave.core.policy.policies import Policy, Rule, Scalar
 from conclave.sdk.engine import Operation
+from conclave.sdk.names import ROOT
 
 LOSERS_MAX: Final = 50
 """The most rules without effect that an explanation names."""

@@ -34,9 +34,8 @@ from conclave.formats import hcl
 from conclave.formats.durations import NANOSECONDS, parse_seconds
 from conclave.sdk.engine import Storage
 from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.names import DEFAULT, ROOT
 
-ROOT: Final = "root"
-DEFAULT: Final = "default"
 CEILING: Final = "default-ceiling"
 RESERVED: Final = frozenset({ROOT, "response-wrapping"})
 """Names of policies without a document, which cannot be written or deleted."""

@@ -35,7 +35,6 @@ from conclave.core.request import activity, namespace_routing, wrapping
 from conclave.core.request.authorization import Authorizer, NeedsLeader
 from conclave.core.routing.locations import Location
 from conclave.core.routing.mounts import IDENTITY_PATH, SYSTEM_PATH, TOKEN_PATH, Mount, MountTable
-from conclave.core.routing.namespaces import ROOT_NAME
 from conclave.core.routing.router import no_handler
 from conclave.core.state.router_cache import router_for
 from conclave.core.state.view import AREA_MOUNTS, Limits, StateView
@@ -69,6 +68,7 @@ from conclave.sdk.errors import (
 from conclave.sdk.fields.bodies import bounded, decode_fields, reject_long
 from conclave.sdk.fields.ignored import ignored_warnings
 from conclave.sdk.fields.marks import needed_features
+from conclave.sdk.names import ROOT_NAME
 from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.errors import LimitExceeded, StorageError
 from conclave.storage.state.transaction import Transaction

@@ -19,8 +19,8 @@ from conclave.core.login.lockout import LockoutSettings
 from conclave.crypto.primitives import Random, new_uuid
 from conclave.sdk.engine import MountInfo, Storage
 from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.names import AUTH_PREFIX, table_path_of
 
-AUTH_PREFIX: Final = "auth/"
 SYSTEM_PATH: Final = "sys/"
 CUBBYHOLE_PATH: Final = "cubbyhole/"
 IDENTITY_PATH: Final = "identity/"
@@ -332,11 +332,6 @@ def is_auth_path(path: str) -> bool:
 def is_system_path(path: str) -> bool:
     """Whether a path within a namespace belongs to `sys/`."""
     return path.startswith(SYSTEM_PATH)
-
-
-def table_path_of(path: str) -> str:
-    """Return the path of a mount within its table: "approle/" for "auth/approle/"."""
-    return path.removeprefix(AUTH_PREFIX)
 
 
 def normalize(path: str, *, is_auth: bool) -> str:

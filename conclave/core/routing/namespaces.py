@@ -16,6 +16,7 @@ from msgspec import Struct
 
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.messages import ALL_HEADERS
+from conclave.sdk.names import ROOT_NAME
 from conclave.sdk.records import Records
 
 ID_CHARACTERS: Final = 6
@@ -28,7 +29,6 @@ a mount's names do not fit into it, listeners keep all headers; so no namespace 
 HEADER_CHARACTERS_MAX: Final = 128
 PIECE_NAMES: Final = 64
 """Children read at once."""
-ROOT_NAME: Final = "root"
 RESERVED_NAMES: Final = frozenset({ROOT_NAME, "api-lock", "audit", "auth", "cubbyhole", "identity", "sys"})
 
 _HEADERS: Final = "headers"

@@ -18,11 +18,11 @@ from typing import Annotated, Any, Final, TypeVar
 
 from msgspec import Meta, Struct
 
-from conclave.core.policy.policies import DEFAULT
 from conclave.core.tokens.store import BATCH, with_default
 from conclave.formats.durations import Seconds
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.cidrs import check_cidrs
+from conclave.sdk.names import DEFAULT
 
 T = TypeVar("T")
 

@@ -28,7 +28,6 @@ from typing import Final, Protocol
 import msgspec
 from msgspec import Struct
 
-from conclave.core.policy.policies import DEFAULT, ROOT
 from conclave.core.routing.namespaces import namespace_id_in, qualified
 from conclave.core.state.namespace_view import NamespaceRecords, namespace_id_of
 from conclave.crypto.primitives import Random, hash_base62, hash_text, new_base62
@@ -36,6 +35,7 @@ from conclave.formats.durations import NANOSECONDS
 from conclave.formats.text import clean_value
 from conclave.sdk.engine import Storage, TokenView
 from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.names import DEFAULT, ROOT
 from conclave.sdk.records import Records
 from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.errors import StorageError

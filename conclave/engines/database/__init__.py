@@ -35,22 +35,25 @@ from conclave.engines.database.pool import OPEN_MAX
 from conclave.engines.database.records import Account, Connection, Role, Spared, StaticRole
 from conclave.engines.database.rotation import connection_path, database, settings_of, static_path
 from conclave.engines.database.statements import has_statements, plain_name, takes_any_name
-from conclave.formats.durations import NANOSECONDS
-from conclave.sdk.connectors.usernames import account_text
-from conclave.sdk.engine import (
+from conclave.sdk import (
     Context,
     Engine,
     Feature,
     HeldLease,
+    InternalError,
+    InvalidRequest,
     Lease,
     MountContext,
+    NotFound,
+    RequestError,
     Response,
     Step,
     Storage,
     operation,
 )
-from conclave.sdk.errors import InternalError, InvalidRequest, NotFound, RequestError
+from conclave.sdk.connectors.usernames import account_text
 from conclave.sdk.fields.cron import is_new_form
+from conclave.sdk.formats import NANOSECONDS
 
 UNIQUE = "Role and Static Role names must be unique"
 SPARED_SECONDS: Final = 30 * 86_400

@@ -8,15 +8,10 @@ from conclave.engines.database.plugins import plugin_class
 from conclave.engines.database.records import Connection, Role, StaticRole
 from conclave.engines.database.shown_address import shown_address
 from conclave.engines.database.statements import statement_list
-from conclave.formats.durations import Seconds
-from conclave.formats.globs import matches_glob
-from conclave.formats.timestamps import rfc3339
-from conclave.sdk.engine import Feature
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk import Feature, InvalidRequest, ignored, needs
 from conclave.sdk.fields.cron import next_ns
-from conclave.sdk.fields.ignored import ignored
-from conclave.sdk.fields.marks import needs
 from conclave.sdk.fields.root_rotation import RootRotation, described_rotation, reject_schedule
+from conclave.sdk.formats import Seconds, matches_glob, rfc3339
 
 CREDENTIAL_TYPES: Final = frozenset({"password", "rsa_private_key", "client_certificate"})
 PERIOD_SECONDS_MIN: Final = 5

@@ -31,8 +31,8 @@ from conclave.engines.database.plugins import (
 from conclave.engines.database.pool import Pool, limits
 from conclave.engines.database.statements import expanded, expiration, has_statements
 from conclave.engines.database.tls import tls_context
+from conclave.sdk import Unavailable
 from conclave.sdk.connectors.http_client import cause_of
-from conclave.sdk.errors import Unavailable
 
 CONNECT_SECONDS_MAX: Final = 6
 ROTATION: Final = "ALTER USER '{{username}}'@'%' IDENTIFIED BY '{{password}}';"

@@ -14,7 +14,7 @@ from msgspec import Struct
 
 from conclave.engines.database.places import Syntax
 from conclave.engines.database.statements import filled
-from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
+from conclave.sdk import InvalidRequest, RequestError, Unavailable
 
 T = TypeVar("T")
 INLINE_CHARACTERS_MAX: Final = 2_048

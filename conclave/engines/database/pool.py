@@ -12,9 +12,8 @@ from typing import Any, Final, Generic, TypeVar
 
 from msgspec import Struct
 
-from conclave.formats.durations import parse_seconds
-from conclave.sdk.engine import CALL_SECONDS_MAX
-from conclave.sdk.errors import InvalidRequest, Unavailable
+from conclave.sdk import CALL_SECONDS_MAX, InvalidRequest, Unavailable
+from conclave.sdk.formats import parse_seconds
 
 C = TypeVar("C")
 OPEN_MAX: Final = 100

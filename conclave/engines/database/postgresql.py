@@ -37,7 +37,7 @@ from conclave.engines.database.pool import Pool, limits
 from conclave.engines.database.postgresql_address import Address, address_of
 from conclave.engines.database.statements import expanded, expiration, has_statements
 from conclave.engines.database.tls import tls_context
-from conclave.sdk.errors import InvalidRequest, Unavailable
+from conclave.sdk import InvalidRequest, Unavailable
 
 GRACE_NS: Final = 5 * 10**9
 """How much longer than its lease the database lets an account live."""

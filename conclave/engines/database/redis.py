@@ -16,8 +16,8 @@ from conclave.engines.database.plugins import NotReached, Rejected, Settings, dr
 from conclave.engines.database.pool import limits
 from conclave.engines.database.statements import expanded
 from conclave.engines.database.tls import certificates_of
-from conclave.formats.text import clean_value
-from conclave.sdk.errors import InvalidRequest, Unavailable
+from conclave.sdk import InvalidRequest, Unavailable
+from conclave.sdk.formats import clean_value
 
 CALL_SECONDS_MAX: Final = 6
 _SCHEMES: Final = {"redis": False, "valkey": False, "rediss": True, "valkeys": True}

@@ -15,10 +15,9 @@ from msgspec import structs
 from conclave.engines.database.fields import has_password_in_address, is_allowed, last_rotation
 from conclave.engines.database.plugins import NotReached, Plugin, Rejected, Settings, open_plugin
 from conclave.engines.database.records import Connection, StaticRole
-from conclave.formats.durations import NANOSECONDS
-from conclave.sdk.engine import Context, MountContext, Response, Step
-from conclave.sdk.errors import InternalError, InvalidRequest, NotFound
+from conclave.sdk import Context, InternalError, InvalidRequest, MountContext, NotFound, Response, Step
 from conclave.sdk.fields.cron import next_ns
+from conclave.sdk.formats import NANOSECONDS
 
 STATIC_TASK: Final = "static/"
 ROOT_TASK: Final = "root/"

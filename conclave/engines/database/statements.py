@@ -18,9 +18,8 @@ from typing import Any, Final
 import msgspec
 
 from conclave.engines.database.places import QUOTES, Kind, Place, Syntax, places
-from conclave.formats.durations import NANOSECONDS
-from conclave.formats.text import TextError, clean_value, decode_text
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk import InvalidRequest
+from conclave.sdk.formats import NANOSECONDS, TextError, clean_value, decode_text
 
 STATEMENTS_MAX: Final = 100
 STATEMENT_CHARACTERS_MAX: Final = 65_536

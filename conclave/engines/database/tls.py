@@ -7,9 +7,8 @@ from typing import Any
 
 from msgspec import Struct
 
-from conclave.formats import pem
-from conclave.formats.text import TextError, read_file
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk import InvalidRequest
+from conclave.sdk.formats import TextError, pem, read_file
 
 
 class Tls(Struct, frozen=True, kw_only=True):

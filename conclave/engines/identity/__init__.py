@@ -24,7 +24,7 @@ from conclave.engines.identity.lookup import LookupOperations
 from conclave.engines.identity.mfa_enforcements import MfaEnforcementOperations
 from conclave.engines.identity.mfa_methods import MfaMethodOperations
 from conclave.engines.identity.oidc import OidcOperations
-from conclave.sdk.engine import Storage
+from conclave.sdk import Storage
 
 
 class Identity(

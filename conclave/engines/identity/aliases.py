@@ -11,10 +11,8 @@ from conclave.core.identity.attributes import Alias
 from conclave.core.routing.mounts import Mount
 from conclave.engines.identity.records import Pasted, auth_mounts, identities, in_pieces, listed
 from conclave.engines.identity.settings import Name
-from conclave.formats.timestamps import rfc3339
-from conclave.sdk.engine import Engine, Feature, Later, Response, operation
-from conclave.sdk.errors import InvalidRequest, NotFound
-from conclave.sdk.fields.marks import needs
+from conclave.sdk import Engine, Feature, InvalidRequest, Later, NotFound, Response, needs, operation
+from conclave.sdk.formats import rfc3339
 
 
 class WriteAlias(Pasted):

@@ -10,14 +10,13 @@ from msgspec import Meta, field
 from conclave.core.context.system_context import VaultContext
 from conclave.core.identity.entities import Entity
 from conclave.core.routing.mounts import Mount
-from conclave.core.routing.namespaces import ROOT_NAME, namespace_id_in
+from conclave.core.routing.namespaces import namespace_id_in
 from conclave.engines.identity.aliases import described_alias, place
 from conclave.engines.identity.records import Pasted, Records, WriteRecord, auth_mounts, changes, identities
 from conclave.engines.identity.settings import Name
-from conclave.formats.timestamps import rfc3339
-from conclave.sdk.engine import Engine, Feature, Later, Response, operation
-from conclave.sdk.errors import InvalidRequest
-from conclave.sdk.fields.marks import needs
+from conclave.sdk import Engine, Feature, InvalidRequest, Later, Response, needs, operation
+from conclave.sdk.formats import rfc3339
+from conclave.sdk.names import ROOT_NAME
 
 DELETED_AT_ONCE_MAX: Final = 10_000
 """Limit of entities deleted by one request, in steps."""

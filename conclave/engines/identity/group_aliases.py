@@ -18,8 +18,7 @@ from conclave.engines.identity.records import (
     listed,
     new_group,
 )
-from conclave.sdk.engine import Engine, Later, Response, operation
-from conclave.sdk.errors import InvalidRequest, NotFound
+from conclave.sdk import Engine, InvalidRequest, Later, NotFound, Response, operation
 
 
 class WriteGroupAlias(Pasted):

@@ -14,7 +14,7 @@ from conclave.core.identity.group_aliases import GroupAliases
 from conclave.core.identity.groups import EXTERNAL, INTERNAL, Group
 from conclave.core.leases.revocation import delete_members_later
 from conclave.core.routing.mounts import Mount
-from conclave.core.routing.namespaces import ROOT_NAME, namespace_id_in
+from conclave.core.routing.namespaces import namespace_id_in
 from conclave.engines.identity.aliases import described_alias, place
 from conclave.engines.identity.members import all_members, few_members, replace_members
 from conclave.engines.identity.records import (
@@ -27,11 +27,9 @@ from conclave.engines.identity.records import (
     listed,
     new_group,
 )
-from conclave.formats.base64_text import DATA_KIND
-from conclave.formats.text import clean_value
-from conclave.formats.timestamps import rfc3339
-from conclave.sdk.engine import Engine, Later, Response, operation
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk import Engine, InvalidRequest, Later, Response, operation
+from conclave.sdk.formats import DATA_KIND, clean_value, rfc3339
+from conclave.sdk.names import ROOT_NAME
 
 BODY_BYTES_MAX: Final = 5 << 20
 """Limit of a request that writes a group: enough for the ids of 100,000 entities."""

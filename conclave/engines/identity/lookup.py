@@ -10,8 +10,7 @@ from conclave.core.identity.groups import Group
 from conclave.engines.identity.entities import Entities
 from conclave.engines.identity.groups import Groups
 from conclave.engines.identity.records import Pasted
-from conclave.sdk.engine import Engine, Later, Response, operation
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk import Engine, InvalidRequest, Later, Response, operation
 
 
 class Lookup(Pasted):

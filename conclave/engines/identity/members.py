@@ -14,10 +14,8 @@ from typing import Final, cast
 from conclave.core.context.system_context import VaultContext
 from conclave.core.identity.groups import Group, Groups
 from conclave.engines.identity.records import identities
-from conclave.formats.text import clean_value
-from conclave.sdk.cooperative import cooperatively
-from conclave.sdk.engine import Feature, MountContext, Response
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk import Feature, InvalidRequest, MountContext, Response, cooperatively
+from conclave.sdk.formats import clean_value
 
 MEMBERS_AT_ONCE: Final = 200
 """Memberships that one step checks or changes: about 10 ms."""

@@ -9,11 +9,10 @@ from conclave.core.context.system_context import VaultContext
 from conclave.core.identity.attributes import check_name
 from conclave.core.identity.mfa import Enforcement
 from conclave.core.routing.mounts import TOKEN_PATH
-from conclave.crypto.primitives import new_uuid
 from conclave.engines.identity.records import auth_mounts, identities, listed, namespace_fields
 from conclave.engines.identity.settings import Names, shown, updated
-from conclave.sdk.engine import Engine, Feature, Response, operation
-from conclave.sdk.errors import InvalidRequest, NotFound
+from conclave.sdk import Engine, Feature, InvalidRequest, NotFound, Response, operation
+from conclave.sdk.crypto import new_uuid
 
 
 class WriteEnforcement(Struct):

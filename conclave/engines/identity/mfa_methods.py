@@ -10,12 +10,11 @@ from msgspec import Meta, Struct, field
 
 from conclave.core.context.system_context import VaultContext
 from conclave.core.identity.mfa import TOTP, Authenticator, Method
-from conclave.crypto.primitives import new_uuid
 from conclave.engines.identity.records import Pasted, caller, identities, listed, namespace_fields
 from conclave.engines.identity.settings import Duration, Name, shown, updated
-from conclave.formats import base64_text
-from conclave.sdk.engine import Engine, MountContext, Response, Step, operation
-from conclave.sdk.errors import InvalidRequest, NotFound
+from conclave.sdk import Engine, InvalidRequest, MountContext, NotFound, Response, Step, operation
+from conclave.sdk.crypto import new_uuid
+from conclave.sdk.formats import base64_text
 from conclave.sdk.totp import DIGITS, QR_PIXELS_MAX, CodeKey, qr_png
 
 KEY_BYTES_MIN: Final = 10

@@ -19,10 +19,8 @@ from conclave.core.identity.templates import TemplateEntity
 from conclave.core.policy.policies import RESERVED
 from conclave.core.routing.mounts import Mount
 from conclave.core.state.view import AREA_IDENTITY
-from conclave.formats.text import clean_value
-from conclave.sdk.cooperative import cooperatively
-from conclave.sdk.engine import Feature, Later, Response
-from conclave.sdk.errors import InvalidRequest, NotFound
+from conclave.sdk import Feature, InvalidRequest, Later, NotFound, Response, cooperatively
+from conclave.sdk.formats import clean_value
 
 PIECE: Final = 128
 """Records read between two turns for other requests; fewer if they are large."""

@@ -5,8 +5,7 @@ from typing import Annotated, Any, Final, TypeAlias, TypeVar
 from msgspec import Meta, Struct, structs
 
 from conclave.core.identity.attributes import ENTRIES_MAX, NAME_CHARACTERS_MAX
-from conclave.formats.durations import SECONDS_KIND
-from conclave.formats.text import clean_value
+from conclave.sdk.formats import SECONDS_KIND, clean_value
 
 S = TypeVar("S", bound=Struct)
 

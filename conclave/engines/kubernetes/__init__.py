@@ -18,7 +18,21 @@ from msgspec import Meta, Struct, structs
 
 from conclave.engines.kubernetes.cluster import TOKEN_SECONDS_MIN, Cluster, Made, object_name
 from conclave.engines.kubernetes.roles import Role, WriteRole, changed, described, parsed_rules, parsed_selector
-from conclave.formats.durations import NANOSECONDS, Seconds, format_duration
+from conclave.sdk import (
+    Context,
+    Engine,
+    HeldLease,
+    InternalError,
+    InvalidRequest,
+    Lease,
+    MountContext,
+    NotFound,
+    RequestError,
+    Response,
+    Step,
+    Storage,
+    operation,
+)
 from conclave.sdk.connectors.http_client import HttpClient, HttpSettings
 from conclave.sdk.connectors.kubernetes_client import (
     HOST_VARIABLES,
@@ -29,8 +43,7 @@ from conclave.sdk.connectors.kubernetes_client import (
 )
 from conclave.sdk.connectors.kubernetes_objects import stored_selector
 from conclave.sdk.connectors.usernames import account_text
-from conclave.sdk.engine import Context, Engine, HeldLease, Lease, MountContext, Response, Step, Storage, operation
-from conclave.sdk.errors import InternalError, InvalidRequest, NotFound, RequestError
+from conclave.sdk.formats import NANOSECONDS, Seconds, format_duration
 
 NAME_TEMPLATE: Final = (
     '{{ printf "v-%s-%s-%s-%s" (.DisplayName | truncate 8) (.RoleName | truncate 8) (unix_time) (random 24)'

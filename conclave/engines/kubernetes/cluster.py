@@ -14,9 +14,9 @@ import msgspec
 from msgspec import Struct
 
 from conclave.engines.kubernetes.roles import Role
+from conclave.sdk import InvalidRequest, RequestError, Unavailable
 from conclave.sdk.connectors.http_client import rejected
 from conclave.sdk.connectors.kubernetes_client import ApiServer, Object
-from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
 
 TOKEN_SECONDS_MIN: Final = 600
 """Kubernetes gives no token for less. One of an account that was made ends earlier, with the account."""

@@ -5,9 +5,9 @@ from typing import Annotated, Any
 import msgspec
 from msgspec import Meta, Struct
 
-from conclave.formats.durations import Seconds, format_duration
+from conclave.sdk import InvalidRequest
 from conclave.sdk.connectors.kubernetes_objects import Parsed, Rules, Selector, invalid_text, read_rules, read_selector
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.formats import Seconds, format_duration
 
 
 class Role(Struct, frozen=True, array_like=True):

@@ -9,8 +9,8 @@ from typing import Final
 
 from msgspec import Struct
 
+from conclave.sdk import Context
 from conclave.sdk.auth.clients import client_id
-from conclave.sdk.engine import Context
 
 AUTHORS_MAX: Final = 128
 """Authors that one secret keeps; the oldest are dropped first."""

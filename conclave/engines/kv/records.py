@@ -19,10 +19,10 @@ from typing import Final, TypeAlias
 import msgspec
 from msgspec import Struct
 
-from conclave.crypto.primitives import hash_text
 from conclave.engines.kv.authors import UPGRADE, Author, author_of, with_author
-from conclave.formats.durations import NANOSECONDS
-from conclave.sdk.engine import Context
+from conclave.sdk import Context
+from conclave.sdk.crypto import hash_text
+from conclave.sdk.formats import NANOSECONDS
 
 VERSIONS_DEFAULT: Final = 10
 """Number of versions that are kept by default."""

@@ -10,9 +10,8 @@ from typing import Final
 from msgspec import structs
 
 from conclave.engines.kv.records import UNVERSIONED, convert, load_config
-from conclave.formats.durations import NANOSECONDS
-from conclave.sdk.engine import MountContext, Response
-from conclave.sdk.listing import all_paths
+from conclave.sdk import MountContext, Response, all_paths
+from conclave.sdk.formats import NANOSECONDS
 
 TASK: Final = "upgrade"
 STEP_RECORDS_MAX: Final = 24

@@ -6,11 +6,21 @@ readers how long to use it; nothing expires here. Source: Vault's API page "KV s
 
 import msgspec
 
-from conclave.formats.durations import parse_seconds
-from conclave.sdk.engine import Context, Engine, Later, Lease, Response, operation
-from conclave.sdk.errors import InvalidRequest, NotFound
+from conclave.sdk import (
+    Context,
+    Engine,
+    InvalidRequest,
+    Later,
+    Lease,
+    NotFound,
+    Page,
+    Response,
+    list_names,
+    operation,
+    scan_names,
+)
 from conclave.sdk.fields.values import SENT_BYTES_MAX, stored_object
-from conclave.sdk.listing import Page, list_names, scan_names
+from conclave.sdk.formats import parse_seconds
 
 
 class KvV1(Engine):

@@ -39,13 +39,23 @@ from conclave.engines.kv.records import (
     shorten,
     undeleted,
 )
-from conclave.formats.durations import Seconds, SignedSeconds, format_duration
-from conclave.formats.timestamps import rfc3339
-from conclave.sdk.engine import Context, Engine, Later, MountContext, Response, Step, operation
-from conclave.sdk.errors import InvalidRequest, NotFound, unsupported_operation
+from conclave.sdk import (
+    Context,
+    Engine,
+    InvalidRequest,
+    Later,
+    MountContext,
+    NotFound,
+    Page,
+    Response,
+    Step,
+    list_merged,
+    operation,
+    unsupported_operation,
+)
 from conclave.sdk.fields.bodies import bounded, merge_patch
 from conclave.sdk.fields.values import SENT_BYTES_MAX, stored_json
-from conclave.sdk.listing import Page, list_merged
+from conclave.sdk.formats import Seconds, SignedSeconds, format_duration, rfc3339
 
 DETAILED_MAX: Final = 256
 """Secrets with details in one listing; each needs the decryption of a record."""

@@ -19,7 +19,7 @@ from conclave.engines.ldap.config import ROOT_TASK, ConfigOperations, renew_root
 from conclave.engines.ldap.dynamic_roles import DynamicRoleOperations, Made, delete_entries, renewed
 from conclave.engines.ldap.library import Lent, LibraryOperations, end_loan, renewed_loan
 from conclave.engines.ldap.static_roles import StaticRoleOperations
-from conclave.sdk.engine import Context, HeldLease, Lease, MountContext, Step
+from conclave.sdk import Context, HeldLease, Lease, MountContext, Step
 
 
 class Ldap(ConfigOperations, StaticRoleOperations, DynamicRoleOperations, LibraryOperations):

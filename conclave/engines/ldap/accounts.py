@@ -14,13 +14,12 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from conclave.crypto.primitives import hash_text
 from conclave.engines.ldap.calls import TARGET, ask, in_turn
 from conclave.engines.ldap.config import RESUME_SECONDS, configured, new_password
-from conclave.formats.durations import NANOSECONDS
+from conclave.sdk import Context, InvalidRequest, MountContext, RequestError, Response, Step, Storage
 from conclave.sdk.connectors.ldap_client import Directory
-from conclave.sdk.engine import Context, MountContext, Response, Step, Storage
-from conclave.sdk.errors import InvalidRequest, RequestError
+from conclave.sdk.crypto import hash_text
+from conclave.sdk.formats import NANOSECONDS
 
 TASK: Final = "password/"
 

@@ -8,10 +8,9 @@ from weakref import WeakValueDictionary
 
 from msgspec import Struct
 
+from conclave.sdk import InternalError, InvalidRequest, MountContext, Unavailable
 from conclave.sdk.connectors.ldap_client import Directory, DirectoryRejection, DirectorySettings, connected, hidden
 from conclave.sdk.connectors.resources import Lasting
-from conclave.sdk.engine import MountContext
-from conclave.sdk.errors import InternalError, InvalidRequest, Unavailable
 
 T = TypeVar("T")
 TARGET: Final = "directory"

@@ -10,10 +10,8 @@ from typing import Annotated, Any, Final, Literal
 from msgspec import Meta, Struct
 from msgspec.structs import asdict, replace
 
-from conclave.crypto.primitives import new_base62
 from conclave.engines.ldap.calls import TARGET, ask, failure, in_turn
-from conclave.formats.durations import NANOSECONDS, Seconds
-from conclave.formats.timestamps import rfc3339
+from conclave.sdk import Context, Engine, Feature, InvalidRequest, MountContext, NotFound, Response, Step, operation
 from conclave.sdk.connectors.ldap_client import (
     CALL_SECONDS_MAX,
     Directory,
@@ -25,9 +23,9 @@ from conclave.sdk.connectors.ldap_client import (
     has_paths,
     password_changes,
 )
-from conclave.sdk.engine import Context, Engine, Feature, MountContext, Response, Step, operation
-from conclave.sdk.errors import InvalidRequest, NotFound
+from conclave.sdk.crypto import new_base62
 from conclave.sdk.fields.root_rotation import RootRotation, described_rotation, reject_schedule
+from conclave.sdk.formats import NANOSECONDS, Seconds, rfc3339
 
 PASSWORD_CHARACTERS: Final = 64
 PASSWORD_CHARACTERS_MAX: Final = 1_024

@@ -18,19 +18,31 @@ from typing import Annotated, Final, NamedTuple
 from msgspec import Meta, Struct
 from msgspec.structs import asdict, replace
 
-from conclave.crypto.primitives import hash_text, new_base62
 from conclave.engines.ldap.calls import TARGET, ask, failure
 from conclave.engines.ldap.config import PASSWORD_CHARACTERS, Config, configured, new_password
 from conclave.engines.ldap.ldif import LdifError, parse_ldif
 from conclave.engines.ldap.names import checked
-from conclave.formats.durations import NANOSECONDS, Seconds
-from conclave.formats.timestamps import rfc3339
+from conclave.sdk import (
+    Context,
+    Engine,
+    Feature,
+    HeldLease,
+    InvalidRequest,
+    Later,
+    Lease,
+    MountContext,
+    NotFound,
+    Page,
+    RequestError,
+    Response,
+    list_names,
+    needs,
+    operation,
+)
 from conclave.sdk.connectors.ldap_client import Directory, DirectoryRejection, EntryChange, dn_value
 from conclave.sdk.connectors.usernames import account_text
-from conclave.sdk.engine import Context, Engine, Feature, HeldLease, Later, Lease, MountContext, Response, operation
-from conclave.sdk.errors import InvalidRequest, NotFound, RequestError
-from conclave.sdk.fields.marks import needs
-from conclave.sdk.listing import Page, list_names
+from conclave.sdk.crypto import hash_text, new_base62
+from conclave.sdk.formats import NANOSECONDS, Seconds, rfc3339
 
 NAME_TEMPLATE: Final = "v_{{.DisplayName}}_{{.RoleName}}_{{random 10}}_{{unix_time}}"
 PASSWORD_TRIES_MAX: Final = 100

@@ -9,15 +9,27 @@ from typing import Annotated, Final
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from conclave.crypto.primitives import hash_text
 from conclave.engines.ldap.accounts import Account, Loan, change_passwords, check_free, find, forget, save
 from conclave.engines.ldap.calls import TARGET
 from conclave.engines.ldap.config import configured
 from conclave.engines.ldap.names import UserName, checked
-from conclave.formats.durations import Seconds
-from conclave.sdk.engine import Context, Engine, HeldLease, Later, Lease, MountContext, Response, Step, operation
-from conclave.sdk.errors import InvalidRequest, NotFound
-from conclave.sdk.listing import Page, list_names
+from conclave.sdk import (
+    Context,
+    Engine,
+    HeldLease,
+    InvalidRequest,
+    Later,
+    Lease,
+    MountContext,
+    NotFound,
+    Page,
+    Response,
+    Step,
+    list_names,
+    operation,
+)
+from conclave.sdk.crypto import hash_text
+from conclave.sdk.formats import Seconds
 
 DAY_SECONDS: Final = 86_400
 ACCOUNTS_MAX: Final = 200

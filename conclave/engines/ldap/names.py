@@ -5,7 +5,7 @@ from typing import Annotated, Final, TypeAlias
 
 from msgspec import Meta
 
-from conclave.sdk.errors import unsupported_path
+from conclave.sdk import unsupported_path
 
 NAME_CHARACTERS_MAX: Final = 512
 UserName: TypeAlias = Annotated[str, Meta(max_length=1_024)]

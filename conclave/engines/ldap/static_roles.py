@@ -8,12 +8,24 @@ from msgspec.structs import replace
 from conclave.engines.ldap.accounts import Account, change_passwords, check_free, find, forget, save
 from conclave.engines.ldap.config import configured
 from conclave.engines.ldap.names import UserName, checked
-from conclave.formats.durations import NANOSECONDS, Seconds
-from conclave.formats.timestamps import rfc3339
-from conclave.sdk.engine import Context, Engine, Feature, Later, MountContext, Response, Step, operation
-from conclave.sdk.errors import InternalError, InvalidRequest, NotFound, RequestError
-from conclave.sdk.fields.marks import needs
-from conclave.sdk.listing import Page, list_names
+from conclave.sdk import (
+    Context,
+    Engine,
+    Feature,
+    InternalError,
+    InvalidRequest,
+    Later,
+    MountContext,
+    NotFound,
+    Page,
+    RequestError,
+    Response,
+    Step,
+    list_names,
+    needs,
+    operation,
+)
+from conclave.sdk.formats import NANOSECONDS, Seconds, rfc3339
 
 PERIOD_SECONDS_MIN: Final = 5
 DN_CHARACTERS_MAX: Final = 4_096

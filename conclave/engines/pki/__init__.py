@@ -35,7 +35,7 @@ from conclave.engines.pki.operations.listings import ListingOperations
 from conclave.engines.pki.operations.ocsp import OcspOperations
 from conclave.engines.pki.operations.revocation import RevocationOperations
 from conclave.engines.pki.store import crl
-from conclave.sdk.engine import Ending, MountContext
+from conclave.sdk import Ending, MountContext
 
 
 class Pki(

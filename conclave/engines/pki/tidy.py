@@ -8,11 +8,8 @@ from conclave.engines.pki.acme import cleanup
 from conclave.engines.pki.encoding.fields import merged
 from conclave.engines.pki.encoding.settings import duration_seconds
 from conclave.engines.pki.tidy_runs import State, TidyOptions, last_run, start
-from conclave.formats.durations import NANOSECONDS, Seconds
-from conclave.formats.timestamps import rfc3339
-from conclave.sdk.engine import Context, Engine, Feature, MountContext, Response, operation
-from conclave.sdk.errors import InvalidRequest
-from conclave.sdk.fields.ignored import ignored
+from conclave.sdk import Context, Engine, Feature, InvalidRequest, MountContext, Response, ignored, operation
+from conclave.sdk.formats import NANOSECONDS, Seconds, rfc3339
 
 AUTOMATIC_TASK: Final = "auto-tidy"
 COUNTS: Final = (

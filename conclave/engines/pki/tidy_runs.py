@@ -18,10 +18,8 @@ from conclave.engines.pki.store import crl
 from conclave.engines.pki.store.catalog import editable_catalog
 from conclave.engines.pki.store.inventory import CERTIFICATES, REVOCATIONS
 from conclave.engines.pki.store.ledger import FULL, Book
-from conclave.formats.durations import NANOSECONDS, Seconds, parse_duration_ns
-from conclave.sdk.engine import Feature, MountContext, Response, Step, Storage
-from conclave.sdk.fields.ignored import ignored
-from conclave.sdk.fields.marks import needs
+from conclave.sdk import Feature, MountContext, Response, Step, Storage, ignored, needs
+from conclave.sdk.formats import NANOSECONDS, Seconds, parse_duration_ns
 
 TASK: Final = "tidy"
 STEP_RECORDS_MAX: Final = 48

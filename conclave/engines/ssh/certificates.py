@@ -14,10 +14,10 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding, rsa, utils
 from msgspec import Struct
 
-from conclave.crypto.private_keys import ed25519_signer
 from conclave.engines.ssh.keys import PrivateKey, PublicKey, parse_public, public_line
-from conclave.formats import base64_text
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk import InvalidRequest
+from conclave.sdk.crypto import ed25519_signer
+from conclave.sdk.formats import base64_text
 
 NONCE_BYTES: Final = 32
 RSA_HASHES: Final[dict[str, hashes.HashAlgorithm]] = {

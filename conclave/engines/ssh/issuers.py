@@ -11,14 +11,12 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from conclave.crypto.primitives import new_uuid
 from conclave.engines.ssh import keys
 from conclave.engines.ssh.certificates import Signer
 from conclave.engines.ssh.keys import TEXT_CHARACTERS_MAX, PrivateKey
-from conclave.sdk.engine import Context, Engine, Response, Step, operation
-from conclave.sdk.errors import InvalidRequest, NotFound
+from conclave.sdk import Context, Engine, InvalidRequest, NotFound, Page, Response, Step, operation
+from conclave.sdk.crypto import new_uuid
 from conclave.sdk.fields.managed_keys import ManagedKey, reject_managed_key
-from conclave.sdk.listing import Page
 
 ISSUERS_MAX: Final = 64
 """Limit of issuers per mount; a rotation needs two."""

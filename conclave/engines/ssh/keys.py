@@ -9,10 +9,9 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, PublicFormat
 from msgspec import Struct
 
-from conclave.crypto.private_keys import check_rsa
-from conclave.formats import pem
-from conclave.formats.text import TextError, clean_value
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk import InvalidRequest
+from conclave.sdk.crypto import check_rsa
+from conclave.sdk.formats import TextError, clean_value, pem
 
 PrivateKey = rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey | ed25519.Ed25519PrivateKey
 

@@ -9,13 +9,11 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from conclave.crypto.primitives import hash_text, new_uuid
 from conclave.engines.ssh.roles import BODY_BYTES_MAX, Role, each_role, entries, find_role, zero_address_roles
-from conclave.formats.text import clean_value
-from conclave.sdk.engine import Context, Engine, HeldLease, Later, MountContext, Response, operation
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk import Context, Engine, HeldLease, InvalidRequest, Later, MountContext, Page, Response, operation
+from conclave.sdk.crypto import hash_text, new_uuid
 from conclave.sdk.fields import cidrs
-from conclave.sdk.listing import Page
+from conclave.sdk.formats import clean_value
 
 
 class Password(Struct, frozen=True, array_like=True):

@@ -11,12 +11,9 @@ from msgspec.structs import asdict, replace
 
 from conclave.engines.ssh.certificates import RSA_HASHES, encode_options
 from conclave.engines.ssh.issuers import DEFAULT
-from conclave.formats.durations import Seconds
-from conclave.formats.text import clean_value
-from conclave.sdk.engine import Context, Engine, Later, Response, operation
-from conclave.sdk.errors import InvalidRequest, NotFound
+from conclave.sdk import Context, Engine, InvalidRequest, Later, NotFound, Page, Response, list_names, operation
 from conclave.sdk.fields.cidrs import check_cidrs
-from conclave.sdk.listing import Page, list_names
+from conclave.sdk.formats import Seconds, clean_value
 
 BODY_BYTES_MAX: Final = 32 << 10
 """The largest role or request; it bounds the time for all checks."""

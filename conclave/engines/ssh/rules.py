@@ -14,10 +14,9 @@ from msgspec import Meta, Struct
 from conclave.engines.ssh.certificates import Grant, encode_options
 from conclave.engines.ssh.keys import KeyKind, PublicKey
 from conclave.engines.ssh.roles import Role, entries
-from conclave.formats.durations import NANOSECONDS, Seconds
-from conclave.sdk.engine import Context, MountContext
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk import Context, InvalidRequest, MountContext
 from conclave.sdk.fields.role_templates import RoleTemplates
+from conclave.sdk.formats import NANOSECONDS, Seconds
 
 PRINCIPALS_MAX: Final = 256
 """OpenSSH rejects certificates with more."""

@@ -10,8 +10,7 @@ from conclave.engines.ssh.issuers import issuers_of
 from conclave.engines.ssh.keys import PublicKey
 from conclave.engines.ssh.roles import BODY_BYTES_MAX, Role, find_role
 from conclave.engines.ssh.rules import CertificateRequest
-from conclave.sdk.engine import Engine, Later, MountContext, Response, operation
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk import Engine, InvalidRequest, Later, MountContext, Response, operation
 
 
 class Sign(CertificateRequest):

@@ -11,8 +11,7 @@ from msgspec import Meta, Struct
 
 from conclave.engines.transit import keyset, primitives
 from conclave.engines.transit.keyset import HMAC_KEY_BYTES, Key, KeyVersion
-from conclave.sdk.engine import Context, Engine, Response, operation
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk import Context, Engine, InvalidRequest, Response, operation
 
 
 class DeriveKey(Struct):

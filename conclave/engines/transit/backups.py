@@ -15,11 +15,8 @@ from conclave.engines.transit import keyset, primitives, vault_backups
 from conclave.engines.transit.keyset import Key, KeyVersion
 from conclave.engines.transit.primitives import KEY_TYPES
 from conclave.engines.transit.rotation import check_period, keep
-from conclave.formats.base64_text import Data
-from conclave.formats.durations import Seconds
-from conclave.formats.text import clean_value
-from conclave.sdk.engine import Context, Engine, Feature, MountContext, Response, Step, operation
-from conclave.sdk.errors import InvalidRequest, NotFound
+from conclave.sdk import Context, Engine, Feature, InvalidRequest, MountContext, NotFound, Response, Step, operation
+from conclave.sdk.formats import Data, Seconds, clean_value
 
 BACKUP_VERSION: Final = 1
 BACKUP_CHARACTERS_MAX: Final = 2 << 20

@@ -14,8 +14,7 @@ import msgspec
 from msgspec import Raw, Struct
 
 from conclave.engines.transit import primitives
-from conclave.sdk.engine import Context, Later, Response
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk import Context, InvalidRequest, Later, Response
 
 ITEMS_MAX: Final = 10_000
 """Limit of items per batch; clients can send several."""

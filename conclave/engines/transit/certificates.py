@@ -10,10 +10,9 @@ from msgspec import Meta, Struct
 from conclave.engines.transit import batches, keyset
 from conclave.engines.transit.keyset import Key
 from conclave.engines.transit.primitives import HASHES
-from conclave.formats import pem
-from conclave.formats.x509.reader import LIBRARY_ERRORS, Certificate, Request, read_certificates
-from conclave.sdk.engine import Context, Engine, Later, MountContext, Response, Step, operation
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk import Context, Engine, InvalidRequest, Later, MountContext, Response, Step, operation
+from conclave.sdk.formats import pem
+from conclave.sdk.x509 import LIBRARY_ERRORS, Certificate, Request, read_certificates
 
 PEM_CHARACTERS_MAX: Final = 64 << 10
 """The longest template or chain; a certificate of ML-DSA takes 10 KB."""

@@ -15,9 +15,7 @@ from conclave.engines.transit import batches, keyset, primitives
 from conclave.engines.transit.batches import MISSING
 from conclave.engines.transit.keys import mount_config
 from conclave.engines.transit.keyset import Key
-from conclave.sdk.engine import Context, Engine, Feature, Later, Response, operation
-from conclave.sdk.errors import InvalidRequest
-from conclave.sdk.fields.ignored import ignored
+from conclave.sdk import Context, Engine, Feature, InvalidRequest, Later, Response, ignored, operation
 
 DATA_KEY_BITS: Final = (128, 256, 512)
 Padding: TypeAlias = Annotated[

@@ -10,14 +10,12 @@ from cryptography.hazmat.primitives.asymmetric import ed25519, rsa
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, PublicFormat
 from msgspec import Meta, Struct
 
-from conclave.crypto.key_wrapping import wrap_key
-from conclave.crypto.private_keys import seed_and_public
 from conclave.engines.transit import batches, keyset
 from conclave.engines.transit.imports import oaep_hash
 from conclave.engines.transit.keyset import Key, KeyVersion
 from conclave.engines.transit.primitives import MlDsaPrivateKey, encode_base64
-from conclave.sdk.engine import Context, Engine, Later, Response, operation
-from conclave.sdk.errors import InvalidRequest, NotFound
+from conclave.sdk import Context, Engine, InvalidRequest, Later, NotFound, Response, operation
+from conclave.sdk.crypto import seed_and_public, wrap_key
 
 EXPORT_MICROSECONDS: Final = 100
 WRAP_MICROSECONDS: Final = 2000

@@ -16,14 +16,13 @@ from cryptography.hazmat.primitives.asymmetric import padding, rsa
 from cryptography.hazmat.primitives.keywrap import InvalidUnwrap, aes_key_unwrap_with_padding
 from msgspec import Meta, Struct
 
-from conclave.crypto.key_wrapping import EPHEMERAL_BYTES
 from conclave.engines.transit import batches, keyset, primitives
 from conclave.engines.transit.keyset import HMAC_KEY_BYTES, Key, KeyVersion
 from conclave.engines.transit.primitives import KEY_TYPES, KeyType
 from conclave.engines.transit.rotation import check_period, keep
-from conclave.formats.durations import Seconds
-from conclave.sdk.engine import Context, Engine, MountContext, Response, Step, operation
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk import Context, Engine, InvalidRequest, MountContext, Response, Step, operation
+from conclave.sdk.crypto import EPHEMERAL_BYTES
+from conclave.sdk.formats import Seconds
 
 WRAPPING_KEY_BITS: Final = 4096
 CIPHERTEXT_CHARACTERS_MAX: Final = 16 << 10

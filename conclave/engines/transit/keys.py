@@ -9,12 +9,23 @@ from conclave.engines.transit import batches, keyset
 from conclave.engines.transit.keyset import Key
 from conclave.engines.transit.primitives import HMAC_BYTES_MAX, HMAC_BYTES_MIN, KeyType
 from conclave.engines.transit.rotation import check_period, described, forget, keep
-from conclave.formats.durations import Seconds
-from conclave.sdk.engine import Context, Engine, Feature, Later, MountContext, Response, Step, operation
-from conclave.sdk.errors import InvalidRequest, NotFound
-from conclave.sdk.fields.ignored import ignored
+from conclave.sdk import (
+    Context,
+    Engine,
+    Feature,
+    InvalidRequest,
+    Later,
+    MountContext,
+    NotFound,
+    Page,
+    Response,
+    Step,
+    ignored,
+    list_names,
+    operation,
+)
 from conclave.sdk.fields.managed_keys import ManagedKey, reject_managed_key
-from conclave.sdk.listing import Page, list_names
+from conclave.sdk.formats import Seconds
 
 CACHE_SIZE_MIN: Final = 10
 

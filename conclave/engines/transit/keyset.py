@@ -13,13 +13,11 @@ import msgspec
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from msgspec import Struct
 
-from conclave.crypto.private_keys import ed25519_signer
 from conclave.engines.transit import primitives
 from conclave.engines.transit.primitives import KEY_TYPES, Cipher, KeyType, PrivateKey, PublicKey
-from conclave.formats.durations import NANOSECONDS
-from conclave.formats.timestamps import rfc3339
-from conclave.sdk.engine import Context, Feature
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk import Context, Feature, InvalidRequest
+from conclave.sdk.crypto import ed25519_signer
+from conclave.sdk.formats import NANOSECONDS, rfc3339
 
 HMAC_KEY_BYTES: Final = 32
 PREFIX: Final = "vault:v"

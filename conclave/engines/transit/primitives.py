@@ -17,10 +17,10 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM, ChaCha20Poly1305
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from msgspec import Struct
 
-from conclave.crypto.private_keys import check_rsa, seed_and_public
 from conclave.engines.transit.xchacha import XChaCha20Poly1305
-from conclave.formats import base64_text, pem
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk import InvalidRequest
+from conclave.sdk.crypto import check_rsa, seed_and_public
+from conclave.sdk.formats import base64_text, pem
 
 decode_base64: Final = base64_text.decode
 encode_base64: Final = base64_text.encode

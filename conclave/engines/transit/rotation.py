@@ -11,10 +11,9 @@ import msgspec
 
 from conclave.engines.transit import keyset
 from conclave.engines.transit.keyset import Key
-from conclave.formats.durations import NANOSECONDS
-from conclave.sdk.engine import Context, Engine, Feature, MountContext, Response, Step, operation
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk import Context, Engine, Feature, InvalidRequest, MountContext, Response, Step, operation
 from conclave.sdk.fields.managed_keys import ManagedKey, reject_managed_key
+from conclave.sdk.formats import NANOSECONDS
 
 PERIOD_SECONDS_MIN: Final = 3600
 

@@ -13,10 +13,8 @@ from conclave.engines.transit.batches import MISSING
 from conclave.engines.transit.keyset import Key
 from conclave.engines.transit.primitives import HASHES
 from conclave.engines.transit.signatures import MU, NO_HASH, SALT_AS_HASH, SALT_AUTO, SignatureRules
-from conclave.formats.base64_text import Data
-from conclave.sdk.engine import Context, Engine, Later, Response, operation
-from conclave.sdk.errors import InvalidRequest
-from conclave.sdk.fields.ignored import ignored
+from conclave.sdk import Context, Engine, InvalidRequest, Later, Response, ignored, operation
+from conclave.sdk.formats import Data
 
 RANDOM_BYTES_MAX: Final = 131_072
 HMAC_MICROSECONDS: Final = 15

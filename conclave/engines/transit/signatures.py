@@ -12,7 +12,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding, rsa,
 from msgspec import Struct
 
 from conclave.engines.transit.primitives import HASHES, PrivateKey, PublicKey
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk import InvalidRequest
 
 NO_HASH: Final = "none"
 """For RSA signatures with PKCS #1 v1.5: the input is signed without a hash function's identifier."""

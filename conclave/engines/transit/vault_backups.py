@@ -16,9 +16,8 @@ from msgspec import Meta, Raw, Struct, field
 from conclave.engines.transit import primitives
 from conclave.engines.transit.keyset import HMAC_KEY_BYTES, VERSIONS_MAX, Key, KeyVersion
 from conclave.engines.transit.primitives import KEY_TYPES, KeyType, PrivateKey, PublicKey
-from conclave.formats import pem
-from conclave.formats.durations import NANOSECONDS
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk import InvalidRequest
+from conclave.sdk.formats import NANOSECONDS, pem
 
 VALUES_MAX: Final = 40 * VERSIONS_MAX
 """A version has up to 20 values, and appears twice."""

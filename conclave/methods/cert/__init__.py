@@ -19,28 +19,32 @@ from typing import Annotated, Final, NamedTuple
 
 from msgspec import Meta, Struct, structs
 
-from conclave.formats.x509.reader import Certificate
 from conclave.methods.cert import chains
 from conclave.methods.cert.responders import CacheSettings, Responders, Unverifiable
 from conclave.methods.cert.revocation_lists import RevocationListOperations, is_revoked
 from conclave.methods.cert.roles import Role, WriteRole, changed, is_strict
-from conclave.sdk.auth.checks import check_origin, check_same_policies, check_unchanged, overwritten, shown_fields
-from conclave.sdk.auth.provider_health import health_of
-from conclave.sdk.engine import (
+from conclave.sdk import (
     Context,
     Feature,
+    InvalidRequest,
     IssuedToken,
     Later,
     Login,
     MountContext,
+    NotFound,
+    Page,
+    RequestError,
     Response,
     Storage,
     TokenParameters,
+    Unavailable,
+    list_names,
     operation,
 )
-from conclave.sdk.errors import InvalidRequest, NotFound, RequestError, Unavailable
+from conclave.sdk.auth.checks import check_origin, check_same_policies, check_unchanged, overwritten, shown_fields
+from conclave.sdk.auth.provider_health import health_of
 from conclave.sdk.fields.bodies import decode_fields
-from conclave.sdk.listing import Page, list_names
+from conclave.sdk.x509 import Certificate
 
 ROLES_MAX: Final = 4096
 """Limit of the roles of a mount: a login without a role's name tries them all."""

@@ -9,7 +9,7 @@ from typing import Final, TypeVar
 from cryptography import x509
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
-from conclave.formats.x509.reader import LIBRARY_ERRORS, Certificate, read_certificates
+from conclave.sdk.x509 import LIBRARY_ERRORS, Certificate, read_certificates
 
 E = TypeVar("E", bound=x509.ExtensionType)
 

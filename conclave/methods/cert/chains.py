@@ -17,9 +17,6 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from cryptography.x509.oid import NameOID
 
-from conclave.crypto.critical_extensions import unknown_critical
-from conclave.formats.globs import matches_glob
-from conclave.formats.x509.reader import Certificate
 from conclave.methods.cert.certificates import (
     UNREADABLE,
     allows_clients,
@@ -31,8 +28,10 @@ from conclave.methods.cert.certificates import (
     with_key,
 )
 from conclave.methods.cert.roles import Role
+from conclave.sdk import InvalidRequest
 from conclave.sdk.auth.patterns import any_cooperatively, glob_steps
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.formats import matches_glob
+from conclave.sdk.x509 import Certificate, unknown_critical
 
 if TYPE_CHECKING:
     from OpenSSL.crypto import X509

@@ -26,12 +26,12 @@ from cryptography.x509 import ocsp
 from cryptography.x509.oid import AuthorityInformationAccessOID, ExtendedKeyUsageOID
 from msgspec import Struct
 
-from conclave.formats.redaction import shown_address
-from conclave.formats.x509.reader import Certificate
 from conclave.methods.cert.certificates import UNREADABLE, extension, read_bundle
 from conclave.methods.cert.roles import RESPONDERS_MAX, Role
+from conclave.sdk import Unavailable
 from conclave.sdk.connectors.http_client import CALL_SECONDS_MAX, HttpClients
-from conclave.sdk.errors import Unavailable
+from conclave.sdk.formats import shown_address
+from conclave.sdk.x509 import Certificate
 
 Status = Literal["good", "revoked", "unknown"]
 

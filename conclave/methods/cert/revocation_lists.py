@@ -14,18 +14,25 @@ from typing import Annotated, Final
 from cryptography import x509
 from msgspec import Meta, Struct
 
-from conclave.formats import pem
-from conclave.formats.durations import NANOSECONDS
-from conclave.formats.redaction import shown_address
-from conclave.formats.text import TextError
-from conclave.formats.timestamps import rfc3339
-from conclave.formats.x509.reader import Certificate
 from conclave.methods.cert.certificates import UNREADABLE
+from conclave.sdk import (
+    Context,
+    Engine,
+    InvalidRequest,
+    Later,
+    MountContext,
+    Page,
+    Response,
+    Step,
+    Storage,
+    Unavailable,
+    list_names,
+    operation,
+)
 from conclave.sdk.auth.provider_health import health_of
 from conclave.sdk.connectors.http_client import HttpClients, check_address
-from conclave.sdk.engine import Context, Engine, Later, MountContext, Response, Step, Storage, operation
-from conclave.sdk.errors import InvalidRequest, Unavailable
-from conclave.sdk.listing import Page, list_names
+from conclave.sdk.formats import NANOSECONDS, TextError, pem, rfc3339, shown_address
+from conclave.sdk.x509 import Certificate
 
 LISTS_MAX: Final = 64
 """Limit of the lists of a mount; each login looks at all of them."""

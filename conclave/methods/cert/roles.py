@@ -5,15 +5,14 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Struct, structs
 
-from conclave.formats.durations import Seconds
-from conclave.formats.x509.reader import Certificate
 from conclave.methods.cert.certificates import UNREADABLE, allows_clients, is_authority, read_bundle
+from conclave.sdk import InvalidRequest, TokenParameters
 from conclave.sdk.auth import token_fields
 from conclave.sdk.auth.checks import overwritten
 from conclave.sdk.auth.token_fields import TokenFields
 from conclave.sdk.connectors.http_client import check_address
-from conclave.sdk.engine import TokenParameters
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.formats import Seconds
+from conclave.sdk.x509 import Certificate
 
 BUNDLE_CHARACTERS_MAX: Final = 64 * 1024
 PATTERNS_MAX: Final = 256

@@ -18,9 +18,6 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from conclave.core.policy.policies import DEFAULT
-from conclave.formats.durations import NANOSECONDS
-from conclave.formats.text import clean_value
 from conclave.methods.jwt import browser, form_post, provider_config
 from conclave.methods.jwt.browser import (
     ADDRESS_CHARACTERS_MAX,
@@ -37,22 +34,28 @@ from conclave.methods.jwt.provider import LOGIN_ENDPOINTS, USERINFO
 from conclave.methods.jwt.roles import BROWSER, Role, WriteRole, changed
 from conclave.methods.jwt.roles import described as described_role
 from conclave.methods.jwt.settings import FORM_POST, Config, WriteConfig, checked, described
-from conclave.sdk.auth.checks import check_origin
-from conclave.sdk.auth.named_roles import RoleMethod, role_at_renewal, role_path
-from conclave.sdk.engine import (
+from conclave.sdk import (
     Context,
     Feature,
+    InvalidRequest,
     IssuedToken,
     Later,
     MountContext,
+    NotFound,
+    PermissionDenied,
+    RequestError,
     Response,
     Step,
     Storage,
     TokenParameters,
     operation,
+    unsupported_operation,
 )
-from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, RequestError, unsupported_operation
+from conclave.sdk.auth.checks import check_origin
+from conclave.sdk.auth.named_roles import RoleMethod, role_at_renewal, role_path
 from conclave.sdk.fields.bodies import decode_fields
+from conclave.sdk.formats import NANOSECONDS, clean_value
+from conclave.sdk.names import DEFAULT
 
 
 class TokenLogin(Struct):

@@ -20,13 +20,13 @@ from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from msgspec import Struct
 
-from conclave.crypto.jwt import BadToken, Leeways, audiences, check_audience, check_times
 from conclave.methods.jwt.provider import USERINFO, Provider
 from conclave.methods.jwt.roles import Role
 from conclave.methods.jwt.settings import FORM_POST, Config
+from conclave.sdk import Unavailable
 from conclave.sdk.auth import redirect_uris
 from conclave.sdk.connectors.http_client import rejected
-from conclave.sdk.errors import Unavailable
+from conclave.sdk.jwt import BadToken, Leeways, audiences, check_audience, check_times
 
 LOGIN_SECONDS_MAX: Final = 600
 """Time limit for the login at the provider."""

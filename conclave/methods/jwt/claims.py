@@ -8,9 +8,9 @@ Source: Vault's API page "JWT/OIDC auth method"; RFC 7519, section 4.1; texts me
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
-from conclave.crypto.jwt import Claims
+from conclave.sdk import InvalidRequest
 from conclave.sdk.auth.patterns import any_cooperatively, glob_steps
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.jwt import Claims
 
 HELD_VALUES_MAX: Final = 32 * 1024
 """Limit of the values of a claim that a role reads. No signed token has room for more, but a provider's response has."""

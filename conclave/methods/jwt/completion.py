@@ -11,7 +11,6 @@ from typing import Final
 
 from msgspec import Struct
 
-from conclave.crypto.jwt import Claims
 from conclave.methods.jwt import entra
 from conclave.methods.jwt.claims import claim, user_name, with_claim
 from conclave.methods.jwt.gsuite import Workspace
@@ -19,9 +18,9 @@ from conclave.methods.jwt.key_sources import health, providers_of
 from conclave.methods.jwt.provider_config import AZURE, GROUP_SEPARATORS, GSUITE
 from conclave.methods.jwt.roles import Role
 from conclave.methods.jwt.settings import Config
+from conclave.sdk import InvalidRequest, MountContext, Unavailable
 from conclave.sdk.connectors.http_client import CALL_SECONDS_MAX, HttpClients
-from conclave.sdk.engine import MountContext
-from conclave.sdk.errors import InvalidRequest, Unavailable
+from conclave.sdk.jwt import Claims
 
 DIRECTORY: Final = "directory API"
 """Its name in reports of a provider's health."""

@@ -11,10 +11,10 @@ from typing import Final
 
 from msgspec import Struct
 
-from conclave.crypto.jwt import Claims
 from conclave.methods.jwt.claims import pointed
+from conclave.sdk import InvalidRequest
 from conclave.sdk.connectors.http_client import HttpClients, rejected
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.jwt import Claims
 
 GRAPH_HOST: Final = "graph.microsoft.com"
 _SUCCESSORS: Final = {

@@ -12,14 +12,13 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
-from conclave.core.routing.mounts import table_path_of
-from conclave.crypto.jwt import BadToken
 from conclave.methods.jwt.browser import BegunLogin, Returned
 from conclave.methods.jwt.logins import proven_id_token
 from conclave.methods.jwt.settings import Config
-from conclave.sdk.engine import MountContext, Response
-from conclave.sdk.errors import Unavailable
+from conclave.sdk import MountContext, Response, Unavailable
 from conclave.sdk.fields.bodies import escape_html
+from conclave.sdk.jwt import BadToken
+from conclave.sdk.names import table_path_of
 
 POSTED_CODE: Final = "no_code"
 """The `code` with which a client asks for the posted one."""

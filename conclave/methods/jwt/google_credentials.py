@@ -24,12 +24,10 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 from msgspec import Meta, Struct
 
-from conclave.formats.durations import NANOSECONDS
-from conclave.formats.text import TextError, clean_value, decode_text, read_file
 from conclave.methods.jwt.provider_config import CONFIG_BYTES_MAX, ProviderConfig
+from conclave.sdk import InvalidRequest, MountContext, Unavailable
 from conclave.sdk.connectors.http_client import HttpClients, Reply, check_address, rejected
-from conclave.sdk.engine import MountContext
-from conclave.sdk.errors import InvalidRequest, Unavailable
+from conclave.sdk.formats import NANOSECONDS, TextError, clean_value, decode_text, read_file
 
 T = TypeVar("T")
 

@@ -12,9 +12,8 @@ from msgspec import Struct
 
 from conclave.methods.jwt.google_credentials import AccessTokens
 from conclave.methods.jwt.provider_config import ProviderConfig
+from conclave.sdk import InvalidRequest, MountContext, Unavailable
 from conclave.sdk.connectors.http_client import HttpClients, rejected
-from conclave.sdk.engine import MountContext
-from conclave.sdk.errors import InvalidRequest, Unavailable
 
 T = TypeVar("T")
 

@@ -4,12 +4,11 @@ import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
 
-from conclave.crypto.jwt import BadToken, Claims, PublicKey, SignedToken, read_public_key, verified_claims
 from conclave.methods.jwt.provider import Provider, ProviderSettings
 from conclave.methods.jwt.settings import Config
+from conclave.sdk import MountContext, Unavailable
 from conclave.sdk.auth.provider_health import ProviderHealth, health_of
-from conclave.sdk.engine import MountContext
-from conclave.sdk.errors import Unavailable
+from conclave.sdk.jwt import BadToken, Claims, PublicKey, SignedToken, read_public_key, verified_claims
 
 
 def health(ctx: MountContext) -> ProviderHealth:

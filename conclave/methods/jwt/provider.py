@@ -15,12 +15,12 @@ from typing import Any, Final, TypeVar
 import msgspec
 from msgspec import Struct
 
-from conclave.crypto.jwt import PublicKey, read_key_set
-from conclave.formats.redaction import shown_address
+from conclave.sdk import RequestError, Unavailable
 from conclave.sdk.auth.provider_health import ProviderHealth
 from conclave.sdk.connectors.http_client import HttpClients, Reply
 from conclave.sdk.connectors.resources import Copyable
-from conclave.sdk.errors import RequestError, Unavailable
+from conclave.sdk.formats import shown_address
+from conclave.sdk.jwt import PublicKey, read_key_set
 
 T = TypeVar("T")
 

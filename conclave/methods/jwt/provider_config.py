@@ -9,7 +9,7 @@ from typing import Annotated, Any, Final
 import msgspec
 from msgspec import Meta, Struct
 
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk import InvalidRequest
 from conclave.sdk.fields.bodies import convert_fields
 
 AZURE: Final = "azure"

@@ -11,13 +11,12 @@ from typing import Annotated, Any, Final, TypeVar
 import msgspec
 from msgspec import Meta, Struct
 
-from conclave.crypto.jwt import Leeways
-from conclave.formats.durations import Seconds, SignedSeconds
 from conclave.methods.jwt.claims import bound_values, check_bindable
+from conclave.sdk import InvalidRequest, TokenParameters
 from conclave.sdk.auth import token_fields
 from conclave.sdk.auth.token_fields import TokenFields
-from conclave.sdk.engine import TokenParameters
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.formats import Seconds, SignedSeconds
+from conclave.sdk.jwt import Leeways
 
 T = TypeVar("T")
 

@@ -9,14 +9,12 @@ from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
 
-from conclave.crypto.jwt import ALGORITHMS, KEYS_MAX, read_public_key
 from conclave.methods.jwt.google_credentials import check_credentials
 from conclave.methods.jwt.provider import ProviderSettings
 from conclave.methods.jwt.provider_config import GSUITE, ProviderConfig, read_provider_config, without_secrets
+from conclave.sdk import Feature, InvalidRequest, needs
 from conclave.sdk.connectors.http_client import HttpClient, HttpSettings, check_address
-from conclave.sdk.engine import Feature
-from conclave.sdk.errors import InvalidRequest
-from conclave.sdk.fields.marks import needs
+from conclave.sdk.jwt import ALGORITHMS, KEYS_MAX, read_public_key
 
 FORM_POST: Final = "form_post"
 KEY_SETS_MAX: Final = 32

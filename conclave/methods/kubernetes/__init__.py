@@ -15,22 +15,24 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 
-from conclave.crypto.jwt import (
-    ALGORITHMS,
-    KEYS_MAX,
-    BadToken,
-    Claims,
-    Leeways,
-    check_audience,
-    check_times,
-    read_public_key,
-    read_token,
-    verified_claims,
-)
-from conclave.formats.text import clean_value
 from conclave.methods.kubernetes.accounts import Account, account_of
 from conclave.methods.kubernetes.reviewer import ANNOTATION, DENIED, OTHER_NAMESPACE, PROVIDERS, Reviewer
 from conclave.methods.kubernetes.roles import BY_NAME, Role, WriteRole, changed, described, parsed_selector
+from conclave.sdk import (
+    Context,
+    InvalidRequest,
+    IssuedToken,
+    Login,
+    MountContext,
+    NotFound,
+    PermissionDenied,
+    Response,
+    Step,
+    Storage,
+    TokenParameters,
+    Unavailable,
+    operation,
+)
 from conclave.sdk.auth.checks import check_origin, check_same_policies, check_unchanged
 from conclave.sdk.auth.named_roles import RoleMethod, role_at_renewal, role_path
 from conclave.sdk.auth.provider_health import health_of
@@ -43,19 +45,20 @@ from conclave.sdk.connectors.kubernetes_client import (
     pod_credentials,
     server_address,
 )
-from conclave.sdk.engine import (
-    Context,
-    IssuedToken,
-    Login,
-    MountContext,
-    Response,
-    Step,
-    Storage,
-    TokenParameters,
-    operation,
-)
-from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, Unavailable
 from conclave.sdk.fields.bodies import decode_fields
+from conclave.sdk.formats import clean_value
+from conclave.sdk.jwt import (
+    ALGORITHMS,
+    KEYS_MAX,
+    BadToken,
+    Claims,
+    Leeways,
+    check_audience,
+    check_times,
+    read_public_key,
+    read_token,
+    verified_claims,
+)
 
 DEFAULT_ISSUER: Final = "kubernetes/serviceaccount"
 _UNREVIEWED: Final = "the Kubernetes API server could not be asked; the token was renewed without its review"

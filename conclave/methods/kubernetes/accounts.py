@@ -10,10 +10,10 @@ from urllib.parse import quote
 
 from msgspec import Struct
 
-from conclave.crypto.jwt import BadToken, Claims, audiences
+from conclave.sdk import PermissionDenied
 from conclave.sdk.connectors.http_client import rejected
 from conclave.sdk.connectors.kubernetes_client import ApiServer
-from conclave.sdk.errors import PermissionDenied
+from conclave.sdk.jwt import BadToken, Claims, audiences
 
 REVIEWS: Final = "/apis/authentication.k8s.io/v1/tokenreviews"
 _LEGACY: Final = "kubernetes.io/serviceaccount/"

@@ -4,14 +4,13 @@ import logging
 from collections.abc import Awaitable
 from typing import Final, TypeVar
 
-from conclave.crypto.jwt import Claims
 from conclave.methods.kubernetes.accounts import Account, account_of, annotations, review
 from conclave.methods.kubernetes.roles import Role
+from conclave.sdk import Context, InvalidRequest, PermissionDenied, Unavailable
 from conclave.sdk.auth.provider_health import ProviderHealth
 from conclave.sdk.connectors.kubernetes_client import ApiServer
 from conclave.sdk.connectors.kubernetes_objects import stored_selector
-from conclave.sdk.engine import Context
-from conclave.sdk.errors import InvalidRequest, PermissionDenied, Unavailable
+from conclave.sdk.jwt import Claims
 
 T = TypeVar("T")
 

@@ -6,12 +6,11 @@ from typing import Annotated, Any, Final
 import msgspec
 from msgspec import Meta, Struct
 
-from conclave.formats.globs import matches_glob
+from conclave.sdk import InvalidRequest, TokenParameters
 from conclave.sdk.auth import token_fields
 from conclave.sdk.auth.token_fields import TokenFields
 from conclave.sdk.connectors.kubernetes_objects import Parsed, Selector, invalid_text, read_selector
-from conclave.sdk.engine import TokenParameters
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.formats import matches_glob
 
 NAMES_MAX: Final = 256
 BY_UID: Final = "serviceaccount_uid"

@@ -24,6 +24,21 @@ from conclave.methods.ldap.connection import Connector
 from conclave.methods.ldap.mappings import NAME_CHARACTERS_MAX, MappingOperations, groups_and_policies
 from conclave.methods.ldap.rotation import RotationOperations
 from conclave.methods.ldap.settings import Config, WriteConfig, changed, described, warnings_about
+from conclave.sdk import (
+    Context,
+    Feature,
+    InvalidCredentials,
+    InvalidRequest,
+    IssuedToken,
+    Login,
+    MountContext,
+    ParametersWithGroups,
+    Response,
+    Step,
+    Storage,
+    Unavailable,
+    operation,
+)
 from conclave.sdk.auth.checks import (
     check_current,
     check_origin,
@@ -32,19 +47,6 @@ from conclave.sdk.auth.checks import (
 )
 from conclave.sdk.auth.provider_health import health_of
 from conclave.sdk.connectors.ldap_client import has_paths
-from conclave.sdk.engine import (
-    Context,
-    Feature,
-    IssuedToken,
-    Login,
-    MountContext,
-    ParametersWithGroups,
-    Response,
-    Step,
-    Storage,
-    operation,
-)
-from conclave.sdk.errors import InvalidCredentials, InvalidRequest, Unavailable
 
 PASSWORD_CHARACTERS_MAX: Final = 1024
 _PROVIDER: Final = "directory"

@@ -15,8 +15,8 @@ from msgspec import structs
 from conclave.methods.ldap.connection import Connection
 from conclave.methods.ldap.messages import Search
 from conclave.methods.ldap.settings import USER_FILTER, Config
+from conclave.sdk import Unavailable
 from conclave.sdk.connectors.ldap_client import REASON_CHARACTERS_MAX, DirectoryRejection, Entry, dn_value, hidden
-from conclave.sdk.errors import Unavailable
 
 GROUPS_MAX: Final = 1000
 """Limit of a user's groups, the same as for an entity."""

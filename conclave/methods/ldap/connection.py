@@ -15,6 +15,7 @@ from typing import Final, TypeVar
 from urllib.parse import urlsplit
 
 from conclave.methods.ldap.messages import Codec, Kind, Message, Search
+from conclave.sdk import Unavailable
 from conclave.sdk.connectors.http_client import cause_of
 from conclave.sdk.connectors.ldap_client import (
     CALL_SECONDS_MAX,
@@ -24,7 +25,6 @@ from conclave.sdk.connectors.ldap_client import (
     Entry,
     tls_context,
 )
-from conclave.sdk.errors import Unavailable
 
 T = TypeVar("T")
 

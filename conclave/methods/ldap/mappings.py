@@ -6,10 +6,19 @@ from typing import Annotated, Final
 from msgspec import Meta, Struct
 
 from conclave.methods.ldap.settings import Config
+from conclave.sdk import (
+    Context,
+    Engine,
+    InvalidRequest,
+    Later,
+    NotFound,
+    Page,
+    Response,
+    Storage,
+    list_names,
+    operation,
+)
 from conclave.sdk.auth.checks import policy_names
-from conclave.sdk.engine import Context, Engine, Later, Response, Storage, operation
-from conclave.sdk.errors import InvalidRequest, NotFound
-from conclave.sdk.listing import Page, list_names
 
 NAME_CHARACTERS_MAX: Final = 256
 SLASHES_MAX: Final = 8

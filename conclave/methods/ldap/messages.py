@@ -10,8 +10,8 @@ from typing import Any, Final, NamedTuple
 import msgspec
 from msgspec import Struct
 
+from conclave.sdk import InvalidRequest
 from conclave.sdk.connectors.ldap_client import Entry, library
-from conclave.sdk.errors import InvalidRequest
 
 _START_TLS: Final = "1.3.6.1.4.1.1466.20037"
 _PAGED_RESULTS: Final = b"1.2.840.113556.1.4.319"

@@ -11,12 +11,11 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from conclave.crypto.primitives import new_base62
-from conclave.formats.durations import NANOSECONDS
 from conclave.methods.ldap.settings import Config
+from conclave.sdk import Engine, Feature, InvalidRequest, MountContext, Response, Step, Unavailable, operation
 from conclave.sdk.connectors.ldap_client import DirectoryRejection, EntryChange, check_urls, connected, password_changes
-from conclave.sdk.engine import Engine, Feature, MountContext, Response, Step, operation
-from conclave.sdk.errors import InvalidRequest, Unavailable
+from conclave.sdk.crypto import new_base62
+from conclave.sdk.formats import NANOSECONDS
 
 PASSWORD_CHARACTERS: Final = 64
 RACF_PASSWORD_CHARACTERS: Final = 8

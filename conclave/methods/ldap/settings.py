@@ -7,19 +7,14 @@ from typing import Annotated, Final, Literal
 
 from msgspec import Meta, Struct, structs
 
-from conclave.formats import pem
-from conclave.formats.durations import NANOSECONDS, Seconds
-from conclave.formats.gotemplate import Record, Template, TemplateError
-from conclave.formats.text import TextError
 from conclave.methods.ldap.messages import Codec, Search
+from conclave.sdk import Feature, InvalidRequest, TokenParameters, needs
 from conclave.sdk.auth import token_fields
 from conclave.sdk.auth.checks import overwritten, shown_fields
 from conclave.sdk.auth.token_fields import TokenFields
 from conclave.sdk.connectors.ldap_client import CALL_SECONDS_MAX, DirectorySettings, check_tls, check_urls, filter_value
-from conclave.sdk.engine import Feature, TokenParameters
-from conclave.sdk.errors import InvalidRequest
-from conclave.sdk.fields.marks import needs
 from conclave.sdk.fields.root_rotation import RootRotation, described_rotation, reject_schedule
+from conclave.sdk.formats import NANOSECONDS, Record, Seconds, Template, TemplateError, TextError, pem
 
 OLD_PASSWORD_SECONDS: Final = 600
 """How long the former password of `binddn` is tried as well: replicas get the new one later."""

@@ -13,8 +13,25 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Struct, structs
 
-from conclave.formats.durations import Seconds
 from conclave.methods.radius.exchange import ATTRIBUTE_BYTES_MAX, PASSWORD_BYTES_MAX, Config, RadiusClient
+from conclave.sdk import (
+    Context,
+    Engine,
+    InvalidCredentials,
+    InvalidRequest,
+    IssuedToken,
+    Later,
+    Login,
+    MountContext,
+    NotFound,
+    Page,
+    Response,
+    Storage,
+    TokenParameters,
+    Unavailable,
+    list_names,
+    operation,
+)
 from conclave.sdk.auth import token_fields
 from conclave.sdk.auth.checks import (
     check_current,
@@ -28,20 +45,7 @@ from conclave.sdk.auth.checks import (
 )
 from conclave.sdk.auth.provider_health import health_of
 from conclave.sdk.auth.token_fields import TokenFields
-from conclave.sdk.engine import (
-    Context,
-    Engine,
-    IssuedToken,
-    Later,
-    Login,
-    MountContext,
-    Response,
-    Storage,
-    TokenParameters,
-    operation,
-)
-from conclave.sdk.errors import InvalidCredentials, InvalidRequest, NotFound, Unavailable
-from conclave.sdk.listing import Page, list_names
+from conclave.sdk.formats import Seconds
 
 _PROVIDER: Final = "RADIUS server"
 _HOST: Final = re.compile(r"[a-z0-9_.-]{1,253}|[0-9a-f]{0,4}(:[0-9a-f.]{0,15}){2,7}")

@@ -12,9 +12,8 @@ from typing import Any, Final
 
 from msgspec import Struct
 
+from conclave.sdk import TokenParameters, Unavailable
 from conclave.sdk.connectors.http_client import cause_of
-from conclave.sdk.engine import TokenParameters
-from conclave.sdk.errors import Unavailable
 
 CALL_SECONDS_MAX: Final = 9.0
 """Below `contract.CALL_SECONDS_MAX`, so that the cause is reported."""

@@ -5,12 +5,12 @@ from typing import TypeVar
 
 from msgspec import Struct, structs
 
-from conclave.core.policy.policies import DEFAULT
 from conclave.sdk.auth import token_fields
 from conclave.sdk.auth.token_fields import TokenFields
 from conclave.sdk.engine import Context, IssuedToken, Storage, TokenParameters
 from conclave.sdk.errors import InvalidRequest, PermissionDenied, Unavailable
 from conclave.sdk.fields.cidrs import contains
+from conclave.sdk.names import DEFAULT
 
 S = TypeVar("S", bound=Struct)
 

@@ -8,7 +8,7 @@ import hashlib
 from collections.abc import Sequence
 from functools import lru_cache
 
-from conclave.core.routing.namespaces import ROOT_NAME
+from conclave.sdk.names import ROOT_NAME
 
 
 def client_id(entity_id: str, namespace_path: str, policies: Sequence[str]) -> str:

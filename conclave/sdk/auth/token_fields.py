@@ -9,13 +9,13 @@ from typing import Annotated, Any, Final, TypeVar
 
 from msgspec import Meta, Struct
 
-from conclave.core.identity.attributes import check_metadata
-from conclave.core.policy.policies import ROOT
 from conclave.formats.durations import Seconds
 from conclave.sdk.engine import Feature, TokenParameters
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.cidrs import check_cidrs
 from conclave.sdk.fields.marks import needs
+from conclave.sdk.fields.metadata import check_metadata
+from conclave.sdk.names import ROOT
 
 T = TypeVar("T")
 

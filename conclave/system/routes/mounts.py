@@ -35,7 +35,6 @@ from conclave.core.routing.mounts import (
     is_auth_path,
     new_mount,
     normalize,
-    table_path_of,
 )
 from conclave.core.routing.namespaces import HEADERS_MAX
 from conclave.core.state.mount_index import index_mount
@@ -48,6 +47,7 @@ from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, Unav
 from conclave.sdk.fields.bodies import convert_fields
 from conclave.sdk.fields.ignored import ignored, ignored_warnings
 from conclave.sdk.fields.marks import needed_features, needs
+from conclave.sdk.names import table_path_of
 from conclave.system.lifecycle import Lifecycle
 
 DESCRIBED_AT_ONCE: Final = 128

@@ -16,7 +16,6 @@ from conclave.core.leases.revocation import tokens_of
 from conclave.core.policy.acl import Acl
 from conclave.core.policy.lint import warnings_for
 from conclave.core.policy.policies import (
-    ROOT,
     PolicyStore,
     StoredPolicy,
     is_read_by_earlier_versions,
@@ -31,6 +30,7 @@ from conclave.formats.timestamps import rfc3339
 from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Engine, Feature, Later, Response, operation
 from conclave.sdk.errors import InvalidRequest, NotFound
+from conclave.sdk.names import ROOT
 
 EXPIRATION: Final = "When the policy ends: RFC 3339, or seconds since 1970."
 NOT_UPGRADED: Final = "some nodes may run a version that cannot read this policy; upgrade them first, or write {}"

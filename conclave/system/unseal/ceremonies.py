@@ -18,13 +18,13 @@ from typing import Final
 from msgspec import Struct
 
 from conclave.core.leases.revocation import tokens_of
-from conclave.core.policy.policies import ROOT
 from conclave.core.seal.unsealing import Progress, parse_share
 from conclave.core.state.view import AREA_TOKENS, StateView
 from conclave.core.tokens.store import SERVICE_PREFIX, TEXT_CHARACTERS
 from conclave.crypto.pgp.encryption import Encrypted
 from conclave.crypto.primitives import Random, new_base62, new_uuid
 from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.names import ROOT
 from conclave.storage.barrier import shamir
 from conclave.storage.barrier.keyring import KEY_BYTES
 from conclave.storage.barrier.seal import SealConfig

@@ -23,7 +23,7 @@ from conclave.engines.identity.oidc.keys import KeyOperations
 from conclave.engines.identity.oidc.providers import ProviderOperations
 from conclave.engines.identity.oidc.records import KINDS
 from conclave.engines.identity.oidc.tokens import TokenOperations
-from conclave.sdk.engine import Context
+from conclave.sdk import Context
 
 
 class OidcOperations(

@@ -12,13 +12,13 @@ from msgspec import Meta, Struct
 
 from conclave.core.context.system_context import VaultContext
 from conclave.core.login import tickets
-from conclave.crypto.primitives import new_base62
 from conclave.engines.identity.oidc import oauth
 from conclave.engines.identity.oidc.oauth import INVALID_REQUEST, Grant, OAuthError
 from conclave.engines.identity.oidc.records import PUBLIC, Client, Provider, allows
-from conclave.formats.durations import NANOSECONDS
+from conclave.sdk import Context, Engine, Response, operation
 from conclave.sdk.auth import redirect_uris
-from conclave.sdk.engine import Context, Engine, Response, operation
+from conclave.sdk.crypto import new_base62
+from conclave.sdk.formats import NANOSECONDS
 
 PARAMETER_CHARACTERS_MAX: Final = 4096
 Parameter: TypeAlias = Annotated[str, Meta(max_length=PARAMETER_CHARACTERS_MAX)]

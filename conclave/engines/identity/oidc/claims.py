@@ -20,11 +20,9 @@ from conclave.core.context.system_context import VaultContext
 from conclave.core.identity.attributes import Alias
 from conclave.core.identity.entities import Entity
 from conclave.core.identity.templates import TemplateEntity
-from conclave.formats import base64_text
-from conclave.formats.durations import NANOSECONDS, parse_seconds
-from conclave.formats.text import TextError, clean_value, decode_text, one_word
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk import InvalidRequest
 from conclave.sdk.fields.bodies import decode_object
+from conclave.sdk.formats import NANOSECONDS, TextError, base64_text, clean_value, decode_text, one_word, parse_seconds
 
 RESERVED: Final = ("iat", "aud", "exp", "iss", "sub", "namespace", "nonce", "auth_time", "at_hash", "c_hash")
 TEMPLATE_CHARACTERS_MAX: Final = 8192

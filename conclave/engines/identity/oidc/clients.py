@@ -5,14 +5,12 @@ from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct, field, structs
 
-from conclave.crypto.primitives import new_base62
 from conclave.engines.identity.oidc.keys import save_with_key
 from conclave.engines.identity.oidc.records import ALLOW_ALL, CONFIDENTIAL, PUBLIC, Assignment, Client, Key
 from conclave.engines.identity.records import in_pieces, listed
 from conclave.engines.identity.settings import Duration, Name, Names, shown, updated
-from conclave.sdk.engine import Context, Engine, Later, Response, Step, operation
-from conclave.sdk.errors import InvalidRequest
-from conclave.sdk.listing import Page
+from conclave.sdk import Context, Engine, InvalidRequest, Later, Page, Response, Step, operation
+from conclave.sdk.crypto import new_base62
 
 _REDIRECT_URI: Final = re.compile(r"(?!javascript:|data:)[a-z][a-z0-9+.-]*:\S+", re.IGNORECASE)
 

@@ -15,9 +15,8 @@ from conclave.core.context.system_context import VaultContext
 from conclave.engines.identity.oidc.records import ANY, OPENID, Client, Key, Provider, Role
 from conclave.engines.identity.oidc.signing import ALGORITHMS
 from conclave.engines.identity.settings import Name
-from conclave.formats.text import clean_value
-from conclave.sdk.engine import Context, Engine, Response, operation
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk import Context, Engine, InvalidRequest, Response, operation
+from conclave.sdk.formats import clean_value
 
 _ORIGIN: Final = re.compile(r"https?://(?:[\w.-]+|\[[0-9A-Fa-f:.]+\])(?::\d{1,5})?", re.ASCII)
 

@@ -18,7 +18,6 @@ from conclave.core.login import tickets
 from conclave.core.state.http_settings import AUTHORIZATION_HEADER
 from conclave.core.state.view import AREA_TOKENS
 from conclave.core.tokens.store import BATCH
-from conclave.crypto.primitives import equal, new_uuid
 from conclave.engines.identity.oidc import oauth
 from conclave.engines.identity.oidc.authorize import Application, Parameter
 from conclave.engines.identity.oidc.claims import filled, standard_claims
@@ -27,8 +26,9 @@ from conclave.engines.identity.oidc.oauth import INVALID_REQUEST, Grant, OAuthEr
 from conclave.engines.identity.oidc.records import CONFIDENTIAL, Client, Key, Provider, allows
 from conclave.engines.identity.oidc.signing import url_base64
 from conclave.engines.identity.records import person
-from conclave.formats import base64_text
-from conclave.sdk.engine import Context, Engine, Response, operation
+from conclave.sdk import Context, Engine, Response, operation
+from conclave.sdk.crypto import equal, new_uuid
+from conclave.sdk.formats import base64_text
 
 _INVALID_CLIENT: Final = "invalid_client"
 _INVALID_GRANT: Final = "invalid_grant"

@@ -9,14 +9,23 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Struct, field, structs
 
-from conclave.crypto.primitives import new_uuid
 from conclave.engines.identity.oidc.records import Client, Key, Role
 from conclave.engines.identity.oidc.signing import ALGORITHMS, KeyPair, RetiredKey, new_pair
 from conclave.engines.identity.settings import Duration, Name, Names, shown, updated
-from conclave.formats.durations import NANOSECONDS
-from conclave.sdk.engine import Context, Engine, Feature, MountContext, Response, Step, operation
-from conclave.sdk.errors import InvalidRequest, Unavailable
-from conclave.sdk.listing import Page
+from conclave.sdk import (
+    Context,
+    Engine,
+    Feature,
+    InvalidRequest,
+    MountContext,
+    Page,
+    Response,
+    Step,
+    Unavailable,
+    operation,
+)
+from conclave.sdk.crypto import new_uuid
+from conclave.sdk.formats import NANOSECONDS
 
 RETIRED_MAX: Final = 50
 """With this many published old keys, only the schedule rotates a key; it keeps about ten."""

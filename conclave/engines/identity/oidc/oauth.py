@@ -10,7 +10,7 @@ from conclave.core.identity.entities import Entity
 from conclave.engines.identity.oidc.providers import conflict_of
 from conclave.engines.identity.oidc.records import ALLOW_ALL, OPENID, Assignment, Client, Provider, Scope
 from conclave.engines.identity.records import identities
-from conclave.sdk.engine import Context, Response
+from conclave.sdk import Context, Response
 
 CODE_TICKET: Final = "oidc-code"
 INVALID_REQUEST: Final = "invalid_request"

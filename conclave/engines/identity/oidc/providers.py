@@ -11,9 +11,7 @@ from conclave.engines.identity.oidc.discovery import WriteIssuer, checked_origin
 from conclave.engines.identity.oidc.records import OPENID, Provider, Scope, allows
 from conclave.engines.identity.records import in_pieces, listed
 from conclave.engines.identity.settings import Name, Names, shown, updated
-from conclave.sdk.engine import Context, Engine, Later, Response, operation
-from conclave.sdk.errors import InvalidRequest
-from conclave.sdk.listing import Page
+from conclave.sdk import Context, Engine, InvalidRequest, Later, Page, Response, operation
 
 
 class WriteProvider(WriteIssuer):

@@ -15,9 +15,7 @@ from msgspec import Struct
 from conclave.core.identity.attributes import NAME_CHARACTERS_MAX, check_name
 from conclave.core.identity.groups import is_id
 from conclave.engines.identity.oidc.signing import KeyPair, RetiredKey
-from conclave.sdk.engine import Context, Response
-from conclave.sdk.errors import InvalidRequest, NotFound
-from conclave.sdk.listing import Page
+from conclave.sdk import Context, InvalidRequest, NotFound, Page, Response
 
 DAY_SECONDS: Final = 86_400
 DEFAULT: Final = "default"

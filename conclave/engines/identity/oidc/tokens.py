@@ -5,8 +5,6 @@ from typing import Annotated
 from msgspec import Meta, Struct, field, structs
 
 from conclave.core.context.system_context import VaultContext
-from conclave.crypto.jwt import BadToken, read_token, verified_claims
-from conclave.crypto.primitives import new_base62
 from conclave.engines.identity.oidc.claims import Template, checked_template, filled, standard_claims
 from conclave.engines.identity.oidc.discovery import is_token_issuer, keys_used_by, token_issuer
 from conclave.engines.identity.oidc.keys import save_with_key
@@ -14,11 +12,10 @@ from conclave.engines.identity.oidc.records import Key, Role, allows
 from conclave.engines.identity.oidc.signing import ALGORITHMS, public_key
 from conclave.engines.identity.records import caller, identities, person
 from conclave.engines.identity.settings import Duration, Name, shown, updated
-from conclave.formats.durations import NANOSECONDS
-from conclave.formats.text import clean_value
-from conclave.sdk.engine import Context, Engine, Response, Step, operation
-from conclave.sdk.errors import InvalidRequest
-from conclave.sdk.listing import Page
+from conclave.sdk import Context, Engine, InvalidRequest, Page, Response, Step, operation
+from conclave.sdk.crypto import new_base62
+from conclave.sdk.formats import NANOSECONDS, clean_value
+from conclave.sdk.jwt import BadToken, read_token, verified_claims
 
 
 class WriteRole(Struct):

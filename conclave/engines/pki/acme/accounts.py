@@ -5,12 +5,12 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from conclave.crypto.primitives import new_uuid
 from conclave.engines.pki.acme import bindings, cleanup, jws, limits
 from conclave.engines.pki.acme.exchange import Call, check_usable, respond
 from conclave.engines.pki.acme.problems import Problem
 from conclave.engines.pki.acme.records import ACCOUNTS, BINDINGS, Account, Status, key_path
-from conclave.sdk.engine import Response
+from conclave.sdk import Response
+from conclave.sdk.crypto import new_uuid
 
 CONTACTS_MAX: Final = 10
 CONTACTS_BYTES_MAX: Final = 1024

@@ -21,9 +21,8 @@ from conclave.engines.pki.issuance.roles import Role, find_role
 from conclave.engines.pki.issuance.rules import NameRules, check_key
 from conclave.engines.pki.issuance.validity import validity
 from conclave.engines.pki.store.catalog import Issuer, catalog_of
-from conclave.formats.durations import NANOSECONDS
-from conclave.sdk.engine import Context, MountContext
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk import Context, InvalidRequest, MountContext
+from conclave.sdk.formats import NANOSECONDS
 
 ANY_NAME: Final = Role(allow_any_name=True, key_type="any", require_cn=False, client_flag=False)
 """The role behind the policy `sign-verbatim`."""

@@ -6,13 +6,12 @@ Source: RFC 8555, section 7.3.4; Vault's API page "PKI secrets engine".
 import hmac
 from typing import Any, Final
 
-from conclave.crypto.primitives import equal, new_uuid
 from conclave.engines.pki.acme import jws, records
 from conclave.engines.pki.acme.exchange import Call, timestamp
 from conclave.engines.pki.acme.problems import Problem
 from conclave.engines.pki.acme.records import BINDINGS, Binding
-from conclave.sdk.engine import Context, Response
-from conclave.sdk.errors import NotFound
+from conclave.sdk import Context, NotFound, Response
+from conclave.sdk.crypto import equal, new_uuid
 
 DETAILS_MAX: Final = 1000
 """A listing shows the details of this many bindings, because each takes a read."""

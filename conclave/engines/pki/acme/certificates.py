@@ -13,8 +13,8 @@ from conclave.engines.pki.issuance.drafts import Issued
 from conclave.engines.pki.operations import revocation
 from conclave.engines.pki.store.catalog import catalog_of
 from conclave.engines.pki.store.inventory import REVOCATIONS, find_certificate
-from conclave.formats.x509.reader import LIBRARY_ERRORS, Certificate
-from conclave.sdk.engine import Response
+from conclave.sdk import Response
+from conclave.sdk.x509 import LIBRARY_ERRORS, Certificate
 
 
 class _Finalization(Struct):

@@ -25,9 +25,8 @@ from conclave.engines.pki.acme.records import (
     Status,
     key_path,
 )
-from conclave.formats.durations import NANOSECONDS
-from conclave.sdk.engine import Context, MountContext, Storage
-from conclave.sdk.records import Records
+from conclave.sdk import Context, MountContext, Records, Storage
+from conclave.sdk.formats import NANOSECONDS
 
 TASK: Final = "acme/expire/"
 """The prefix of the task that ends an order."""

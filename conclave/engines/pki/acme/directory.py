@@ -10,7 +10,7 @@ from conclave.engines.pki.acme import authority
 from conclave.engines.pki.acme.problems import Problem, reported_as
 from conclave.engines.pki.acme.settings import ALL, Settings, load
 from conclave.engines.pki.store.catalog import catalog_of
-from conclave.sdk.engine import Context
+from conclave.sdk import Context
 
 
 class Directory(NamedTuple):

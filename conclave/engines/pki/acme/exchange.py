@@ -13,9 +13,8 @@ from conclave.engines.pki.acme.directory import Directory
 from conclave.engines.pki.acme.nonces import Nonces
 from conclave.engines.pki.acme.problems import Problem
 from conclave.engines.pki.acme.records import Account, Status
-from conclave.formats.durations import NANOSECONDS
-from conclave.formats.timestamps import rfc3339
-from conclave.sdk.engine import MountContext, Response, Step
+from conclave.sdk import MountContext, Response, Step
+from conclave.sdk.formats import NANOSECONDS, rfc3339
 
 
 class Call(NamedTuple):

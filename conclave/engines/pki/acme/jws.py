@@ -1,6 +1,6 @@
 """Signed messages in the flattened JSON form, and the keys of accounts.
 
-Pure. `crypto/jwt.py` checks the signatures. Source: RFC 8555, section 6.2; RFC 7515; RFC 7638 (thumbprints).
+Pure. `sdk/jwt.py` checks the signatures. Source: RFC 8555, section 6.2; RFC 7515; RFC 7638 (thumbprints).
 """
 
 import base64
@@ -12,9 +12,9 @@ import msgspec
 from cryptography.hazmat.primitives.asymmetric import rsa
 from msgspec import Meta, Struct
 
-from conclave.crypto import jwt
 from conclave.engines.pki.acme.problems import Problem
-from conclave.formats import base64_text
+from conclave.sdk import jwt
+from conclave.sdk.formats import base64_text
 
 T = TypeVar("T")
 

@@ -10,7 +10,7 @@ from msgspec import Struct
 
 from conclave.engines.pki.acme.problems import Problem
 from conclave.engines.pki.acme.records import Account
-from conclave.sdk.engine import Storage
+from conclave.sdk import Storage
 
 
 class Usage(Struct, frozen=True, array_like=True):

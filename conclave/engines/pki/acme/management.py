@@ -7,10 +7,19 @@ from msgspec import Meta, Struct
 from conclave.engines.pki.acme import cleanup
 from conclave.engines.pki.acme.exchange import timestamp
 from conclave.engines.pki.acme.records import ACCOUNTS, Account, Order, Status, find
-from conclave.formats.durations import NANOSECONDS
-from conclave.sdk.engine import Context, Engine, Later, MountContext, Response, operation
-from conclave.sdk.errors import InvalidRequest, NotFound
-from conclave.sdk.listing import Page, list_names
+from conclave.sdk import (
+    Context,
+    Engine,
+    InvalidRequest,
+    Later,
+    MountContext,
+    NotFound,
+    Page,
+    Response,
+    list_names,
+    operation,
+)
+from conclave.sdk.formats import NANOSECONDS
 
 
 class WriteStatus(Struct):

@@ -8,10 +8,10 @@ from typing import Final
 
 from msgspec import Struct
 
-from conclave.crypto.primitives import equal, hmac_sha256
 from conclave.engines.pki.acme import jws
 from conclave.engines.pki.acme.problems import Problem
-from conclave.sdk.engine import MountContext
+from conclave.sdk import MountContext
+from conclave.sdk.crypto import equal, hmac_sha256
 
 WINDOW: Final = 1 << 20
 """A nonce is valid until this many newer ones exist; they take 128 KiB per mount."""

@@ -7,14 +7,14 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from conclave.crypto.primitives import new_uuid
 from conclave.engines.pki.acme import authority, cleanup, jws, limits, records, validation
 from conclave.engines.pki.acme.exchange import Call, respond, timestamp
 from conclave.engines.pki.acme.identifiers import Identifier, canonical
 from conclave.engines.pki.acme.problems import Problem, missing, reported_as
 from conclave.engines.pki.acme.records import ORDERS, Authorization, Order, Status
-from conclave.formats.durations import NANOSECONDS
-from conclave.sdk.engine import Response
+from conclave.sdk import Response
+from conclave.sdk.crypto import new_uuid
+from conclave.sdk.formats import NANOSECONDS
 
 IDENTIFIERS_MAX: Final = 100
 """Names and addresses in one order, as at Let's Encrypt."""

@@ -29,7 +29,7 @@ from conclave.engines.pki.acme import jws
 from conclave.engines.pki.acme.identifiers import Identifier, alternative_names, of_text
 from conclave.engines.pki.acme.problems import Problem
 from conclave.engines.pki.acme.settings import Settings, resolver_address
-from conclave.formats.x509.reader import LIBRARY_ERRORS, Certificate
+from conclave.sdk.x509 import LIBRARY_ERRORS, Certificate
 
 T = TypeVar("T")
 

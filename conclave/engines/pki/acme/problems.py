@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any, Final
 
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk import InvalidRequest
 
 DETAIL_CHARACTERS_MAX: Final = 400
 """Details can quote a client, and are stored with failed challenges."""

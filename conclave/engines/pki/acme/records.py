@@ -13,7 +13,7 @@ from msgspec import Struct
 
 from conclave.engines.pki.acme.identifiers import Identifier
 from conclave.engines.pki.acme.jws import Key
-from conclave.sdk.engine import Storage
+from conclave.sdk import Storage
 
 T = TypeVar("T")
 

@@ -22,8 +22,7 @@ from conclave.engines.pki.acme.jws import Signed
 from conclave.engines.pki.acme.management import ManagementOperations
 from conclave.engines.pki.acme.problems import Problem
 from conclave.engines.pki.acme.records import BINDINGS
-from conclave.sdk.engine import Context, Ending, Handler, Later, MountContext, Response, Step, operation
-from conclave.sdk.listing import Page, list_names
+from conclave.sdk import Context, Ending, Handler, Later, MountContext, Page, Response, Step, list_names, operation
 
 T = TypeVar("T")
 

@@ -10,12 +10,9 @@ from typing import Annotated, Final
 from msgspec import Meta, Struct, structs
 
 from conclave.engines.pki.acme import authority
-from conclave.formats.durations import Seconds
-from conclave.formats.text import variable
-from conclave.sdk.engine import Context, Feature, Response
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk import Context, Feature, InvalidRequest, Response, needs
 from conclave.sdk.fields import cidrs
-from conclave.sdk.fields.marks import needs
+from conclave.sdk.formats import Seconds, variable
 
 ALL: Final = ("*",)
 ALLOWED_MAX: Final = 100

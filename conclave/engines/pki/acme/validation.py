@@ -14,8 +14,8 @@ from msgspec import Struct
 from conclave.engines.pki.acme import settings
 from conclave.engines.pki.acme.problems import Problem
 from conclave.engines.pki.acme.records import ORDERS, Account, Order, Status
-from conclave.formats.durations import NANOSECONDS
-from conclave.sdk.engine import MountContext, Response, Step
+from conclave.sdk import MountContext, Response, Step
+from conclave.sdk.formats import NANOSECONDS
 
 if TYPE_CHECKING:
     from conclave.engines.pki.acme.probes import Prober

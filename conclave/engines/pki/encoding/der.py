@@ -13,7 +13,7 @@ from cryptography.hazmat import asn1
 from conclave.engines.pki.encoding.algorithms import PrivateKey, Scheme
 from conclave.engines.pki.encoding.extensions import Extension
 from conclave.engines.pki.encoding.formats import moment
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk import InvalidRequest
 
 _BIT_STRING: Final = 0x03
 _SEQUENCE: Final = 0x30

@@ -11,8 +11,8 @@ from msgspec import Struct
 from conclave.engines.pki.encoding.algorithms import PublicKey
 from conclave.engines.pki.encoding.formats import SigningRequest, parse_oid
 from conclave.engines.pki.encoding.settings import Locations, check_url
-from conclave.formats.x509.reader import Certificate
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk import InvalidRequest
+from conclave.sdk.x509 import Certificate
 
 E = TypeVar("E", bound=x509.ExtensionType)
 Extension: TypeAlias = x509.Extension[x509.ExtensionType]

@@ -4,9 +4,8 @@ from typing import Annotated, Final, TypeAlias, TypeVar
 
 from msgspec import Meta, Struct, structs
 
-from conclave.formats.durations import Seconds
-from conclave.sdk.engine import Context, Operation
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk import Context, InvalidRequest, Operation
+from conclave.sdk.formats import Seconds
 
 S = TypeVar("S", bound=Struct)
 

@@ -14,10 +14,9 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from msgspec import Struct
 
 from conclave.engines.pki.encoding.algorithms import KeyKind, PrivateKey, PublicKey, kind_of, supported
-from conclave.formats import base64_text, pem
-from conclave.formats.text import TextError, clean_value
-from conclave.formats.x509.reader import LIBRARY_ERRORS, Certificate, Request
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk import InvalidRequest
+from conclave.sdk.formats import TextError, base64_text, clean_value, pem
+from conclave.sdk.x509 import LIBRARY_ERRORS, Certificate, Request
 
 OBJECT_CHARACTERS_MAX: Final = 64 * 1024
 """The longest certificate, request or key in PEM form; one with 256 usual names has a fifth of that."""

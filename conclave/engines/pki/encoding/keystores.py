@@ -17,7 +17,7 @@ from cryptography.hazmat import asn1
 from cryptography.hazmat.primitives import padding
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 
-from conclave.formats.x509.repair import FIRST, OCTETS, SEQUENCE, SET, encode
+from conclave.sdk.x509 import FIRST, OCTETS, SEQUENCE, SET, encode
 
 Random: TypeAlias = Callable[[int], bytes]
 

@@ -20,7 +20,7 @@ from cryptography.x509.oid import NameOID
 from conclave.engines.pki.encoding import der
 from conclave.engines.pki.encoding.extensions import Extension
 from conclave.engines.pki.encoding.names import HOST_CHARACTERS_MAX, folded, host_name
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk import InvalidRequest
 
 DNS, EMAIL, URI, ADDRESS, DIRECTORY = "DNS name", "email address", "URI", "IP address", "directory name"
 LOOKUPS_MAX: Final = 30_000

@@ -19,8 +19,8 @@ from conclave.engines.pki.encoding import der
 from conclave.engines.pki.encoding.extensions import Extension, extension, find
 from conclave.engines.pki.encoding.fields import NAMES_MAX, TEXT_CHARACTERS_MAX, CertificateFields
 from conclave.engines.pki.encoding.formats import SigningRequest, parse_oid
-from conclave.formats.text import clean_value
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk import InvalidRequest
+from conclave.sdk.formats import clean_value
 
 HOST_CHARACTERS_MAX: Final = 253
 INTERNATIONAL_CHARACTERS_MAX: Final = 1024

@@ -10,11 +10,8 @@ from typing import Annotated, Final, TypeAlias
 from msgspec import Meta, Struct
 
 from conclave.engines.pki.encoding.fields import Text
-from conclave.formats.durations import parse_seconds
-from conclave.sdk.engine import Feature, Storage
-from conclave.sdk.errors import InvalidRequest
-from conclave.sdk.fields.ignored import ignored
-from conclave.sdk.fields.marks import needs
+from conclave.sdk import Feature, InvalidRequest, Storage, ignored, needs
+from conclave.sdk.formats import parse_seconds
 
 CLUSTER: Final = "config/cluster"
 URLS: Final = "config/urls"

@@ -13,11 +13,9 @@ from conclave.engines.pki.encoding.fields import Text, Texts
 from conclave.engines.pki.encoding.names import names_in, organization_parts
 from conclave.engines.pki.issuance.roles import Role
 from conclave.engines.pki.store.catalog import DEFAULT
-from conclave.formats.durations import Seconds
-from conclave.sdk.engine import Context
-from conclave.sdk.errors import InvalidRequest
-from conclave.sdk.fields.ignored import ignored
+from conclave.sdk import Context, InvalidRequest, ignored
 from conclave.sdk.fields.managed_keys import ManagedKey
+from conclave.sdk.formats import Seconds
 
 
 class AuthorityFields(fields.CertificateFields):

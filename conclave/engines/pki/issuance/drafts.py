@@ -25,10 +25,8 @@ from conclave.engines.pki.encoding.serials import new_serial, undated_serial
 from conclave.engines.pki.issuance.roles import Role
 from conclave.engines.pki.store.catalog import Issuer, catalog_of, locations_of, private_key_of
 from conclave.engines.pki.store.inventory import CERTIFICATES, StoredCertificate, require_readable
-from conclave.formats import base64_text, pem
-from conclave.formats.durations import NANOSECONDS
-from conclave.sdk.engine import Context, Feature
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk import Context, Feature, InvalidRequest
+from conclave.sdk.formats import NANOSECONDS, base64_text, pem
 
 ISSUER_FIELD: Final = 3
 SUBJECT_FIELD: Final = 5
@@ -79,7 +77,7 @@ class Draft(Struct):
             raise InvalidRequest(f"unable to create certificate: {error}") from None
         der = signed.public_bytes(Encoding.DER)
         if self.exact_names:
-            from conclave.formats.x509.repair import with_fields  # noqa: PLC0415  # few nodes ever need its library
+            from conclave.sdk.x509 import with_fields  # noqa: PLC0415  # few nodes ever need its library
 
             der = with_fields(der, self.exact_names, lambda content: self.scheme.sign(self.signing_key, content))
         return Issued(self.serial, *self.validity, der)

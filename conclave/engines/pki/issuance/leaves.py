@@ -12,8 +12,7 @@ from conclave.engines.pki.issuance.roles import Role
 from conclave.engines.pki.issuance.rules import NameRules, check_key
 from conclave.engines.pki.issuance.validity import validity
 from conclave.engines.pki.store.catalog import Catalog, Issuer
-from conclave.sdk.engine import Context, MountContext
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk import Context, InvalidRequest, MountContext
 
 
 def draft_leaf(

@@ -17,12 +17,20 @@ from conclave.engines.pki.encoding.fields import Text, Texts, merged
 from conclave.engines.pki.encoding.formats import parse_time
 from conclave.engines.pki.encoding.names import folded, organization_parts, other_name
 from conclave.engines.pki.store.catalog import DEFAULT, NAME, catalog_of
-from conclave.formats.durations import Seconds
-from conclave.formats.text import clean_value
-from conclave.sdk.engine import Context, Engine, Later, Response, Storage, operation
-from conclave.sdk.errors import InvalidRequest, NotFound
+from conclave.sdk import (
+    Context,
+    Engine,
+    InvalidRequest,
+    Later,
+    NotFound,
+    Page,
+    Response,
+    Storage,
+    list_names,
+    operation,
+)
 from conclave.sdk.fields.cidrs import check_cidrs
-from conclave.sdk.listing import Page, list_names
+from conclave.sdk.formats import Seconds, clean_value
 
 DOMAINS_MAX: Final = 4096
 """Entries of `allowed_domains`; plain domains are looked up in a set."""

@@ -11,11 +11,10 @@ from typing import Final
 from conclave.engines.pki.encoding.algorithms import RSA_BITS, KeyKind
 from conclave.engines.pki.encoding.names import HOST_CHARACTERS_MAX, Names, folded, host_name, other_name
 from conclave.engines.pki.issuance.roles import Domains, Role
-from conclave.formats.globs import matches_glob
-from conclave.sdk.engine import MountContext
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk import InvalidRequest, MountContext
 from conclave.sdk.fields import cidrs
 from conclave.sdk.fields.role_templates import RoleTemplates
+from conclave.sdk.formats import matches_glob
 
 GLOB_STEPS_MAX: Final = 75_000
 """The work of all comparisons in one request, about 15 ms: enough for 256 usual names and 256 usual globs."""

@@ -4,10 +4,8 @@ from conclave.engines.pki.encoding.fields import CertificateFields
 from conclave.engines.pki.encoding.formats import parse_time
 from conclave.engines.pki.issuance.roles import Role
 from conclave.engines.pki.store.catalog import Issuer
-from conclave.formats.durations import NANOSECONDS, format_duration
-from conclave.formats.timestamps import rfc3339
-from conclave.sdk.engine import Context
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk import Context, InvalidRequest
+from conclave.sdk.formats import NANOSECONDS, format_duration, rfc3339
 
 
 def validity(

@@ -7,7 +7,6 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509.oid import NameOID
 from msgspec import Meta, Struct
 
-from conclave.crypto.primitives import new_uuid
 from conclave.engines.pki.encoding import extensions
 from conclave.engines.pki.encoding.algorithms import SCHEMES, PrivateKey, key_kind, kind_of, scheme_for, supported
 from conclave.engines.pki.encoding.extensions import Extension, extension
@@ -47,10 +46,10 @@ from conclave.engines.pki.store.catalog import (
     locations_of,
     private_key_of,
 )
-from conclave.formats.x509.reader import Certificate
-from conclave.sdk.engine import Context, Engine, MountContext, Response, Step, operation
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk import Context, Engine, InvalidRequest, MountContext, Response, Step, operation
+from conclave.sdk.crypto import new_uuid
 from conclave.sdk.fields.managed_keys import reject_managed_key
+from conclave.sdk.x509 import Certificate
 
 
 class SignSelfIssued(Struct):

@@ -9,9 +9,8 @@ from conclave.engines.pki.encoding.fields import Text, merged
 from conclave.engines.pki.encoding.settings import Cluster, CrlSettings, Urls
 from conclave.engines.pki.store import crl
 from conclave.engines.pki.store.catalog import DEFAULT, catalog_of, editable_catalog
-from conclave.formats.text import clean_value
-from conclave.sdk.engine import Context, Engine, MountContext, Response, operation
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk import Context, Engine, InvalidRequest, MountContext, Response, operation
+from conclave.sdk.formats import clean_value
 
 
 class SetDefault(Struct):

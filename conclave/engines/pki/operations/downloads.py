@@ -19,10 +19,20 @@ from conclave.engines.pki.operations.revocation import revocation_times
 from conclave.engines.pki.store.catalog import CRL_SIGNING, DEFAULT, Issuer, catalog_of
 from conclave.engines.pki.store.inventory import REVOCATIONS, find_certificate
 from conclave.engines.pki.store.ledger import DELTA, FULL, SMALL_PAGES_MAX, Book, Published
-from conclave.formats.x509.reader import Certificate
-from conclave.sdk.cooperative import cooperatively
-from conclave.sdk.engine import Context, Engine, Handler, Later, MountContext, Response, operation
-from conclave.sdk.errors import InvalidRequest, NotFound, Unavailable
+from conclave.sdk import (
+    Context,
+    Engine,
+    Handler,
+    InvalidRequest,
+    Later,
+    MountContext,
+    NotFound,
+    Response,
+    Unavailable,
+    cooperatively,
+    operation,
+)
+from conclave.sdk.x509 import Certificate
 
 JSON_CRL_BYTES_MAX: Final = 4 << 20
 """The largest CRL within JSON, about 100,000 entries: a response is encoded in one step. Files have no limit."""

@@ -15,12 +15,10 @@ from conclave.engines.pki.encoding.formats import first_object, parse_oid, parse
 from conclave.engines.pki.operations.downloads import crl_pem
 from conclave.engines.pki.store.catalog import CRL_SIGNING, Issuer, catalog_of, private_key_of
 from conclave.engines.pki.store.crl import crl_extensions
-from conclave.formats.durations import NANOSECONDS, Seconds
-from conclave.formats.x509.reader import LIBRARY_ERRORS
-from conclave.sdk.cooperative import cooperatively
-from conclave.sdk.engine import Context, Engine, Response, operation
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk import Context, Engine, InvalidRequest, Response, cooperatively, operation
 from conclave.sdk.fields.bodies import convert_fields
+from conclave.sdk.formats import NANOSECONDS, Seconds
+from conclave.sdk.x509 import LIBRARY_ERRORS
 
 CRLS_MAX: Final = 64
 CRL_CHARACTERS_MAX: Final = 1 << 20

@@ -5,7 +5,6 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 
-from conclave.crypto.primitives import new_uuid
 from conclave.engines.pki.encoding.algorithms import PrivateKey, kind_of
 from conclave.engines.pki.encoding.extensions import is_authority
 from conclave.engines.pki.encoding.formats import load_certificate, load_private_key, pem_objects
@@ -14,9 +13,9 @@ from conclave.engines.pki.issuance.rules import check_key
 from conclave.engines.pki.store import crl
 from conclave.engines.pki.store.catalog import ISSUING, Catalog, Issuer, Key, editable_catalog
 from conclave.engines.pki.store.inventory import REVOCATIONS, require_readable
-from conclave.formats.x509.reader import Certificate
-from conclave.sdk.engine import Context, Engine, MountContext, Response, Step, operation
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk import Context, Engine, InvalidRequest, MountContext, Response, Step, operation
+from conclave.sdk.crypto import new_uuid
+from conclave.sdk.x509 import Certificate
 
 BUNDLE_OBJECTS_MAX: Final = 32
 """Certificates and keys in one bundle; one step verifies the signatures between them."""

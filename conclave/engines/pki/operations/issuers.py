@@ -22,9 +22,7 @@ from conclave.engines.pki.store.catalog import (
     check_name,
     editable_catalog,
 )
-from conclave.sdk.engine import Context, Engine, MountContext, Response, operation
-from conclave.sdk.errors import InvalidRequest, NotFound
-from conclave.sdk.listing import Page
+from conclave.sdk import Context, Engine, InvalidRequest, MountContext, NotFound, Page, Response, operation
 
 _BEHAVIORS: Final = ("err", "truncate", "permit", "always_enforce_err")
 

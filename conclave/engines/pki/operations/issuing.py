@@ -18,9 +18,8 @@ from conclave.engines.pki.issuance.leaves import draft_leaf, draft_verbatim, kee
 from conclave.engines.pki.issuance.roles import Role, role_of
 from conclave.engines.pki.operations.revocation import LeasedCertificate
 from conclave.engines.pki.store.catalog import Catalog, Issuer, catalog_of
-from conclave.formats.durations import NANOSECONDS
-from conclave.sdk.engine import Context, Engine, MountContext, Response, Step, operation
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk import Context, Engine, InvalidRequest, MountContext, Response, Step, operation
+from conclave.sdk.formats import NANOSECONDS
 
 Result: TypeAlias = Response | Coroutine[Any, Any, Step]
 _NAME_FIELDS: Final = ("common_name", "alt_names", "ip_sans", "uri_sans", "other_sans", "serial_number", "user_ids")

@@ -12,10 +12,8 @@ from conclave.engines.pki.operations.imports import read_bundle
 from conclave.engines.pki.operations.issuers import detailed_page
 from conclave.engines.pki.store import crl
 from conclave.engines.pki.store.catalog import Key, catalog_of, check_name, editable_catalog, private_key_of
-from conclave.sdk.engine import Context, Engine, MountContext, Response, Step, operation
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk import Context, Engine, InvalidRequest, MountContext, Page, Response, Step, operation
 from conclave.sdk.fields.managed_keys import ManagedKey, reject_managed_key
-from conclave.sdk.listing import Page
 
 
 class NameKey(Struct):

@@ -12,13 +12,20 @@ from conclave.engines.pki.encoding.extensions import find
 from conclave.engines.pki.encoding.formats import expiry_of
 from conclave.engines.pki.encoding.names import attribute_of
 from conclave.engines.pki.store.inventory import CERTIFICATES, REVOCATIONS, Shelf, find_certificate
-from conclave.formats.durations import NANOSECONDS
-from conclave.formats.timestamps import rfc3339
-from conclave.formats.x509.reader import Certificate
-from conclave.sdk.cooperative import cooperatively
-from conclave.sdk.engine import Context, Engine, Later, Response, operation, raw_json
-from conclave.sdk.errors import InvalidRequest, NotFound
-from conclave.sdk.listing import Page
+from conclave.sdk import (
+    Context,
+    Engine,
+    InvalidRequest,
+    Later,
+    NotFound,
+    Page,
+    Response,
+    cooperatively,
+    operation,
+    raw_json,
+)
+from conclave.sdk.formats import NANOSECONDS, rfc3339
+from conclave.sdk.x509 import Certificate
 
 SERIALS_MAX: Final = 250_000
 """Serial numbers in one response (15 MB), which is encoded in one step."""

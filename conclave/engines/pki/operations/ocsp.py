@@ -16,9 +16,9 @@ from conclave.engines.pki.encoding.formats import moment
 from conclave.engines.pki.encoding.settings import crl_settings_of
 from conclave.engines.pki.store.catalog import DEFAULT, OCSP_SIGNING, Issuer, catalog_of, private_key_of
 from conclave.engines.pki.store.inventory import REVOCATIONS
-from conclave.formats.durations import NANOSECONDS, parse_seconds
-from conclave.formats.x509.reader import LIBRARY_ERRORS
-from conclave.sdk.engine import Context, Engine, Later, Response, operation
+from conclave.sdk import Context, Engine, Later, Response, operation
+from conclave.sdk.formats import NANOSECONDS, parse_seconds
+from conclave.sdk.x509 import LIBRARY_ERRORS
 
 REQUEST_CHARACTERS_MAX: Final = 2732
 """2 KiB in Base64; a usual request has about 100 bytes."""

@@ -24,11 +24,9 @@ from conclave.engines.pki.store.inventory import (
     store_certificate,
 )
 from conclave.engines.pki.store.ledger import DELTA, FULL, Book
-from conclave.formats.durations import NANOSECONDS
-from conclave.formats.timestamps import rfc3339
-from conclave.formats.x509.reader import Certificate
-from conclave.sdk.engine import Context, Engine, Feature, HeldLease, MountContext, Response, operation
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk import Context, Engine, Feature, HeldLease, InvalidRequest, MountContext, Response, operation
+from conclave.sdk.formats import NANOSECONDS, rfc3339
+from conclave.sdk.x509 import Certificate
 
 
 class LeasedCertificate(Struct, frozen=True, array_like=True):

@@ -20,7 +20,6 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, load_der_private_key
 from msgspec import Meta, Struct, field
 
-from conclave.crypto.primitives import new_uuid
 from conclave.engines.pki.encoding import extensions
 from conclave.engines.pki.encoding.algorithms import (
     SCHEMES,
@@ -37,10 +36,10 @@ from conclave.engines.pki.encoding.formats import expiry_of, written_der
 from conclave.engines.pki.encoding.name_constraints import Budget, Constraints, constrained_names
 from conclave.engines.pki.encoding.new_keys import SpareKeys
 from conclave.engines.pki.encoding.settings import Locations, cluster_of, urls_of
-from conclave.formats.durations import NANOSECONDS
-from conclave.formats.x509.reader import Certificate
-from conclave.sdk.engine import Context, Storage
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk import Context, InvalidRequest, Storage
+from conclave.sdk.crypto import new_uuid
+from conclave.sdk.formats import NANOSECONDS
+from conclave.sdk.x509 import Certificate
 
 ISSUERS_MAX: Final = 256
 """Issuers in a mount, and also keys; they share one record."""

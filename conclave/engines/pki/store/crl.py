@@ -27,10 +27,8 @@ from conclave.engines.pki.store.ledger import (
     Published,
     Selection,
 )
-from conclave.formats.durations import NANOSECONDS, parse_seconds
-from conclave.sdk.cooperative import cooperatively
-from conclave.sdk.engine import Context, MountContext, Response, Step
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk import Context, InvalidRequest, MountContext, Response, Step, cooperatively
+from conclave.sdk.formats import NANOSECONDS, parse_seconds
 
 TASK_PREFIX: Final = "crl/"
 STEP_BUILDS_MAX: Final = 3

@@ -16,10 +16,8 @@ from msgspec import Struct
 
 from conclave.engines.pki.encoding.formats import expiry_of, serial_number, serial_text
 from conclave.engines.pki.encoding.serials import expiry_in, first_serial
-from conclave.formats.x509.reader import Certificate, Request
-from conclave.sdk.engine import Context, Feature, Storage
-from conclave.sdk.listing import PIECE_NAMES
-from conclave.sdk.records import Records
+from conclave.sdk import PIECE_NAMES, Context, Feature, Records, Storage
+from conclave.sdk.x509 import Certificate, Request
 
 _DATED_CHARACTERS: Final = len("40/6b/1f/c4/07/9a/")
 _Run: TypeAlias = Iterator[list[str]]

@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 
 from msgspec import Struct
 
-from conclave.sdk.engine import Storage
+from conclave.sdk import Storage
 
 PAGE_ENTRIES: Final = 128
 """A revocation rewrites one page, 6 KiB at most."""

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from conclave.crypto.jwt import (
+from conclave.sdk.jwt import (
     ALGORITHMS,
     KEYS_MAX,
     BadToken,

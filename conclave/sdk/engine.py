@@ -17,18 +17,18 @@ a coroutine for those requests.
 A coroutine changes state in atomic steps, and returns the last one:
 
     @operation("creds/{role}", read=True, writes=True)
-    async def make_credentials(self, ctx: Context, role: str) -> Step:
+    async def create_credentials(self, ctx: Context, role: str) -> Step:
         user = new_user(ctx, role)
         await ctx.atomically(lambda step: note_intent(step, user))
         await create_in_database(user)
         return lambda step: keep(step, user)
 
-The response of the last step is the response of the request. It is wrapped if the client has asked for that, and recorded
+The response of the last step is the response of the request. It is wrapped if the client requested that, and recorded
 together with the changes of that step. So no client gets the response of an earlier step, whatever happens to the leader.
 
 An engine that creates something in an external system (an account in a database) declares `calls_outside`, takes a
-`MountContext`, and begins a lease before it creates anything. `end_lease` reverts that; the vault calls it when the lease
-ends, and also if no client got the response.
+`MountContext`, and begins a lease before it creates anything. `end_lease` reverts that; the core calls it when the lease
+expires or is revoked, and also if no client got the response.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ Step: TypeAlias = Callable[["MountContext"], "Response"]
 
 
 class HeldLease(Struct, frozen=True):
-    """A lease of an engine that must be ended or renewed."""
+    """A lease of an engine that must be revoked or renewed."""
 
     id: str
     issued_ns: int
@@ -110,7 +110,7 @@ class Login(Struct, frozen=True):
     is_renewable: bool = True
     confirm: Callable[[Storage], None] | None = None
     """Called in the step that creates the token: raises if the result of the login is no longer valid. A login that
-    waits for a second factor ends if a record that this function reads is changed."""
+    waits for a second factor fails if a record that this function reads is changed."""
     groups: Sequence[str] | None = None
     """The user's groups in the external system; None counts as none. The entity becomes a member of the external groups with
     these aliases at the mount, and leaves that mount's other groups. Each renewal repeats this with the same names."""
@@ -153,7 +153,7 @@ class Response(Struct):
     content_type: str = ""
     download: Download | None = None  # a streamed body; only for operations about one node
     headers: Mapping[str, str] = {}  # additional headers by name; for engines, only those that the mount allows
-    mount_type: str = ""  # of the mount that answered; the pipeline sets it
+    mount_type: str = ""  # of the mount that handled the request; the pipeline sets it
 
 
 Later: TypeAlias = Coroutine[Any, Any, "Response"]
@@ -184,7 +184,7 @@ class TokenView(Struct, frozen=True):
 
 
 class Storage(Protocol):
-    """A part of the sealed tree: a mount's storage, or a directory in it."""
+    """A part of the encrypted tree: a mount's storage, or a directory in it."""
 
     @overload
     def get(self, path: str) -> bytes | None: ...
@@ -199,7 +199,7 @@ class Storage(Protocol):
         """
 
     def exists(self, path: str) -> bool:
-        """Whether a record exists, without opening it; with a trailing slash, whether a directory has any content."""
+        """Whether a record exists, without decrypting it; with a trailing slash, whether a directory has any content."""
 
     def put(self, path: str, value: bytes | Struct) -> None:
         """Store bytes, or a struct as msgpack."""
@@ -257,8 +257,8 @@ class Context(Protocol):
     async def in_thread(self, work: Callable[[], T]) -> T:
         """Run a computation that takes longer than 5 ms (key generation, password hashing); only for coroutines.
 
-        Namespaces and clients take turns. A check of a password raises `InvalidCredentials` within `work`, so that a burst of
-        failed logins does not delay good ones.
+        Namespaces and clients share the threads fairly. A check of a password raises `InvalidCredentials` within
+        `work`, so that a burst of failed logins does not delay good ones.
 
         Raises:
             TooManyRequests: the request has no token, and too many such requests are waiting.
@@ -268,10 +268,10 @@ class Context(Protocol):
         """Run one atomic step on the latest state, and return its response after the commit.
 
         A coroutine must use this for all changes before its last step, because changes through its own `storage` are lost.
-        The token is checked again, because it may have ended in the meantime. The last step is returned instead.
+        The token is checked again, because it may have expired or been revoked. The last step is returned instead.
 
         Raises:
-            RequestError: the step rejected, or this node has lost leadership after an earlier step was committed.
+            RequestError: the step rejected the request, or this node has lost leadership after an earlier step was committed.
         """
 
 
@@ -315,7 +315,7 @@ class MountContext(Context, Protocol):
             target: the external system, see above.
 
         Raises:
-            InvalidRequest: the token ends with this request.
+            InvalidRequest: this request is the token's last use.
         """
 
     def lease(
@@ -327,7 +327,7 @@ class MountContext(Context, Protocol):
         is_renewable: bool = True,
         target: str = "",
     ) -> Lease:
-        """Create a lease for something stored in the vault, within this atomic step; arguments as for `begin_lease`."""
+        """Create a lease for something in the mount's storage, within this atomic step; arguments as for `begin_lease`."""
 
     def renewed(self, lease: HeldLease, *, ttl_seconds: int = 0, max_ttl_seconds: int = 0) -> Lease:
         """Return a lease after a renewal, as the result of `Engine.extend_lease`; arguments as for `begin_lease`.
@@ -352,14 +352,14 @@ class MountContext(Context, Protocol):
         """Return a resource that stays open between requests, on the leader.
 
         `make` opens it at its first use. With other settings, the old resource is closed and a new one opened. All are closed
-        when the mount or this node's leadership ends.
+        when the mount is disabled or this node loses leadership.
         """
 
     async def call(self, work: Callable[[], T]) -> T:
         """Run a blocking call to an external system in a thread. Threads cannot be stopped, so it needs a timeout."""
 
     def fill_identity(self, text: str, forbidden: str = "") -> str | None:
-        """Return a text with its `{{identity.…}}` templates filled for the client's entity; None if one has no value.
+        """Return a string with its `{{identity.…}}` templates filled for the client's entity; None if one has no value.
 
         Raises:
             InvalidRequest: a value contains one of the `forbidden` characters.
@@ -384,7 +384,7 @@ class Declaration(Struct, frozen=True):
     only_creates: bool = False  # changes nothing if `Engine.exists` returns True
     authenticated: bool = True
     sudo: bool = False
-    while_sealed: bool = False  # also available on a sealed or detached node; the addressed node always answers
+    while_sealed: bool = False  # also available on a sealed or detached node; the addressed node always handles it
     is_local: bool = False  # about the addressed node: never forwarded
     body_bytes_max: int = 0  # limit of the body's size; 0: depends on the fields
     summary: str = ""
@@ -424,11 +424,11 @@ def operation(
         list: likewise.
         scan: likewise.
         writes: whether it can change state, and so runs on the leader; by default True for all but read, list and scan.
-        only_creates: it changes state only to create the named record; if `Engine.exists` returns True, any node answers it
+        only_creates: it changes state only to create the named record; if `Engine.exists` returns True, any node serves it
             like a read.
         authenticated: False for the few paths that need no token.
         sudo: whether the policy must also grant `sudo`.
-        while_sealed: whether a sealed node answers it, too.
+        while_sealed: whether a sealed node serves it, too.
         is_local: whether it concerns the addressed node (seal, health), so that it is never forwarded.
         body_bytes_max: the limit of the body's size. A standby rejects larger ones instead of forwarding them.
 
@@ -575,9 +575,9 @@ class Engine:
         return None
 
     def renewal(self, ctx: MountContext, token: IssuedToken) -> Renewal:
-        """Decide, as an auth method, whether a token may be renewed, and return the role's present settings.
+        """Decide, as an auth method, whether a token may be renewed, and return the role's current settings.
 
-        May be a coroutine function, to ask an external system.
+        May be a coroutine function, to call an external system.
 
         Raises:
             InvalidRequest: it may not; the message says why.
@@ -593,7 +593,7 @@ class Engine:
 
         Raises:
             Unavailable, OSError, TimeoutError: the external system is unreachable. Further work on the same target waits.
-            RequestError: it rejected; operators see the message.
+            RequestError: it rejected the call; operators see the message.
         """
         del ctx, lease
         return None
@@ -629,7 +629,7 @@ class Engine:
         return ""
 
     def login_role(self, ctx: Context, path: str) -> str:
-        """Return the role that a login request to this path asks for, for rate limits; empty if there is none.
+        """Return the role that a login request to this path names, for rate limits; empty if there is none.
 
         It is called on any node, before the credentials are checked.
 

@@ -24,12 +24,20 @@ nav:
       - Set up a production cluster: tutorials/setup.md
       - Automatic unseal: guides/operate/auto-unseal.md
       - Kubernetes in fifteen minutes: tutorials/kubernetes.md
-      - Move from the Vault or OpenBao chart: guides/operate/kubernetes-migration.md
-      - Secrets engines and auth methods: guides/secrets/engines.md
+      - Run on Kubernetes: guides/operate/kubernetes.md
+      - Move from Vault or OpenBao: guides/operate/migration.md
+      - Secrets engines: guides/secrets/engines.md
+      - Key/value secrets: guides/secrets/kv.md
+      - LDAP accounts: guides/secrets/ldap.md
+      - RabbitMQ accounts: guides/secrets/rabbitmq.md
+      - Kubernetes service account tokens: guides/secrets/kubernetes.md
+      - One-time codes: guides/secrets/totp.md
+      - Auth methods: guides/auth/methods.md
+      - Tokens and leases: guides/auth/tokens.md
       - Single sign-on: guides/auth/single-sign-on.md
       - Let pods log in: guides/auth/pods.md
       - Log in with a certificate: guides/auth/certificate-logins.md
-      - Who can read this secret?: guides/auth/access.md
+      - Policies: guides/auth/policies.md
       - Mounts, plugins and usage: guides/secrets/mounts.md
       - Namespaces: guides/auth/namespaces.md
       - Quotas: guides/operate/quotas.md
@@ -40,7 +48,12 @@ nav:
       - Encrypt a database column: tutorials/encryption.md
       - Your own certificate authority in ten minutes: tutorials/own-ca.md
       - Automatic certificates with ACME: guides/secrets/acme.md
-      - Operations: guides/operate/operations.md
+      - Health, signals and logs: guides/operate/health.md
+      - Restarts and upgrades: guides/operate/upgrades.md
+      - Cluster members: guides/operate/members.md
+      - Audit: guides/operate/audit.md
+      - Backups: guides/operate/backups.md
+      - Keys: guides/operate/keys.md
       - Use all cores: guides/operate/workers.md
       - When something goes wrong: guides/operate/troubleshooting.md
       - Security: reference/security.md
@@ -53,7 +66,9 @@ nav:
       - API: reference/api.md
       - The pki engine: reference/pki.md
       - Metrics: reference/metrics.md
+      - Agent and proxy: reference/agent.md
       - The injector: reference/injector.md
+      - Limits: reference/limits.md
       - Compatibility: reference/compatibility.md
   - Understand and extend it:
       - Architecture: internals/architecture.md

@@ -1,4 +1,4 @@
-"""docs/guides/clients/agent.md: its commands work, and its reference is complete."""
+"""The commands of the agent's guide work, and its reference page is complete."""
 
 import os
 import re
@@ -16,7 +16,9 @@ from conclave.agent.templates.functions import FUNCTIONS
 from tests.agent.stand import Server
 from tests.e2e.processes.nodes import environment
 
-PAGE = (Path(__file__).resolve().parents[2] / "docs" / "guides/clients/agent.md").read_text(encoding="utf-8")
+DOCS = Path(__file__).resolve().parents[2] / "docs"
+PAGE = (DOCS / "guides/clients/agent.md").read_text(encoding="utf-8")
+REFERENCE = (DOCS / "reference/agent.md").read_text(encoding="utf-8")
 
 
 def test_the_commands_work_as_they_stand(server: Server, tmp_path: Path) -> None:
@@ -40,7 +42,7 @@ def test_the_commands_work_as_they_stand(server: Server, tmp_path: Path) -> None
 
 
 def test_every_key_function_and_metric_is_named() -> None:
-    spans = set(re.findall(r"`([\w.]+)", PAGE))
+    spans = set(re.findall(r"`([\w.]+)", REFERENCE))
     blocks = [each for each in vars(config).values() if isinstance(each, type) and issubclass(each, Struct)]
     keys = {field.encode_name for block in blocks for field in structs.fields(block)}
     functions = {name.removeprefix("sprig_") for name in FUNCTIONS if not name.startswith("sprig_must")}

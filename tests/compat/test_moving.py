@@ -12,7 +12,7 @@ import pytest
 
 from tests.e2e.processes.nodes import conclave, environment, free_ports, wait_until
 
-PAGE = Path(__file__).resolve().parents[2] / "docs" / "reference/compatibility.md"
+PAGE = Path(__file__).resolve().parents[2] / "docs" / "guides/operate/migration.md"
 BAO = Path(sysconfig.get_path("scripts")) / "bao"
 
 

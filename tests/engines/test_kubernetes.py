@@ -25,7 +25,7 @@ RULES = 'rules:\n- apiGroups: [""]\n  resources: ["pods"]\n  verbs: ["list", "ge
 PATH = re.compile(r"/(?:api|apis/[\w.]+)/v1(?:/namespaces/([^/]+)(?=/))?/([a-z]+)(?:/([^/]+))?(/token)?$")
 NAME = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
 RBAC = "rbac.authorization.k8s.io"
-DOCUMENTED = documented_rules("guides/secrets/engines.md")
+DOCUMENTED = documented_rules("guides/secrets/kubernetes.md")
 
 
 class Api:

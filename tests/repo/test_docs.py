@@ -73,9 +73,8 @@ def test_every_family_of_routes_has_a_heading() -> None:
 
 
 def test_every_engine_and_method_has_a_row_on_the_page_of_engines() -> None:
-    rows = set(
-        re.findall(r"^\| `(\w+)` \|", (DOCS / "guides/secrets/engines.md").read_text(encoding="utf-8"), re.MULTILINE)
-    )
+    pages = [DOCS / "guides/secrets/engines.md", DOCS / "guides/auth/methods.md"]
+    rows = {row for page in pages for row in re.findall(r"^\| `(\w+)` \|", page.read_text("utf-8"), re.MULTILINE)}
 
     assert rows == {name.partition("-v")[0] for name in (*ENGINES, *METHODS)}
 

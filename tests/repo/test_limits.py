@@ -1,4 +1,4 @@
-"""The tables of limits in docs/guides/operate/operations.md say what the code enforces."""
+"""The tables of limits in docs/reference/limits.md say what the code enforces."""
 
 from pathlib import Path
 
@@ -25,7 +25,7 @@ from conclave.storage.barrier.tree import DEPTH_MAX
 from conclave.system.routes.policies import PATHS_MAX
 from conclave.system.routes.tools import RANDOM_BYTES_MAX
 
-PAGE = (Path(__file__).parent.parent.parent / "docs" / "guides/operate/operations.md").read_text(encoding="utf-8")
+PAGE = (Path(__file__).parent.parent.parent / "docs" / "reference/limits.md").read_text(encoding="utf-8")
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""The secrets engine, with exactly the rights that docs/guides/secrets/engines.md gives."""
+"""The secrets engine, with exactly the rights that docs/guides/secrets/kubernetes.md gives."""
 
 import asyncio
 import contextlib
@@ -21,7 +21,7 @@ KINDS = "serviceaccounts,roles,rolebindings,clusterroles,clusterrolebindings"
 @pytest.fixture(scope="module")
 def server(cluster: ControlPlane) -> Iterator[Server]:
     with server_of_the_chart(cluster) as server:
-        role, binding = documented("guides/secrets/engines.md")
+        role, binding = documented("guides/secrets/kubernetes.md")
         binding["subjects"][0]["namespace"] = server.namespace
         cluster.apply(role, binding)
         cluster.wait_for("get", "namespace/default", f"--as=system:serviceaccount:{server.namespace}:vault")

@@ -1,4 +1,4 @@
-"""The shell blocks of docs/guides/auth/access.md, typed as they stand, print what the page shows."""
+"""The shell blocks of docs/guides/auth/policies.md, typed as they stand, print what the page shows."""
 
 import re
 import signal
@@ -7,7 +7,7 @@ from pathlib import Path
 
 from tests.e2e.processes.nodes import conclave, environment, free_ports, wait_until
 
-PAGE = Path(__file__).resolve().parents[3] / "docs" / "guides/auth/access.md"
+PAGE = Path(__file__).resolve().parents[3] / "docs" / "guides/auth/policies.md"
 
 
 def test_the_commands_on_the_page_print_what_it_shows(tmp_path: Path) -> None:

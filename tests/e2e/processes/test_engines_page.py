@@ -22,7 +22,7 @@ def database() -> Iterator[PostgresServer]:
 
 @pytest.mark.parametrize(
     ("page", "shown"),
-    [("guides/secrets/engines.md", "card 4711"), ("guides/secrets/databases.md", r"\n v-\S+ +\| 20\d\d-")],
+    [("guides/secrets/totp.md", r"valid +true"), ("guides/secrets/databases.md", r"\n v-\S+ +\| 20\d\d-")],
 )
 def test_the_commands_on_the_page_work_as_they_stand(
     page: str, shown: str, database: PostgresServer, tmp_path: Path

@@ -13,5 +13,5 @@
   {{- end }}
 {{- end }}
 {{- with $faults }}
-  {{- fail (printf "nothing was changed. See \"Refused upgrades\" in docs/tutorials/kubernetes.md.\n%s" (join "\n" .)) }}
+  {{- fail (printf "nothing was changed. See \"Rejected upgrades\" in docs/guides/operate/kubernetes.md.\n%s" (join "\n" .)) }}
 {{- end }}

@@ -1,11 +1,11 @@
 """Write the reference pages of docs/ from the declarations they describe, or check that they are up to date.
 
-    python scripts/reference.py            writes docs/reference/configuration.md, api.md, cli.md and metrics.md
-    python scripts/reference.py --check    says which of them are not what it would write; exit code 1 if any is
+    python scripts/reference.py            writes the generated pages of docs/reference/, and deletes stale API pages
+    python scripts/reference.py --check    names the pages that are out of date; exit code 1 if any is
 
-A page's introduction is written by hand and ends with a marker; what follows the marker is made here: configuration keys
-from `conclave/config/schema.py`, paths from the engines' declarations, commands from the registry of the command line,
-metrics from the table in `conclave/telemetry/metrics.py`. So nothing is described twice, and nothing is left out.
+A page's introduction is written by hand and ends with a marker; the rest is generated: configuration keys from
+`conclave/config/schema.py`, commands from the registry of the command line, metrics from the table in
+`conclave/telemetry/metrics.py`. The API pages, one for each mount, come entirely from the engines' declarations.
 """
 
 import sys
@@ -32,6 +32,13 @@ from conclave.telemetry.metrics import Metrics, Summary, prometheus_name
 from conclave.telemetry.prometheus import kind_of
 
 DOCS: Final = Path(__file__).resolve().parent.parent / "docs" / "reference"
+API: Final = DOCS / "api"
+MOUNTS: Final[tuple[tuple[str, str, type[Engine]], ...]] = (
+    ("sys.md", "sys", System),
+    *((f"secrets/{name}.md", name, engine) for name, engine in sorted(ENGINES.items())),
+    *((f"auth/{name}.md", f"auth/{name}", method) for name, method in sorted(METHODS.items())),
+)
+"""Each API page: its file below `API`, the default path of the mount, and the engine."""
 MARKER: Final = "<!-- What follows is written by scripts/docs. Change the source it describes, and run that. -->\n"
 CONFIGURATION_BLOCKS: Final[tuple[tuple[str, type[Struct]], ...]] = (
     ("Top level", schema.ServerConfig),
@@ -81,23 +88,33 @@ METHODS_OF_OPERATIONS: Final = {
 
 def main() -> int:
     """Write or check every page; return the exit code."""
-    is_check = sys.argv[1:] == ["--check"]
-    pages = {"configuration": configuration(), "api": api(), "cli": commands(), "metrics": metrics()}
-    stale = []
-    for name, lines in pages.items():
-        file = DOCS / f"{name}.md"
-        introduction, marker, written = file.read_text(encoding="utf-8").partition(MARKER)
-        wanted = "\n" + "\n".join(lines).rstrip() + "\n"
-        if not marker:
-            raise SystemExit(f"{file.name} has no line {MARKER!r}")
-        if written != wanted:
-            stale.append(file.name)
-            if not is_check:
-                file.write_text(introduction + MARKER + wanted, encoding="utf-8")
-    if stale and is_check:
-        print(f"not up to date: {', '.join(stale)}; run scripts/docs and look at the difference")
-        return 1
+    pages = _pages()
+    changed = [file for file, text in pages.items() if not file.exists() or file.read_text(encoding="utf-8") != text]
+    obsolete = [file for file in API.rglob("*.md") if file not in pages]
+    if sys.argv[1:] == ["--check"]:
+        for file in sorted([*changed, *obsolete]):
+            print(f"{file.relative_to(DOCS)} is out of date; run scripts/docs and look at the difference")
+        return 1 if changed or obsolete else 0
+    for file in changed:
+        file.parent.mkdir(exist_ok=True)
+        file.write_text(pages[file], encoding="utf-8")
+    for file in obsolete:
+        file.unlink()
     return 0
+
+
+def _pages() -> dict[Path, str]:
+    introduced = {"configuration": configuration(), "api/index": api_index(), "cli": commands(), "metrics": metrics()}
+    pages = {DOCS / f"{name}.md": [_introduction(DOCS / f"{name}.md"), *lines] for name, lines in introduced.items()}
+    pages |= {API / page: list(api_page(mount, engine)) for page, mount, engine in MOUNTS}
+    return {file: "\n".join(lines).rstrip() + "\n" for file, lines in pages.items()}
+
+
+def _introduction(file: Path) -> str:
+    introduction, marker, _ = file.read_text(encoding="utf-8").partition(MARKER)
+    if not marker:
+        raise SystemExit(f"{file} has no line {MARKER!r}")
+    return introduction + marker
 
 
 # -- configuration --
@@ -116,7 +133,7 @@ def configuration() -> Iterator[str]:
         "",
         "## Keys without effect",
         "",
-        "Keys of Vault, OpenBao and their agents that do nothing here. Each is a warning at start, unless its value asks for",
+        "Keys of Vault, OpenBao and their agents that do nothing here. Each is a warning at start, unless its value selects",
         "what this server does anyway. A `*` stands for any rest of a name.",
         "",
         "| keys | why, and what to do instead |",
@@ -154,7 +171,7 @@ def _kind(field: structs.FieldInfo) -> str:
         return "duration"
     if field.name.endswith("_bytes"):
         return "bytes"
-    kinds = {bool: "true or false", int: "whole number", str: "text", float: "number", tuple[str, ...]: "list of texts"}
+    kinds = {bool: "true or false", int: "integer", str: "string", float: "number", tuple[str, ...]: "list of strings"}
     return kinds.get(kind, "block")
 
 
@@ -170,26 +187,29 @@ def _default(field: structs.FieldInfo) -> str:
 # -- API --
 
 
-def api() -> Iterator[str]:
-    """Yield the sections on paths, one for each engine and method."""
-    yield from _paths("sys/", System)
-    for name, engine in sorted(ENGINES.items()):
-        yield from _paths(name, engine)
-    for name, method in sorted(METHODS.items()):
-        yield from _paths(f"auth/{name}", method)
+def api_index() -> Iterator[str]:
+    """Yield the table of mounts."""
+    yield from ["## Mounts", "", "| mount | what it is |", "|---|---|"]
+    yield from (f"| [`{mount}`]({page}) | {_summary(engine)} |" for page, mount, engine in MOUNTS)
 
 
-def _paths(title: str, engine: type[Engine]) -> Iterator[str]:
-    yield from [f"## {title}", "", (engine.__doc__ or "").strip().splitlines()[0], ""]
+def api_page(mount: str, engine: type[Engine]) -> Iterator[str]:
+    """Yield the page of one mount: a section for each path."""
+    yield from [f"# API: {mount}", "", MARKER, _summary(engine), ""]
+    yield from [f"The [common rules]({'' if engine is System else '../'}index.md) apply to every path.", ""]
     by_pattern: dict[str, list[Declaration]] = {}
     for declared in engine.declarations():
         by_pattern.setdefault(declared.pattern, []).append(declared)
     for pattern, declarations in sorted(by_pattern.items()):
-        yield from [f"### `{title.removesuffix('/')}/{pattern}`", ""]
+        yield from [f"## `{mount}/{pattern}`", ""]
         for declared in declarations:
             yield f"* **{METHODS_OF_OPERATIONS[declared.operation]}**{_notes(declared)}: {declared.summary}"
             yield from (f"    * {line}" for line in _fields(declared))
         yield ""
+
+
+def _summary(engine: type[Engine]) -> str:
+    return (engine.__doc__ or "").strip().splitlines()[0]
 
 
 def _notes(declared: Declaration) -> str:

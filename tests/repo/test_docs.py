@@ -68,8 +68,11 @@ def test_every_example_of_a_command_is_a_block() -> None:
     assert re.findall(r"^ *\$ .*$", outside, re.MULTILINE) == []
 
 
-def test_every_family_of_routes_has_a_heading() -> None:
-    assert {"sys/", *ENGINES, *(f"auth/{name}" for name in METHODS)} <= headings("reference/api.md")
+def test_every_mount_has_an_api_page() -> None:
+    api = DOCS / "reference" / "api"
+    pages = {str(page.relative_to(api).with_suffix("")) for page in api.rglob("*.md")}
+
+    assert pages == {"index", "sys", *(f"secrets/{name}" for name in ENGINES), *(f"auth/{name}" for name in METHODS)}
 
 
 def test_every_engine_and_method_has_a_row_on_the_page_of_engines() -> None:
@@ -111,12 +114,10 @@ def test_every_link_leads_to_something(page: Path) -> None:
     assert [f"{target}#{anchor}" for target, anchor in targets if anchor and anchor not in anchors(target)] == []
 
 
-def test_every_decision_is_in_the_index() -> None:
-    index = (ROOT / "mkdocs.yml").read_text()
+def test_every_page_is_in_the_menu() -> None:
+    listed = re.findall(r"[\w./-]+\.md$", (ROOT / "mkdocs.yml").read_text(), re.MULTILINE)
 
-    assert [
-        page.name for page in sorted((DOCS / "internals" / "adr").glob("*.md")) if f"adr/{page.name}" not in index
-    ] == []
+    assert sorted(DOCS / name for name in listed) == PAGES
 
 
 def test_the_readme_names_the_two_commands() -> None:

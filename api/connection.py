@@ -48,9 +48,9 @@ from conclave.api.protocol.translate import (
 )
 from conclave.core.request.outcomes import Outcome
 from conclave.core.state.http_settings import InFlight
+from conclave.sdk.body_check import ValueCount
 from conclave.sdk.engine import AuditedHeader, Request
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
-from conclave.sdk.fields.body_check import ValueCount
 
 BODY_BYTES_PER_SECOND_MIN: Final = 1024
 """The minimum average speed of a body, once the time limit for any message has passed."""

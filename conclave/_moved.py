@@ -55,7 +55,7 @@ MODULES = {
 }
 """The current module for each documented one."""
 NAMES = {
-    "conclave.core.bodies": {"refuse_long": "reject_long"},
+    "conclave.core.bodies": {"decode_object": "conclave.sdk.body_check:decode_object", "refuse_long": "reject_long"},
     "conclave.core.directory": {"DirectoryRefusal": "DirectoryRejection"},
     "conclave.core.http_calls": {"refused": "rejected"},
     "conclave.core.idle_fields": {

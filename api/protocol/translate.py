@@ -26,6 +26,7 @@ from msgspec import Struct
 
 from conclave.core.request import namespace_routing
 from conclave.formats.durations import NANOSECONDS, parse_duration_ns
+from conclave.sdk.body_check import check_body
 from conclave.sdk.engine import Operation, Request
 from conclave.sdk.errors import (
     InvalidRequest,
@@ -38,7 +39,6 @@ from conclave.sdk.errors import (
     unsupported_operation,
 )
 from conclave.sdk.fields.bodies import FIELDS_BYTES_MAX
-from conclave.sdk.fields.body_check import check_body
 from conclave.system.health_codes import HEALTH_PATH
 
 PREFIX: Final = b"/v1/"

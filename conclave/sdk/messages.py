@@ -8,6 +8,8 @@ from typing import Any, Final, Protocol
 
 from msgspec import UNSET, Struct, UnsetType, field
 
+from conclave.sdk.body_check import decode_object
+
 ALL_HEADERS: Final = ":all"
 """In a set of header names, stands for every header; no real one has such a name."""
 
@@ -69,8 +71,6 @@ class Request(Struct, omit_defaults=True):
         Raises:
             InvalidRequest: the body is not a JSON object.
         """
-        from conclave.sdk.fields.bodies import decode_object  # noqa: PLC0415  (bodies needs the types of this file)
-
         return dict(self.query) if self.operation is Operation.READ else decode_object(self.body)
 
 

@@ -18,8 +18,9 @@ from conclave.engines.identity.groups import BODY_BYTES_MAX
 from conclave.engines.kv import records, v2
 from conclave.engines.transit import batches, keyset
 from conclave.methods import approle, tokens
+from conclave.sdk import body_check
 from conclave.sdk.auth import token_fields
-from conclave.sdk.fields import bodies, body_check, cidrs
+from conclave.sdk.fields import bodies, cidrs
 from conclave.sdk.fields.metadata import METADATA_BYTES_MAX
 from conclave.storage.barrier.tree import DEPTH_MAX
 from conclave.system.routes.policies import PATHS_MAX

@@ -1,6 +1,6 @@
-"""Converts JSON bodies of requests to fields, as tolerantly as Vault. `body_check.py` has already validated them.
+"""Converts JSON bodies of requests to fields, as tolerantly as Vault. `sdk/body_check.py` has already validated them.
 
-* `decode_object` reads a body into plain values, `decode_fields` into the Struct that an operation declares.
+* `decode_fields` reads a body into the Struct that an operation declares.
 * The accepted forms are Vault's: "5" and 5 for an integer, "1h", "3600" and 3600 for a duration, "a,b" for a list, "k=v" for
   a map; a missing body is an empty object.
 * `canonical_json` is the stored form of clients' JSON: sorted keys, no white space, unchanged number literals (30 digits,
@@ -18,16 +18,9 @@ from msgspec import Raw, Struct
 
 from conclave.formats.base64_text import DATA_KIND
 from conclave.formats.durations import SECONDS_KIND, SIGNED_SECONDS_KIND, parse_seconds
+from conclave.sdk.body_check import VALUES_MAX, decode_json, no_object
 from conclave.sdk.engine import Operation, Request
 from conclave.sdk.errors import InvalidRequest, TooLarge
-from conclave.sdk.fields.body_check import (
-    COUNTED_BYTES_MIN,
-    VALUES_MAX,
-    ValueCount,
-    may_be_too_deep,
-    no_json,
-    no_object,
-)
 
 S = TypeVar("S", bound=Struct)
 
@@ -42,26 +35,11 @@ _PLAIN = msgspec.json.Decoder()
 _RAW_OBJECT = msgspec.json.Decoder(dict[str, Raw])
 _sorted_encoder = msgspec.json.Encoder(order="sorted")
 
-_SPACE: Final = b" \t\r\n"
 _LESS, _GREATER, _AMPERSAND = b"<>&"  # Bytes are searched several times faster for a number than for other bytes.
 _WITH_BODY: Final = (Operation.CREATE, Operation.UPDATE, Operation.PATCH)
 
 
 # -- JSON --
-
-
-def decode_object(body: bytes) -> dict[str, Any]:
-    """Return a body's fields as plain values; empty for an empty body.
-
-    Raises:
-        InvalidRequest: it is not a JSON object, or nested too deeply.
-    """
-    value = _decode(_PLAIN, body)
-    if value is None:
-        return {}
-    if not isinstance(value, dict):
-        raise no_object(body)
-    return value
 
 
 def decode_as_sent(text: bytes) -> Any:
@@ -70,7 +48,7 @@ def decode_as_sent(text: bytes) -> Any:
     Raises:
         InvalidRequest: it is not JSON, or nested too deeply.
     """
-    return _decode(_LITERAL, text)
+    return decode_json(_LITERAL, text)
 
 
 def canonical_json(text: bytes) -> bytes:
@@ -79,7 +57,7 @@ def canonical_json(text: bytes) -> bytes:
     Raises:
         InvalidRequest: it is not JSON, or nested too deeply.
     """
-    return escape_html(_sorted_encoder.encode(_decode(_LITERAL, text)))
+    return escape_html(_sorted_encoder.encode(decode_json(_LITERAL, text)))
 
 
 def canonical_object(body: bytes) -> bytes:
@@ -109,7 +87,7 @@ def bounded(value: bytes) -> bytes:
 
 def merge_patch(target: bytes, patch: bytes) -> bytes:
     """Return `target` after a JSON merge patch (RFC 7396), both as JSON text; numbers keep their form."""
-    merged = _merge(_decode(_LITERAL, target), _decode(_LITERAL, patch))
+    merged = _merge(decode_json(_LITERAL, target), decode_json(_LITERAL, patch))
     return escape_html(_sorted_encoder.encode(merged))
 
 
@@ -132,20 +110,6 @@ def escape_html(text: bytes) -> bytes:
     if not text.isascii() and b"\xe2\x80" in text:
         text = text.replace(b"\xe2\x80\xa8", b"\\u2028").replace(b"\xe2\x80\xa9", b"\\u2029")
     return text
-
-
-def _decode(decoder: msgspec.json.Decoder[Any], text: bytes) -> Any:
-    """Decode a text; None for white space or `null`, which some clients send instead of no body."""
-    if text.strip(_SPACE) in (b"", b"null"):
-        return None
-    if len(text) <= COUNTED_BYTES_MIN and may_be_too_deep(text):
-        ValueCount().take(text)  # larger ones were counted on arrival
-    try:
-        return decoder.decode(text)
-    except msgspec.ValidationError:
-        raise no_object(text) from None
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-        raise no_json(text, error) from None
 
 
 # -- fields --
@@ -181,7 +145,7 @@ def decode_fields(struct_type: type[S], request: Request) -> tuple[S, list[str]]
     reject_long(request.body, struct_type)
     if request.operation not in _WITH_BODY:
         return _fill(struct_type, request.query, is_json=False)
-    return _fill(struct_type, _decode(_RAW_OBJECT, request.body) or {}, is_json=True)
+    return _fill(struct_type, decode_json(_RAW_OBJECT, request.body) or {}, is_json=True)
 
 
 def reject_long(body: bytes, struct_type: type[Struct]) -> None:

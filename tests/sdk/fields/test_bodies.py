@@ -10,6 +10,7 @@ from msgspec import Meta, Raw, Struct
 
 from conclave.formats.base64_text import Data
 from conclave.formats.durations import Seconds, SignedSeconds
+from conclave.sdk.body_check import DEPTH_MAX, decode_object
 from conclave.sdk.engine import Operation, Request
 from conclave.sdk.errors import InvalidRequest, TooLarge
 from conclave.sdk.fields.bodies import (
@@ -21,10 +22,8 @@ from conclave.sdk.fields.bodies import (
     convert_fields,
     decode_as_sent,
     decode_fields,
-    decode_object,
     merge_patch,
 )
-from conclave.sdk.fields.body_check import DEPTH_MAX
 
 JSON = recursive(
     none() | booleans() | integers() | text(),

@@ -21,7 +21,7 @@ from conclave.core.identity.attributes import Alias
 from conclave.core.identity.entities import Entity
 from conclave.core.identity.templates import TemplateEntity
 from conclave.sdk import InvalidRequest
-from conclave.sdk.fields.bodies import decode_object
+from conclave.sdk.body_check import decode_object
 from conclave.sdk.formats import NANOSECONDS, TextError, base64_text, clean_value, decode_text, one_word, parse_seconds
 
 RESERVED: Final = ("iat", "aud", "exp", "iss", "sub", "namespace", "nonce", "auth_time", "at_hash", "c_hash")

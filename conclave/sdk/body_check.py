@@ -1,11 +1,12 @@
-"""Validates the JSON text of a request once, on arrival: a single complete object, UTF-8, within limits. Nothing is decoded.
+"""Validates the JSON text of a request once, on arrival: a single complete object, UTF-8, within limits.
 
 Policies, the audit log and the handler then all interpret an accepted body in the same way. So anything but white space after
 the object is rejected, as are bytes that are not UTF-8, and half surrogate pairs. A real server accepts these, and silently
 changes or drops a part of a secret.
 
 The number of values limits the time and memory for decoding. They are counted before that, while a large body arrives.
-Malformed text is detected by one pass of msgspec's parser, at gigabytes per second.
+Malformed text is detected by one pass of msgspec's parser, at gigabytes per second, without decoding. `decode_object` decodes
+it later, with the same errors.
 
 The messages are those of Go's JSON parser where clients may match them. Source: RFC 8259; messages measured on a real server.
 """
@@ -13,7 +14,7 @@ The messages are those of Go's JSON parser where clients may match them. Source:
 import json
 from array import array
 from itertools import accumulate
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
@@ -28,6 +29,7 @@ COUNTED_BYTES_MIN: Final = 64 * 1024
 """Smaller bodies cannot contain too many values."""
 
 _SYNTAX: Final = msgspec.json.Decoder(msgspec.Raw)
+_PLAIN: Final = msgspec.json.Decoder()
 _SPACE: Final = b" \t\r\n"
 _BYTE_ORDER_MARK: Final = b"\xef\xbb\xbf"
 _STEPS: Final = bytes.maketrans(b"[{]}", b"\x01\x01\xff\xff")
@@ -63,7 +65,7 @@ class ValueCount:
         if opened or self._depth:
             steps = array("b", structure.translate(_STEPS, _NO_BRACKETS))
             if max(accumulate(steps, initial=self._depth)) > DEPTH_MAX:
-                raise too_deep()
+                raise _too_deep()
             self._depth += sum(steps)
 
     def _without_strings(self, text: bytes) -> bytes:
@@ -91,7 +93,7 @@ def check_body(body: bytes, *, is_counted: bool = False) -> bytes:
     text = body.removeprefix(_BYTE_ORDER_MARK)
     if not text:
         return b""
-    if not is_counted and (len(text) > COUNTED_BYTES_MIN or may_be_too_deep(text)):
+    if not is_counted and (len(text) > COUNTED_BYTES_MIN or _may_be_too_deep(text)):
         ValueCount().take(text)
     try:
         value = _SYNTAX.decode(text)
@@ -100,7 +102,7 @@ def check_body(body: bytes, *, is_counted: bool = False) -> bytes:
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         if not text.strip(_SPACE):
             return b""
-        raise no_json(text, error) from None
+        raise _no_json(text, error) from None
     if text[:1] == b"{" and text[-1:] == b"}":
         return text
     text = bytes(value)  # without surrounding white space
@@ -111,12 +113,40 @@ def check_body(body: bytes, *, is_counted: bool = False) -> bytes:
     return text
 
 
-def may_be_too_deep(text: bytes) -> bool:
+def decode_object(body: bytes) -> dict[str, Any]:
+    """Return a body's fields as plain values; empty for an empty body.
+
+    Raises:
+        InvalidRequest: it is not a JSON object, or nested too deeply.
+    """
+    value = decode_json(_PLAIN, body)
+    if value is None:
+        return {}
+    if not isinstance(value, dict):
+        raise no_object(body)
+    return value
+
+
+def decode_json(decoder: msgspec.json.Decoder[Any], text: bytes) -> Any:
+    """Decode JSON within the depth limit; None for white space or `null`, which some clients send instead of no body."""
+    if text.strip(_SPACE) in (b"", b"null"):
+        return None
+    if len(text) <= COUNTED_BYTES_MIN and _may_be_too_deep(text):
+        ValueCount().take(text)  # larger ones were counted on arrival
+    try:
+        return decoder.decode(text)
+    except msgspec.ValidationError:
+        raise no_object(text) from None
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        raise _no_json(text, error) from None
+
+
+def _may_be_too_deep(text: bytes) -> bool:
     """Whether a text has more opening brackets than `DEPTH_MAX`."""
     return len(text) > DEPTH_MAX and len(text) - len(text.replace(b"[", b"").replace(b"{", b"")) > DEPTH_MAX
 
 
-def too_deep() -> InvalidRequest:
+def _too_deep() -> InvalidRequest:
     """Return the rejection of a text that is nested too deeply."""
     return InvalidRequest(f"failed to decode JSON input: exceeded max depth of {DEPTH_MAX}")
 
@@ -129,10 +159,10 @@ def no_object(text: bytes) -> InvalidRequest:
     )
 
 
-def no_json(text: bytes, error: Exception) -> InvalidRequest:
+def _no_json(text: bytes, error: Exception) -> InvalidRequest:
     """Return the rejection of invalid JSON, with the position; in Go's words if the text is small enough to parse again."""
     if isinstance(error, RecursionError):
-        return too_deep()
+        return _too_deep()
     try:
         as_text = text.decode()
     except UnicodeDecodeError as wrong:

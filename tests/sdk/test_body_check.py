@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis.strategies import binary, dictionaries, integers, lists, recursive, text
 
+from conclave.sdk.body_check import COUNTED_BYTES_MIN, DEPTH_MAX, VALUES_MAX, ValueCount, check_body
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.bodies import canonical_json, decode_as_sent
-from conclave.sdk.fields.body_check import COUNTED_BYTES_MIN, DEPTH_MAX, VALUES_MAX, ValueCount, check_body
 from tests.clients import client, rejection
 
 JSON = recursive(

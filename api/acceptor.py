@@ -67,8 +67,8 @@ class ProxyRules(Struct, frozen=True):
 class _NamedConnection(Connection):
     """A connection whose client address comes from a proxy."""
 
-    def __init__(self, shared: ListenerContext, client: Address) -> None:
-        super().__init__(shared)
+    def __init__(self, context: ListenerContext, client: Address) -> None:
+        super().__init__(context)
         self._named = client
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -81,7 +81,7 @@ class OfferedConnection(Connection):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Start, unless a worker takes it."""
-        hand_over = self._shared.hand_over
+        hand_over = self._context.hand_over
         if hand_over is not None and hand_over(transport.get_extra_info("socket").fileno()):
             transport.close()
         else:
@@ -92,22 +92,22 @@ class Acceptor:
     """Accepts the connections of some sockets, and prepares them for HTTP.
 
     Args:
-        shared: the listener's shared state.
+        context: the listener's shared state.
         sockets: bound, not yet listening.
-        context: returns the TLS context for the next connection; None for plain HTTP.
+        tls_context: returns the TLS context for the next connection; None for plain HTTP.
         proxy: the rules for PROXY headers; None if there are none.
     """
 
     def __init__(
         self,
-        shared: ListenerContext,
+        context: ListenerContext,
         sockets: Sequence[socket.socket],
-        context: Callable[[], ssl.SSLContext | None],
+        tls_context: Callable[[], ssl.SSLContext | None],
         proxy: ProxyRules | None,
     ) -> None:
-        self._shared = shared
-        self._sockets = sockets
         self._context = context
+        self._sockets = sockets
+        self._tls_context = tls_context
         self._proxy = proxy
         self._accepting: list[asyncio.Task[None]] = []
         self._beginning: set[asyncio.Task[None]] = set()
@@ -137,7 +137,7 @@ class Acceptor:
                 log.warning("cannot accept a connection", extra={"reason": str(error)})
                 await asyncio.sleep(RETRY_SECONDS)
                 continue
-            if self._shared.hand_over is not None and self._shared.hand_over(accepted.fileno()):
+            if self._context.hand_over is not None and self._context.hand_over(accepted.fileno()):
                 accepted.close()
             else:
                 self.adopt(accepted, address)
@@ -162,9 +162,9 @@ class Acceptor:
         is_open = False
         try:
             client = await self._client(accepted, address)
-            context = self._context()
-            if context is None or await _speaks_tls(accepted):
-                await self._hand_over(accepted, client, context)
+            tls_context = self._tls_context()
+            if tls_context is None or await _speaks_tls(accepted):
+                await self._hand_over(accepted, client, tls_context)
                 is_open = True
             else:
                 await _reject_plain_http(accepted)
@@ -188,12 +188,12 @@ class Acceptor:
             named = await _take_proxy_header(accepted)
         return named if named is not None and self._proxy.believes(address[0]) else address
 
-    async def _hand_over(self, accepted: socket.socket, client: Address, context: ssl.SSLContext | None) -> None:
+    async def _hand_over(self, accepted: socket.socket, client: Address, tls_context: ssl.SSLContext | None) -> None:
         await asyncio.get_running_loop().connect_accepted_socket(
-            lambda: _NamedConnection(self._shared, client),
+            lambda: _NamedConnection(self._context, client),
             accepted,
-            ssl=context,
-            ssl_handshake_timeout=None if context is None else BEGIN_SECONDS_MAX,
+            ssl=tls_context,
+            ssl_handshake_timeout=None if tls_context is None else BEGIN_SECONDS_MAX,
         )
 
 

@@ -46,11 +46,11 @@ class VaultEndpoint:
     """The ASGI endpoint of all paths.
 
     Args:
-        shared: the handler, and the listener's settings.
+        context: the handler, and the listener's settings.
     """
 
-    def __init__(self, shared: ListenerContext) -> None:
-        self._shared = shared
+    def __init__(self, context: ListenerContext) -> None:
+        self._context = context
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer one HTTP request."""
@@ -74,8 +74,8 @@ class VaultEndpoint:
             headers.setdefault(name, value)
         method, raw_path = http_request.method.encode(), http_request.scope["raw_path"]
         added: envelope.HeaderList = ()
-        if self._shared.rules.cors is not None and raw_path.startswith(PREFIX):
-            judged = cors.judge(self._shared.rules.cors, method, headers)
+        if self._context.rules.cors is not None and raw_path.startswith(PREFIX):
+            judged = cors.judge(self._context.rules.cors, method, headers)
             if isinstance(judged, HttpResponse):
                 return judged
             added = judged
@@ -96,32 +96,32 @@ class VaultEndpoint:
         """Answer a request with a streamed body or answer."""
         if request.operation is Operation.UPDATE:
             request.upload = _pieces(http_request)
-        outcome = await ask(self._shared.handler, request)
+        outcome = await ask(self._context.handler, request)
         if isinstance(outcome, Response) and outcome.download is not None:
             return outcome
         return envelope.respond(request, outcome)
 
     async def _metrics(self, http_request: HttpRequest, request: Request) -> HttpResponse:
         """Return this node's metrics. The vault is only asked whether the client may read them."""
-        shared = self._shared
-        is_allowed = shared.has_open_metrics and request.operation is Operation.READ
-        outcome = Response() if is_allowed else await ask(shared.handler, request)
+        context = self._context
+        is_allowed = context.has_open_metrics and request.operation is Operation.READ
+        outcome = Response() if is_allowed else await ask(context.handler, request)
         if isinstance(outcome, RequestError):
             return envelope.rejection(outcome)
         wanted = request.query.get("format", "")
         accepted = http_request.headers.get("accept", "")
         if wanted != "prometheus" and (wanted or not _PROMETHEUS_TYPES.search(accepted)):
-            return HttpResponse(200, await shared.metrics_page(is_prometheus=False))
-        if not shared.has_prometheus:
+            return HttpResponse(200, await context.metrics_page(is_prometheus=False))
+        if not context.has_prometheus:
             return HttpResponse(400, b"prometheus is not enabled", b"text/plain")
-        return HttpResponse(200, await shared.metrics_page(is_prometheus=True), prometheus.PROMETHEUS_TYPE.encode())
+        return HttpResponse(200, await context.metrics_page(is_prometheus=True), prometheus.PROMETHEUS_TYPE.encode())
 
     async def _send_pieces(self, download: Download, content_type: str, http_request: HttpRequest, send: Send) -> None:
         """Send a file. A client recognizes an interrupted one by its missing last, empty chunk."""
         try:
             async with asyncio.timeout(SEND_SECONDS_MAX):
                 response = envelope.download(content_type)
-                headers = envelope.headers_of(response, self._shared.headers_for(response.status))
+                headers = envelope.headers_of(response, self._context.headers_for(response.status))
                 await send({"type": "http.response.start", "status": response.status, "headers": list(headers)})
             async for piece in download:
                 if await http_request.is_disconnected():
@@ -140,13 +140,13 @@ class VaultEndpoint:
 
     def _configured(self, status: int, raw_path: bytes) -> envelope.HeaderList:
         """Return the operator's headers; those of the listener override those of the interface."""
-        of_listener = self._shared.headers_for(status)
+        of_listener = self._context.headers_for(status)
         if not raw_path.startswith(UI_PREFIX):
             return of_listener
         taken = {name for name, _ in of_listener}
         of_interface = (
             (name.lower().encode("latin-1"), value.encode("latin-1"))
-            for name, values in self._shared.rules.ui_headers.items()
+            for name, values in self._context.rules.ui_headers.items()
             for value in values
         )
         return (*(header for header in of_interface if header[0] not in taken), *of_listener)
@@ -161,6 +161,6 @@ async def _pieces(http_request: HttpRequest) -> AsyncIterator[bytes]:
         raise InvalidRequest("the upload was interrupted") from None
 
 
-def new_app(shared: ListenerContext) -> Starlette:
+def new_app(context: ListenerContext) -> Starlette:
     """Return the application of one listener."""
-    return Starlette(routes=[Route("/{path:path}", endpoint=VaultEndpoint(shared))])
+    return Starlette(routes=[Route("/{path:path}", endpoint=VaultEndpoint(context))])

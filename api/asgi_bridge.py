@@ -78,15 +78,15 @@ class AsgiBridge(HttpToolsProtocol):
     """One request in the application.
 
     Args:
-        shared: of the listener.
+        context: of the listener.
         application: uvicorn's settings with the application.
         done: called once its response has been sent.
     """
 
-    def __init__(self, shared: ListenerContext, application: Config, done: Callable[[], None]) -> None:
+    def __init__(self, context: ListenerContext, application: Config, done: Callable[[], None]) -> None:
         state = ServerState()
-        state.tasks = shared.tasks
-        state.default_headers = [(b"date", shared.date)]
+        state.tasks = context.tasks
+        state.default_headers = [(b"date", context.date)]
         super().__init__(application, state, {})
         self._done = done
 

@@ -25,11 +25,12 @@ from enum import Enum
 from typing import Final, cast
 
 from msgspec import structs
+from typing_extensions import override
 
 from conclave.api.app import new_app
-from conclave.api.asgi_bridge import AsgiBridge, new_config
+from conclave.api.asgi_bridge import AsgiBridge, Wire, new_config
 from conclave.api.handler import new_request_id
-from conclave.api.listener_context import Address, ListenerContext
+from conclave.api.listener_context import Address, ListenerContext, OpenConnection
 from conclave.api.protocol import cors, envelope
 from conclave.api.protocol import head as wire
 from conclave.api.protocol.body import Body, Malformed
@@ -88,17 +89,13 @@ class State(Enum):
     LEAVING = "leaving"  # rejected: further input is dropped
 
 
-class Connection(asyncio.Protocol):
-    """One connection.
-
-    Args:
-        shared: the listener's shared state.
-    """
+class Connection(asyncio.Protocol, OpenConnection, Wire):
+    """One connection of a listener."""
 
     transport: asyncio.Transport
 
-    def __init__(self, shared: ListenerContext) -> None:
-        self._shared = shared
+    def __init__(self, context: ListenerContext) -> None:
+        self._context = context
         self._loop = asyncio.get_event_loop()
         self._state = State.IDLE
         self._seconds = 0  # since the last change of state, or the first byte of a message
@@ -141,9 +138,9 @@ class Connection(asyncio.Protocol):
             self.set_client((str(peer[0]), int(peer[1])))
         certificates = getattr(transport.get_extra_info("ssl_object"), "client_certificates", None)
         self._certificates = certificates or ()
-        self._is_unasked = certificates is None and self._shared.can_ask_for_certificates
-        self._shared.connections.add(self)
-        if len(self._shared.connections) > CONNECTIONS_MAX:
+        self._is_unasked = certificates is None and self._context.can_ask_for_certificates
+        self._context.connections.add(self)
+        if len(self._context.connections) > CONNECTIONS_MAX:
             self._is_last = True
             self._send(envelope.rejection(Unavailable("too many open connections")))
 
@@ -153,7 +150,7 @@ class Connection(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Drop the current message and request: the client has disconnected."""
-        self._shared.connections.discard(self)
+        self._context.connections.discard(self)
         self._drop_body()
         self._drop_request(exc)
 
@@ -177,7 +174,7 @@ class Connection(asyncio.Protocol):
 
     def eof_received(self) -> bool:
         """Keep the connection open for a pending answer, if the transport supports half-closed connections."""
-        self._shared.outgoing.flush()  # the return value may close the transport
+        self._context.outgoing.flush()  # the return value may close the transport
         is_response_due = self._state is State.ANSWERING and self._body is None
         self._is_half_closed = is_response_due and self.transport.get_extra_info("sslcontext") is None
         return self._is_half_closed
@@ -195,8 +192,10 @@ class Connection(asyncio.Protocol):
             self._slow.resume_writing()
         self._advance()
 
+    # -- called by the listener --
+
+    @override
     def shutdown(self) -> None:
-        """Close at once if idle, else after the pending answer."""
         if self._state in (State.RECEIVING, State.ANSWERING):
             self._is_last = True
             if self._slow is not None:
@@ -204,40 +203,38 @@ class Connection(asyncio.Protocol):
         else:
             self._close()
 
-    def end_now(self) -> None:
-        """End the connection, because the node cannot wait any longer; a request without a response gets 503."""
+    @override
+    def abort(self) -> None:
         if self._state in (State.RECEIVING, State.ANSWERING) and not self.transport.is_closing():
             self._leave_with(envelope.rejection(Unavailable(STOPPED)))
         self.transport.abort()
 
+    @override
     def in_flight(self) -> InFlight | None:
-        """Return the request that waits for its response, if any."""
         if self._request is None:
             return None
         return InFlight(self._request, self._method.decode(), time.perf_counter() - self._began_seconds)
 
-    # -- time limits --
-
+    @override
     def sweep(self) -> None:
-        """End what takes too long; called once a second."""
         self._seconds += 1
         self._quiet_seconds += 1
-        shared = self._shared
+        context = self._context
         if self._body is not None:
             self._sweep_body(self._body)
         elif self._state is State.ANSWERING:
-            if self._seconds > shared.request_seconds_max and self._request is not None:
-                self._answered(self._request, too_late(shared.request_seconds_max))
+            if self._seconds > context.request_seconds_max and self._request is not None:
+                self._answered(self._request, too_late(context.request_seconds_max))
         elif self._state is State.LEAVING:
             if self._quiet_seconds > LINGER_QUIET_SECONDS_MAX or self._seconds > LINGER_SECONDS_MAX:
                 self._close()
         elif not self._can_write:
-            if self._seconds > shared.write_seconds_max:
+            if self._seconds > context.write_seconds_max:
                 self.transport.abort()
         elif self._received:
-            if self._seconds > shared.head_seconds_max:
-                self._fail(408, f"the request's headers did not arrive within {shared.head_seconds_max} seconds")
-        elif self._seconds > (1 if self._is_unasked and shared.rules.wants_certificates else shared.idle_seconds_max):
+            if self._seconds > context.head_seconds_max:
+                self._fail(408, f"the request's headers did not arrive within {context.head_seconds_max} seconds")
+        elif self._seconds > (1 if self._is_unasked and context.rules.wants_certificates else context.idle_seconds_max):
             self._close()
 
     def _sweep_body(self, body: Body) -> None:
@@ -245,9 +242,9 @@ class Connection(asyncio.Protocol):
         if not self._is_reading:
             self._seconds -= 1
             return
-        seconds_max = self._shared.read_seconds_max
+        seconds_max = self._context.read_seconds_max
         if not seconds_max or self._slow is not None:
-            seconds_max = self._shared.head_seconds_max + body.taken_bytes // BODY_BYTES_PER_SECOND_MIN
+            seconds_max = self._context.head_seconds_max + body.taken_bytes // BODY_BYTES_PER_SECOND_MIN
         if self._seconds > seconds_max:
             self._fail(408, f"the body arrives too slowly: {body.taken_bytes} bytes in {seconds_max} seconds")
 
@@ -286,8 +283,8 @@ class Connection(asyncio.Protocol):
             self._read_request_headers(head.headers)
         self._method = head.method
         self._is_last = head.headers.is_last
-        if self._shared.update_rules is not None:
-            self._shared.update_rules()
+        if self._context.update_rules is not None:
+            self._context.update_rules()
         asked = self._judge(head)
         if asked is None:
             self._received = b""
@@ -316,9 +313,9 @@ class Connection(asyncio.Protocol):
         self._known = headers
         self._passed_names = None
         self._request_headers = request_headers_of(headers.values)
-        if self._shared.client_of is not None:
+        if self._context.client_of is not None:
             try:
-                self._client = self._shared.client_of(self._remote, headers.all(b"x-forwarded-for"))
+                self._client = self._context.client_of(self._remote, headers.all(b"x-forwarded-for"))
             except InvalidRequest as error:
                 self._request_headers = structs.replace(self._request_headers, rejection=error)
 
@@ -326,7 +323,7 @@ class Connection(asyncio.Protocol):
         """Return the request without its body, or the response if the head is sufficient; None for the slow lane."""
         if head.method == b"OPTIONS" or (head.method in _PAGE_METHODS and not head.path.startswith(PREFIX)):
             return None
-        rules = self._shared.rules
+        rules = self._context.rules
         self._added = ()
         if rules.cors is not None:
             judged = cors.judge(rules.cors, head.method, head.headers.values)
@@ -345,7 +342,7 @@ class Connection(asyncio.Protocol):
             if is_special(request):
                 return None
             if head.headers.body_bytes:
-                check_length(request, head.headers.body_bytes, self._shared.request_bytes_max)
+                check_length(request, head.headers.body_bytes, self._context.request_bytes_max)
         except RequestError as error:
             return envelope.rejection(error)
         request.client_certificates = self._certificates
@@ -370,7 +367,7 @@ class Connection(asyncio.Protocol):
         self._asked = asked
         self._state = State.RECEIVING
         if headers.expects_continue:
-            self._shared.outgoing.flush()
+            self._context.outgoing.flush()
             self.transport.write(_CONTINUE)
         if data:
             self._take_piece(body, data)
@@ -421,7 +418,7 @@ class Connection(asyncio.Protocol):
         length = len(self._collected)
         try:
             if isinstance(self._asked, Request):
-                check_length(self._asked, length, self._shared.request_bytes_max)
+                check_length(self._asked, length, self._context.request_bytes_max)
             if self._count is not None:
                 self._count.take(piece)
             elif length > FORM_BYTES_MAX and isinstance(self._asked, Request):
@@ -436,7 +433,7 @@ class Connection(asyncio.Protocol):
 
     def _hold(self, length: int) -> bool:
         """Count the bytes of an unfinished message; if all connections together hold too many, reject it and return False."""
-        unfinished = self._shared.unfinished
+        unfinished = self._context.unfinished
         unfinished.bytes += length - self._held_bytes
         self._held_bytes = length
         if length and unfinished.bytes > unfinished.bytes_max:
@@ -466,12 +463,12 @@ class Connection(asyncio.Protocol):
         self._seconds = 0
         self._request = asked
         self._began_seconds = time.perf_counter()
-        self._shared.handler.handle(asked, lambda outcome: self._answered(asked, outcome))
+        self._context.handler.handle(asked, lambda outcome: self._answered(asked, outcome))
 
     def _answered(self, request: Request, outcome: Outcome) -> None:
         if self._request is not request:
             return
-        self._shared.metrics.handle_request.observe((time.perf_counter() - self._began_seconds) * 1e3)
+        self._context.metrics.handle_request.observe((time.perf_counter() - self._began_seconds) * 1e3)
         self._request = None
         self._state = State.IDLE
         self._seconds = 0
@@ -488,29 +485,29 @@ class Connection(asyncio.Protocol):
 
     def _send(self, response: HttpResponse) -> None:
         """Send a response, and close the connection if it is the last."""
-        if self._is_unasked and self._shared.rules.wants_certificates:
+        if self._is_unasked and self._context.rules.wants_certificates:
             self._is_last = True
         body = b"" if self._method == b"HEAD" else response.body
         if len(body) > LARGE_BODY_BYTES:  # saves a copy
-            self._shared.outgoing.write(self.transport, self._head_of(response) + b"\r\n", self._loop)
-            self._shared.outgoing.write(self.transport, body, self._loop)
+            self._context.outgoing.write(self.transport, self._head_of(response) + b"\r\n", self._loop)
+            self._context.outgoing.write(self.transport, body, self._loop)
         else:
-            self._shared.outgoing.write(self.transport, b"%b\r\n%b" % (self._head_of(response), body), self._loop)
+            self._context.outgoing.write(self.transport, b"%b\r\n%b" % (self._head_of(response), body), self._loop)
         if self._is_last:
             self._close()
 
     def _head_of(self, response: HttpResponse) -> bytes:
-        shared = self._shared
+        context = self._context
         if self._added:
             response = structs.replace(response, headers=(*response.headers, *self._added))
-        head = envelope.head_bytes(response, shared.date_line, shared.headers_for(response.status))
+        head = envelope.head_bytes(response, context.date_line, context.headers_for(response.status))
         if self._is_last:
             return head + _CLOSE
         return head + _KEEP if self._known is not None and self._known.is_old else head
 
     def _close(self) -> None:
         """Close after the written answers."""
-        self._shared.outgoing.flush()
+        self._context.outgoing.flush()
         self.transport.close()
 
     def _fail(self, status: int, text: str) -> None:
@@ -524,7 +521,7 @@ class Connection(asyncio.Protocol):
             return
         self._is_last = True
         body = b"" if self._method == b"HEAD" else response.body
-        self._shared.outgoing.write(self.transport, b"%b\r\n%b" % (self._head_of(response), body), self._loop)
+        self._context.outgoing.write(self.transport, b"%b\r\n%b" % (self._head_of(response), body), self._loop)
         self._leave()
 
     def _leave(self) -> None:
@@ -534,7 +531,7 @@ class Connection(asyncio.Protocol):
         self._received = b""
         self._drop_body()
         self._drop_request()
-        self._shared.outgoing.flush()
+        self._context.outgoing.flush()
         self.read(wants_more=True)
         if self.transport.can_write_eof():
             with suppress(OSError):  # the client may have reset the connection
@@ -546,9 +543,9 @@ class Connection(asyncio.Protocol):
         """Let the application answer; if the body is incomplete, the connection ends after the response."""
         self._state = State.ANSWERING
         self._seconds = 0
-        shared = self._shared
-        if shared.application is None:
-            shared.application = new_config(new_app(shared))
+        context = self._context
+        if context.application is None:
+            context.application = new_config(new_app(context))
         body = Body(head.headers.body_bytes)
         try:
             piece = body.take(data)
@@ -556,8 +553,8 @@ class Connection(asyncio.Protocol):
             self._fail(400, str(error))
             return
         self._is_last = self._is_last or not body.is_complete
-        self._slow = AsgiBridge(shared, shared.application, self._slow_answered)
-        shared.outgoing.flush()
+        self._slow = AsgiBridge(context, context.application, self._slow_answered)
+        context.outgoing.flush()
         self._slow.begin(head, self, self._client, is_last=self._is_last)
         self._hand_on(piece, body)
 
@@ -576,12 +573,12 @@ class Connection(asyncio.Protocol):
         self._seconds = 0
         self._advance()
 
+    @override
     def write(self, data: bytes) -> None:
-        """See `slowlane.Wire`."""
         self.transport.write(data)
 
+    @override
     def end(self) -> None:
-        """See `slowlane.Wire`."""
         if self.is_closing():
             return
         if self._body is None:
@@ -589,12 +586,12 @@ class Connection(asyncio.Protocol):
         else:
             self._leave()
 
+    @override
     def is_closing(self) -> bool:
-        """See `slowlane.Wire`."""
         return self._state is State.LEAVING or self.transport.is_closing()
 
+    @override
     def read(self, *, wants_more: bool) -> None:
-        """See `slowlane.Wire`."""
         if wants_more is not self._is_reading and not self.transport.is_closing():
             self._is_reading = wants_more
             if wants_more:

@@ -208,7 +208,7 @@ class _Listener:
         self.settings = settings
         self._handler = handler
         size = settings.max_request_size or REQUEST_BYTES_MAX
-        self._shared = ListenerContext(
+        self._context = ListenerContext(
             gated(handler, settings.rules),
             metrics,
             rules=rules,
@@ -227,7 +227,7 @@ class _Listener:
         self._sockets: list[socket.socket] = []
         self._servers: list[asyncio.Server] = []
         self._acceptor: Acceptor | None = None
-        self._context: ssl.SSLContext | None = None
+        self._tls_context: ssl.SSLContext | None = None
         self.files: TlsFiles | None = None  # the files behind the current context
         self._changed: Callable[[], None] = lambda: None
 
@@ -259,30 +259,30 @@ class _Listener:
         return tcp_sockets(host.strip("[]"), int(port))
 
     async def start(self) -> None:
-        self._shared.set_date(_date())
+        self._context.set_date(_date())
         loop = asyncio.get_running_loop()
-        if self._context is not None or self.settings.proxy is not None:
-            self._acceptor = Acceptor(self._shared, self._sockets, lambda: self._context, self.settings.proxy)
+        if self._tls_context is not None or self.settings.proxy is not None:
+            self._acceptor = Acceptor(self._context, self._sockets, lambda: self._tls_context, self.settings.proxy)
             self._acceptor.start(BACKLOG)
             return
         create_server = loop.create_unix_server if self.settings.unix else loop.create_server
         for each in self._sockets:
             self._servers.append(
-                await create_server(lambda: OfferedConnection(self._shared), sock=each, backlog=BACKLOG)
+                await create_server(lambda: OfferedConnection(self._context), sock=each, backlog=BACKLOG)
             )
 
     def share(self, number: int, workers: Workers) -> None:
         def hand_over(descriptor: int) -> bool:
-            is_idle = not self._shared.connections and (self._acceptor is None or self._acceptor.is_idle)
+            is_idle = not self._context.connections and (self._acceptor is None or self._acceptor.is_idle)
             return workers.hand_over(number, descriptor, is_idle=is_idle)
 
-        self._shared.hand_over, self._shared.metrics_page = hand_over, workers.metrics_page
+        self._context.hand_over, self._context.metrics_page = hand_over, workers.metrics_page
         self._changed = workers.sync_config
 
     def start_as_worker(self, update_rules: Callable[[], object], metrics_page: MetricsPage) -> None:
-        self._shared.update_rules, self._shared.metrics_page = update_rules, metrics_page
-        self._shared.set_date(_date())
-        self._acceptor = Acceptor(self._shared, (), lambda: self._context, self.settings.proxy)
+        self._context.update_rules, self._context.metrics_page = update_rules, metrics_page
+        self._context.set_date(_date())
+        self._acceptor = Acceptor(self._context, (), lambda: self._tls_context, self.settings.proxy)
 
     def adopt(self, accepted: socket.socket) -> None:
         assert self._acceptor is not None, "start_as_worker() comes first"
@@ -311,17 +311,17 @@ class _Listener:
 
     async def _drain(self) -> None:
         """Close every connection, after its pending answer."""
-        for connection in list(self._shared.connections):
+        for connection in list(self._context.connections):
             connection.shutdown()
         deadline = asyncio.get_running_loop().time() + DRAIN_SECONDS_MAX
-        while self._shared.connections and asyncio.get_running_loop().time() < deadline:  # noqa: ASYNC110  (connections end by themselves)
+        while self._context.connections and asyncio.get_running_loop().time() < deadline:  # noqa: ASYNC110  (connections end by themselves)
             await asyncio.sleep(_POLL_SECONDS)
-        self._shared.outgoing.flush()
-        for connection in list(self._shared.connections):
-            connection.end_now()
-        for task in list(self._shared.tasks):
+        self._context.outgoing.flush()
+        for connection in list(self._context.connections):
+            connection.abort()
+        for task in list(self._context.tasks):
             task.cancel()
-        await asyncio.gather(*self._shared.tasks, return_exceptions=True)
+        await asyncio.gather(*self._context.tasks, return_exceptions=True)
 
     async def reload(self, settings: ListenerSettings) -> None:
         # The rules apply even if the certificates do not: the node may open ceremonies that this listener must keep closed.
@@ -335,9 +335,9 @@ class _Listener:
             self._changed()
 
     def _use_rules(self, settings: ListenerSettings) -> None:
-        self._shared.response_headers = _response_headers(settings)
-        self._shared.handler = gated(self._handler, settings.rules)
-        self._shared.has_open_metrics = self.settings.has_open_metrics and not settings.rules.disallows_metrics
+        self._context.response_headers = _response_headers(settings)
+        self._context.handler = gated(self._handler, settings.rules)
+        self._context.has_open_metrics = self.settings.has_open_metrics and not settings.rules.disallows_metrics
 
     async def watch_files(self) -> None:
         """Reload the TLS files when they have changed."""
@@ -367,13 +367,13 @@ class _Listener:
 
     def _use_tls(self, tls: TlsSettings, files: TlsFiles) -> None:
         if files != self.files or tls != self.settings.tls:
-            self._context = new_context(tls, files, lambda: self._shared.rules.wants_certificates)
-            self._shared.can_ask_for_certificates = not tls.disable_client_certs
+            self._tls_context = new_context(tls, files, lambda: self._context.rules.wants_certificates)
+            self._context.can_ask_for_certificates = not tls.disable_client_certs
             self.files = files
 
     def sweep(self) -> None:
-        self._shared.set_date(_date())
-        for connection in list(self._shared.connections):
+        self._context.set_date(_date())
+        for connection in list(self._context.connections):
             connection.sweep()
 
 

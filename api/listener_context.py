@@ -4,7 +4,7 @@ import asyncio
 import datetime as dt
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from typing import Any, Final, Protocol
 
 from uvicorn.config import Config
 
@@ -16,9 +16,6 @@ from conclave.core.state.http_settings import HttpRules, InFlight
 from conclave.sdk.errors import Unavailable
 from conclave.telemetry import prometheus
 from conclave.telemetry.metrics import Metrics
-
-if TYPE_CHECKING:
-    from conclave.api.connection import Connection
 
 REQUEST_SECONDS_MAX: Final = 90
 """The default time limit for a response, as in Vault."""
@@ -32,6 +29,22 @@ UNFINISHED_BYTES_MAX: Final = 128 << 20
 """Limit of all incomplete bodies together: four of the largest, or thousands of usual ones."""
 
 Address = tuple[str, int]
+
+
+class OpenConnection(Protocol):
+    """A connection as its listener sees it."""
+
+    def sweep(self) -> None:
+        """Enforce the time limits; called once a second."""
+
+    def in_flight(self) -> InFlight | None:
+        """Return the request that waits for its response, if any."""
+
+    def shutdown(self) -> None:
+        """Close at once if idle, else after the pending response."""
+
+    def abort(self) -> None:
+        """Close at once, because the node cannot wait any longer; a request without a response gets 503."""
 
 
 class MetricsPage(Protocol):
@@ -138,7 +151,7 @@ class ListenerContext:
         self.metrics_page: MetricsPage = partial(render_metrics, metrics)
         self.hand_over: Callable[[int], bool] | None = None  # offers the descriptor of a new connection to the workers
         self.update_rules: Callable[[], object] | None = None  # a worker calls it before each request
-        self.connections: set[Connection] = set()
+        self.connections: set[OpenConnection] = set()
         self.tasks: set[asyncio.Task[Any]] = set()
         self.date = b""
         self.date_line = b""

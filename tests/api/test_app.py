@@ -12,7 +12,7 @@ def ask(serve: Callable[..., Any], request: bytes, **settings: Any) -> bytes:
     """Return the response where an operator has set two headers of the interface."""
 
     async def scenario(served: Any) -> bytes:
-        rules = served.listeners._listeners[0]._shared.rules
+        rules = served.listeners._listeners[0]._context.rules
         rules.ui_headers = {"X-Own": ["a", "b"], "Strict-Transport-Security": ["max-age=1"]}
         async with served.connect() as client:
             client.send(request)

@@ -17,9 +17,9 @@ LARGE = b"POST /v1/kv/a HTTP/1.1\r\nHost: a\r\nContent-Length: 1000000\r\n\r\n"
 
 async def connection_of(served: Any) -> Connection:
     """Return the server's side of the only connection."""
-    shared = served.listeners._listeners[0]._shared
-    await served.until(lambda: shared.connections)
-    (connection,) = shared.connections
+    context = served.listeners._listeners[0]._context
+    await served.until(lambda: context.connections)
+    (connection,) = context.connections
     assert isinstance(connection, Connection)
     return connection
 
@@ -66,7 +66,7 @@ def test_a_client_that_keeps_the_pace_is_waited_for(serve: Callable[..., Any]) -
 
 def test_unfinished_bodies_have_a_bound_together(serve: Callable[..., Any]) -> None:
     async def scenario(served: Any) -> tuple[bytes, int, bytes]:
-        unfinished = served.listeners._listeners[0]._shared.unfinished
+        unfinished = served.listeners._listeners[0]._context.unfinished
         unfinished.bytes_max = 100_000
         async with served.connect() as one, served.connect() as other, served.connect() as small:
             one.send(LARGE + b"x" * 60_000)
@@ -86,7 +86,7 @@ def test_unfinished_bodies_have_a_bound_together(serve: Callable[..., Any]) -> N
 
 def test_a_client_that_goes_leaves_nothing_unfinished(serve: Callable[..., Any]) -> None:
     async def scenario(served: Any) -> None:
-        unfinished = served.listeners._listeners[0]._shared.unfinished
+        unfinished = served.listeners._listeners[0]._context.unfinished
         async with served.connect() as client:
             client.send(LARGE + b"x" * 60_000)
             await served.until(lambda: unfinished.bytes == 60_000)
@@ -118,7 +118,7 @@ def test_a_rejected_client_that_does_not_close_is_cut_off(serve: Callable[..., A
             await served.until(connection.is_closing)
             for _ in range(LINGER_QUIET_SECONDS_MAX + 1):
                 connection.sweep()
-            await served.until(lambda: not served.listeners._listeners[0]._shared.connections)
+            await served.until(lambda: not served.listeners._listeners[0]._context.connections)
 
     serve(scenario)
 
@@ -174,7 +174,7 @@ def test_the_requests_under_way_can_be_listed(serve: Callable[..., Any]) -> None
         async with served.connect() as client:
             client.send(READ)
             await served.until(lambda: served.vault.waiting)
-            rules = served.listeners._listeners[0]._shared.rules
+            rules = served.listeners._listeners[0]._context.rules
             return [(each.method, each.request.path) for each in rules.in_flight()]
 
     assert serve(scenario) == [("GET", "kv/a")]
@@ -182,7 +182,7 @@ def test_the_requests_under_way_can_be_listed(serve: Callable[..., Any]) -> None
 
 def test_headers_that_are_audited_come_with_the_request(serve: Callable[..., Any]) -> None:
     async def scenario(served: Any) -> dict[str, AuditedHeader]:
-        served.listeners._listeners[0]._shared.rules.audited_headers = {"x-a": True, "x-b": False}
+        served.listeners._listeners[0]._context.rules.audited_headers = {"x-a": True, "x-b": False}
         async with served.connect() as client:
             client.send(READ.replace(b"Host: a", b"Host: a\r\nX-A: 1\r\nx-a: 2\r\nX-C: 3"))
             await client.receive()
@@ -193,7 +193,7 @@ def test_headers_that_are_audited_come_with_the_request(serve: Callable[..., Any
 
 def test_headers_that_a_mount_lets_through_come_with_the_request(serve: Callable[..., Any]) -> None:
     async def scenario(served: Any) -> dict[str, list[str]]:
-        served.listeners._listeners[0]._shared.rules.passed_headers = {"x-a", "x-b"}
+        served.listeners._listeners[0]._context.rules.passed_headers = {"x-a", "x-b"}
         async with served.connect() as client:
             client.send(READ.replace(b"Host: a", b"Host: a\r\nX-A: 1\r\nx-a: 2\r\nX-C: 3"))
             await client.receive()
@@ -204,8 +204,8 @@ def test_headers_that_a_mount_lets_through_come_with_the_request(serve: Callable
 
 def test_configured_headers_replace_those_of_the_same_name(serve: Callable[..., Any]) -> None:
     async def scenario(served: Any) -> list[bytes]:
-        shared = served.listeners._listeners[0]._shared
-        shared.response_headers = lambda status: [(b"cache-control", b"private"), (b"x-status", b"%d" % status)]
+        context = served.listeners._listeners[0]._context
+        context.response_headers = lambda status: [(b"cache-control", b"private"), (b"x-status", b"%d" % status)]
         responses = []
         for path in (b"/v1/kv/a", b"/v1/sys/metrics"):
             async with served.connect() as client:
@@ -226,7 +226,7 @@ def test_a_proxys_word_for_the_client_counts_where_it_is_looked_at(serve: Callab
         return forwarded[-1].decode(), address[1]
 
     async def scenario(served: Any) -> tuple[str, bytes]:
-        served.listeners._listeners[0]._shared.client_of = client_of
+        served.listeners._listeners[0]._context.client_of = client_of
         async with served.connect() as client:
             client.send(READ.replace(b"Host: a", b"Host: a\r\nX-Forwarded-For: 10.0.0.1\r\nx-forwarded-for: 10.0.0.2"))
             await client.receive()

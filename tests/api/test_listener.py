@@ -109,7 +109,7 @@ def test_a_request_that_outlasts_the_stop_gets_503(body: bytes, monkeypatch: pyt
             client.send(b"PUT /v1/a HTTP/1.1\r\nHost: a\r\nExpect: 100-continue\r\nContent-Length: 2\r\n\r\n")
             await client.receive()
             client.send(body)
-            await served.until(lambda: served.vault.waiting or served.listeners._listeners[0]._shared.unfinished.bytes)
+            await served.until(lambda: served.vault.waiting or served.listeners._listeners[0]._context.unfinished.bytes)
             await served.listeners.stop()
             return await client.rest()
 

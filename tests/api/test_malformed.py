@@ -108,10 +108,10 @@ def test_a_response_that_takes_too_long_is_not_waited_for(serve: Callable[..., A
     response = serve(scenario, max_request_duration_seconds=3)
 
     assert response.startswith(b"HTTP/1.1 503 ")
-    assert b"no answer within 3 seconds" in response
+    assert b"no response within 3 seconds" in response
 
 
 async def _connections(served: Any) -> Any:
-    shared = served.listeners._listeners[0]._shared
-    await served.until(lambda: shared.connections)
-    return list(shared.connections)
+    context = served.listeners._listeners[0]._context
+    await served.until(lambda: context.connections)
+    return list(context.connections)

@@ -184,7 +184,7 @@ def test_a_client_that_closes_its_half_and_reads_late_gets_every_response(serve:
             client.send(b"".join(READ % b"%d" % n for n in range(40)))
             await served.until(lambda: served.vault.waiting)
             client.writer.write_eof()
-            connection = next(iter(served.listeners._listeners[0]._shared.connections))
+            connection = next(iter(served.listeners._listeners[0]._context.connections))
             await served.until(lambda: connection._is_half_closed)
             served.vault.holds = False
             served.vault.waiting.pop()(large)

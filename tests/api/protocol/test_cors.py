@@ -12,7 +12,7 @@ def ask(serve: Callable[..., Any], request: bytes, rules: CorsRules | None = RUL
     """Return the response to a request, its headers in lower case, the listener having these rules."""
 
     async def scenario(served: Any) -> bytes:
-        http_rules: HttpRules = served.listeners._listeners[0]._shared.rules
+        http_rules: HttpRules = served.listeners._listeners[0]._context.rules
         http_rules.cors = rules
         async with served.connect() as client:
             client.send(request)

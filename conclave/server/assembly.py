@@ -4,7 +4,7 @@
                                                                    └─▶ vault (pipeline, lifecycle) ─▶ listeners (HTTP)
 
 It decides nothing about requests, consensus or storage: it starts the parts in the order of that picture, and stops them in
-the reverse order, each within a bound. `startup.py` runs before it and has the signals.
+the reverse order, each within a bound.
 
 A node that cannot start prints one line that names the cause (`StartFailed`), and ends with exit code 1.
 """
@@ -40,6 +40,7 @@ from conclave.engines import REGISTRY as ENGINES
 from conclave.methods import REGISTRY as METHODS
 from conclave.server.declared_audit import DeclaredAudit, check
 from conclave.server.gauges import Measuring
+from conclave.server.options import StartFailed
 from conclave.server.recover import recover_stores, use_peers_file
 from conclave.server.reloading import in_use
 from conclave.server.self_init import procedure as self_init
@@ -60,7 +61,6 @@ from conclave.server.sockets import (
     require_free_addresses,
     unsafe_options,
 )
-from conclave.server.startup import StartFailed
 from conclave.storage.environment import LMDB_FILE, make_directory
 from conclave.storage.errors import StorageError, is_corruption
 from conclave.storage.state.memory import MemoryLog, MemoryState

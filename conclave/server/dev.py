@@ -19,7 +19,7 @@ from conclave.config.values import PORT_MAX
 from conclave.crypto.primitives import new_uuid
 from conclave.sdk.engine import Operation, Request, Response
 from conclave.server.dev_certificates import AUTHORITY_FILE, CERTIFICATE_FILE, KEY_FILE, certificates
-from conclave.server.startup import DEV_LISTEN_ADDRESS, DevOptions
+from conclave.server.options import DEV_LISTEN_ADDRESS, DevOptions
 
 EVERYWHERE: Final = ("", "0.0.0.0", "::")  # noqa: S104  (compared with, not bound to)
 TOKEN_FILE: Final = ".vault-token"  # noqa: S105  (no password: a file's name)

@@ -28,9 +28,10 @@ from conclave.config.schema import ServerConfig
 from conclave.server import dev, interpreter
 from conclave.server.assembly import Server
 from conclave.server.dev import DevFailed
+from conclave.server.options import DevOptions, Options, StartFailed
+from conclave.server.process import Action, Signals, show
 from conclave.server.reloading import Reloader
 from conclave.server.sockets import node_addresses
-from conclave.server.startup import Action, DevOptions, Options, Signals, StartFailed, show
 from conclave.telemetry import logs, prometheus
 from conclave.telemetry.log_files import Rotation
 from conclave.telemetry.metrics import Metrics

@@ -28,7 +28,7 @@ from conclave.config.schema import (
 )
 from conclave.formats.pem import certificates, private_key
 from conclave.formats.text import read_file
-from conclave.server.startup import StartFailed
+from conclave.server.options import StartFailed
 from conclave.system import redaction
 from conclave.system.join.requests import JoinTarget
 from conclave.system.lifecycle import UnsafeOptions

@@ -7,7 +7,7 @@ import pytest
 from conclave.cli import ABSENT
 from conclave.config.schema import InmemStorage, ServerConfig
 from conclave.server.main import log_rotation
-from conclave.server.startup import Options
+from conclave.server.options import Options
 from conclave.telemetry.log_files import Rotation
 from tests.cli.conftest import Shell
 

@@ -13,7 +13,7 @@ from conclave.api.handler import ask
 from conclave.config.schema import Listener, listener_name
 from conclave.sdk.engine import Operation, Response
 from conclave.server.dev import DevFailed, DevVault, dev_config, notice, prepare, prepared, store
-from conclave.server.startup import DevOptions
+from conclave.server.options import DevOptions
 from tests.support.fakes import FakeVault, data_of, on_loop, request_for
 
 MADE = DevVault("unseal", "hvs.example")

@@ -20,8 +20,8 @@ from conclave.config.schema import (
     UnixListener,
 )
 from conclave.server import sockets
+from conclave.server.options import StartFailed
 from conclave.server.sockets import join_targets, listener_settings, node_addresses, own_host, unsafe_options
-from conclave.server.startup import StartFailed
 from conclave.system.lifecycle import UnsafeOptions
 
 OTHER_VALUES: dict[str, Any] = {

@@ -53,7 +53,8 @@ def server(call: Call) -> int:
 
         $ conclave server -dev -dev-root-token-id=root
     """
-    from conclave.server.startup import DevOptions, Options, main
+    from conclave.server.options import DevOptions, Options
+    from conclave.server.startup import main
 
     flags = call.flags
     if flags.boolean("recovery"):

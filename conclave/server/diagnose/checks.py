@@ -11,8 +11,8 @@ from conclave.config.reader import ConfigError, load
 from conclave.config.schema import ServerConfig
 from conclave.server.diagnose import listeners, machine, seals, storage
 from conclave.server.diagnose.results import Result, Status, group
+from conclave.server.options import StartFailed
 from conclave.server.sockets import node_addresses
-from conclave.server.startup import StartFailed
 
 TITLE: Final = "Conclave Diagnose"
 CONFIGURATION: Final = "Parse Configuration"

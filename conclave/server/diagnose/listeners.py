@@ -18,8 +18,8 @@ from conclave.api.sockets.tls import TlsSettings, new_context, read_files
 from conclave.config.addresses import join, split
 from conclave.config.schema import RaftStorage, ServerConfig
 from conclave.server.diagnose.results import Result, Status
+from conclave.server.options import StartFailed
 from conclave.server.sockets import listener_settings, node_addresses
-from conclave.server.startup import StartFailed
 
 EXPIRY_NOTICE: Final = timedelta(days=30)
 _IF_RUNNING: Final = "If the server is running, use -skip=listener."

@@ -7,9 +7,9 @@ from collections.abc import Iterator
 from conclave.config.schema import ServerConfig
 from conclave.server.diagnose.results import Result, Status
 from conclave.server.diagnose.storage import known_state
+from conclave.server.options import StartFailed
 from conclave.server.self_init.procedure import checked, incomplete_marker
 from conclave.server.self_init.values import Sources
-from conclave.server.startup import StartFailed
 from conclave.storage.barrier.keyring import KEY_BYTES
 from conclave.storage.barrier.seal import SHAMIR, SealConfig
 from conclave.system.seals import load_seals

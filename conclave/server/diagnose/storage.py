@@ -19,8 +19,8 @@ from conclave.config.schema import RaftStorage, ServerConfig
 from conclave.core.state.state_machine import WHAT_TO_DO_ABOUT_CORRUPTION
 from conclave.server.diagnose.machine import write_problem
 from conclave.server.diagnose.results import Result, Status
+from conclave.server.options import StartFailed
 from conclave.server.sockets import join_targets, node_addresses
-from conclave.server.startup import StartFailed
 from conclave.storage.barrier.seal import SEAL_CONFIG_KEY, SealConfig
 from conclave.storage.environment import LMDB_FILE
 from conclave.storage.errors import StorageError, is_corruption

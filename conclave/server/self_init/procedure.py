@@ -25,8 +25,8 @@ from conclave.api.protocol import envelope, translate
 from conclave.config.schema import Initialize, RaftStorage, ServerConfig
 from conclave.sdk.engine import Request
 from conclave.sdk.errors import RequestError
+from conclave.server.options import StartFailed
 from conclave.server.self_init.values import BadValue, Sources, converted
-from conclave.server.startup import StartFailed
 from conclave.storage.environment import sync_directory
 from conclave.system.join.requests import JoinTarget, has_cluster
 from conclave.system.lifecycle import Lifecycle

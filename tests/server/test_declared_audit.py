@@ -103,11 +103,11 @@ async def test_what_cannot_be_proposed_now_is_proposed_later(tmp_path: Path, mon
     async with started_vault() as fake:
         freeze = fake.vault.store.freeze()
         audit_of(fake, [declared("file", tmp_path)]).settle()
-        assert fake.vault.audit_broker.is_idle
+        assert not fake.vault.audit_broker.has_devices
 
         fake.vault.store.thaw(freeze)
 
-        await until(lambda: not fake.vault.audit_broker.is_idle)
+        await until(lambda: fake.vault.audit_broker.has_devices)
 
 
 @pytest.mark.parametrize(

@@ -141,7 +141,7 @@ class AuditBroker:
         self._open: dict[str, _Open] = {}
         self._hashed = HashedRequests()
         self._is_list_unknown = False
-        self.is_idle = True  # there are no devices
+        self.has_devices = False  # True also while their list is unknown
         self._failure_logged_seconds: dict[str, float] = {}
         self._tried_seconds: dict[str, float] = {}  # when devices that could not be opened were last tried
 
@@ -153,7 +153,7 @@ class AuditBroker:
     def reject_all(self) -> None:
         """Reject every request until the next call of `use`, because the list of devices cannot be read."""
         self._is_list_unknown = True
-        self.is_idle = False
+        self.has_devices = True
 
     def use(self, devices: Sequence[AuditDevice]) -> None:
         """Use exactly these devices: open new ones, and close removed ones."""
@@ -166,7 +166,7 @@ class AuditBroker:
         for path, record in wanted.items():
             if path not in self._open:
                 self._open[path] = _Open(record, record.style(), self._try_open(record))
-        self.is_idle = not self._open
+        self.has_devices = bool(self._open)
 
     def _opened(self, path: str) -> _Open:
         """Return a device. If it is not open, try again to open it, unless that was just tried."""
@@ -210,7 +210,7 @@ class AuditBroker:
 
     def has_to_hash(self, request: Request) -> bool:
         """Whether a request is so large that `hash_ahead` must run before it is served."""
-        return not self.is_idle and self._hashed.is_wanted(request)
+        return self.has_devices and self._hashed.is_wanted(request)
 
     def hash_ahead(self, request: Request) -> None:
         """Hash a large request, in a thread; call `forget` after its response."""

@@ -211,7 +211,7 @@ class Vault:
             self.audit_broker.use(AuditTable(view.area(AREA_AUDIT)).all())
         except StorageError as error:  # called by the feed, which must not be blocked
             self.failure(error)
-            if self.audit_broker.is_idle:  # otherwise, the open ones remain in use
+            if not self.audit_broker.has_devices:  # otherwise, the open ones remain in use
                 self.audit_broker.reject_all()
 
     def _use_rate_limits(self, keys: Keys) -> None:
@@ -300,7 +300,7 @@ class Vault:
 
     def handle(self, request: Request, done: Done) -> None:
         """Answer a request: `done` gets its outcome exactly once, before this returns or later on the event loop."""
-        if not self.audit_broker.is_idle and self.audit_broker.has_to_hash(request):
+        if self.audit_broker.has_devices and self.audit_broker.has_to_hash(request):
             self._hash_first(self.handle, request, done)
             return
         began = self.slow_log.now()
@@ -370,7 +370,7 @@ class Vault:
         try:
             return self.rate_limiter.admit(request, view.now_ns, role)
         except TooManyRequests as error:
-            if self.rate_limiter.settings.is_rejection_audited and not self.audit_broker.is_idle:
+            if self.rate_limiter.settings.is_rejection_audited and self.audit_broker.has_devices:
                 token = self.pipeline.authorizer.known_token(plan, request, view)
                 self.audit_broker.request(self.pipeline.authorizer.subject(plan, request, view, token), error)
             raise
@@ -603,7 +603,7 @@ class Vault:
         """Start a write that has waited; the node's state and its audit devices may have changed."""
         if self.is_sealed:
             done(Sealed(VAULT_IS_SEALED))
-        elif not self.audit_broker.is_idle and self.audit_broker.has_to_hash(request):
+        elif self.audit_broker.has_devices and self.audit_broker.has_to_hash(request):
             self._hash_first(self._write_in_turn, request, done)
         else:
             began = self.slow_log.now()

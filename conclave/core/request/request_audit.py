@@ -94,12 +94,12 @@ class RequestAudit:
         try:
             token = self._authorizer.admit(self._plan, self._request, self._view)
         except RequestError as error:
-            if not self._audit_broker.is_idle:
+            if self._audit_broker.has_devices:
                 known = self._authorizer.known_token(self._plan, self._request, self._view)
                 self._audit_broker.rejected(self._subject_of(known), error)
             raise
         self._is_admitted = True
-        if not self._audit_broker.is_idle:
+        if self._audit_broker.has_devices:
             self._subject = self._subject_of(token)
             self._audit_broker.request(self._subject)
         return token
@@ -108,7 +108,7 @@ class RequestAudit:
         """Whether a response is so large that `answered_later` must record it."""
         return (
             self._is_admitted
-            and not self._audit_broker.is_idle
+            and self._audit_broker.has_devices
             and isinstance(outcome, Response)
             and is_large_response(outcome)
         )
@@ -124,7 +124,7 @@ class RequestAudit:
         """Record a response before it is sent; return the response, or a rejection if it could not be recorded."""
         if isinstance(outcome, RequestError):
             forget_frames(outcome)
-        if self._audit_broker.is_idle or not self._is_admitted:
+        if not self._audit_broker.has_devices or not self._is_admitted:
             return outcome
         try:
             self._audit_broker.response(self._subject or self._subject_of(None), outcome, lines=lines)

@@ -132,16 +132,16 @@ async def test_devices_follow_the_log_and_end_with_sealing(tmp_path: Path) -> No
     async with started_vault() as fake:
         audit_broker = fake.vault.audit_broker
         await Log(tmp_path).enable(fake)
-        idle = [audit_broker.is_idle]
+        has_devices = [audit_broker.has_devices]
         fake.vault.seal()
-        idle.append(audit_broker.is_idle)
+        has_devices.append(audit_broker.has_devices)
         await fake.unseal()
-        idle.append(audit_broker.is_idle)
+        has_devices.append(audit_broker.has_devices)
 
         await fake.delete("sys/audit/file")
-        idle.append(audit_broker.is_idle)
+        has_devices.append(audit_broker.has_devices)
 
-        assert idle == [False, True, False, True]
+        assert has_devices == [True, False, True, False]
 
 
 class Query(dict[str, str]):

@@ -11,7 +11,8 @@ from conclave.config.addresses import Addresses
 from conclave.config.display import storage_name
 from conclave.config.schema import RaftStorage, ServerConfig
 from conclave.core.audit.broker import AuditDevice
-from conclave.core.login.lockout import Lockouts, LockoutSettings
+from conclave.core.login.lockout import Lockouts
+from conclave.core.routing.mounts import LockoutSettings
 from conclave.system.backup.schedule import Schedule
 from conclave.system.lifecycle import NodeInfo
 from conclave.system.routes.inspection import Diagnostics

@@ -1,7 +1,7 @@
 """What the configuration says reaches the parts."""
 
 from conclave.config.schema import InmemStorage, Listener, ServerConfig, UserLockout
-from conclave.core.login.lockout import LockoutSettings
+from conclave.core.routing.mounts import LockoutSettings
 from conclave.server.settings import lockouts
 
 LISTENERS = (Listener(),)

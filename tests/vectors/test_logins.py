@@ -3,7 +3,7 @@
 import msgspec
 from msgspec import Struct, structs
 
-from conclave.core.login.lockout import LockoutSettings
+from conclave.core.routing.mounts import LockoutSettings
 from conclave.core.tokens.store import TokenRecord
 from conclave.methods.approle import Role, SecretId
 from conclave.methods.userpass import User

@@ -14,11 +14,12 @@ A new leader starts from zero. Each setting comes from the first of these places
 """
 
 from collections.abc import Callable, Mapping
-from typing import Annotated, Any, Final
+from typing import Annotated, Final
 
 import msgspec
 from msgspec import Meta, Struct
 
+from conclave.core.routing.mounts import LockoutSettings
 from conclave.core.state.shared_table import SharedTable
 from conclave.crypto.primitives import hash_text
 from conclave.formats.durations import NANOSECONDS, Seconds
@@ -32,36 +33,6 @@ ALL_METHODS: Final = "all"
 NAME_UNKNOWN: Final = " (unknown)"
 """The suffix for unknown names. They are locked, too, so that attackers cannot find out which names exist; but a later user
 with such a name can log in."""
-
-
-class LockoutSettings(Struct, array_like=True, frozen=True):
-    """The lockout settings of the configuration or a mount; 0 and None mean not set.
-
-    Stored with a mount: new fields go last, with defaults.
-    """
-
-    threshold: int = 0
-    duration_seconds: int = 0
-    counter_reset_seconds: int = 0
-    is_disabled: bool | None = None
-
-    def over(self, other: "LockoutSettings") -> "LockoutSettings":
-        """Return these settings, with those of `other` for the missing ones."""
-        return LockoutSettings(
-            self.threshold or other.threshold,
-            self.duration_seconds or other.duration_seconds,
-            self.counter_reset_seconds or other.counter_reset_seconds,
-            other.is_disabled if self.is_disabled is None else self.is_disabled,
-        )
-
-    def describe(self) -> dict[str, Any]:
-        """Return them in the form of `sys/auth` and `tune`."""
-        return {
-            "user_lockout_counter_reset_duration": self.counter_reset_seconds,
-            "user_lockout_disable": bool(self.is_disabled),
-            "user_lockout_duration": self.duration_seconds,
-            "user_lockout_threshold": self.threshold,
-        }
 
 
 DEFAULTS: Final = LockoutSettings(5, 900, 900, is_disabled=False)

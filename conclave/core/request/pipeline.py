@@ -28,13 +28,13 @@ from conclave.core.context.caches import Caches
 from conclave.core.context.plans import Plan
 from conclave.core.context.request_context import Attempt, NodeContext, RequestContext, Runtime
 from conclave.core.login import issue
-from conclave.core.login.lockout import DEFAULTS, NAME_UNKNOWN, Lockouts, LockoutSettings
+from conclave.core.login.lockout import DEFAULTS, NAME_UNKNOWN, Lockouts
 from conclave.core.login.mfa import SecondFactors, is_enforced
 from conclave.core.policy.acl import CACHED_PATH_CHARACTERS_MAX
 from conclave.core.request import activity, namespace_routing, wrapping
 from conclave.core.request.authorization import Authorizer, NeedsLeader
 from conclave.core.routing.locations import Location
-from conclave.core.routing.mounts import IDENTITY_PATH, SYSTEM_PATH, TOKEN_PATH, Mount, MountTable
+from conclave.core.routing.mounts import IDENTITY_PATH, SYSTEM_PATH, TOKEN_PATH, LockoutSettings, Mount, MountTable
 from conclave.core.routing.router import no_handler
 from conclave.core.state.router_cache import router_for
 from conclave.core.state.view import AREA_MOUNTS, Limits, StateView

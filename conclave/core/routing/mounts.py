@@ -15,7 +15,6 @@ from urllib.parse import quote, unquote
 import msgspec
 from msgspec import Struct
 
-from conclave.core.login.lockout import LockoutSettings
 from conclave.crypto.primitives import Random, new_uuid
 from conclave.sdk.engine import MountInfo, Storage
 from conclave.sdk.errors import InvalidRequest
@@ -42,6 +41,36 @@ NAMESPACE_TYPE_PREFIX: Final = "ns_"
 """Starts the types of the built-in mounts below the root namespace."""
 BUILT_IN_TYPES: Final = frozenset({"system", "cubbyhole", "identity", "token"})
 """Types with a single mount, created with the vault. Vault reports no deprecation status for them."""
+
+
+class LockoutSettings(Struct, array_like=True, frozen=True):
+    """The lockout settings of the configuration or a mount; 0 and None mean not set.
+
+    Stored with a mount: new fields go last, with defaults.
+    """
+
+    threshold: int = 0
+    duration_seconds: int = 0
+    counter_reset_seconds: int = 0
+    is_disabled: bool | None = None
+
+    def over(self, other: "LockoutSettings") -> "LockoutSettings":
+        """Return these settings, with those of `other` for the missing ones."""
+        return LockoutSettings(
+            self.threshold or other.threshold,
+            self.duration_seconds or other.duration_seconds,
+            self.counter_reset_seconds or other.counter_reset_seconds,
+            other.is_disabled if self.is_disabled is None else self.is_disabled,
+        )
+
+    def describe(self) -> dict[str, Any]:
+        """Return them in the form of `sys/auth` and `tune`."""
+        return {
+            "user_lockout_counter_reset_duration": self.counter_reset_seconds,
+            "user_lockout_disable": bool(self.is_disabled),
+            "user_lockout_duration": self.duration_seconds,
+            "user_lockout_threshold": self.threshold,
+        }
 
 
 class Mount(Struct, array_like=True, frozen=True):

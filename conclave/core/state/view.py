@@ -10,9 +10,10 @@ namespace only by asking for it: `root`, `within`, `of` or `above`.
 
 from collections.abc import Callable, Mapping
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from conclave.core.routing.namespaces import ROOT_NAMESPACE, Namespace, NamespaceTable, namespace_id_in
+from conclave.core.routing.router import Router
 from conclave.core.state.namespace_view import NamespaceCipher, NamespaceRecords, SealableDirectory
 from conclave.sdk.engine import Engine
 from conclave.sdk.records import Records
@@ -20,9 +21,6 @@ from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.tables import OrderedTable
 from conclave.storage.barrier.tree import Directory
 from conclave.storage.state.transaction import Transaction
-
-if TYPE_CHECKING:
-    from conclave.core.routing.router import Router
 
 ROOT: Final = bytes(16)
 """The parent of all areas; nothing is stored in it directly."""
@@ -105,7 +103,7 @@ class StateView:
         limits: Limits,
         engines: Mapping[str, Engine],
         methods: Mapping[str, Engine],
-        router_of: Callable[["StateView"], "Router"],
+        router_of: Callable[["StateView"], Router],
         namespace_keys: Mapping[str, bytes],
     ) -> None:
         self.transaction = transaction
@@ -138,7 +136,7 @@ class StateView:
         return records
 
     @property
-    def router(self) -> "Router":
+    def router(self) -> Router:
         """The router, which finds the mount of a path or an accessor."""
         return self.router_of(self)
 

@@ -7,9 +7,9 @@ from conclave.core.login.lockout import (
     NAME_CHARACTERS_MAX,
     LockoutFields,
     Lockouts,
-    LockoutSettings,
     tuned,
 )
+from conclave.core.routing.mounts import LockoutSettings
 from tests.clients import client, rejection
 
 SECOND_NS = 10**9

@@ -5,8 +5,9 @@ from typing import Any
 import pytest
 
 from conclave.core.leases.revocation import tokens_of
-from conclave.core.login.lockout import Lockouts, LockoutSettings
+from conclave.core.login.lockout import Lockouts
 from conclave.core.request.outcomes import Outcome
+from conclave.core.routing.mounts import LockoutSettings
 from conclave.core.state.view import AREA_TOKENS
 from conclave.sdk.engine import Context, Engine, Login, Operation, Response, TokenParameters, operation
 from conclave.sdk.errors import (

@@ -370,7 +370,7 @@ def _create(ctx: VaultContext, body: Create, *, is_orphan: bool, path: str, role
     warnings = [_ROLE_DECIDES] if role is not None and body.no_parent and not role.is_orphan else []
     said = _said(body, role, token_type, warnings)
     lived = (
-        root_lifetime(said, ctx.mount, now_ns=ctx.now_ns, has_mortal_parent=parent.expires_ns > 0)
+        root_lifetime(said, ctx.mount, now_ns=ctx.now_ns, has_expiring_parent=parent.expires_ns > 0)
         if is_root
         else lifetime(said, ctx.mount, created_ns=ctx.now_ns, now_ns=ctx.now_ns)
     )

@@ -28,7 +28,7 @@ from conclave.core.policy.policies import PolicyStore
 from conclave.core.routing.mounts import MountTable
 from conclave.core.seal import unsealing
 from conclave.core.seal.rotation import rotate
-from conclave.core.seal.unseal_public_key import present_lock
+from conclave.core.seal.unseal_public_key import current_public_key
 from conclave.core.seal.unsealing import JOIN_KEY
 from conclave.core.state.state_machine import RESTORING, ProposalResult, result_of
 from conclave.core.state.view import AREA_CLUSTER, AREA_MOUNTS, AREA_POLICIES, StateView, area_id
@@ -46,7 +46,7 @@ from conclave.storage.barrier.seal import (
 )
 from conclave.storage.errors import InvalidSealConfig, StorageError
 from conclave.system.autopilot import read_rules
-from conclave.system.join.discovery import PeerFinder
+from conclave.system.join.discovery import PeerDiscovery
 from conclave.system.join.joiner import Joiner
 from conclave.system.join.requests import JoinTarget
 from conclave.system.seals.choice import Seals
@@ -58,7 +58,7 @@ from conclave.system.unseal.ceremonies import (
     new_shares,
     new_token_text,
 )
-from conclave.system.unseal.migration import Resealing, new_seal, put_seal
+from conclave.system.unseal.migration import SealManager, new_seal, put_seal
 from conclave.system.unseal.opening import Opening
 from conclave.system.unseal.pgp_keys import encrypt_shares, encrypt_token
 from conclave.system.unseal.recovery_keys import Recovery
@@ -75,7 +75,7 @@ NOT_INITIALIZED: Final = "Vault is not initialized"
 ALREADY_INITIALIZED: Final = "Vault is already initialized"
 
 AUTHORITY_KEY: Final = "authority-key"
-NO_LOCK: Final = (
+NO_PUBLIC_KEY: Final = (
     "the root key cannot be replaced separately yet: "
     "seal the active node and unseal it with the present key shares, or create new ones"
 )
@@ -169,13 +169,13 @@ class Lifecycle:
         self.recovery_rekey = Rekey()
         self.root_generation = RootGeneration()
         self._joiner = Joiner(node.node_id, vault.membership, self._may_join, vault.spawn, self.seals.type)
-        self._finder = PeerFinder(vault.membership, vault.spawn)
+        self._discovery = PeerDiscovery(vault.membership, vault.spawn)
         self.root_key_rotation = RootKeyRotation(vault, node.node_id)
         self._opening = Opening(vault, self.root_key_rotation.stop_following)
-        self.resealing = Resealing(
+        self.seal_manager = SealManager(
             vault, self.seals, self.root_key_rotation, self._cancel_ceremonies, self._is_own_cluster
         )
-        self._unsealer = Unsealer(vault, self.seals, self._joiner, self._opening, self.resealing)
+        self._unsealer = Unsealer(vault, self.seals, self._joiner, self._opening, self.seal_manager)
         self._joiner.on_contacted = self._unsealer.automatic.wake
         vault.on_unknown_keyring = self.root_key_rotation.follow
         self._is_initializing = False
@@ -191,7 +191,7 @@ class Lifecycle:
     def start(self) -> None:
         """Start the background work of automatic seals; it ends with the vault."""
         self.vault.spawn(self._unsealer.automatic.run())
-        self.vault.spawn(self.resealing.housekeeping.run())
+        self.vault.spawn(self.seal_manager.housekeeping.run())
         for service in filter(None, (self.seals.current, self.seals.disabled)):
             self.vault.spawn(service.maintain())
 
@@ -210,7 +210,7 @@ class Lifecycle:
     @property
     def is_initialized(self) -> bool:
         """Whether this node belongs to a cluster or is about to join one."""
-        return self.vault.replica.node_state is not NodeState.DETACHED or self._joiner.met is not None
+        return self.vault.replica.node_state is not NodeState.DETACHED or self._joiner.contacted is not None
 
     @property
     def condition(self) -> str:
@@ -277,7 +277,7 @@ class Lifecycle:
             api_address=self.node.api_address,
             version=self.node.version,
             hostname=self.node.hostname,
-            is_corrupt=self.vault.store.is_in_need,
+            is_corrupt=self.vault.store.should_step_down,
         )
 
     def _reading(self) -> StateView | None:
@@ -429,7 +429,7 @@ class Lifecycle:
         return None if view is None else view.area(AREA_CLUSTER).get(AUTHORITY_KEY)
 
     def _became_active(self) -> None:
-        self.resealing.housekeeping.wake()
+        self.seal_manager.housekeeping.wake()
         if self._authorizing is not None:
             self._authorizing.cancel()
         self._authorizing = self.vault.spawn(self._keep_authority())
@@ -475,9 +475,9 @@ class Lifecycle:
         Raises:
             InvalidRequest: the present key shares were never entered at an active node.
         """
-        lock = present_lock(view, self.vault.serving_keys().lock)
+        lock = current_public_key(view, self.vault.serving_keys().public_key)
         if lock is None:
-            raise InvalidRequest(NO_LOCK)
+            raise InvalidRequest(NO_PUBLIC_KEY)
         view.transaction.put(ROOT_KEY_KEY, lock_root_key(lock, root_key))
 
     def _became_standby(self) -> None:
@@ -516,21 +516,21 @@ class Lifecycle:
             if not keep_trying:
                 await self._unsealer.join_now()
         else:
-            await self._finder.begin(target, keep_trying=keep_trying)
+            await self._discovery.begin(target, keep_trying=keep_trying)
 
     def retry_join(self, targets: Sequence[JoinTarget], *, is_voter: bool = True) -> None:
         """Contact these nodes repeatedly: to join, until one answers; as a member, whenever it misses others."""
         self._joiner.retry(targets, is_voter=is_voter)
-        self._finder.look(targets)
+        self._discovery.look(targets)
 
     def _may_join(self) -> bool:
         return self.vault.replica.node_state is NodeState.DETACHED and not self._is_initializing
 
     # -- joining: the cluster --
 
-    def make_challenge(self, node_id: str, now_ns: int) -> bytes:
+    def create_challenge(self, node_id: str, now_ns: int) -> bytes:
         """Return a challenge that only a holder of the unseal key can open; on the leader."""
-        return unsealing.make_challenge(
+        return unsealing.create_challenge(
             self._secret(JOIN_KEY), node_id, now_seconds=now_ns // 1_000_000_000, random=os.urandom
         )
 

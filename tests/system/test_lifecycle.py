@@ -349,7 +349,7 @@ class FakeLeader:
             raise JoinFailed("cannot reach it")
         assert target == TARGET
         key = unsealing.join_key(self.unseal_key)
-        sealed = unsealing.make_challenge(key, node_id, now_seconds=0, random=bytes)
+        sealed = unsealing.create_challenge(key, node_id, now_seconds=0, random=bytes)
         return Challenge(sealed, SealConfig(1, 1))
 
     async def hand_in(self, target: JoinTarget, request: JoinRequest, proof: bytes, *, is_voter: bool) -> JoinTicket:

@@ -9,7 +9,7 @@ from conclave.cluster.raft import ConfChange, ConfChangeKind, ConfChangeV2, Entr
 from conclave.core.audit.broker import AuditDevice
 from conclave.core.quotas.lease_counts import LeaseQuota
 from conclave.core.quotas.rate_limits import RateLimit
-from conclave.core.tokens.store import EndedPrefix, EndedPrefixes
+from conclave.core.tokens.store import RevokedPrefix, RevokedPrefixes
 from conclave.storage.barrier.keyring import DataKey, Keyring
 from conclave.storage.state.writeset import Stage, WriteSet
 from conclave.storage.wal import store
@@ -79,14 +79,16 @@ def test_a_lease_quota_has_this_layout() -> None:
 
 
 def test_ended_prefixes_have_this_layout_and_that_of_before() -> None:
-    ended = EndedPrefixes([EndedPrefix("a/", 5, [("b/", b"c")], 7)])
+    ended = RevokedPrefixes([RevokedPrefix("a/", 5, [("b/", b"c")], 7)])
 
     written = "91" + "91" + "95" + "a2612f" + "05" + "91" + "92a2622fc40163" + "07" + "c2"
     before = "91" + "91" + "92" + "a2612f" + "05"
 
     assert msgspec.msgpack.encode(ended).hex() == written
-    assert msgspec.msgpack.decode(bytes.fromhex(written), type=EndedPrefixes) == ended
-    assert msgspec.msgpack.decode(bytes.fromhex(before), type=EndedPrefixes) == EndedPrefixes([EndedPrefix("a/", 5)])
+    assert msgspec.msgpack.decode(bytes.fromhex(written), type=RevokedPrefixes) == ended
+    assert msgspec.msgpack.decode(bytes.fromhex(before), type=RevokedPrefixes) == RevokedPrefixes(
+        [RevokedPrefix("a/", 5)]
+    )
 
 
 def test_an_audit_device_has_this_layout_and_that_of_before() -> None:

@@ -388,7 +388,7 @@ class JobRunner:
         while True:
             view = self._view().of(namespace_id)
             below = [] if view is None else leases_of(view).secrets(prefix, until_ns, FINISHED_MAX)
-            ending = [lease for lease in below if lease.is_ending]
+            ending = [lease for lease in below if lease.is_revoking]
             errors = await asyncio.gather(*(self.finish(secret_leases.job_of(lease)) for lease in ending))
             failed = [(lease.id, error) for lease, error in zip(ending, errors, strict=True) if error]
             count += len(ending)

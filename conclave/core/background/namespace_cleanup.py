@@ -10,10 +10,10 @@ from conclave.core.background.namespace_lifecycle import deletion_step
 from conclave.core.leases.disabled_mounts import disabled_mounts
 from conclave.core.leases.revocation import (
     CLEARED_MAX,
-    CLOSED_MAX,
+    DISABLED_MOUNTS_MAX,
     EXPIRED_MAX,
     clear_step,
-    close_step,
+    disabled_mounts_step,
     empty_step,
     next_clearing_ns,
     overdue_step,
@@ -70,7 +70,7 @@ def _work(view: StateView, limit: int) -> bool:
     return bool(
         overdue_step(view, min(limit, EXPIRED_MAX))
         or clear_step(view, min(limit, CLEARED_MAX))
-        or close_step(view, CLOSED_MAX)
+        or disabled_mounts_step(view, DISABLED_MOUNTS_MAX)
         or empty_step(view, limit)
         or (view.namespace.is_deleting and deletion_step(view, limit))
         or view.transaction.has_changes  # a closing mount has dropped tasks

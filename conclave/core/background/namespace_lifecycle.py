@@ -13,8 +13,8 @@ from itertools import islice
 
 from msgspec import structs
 
-from conclave.core.leases.disabled_mounts import closed, disabled_mounts
-from conclave.core.leases.revocation import delete_later, end_mount, next_clearing_ns, revoke_all
+from conclave.core.leases.disabled_mounts import disabled_mounts, forget_disabled
+from conclave.core.leases.revocation import delete_later, next_clearing_ns, revoke_all, revoke_mount
 from conclave.core.leases.store import leases_of
 from conclave.core.policy.policies import PolicyStore
 from conclave.core.quotas.rate_limits import RateLimitTable
@@ -108,7 +108,7 @@ def _disable_mount(view: StateView) -> bool:
     mount = next((each for each in view.router.mounts if each.path not in FIXED_PATHS), None)
     if mount is not None:
         MountTable(view.area(AREA_MOUNTS)).remove(mount.path)
-        end_mount(view, mount)
+        revoke_mount(view, mount)
     return mount is not None
 
 
@@ -116,7 +116,7 @@ def _delete_mount_later(view: StateView) -> bool:
     mount = next(iter(view.router.mounts or disabled_mounts(view)), None)
     if mount is not None:
         view.area(AREA_MOUNTS).delete(record_name(mount.path))
-        closed(view, mount)
+        forget_disabled(view, mount)
         delete_later(view, mount.uuid)
     return mount is not None
 

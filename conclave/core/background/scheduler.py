@@ -31,11 +31,11 @@ from conclave.core.background.sweeper import SWEPT_MAX, Sweeper
 from conclave.core.leases.jobs import AREA_JOBS
 from conclave.core.leases.revocation import (
     CLEARED_MAX,
-    CLOSED_MAX,
+    DISABLED_MOUNTS_MAX,
     EMPTIED_MAX,
     EXPIRED_MAX,
     clear_step,
-    close_step,
+    disabled_mounts_step,
     empty_step,
     expire_due,
     next_clearing_ns,
@@ -56,7 +56,7 @@ from conclave.core.state.view import (
     StateView,
     area_id,
 )
-from conclave.core.tokens.store import ENDED_PREFIXES
+from conclave.core.tokens.store import REVOKED_PREFIXES
 from conclave.formats.durations import NANOSECONDS
 from conclave.storage.errors import Corrupt, LimitExceeded, StorageError, is_corruption
 from conclave.storage.state.transaction import Transaction
@@ -142,7 +142,7 @@ class Background:
             _CleanupStep(self._expire, EXPIRED_MAX),
             _CleanupStep(_clear, CLEARED_MAX),
             _CleanupStep(_count_leases, COUNTED_MAX),
-            _CleanupStep(_close, CLOSED_MAX),
+            _CleanupStep(_close, DISABLED_MOUNTS_MAX),
             _CleanupStep(_empty, EMPTIED_MAX),
             _CleanupStep(_rotate, 1),
             _CleanupStep(_note_version, 1),
@@ -164,7 +164,7 @@ class Background:
         tokens = area_id(keys.barrier, AREA_TOKENS)
         quotas = area_id(keys.barrier, AREA_LEASE_QUOTAS)
         self._waking_keys = (
-            keys.barrier.child_key(tokens, ENDED_PREFIXES.encode()),
+            keys.barrier.child_key(tokens, REVOKED_PREFIXES.encode()),
             keys.barrier.child_key(quotas, RULES.encode()),
         )
         self._unsubscribe = [
@@ -318,7 +318,7 @@ def _count_leases(view: StateView, _keys: Keys, size: int, skip: int) -> int:
 
 
 def _close(view: StateView, _keys: Keys, size: int, skip: int) -> int:
-    return close_step(view, size, skip)
+    return disabled_mounts_step(view, size, skip)
 
 
 def _empty(view: StateView, _keys: Keys, size: int, skip: int) -> int:

@@ -23,9 +23,9 @@ from conclave.core.identity.entities import NOBODY, EntityRights
 from conclave.core.policy.acl import Acl
 from conclave.core.routing.router import Router
 from conclave.core.state.doorkeeper import RepeatCache
-from conclave.core.state.router_cache import NamespaceRoutes, Routes, new_router
+from conclave.core.state.router_cache import NamespaceRouterCache, RouterCache, new_router
 from conclave.core.state.view import AREA_IDENTITY, AREA_MOUNTS, AREA_POLICIES, AREA_TOKENS, StateView, area_id
-from conclave.core.tokens.store import ENDED_PREFIXES, TokenRecord
+from conclave.core.tokens.store import REVOKED_PREFIXES, TokenRecord
 from conclave.sdk.records import Records
 from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.state.overlay import Overlay
@@ -50,8 +50,8 @@ class Caches:
 
     def __init__(self) -> None:
         self.plans: RepeatCache[object, object] = RepeatCache(CACHED_PLANS_MAX)
-        self._routes = Routes()
-        self._namespace_routes = NamespaceRoutes()
+        self._routes = RouterCache()
+        self._namespace_routes = NamespaceRouterCache()
         self._acls: dict[tuple[tuple[str, ...], str], Acl] = {}
         self._compiled: dict[AclInputs, Acl] = {}
         self._compiled_rules = 0
@@ -93,7 +93,7 @@ class Caches:
     def clear(self) -> None:
         """Empty the caches after a snapshot has replaced the state."""
         self.plans.clear()
-        self._routes = Routes()
+        self._routes = RouterCache()
         self._namespace_routes.clear()
         self._acls.clear()
         self._personal_acls.clear()
@@ -240,7 +240,7 @@ class TokenRecords:
         found = self._remembered.get(path, UNKNOWN)
         if found is UNKNOWN:
             found = self._records.get(path, as_type)
-            if found is not None or path == ENDED_PREFIXES:  # invalid tokens are not worth caching
+            if found is not None or path == REVOKED_PREFIXES:  # invalid tokens are not worth caching
                 self._remember(path, found)
         return found  # type: ignore[return-value]  # each name has records of one type
 

@@ -129,7 +129,7 @@ class MountTools:
             return Response()
 
         await self.atomically(begin)
-        return secret_leases.as_answered(record, record.issued_ns)
+        return secret_leases.as_returned(record, record.issued_ns)
 
     def lease(
         self: Tooled,
@@ -143,7 +143,7 @@ class MountTools:
         """Create a lease for something stored in the vault itself; see `MountContext.lease`."""
         record = _new_lease(self, data, LeaseOptions(ttl_seconds, max_ttl_seconds, is_renewable, target))
         secret_leases.register(self.view, record)
-        return secret_leases.as_answered(record, record.issued_ns)
+        return secret_leases.as_returned(record, record.issued_ns)
 
     def renewed(self: Tooled, lease: HeldLease, *, ttl_seconds: int = 0, max_ttl_seconds: int = 0) -> Lease:
         """Return a lease after a renewal; see `MountContext.renewed`."""

@@ -19,7 +19,7 @@ LISTED_MAX: Final = 1024
 """Limit of closing mounts, and of pending leases, that are examined."""
 
 
-def close(view: StateView, mount: Mount) -> None:
+def keep_disabled(view: StateView, mount: Mount) -> None:
     """Keep the records of a mount that was removed from the table, until its work in external systems is done."""
     view.area(AREA_DISABLED_MOUNTS).put(mount.uuid, mount)
     view.note_cleanup()
@@ -37,7 +37,7 @@ def disabled_mounts(view: StateView) -> list[Mount]:
     return [mount for mount in (closing.get(uuid, Mount) for uuid in names) if mount is not None]
 
 
-def closed(view: StateView, mount: Mount) -> None:
+def forget_disabled(view: StateView, mount: Mount) -> None:
     """Remove the record of a mount that has been closed."""
     view.area(AREA_DISABLED_MOUNTS).delete(mount.uuid)
 

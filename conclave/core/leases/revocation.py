@@ -12,7 +12,7 @@ from msgspec import Struct, structs
 from conclave.core.identity.entities import Identities
 from conclave.core.identity.member_index import MemberIndex
 from conclave.core.leases import secret_leases
-from conclave.core.leases.disabled_mounts import close, closed, disabled_mounts, has_pending_jobs
+from conclave.core.leases.disabled_mounts import disabled_mounts, forget_disabled, has_pending_jobs, keep_disabled
 from conclave.core.leases.jobs import JobKind, Jobs
 from conclave.core.leases.store import LeaseKind, LeaseRecord, leases_of, postpone
 from conclave.core.routing.mounts import CUBBYHOLE_PATH, Mount, MountTable
@@ -29,13 +29,13 @@ from conclave.core.state.view import (
 )
 from conclave.core.tokens.cubbyholes import cubbyhole_of
 from conclave.core.tokens.store import (
-    ENDED_PREFIXES,
+    REVOKED_PREFIXES,
     BarrierSealer,
-    EndedPrefix,
-    EndedPrefixes,
+    RevokedPrefix,
+    RevokedPrefixes,
     TokenRecord,
     Tokens,
-    is_good,
+    is_valid,
 )
 from conclave.sdk.errors import TooManyRequests
 
@@ -43,13 +43,13 @@ EXPIRED_MAX: Final = 16
 """Leases that one background step ends: about 2 ms of work."""
 CLEARED_MAX: Final = 32
 """Tokens that one background step deletes."""
-CLOSED_MAX: Final = 16
+DISABLED_MOUNTS_MAX: Final = 16
 """Disabled mounts that one background step examines."""
 EMPTIED_MAX: Final = 512
 """Records of doomed directories that one background step deletes."""
 REVOKED_AT_ONCE_MAX: Final = 32
 """Leases that a revocation by prefix deletes before its response; the others are already invalid, and deleted later."""
-ENDED_PREFIXES_MAX: Final = 64
+REVOKED_PREFIXES_MAX: Final = 64
 """Limit of revoked prefixes that wait for deletion; each lookup of a token is compared with all of them."""
 
 MOVE_PAUSE_NS: Final = 10**9
@@ -164,7 +164,7 @@ def note_cubbyhole(view: StateView, record: TokenRecord) -> None:
 def revoke_lease(view: StateView, lease: LeaseRecord) -> None:
     """Revoke a lease and its token or secret; secrets in external systems are revoked as soon as possible."""
     if lease.kind is LeaseKind.SECRET:
-        secret_leases.end(view, lease)
+        secret_leases.revoke(view, lease)
         return
     record = view.area(AREA_TOKENS).get(lease.token, TokenRecord)
     if record is not None:
@@ -177,7 +177,7 @@ def lookup_lease(view: StateView, lease_id: str) -> LeaseRecord | None:
     lease = leases_of(view).lookup(lease_id)
     if lease is None or lease.kind is LeaseKind.SECRET:  # these exist until the secret is revoked
         return lease
-    ended = view.area(AREA_TOKENS).get(ENDED_PREFIXES, EndedPrefixes)
+    ended = view.area(AREA_TOKENS).get(REVOKED_PREFIXES, RevokedPrefixes)
     if 0 < lease.expires_ns <= view.now_ns:
         return None
     return None if ended is not None and ended.cover(lease.id, lease.issued_ns) else lease
@@ -196,16 +196,16 @@ def revoke_prefix(view: StateView, prefix: str, *, is_forced: bool = False) -> N
     """
     lease = leases_of(view).lookup(prefix)
     if lease is not None:
-        _end_lease(view, lease, is_forced=is_forced)
+        _revoke_or_forget(view, lease, is_forced=is_forced)
     prefix = prefix.rstrip("/") + "/"
     if is_forced:
         forget_pending(view, prefix)
     if view.area(AREA_LEASES).directory.exists(prefix):
-        _end_prefix(view, EndedPrefix(prefix, view.now_ns, [(prefix, b"")], is_forced=is_forced))
+        _add_revoked_prefix(view, RevokedPrefix(prefix, view.now_ns, [(prefix, b"")], is_forced=is_forced))
         _clear_prefix(view, REVOKED_AT_ONCE_MAX)
 
 
-def _end_lease(view: StateView, lease: LeaseRecord, *, is_forced: bool) -> None:
+def _revoke_or_forget(view: StateView, lease: LeaseRecord, *, is_forced: bool) -> None:
     if is_forced and lease.kind is LeaseKind.SECRET:
         secret_leases.forget(view, lease)
     else:
@@ -232,39 +232,39 @@ def revoke_moved(view: StateView, mount: Mount) -> None:
     if not mount.is_auth and view.area(AREA_LEASES).directory.exists(prefix):
         places = {*_uncleared_origins(view, mount), (view.namespace.id, prefix)}
         view.root.area(AREA_MOVED).put(mount.uuid, _Origins(sorted(places)))
-    _end_prefix(view, EndedPrefix(prefix, view.now_ns, [(prefix, b"")], view.now_ns + MOVE_PAUSE_NS))
+    _add_revoked_prefix(view, RevokedPrefix(prefix, view.now_ns, [(prefix, b"")], view.now_ns + MOVE_PAUSE_NS))
 
 
 def _uncleared_origins(view: StateView, mount: Mount) -> list[tuple[str, str]]:
     origins = view.root.area(AREA_MOVED).get(mount.uuid, _Origins) or _Origins()
-    homes = ((view.of(namespace_id), path) for namespace_id, path in origins.places)
-    return [(owner.namespace.id, path) for owner, path in homes if owner is not None and is_clearing(owner, path)]
+    owners = ((view.of(namespace_id), path) for namespace_id, path in origins.places)
+    return [(owner.namespace.id, path) for owner, path in owners if owner is not None and is_clearing(owner, path)]
 
 
 def revoke_all(view: StateView) -> None:
     """Revoke all leases of a namespace; raises like `revoke_prefix`."""
-    _end_prefix(view, EndedPrefix("", view.now_ns, [("", b"")]))
+    _add_revoked_prefix(view, RevokedPrefix("", view.now_ns, [("", b"")]))
 
 
 def is_clearing(view: StateView, prefix: str) -> bool:
     """Return whether leases below exactly this prefix still wait for deletion."""
-    ended = view.area(AREA_TOKENS).get(ENDED_PREFIXES, EndedPrefixes)
+    ended = view.area(AREA_TOKENS).get(REVOKED_PREFIXES, RevokedPrefixes)
     return ended is not None and any(each.prefix == prefix for each in ended.prefixes)
 
 
 def next_clearing_ns(view: StateView) -> int | None:
     """Return when the next deletion of revoked leases is due; None if there is none."""
-    ended = view.area(AREA_TOKENS).get(ENDED_PREFIXES, EndedPrefixes)
+    ended = view.area(AREA_TOKENS).get(REVOKED_PREFIXES, RevokedPrefixes)
     return min((each.clearing_ns for each in ended.prefixes), default=None) if ended is not None else None
 
 
-def _end_prefix(view: StateView, ending: EndedPrefix) -> None:
+def _add_revoked_prefix(view: StateView, ending: RevokedPrefix) -> None:
     storage = view.area(AREA_TOKENS)
-    ended = storage.get(ENDED_PREFIXES, EndedPrefixes) or EndedPrefixes()
+    ended = storage.get(REVOKED_PREFIXES, RevokedPrefixes) or RevokedPrefixes()
     others = [each for each in ended.prefixes if each.prefix != ending.prefix]
-    if len(others) >= ENDED_PREFIXES_MAX:
+    if len(others) >= REVOKED_PREFIXES_MAX:
         raise TooManyRequests("too many revocations by prefix are in progress; try again later")
-    storage.put(ENDED_PREFIXES, EndedPrefixes([ending, *others]))
+    storage.put(REVOKED_PREFIXES, RevokedPrefixes([ending, *others]))
     view.note_cleanup()
 
 
@@ -312,7 +312,7 @@ def is_clearing_token(view: StateView, name: str) -> bool:
     record = storage.get(name, TokenRecord)
     if record is None:
         return storage.get(f"ending/{name}") is not None
-    return not is_good(storage, record, view.now_ns)
+    return not is_valid(storage, record, view.now_ns)
 
 
 # -- background steps; each returns the amount of work done, 0 if there is none --
@@ -357,7 +357,7 @@ def clear_step(view: StateView, limit: int = CLEARED_MAX, skip: int = 0) -> int:
 
 def clear_token(view: StateView, name: str, limit: int = CLEARED_MAX) -> int:
     """Delete an ended token's record, if it still exists, and some of its children."""
-    held = secret_leases.end_held(view, name, limit)
+    held = secret_leases.revoke_held(view, name, limit)
     if held == limit:
         return held
     tokens = tokens_of(view)
@@ -367,14 +367,14 @@ def clear_token(view: StateView, name: str, limit: int = CLEARED_MAX) -> int:
         revoke_token(view, record)
     children = tokens.children(storage, name, limit)
     for child in children.names:
-        _end_child(view, child, name, is_spared=record is not None and record.is_released)
+        _revoke_child(view, child, name, is_spared=record is not None and record.is_released)
     if not children.has_more:
         storage.delete(name)
         tokens.ended(storage, name)
     return len(children.names) + 1
 
 
-def _end_child(view: StateView, name: str, parent: str, *, is_spared: bool) -> None:
+def _revoke_child(view: StateView, name: str, parent: str, *, is_spared: bool) -> None:
     view.area(AREA_TOKENS).delete(f"child/{parent}/{name}")
     owner = view.view_of_id(name)
     if owner is None:
@@ -392,7 +392,7 @@ def _end_child(view: StateView, name: str, parent: str, *, is_spared: bool) -> N
 def _clear_prefix(view: StateView, limit: int, skip: int = 0) -> int:
     """Revoke some leases below a revoked prefix; remove the prefix at the end of its listing."""
     storage = view.area(AREA_TOKENS)
-    ended = storage.get(ENDED_PREFIXES, EndedPrefixes)
+    ended = storage.get(REVOKED_PREFIXES, RevokedPrefixes)
     if ended is None:
         return 0
     first = next((each for each in ended.prefixes[skip:] if each.clearing_ns <= view.now_ns), None)
@@ -411,12 +411,12 @@ def _clear_prefix(view: StateView, limit: int, skip: int = 0) -> int:
         for name in names:
             lease = None if name.endswith("/") else leases_of(view).lookup(path + name)
             if lease is not None and lease.issued_ns <= first.time_ns:
-                _end_lease(view, lease, is_forced=first.is_forced)
+                _revoke_or_forget(view, lease, is_forced=first.is_forced)
     left = [structs.replace(first, walk=walk), *others] if walk else others
     if left:
-        storage.put(ENDED_PREFIXES, EndedPrefixes(left))
+        storage.put(REVOKED_PREFIXES, RevokedPrefixes(left))
     else:
-        storage.delete(ENDED_PREFIXES)
+        storage.delete(REVOKED_PREFIXES)
     return looked_at
 
 
@@ -446,11 +446,11 @@ def _is_emptied(view: StateView, deletion: PendingDeletion, limit: int) -> bool:
     return view.mount_storage(deletion.mount_uuid).directory.walk_delete(deletion.path, limit=limit)
 
 
-def end_mount(view: StateView, mount: Mount) -> None:
+def revoke_mount(view: StateView, mount: Mount) -> None:
     """End the leases of a removed mount, and delete its storage once nothing needs it."""
     revoke_prefix(view, mount.path)
     if _is_needed(view, mount):
-        close(view, mount)
+        keep_disabled(view, mount)
     else:
         delete_later(view, mount.uuid)
 
@@ -460,12 +460,12 @@ def _is_needed(view: StateView, mount: Mount) -> bool:
     return bool(is_clearing(view, mount.path) or _uncleared_origins(view, mount) or has_pending_jobs(view, mount))
 
 
-def close_step(view: StateView, limit: int, skip: int = 0) -> int:
+def disabled_mounts_step(view: StateView, limit: int, skip: int = 0) -> int:
     """Delete the storage of disabled mounts without pending work in external systems; return their number."""
     count = 0
     for mount in disabled_mounts(view)[skip : skip + limit]:
         if not _is_needed(view, mount):
-            closed(view, mount)
+            forget_disabled(view, mount)
             delete_later(view, mount.uuid)
             count += 1
     return count

@@ -111,7 +111,7 @@ def begin(view: StateView, record: LeaseRecord) -> None:
     view.root.area(AREA_PENDING_LEASES).put(last_part(record.id), record)
 
 
-def make_live(view: StateView, lease: Lease) -> None:
+def activate_lease(view: StateView, lease: Lease) -> None:
     """Activate a lease, together with the response that contains it. The response may set an earlier expiry.
 
     Raises:
@@ -143,7 +143,7 @@ def register(view: StateView, record: LeaseRecord) -> None:
         _held(view, record).put(f"{record.token}/{last_part(record.id)}", record.id.encode())
 
 
-def as_answered(record: LeaseRecord, now_ns: int) -> Lease:
+def as_returned(record: LeaseRecord, now_ns: int) -> Lease:
     """Return a lease in the form for a response."""
     seconds = -((now_ns - record.expires_ns) // NANOSECONDS)
     return Lease(record.id, seconds, record.is_renewable, record.expires_ns)
@@ -157,15 +157,15 @@ def as_held(record: LeaseRecord, increment_seconds: int = 0) -> HeldLease:
 # -- ending --
 
 
-def end(view: StateView, record: LeaseRecord) -> None:
+def revoke(view: StateView, record: LeaseRecord) -> None:
     """End a lease: its secret is revoked as soon as possible."""
-    if record.is_ending:
+    if record.is_revoking:
         return
     leases = leases_of(view)
     leases.remove(record.id)
-    ending = msgspec.structs.replace(record, is_ending=True, expires_ns=min(record.expires_ns, view.now_ns))
+    ending = msgspec.structs.replace(record, is_revoking=True, expires_ns=min(record.expires_ns, view.now_ns))
     leases.keep(ending)
-    _let_go(view, record)
+    _detach_from_token(view, record)
     Jobs(view).plan(job_of(record, view.now_ns))
 
 
@@ -177,11 +177,11 @@ def job_of(record: LeaseRecord, due_ns: int = 0) -> Job:
 def forget(view: StateView, record: LeaseRecord) -> None:
     """Remove a lease and its job, even if its secret was not revoked."""
     leases_of(view).remove(record.id)
-    _let_go(view, record)
+    _detach_from_token(view, record)
     Jobs(view).remove(job_of(record))
 
 
-def end_held(view: StateView, token: str, limit: int) -> int:
+def revoke_held(view: StateView, token: str, limit: int) -> int:
     """End some leases of an ended token; return their number."""
     held = view.area(AREA_HELD)
     names, _ = held.directory.list_piece(token, limit=limit)
@@ -191,7 +191,7 @@ def end_held(view: StateView, token: str, limit: int) -> int:
         if owner is not None and owner.is_sealed:
             postpone(owner, lease_id)
         elif owner is not None and (record := leases_of(owner).lookup(lease_id)) is not None:
-            end(owner, record)
+            revoke(owner, record)
         held.delete(f"{token}/{name}")
     return len(names)
 
@@ -232,7 +232,7 @@ def renewed(lease: HeldLease, mount: MountInfo, options: LeaseOptions, now_ns: i
     return lifetime(said, mount, created_ns=lease.issued_ns, now_ns=now_ns, increment_seconds=increment)
 
 
-def _let_go(view: StateView, record: LeaseRecord) -> None:
+def _detach_from_token(view: StateView, record: LeaseRecord) -> None:
     if record.token:
         _held(view, record).delete(f"{record.token}/{last_part(record.id)}")
 

@@ -58,7 +58,7 @@ class LeaseRecord(Struct, array_like=True, frozen=True):
     mount_uuid: str = ""
     data: bytes = b""  # the engine's data for the revocation
     target: str = ""  # the engine's external system
-    is_ending: bool = False  # a job (`core/leases/jobs.py`) is revoking it
+    is_revoking: bool = False  # a job (`core/leases/jobs.py`) is revoking it
     settles_ns: int = 0  # before this time, the secret may still be in creation in the external system
     role: str = ""  # of the login that created its token, for quotas
 
@@ -117,7 +117,7 @@ class Leases:
 
     def unschedule(self, lease: LeaseRecord) -> None:
         """Remove the row of a lease, if it has one."""
-        if not lease.expires_ns or lease.is_ending:
+        if not lease.expires_ns or lease.is_revoking:
             return
         if namespace_id_in(lease.id) and not self._expiry.has(lease.expires_ns, lease.id.encode()):
             return  # it has expired while its namespace was sealed

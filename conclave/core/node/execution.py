@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 from conclave.cluster.errors import ClusterError, NoQuorum, NotLeader, Overloaded
 from conclave.core.context.mount_context import LeaderServices
 from conclave.core.context.request_context import Attempt, RequestContext
-from conclave.core.leases.secret_leases import make_live
+from conclave.core.leases.secret_leases import activate_lease
 from conclave.core.node.forwarding import LOST_IN_THE_MIDST, UNKNOWN_OUTCOME, Reply
 from conclave.core.node.response_cache import ResponseCache
 from conclave.core.request import outcomes, wrapping
@@ -222,7 +222,7 @@ class Execution:
             raise Unavailable(f"this node cannot write: {error}") from error
 
     def _sealed(self, request_id: bytes, outcome: Outcome) -> bytes:
-        return self._vault.serving_keys().seal_outcome(request_id, outcomes.encode(outcome))
+        return self._vault.serving_keys().encrypt_outcome(request_id, outcomes.encode(outcome))
 
     def _when_settled(self, outcome: Outcome, attempt: Attempt, done: Settled) -> Callable[[ProposalResult], None]:
         def settled(result: ProposalResult) -> None:
@@ -399,7 +399,7 @@ class Execution:
             return response_cache
         found = overlay.outcome(request_id)
         if found is not None:
-            return vault.keys.open_outcome(request_id, found[1]) or Reply.UNKNOWN
+            return vault.keys.decrypt_outcome(request_id, found[1]) or Reply.UNKNOWN
         # Outcomes are only remembered from a certain index on; for older ones, NOT_HAPPENED would be a guess.
         return Reply.UNKNOWN if after_index + 1 < overlay.outcomes_since else Reply.NOT_HAPPENED
 
@@ -411,7 +411,7 @@ def _handing_out(step: Step, attempt: Attempt) -> Step:
         response = step(context)
         if response.lease is not None and response.lease.lease_id in attempt.lease_ids:
             assert isinstance(context, RequestContext), "a step of a request"
-            make_live(context.view, response.lease)
+            activate_lease(context.view, response.lease)
             attempt.handed_out = response.lease.lease_id
         return response
 

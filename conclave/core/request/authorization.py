@@ -19,7 +19,7 @@ from conclave.core.request.namespace_routing import UNWRAPPING_PATHS
 from conclave.core.routing.mounts import CUBBYHOLE_PATH
 from conclave.core.routing.namespaces import namespace_id_in
 from conclave.core.state.view import AREA_TOKENS, StateView
-from conclave.core.tokens.store import TokenRecord, is_good
+from conclave.core.tokens.store import TokenRecord, is_valid
 from conclave.sdk.engine import (
     Operation,
     Request,
@@ -92,7 +92,7 @@ class Authorizer:
             # This is its last use. Its record may already be deleted, but its parents must still be valid.
             record = admitted
             unspent = structs.replace(admitted, num_uses=0)
-            if not is_good(view.above(record.namespace_id).area(AREA_TOKENS), unspent, view.now_ns):
+            if not is_valid(view.above(record.namespace_id).area(AREA_TOKENS), unspent, view.now_ns):
                 raise invalid_token()
             self._check_bearer(request, view, record)
         self._authorize(plan, request, view, record)

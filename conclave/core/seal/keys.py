@@ -34,15 +34,15 @@ class Keys:
     Args:
         root_key: 32 bytes; wraps the keyring.
         barrier: created from the keyring.
-        lock: that of the unseal key which unsealed this node; None if unknown.
+        public_key: that of the unseal key which unsealed this node; None if unknown.
     """
 
-    __slots__ = ("_others", "barrier", "lock", "on_changed", "root_key")
+    __slots__ = ("_others", "barrier", "on_changed", "public_key", "root_key")
 
-    def __init__(self, root_key: bytes, barrier: Barrier, lock: UnsealPublicKey | None = None) -> None:
+    def __init__(self, root_key: bytes, barrier: Barrier, public_key: UnsealPublicKey | None = None) -> None:
         self.root_key = root_key
         self.barrier = barrier
-        self.lock = lock
+        self.public_key = public_key
         self.on_changed: Callable[[], None] = lambda: None  # the barrier has another keyring
         self._others: list[bytes] = []
 
@@ -103,11 +103,11 @@ class Keys:
         self.use(root_key, keyring)
         return True
 
-    def seal_outcome(self, request_id: bytes, outcome: bytes) -> bytes:
+    def encrypt_outcome(self, request_id: bytes, outcome: bytes) -> bytes:
         """Encrypt the outcome of a forwarded request for the log."""
         return self.barrier.seal_record(_outcome_location(request_id), outcome)
 
-    def open_outcome(self, request_id: bytes, sealed: bytes) -> bytes | None:
+    def decrypt_outcome(self, request_id: bytes, sealed: bytes) -> bytes | None:
         """Decrypt an outcome from the log; None if that fails (an unknown key term)."""
         try:
             return self.barrier.open_record(_outcome_location(request_id), sealed)

@@ -17,7 +17,7 @@ from conclave.core.seal.unsealing import JOIN_KEY
 from conclave.core.state.view import AREA_CLUSTER, StateView
 from conclave.formats.durations import NANOSECONDS
 
-RESPONSE_SECONDS: Final = 600
+RESULT_SECONDS: Final = 600
 """How long a response is kept: long enough to check what happened, and to repeat the request."""
 REKEY_RESULT: Final = "last-answer"
 
@@ -40,7 +40,7 @@ class RekeyResult(Struct, array_like=True, frozen=True):
 
 def store_result(view: StateView, nonce: str, share: bytes, response: dict[str, Any]) -> None:
     """Store the response to a share, in the same entry as the change that it reports."""
-    until_ns = view.now_ns + RESPONSE_SECONDS * NANOSECONDS
+    until_ns = view.now_ns + RESULT_SECONDS * NANOSECONDS
     kept = RekeyResult(_proof(view, nonce, share), msgspec.json.encode(response), until_ns)
     view.area(AREA_CLUSTER).put(REKEY_RESULT, kept)
 

@@ -16,7 +16,7 @@ from msgspec import Struct
 
 from conclave.core.seal.keys import Keys
 from conclave.core.seal.rekey_results import forget_result
-from conclave.core.seal.unseal_public_key import keep_lock
+from conclave.core.seal.unseal_public_key import store_public_key
 from conclave.core.state.view import AREA_CLUSTER, StateView
 from conclave.formats.durations import NANOSECONDS
 from conclave.sdk.records import Records
@@ -97,7 +97,7 @@ def rotation_step(view: StateView, keys: Keys) -> int:
     if config.enabled and (is_old or barrier.encryption_count >= config.max_operations):
         rotate(view, keys)
         return 1
-    if keep_lock(view, keys.lock) or forget_result(view):
+    if store_public_key(view, keys.public_key) or forget_result(view):
         return 1
     written = _cluster(view).get(_COUNT, EncryptionCount)
     known = written.count if written is not None and written.key_term == barrier.keyring.active else 0

@@ -14,17 +14,17 @@ from conclave.core.seal.unsealing import JOIN_KEY, join_key
 from conclave.core.state.view import AREA_CLUSTER, StateView
 from conclave.storage.barrier.seal import lock_of
 
-UNSEAL_LOCK: Final = "unseal-lock"
+UNSEAL_PUBLIC_KEY: Final = "unseal-lock"
 
 
 class UnsealPublicKey(Struct, array_like=True, frozen=True):
     """A lock, and the identifier of its unseal key. New fields go last, with defaults."""
 
-    lock: bytes
+    public_key: bytes
     join_key_hash: bytes
 
 
-def lock_for(unseal_key: bytes) -> UnsealPublicKey:
+def public_key_for(unseal_key: bytes) -> UnsealPublicKey:
     """Return the lock of an unseal key."""
     return UnsealPublicKey(lock_of(unseal_key), _hash(join_key(unseal_key)))
 
@@ -33,31 +33,31 @@ def put_unseal_key(view: StateView, unseal_key: bytes) -> None:
     """Store the data derived from the unseal key: the join key for the proofs of joining nodes, and the lock."""
     cluster = view.area(AREA_CLUSTER)
     cluster.put(JOIN_KEY, join_key(unseal_key))
-    cluster.put(UNSEAL_LOCK, lock_for(unseal_key))
+    cluster.put(UNSEAL_PUBLIC_KEY, public_key_for(unseal_key))
 
 
-def present_lock(view: StateView, known: UnsealPublicKey | None = None) -> bytes | None:
+def current_public_key(view: StateView, known: UnsealPublicKey | None = None) -> bytes | None:
     """Return the lock of the present unseal key; None if neither the state nor this node has it.
 
     Args:
         view: with the state.
         known: the lock of the unseal key with which this node was unsealed.
     """
-    stored = view.area(AREA_CLUSTER).get(UNSEAL_LOCK, UnsealPublicKey)
-    return next((each.lock for each in (stored, known) if each is not None and _is_present(view, each)), None)
+    stored = view.area(AREA_CLUSTER).get(UNSEAL_PUBLIC_KEY, UnsealPublicKey)
+    return next((each.public_key for each in (stored, known) if each is not None and _is_current(view, each)), None)
 
 
-def keep_lock(view: StateView, known: UnsealPublicKey | None) -> int:
+def store_public_key(view: StateView, known: UnsealPublicKey | None) -> int:
     """Store the lock if the state has none, or an outdated one; return whether it did (0 or 1)."""
-    if known is None or present_lock(view) is not None or not _is_present(view, known):
+    if known is None or current_public_key(view) is not None or not _is_current(view, known):
         return 0
-    view.area(AREA_CLUSTER).put(UNSEAL_LOCK, known)
+    view.area(AREA_CLUSTER).put(UNSEAL_PUBLIC_KEY, known)
     return 1
 
 
-def _is_present(view: StateView, lock: UnsealPublicKey) -> bool:
+def _is_current(view: StateView, public_key: UnsealPublicKey) -> bool:
     present = view.area(AREA_CLUSTER).get(JOIN_KEY)
-    return present is not None and lock.join_key_hash == _hash(present)
+    return present is not None and public_key.join_key_hash == _hash(present)
 
 
 def _hash(key: bytes) -> bytes:

@@ -130,7 +130,7 @@ def expected_response(key: bytes, node_id: str, slot: int) -> bytes:
     )
 
 
-def make_challenge(key: bytes, node_id: str, *, now_seconds: int, random: Callable[[int], bytes]) -> bytes:
+def create_challenge(key: bytes, node_id: str, *, now_seconds: int, random: Callable[[int], bytes]) -> bytes:
     """Return a challenge that only a holder of the unseal key can open."""
     nonce = random(_NONCE_BYTES)
     response = expected_response(key, node_id, now_seconds // CHALLENGE_SLOT_SECONDS)

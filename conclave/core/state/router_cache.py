@@ -19,7 +19,7 @@ LOOKED_UP_SEGMENTS_MAX: Final = 3
 """Segments of a path that `router_for` tries one by one."""
 
 
-class Routes:
+class RouterCache:
     """Updates the router of an unsealed node, until its state is replaced."""
 
     __slots__ = ("_changed", "_paths", "_router")
@@ -67,11 +67,11 @@ class Routes:
         return found
 
 
-class NamespaceRoutes:
+class NamespaceRouterCache:
     """The routers of recently used namespaces below the root; each is built when it is first needed."""
 
     def __init__(self) -> None:
-        self._known: OrderedDict[str, tuple[Routes, Callable[[], None]]] = OrderedDict()
+        self._known: OrderedDict[str, tuple[RouterCache, Callable[[], None]]] = OrderedDict()
 
     def router(self, view: StateView, overlay: Overlay) -> Router:
         """Return a router with the mounts of a namespace, as seen by the transaction of `view`."""
@@ -79,7 +79,7 @@ class NamespaceRoutes:
         if uuid not in self._known:
             if len(self._known) >= NAMESPACES_MAX:
                 self._drop_oldest()
-            routes, area = Routes(), view.area(AREA_MOUNTS).directory.id
+            routes, area = RouterCache(), view.area(AREA_MOUNTS).directory.id
             self._known[uuid] = routes, overlay.subscribe(area, lambda _index, key: routes.mount_changed(key))
         self._known.move_to_end(uuid)
         return self._known[uuid][0].router(view)

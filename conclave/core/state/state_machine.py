@@ -113,7 +113,7 @@ class ReplicatedState:
         self.on_replaced: Callable[[], None] = lambda: None
         self.on_applied: Callable[[int, bytes], None] | None = None  # gets each index with its write set, if it has one
         self.on_reloaded: Callable[[], None] = lambda: None  # the state environment is another one
-        self.on_corruption: Callable[[], None] = lambda: None  # called when `is_in_need` may have changed
+        self.on_corruption: Callable[[], None] = lambda: None  # called when `should_step_down` may have changed
         self._wall_clock_ns = wall_clock_ns
         self.monotonic_seconds = monotonic_seconds
         self._replica: Replica | None = None
@@ -158,7 +158,7 @@ class ReplicatedState:
         return self._corruption is not None
 
     @property
-    def is_in_need(self) -> bool:
+    def should_step_down(self) -> bool:
         """Whether another node should lead: this one is corrupt, and not about to be restored."""
         return self.is_corrupt and not self.is_frozen
 

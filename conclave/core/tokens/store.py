@@ -128,11 +128,11 @@ class TokenRecord(Struct, array_like=True, frozen=True):
         return TokenView(self.accessor, self.policies, self.display_name, self.entity_id, self.is_root)
 
 
-ENDED_PREFIXES: Final = "ended-prefixes"
+REVOKED_PREFIXES: Final = "ended-prefixes"
 """The name of the record with the revoked prefixes."""
 
 
-class EndedPrefix(Struct, array_like=True, frozen=True):
+class RevokedPrefix(Struct, array_like=True, frozen=True):
     """All leases below this prefix that were issued before a certain time are invalid. New fields go last, with defaults."""
 
     prefix: str  # with a trailing slash: "auth/approle/"
@@ -142,10 +142,10 @@ class EndedPrefix(Struct, array_like=True, frozen=True):
     is_forced: bool = False  # leases of secrets are removed even if the secrets cannot be revoked
 
 
-class EndedPrefixes(Struct, array_like=True, frozen=True):
+class RevokedPrefixes(Struct, array_like=True, frozen=True):
     """The prefixes whose leases have not all been deleted yet."""
 
-    prefixes: list[EndedPrefix] = []
+    prefixes: list[RevokedPrefix] = []
 
     def cover(self, lease_id: str, issued_ns: int) -> bool:
         """Whether a lease is invalid because of its prefix."""
@@ -213,7 +213,7 @@ class Tokens:
     def lookup(self, storage: Storage, text: str, now_ns: int) -> TokenRecord | None:
         """Return the record of a token if it is valid; otherwise None."""
         record = self.find(storage, text)
-        return record if record is not None and is_good(storage, record, now_ns) else None
+        return record if record is not None and is_valid(storage, record, now_ns) else None
 
     def find(self, storage: Storage, text: str) -> TokenRecord | None:
         """Return the record of a token, valid or not; None if it does not exist."""
@@ -234,7 +234,7 @@ class Tokens:
             return None
         name = storage.get(f"accessor/{accessor}")
         record = storage.get(accessor if name is None else name.decode(), TokenRecord)
-        return record if record is not None and is_good(storage, record, now_ns) else None
+        return record if record is not None and is_valid(storage, record, now_ns) else None
 
     def children(self, storage: Records, name: str, limit: int) -> Children:
         """Return at most `limit` children of a token."""
@@ -448,9 +448,9 @@ def _owner(storage: Storage, parent: str) -> Storage:
     return storage
 
 
-def is_good(storage: Storage, record: TokenRecord, now_ns: int) -> bool:
+def is_valid(storage: Storage, record: TokenRecord, now_ns: int) -> bool:
     """Whether a token can be used: it has not expired, been used up or ended, and neither have its ancestors."""
-    ended = storage.recall(ENDED_PREFIXES, EndedPrefixes)
+    ended = storage.recall(REVOKED_PREFIXES, RevokedPrefixes)
     for _ in range(ANCESTORS_MAX):
         if record.num_uses < 0 or record.is_released or 0 < record.expires_ns <= now_ns:
             return False
@@ -460,7 +460,7 @@ def is_good(storage: Storage, record: TokenRecord, now_ns: int) -> bool:
             return True
         if record.namespace_id:
             storage = _owner(storage, record.parent)
-            ended = storage.recall(ENDED_PREFIXES, EndedPrefixes)
+            ended = storage.recall(REVOKED_PREFIXES, RevokedPrefixes)
         parent = storage.recall(record.parent, TokenRecord)
         if parent is None or parent.created_ns > record.created_ns:  # the latter: another token with the same text
             return False

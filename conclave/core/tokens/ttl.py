@@ -64,7 +64,7 @@ def lifetime(
     return Lifetime(ttl, min(now_ns + ttl * NANOSECONDS, created_ns + oldest * NANOSECONDS), tuple(warnings))
 
 
-def root_lifetime(said: TokenParameters, mount: MountInfo, *, now_ns: int, has_mortal_parent: bool) -> Lifetime:
+def root_lifetime(said: TokenParameters, mount: MountInfo, *, now_ns: int, has_expiring_parent: bool) -> Lifetime:
     """Return the lifetime of a new root token; unlimited by default.
 
     Raises:
@@ -73,7 +73,7 @@ def root_lifetime(said: TokenParameters, mount: MountInfo, *, now_ns: int, has_m
     if said.ttl_seconds or said.period_seconds:
         return lifetime(said, mount, created_ns=now_ns, now_ns=now_ns)
     explicit_max = said.explicit_max_ttl_seconds
-    if not explicit_max and has_mortal_parent:
+    if not explicit_max and has_expiring_parent:
         raise InvalidRequest("expiring root tokens cannot create non-expiring root tokens")
     return Lifetime(explicit_max, now_ns + explicit_max * NANOSECONDS if explicit_max else 0)
 

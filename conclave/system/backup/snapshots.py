@@ -43,7 +43,7 @@ from conclave.cluster.features import Feature
 from conclave.core.node.forwarding import UNKNOWN_OUTCOME
 from conclave.core.seal.keys import Keys
 from conclave.core.seal.rekey_results import REKEY_RESULT
-from conclave.core.seal.unseal_public_key import UNSEAL_LOCK
+from conclave.core.seal.unseal_public_key import UNSEAL_PUBLIC_KEY
 from conclave.core.seal.unsealing import JOIN_KEY
 from conclave.core.state.state_machine import RESTORING, Freeze, ProposalResult, ReplicatedState
 from conclave.core.state.view import AREA_CLUSTER, area_id
@@ -103,7 +103,7 @@ CORRUPT_HERE: Final = "the state of this node is corrupt: save a snapshot on ano
 NEWER: Final = "a newer version wrote this snapshot; upgrade every node of this cluster, then restore it"
 NOT_WHOLE: Final = "the staged records differ from the snapshot; nothing has changed"
 
-OWN_RECORDS: Final = (JOIN_KEY, UNSEAL_LOCK, AUTHORITY_KEY, ROOT_KEYS, REKEY_RESULT)
+OWN_RECORDS: Final = (JOIN_KEY, UNSEAL_PUBLIC_KEY, AUTHORITY_KEY, ROOT_KEYS, REKEY_RESULT)
 """The cluster's own records, which a restore does not replace."""
 SHARE_BACKUPS: Final = (UNSEAL_KEYS_BACKUP, RECOVERY_KEYS_BACKUP)
 """They stay with the shares. One that the cluster lacks was deleted on purpose, so the snapshot's is left out."""

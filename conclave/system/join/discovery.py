@@ -33,7 +33,7 @@ NOT_CONTACTED: Final = (
 )
 
 
-class PeerFinder:
+class PeerDiscovery:
     """Finds the other members for one node.
 
     Args:

@@ -67,7 +67,7 @@ class Joiner:
         spawn: Callable[[Coroutine[Any, Any, None]], asyncio.Task[None]],
         seal_type: str,
     ) -> None:
-        self.met: ContactedCluster | None = None
+        self.contacted: ContactedCluster | None = None
         self.on_contacted: Callable[[], None] = lambda: None
         self._seal_type = seal_type
         self._retried: tuple[Sequence[JoinTarget], bool] | None = None
@@ -91,7 +91,7 @@ class Joiner:
 
     def forget(self) -> None:
         """Give up on the cluster that has answered, and return to the nodes of `retry`, if there are any."""
-        self.met = None
+        self.contacted = None
         if self._retried is not None:
             targets, is_voter = self._retried
             self.retry(targets, is_voter=is_voter)
@@ -104,7 +104,7 @@ class Joiner:
         self._retrying = self._spawn(self._keep_meeting(targets, is_voter=is_voter))
 
     async def _keep_meeting(self, targets: Sequence[JoinTarget], *, is_voter: bool) -> None:
-        while self.met is None and self._may_join():
+        while self.contacted is None and self._may_join():
             try:
                 await self._meet(targets, is_voter=is_voter)
             except JoinFailed as error:
@@ -130,22 +130,22 @@ class Joiner:
                 reasons.append(OTHER_SEAL.format(leader=challenge.seal_config.type, own=self._seal_type))
                 continue
             if self._may_join():
-                if self.met is None:
+                if self.contacted is None:
                     log.info(
                         "will join a cluster when unsealed", extra={"leader_api_address": target.leader_api_address}
                     )
                 others = (other for other in targets if other != target)
-                self.met = ContactedCluster((target, *others), challenge.seal_config, is_voter)
+                self.contacted = ContactedCluster((target, *others), challenge.seal_config, is_voter)
             return
         raise JoinFailed("; ".join(reasons) or "there is no node to contact")
 
-    async def meet_again(self) -> None:
+    async def contact_again(self) -> None:
         """Ask the cluster again for its number of shares, which may have changed; without a response, keep the old one."""
-        met = self.met
-        assert met is not None, "a detached node that is initialized has met a cluster"
+        contacted = self.contacted
+        assert contacted is not None, "a detached node that is initialized has met a cluster"
         with contextlib.suppress(JoinFailed, TimeoutError):
             async with asyncio.timeout(MEET_AGAIN_SECONDS_MAX):
-                await self._meet(met.targets, is_voter=met.is_voter)
+                await self._meet(contacted.targets, is_voter=contacted.is_voter)
 
     async def prove(self, unseal_key: bytes) -> None:
         """Prove to the cluster that this node holds the unseal key, and become a member.
@@ -154,12 +154,14 @@ class Joiner:
             InvalidRequest: the key is wrong, or the cluster rejects this node; the message says why.
             InternalError: none of its nodes could be reached.
         """
-        met = self.met
-        assert met is not None, "a detached node that is initialized has met a cluster"
+        contacted = self.contacted
+        assert contacted is not None, "a detached node that is initialized has met a cluster"
         failed = JoinFailed("there is no node to contact")
-        for target in met.targets:
+        for target in contacted.targets:
             try:
-                private_key_pem, ticket = await self._ask_to_be_admitted(target, unseal_key, is_voter=met.is_voter)
+                private_key_pem, ticket = await self._ask_to_be_admitted(
+                    target, unseal_key, is_voter=contacted.is_voter
+                )
             except JoinFailed as error:
                 failed = error
                 if error.is_rejection:

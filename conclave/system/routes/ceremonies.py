@@ -179,7 +179,7 @@ class CeremonyOperations(QuorumOperations):
     def _give_for_root(self, ctx: VaultContext, body: GiveShare) -> str:
         """Return the encrypted root token after the last share; empty before."""
         nonce = self._check_share(body)
-        token = self._generation.give(body.key, nonce, self._required, self.lifecycle.resealing.verify)
+        token = self._generation.give(body.key, nonce, self._required, self.lifecycle.seal_manager.verify)
         if token is None:
             return ""
         create_root_token(ctx.view, token.text)

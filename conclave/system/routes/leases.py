@@ -248,12 +248,12 @@ def _describe(ctx: VaultContext, lease: LeaseRecord) -> dict[str, Any]:
         "issue_time": rfc3339(lease.issued_ns),
         "last_renewal": rfc3339(lease.renewed_ns) if lease.renewed_ns else None,
         "path": lease.path,
-        "renewable": lease.is_renewable and not lease.is_ending,
+        "renewable": lease.is_renewable and not lease.is_revoking,
         "ttl": lease.ttl_left_seconds(ctx.now_ns),
     }
     if ctx.view.namespace.id:
         described["namespace_path"] = ctx.view.namespace.path
-    job = Jobs(ctx.view).at(secret_leases.job_of(lease).path) if lease.is_ending else None
+    job = Jobs(ctx.view).at(secret_leases.job_of(lease).path) if lease.is_revoking else None
     if job is not None and job.error:
         described["revoke_error"] = redacted(job.error)
     return described
@@ -270,7 +270,7 @@ def _renewable(ctx: VaultContext, lease_id: str) -> LeaseRecord:
         raise InvalidRequest("lease not found")
     if lease.kind is LeaseKind.TOKEN:
         raise InvalidRequest("tokens cannot be renewed through this endpoint")
-    if lease.is_ending or lease.expires_ns <= ctx.now_ns:
+    if lease.is_revoking or lease.expires_ns <= ctx.now_ns:
         raise InvalidRequest("lease expired")
     if not lease.is_renewable:
         raise InvalidRequest("lease is not renewable")

@@ -15,7 +15,7 @@ from msgspec import Meta, Struct
 
 from conclave.core.background.job_runner import JobRunner
 from conclave.core.context.system_context import VaultContext, acl_of_caller
-from conclave.core.leases.revocation import delete_aliases_later, end_mount, is_clearing, revoke_moved
+from conclave.core.leases.revocation import delete_aliases_later, is_clearing, revoke_mount, revoke_moved
 from conclave.core.leases.store import leases_of
 from conclave.core.login.lockout import LockoutFields, tuned
 from conclave.core.quotas.rate_limits import RateLimitTable
@@ -420,7 +420,7 @@ def _check_new_lifetimes(mount: Mount, limits: Limits) -> None:
 def _disable(ctx: VaultContext, path: str) -> Response:
     mount = _table(ctx).remove(path)
     if mount is not None:
-        end_mount(ctx.view, mount)
+        revoke_mount(ctx.view, mount)
         RateLimitTable(ctx.view.root.area(AREA_QUOTAS)).remove_mount(ctx.view.namespace.path + path)
         leases_of(ctx.view).quotas.remove_mount(ctx.view.namespace.path + path)
         if mount.is_auth:

@@ -185,7 +185,7 @@ class RaftOperations(Engine):
             raise InvalidRequest("no server id provided")
         if len(body.server_id) > NODE_ID_CHARACTERS_MAX:
             raise InvalidRequest(f"a node id has 1 to {NODE_ID_CHARACTERS_MAX} characters")
-        challenge = self.lifecycle.make_challenge(body.server_id, ctx.now_ns)
+        challenge = self.lifecycle.create_challenge(body.server_id, ctx.now_ns)
         config = self.lifecycle.seal_config()
         assert config is not None, "an unsealed leader knows it"
         data = {

@@ -48,8 +48,8 @@ class RekeyOperations(QuorumOperations):
     async def rotate_root_key(self, ctx: VaultContext) -> Response:
         """Replace the root key and the encryption key; the key shares stay as they are."""
         lifecycle = self.lifecycle
-        lifecycle.resealing.require_no_migration()
-        write = await lifecycle.resealing.prepare() if self._seal_config.is_automatic else lifecycle.lock_root_key
+        lifecycle.seal_manager.require_no_migration()
+        write = await lifecycle.seal_manager.prepare() if self._seal_config.is_automatic else lifecycle.lock_root_key
 
         def step(inner: VaultContext, root_key: bytes) -> Response:
             write(inner.view, root_key)
@@ -229,7 +229,7 @@ class RekeyOperations(QuorumOperations):
                 )
             ctx.require(Feature.PGP_KEYS)
         self.lifecycle.root_key_rotation.require_followers()
-        self.lifecycle.resealing.require_no_migration()
+        self.lifecycle.seal_manager.require_no_migration()
         numbers = SealConfig(body.secret_shares, body.secret_threshold)
         if self._seal_config.is_automatic and not _is_recovery(ctx):
             if body.require_verification or body.pgp_keys:
@@ -242,7 +242,7 @@ class RekeyOperations(QuorumOperations):
 
     async def _first_recovery_keys(self, ctx: VaultContext, body: StartRekey) -> Response:
         prepared = await _prepared(ctx, body, self._checked_numbers(ctx, body))
-        self.lifecycle.resealing.verify(NO_KEY)  # the number of shares is stored in clear, and proves nothing
+        self.lifecycle.seal_manager.verify(NO_KEY)  # the number of shares is stored in clear, and proves nothing
         self._start_now(ctx, body, prepared)
         rekey = self._rekey(ctx)
         nonce, made = rekey.nonce, rekey.create(ctx.random)
@@ -261,7 +261,7 @@ class RekeyOperations(QuorumOperations):
         response = _respond_again(ctx, body.key, nonce)
         if response is not None:
             return Response(response, is_bare=is_bare)
-        made = self._rekey(ctx).give(body.key, nonce, self._required, self.lifecycle.resealing.verify, ctx.random)
+        made = self._rekey(ctx).give(body.key, nonce, self._required, self.lifecycle.seal_manager.verify, ctx.random)
         if made is None:
             return Response(status(ctx), is_bare=is_bare)
         complete = Response(self._rekeyed(ctx, made, nonce), is_bare=is_bare)
@@ -307,7 +307,9 @@ class RekeyOperations(QuorumOperations):
 
     async def _writer(self, made: NewShares) -> RootKeyWriter:
         if self._seal_config.is_automatic:
-            return await self.lifecycle.resealing.prepare(Recovery.of(made.key, made.config) if made.shares else None)
+            return await self.lifecycle.seal_manager.prepare(
+                Recovery.of(made.key, made.config) if made.shares else None
+            )
         return lambda view, root_key: put_seal(view, made.config, made.key, root_key)
 
     def _rotation_status(self, ctx: VaultContext) -> dict[str, Any]:

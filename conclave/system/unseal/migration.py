@@ -84,7 +84,7 @@ async def _renewed_seal(before: SealConfig, service: KeyService, recovery: Recov
     return config, unseal_key
 
 
-class Resealing:
+class SealManager:
     """Changes the seal while this node is active.
 
     Args:

@@ -15,7 +15,7 @@ from conclave.cluster.errors import ClusterError
 from conclave.cluster.replica import NodeState
 from conclave.core.node.vault import Vault
 from conclave.core.seal.keys import Keys
-from conclave.core.seal.unseal_public_key import lock_for
+from conclave.core.seal.unseal_public_key import public_key_for
 from conclave.sdk.errors import InvalidRequest
 from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.keyring import unwrap_keyring
@@ -124,7 +124,7 @@ class Opening:
             raise InvalidRequest(WRONG_KEY) from error
         keyring = unwrap_keyring(root_key, wrapped_keyring)
         self._opens()
-        self._vault.unseal_with(Keys(root_key, Barrier(keyring), lock_for(unseal_key)))
+        self._vault.unseal_with(Keys(root_key, Barrier(keyring), public_key_for(unseal_key)))
 
     async def _open_later(self, unseal_key: bytes, opened: asyncio.Event) -> None:
         while not self._try(unseal_key):

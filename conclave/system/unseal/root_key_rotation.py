@@ -406,7 +406,7 @@ class RootKeyRotation:
             return False
         if not vault.is_sealed or keyring.name_key != keys.barrier.keyring.name_key:
             return False
-        opened = Keys(root_key, Barrier(keyring), keys.lock)
+        opened = Keys(root_key, Barrier(keyring), keys.public_key)
         _offer_all(opened, keys.root_keys)
         vault.unseal_with(opened)
         return True

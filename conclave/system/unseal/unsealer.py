@@ -22,7 +22,7 @@ from conclave.storage.barrier.seal import SEAL_CONFIG_KEY, SealConfig
 from conclave.system.join.joiner import Joiner
 from conclave.system.seals.choice import Seals
 from conclave.system.seals.service import SealFailed
-from conclave.system.unseal.migration import Resealing
+from conclave.system.unseal.migration import SealManager
 from conclave.system.unseal.opening import Opening
 from conclave.system.unseal.recovery_keys import NO_RECOVERY_KEYS, Recovery
 from conclave.system.unseal.retrying import Retrying
@@ -49,14 +49,14 @@ class Unsealer:
         automatic: the attempts that need no operator.
     """
 
-    def __init__(self, vault: Vault, seals: Seals, joiner: Joiner, opening: Opening, resealing: Resealing) -> None:
+    def __init__(self, vault: Vault, seals: Seals, joiner: Joiner, opening: Opening, seal_manager: SealManager) -> None:
         self.progress = unsealing.Progress()
         self.automatic = Retrying(self._attempt, "cannot unseal automatically; will retry")
         self._vault = vault
         self._seals = seals
         self._joiner = joiner
         self._opening = opening
-        self._resealing = resealing
+        self._seal_manager = seal_manager
         self._is_held = False
         self._entered_for = ""  # the seal's type when the last share was entered
         self._turn = asyncio.Lock()  # a request to join makes its own attempt
@@ -66,23 +66,25 @@ class Unsealer:
         stored = self._vault.store.overlay.get(SEAL_CONFIG_KEY, uncommitted=False)
         if stored is not None:
             return SealConfig.decode(stored)
-        return self._joiner.met.seal_config if self._joiner.met is not None else None
+        return self._joiner.contacted.seal_config if self._joiner.contacted is not None else None
 
     def is_migrating(self, config: SealConfig) -> bool:
         """Tell whether this node waits for the shares of a migration, or for its completion."""
-        return self._seals.is_migration(config) and (self._vault.is_sealed or self._resealing.migration_key is not None)
+        return self._seals.is_migration(config) and (
+            self._vault.is_sealed or self._seal_manager.migration_key is not None
+        )
 
     @property
     def warning(self) -> str:
         """The present problem of the seal, for the status; empty without one."""
         if self._vault.is_sealed:
             return self.automatic.fault
-        return SEAL_UNHEALTHY if self._resealing.housekeeping.fault else ""
+        return SEAL_UNHEALTHY if self._seal_manager.housekeeping.fault else ""
 
     def hold(self) -> None:
         """Keep this node sealed until an operator unseals it."""
         self._is_held = True
-        self._resealing.migration_key = None
+        self._seal_manager.migration_key = None
 
     def seal_config_changed(self) -> None:
         """Discard the entered shares, which belong to an old key. A migration keeps the shares valid."""
@@ -109,8 +111,8 @@ class Unsealer:
         await self._open(await self._unseal_key_for(key))
         self._is_held = False
         if is_migration:
-            self._resealing.migration_key = key
-            self._resealing.housekeeping.wake()
+            self._seal_manager.migration_key = key
+            self._seal_manager.housekeeping.wake()
         self.automatic.wake()
 
     def _check_entry(self, config: SealConfig, *, is_migration: bool) -> None:
@@ -179,10 +181,10 @@ class Unsealer:
 
     async def _finish_migration(self) -> None:
         """Drop the key of a completed migration. If this node has missed the new root key, use the key once more."""
-        key, config = self._resealing.migration_key, self.seal_config()
+        key, config = self._seal_manager.migration_key, self.seal_config()
         if key is None or config is None or self._seals.is_migration(config):
             return
-        self._resealing.migration_key = None
+        self._seal_manager.migration_key = None
         if not config.is_automatic:
             await self._open(key)
 
@@ -197,7 +199,7 @@ class Unsealer:
     async def _is_sealed_and_up_to_date(self) -> bool:
         """Wait briefly for the present seal configuration; return whether this node is still sealed."""
         if self._vault.replica.node_state is NodeState.DETACHED:
-            await self._joiner.meet_again()
+            await self._joiner.contact_again()
         else:
             await self._opening.catch_up()
         return self._vault.is_sealed

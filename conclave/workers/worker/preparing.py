@@ -11,7 +11,7 @@ from conclave.core.context.caches import CACHED_PLANS_MAX, bounded_put
 from conclave.core.context.plans import Plan
 from conclave.core.request.authorization import NeedsLeader
 from conclave.core.state.view import AREA_AUDIT, AREA_TOKENS, StateView, area_id
-from conclave.core.tokens.store import ENDED_PREFIXES, EndedPrefixes
+from conclave.core.tokens.store import REVOKED_PREFIXES, RevokedPrefixes
 from conclave.sdk.engine import Request, Response
 from conclave.storage.state.writeset import WriteSet
 from conclave.workers.ipc.messages import Commit
@@ -72,7 +72,7 @@ class Preparer:
         if not plan.is_preparable or (local.recorder is not None and local.recorder.is_too_large(request)):
             raise NeedsLeader
         # A revocation by prefix compares times, so a lease must not be older than a revocation that precedes it in the log.
-        view.area(AREA_TOKENS).recall(ENDED_PREFIXES, EndedPrefixes)
+        view.area(AREA_TOKENS).recall(REVOKED_PREFIXES, RevokedPrefixes)
         token = pipeline.authorizer.admit(plan, request, view)
         subject = local.recorder and pipeline.authorizer.subject(plan, request, view, token)
         response, login = pipeline.prepare(plan, request, view, token)

@@ -10,8 +10,8 @@ from msgspec import structs
 
 from conclave.core.identity.entities import Identities
 from conclave.core.leases.revocation import (
-    ENDED_PREFIXES_MAX,
     REVOKED_AT_ONCE_MAX,
+    REVOKED_PREFIXES_MAX,
     clear_step,
     delete_aliases_later,
     delete_later,
@@ -35,7 +35,7 @@ from conclave.core.state.view import (
     StateView,
 )
 from conclave.core.tokens.cubbyholes import cubbyhole_of
-from conclave.core.tokens.store import ENDED_PREFIXES, EndedPrefix, EndedPrefixes, TokenRecord
+from conclave.core.tokens.store import REVOKED_PREFIXES, RevokedPrefix, RevokedPrefixes, TokenRecord
 from conclave.sdk.errors import TooManyRequests
 from conclave.sdk.records import Records
 from tests.clients import client
@@ -159,7 +159,7 @@ def test_few_leases_are_cleared_before_the_response(view: StateView) -> None:
     revoke_prefix(view, "auth/up/")
 
     assert view.area(AREA_TOKENS).get(record.name) is None
-    assert view.area(AREA_TOKENS).get(ENDED_PREFIXES) is None
+    assert view.area(AREA_TOKENS).get(REVOKED_PREFIXES) is None
 
 
 def test_many_leases_are_cleared_in_pieces(view: StateView) -> None:
@@ -171,7 +171,7 @@ def test_many_leases_are_cleared_in_pieces(view: StateView) -> None:
 
     assert view.area(AREA_LEASES).list("auth/up") == []
     assert view.area(AREA_TOKENS).list("accessor") != []  # the root token's
-    assert view.area(AREA_TOKENS).get(ENDED_PREFIXES) is None
+    assert view.area(AREA_TOKENS).get(REVOKED_PREFIXES) is None
 
 
 def test_what_is_issued_later_below_the_prefix_lives(view: StateView) -> None:
@@ -233,8 +233,8 @@ def test_tokens_of_an_earlier_version_that_never_end_have_no_lease_and_no_prefix
 
 
 def test_prefixes_that_wait_are_bounded(view: StateView) -> None:
-    waiting = [EndedPrefix(f"mount{number}/", 1) for number in range(ENDED_PREFIXES_MAX)]
-    view.area(AREA_TOKENS).put(ENDED_PREFIXES, EndedPrefixes(waiting))
+    waiting = [RevokedPrefix(f"mount{number}/", 1) for number in range(REVOKED_PREFIXES_MAX)]
+    view.area(AREA_TOKENS).put(REVOKED_PREFIXES, RevokedPrefixes(waiting))
     token(view)
 
     with pytest.raises(TooManyRequests):

@@ -89,7 +89,7 @@ def test_a_nonce_names_one_attempt() -> None:
 
 @given(node_id=text(min_size=1, max_size=20), now=integers(0, 2**40))
 def test_whoever_holds_the_key_opens_the_challenge_and_proves_it(node_id: str, now: int) -> None:
-    challenge = unsealing.make_challenge(KEY, node_id, now_seconds=now, random=random.Random(0).randbytes)
+    challenge = unsealing.create_challenge(KEY, node_id, now_seconds=now, random=random.Random(0).randbytes)
 
     response = unsealing.open_challenge(KEY, node_id, challenge)
 
@@ -102,7 +102,7 @@ def test_whoever_holds_the_key_opens_the_challenge_and_proves_it(node_id: str, n
 
 
 def test_another_key_another_node_and_a_changed_challenge_open_nothing() -> None:
-    challenge = unsealing.make_challenge(KEY, "n1", now_seconds=0, random=random.Random(0).randbytes)
+    challenge = unsealing.create_challenge(KEY, "n1", now_seconds=0, random=random.Random(0).randbytes)
 
     assert unsealing.open_challenge(unsealing.join_key(b"x" * 32), "n1", challenge) is None
     assert unsealing.open_challenge(KEY, "n2", challenge) is None

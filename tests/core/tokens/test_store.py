@@ -17,8 +17,8 @@ from conclave.core.tokens.store import (
     TokenRecord,
     Tokens,
     direct_name_of,
-    is_good,
     is_listed_accessor,
+    is_valid,
     name_of,
     with_default,
 )
@@ -107,7 +107,7 @@ def test_a_chain_of_parents_is_bounded(tokens: Tokens, context: FakeContext) -> 
     _, record = make(tokens, context)
     for _ in range(ANCESTORS_MAX - 2):
         _, record = make(tokens, context, parent=record.name)
-    assert is_good(context.storage, record, START_NS)
+    assert is_valid(context.storage, record, START_NS)
 
     with pytest.raises(InvalidRequest, match="ancestors"):
         make(tokens, context, parent=record.name)

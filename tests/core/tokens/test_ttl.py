@@ -81,7 +81,7 @@ def test_no_life_goes_beyond_its_maximum_by_a_part_of_a_second() -> None:
 
 
 def test_only_a_root_token_without_an_end_makes_another_without_one() -> None:
-    assert root_lifetime(TokenParameters(), mount(), now_ns=0, has_mortal_parent=False) == Lifetime(0, 0)
+    assert root_lifetime(TokenParameters(), mount(), now_ns=0, has_expiring_parent=False) == Lifetime(0, 0)
     with pytest.raises(InvalidRequest, match="expiring root tokens cannot create non-expiring root tokens"):
-        root_lifetime(TokenParameters(), mount(), now_ns=0, has_mortal_parent=True)
-    assert root_lifetime(TokenParameters(ttl_seconds=5), mount(), now_ns=0, has_mortal_parent=True).ttl_seconds == 5
+        root_lifetime(TokenParameters(), mount(), now_ns=0, has_expiring_parent=True)
+    assert root_lifetime(TokenParameters(ttl_seconds=5), mount(), now_ns=0, has_expiring_parent=True).ttl_seconds == 5

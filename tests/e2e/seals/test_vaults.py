@@ -346,7 +346,7 @@ async def test_a_migration_waits_for_the_new_service_and_for_older_members() -> 
         assert MIGRATING in rejection(await new.write("sys/rotate/root"))
         async with started_standby(new) as standby:
             standby.replica.protocol, key.is_down = 0, False
-            await come_true(lambda: new.lifecycle.resealing.housekeeping.fault == NOT_UPGRADED)
+            await come_true(lambda: new.lifecycle.seal_manager.housekeeping.fault == NOT_UPGRADED)
             standby.replica.protocol = PROTOCOL
 
             assert await opens(new)

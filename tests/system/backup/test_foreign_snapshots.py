@@ -331,7 +331,7 @@ async def admit(fake: FakeVault) -> None:
     assert fake.made is not None
     now_ns = fake.store.now_ns()
     key = fake.lifecycle._secret(JOIN_KEY)
-    opened = unsealing.open_challenge(key, "n2", fake.lifecycle.make_challenge("n2", now_ns))
+    opened = unsealing.open_challenge(key, "n2", fake.lifecycle.create_challenge("n2", now_ns))
     assert opened is not None
     claims = unsealing.JoinClaims("127.0.0.1:8202", b"request", bytes(16), is_voter=True)
     await fake.lifecycle.admit(

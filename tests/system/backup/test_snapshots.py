@@ -122,7 +122,7 @@ async def test_the_present_shares_stay_those_that_unseal() -> None:
         await fake.lifecycle.unseal(changed["keys"][0])
 
         assert not fake.vault.is_sealed
-        assert fake.lifecycle.make_challenge("n2", fake.store.now_ns())
+        assert fake.lifecycle.create_challenge("n2", fake.store.now_ns())
         assert fake.lifecycle._authority_key() == b"authority key"
 
 

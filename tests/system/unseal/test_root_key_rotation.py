@@ -7,14 +7,14 @@ import pytest
 
 from conclave.core.request.outcomes import Outcome
 from conclave.core.seal import keys as keys_module
-from conclave.core.seal.rekey_results import RESPONSE_SECONDS
-from conclave.core.seal.unseal_public_key import UNSEAL_LOCK
+from conclave.core.seal.rekey_results import RESULT_SECONDS
+from conclave.core.seal.unseal_public_key import UNSEAL_PUBLIC_KEY
 from conclave.core.state.view import AREA_CLUSTER
 from conclave.sdk.engine import Operation, Response
 from conclave.sdk.errors import InvalidRequest, Unavailable
 from conclave.storage.state.writeset import WriteSet
 from conclave.system.backup.snapshots import FOREIGN
-from conclave.system.lifecycle import NO_LOCK
+from conclave.system.lifecycle import NO_PUBLIC_KEY
 from conclave.system.unseal.root_key_rotation import CHANGING, NOT_TAKEN, earlier_root_keys
 from tests.clients import rejection
 from tests.support.fakes import FakeVault, data_of, on_loop, request_for, started_standby, started_vault, until
@@ -167,17 +167,17 @@ async def test_the_root_key_is_replaced_alone_and_the_shares_stay() -> None:
 async def test_a_vault_whose_state_lacks_the_lock_gets_it_from_a_node_that_is_unsealed() -> None:
     async with started_vault(3, 2) as fake:
         assert fake.vault.keys is not None
-        lock, fake.vault.keys.lock = fake.vault.keys.lock, None
+        public_key, fake.vault.keys.public_key = fake.vault.keys.public_key, None
         view = fake.view()
-        view.area(AREA_CLUSTER).delete(UNSEAL_LOCK)
+        view.area(AREA_CLUSTER).delete(UNSEAL_PUBLIC_KEY)
         await fake.commit(view)
 
         rejected = await fake.write("sys/rotate/root")
-        fake.vault.keys.lock = lock
+        fake.vault.keys.public_key = public_key
         await fake.vault.background.step()
-        fake.vault.keys.lock = None
+        fake.vault.keys.public_key = None
 
-        assert rejection(rejected) == f"InvalidRequest: {NO_LOCK}"
+        assert rejection(rejected) == f"InvalidRequest: {NO_PUBLIC_KEY}"
         assert await fake.write("sys/rotate/root") == Response()
         assert await reopened(fake, shares_of(fake))
 
@@ -186,14 +186,14 @@ async def test_a_vault_whose_state_lacks_the_lock_gets_it_from_a_node_that_is_un
 async def test_a_lock_of_earlier_shares_is_not_used() -> None:
     async with started_vault(3, 2) as fake:
         assert fake.vault.keys is not None
-        earlier = fake.vault.keys.lock
+        earlier = fake.vault.keys.public_key
         assert earlier is not None
         await new_shares(fake, shares_of(fake))
         view = fake.view()
-        view.area(AREA_CLUSTER).put(UNSEAL_LOCK, earlier)
+        view.area(AREA_CLUSTER).put(UNSEAL_PUBLIC_KEY, earlier)
         await fake.commit(view)
 
-        assert rejection(await fake.write("sys/rotate/root")) == f"InvalidRequest: {NO_LOCK}"
+        assert rejection(await fake.write("sys/rotate/root")) == f"InvalidRequest: {NO_PUBLIC_KEY}"
 
 
 # -- what goes wrong on the way --
@@ -248,7 +248,7 @@ async def test_the_last_share_given_once_more_is_answered_the_same_for_some_minu
         again = data_of(await fake.write(UPDATE, {"key": shares_of(fake)[1], "nonce": nonce}))
         with_another_share = await fake.write(UPDATE, {"key": shares_of(fake)[0], "nonce": nonce})
         with_another_nonce = await fake.write(UPDATE, {"key": shares_of(fake)[1], "nonce": "x"})
-        fake.clock.advance(RESPONSE_SECONDS)
+        fake.clock.advance(RESULT_SECONDS)
         too_late = await fake.write(UPDATE, {"key": shares_of(fake)[1], "nonce": nonce})
 
         assert again == first

@@ -1,4 +1,4 @@
 """The audit log: devices, records, and the hashing of secrets in them.
 
-Start with `broker.py`. `records.py` formats and hashes a record.
+Start with `broker.py`. `records.py` formats a record, `hashing.py` hashes its secrets, and a `…_device.py` writes it.
 """

@@ -21,9 +21,10 @@ from urllib.parse import quote
 from msgspec import Struct
 
 from conclave.core.audit.devices import Device, DeviceFailed, open_device
-from conclave.core.audit.hashing import HashedRequests
+from conclave.core.audit.hashing import hasher
+from conclave.core.audit.large_records import HashedRequests
 from conclave.core.audit.options import is_jsonx, is_switched_on
-from conclave.core.audit.records import Style, Subject, hasher, request_record, response_record
+from conclave.core.audit.records import Style, Subject, request_record, response_record
 from conclave.sdk.engine import Request, Response, Storage
 from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, Unavailable
 from conclave.telemetry.metrics import Counter, Metrics, Summary
@@ -206,7 +207,7 @@ class AuditBroker:
         """Close every device."""
         self.use([])
 
-    # -- slow hashes (`hashing.py`) --
+    # -- slow hashes (`large_records.py`) --
 
     def has_to_hash(self, request: Request) -> bool:
         """Whether a request is so large that `hash_ahead` must run before it is served."""

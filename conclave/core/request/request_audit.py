@@ -10,7 +10,7 @@ from types import MappingProxyType
 from typing import Protocol, TypeVar
 
 from conclave.core.audit.broker import AuditBroker, Lines
-from conclave.core.audit.hashing import is_large_response
+from conclave.core.audit.large_records import is_large_response
 from conclave.core.audit.records import Subject
 from conclave.core.context.plans import Plan
 from conclave.core.request.outcomes import Outcome

@@ -10,8 +10,9 @@ from msgspec import Meta, Struct
 
 from conclave.core.audit import broker
 from conclave.core.audit.broker import AuditDevice, AuditTable
+from conclave.core.audit.hashing import hasher
 from conclave.core.audit.options import check_options, is_jsonx
-from conclave.core.audit.records import Subject, hasher
+from conclave.core.audit.records import Subject
 from conclave.core.context.system_context import VaultContext
 from conclave.core.state.view import AREA_AUDIT
 from conclave.sdk.engine import Context, Engine, Feature, Operation, Request, Response, Step, operation

@@ -6,7 +6,7 @@ Both records of a request travel together. Before they are written, the request 
 from collections.abc import Sequence
 
 from conclave.core.audit.broker import AuditDevice
-from conclave.core.audit.hashing import LARGE_BODY_BYTES, is_large_response
+from conclave.core.audit.large_records import LARGE_BODY_BYTES, is_large_response
 from conclave.core.audit.records import Subject, request_record, response_record
 from conclave.core.request.authorization import NeedsLeader
 from conclave.core.request.outcomes import Outcome

@@ -6,8 +6,8 @@ from xml.etree import ElementTree as ET
 from msgspec import Raw
 
 from conclave.core.audit.broker import AuditDevice, probe
-from conclave.core.audit.hashing import HashedRequests
 from conclave.core.audit.jsonx import Converted, as_jsonx
+from conclave.core.audit.large_records import HashedRequests
 from conclave.core.audit.records import Subject, request_record
 from conclave.sdk.engine import Operation, Request
 

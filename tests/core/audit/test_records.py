@@ -8,7 +8,8 @@ from hypothesis import given
 from hypothesis.strategies import binary, text
 from msgspec import Raw, json, structs
 
-from conclave.core.audit.records import PREFIX, Style, Subject, encode, hasher, hidden, request_record, response_record
+from conclave.core.audit.hashing import PREFIX, hasher, hidden
+from conclave.core.audit.records import Style, Subject, encode, request_record, response_record
 from conclave.core.login.issue import auth_of
 from conclave.core.request import outcomes
 from conclave.core.tokens.store import USES_SPENT, TokenRecord

@@ -4,13 +4,13 @@ import asyncio
 import logging
 from functools import partial
 
-from conclave.core.audit.hashing import LARGE_BODY_BYTES
+from conclave.core.audit.large_records import LARGE_BODY_BYTES
 from conclave.core.request.pacing import SLICE_WRITES, Pacer
 from conclave.sdk.engine import Operation
 from conclave.sdk.errors import Sealed, Unavailable
 from conclave.system.backup.snapshots import STAGED_BYTES
 from conclave.workers.ipc.ring import MEMORY_BYTES
-from tests.core.audit.test_hashing import SMALL, Hashing
+from tests.core.audit.test_large_records import SMALL, Hashing
 from tests.core.request.test_pacing import start
 from tests.core.request.test_slow_log import Dawdler, dawdling, lines
 from tests.support.fakes import on_loop, request_for, started_vault, until

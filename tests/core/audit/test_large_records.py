@@ -8,8 +8,8 @@ import msgspec
 import pytest
 
 from conclave.core.audit import broker
-from conclave.core.audit.hashing import LARGE_BODY_BYTES, LARGE_MEMBERS, is_large_response
-from conclave.core.audit.records import Hide, hasher
+from conclave.core.audit.hashing import Hide, hasher
+from conclave.core.audit.large_records import LARGE_BODY_BYTES, LARGE_MEMBERS, is_large_response
 from conclave.sdk.engine import Response
 from tests.support.fakes import FakeVault, on_loop, started_vault
 

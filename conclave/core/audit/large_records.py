@@ -1,0 +1,56 @@
+"""Slow hashes for the audit log, computed in a thread before the record is written.
+
+A batch has tens of thousands of texts, and each hash takes two microseconds, which would block the event loop. So a large
+request waits for its hashes before it is served, and a large response before it is sent. Small ones are hashed when they are
+recorded. This module defines which requests are large, and stores the hashes of large requests in progress.
+"""
+
+from collections.abc import Iterable
+from typing import Any, Final
+
+from msgspec import Raw
+
+from conclave.core.audit.hashing import hidden
+from conclave.core.audit.records import Hashed, Style, request_data
+from conclave.sdk.engine import Request, Response
+
+LARGE_BODY_BYTES: Final = 64 << 10
+"""Hashing this much takes about 3 ms."""
+LARGE_MEMBERS: Final = 500
+"""The same, as the number of members of a list or object in a response."""
+
+
+class HashedRequests:
+    """The hashed fields of large requests in progress, for each device."""
+
+    def __init__(self) -> None:
+        self._fields: dict[str, dict[Style, Hashed]] = {}  # by the request's id
+
+    def is_wanted(self, request: Request) -> bool:
+        """Whether a request is large and was not hashed yet."""
+        return len(request.body) > LARGE_BODY_BYTES and request.id not in self._fields
+
+    def add(self, request: Request, styles: Iterable[Style]) -> None:
+        """Hash a request. This is slow, and must run in a thread."""
+        data = request_data(request)
+        self._fields[request.id] = {style: style.encoded(hidden(data, style)) for style in styles}
+
+    def get(self, request: Request, style: Style) -> Hashed | None:
+        """Return the fields as hashed for a device; None if they were not."""
+        return self._fields.get(request.id, {}).get(style)
+
+    def forget(self, request: Request) -> None:
+        """Drop the hashes of an answered request."""
+        self._fields.pop(request.id, None)
+
+
+def is_large_response(response: Response) -> bool:
+    """Whether a response must be hashed in a thread."""
+    data = response.data
+    if isinstance(data, Raw):
+        return memoryview(data).nbytes > LARGE_BODY_BYTES
+    return _is_large(data) or (isinstance(data, dict) and any(map(_is_large, data.values())))
+
+
+def _is_large(value: Any) -> bool:
+    return isinstance(value, dict | list) and len(value) > LARGE_MEMBERS

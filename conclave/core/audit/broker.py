@@ -20,11 +20,14 @@ from urllib.parse import quote
 
 from msgspec import Struct
 
-from conclave.core.audit.devices import Device, DeviceFailed, open_device
+from conclave.core.audit.devices import Device, DeviceFailed
+from conclave.core.audit.file_device import FileDevice
 from conclave.core.audit.hashing import hasher
 from conclave.core.audit.large_records import HashedRequests
-from conclave.core.audit.options import is_jsonx, is_switched_on
+from conclave.core.audit.options import file_mode, is_jsonx, is_switched_on, write_seconds_max
 from conclave.core.audit.records import Style, Subject, request_record, response_record
+from conclave.core.audit.socket_device import PATIENCE_SECONDS, SocketDevice
+from conclave.core.audit.syslog_device import SyslogDevice
 from conclave.sdk.engine import Request, Response, Storage
 from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, Unavailable
 from conclave.telemetry.metrics import Counter, Metrics, Summary
@@ -316,6 +319,31 @@ class AuditBroker:
         if now_seconds - self._failure_logged_seconds.get(path, -LOG_SECONDS) >= LOG_SECONDS:
             self._failure_logged_seconds[path] = now_seconds
             log.error("an audit device failed", extra={"device": path, "reason": str(error)})
+
+
+def open_device(
+    kind: str, options: Mapping[str, str], forbidden: Sequence[Path], patience_seconds: float = PATIENCE_SECONDS
+) -> Device:
+    """Open a device with these options; a socket connects at its first record.
+
+    Raises:
+        InvalidRequest: an option is wrong, or the device cannot be opened.
+    """
+    prefix = options.get("prefix", "").encode()
+    if kind == "file":
+        path = options.get("file_path") or options.get("path") or ""
+        if not path:
+            raise InvalidRequest("file_path is required")
+        return FileDevice(path, mode=file_mode(options), prefix=prefix, forbidden=forbidden)
+    if kind == "socket":
+        address = options.get("address", "")
+        if not address:
+            raise InvalidRequest("address is required")
+        kind = options.get("socket_type") or "tcp"
+        return SocketDevice(address, kind, prefix, patience_seconds, write_seconds_max(options))
+    if kind == "syslog":
+        return SyslogDevice(options.get("facility", "AUTH"), options.get("tag", "vault"), prefix)
+    raise InvalidRequest(f'unknown backend type: "{kind}"')
 
 
 def _look_at_directory(record: AuditDevice) -> None:

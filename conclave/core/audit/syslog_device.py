@@ -14,7 +14,9 @@ import socket
 import time
 from typing import Final
 
-from conclave.core.audit.devices import DeviceFailed
+from typing_extensions import override
+
+from conclave.core.audit.devices import Device, DeviceFailed
 from conclave.sdk.errors import InvalidRequest
 
 SOCKET: Final = "/dev/log"
@@ -28,7 +30,7 @@ _INFO: Final = 6
 _TAG: Final = re.compile(r"[\x21-\x39\x3b-\x5a\x5c-\x7e]{1,32}")  # printable, without ":" and "["
 
 
-class SyslogDevice:
+class SyslogDevice(Device):
     """Sends to the syslog daemon, and reconnects after its restart.
 
     Args:
@@ -72,12 +74,8 @@ class SyslogDevice:
             raise
         self._socket = connection
 
+    @override
     def write(self, line: bytes) -> None:
-        """Send a record.
-
-        Raises:
-            DeviceFailed: the daemon has not accepted it.
-        """
         when = time.strftime("%b %e %H:%M:%S")
         message = f"<{self._priority}>{when} ".encode() + self._tag + line.rstrip(b"\n")
         for is_last in (False, True):
@@ -95,8 +93,8 @@ class SyslogDevice:
             else:
                 return
 
+    @override
     def close(self) -> None:
-        """Close the connection."""
         if self._socket is not None:
             self._socket.close()
             self._socket = None

@@ -8,8 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from conclave.core.audit import devices
-from conclave.core.audit.devices import RECONNECT_SECONDS, DeviceFailed, FileDevice, SocketDevice, open_device
+from conclave.core.audit import socket_device
+from conclave.core.audit.broker import open_device
+from conclave.core.audit.devices import DeviceFailed
+from conclave.core.audit.file_device import FileDevice
+from conclave.core.audit.socket_device import RECONNECT_SECONDS, SocketDevice
 from conclave.sdk.errors import InvalidRequest
 from tests.support.fakes import Clock
 
@@ -89,11 +92,11 @@ def test_an_address_at_which_nobody_answers_in_time_is_left_alone_for_a_while(
         device = SocketDevice(address, "unix", patience_seconds=5, clock=clock.monotonic_seconds)
     tries: list[str] = []
 
-    def nobody_responses(address: str, _kind: str, _write_seconds: float) -> socket.socket:
+    def time_out(address: str, _kind: str, _write_seconds: float) -> socket.socket:
         tries.append(address)
         raise TimeoutError
 
-    monkeypatch.setattr(devices, "_connect", nobody_responses)
+    monkeypatch.setattr(socket_device, "_connect", time_out)
     device.close()
 
     for _ in range(3):

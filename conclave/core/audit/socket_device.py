@@ -1,0 +1,159 @@
+"""The audit device `socket`: a buffer (`stream.py`) accepts each record, or the device has failed.
+
+This never blocks on a reader, and on connecting for 40 ms at most.
+"""
+
+import contextlib
+import socket
+import threading
+import time
+from collections.abc import Callable
+from concurrent.futures import Future, wait
+from typing import Any, Final, Protocol
+
+from typing_extensions import override
+
+from conclave.core.audit.devices import Device, DeviceFailed
+from conclave.core.audit.options import WRITE_SECONDS_MAX
+from conclave.core.audit.stream import LineStream
+from conclave.sdk.errors import InvalidRequest
+
+PATIENCE_SECONDS: Final = 0.04
+"""How long a record waits for a connection; everything else on this node is blocked meanwhile."""
+CONNECT_SECONDS_MAX: Final = 5.0
+"""Time limit for connecting, in a thread."""
+RECONNECT_SECONDS: Final = 1.0
+"""Pause before an unreachable address is tried again."""
+PORT_MAX: Final = 65_535
+
+
+class Line(Protocol):
+    """A connection to a reader."""
+
+    def send(self, data: bytes) -> int:
+        """Accept all bytes; OSError if that is impossible."""
+
+    def close(self) -> None:
+        """Close the connection."""
+
+
+class SocketDevice(Device):
+    """Sends to a TCP, UDP or Unix socket, and reconnects after errors.
+
+    Args:
+        address: "host:port", or a path.
+        kind: "tcp", "udp" or "unix".
+        prefix: the text before each record.
+        patience_seconds: how long a record may wait for a connection.
+        write_seconds: how long the reader may accept nothing.
+        clock: seconds, never going back.
+
+    Raises:
+        InvalidRequest: the address or its kind is invalid.
+    """
+
+    def __init__(
+        self,
+        address: str,
+        kind: str,
+        prefix: bytes = b"",
+        patience_seconds: float = PATIENCE_SECONDS,
+        write_seconds: float = WRITE_SECONDS_MAX,
+        clock: Callable[[], float] = time.monotonic,
+    ) -> None:
+        if kind not in ("tcp", "udp", "unix"):
+            raise InvalidRequest(f"unknown socket type {kind!r}: tcp, udp or unix")
+        host, _, port = address.rpartition(":")
+        if kind != "unix" and not (host and port.isdecimal() and int(port) <= PORT_MAX):
+            raise InvalidRequest(f"{address!r} is not an address in the form host:port")
+        self._address = address
+        self._kind = kind
+        self._prefix = prefix
+        self._patience_seconds = patience_seconds
+        self._write_seconds = write_seconds
+        self._clock = clock
+        self._left_alone_until = 0.0
+        self._line: Line | None = None
+        self._attempt: Future[Line] | None = None
+
+    @override
+    def write(self, line: bytes) -> None:
+        data = self._prefix + line
+        for is_last in (False, True):
+            if self._line is None:
+                self._line = self._connected()
+            try:
+                self._line.send(data)
+            except OSError as error:
+                self.close()
+                if is_last:
+                    raise DeviceFailed(f"cannot send to the audit socket: {error.strerror}") from error
+            else:
+                return
+
+    def _connected(self) -> Line:
+        """Return a new connection if it is ready soon enough; otherwise the next record may use it."""
+        patience_seconds = 0.0
+        if self._attempt is None:
+            if self._clock() < self._left_alone_until:
+                raise DeviceFailed("the audit socket did not answer a moment ago")
+            self._attempt = _begin_to_connect(self._address, self._kind, self._write_seconds)
+            patience_seconds = self._patience_seconds
+        attempt = self._attempt
+        wait([attempt], patience_seconds)
+        if not attempt.done():
+            raise DeviceFailed("the audit socket is still being connected")
+        self._attempt = None
+        try:
+            return attempt.result()
+        except OSError as error:
+            self._left_alone_until = self._clock() + RECONNECT_SECONDS
+            raise DeviceFailed(f"cannot connect to the audit socket: {error.strerror or error}") from error
+
+    @override
+    def close(self) -> None:
+        if self._attempt is not None:
+            self._attempt.add_done_callback(_discard)
+            self._attempt = None
+        if self._line is not None:
+            with contextlib.suppress(OSError):
+                self._line.close()
+            self._line = None
+
+
+def _begin_to_connect(address: str, kind: str, write_seconds: float) -> Future[Line]:
+    """Resolve the host name and connect, in a thread, because a name server may be slow."""
+    future: Future[Line] = Future()
+
+    def connect() -> None:
+        try:
+            future.set_result(_connect(address, kind, write_seconds))
+        except OSError as error:
+            future.set_exception(error)
+
+    threading.Thread(target=connect, name="audit socket", daemon=True).start()
+    return future
+
+
+def _discard(attempt: Future[Line]) -> None:
+    if attempt.exception() is None:
+        attempt.result().close()
+
+
+def _connect(address: str, kind: str, write_seconds: float) -> Line:
+    if kind == "unix":
+        connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+        target: Any = address
+    else:
+        host, _, port = address.rpartition(":")
+        stream = socket.SOCK_STREAM if kind == "tcp" else socket.SOCK_DGRAM
+        family, _, _, _, target = socket.getaddrinfo(host.strip("[]"), int(port), type=stream)[0]
+        connection = socket.socket(family, stream)
+    try:
+        connection.settimeout(CONNECT_SECONDS_MAX)
+        connection.connect(target)
+        connection.setblocking(False)
+    except OSError:
+        connection.close()
+        raise
+    return connection if kind == "udp" else LineStream(connection, write_seconds)

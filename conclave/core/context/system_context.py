@@ -16,7 +16,7 @@ from conclave.core.policy.policies import Policy, PolicyStore, Rule
 from conclave.core.routing.locations import Location
 from conclave.core.routing.namespaces import Namespace
 from conclave.core.state.view import AREA_IDENTITY, AREA_POLICIES, AREA_TOKENS, StateView
-from conclave.core.tokens.store import BarrierSealer, TokenRecord, Tokens
+from conclave.core.tokens.store import TokenRecord, Tokens
 from conclave.formats.text import clean_value
 from conclave.sdk.engine import MountContext, Response, Step
 from conclave.sdk.errors import PermissionDenied, invalid_token
@@ -183,7 +183,7 @@ def find_token(view: StateView, text: str) -> TokenRecord | None:
     owner = view.view_of_id(clean_value(text))
     if owner is None or owner.is_sealed or owner.namespace.is_deleting:
         return None
-    return Tokens(owner.random, BarrierSealer(owner.barrier)).lookup(owner.area(AREA_TOKENS), text, owner.now_ns)
+    return Tokens(owner.random, owner.barrier).lookup(owner.area(AREA_TOKENS), text, owner.now_ns)
 
 
 def rejection_of_unknown(view: StateView, text: str) -> PermissionDenied:

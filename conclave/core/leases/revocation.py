@@ -30,7 +30,6 @@ from conclave.core.state.view import (
 from conclave.core.tokens.cubbyholes import cubbyhole_of
 from conclave.core.tokens.store import (
     REVOKED_PREFIXES,
-    BarrierSealer,
     RevokedPrefix,
     RevokedPrefixes,
     TokenRecord,
@@ -81,7 +80,7 @@ class _Origins(Struct, array_like=True, frozen=True):
 
 def tokens_of(view: StateView) -> Tokens:
     """Return the tokens of the vault, within this transaction."""
-    return Tokens(view.random, BarrierSealer(view.barrier))
+    return Tokens(view.random, view.barrier)
 
 
 # -- tokens and leases --

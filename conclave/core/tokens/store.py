@@ -23,7 +23,7 @@ import base64
 import binascii
 import hashlib
 from collections.abc import Sequence
-from typing import Final, Protocol
+from typing import Final
 
 import msgspec
 from msgspec import Struct
@@ -152,37 +152,6 @@ class RevokedPrefixes(Struct, array_like=True, frozen=True):
         return any(lease_id.startswith(each.prefix) and issued_ns <= each.time_ns for each in self.prefixes)
 
 
-class Sealer(Protocol):
-    """Seals batch tokens."""
-
-    def seal(self, plaintext: bytes) -> bytes:
-        """Encrypt."""
-
-    def open(self, sealed: bytes) -> bytes | None:
-        """Decrypt a result of `seal`; None for anything else."""
-
-
-class BarrierSealer:
-    """Seals batch tokens with the barrier, so that every unsealed node can open them."""
-
-    __slots__ = ("_barrier",)
-    _LOCATION: Final = hashlib.blake2b(b"conclave batch token", digest_size=32).digest()
-
-    def __init__(self, barrier: Barrier) -> None:
-        self._barrier = barrier
-
-    def seal(self, plaintext: bytes) -> bytes:
-        """Encrypt."""
-        return self._barrier.seal_record(self._LOCATION, plaintext)
-
-    def open(self, sealed: bytes) -> bytes | None:
-        """Decrypt a result of `seal`; None for anything else."""
-        try:
-            return self._barrier.open_record(self._LOCATION, sealed)
-        except StorageError:
-            return None
-
-
 class Children(Struct, frozen=True):
     """Some children of a token, and whether there are more."""
 
@@ -190,6 +159,7 @@ class Children(Struct, frozen=True):
     has_more: bool
 
 
+_BATCH_LOCATION: Final = hashlib.blake2b(b"conclave batch token", digest_size=32).digest()
 _encode = msgspec.msgpack.Encoder().encode
 _decoder = msgspec.msgpack.Decoder(TokenRecord)
 
@@ -199,14 +169,14 @@ class Tokens:
 
     Args:
         random: returns this many random bytes.
-        sealer: seals and opens batch tokens.
+        barrier: encrypts batch tokens, so that every unsealed node can decrypt them.
     """
 
-    __slots__ = ("_random", "_sealer")
+    __slots__ = ("_barrier", "_random")
 
-    def __init__(self, random: Random, sealer: Sealer) -> None:
+    def __init__(self, random: Random, barrier: Barrier) -> None:
         self._random = random
-        self._sealer = sealer
+        self._barrier = barrier
 
     # -- finding --
 
@@ -243,11 +213,12 @@ class Tokens:
 
     def _open_batch(self, text: str) -> TokenRecord | None:
         try:
-            sealed = base64.b64decode(_padded(text.removeprefix(BATCH_PREFIX)), altchars=b"-_", validate=True)
+            encrypted = base64.b64decode(_padded(text.removeprefix(BATCH_PREFIX)), altchars=b"-_", validate=True)
         except (binascii.Error, ValueError):
             return None
-        plaintext = self._sealer.open(sealed)
-        if plaintext is None:
+        try:
+            plaintext = self._barrier.open_record(_BATCH_LOCATION, encrypted)
+        except StorageError:
             return None
         record = _decoder.decode(plaintext)
         # Uses cannot be counted without a record; release 0.1.0 created batch tokens with a number of uses.
@@ -342,8 +313,8 @@ class Tokens:
         _check_size(record)
         _check_chain(storage, record)
         if is_batch:
-            text = BATCH_PREFIX + base64.urlsafe_b64encode(self._sealer.seal(_encode(record))).rstrip(b"=").decode()
-            text = qualified(text, namespace_id)
+            encrypted = self._barrier.seal_record(_BATCH_LOCATION, _encode(record))
+            text = qualified(BATCH_PREFIX + base64.urlsafe_b64encode(encrypted).rstrip(b"=").decode(), namespace_id)
             if len(text) > TEXT_CHARACTERS_MAX:
                 raise InvalidRequest(
                     f"a batch token with so many policies or so much metadata has {len(text)} characters; the most is "

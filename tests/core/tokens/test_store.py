@@ -13,7 +13,6 @@ from conclave.core.tokens.store import (
     SERVICE_PREFIX,
     TEXT_CHARACTERS_MAX,
     USES_SPENT,
-    BarrierSealer,
     TokenRecord,
     Tokens,
     direct_name_of,
@@ -37,7 +36,7 @@ def context() -> FakeContext:
 
 @pytest.fixture
 def tokens() -> Tokens:
-    return Tokens(os.urandom, BarrierSealer(Barrier(Keyring.generate(0))))
+    return Tokens(os.urandom, Barrier(Keyring.generate(0)))
 
 
 def make(tokens: Tokens, context: FakeContext, **more: object) -> tuple[str, TokenRecord]:

@@ -2,7 +2,7 @@
 
 * `metrics_only`: serves only sys/metrics; `disallow_metrics`: serves everything else
 * `disable_unauthed_…_endpoints`: requires a token for ceremonies, on nodes where another listener does not
-* `redact_…`: names the fields that `system/redaction.py` hides
+* `redact_…`: names the fields that `system/routes/redaction.py` hides
 
 A listener without restrictions has no gate; its requests go directly to the vault.
 """

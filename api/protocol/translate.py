@@ -39,7 +39,6 @@ from conclave.sdk.errors import (
     unsupported_operation,
 )
 from conclave.sdk.fields.bodies import FIELDS_BYTES_MAX
-from conclave.system.health_codes import HEALTH_PATH
 
 PREFIX: Final = b"/v1/"
 REQUEST_BYTES_MAX: Final = 32 << 20
@@ -276,7 +275,7 @@ def _operation(method: bytes, path: str, query: dict[str, str]) -> Operation:
     operation = _OPERATIONS.get(method)
     if operation is None:
         if method == b"HEAD":
-            if path == HEALTH_PATH:
+            if path == "sys/health":
                 return Operation.READ
             if path.endswith("/acme/new-nonce"):
                 query["method"] = "HEAD"  # RFC 8555, section 7.2: its status differs from that of a GET

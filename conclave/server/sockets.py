@@ -29,9 +29,9 @@ from conclave.config.schema import (
 from conclave.formats.pem import certificates, private_key
 from conclave.formats.text import read_file
 from conclave.server.options import StartFailed
-from conclave.system import redaction
 from conclave.system.join.requests import JoinTarget
 from conclave.system.lifecycle import UnsafeOptions
+from conclave.system.routes import redaction
 
 
 def listener_settings(config: ServerConfig, node_id: str = "") -> list[ListenerSettings]:

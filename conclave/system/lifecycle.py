@@ -30,6 +30,7 @@ from conclave.core.seal import unsealing
 from conclave.core.seal.rotation import rotate
 from conclave.core.seal.unseal_public_key import current_public_key
 from conclave.core.seal.unsealing import JOIN_KEY
+from conclave.core.state.autopilot_rules import read_rules
 from conclave.core.state.state_machine import RESTORING, ProposalResult, result_of
 from conclave.core.state.view import AREA_CLUSTER, AREA_MOUNTS, AREA_POLICIES, StateView, area_id
 from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, Unavailable
@@ -45,7 +46,6 @@ from conclave.storage.barrier.seal import (
     lock_root_key,
 )
 from conclave.storage.errors import InvalidSealConfig, StorageError
-from conclave.system.autopilot import read_rules
 from conclave.system.join.discovery import PeerDiscovery
 from conclave.system.join.joiner import Joiner
 from conclave.system.join.requests import JoinTarget

@@ -1,18 +1,8 @@
 """The `sys/` backend: one engine, combined from one file per topic.
 
-    seal        init, seal-status, unseal, seal          raft      leader, ha-status, step-down, storage/raft
-    health      health, host-info, state/sanitized       keyring   key-status, rotate
-    mounts      mounts, auth, remount, internal/ui       policies  policies, capabilities
-    leases      leases                                   tools     wrapping, tools, loggers
-    audit       audit, audit-hash                        usage     version-history, locked-users
-    ceremonies  generate-root                            telemetry  metrics
-    rekeying    rotate/root, rotate/recovery, rekey
-    snapshots   storage/raft/snapshot                passwords  policies/password
-    quotas      quotas                                  configuration  config/cors, reload, headers
-    inspection  internal/inspect, raw                monitor   monitor, in-flight-req
-    mfa         mfa/validate                            namespaces, namespace_seals  namespaces
-    plugins     plugins                              absent    replication, experiments, well-known …
-    activity    internal/counters/activity           billing   billing
+Most files are named after their paths. The others: `ceremonies.py` has generate-root; `rekeying.py` rekey and rotate/root;
+`keyring.py` key-status and rotate; `tools.py` also wrapping and loggers; `inspection.py` raw; `usage.py` version-history and
+locked-users; `absent.py` Vault's features that this server lacks. `openapi.py` and `redaction.py` only build responses.
 
 For a new topic, add a file with a class of operations, and a line in the bases of `System`.
 """

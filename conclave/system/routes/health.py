@@ -1,7 +1,8 @@
 """sys/health, leader, host-info, config/state/sanitized: the state of this node.
 
-`health` works in every state of the node, and answers without the envelope; `system/health_codes.py` selects the status code.
-JSON recorded from a real server; source: Vault's API pages "sys/health" and "sys/host-info".
+`health` works in every state of the node, and responds without the envelope. Each condition of a node has a status code,
+which a query parameter can replace, so that a load balancer can decide which nodes count as healthy.
+JSON and codes recorded from a real server; source: Vault's API pages "sys/health" and "sys/host-info".
 """
 
 import os
@@ -15,15 +16,36 @@ from conclave.formats.durations import NANOSECONDS
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.auth.provider_health import ProviderHealth
 from conclave.sdk.engine import Context, Engine, Response, operation
+from conclave.sdk.errors import InvalidRequest
 from conclave.storage.errors import Corrupt
-from conclave.system.health_codes import status_of
 from conclave.system.lifecycle import Lifecycle
-from conclave.system.redaction import redacted
+from conclave.system.routes.redaction import redacted
 
 _NEVER: Final = "0001-01-01T00:00:00Z"
 """Go's zero time, which Vault's standbys show."""
 _KIBIBYTE: Final = 1024
 _MEMORY_NAMES: Final = {"total": "MemTotal", "free": "MemFree", "available": "MemAvailable", "cached": "Cached"}
+CODE_MIN: Final = 200
+"""After a 1xx code, the client would wait for the real answer."""
+CODE_MAX: Final = 599
+
+_TRUE: Final = frozenset({"", "1", "t", "T", "true", "TRUE", "True"})
+
+
+class _Code(Struct, frozen=True):
+    default: int
+    parameter: str  # the query parameter that replaces it
+    is_standby: bool = False  # standbyok and perfstandbyok change its code to 200
+
+
+_CODES: Final = {
+    "active": _Code(200, "activecode"),
+    "standby": _Code(429, "standbycode", is_standby=True),
+    "sealed": _Code(503, "sealedcode"),
+    "uninitialized": _Code(501, "uninitcode"),
+    "removed": _Code(530, "removedcode"),
+    "unhealthy": _Code(474, "haunhealthycode"),
+}
 
 
 class HealthParameters(Struct):
@@ -137,6 +159,27 @@ class HealthOperations(Engine):
         """Return this node's configuration without secrets."""
         del ctx
         return Response(dict(self.sanitized_config))
+
+
+def status_of(condition: str, query: Mapping[str, str]) -> int:
+    """Return the HTTP status for a node's condition (`Lifecycle.condition`) and this query.
+
+    Raises:
+        InvalidRequest: the query contains something that is not a final HTTP status.
+    """
+    code = _CODES[condition]
+    if code.parameter in query:
+        return _status(query[code.parameter])
+    if code.is_standby and any(query.get(name, "false") in _TRUE for name in ("standbyok", "perfstandbyok")):
+        return 200
+    return code.default
+
+
+def _status(text: str) -> int:
+    status = int(text) if text.isascii() and text.isdigit() and len(text) == 3 else 0
+    if not CODE_MIN <= status <= CODE_MAX:
+        raise InvalidRequest(f"a health code must be a number from {CODE_MIN} to {CODE_MAX}")
+    return status
 
 
 def _cpu_times() -> list[dict[str, Any]]:

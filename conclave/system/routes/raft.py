@@ -17,13 +17,13 @@ from conclave.cluster.errors import RemovalRejected, SignedAddressRejected
 from conclave.cluster.replica import Peer
 from conclave.core.context.system_context import VaultContext
 from conclave.core.node.forwarding import NO_LEADER
+from conclave.core.state.autopilot_rules import change_rules, read_rules
 from conclave.formats.durations import Seconds, format_duration
 from conclave.formats.pem import certificates, private_key
 from conclave.formats.text import TextError, clean_value
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.engine import Context, Engine, Response, operation
 from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, Unavailable
-from conclave.system.autopilot import change_rules, read_rules
 from conclave.system.join.requests import JoinTarget
 from conclave.system.lifecycle import Lifecycle
 

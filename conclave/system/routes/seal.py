@@ -12,7 +12,7 @@ from conclave.sdk.engine import Context, Engine, Response, operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.ignored import ignored
 from conclave.system.lifecycle import Lifecycle
-from conclave.system.redaction import redacted
+from conclave.system.routes.redaction import redacted
 
 
 class Initialize(Struct):

@@ -20,7 +20,7 @@ from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Engine, Later, Response, operation
 from conclave.sdk.errors import NotFound, PermissionDenied, unsupported_path
 from conclave.sdk.fields.ignored import ignored
-from conclave.system import openapi
+from conclave.system.routes import openapi
 
 PIECE: Final = 128
 """How many mounts are described before others have a turn: about 2 ms."""

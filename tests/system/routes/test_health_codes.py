@@ -3,7 +3,7 @@
 import pytest
 
 from conclave.sdk.errors import InvalidRequest
-from conclave.system.health_codes import status_of
+from conclave.system.routes.health import status_of
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,7 @@ from conclave.engines.kv.v2 import Kv
 from conclave.methods import REGISTRY as METHODS
 from conclave.sdk.engine import Operation, Response
 from conclave.sdk.errors import NotFound, PermissionDenied
-from conclave.system import openapi
+from conclave.system.routes import openapi
 from conclave.system.routes.specs import PIECE
 from tests.clients import client
 from tests.support.fakes import FakeVault, data_of, on_loop, request_for, started_vault, until

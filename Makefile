@@ -1,5 +1,6 @@
 # `make demo` and `make test` do all the set-up by themselves. `make install` installs what running Conclave takes; the tools for
 # checking and testing it come with the first target that needs them.
+# `make help` lists the targets, from the comment after each one.
 # Without PYTHON, scripts/install keeps the environment's interpreter, or chooses one for a new environment.
 PYTHON ?=
 VENV := .venv
@@ -12,134 +13,151 @@ STEADY_MINUTES ?= 30
 BURNERS ?= 6
 GROWTH ?= secrets=1000,10000,100000,1000000 connections=1,4,16,64,256,1024 nodes=1,3,5 values=100,1000,10000,65536 leases=100,10000,100000,1000000
 
-.PHONY: install tools demo demo-stop test test-long check docs simulate replay pki-roles chaos kills failover orphans seals steady test-acme test-vault test-terraform test-kubernetes test-chart test-compose test-systemd test-setup bench bench-peer bench-growth bench-floors bench-agent bench-check stress clean
-
 # An environment of another interpreter is out of date, whatever its age.
 ifneq ($(shell scripts/install "$(PYTHON)" "$(VENV)" --fits && echo fits),fits)
   .PHONY: $(VENV)/.installed $(VENV)/.tools
 endif
 
-install: $(VENV)/.installed
+##@ Install and try
+.PHONY: install tools demo demo-stop clean help
+
+install: $(VENV)/.installed ## create .venv with what Conclave needs to run (PYTHON, VENV)
 
 $(VENV)/.installed: pyproject.toml
 	scripts/install "$(PYTHON)" "$(VENV)"
 	touch $@
 
-tools: $(VENV)/.tools
+tools: $(VENV)/.tools ## add the tools for checks and tests
 
 $(VENV)/.tools: pyproject.toml
 	scripts/install "$(PYTHON)" "$(VENV)" dev
 	touch $(VENV)/.installed $@
 
-demo: install
+demo: install ## start a cluster of three nodes on this machine
 	$(BIN)/python scripts/demo.py start
 
-demo-stop:
+demo-stop: ## stop that cluster
 	@if [ -x $(BIN)/python ]; then $(BIN)/python scripts/demo.py stop; fi
 
-test: tools
+clean: ## remove .venv, build results and caches
+	rm -rf $(VENV) build dist site .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache
+
+help: ## list the targets
+	@awk -F ':.*## ' '/^##@ / { print "\n" substr($$0, 5) } /^[a-z-]+:.*## / { printf "  %-18s%s\n", $$1, $$2 }' Makefile
+
+##@ Check and test
+.PHONY: test test-long check docs
+
+test: tools ## run the checks and the tests
 	scripts/test
 
-test-long: tools
+test-long: tools ## run the slow tests that `make test` leaves out
 	scripts/servers
 	$(BIN)/pytest -q -n 2 -m long
 
-check: tools
+check: tools ## run scripts/check, the gate for a commit
 	scripts/check
 
-docs: tools
+docs: tools ## build the manual
 	scripts/docs
 
-simulate: tools
+##@ Simulate and inject faults
+.PHONY: simulate chaos kills failover orphans seals steady revocations
+
+simulate: tools ## run more seeds of the simulator (SEEDS or HOURS)
 	$(BIN)/python -m tests.simulator $(if $(HOURS),--hours $(HOURS),--seeds $(SEEDS))
 	$(BIN)/python -m tests.simulator --nodes $(if $(HOURS),--hours $$(awk 'BEGIN { print $(HOURS) / 20 }'),--seeds $$(( ($(SEEDS) + 19) / 20 )))
 	$(BIN)/python -m tests.simulator --workers $(if $(HOURS),--hours $$(awk 'BEGIN { print $(HOURS) / 20 }'),--seeds $$(( ($(SEEDS) + 19) / 20 )))
 
-replay: tools
-	$(BIN)/python -m tests.compat.replay --vault "$$(scripts/programs vault vault=2.0.1)/vault"
-
-pki-roles: tools
-	$(BIN)/python -m tests.engines.pki.random_roles
-
-chaos: tools
+chaos: tools ## inject random faults into real nodes (MINUTES, WORKERS, SEED)
 	scripts/chaos --minutes $(MINUTES) $(if $(WORKERS),--workers $(WORKERS)) $(if $(SEED),--seed $(SEED))
 
-kills: tools
+kills: tools ## kill random nodes (KILLS)
 	$(BIN)/python -m tests.e2e.processes --kills $(KILLS)
 
-failover: tools
+failover: tools ## lose the leader in each way, and check the time to recover (ROUNDS)
 	$(BIN)/python -m tests.e2e.processes --failover $(ROUNDS)
 
-orphans: tools
+orphans: tools ## look for orphaned PostgreSQL accounts after faults (ROUNDS)
 	$(BIN)/python -m tests.e2e.processes --orphans $(ROUNDS)
 
-seals: tools
+seals: tools ## migrate and interrupt each automatic seal (ROUNDS, SEALS)
 	$(BIN)/python -m tests.e2e.seals --rounds $(ROUNDS) $(SEALS)
 
-steady: tools
+steady: tools ## check that busy cores cause no election (STEADY_MINUTES, BURNERS)
 	$(BIN)/python -m tests.e2e.processes --steady $(STEADY_MINUTES) --burners $(BURNERS)
 
-test-acme: tools
-	tests/e2e/acme/run
+revocations: tools ## check that every worker denies a revoked token
+	REVOCATION_ROUNDS=10000 $(BIN)/pytest -q tests/workers/test_three_nodes.py -k revoked
 
-test-vault: tools
+##@ Test with other programs
+.PHONY: test-vault test-terraform test-acme test-kubernetes replay pki-roles
+
+test-vault: tools ## test with Vault's client, agent and proxy
 	tests/e2e/vault/run
 
-test-terraform: tools
+test-terraform: tools ## test with Terraform
 	tests/e2e/terraform/run
 
-test-kubernetes: tools
+test-acme: tools ## test with ACME clients
+	tests/e2e/acme/run
+
+test-kubernetes: tools ## test with a Kubernetes API server
 	tests/e2e/kubernetes/run
 
-test-chart: tools
+replay: tools ## compare responses with Vault's and OpenBao's
+	$(BIN)/python -m tests.compat.replay --vault "$$(scripts/programs vault vault=2.0.1)/vault"
+
+pki-roles: tools ## try random pki roles and requests, also on OpenBao
+	$(BIN)/python -m tests.engines.pki.random_roles
+
+##@ Test deployments
+.PHONY: test-chart test-compose test-systemd test-setup
+
+test-chart: tools ## validate the Helm chart and run its pods (VALUES)
 	CHART_VALUES="$(VALUES)" tests/e2e/chart/run
 
-test-compose: tools
+test-compose: tools ## run the containers of docker-compose.yml
 	tests/e2e/compose/run
 
-test-systemd: tools
+test-systemd: tools ## run the service under systemd
 	tests/e2e/deploy/systemd
 
-test-setup: tools
+test-setup: tools ## run the set-up tutorial on three machines
 	tests/e2e/deploy/setup
 
-bench: tools
+##@ Measure
+.PHONY: bench bench-check bench-peer bench-workers bench-growth bench-floors bench-namespaces bench-agent stress
+
+bench: tools ## measure each layer and each operation
 	scripts/bench
 
-bench-peer: tools
+bench-check: tools ## fail if a layer has become slower
+	$(BIN)/python -m bench.check
+
+bench-peer: tools ## compare requests and restarts with OpenBao
 	scripts/bench --peer
 	$(BIN)/python -m bench.pages
 
-bench-growth: tools
-	scripts/bench --name growth --growth $(GROWTH)
-	$(BIN)/python -m bench.pages
-
-bench-floors: tools
-	scripts/bench --floors
-	$(BIN)/python -m bench.pages
-
-bench-agent: tools
-	$(BIN)/python -m bench.agent
-
-.PHONY: bench-workers revocations
-bench-workers: tools
+bench-workers: tools ## measure 1 to 16 workers
 	scripts/bench --help >/dev/null
 	$(BIN)/python -m bench.workers
 	$(BIN)/python -m bench.pages
 
-revocations: tools
-	REVOCATION_ROUNDS=10000 $(BIN)/pytest -q tests/workers/test_three_nodes.py -k revoked
-
-.PHONY: bench-namespaces
-bench-namespaces: tools
-	$(BIN)/python -m bench.namespaces
-
-bench-check: tools
-	$(BIN)/python -m bench.check
-
-stress: tools
-	scripts/bench --stress
+bench-growth: tools ## measure more secrets, connections, nodes, bytes and leases (GROWTH)
+	scripts/bench --name growth --growth $(GROWTH)
 	$(BIN)/python -m bench.pages
 
-clean:
-	rm -rf $(VENV) build dist site .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache
+bench-floors: tools ## measure where a request's time goes
+	scripts/bench --floors
+	$(BIN)/python -m bench.pages
+
+bench-namespaces: tools ## compare one namespace with many
+	$(BIN)/python -m bench.namespaces
+
+bench-agent: tools ## compare the agent's memory with OpenBao's
+	$(BIN)/python -m bench.agent
+
+stress: tools ## measure large data sets; fail if a figure exceeds its limit
+	scripts/bench --stress
+	$(BIN)/python -m bench.pages

@@ -119,7 +119,6 @@ nav:
       - Compatibility: reference/compatibility.md
       - Security: reference/security.md
       - Performance: reference/performance.md
-      - Missed speed goals: reference/speed-goals.md
       - Performance of logins, certificates and signatures: reference/engine-performance.md
 
   - Internals:
@@ -151,3 +150,4 @@ nav:
           - "0019: namespaces": internals/adr/0019-namespaces.md
           - "0020: worker processes": internals/adr/0020-worker-processes.md
           - "0021: hot modules are not compiled": internals/adr/0021-compiling-hot-modules.md
+          - "0023: tuning that is left out": internals/adr/0023-tuning-that-is-left-out.md

@@ -18,7 +18,6 @@ from typing import Final
 
 from bench.harness.nodes import CONCLAVE, OPENBAO, Cluster, NodeProcess, NotReady, Program, wait_until
 
-RESIDENT_MB_MAX: Final = 40
 TEMPLATES: Final = 10
 CONNECTIONS: Final = 8
 SETUPS: Final = ("templates", "+ listener and cache", "+ persistent cache", "+ TLS listener and YAML")
@@ -26,7 +25,7 @@ SETUPS: Final = ("templates", "+ listener and cache", "+ persistent cache", "+ T
 
 
 def main() -> None:
-    """Print the table, and mark figures above the goal."""
+    """Print the table."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--base-port", type=int, default=23000)
     parser.add_argument("--seconds", type=float, default=4, help="duration of each run")
@@ -43,8 +42,7 @@ def main() -> None:
             ours, theirs = (
                 _peak_mb(each, cluster, level, options.base_port + 90, options.seconds) for each in (CONCLAVE, OPENBAO)
             )
-            mark = f" (above the goal of {RESIDENT_MB_MAX})" if ours > RESIDENT_MB_MAX else ""
-            print(f"| {name} | {ours:.1f} MB{mark} | {theirs:.1f} MB |", flush=True)
+            print(f"| {name} | {ours:.1f} MB | {theirs:.1f} MB |", flush=True)
 
 
 def _config(node: NodeProcess, level: int, port: int) -> dict[str, object]:

@@ -33,8 +33,6 @@ CLIENTS: Final = 16
 ISSUE: Final = "issue ec-p256"
 SIGN: Final = "sign rsa-2048"
 ROOT: Final = "root token"
-GOALS: Final = {ISSUE: 3, SIGN: 2}
-"""Multiples of OpenBao's rate."""
 
 
 class Subject(NamedTuple):
@@ -96,7 +94,7 @@ def _compare(subjects: Sequence[Subject], way: Way, rounds: int) -> None:
             ratios = [ours[0] / theirs[0] for ours, theirs in own]
             print(
                 f"{name}, {kind}: {rate:.0f} a second, OpenBao {peer_rate:.0f}: {rate / peer_rate:.2f} times "
-                f"(goal: {GOALS[name]}; rounds: {min(ratios):.2f} to {max(ratios):.2f}); "
+                f"(rounds: {min(ratios):.2f} to {max(ratios):.2f}); "
                 f"{microseconds:.0f} µs of processor time each, OpenBao {peer_microseconds:.0f}"
             )
     _print_upper_bound(subjects, targets[ISSUE], way, rounds)
@@ -104,7 +102,7 @@ def _compare(subjects: Sequence[Subject], way: Way, rounds: int) -> None:
     for each, (busy_ms, quiet_ms, rate) in zip(subjects, _medians(reads), strict=True):
         print(
             f"{each.cluster.program.name}: p99 of reads {busy_ms:.1f} ms while {CLIENTS} clients issue {rate:.0f} a second, "
-            f"{quiet_ms:.1f} ms alone: {busy_ms / quiet_ms:.2f} times (goal: below 3)"
+            f"{quiet_ms:.1f} ms alone: {busy_ms / quiet_ms:.2f} times"
         )
 
 

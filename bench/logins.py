@@ -72,7 +72,7 @@ def _jwt(cluster: Cluster, seconds: int) -> str:
         rounds = [(pace(cluster, "app"), pace(peer, "app"), pace(cluster, "batch")) for _ in range(ROUNDS)]
     ours, theirs, bound = (sorted(paces)[ROUNDS // 2] for paces in zip(*rounds, strict=True))
     ratio = statistics.median(one.rate / other.rate for one, other, _ in rounds)
-    return f"{ours}\n  OpenBao: {theirs}\n  {ratio:.1f} times OpenBao's rate (goal: 8)\n  with batch tokens: {bound}"
+    return f"{ours}\n  OpenBao: {theirs}\n  {ratio:.1f} times OpenBao's rate\n  with batch tokens: {bound}"
 
 
 def _oidc(cluster: Cluster, seconds: int) -> Pace:
@@ -125,7 +125,7 @@ def _ldap(cluster: Cluster, seconds: int) -> str:
         burst_seconds, other_seconds = asyncio.run(_burst(cluster, server, logins))
     return (
         f"{pace}\n  {USERS} simultaneous logins with {DIRECTORY_DELAY_SECONDS * 1e3:.0f} ms for each call to the directory: "
-        f"{burst_seconds:.2f} s (goal: 2); the slowest other request took {other_seconds * 1e3:.0f} ms"
+        f"{burst_seconds:.2f} s; the slowest other request took {other_seconds * 1e3:.0f} ms"
     )
 
 

@@ -39,7 +39,6 @@ make stress          much data
 ```
 
 These commands measure on your machine and rewrite this page; `docs/internals/benchmarks.md` explains the method.
-[Missed speed goals](speed-goals.md) has profiles, lower bounds and options.
 """
 
 _LOST: Final = {

@@ -1,4 +1,4 @@
-"""`python -m bench.shares`: the share of each package in the event loop of the requested node, for operations with a goal.
+"""`python -m bench.shares`: the share of each package in the event loop of the node that gets the requests.
 
 py-spy samples one of three nodes with a single worker. A library's time counts for the package that called it.
 """
@@ -11,18 +11,17 @@ from collections import Counter
 from pathlib import Path
 from typing import Final
 
-from bench.goals import GOALS
 from bench.harness.nodes import CONCLAVE, Cluster
 from bench.harness.preparing import Prepared, Setting, prepare
 from bench.reporting.report import Table
-from bench.suite.operations import OPERATIONS, Beside, Operation, measure
+from bench.suite.operations import MAIN_OPERATIONS, Operation, measure
 
 BASE_PORT: Final = 22_800
 SECONDS: Final = 4
 PARTS: Final = {
     "sockets": ("server/main.py", "api/outgoing.py", "cluster/transport/tls.py"),
     "HTTP": ("api/",),
-    "vault": ("core/", "sdk/", "system/", "formats/", "crypto/", "telemetry/"),
+    "core": ("core/", "sdk/", "system/", "formats/", "crypto/", "telemetry/"),
     "engine": ("engines/", "methods/"),
     "storage": ("storage/",),
     "Raft": ("cluster/",),
@@ -44,21 +43,19 @@ def _row(operation: Operation, cluster: Cluster, prepared: Prepared) -> tuple[st
     samples: Counter[str] = Counter()
     for line in file.read_text().splitlines():
         stack, _, count = line.rpartition(" ")
-        if "/conclave/running.py" in stack:  # the thread of the event loop
+        if "/conclave/server/main.py" in stack:  # the thread of the event loop
             samples[_part_of(stack)] += int(count)
     return operation.name, *(f"{samples[part] / samples.total():.0%}" for part in PARTS)
 
 
 def main() -> None:
     """Print the table."""
-    names = {goal.operation for goal in GOALS}
-    chosen = [each for each in OPERATIONS if each.name in names and each.beside is Beside.NOTHING]
     with (
         tempfile.TemporaryDirectory(prefix="conclave-bench-") as directory,
         Cluster(CONCLAVE, Path(directory), base_port=BASE_PORT) as cluster,
     ):
         prepared = prepare(cluster, Setting.PLAIN)
-        print(Table(("operation", *PARTS), [_row(each, cluster, prepared) for each in chosen]).as_markdown())
+        print(Table(("operation", *PARTS), [_row(each, cluster, prepared) for each in MAIN_OPERATIONS]).as_markdown())
 
 
 if __name__ == "__main__":

@@ -25,24 +25,11 @@ from bench.harness import load
 from bench.harness.load import Target, Way
 from bench.harness.nodes import CONCLAVE, Cluster, usage_of, wait_until
 from bench.harness.preparing import Setting, prepare
-from bench.suite.operations import OPERATIONS, measure
+from bench.suite.operations import MAIN_OPERATIONS, measure
 
 START_SECONDS_MAX: Final = 20
 KINDS: Final = {"answer": "a response, nothing else", "http": "HTTP, an echo behind"}
 SIZES: Final = {1: "one node", 3: "three nodes"}
-CHOSEN: Final = (
-    "token lookup-self",
-    "kv-v2 read, leader",
-    "kv-v2 read, standby",
-    "kv-v2 write, 1 connection",
-    "kv-v2 write, 16 connections",
-    "kv-v2 write, 64 connections",
-    "kv-v2 write through a standby",
-    "token create",
-    "approle login",
-    "transit encrypt",
-    "transit sign",
-)
 
 
 class Floor(Struct, frozen=True):
@@ -99,7 +86,7 @@ def _listens(port: int) -> bool:
 def _cluster(
     size: int, what: str, base_port: int, rounds: int, seconds: int, report: Callable[[str], None]
 ) -> Sequence[Floor]:
-    chosen = [each for each in OPERATIONS if each.name in CHOSEN and (size > 1 or not each.on_standby)]
+    chosen = [each for each in MAIN_OPERATIONS if size > 1 or not each.on_standby]
     found = []
     with (
         tempfile.TemporaryDirectory(prefix="conclave-bench-") as directory,

@@ -112,6 +112,21 @@ OPERATIONS: Final = (
     Operation("transit encrypt, token with a policy", (_ENCRYPT,), asks_as="service"),
     Operation("transit sign", (_SIGN,)),
 )
+_MAIN_NAMES: Final = (
+    "token lookup-self",
+    "kv-v2 read, leader",
+    "kv-v2 read, standby",
+    "kv-v2 write, 1 connection",
+    "kv-v2 write, 16 connections",
+    "kv-v2 write, 64 connections",
+    "kv-v2 write through a standby",
+    "token create",
+    "approle login",
+    "transit encrypt",
+    "transit sign",
+)
+MAIN_OPERATIONS: Final = tuple(each for each in OPERATIONS if each.name in _MAIN_NAMES)
+"""One operation of each kind, for the shorter benchmarks."""
 
 
 class Measured(Struct, frozen=True):

@@ -204,15 +204,15 @@ class World:
         before = self.checkers.writes_acknowledged
         if not self.run(self.now + HEAL_MS_MAX, lambda: self.checkers.writes_acknowledged > before):
             raise Violation(f"no write was acknowledged within {HEAL_MS_MAX} ms of quiet")
-        goal = self.checkers.last_committed
-        if not self.run(self.now + HEAL_MS_MAX, lambda: self._have_converged(goal)):
-            raise Violation(f"the members did not all apply entry {goal} within {HEAL_MS_MAX} ms of quiet")
+        target = self.checkers.last_committed
+        if not self.run(self.now + HEAL_MS_MAX, lambda: self._have_converged(target)):
+            raise Violation(f"the members did not all apply entry {target} within {HEAL_MS_MAX} ms of quiet")
 
-    def _have_converged(self, goal: int) -> bool:
+    def _have_converged(self, target: int) -> bool:
         newest = max(self.nodes.values(), key=lambda node: node.applied)
         state = newest.conf_at_applied
         members = [self.nodes[member] for member in (*state.voters, *state.learners)]
-        return all(member.applied >= goal for member in members if not member.is_lost)
+        return all(member.applied >= target for member in members if not member.is_lost)
 
     def demand_quiet_progress(self) -> None:
         """Without faults: a leader soon, the same all along, and writes."""

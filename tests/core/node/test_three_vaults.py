@@ -198,8 +198,8 @@ class Writers:
 
     async def reach(self, count: int) -> None:
         """Wait until each has had so many more writes acknowledged."""
-        goal = [before + count for before in self.acknowledged]
-        await come_true(lambda: all(have >= want for have, want in zip(self.acknowledged, goal, strict=True)))
+        target = [before + count for before in self.acknowledged]
+        await come_true(lambda: all(have >= want for have, want in zip(self.acknowledged, target, strict=True)))
 
     async def stop(self) -> None:
         self._is_stopped = True

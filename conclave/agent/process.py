@@ -7,6 +7,7 @@ code of a child that ends by itself.
 import logging
 import os
 import signal
+import sys
 from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
@@ -21,6 +22,7 @@ from conclave.agent.config import Config, Persist
 from conclave.agent.config_reader import load
 from conclave.agent.errors import AgentError
 from conclave.agent.metrics import Metrics
+from conclave.agent.options import Options
 from conclave.agent.proxy.api_proxy import ApiProxy
 from conclave.agent.proxy.cache import Cache
 from conclave.agent.server_settings import Upstreams
@@ -28,8 +30,6 @@ from conclave.agent.templates.programs import Child, Commands
 from conclave.agent.templates.runner import Templates
 from conclave.agent.templates.sources import Sources
 from conclave.agent.threads import Worker
-from conclave.cli.command import Call
-from conclave.client.errors import CommandError, UsageError
 from conclave.telemetry import logs
 from conclave.telemetry.log_files import Rotation
 
@@ -37,51 +37,38 @@ log = logging.getLogger(__name__)
 
 HALT_SECONDS_MAX: Final = 2.0
 """How long the exit waits for a login in flight, and for each sink."""
-_LOG_FLAGS: Final = ("level", "format", "file", "rotate-bytes", "rotate-duration", "rotate-max-files")
 
 
-def run(name: str, call: Call) -> int:
-    """Run as "agent" or "proxy", and return the exit code.
+def run(options: Options) -> int:
+    """Run an agent or a proxy, and return the exit code.
 
     Raises:
-        CommandError: it cannot start.
+        AgentError: it cannot start.
     """
-    try:
-        config, warnings = _load(name, call)
-        rotation = Rotation(config.log_rotate_bytes, config.log_rotate_seconds, config.log_rotate_max_files)
-        log_file = config.log_file + (f"{name}.log" if config.log_file.endswith("/") else "")
-        logs.configure(config.log_level, config.log_format, log_file, rotation)
-        for warning in warnings:
-            log.warning("configuration", extra={"warning": warning})
-        with ExitStack() as cleanup:
-            return _Process(name, call, config, cleanup).run()
-    except AgentError as error:
-        raise CommandError(f"Error: {error}") from error
+    config, warnings = _load(options)
+    rotation = Rotation(config.log_rotate_bytes, config.log_rotate_seconds, config.log_rotate_max_files)
+    log_file = config.log_file + (f"{options.name}.log" if config.log_file.endswith("/") else "")
+    logs.configure(config.log_level, config.log_format, log_file, rotation)
+    for warning in warnings:
+        log.warning("configuration", extra={"warning": warning})
+    with ExitStack() as cleanup:
+        return _Process(options, config, cleanup).run()
 
 
-def _load(name: str, call: Call) -> tuple[Config, list[str]]:
-    paths = [Path(path) for path in call.flags.texts("config") if path]
-    if not paths:
-        raise UsageError("Must specify at least one config path using -config")
-    overrides: dict[str, object] = {
-        f"log_{flag}".replace("-", "_"): value for flag in _LOG_FLAGS if (value := call.flags.text(f"log-{flag}"))
-    }
-    if call.flags.is_given("exit-after-auth"):
-        overrides["exit_after_auth"] = call.flags.boolean("exit-after-auth")
-    return load(paths, overrides, is_proxy=name == "proxy")
+def _load(options: Options) -> tuple[Config, list[str]]:
+    return load(options.config_paths, options.overrides, is_proxy=options.name == "proxy")
 
 
 class _Process:
     """The main thread. Signals and other threads send it events; a number is the exit code."""
 
-    def __init__(self, name: str, call: Call, config: Config, cleanup: ExitStack) -> None:
-        self._name = name
-        self._call = call
+    def __init__(self, options: Options, config: Config, cleanup: ExitStack) -> None:
+        self._options = options
         self._config = config
         self._cleanup = cleanup
         self._events: SimpleQueue[int | Literal["progress", "reload"]] = SimpleQueue()
-        self._metrics = Metrics(f"{config.telemetry.metrics_prefix}.{name}")
-        self._upstreams = Upstreams(config, call.flags, call.environment)
+        self._metrics = Metrics(f"{config.telemetry.metrics_prefix}.{options.name}")
+        self._upstreams = Upstreams(config, options)
         self._workers: list[Worker] = []
         self._outputs: list[Sink | Templates] = []
         self._reloads: list[Callable[[], object]] = [logs.reopen, self._reload_log_level, self._upstreams.reload]
@@ -91,7 +78,7 @@ class _Process:
         for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
             signal.signal(number, lambda number, _: self._events.put("reload" if number == signal.SIGHUP else 0))
         if self._config.log_format == "standard":
-            self._call.warn(f"==> Conclave {self._name.capitalize()} started! Version {__version__}")
+            sys.stderr.write(f"==> Conclave {self._options.name.capitalize()} started! Version {__version__}\n")
         self._assemble()
         if self._config.pid_file:
             files.write(Path(self._config.pid_file), b"%d" % os.getpid(), 0o600)
@@ -132,7 +119,7 @@ class _Process:
         if is_caching:
             self._workers.append(cache)
         proxy = ApiProxy(
-            self._name,
+            self._options.name,
             config,
             upstreams.proxying,
             auth,
@@ -172,10 +159,10 @@ class _Process:
             listener.start()
 
     def _notify_systemd(self) -> None:
-        if "NOTIFY_SOCKET" in self._call.environment:
+        if "NOTIFY_SOCKET" in self._options.environment:
             from conclave.telemetry.systemd import Notifier  # noqa: PLC0415  (memory)
 
-            notifier = Notifier(self._call.environment, lambda: "running")
+            notifier = Notifier(self._options.environment, lambda: "running")
             notifier.ready()
             self._cleanup.callback(notifier.stopping)
 
@@ -188,4 +175,4 @@ class _Process:
         log.info("reloaded")
 
     def _reload_log_level(self) -> None:
-        logs.set_level(_load(self._name, self._call)[0].log_level)
+        logs.set_level(_load(self._options)[0].log_level)

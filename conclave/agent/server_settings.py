@@ -7,9 +7,8 @@ from urllib.parse import urlsplit
 
 from conclave.agent.config import Cert, Config
 from conclave.agent.errors import AgentError
+from conclave.agent.options import Options
 from conclave.agent.upstream import Trust, Upstream
-from conclave.cli.flags import Values, setting
-from conclave.cli.settings import client_settings
 from conclave.client.connection import Settings
 from conclave.formats.text import variable
 
@@ -21,9 +20,9 @@ class Upstreams:
         AgentError: the address, the proxy or a TLS file is invalid.
     """
 
-    def __init__(self, config: Config, flags: Values, environment: Mapping[str, str]) -> None:
-        settings = _settings(config, flags, environment)
-        proxy = proxy_for(settings.address, environment)
+    def __init__(self, config: Config, options: Options) -> None:
+        settings = _settings(config, options)
+        proxy = proxy_for(settings.address, options.environment)
         trust = Trust(settings)
         closing = {*config.disable_idle_connections, *config.disable_keep_alives}
         self.templating = Upstream(trust, keeps_alive="templating" not in closing, proxy=proxy)
@@ -44,12 +43,9 @@ class Upstreams:
                 trust.reload()
 
 
-def _settings(config: Config, flags: Values, environment: Mapping[str, str]) -> Settings:
-    given, vault = client_settings(flags, environment), config.vault
-    if given.show or given.wrap_ttl:
-        raise AgentError("-output-curl-string, -output-policy and -wrap-ttl do not apply to this command")
-    # VAULT_AGENT_ADDR is left out: it names this agent.
-    address = flags.text("address").strip() or vault.url or Settings().address
+def _settings(config: Config, options: Options) -> Settings:
+    given, vault = options.client, config.vault
+    address = options.address or vault.url or Settings().address
     if not address.startswith("unix://") and not (address.startswith(("http://", "https://")) and _host(address)):
         raise AgentError("the address of the server is not a URL like https://127.0.0.1:8200")
     namespace = ((config.auto_auth.method.namespace if config.auto_auth else "") or vault.namespace).strip("/")
@@ -62,7 +58,7 @@ def _settings(config: Config, flags: Values, environment: Mapping[str, str]) -> 
         client_cert=given.client_cert or vault.client_cert,
         client_key=given.client_key or vault.client_key,
         tls_server_name=given.tls_server_name or vault.tls_server_name,
-        is_tls_checked=given.is_tls_checked if flags.is_given("tls-skip-verify") else not vault.tls_skip_verify,
+        is_tls_checked=not vault.tls_skip_verify if options.is_tls_checked is None else options.is_tls_checked,
     )
 
 
@@ -74,7 +70,7 @@ def proxy_for(address: str, environment: Mapping[str, str]) -> str:
     """
     if not address.startswith("https://"):
         return ""
-    proxy = setting(environment, "PROXY_ADDR") or setting(environment, "HTTP_PROXY")
+    proxy = variable(environment, "BAO_PROXY_ADDR", "VAULT_PROXY_ADDR", "BAO_HTTP_PROXY", "VAULT_HTTP_PROXY")[1]
     exceptions = f"localhost,127.0.0.0/8,::1,{variable(environment, 'NO_PROXY', 'no_proxy')[1]}".lower().split(",")
     if not proxy and not any(_covers(each.strip(), address) for each in exceptions):
         proxy = variable(environment, "HTTPS_PROXY", "https_proxy")[1]

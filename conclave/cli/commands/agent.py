@@ -1,9 +1,11 @@
 """`agent` and `proxy`: clients that run next to an application. Their code is in `conclave.agent`."""
 
+from pathlib import Path
 from typing import Final
 
 from conclave.cli.command import Call, command
 from conclave.cli.flags import Flag, Kind
+from conclave.client.errors import CommandError, UsageError
 
 _FLAGS: Final = (
     Flag("config", "File or directory (.hcl, .json) of the configuration. Can be repeated.", Kind.TEXTS),
@@ -28,9 +30,7 @@ def agent(call: Call) -> int:
 
     `conclave agent generate-config` writes a first configuration.
     """
-    from conclave.agent.process import run
-
-    return run("agent", call)
+    return _run("agent", call)
 
 
 @command("proxy [options]", *_FLAGS)
@@ -41,6 +41,29 @@ def proxy(call: Call) -> int:
 
         $ conclave proxy -config=proxy.hcl
     """
-    from conclave.agent.process import run
+    return _run("proxy", call)
 
-    return run("proxy", call)
+
+def _run(name: str, call: Call) -> int:
+    from conclave.agent.errors import AgentError
+    from conclave.agent.options import Options
+    from conclave.agent.process import run
+    from conclave.cli.settings import client_settings
+
+    flags = call.flags
+    paths = [Path(path) for path in flags.texts("config") if path]
+    if not paths:
+        raise UsageError("Must specify at least one config path using -config")
+    log_flags = [flag.name for flag in _FLAGS if flag.name.startswith("log-")]
+    overrides: dict[str, object] = {flag.replace("-", "_"): value for flag in log_flags if (value := flags.text(flag))}
+    if flags.is_given("exit-after-auth"):
+        overrides["exit_after_auth"] = flags.boolean("exit-after-auth")
+    client = client_settings(flags, call.environment)
+    if client.show or client.wrap_ttl:
+        raise CommandError("Error: -output-curl-string, -output-policy and -wrap-ttl do not apply to this command")
+    address = flags.text("address").strip()  # not VAULT_AGENT_ADDR, which names this agent
+    is_tls_checked = client.is_tls_checked if flags.is_given("tls-skip-verify") else None
+    try:
+        return run(Options(name, paths, overrides, client, address, is_tls_checked, call.environment))
+    except AgentError as error:
+        raise CommandError(f"Error: {error}") from error

@@ -1,0 +1,27 @@
+"""The settings of an agent or proxy that come from its flags and its environment. They override the files."""
+
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+from conclave.client.connection import Settings
+
+
+class Options(NamedTuple):
+    """What the command passes to the agent.
+
+    Attributes:
+        name: "agent" or "proxy".
+        overrides: values for top-level keys of the configuration.
+        client: the client's settings; the files fill in the empty ones.
+        address: the server's address; "" if the files decide.
+        is_tls_checked: None if the files decide.
+    """
+
+    name: str
+    config_paths: Sequence[Path]
+    overrides: Mapping[str, object]
+    client: Settings
+    address: str
+    is_tls_checked: bool | None
+    environment: Mapping[str, str]

@@ -15,10 +15,10 @@ from typing import Final, Literal, get_args, get_origin
 
 from msgspec import NODEFAULT, Meta, Struct, structs
 
-from conclave import cli
+from conclave.cli import registry
 from conclave.cli.command import FORMAT, HTTP_FLAGS
 from conclave.cli.flags import Flag, Kind
-from conclave.cli.main import load
+from conclave.cli.registry import load
 from conclave.config import schema
 from conclave.config.seals import SEALS, Seal
 from conclave.config.unsupported import UNSUPPORTED
@@ -241,7 +241,7 @@ def commands() -> Iterator[str]:
     """Yield a section for each command: what its help says, but for the flags that all of them have."""
     yield from ["## Flags of every command that talks to a server", ""]
     yield from _flags([*HTTP_FLAGS, FORMAT])
-    for name in sorted(cli.REGISTRY):
+    for name in sorted(registry.REGISTRY):
         declared = load(name)
         yield from [f"## conclave {name}", "", f"`conclave {declared.usage}`", ""]
         yield from [*_prose(declared.help), ""]

@@ -4,14 +4,13 @@ The exit codes are Vault's: 0 success; 1 wrong usage or a local error; 2 the ser
 command. Modules are imported only when their command runs, because `conclave version` must start within a tenth of a second.
 """
 
-import importlib
 import io
 import os
 import sys
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from conclave.cli import ABSENT, GROUPS, REGISTRY
+from conclave.cli.registry import ABSENT, REGISTRY, find, load
 from conclave.client.errors import (
     EXIT_INTERRUPTED,
     EXIT_LOCAL,
@@ -72,24 +71,6 @@ def _dispatch(words: list[str]) -> int:
     if wants_help:
         return EXIT_OK
     return EXIT_LOCAL if name else EXIT_UNKNOWN_COMMAND
-
-
-def find(words: Sequence[str]) -> tuple[str, list[str]]:
-    """Split a command line into the longest name of a command or group, and the rest; ("", words) if there is none."""
-    name = ""
-    for end in range(1, len(words) + 1):
-        longer = " ".join(words[:end])
-        if longer not in REGISTRY and longer not in GROUPS:
-            break
-        name = longer
-    return name, list(words[len(name.split()) :])
-
-
-def load(name: str) -> "Command":
-    """Import a command of the registry."""
-    module, _, attribute = REGISTRY[name].partition(":")
-    declared: Command = getattr(importlib.import_module(module), attribute)
-    return declared
 
 
 def _flags_in_front(words: Sequence[str]) -> list[str]:

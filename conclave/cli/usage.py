@@ -2,10 +2,9 @@
 
 from typing import Final
 
-from conclave.cli import COMMON, GROUPS, REGISTRY
 from conclave.cli.command import HTTP_FLAGS, Command
 from conclave.cli.flags import Flag, Kind
-from conclave.cli.main import load
+from conclave.cli.registry import COMMON, GROUPS, REGISTRY, load
 from conclave.cli.table import wrapped
 
 PROGRAM: Final = "conclave"

@@ -5,8 +5,7 @@ import sys
 import pytest
 
 from conclave import __version__, revision
-from conclave.cli import COMMON, GROUPS, REGISTRY
-from conclave.cli.main import find, load
+from conclave.cli.registry import COMMON, GROUPS, REGISTRY, find, load
 from conclave.cli.usage import command_help, group_help, members
 from conclave.revision import Revision
 from tests.cli.conftest import Shell
@@ -37,7 +36,7 @@ def test_version_imports_nothing_heavy() -> None:
 
 def test_no_command_of_the_client_imports_the_server() -> None:
     names = [name for name in REGISTRY if name != "server"]
-    code = f"import sys; from conclave.cli.main import load; [load(n) for n in {names!r}]; print(*sys.modules)"
+    code = f"import sys; from conclave.cli.registry import load; [load(n) for n in {names!r}]; print(*sys.modules)"
 
     shown = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout
 

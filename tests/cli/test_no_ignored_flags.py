@@ -4,9 +4,8 @@ from typing import Any
 
 import pytest
 
-from conclave.cli import REGISTRY
 from conclave.cli.flags import Flag, Kind, Values
-from conclave.cli.main import load
+from conclave.cli.registry import REGISTRY, load
 from tests.cli.conftest import FakeServer, Shell
 
 MOUNT = {"path": "secret/", "type": "kv", "options": {"version": "2"}}

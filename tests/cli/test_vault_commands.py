@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from conclave.cli import ABSENT
+from conclave.cli.registry import ABSENT
 from conclave.config.schema import InmemStorage, ServerConfig
 from conclave.server.main import log_rotation
 from conclave.server.options import Options

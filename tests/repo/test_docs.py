@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from msgspec import Struct, structs
 
-from conclave.cli import REGISTRY as COMMANDS
+from conclave.cli.registry import REGISTRY as COMMANDS
 from conclave.config.schema import AuditDevice, Listener, RaftStorage, RetryJoin, ServerConfig, Telemetry, UserLockout
 from conclave.config.values import meta_of
 from conclave.engines import REGISTRY as ENGINES

@@ -1,1 +1,1 @@
-"""The commands, one file per group. Only `conclave.cli.REGISTRY` refers to them."""
+"""The commands, one file per group. Only `cli/registry.py` refers to them."""

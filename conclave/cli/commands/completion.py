@@ -2,9 +2,8 @@
 
 from typing import Final
 
-from conclave.cli import REGISTRY
 from conclave.cli.command import Call, command
-from conclave.cli.main import load
+from conclave.cli.registry import REGISTRY, load
 from conclave.cli.usage import PROGRAM, members, synopsis
 from conclave.client.errors import EXIT_OK, UsageError
 

@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from conclave.client.connection import Settings
+from conclave.client.settings import Settings
 
 
 class Options(NamedTuple):

@@ -9,7 +9,7 @@ from conclave.agent.config import Cert, Config
 from conclave.agent.errors import AgentError
 from conclave.agent.options import Options
 from conclave.agent.upstream import Trust, Upstream
-from conclave.client.connection import Settings
+from conclave.client.settings import Settings
 from conclave.formats.text import variable
 
 

@@ -5,25 +5,28 @@ A request is never repeated here, because it may have had its effect. One redire
 
 import http.client
 import json
-import select
 import ssl
-import time
-from collections import deque
 from collections.abc import Generator, Mapping
-from contextlib import closing, suppress
+from contextlib import closing
 from typing import Any, Final, NamedTuple, TypeAlias
-from urllib.parse import quote, urljoin, urlsplit
+from urllib.parse import quote, urlsplit
 
 from conclave import __version__
 from conclave.agent.errors import AgentError, Rejected
-from conclave.client.connection import COPY_BYTES, RESPONSE_BYTES_MAX, Settings, connection_to, reason
-from conclave.client.errors import ServerError
+from conclave.client.connection import (
+    COPY_BYTES,
+    RESPONSE_BYTES_MAX,
+    Exchange,
+    HttpRequest,
+    Transport,
+    base_url,
+    redirected,
+)
+from conclave.client.errors import NoResponse, ServerError, Unreachable
+from conclave.client.responses import json_object
+from conclave.client.settings import Settings
 from conclave.client.tls import tls_context
-from conclave.formats.documents import parse_json
 
-IDLE_CONNECTIONS_MAX: Final = 8
-IDLE_SECONDS_MAX: Final = 30.0
-"""Older connections are not reused: load balancers drop idle ones without notice."""
 _STREAMED: Final = ("/sys/monitor", "/sys/storage/raft/snapshot")
 """Answers without a limit on their size."""
 
@@ -46,14 +49,6 @@ class Reply(NamedTuple):
     headers: tuple[tuple[str, str], ...] = ()
     body: bytes = b""
     stream: Generator[bytes, None, None] | None = None
-
-
-def document(body: bytes) -> Document:
-    """Return the JSON object in a body; an empty one if there is none."""
-    with suppress(ValueError, RecursionError):
-        if isinstance(value := parse_json(body), dict):
-            return value
-    return {}
 
 
 class Trust:
@@ -87,10 +82,7 @@ class Upstream:
         self.trust = trust
         self.settings = trust.settings
         self._keeps_alive = keeps_alive
-        self._proxy = proxy
-        address = self.settings.address
-        self._base = "http://localhost" if address.startswith("unix://") else address.rstrip("/")
-        self._idle: deque[tuple[http.client.HTTPConnection, float]] = deque()
+        self._transport = Transport(self.settings, trust.context, proxy=proxy)
 
     def ask(
         self,
@@ -119,7 +111,7 @@ class Upstream:
         target = "/v1/" + quote(path, safe="/?&=%:@+,", errors="surrogateescape")
         data = b"" if body is None else json.dumps(body).encode()
         reply = self.send(Request(method, target, {name: value for name, value in headers.items() if value}, data))
-        response = document(reply.body)
+        response = json_object(reply.body)
         if reply.status >= 300:
             cause = "; ".join(map(str, response.get("errors") or ())) or http.client.responses.get(reply.status, "")
             raise Rejected(f"{method} {path}: {reply.status} {' '.join(cause.split())}", reply.status)
@@ -133,72 +125,44 @@ class Upstream:
         Raises:
             AgentError: there is no response.
         """
-        url = self._base + request.target
-        reply = self._exchange(request, url, is_pooled=self._keeps_alive)
+        url, headers = base_url(self.settings.address) + request.target, dict(self.settings.headers) | request.headers
+        sent = HttpRequest(request.method, url, headers, request.body or None)
+        reply = self._exchange(sent, keeps_alive=self._keeps_alive)
         location = next((value for name, value in reply.headers if name.lower() == "location"), "")
         if reply.status not in (301, 307, 308) or not location or not self.settings.are_redirects_followed:
             return reply
-        moved = urljoin(url, location)
-        if url.startswith("https:") and not moved.startswith("https:"):
-            raise AgentError("the server redirects from https to http")
-        return self._exchange(request, moved, is_pooled=False)
-
-    def _exchange(self, request: Request, url: str, *, is_pooled: bool) -> Reply:
-        connection = (self._reused() if is_pooled else None) or self._connect(request.method, url)
-        parts = urlsplit(url)
-        headers = {**dict(self.settings.headers), **request.headers}
         try:
-            target = parts.path + ("?" + parts.query if parts.query else "")
-            connection.request(request.method, target, request.body or None, headers)
-            line = connection.sock
-            response = connection.getresponse()
-            if request.method == "GET" and response.status == 200 and parts.path.endswith(_STREAMED):
-                line.settimeout(None)
-                return Reply(200, tuple(response.getheaders()), stream=_pieces(connection, response))
-            body = _whole(response)
-        except (OSError, http.client.HTTPException) as error:
-            connection.close()
-            place = self.settings.address if self.settings.address.startswith("unix://") else url
-            raise AgentError(f"no response from the server: {reason(error, place)}") from error
-        except ValueError:  # its message quotes the header
-            connection.close()
-            raise AgentError("the token, a header or the path has characters that HTTP does not allow") from None
-        if is_pooled and not response.will_close and len(self._idle) < IDLE_CONNECTIONS_MAX:
-            self._idle.append((connection, time.monotonic()))
-        else:
-            connection.close()
-        return Reply(response.status, tuple(response.getheaders()), body)
+            sent = redirected(sent, location)
+        except Unreachable:
+            raise AgentError("the server redirects from https to http") from None
+        return self._exchange(sent, keeps_alive=False)
 
-    def _connect(self, method: str, url: str) -> http.client.HTTPConnection:
+    def _exchange(self, sent: HttpRequest, *, keeps_alive: bool) -> Reply:
         try:
-            return connection_to(method, url, self.settings, self.trust.context, self._proxy)
-        except ServerError as error:
+            exchange = self._transport.send(sent, keeps_alive=keeps_alive)
+            status, headers = exchange.response.status, tuple(exchange.response.getheaders())
+            if sent.method == "GET" and status == 200 and urlsplit(sent.url).path.endswith(_STREAMED):
+                exchange.sock.settimeout(None)
+                return Reply(status, headers, stream=_pieces(exchange))
+            with exchange as response:
+                return Reply(status, headers, _whole(response))
+        except NoResponse as error:
+            raise AgentError(f"no response from the server: {error.reason}") from error
+        except Unreachable as error:
             raise AgentError(str(error)) from error
-
-    def _reused(self) -> http.client.HTTPConnection | None:
-        """Take an idle connection that the server has not closed."""
-        while True:
-            try:
-                connection, idle_since = self._idle.pop()
-            except IndexError:
-                return None
-            events = select.poll()
-            events.register(connection.sock, select.POLLIN)
-            if time.monotonic() - idle_since < IDLE_SECONDS_MAX and not events.poll(0):
-                return connection
-            connection.close()
+        except ValueError:  # its message quotes the header
+            raise AgentError("the token, a header or the path has characters that HTTP does not allow") from None
 
 
 def _whole(response: http.client.HTTPResponse) -> bytes:
-    with response:
-        body = response.read(RESPONSE_BYTES_MAX + 1)
+    body = response.read(RESPONSE_BYTES_MAX + 1)
     if len(body) > RESPONSE_BYTES_MAX or response.length:
         raise http.client.HTTPException(f"the body is incomplete, or larger than {RESPONSE_BYTES_MAX} bytes")
     return body
 
 
-def _pieces(connection: http.client.HTTPConnection, response: http.client.HTTPResponse) -> Generator[bytes, None, None]:
-    with closing(connection), response:
+def _pieces(exchange: Exchange) -> Generator[bytes, None, None]:
+    with closing(exchange.connection), exchange.response as response:
         while piece := response.read1(COPY_BYTES):
             yield piece
         if response.length:

@@ -5,8 +5,7 @@ from typing import Any, Final, NamedTuple
 
 from conclave.cli.command import Call, doing
 from conclave.cli.reading import line
-from conclave.client.connection import Missing
-from conclave.client.errors import Rejected, ServerError, Unreachable
+from conclave.client.errors import Missing, Rejected, ServerError, Unreachable
 
 UNCERTAIN: Final = (
     "This share may have arrived and completed the ceremony. Enter it again now, with -nonce={nonce}: "

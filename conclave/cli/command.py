@@ -15,7 +15,7 @@ from conclave.cli.flags import Flag, Kind, Values, parse_flags
 from conclave.client.errors import EXIT_LOCAL, CommandError, ServerError, UsageError
 
 if TYPE_CHECKING:
-    from conclave.client.connection import Client
+    from conclave.client.api import Client
 
 ANY_NUMBER: Final = 1 << 30
 """The upper bound of commands that accept any number of arguments."""
@@ -127,7 +127,7 @@ class Call:
         """The client, configured by flags, environment and token file."""
         if self._client is None:
             from conclave.cli.settings import client_settings
-            from conclave.client.connection import Client
+            from conclave.client.api import Client
 
             self._client = Client(client_settings(self.flags, self.environment))
         return self._client

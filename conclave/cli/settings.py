@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Final
 
 from conclave.cli.flags import Values, setting
-from conclave.client.connection import TIMEOUT_SECONDS, Settings
 from conclave.client.errors import UsageError
+from conclave.client.settings import TIMEOUT_SECONDS, Settings
 from conclave.formats.go_durations import NANOSECONDS, go_duration, parse_duration
 from conclave.formats.text import clean_value, decode_text
 

@@ -1,1 +1,5 @@
-"""An HTTP client for Vault's API. Start with `connection.py`."""
+"""The HTTP client for Vault's API, used by the command line, the agent, and nodes that join a cluster.
+
+`connection.py` connects and sends. Each user has its own rules for redirects, retries and messages; `api.py` has those of
+the command line, with Vault's operations.
+"""

@@ -43,8 +43,28 @@ class Rejected(ServerError):
         self.messages = messages
 
 
+class Missing(Rejected):
+    """Status 404; the body may contain more, such as the metadata of a deleted version."""
+
+    def __init__(self, text: str, *, body: bytes, messages: list[str]) -> None:
+        super().__init__(text, status=404, messages=messages)
+        self.body = body
+
+
 class Unreachable(ServerError):
-    """There was no response: connection refused, unknown host, failed TLS, timeout."""
+    """The server's address, or the target of a redirect, cannot be used; or there was no response."""
+
+
+class NoResponse(Unreachable):
+    """Connecting, sending or reading failed: connection refused, unknown host, failed TLS, timeout.
+
+    Attributes:
+        reason: the cause, without the request's method and URL.
+    """
+
+    def __init__(self, method: str, url: str, reason: str) -> None:
+        super().__init__(f'{method.capitalize()} "{url}": {reason}')
+        self.reason = reason
 
 
 class OutputOnly(CommandError):

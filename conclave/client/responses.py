@@ -1,11 +1,14 @@
-"""The envelope of a response: parses a server's JSON, and prints it again.
+"""Parses responses: Vault's envelope, and its errors.
 
 Pure. Only the fields of Vault's envelope are kept, in the order of Vault's command line.
 """
 
+from contextlib import suppress
+from http import HTTPStatus
 from typing import Any, Final, NamedTuple
 
-from conclave.formats.documents import Fields
+from conclave.client.errors import Missing, Rejected, ServerError
+from conclave.formats.documents import Fields, parse_json
 
 _AUTH_FIELDS: Final = {
     "client_token": "",
@@ -21,6 +24,31 @@ _AUTH_FIELDS: Final = {
     "mfa_requirement": None,
 }
 _WRAP_FIELDS: Final = ("token", "accessor", "ttl", "creation_time", "creation_path", "wrapped_accessor")
+
+
+class HttpReply(NamedTuple):
+    """A response: status, body, and the request."""
+
+    status: int
+    body: bytes
+    method: str
+    url: str
+
+    def json(self) -> dict[str, Any]:
+        """Return the body as an object; an empty body becomes an empty object.
+
+        Raises:
+            ServerError: it is not a JSON object.
+        """
+        if not self.body.strip():
+            return {}
+        try:
+            value = parse_json(self.body)
+        except ValueError as error:
+            raise ServerError(f"failed to read the response of {self.url}: {error}") from error
+        if not isinstance(value, dict):
+            raise ServerError(f"failed to read the response of {self.url}: it is not a JSON object")
+        return value
 
 
 class Secret(NamedTuple):
@@ -76,3 +104,27 @@ def secret_of(response: dict[str, Any]) -> Secret:
         wrap_info=response.get("wrap_info"),
         mount_type=response.get("mount_type") or "",
     )
+
+
+def rejection(response: HttpReply, namespace: str) -> Rejected:
+    """Convert an error answer into an exception."""
+    content = json_object(response.body)
+    is_envelope = "request_id" in content  # of a response without errors, such as that of a deleted version
+    messages = content.get("errors", (content.get("warnings") or []) if is_envelope else None)
+    is_listed = isinstance(messages, list) and bool(messages)
+    texts = [str(message) for message in messages] if isinstance(messages, list) else []
+    where = f"Namespace: {namespace}\n" if namespace else ""
+    head = f"Error making API request.\n\n{where}URL: {response.method} {response.url}\nCode: {response.status}. "
+    raw = "" if isinstance(messages, list) else response.body.decode(errors="replace")
+    text = head + ("Errors:\n\n" + "\n".join(f"* {t}" for t in texts) if is_listed else "Raw Message:\n\n" + raw)
+    if response.status == HTTPStatus.NOT_FOUND:
+        return Missing(text, body=response.body, messages=texts)
+    return Rejected(text, status=response.status, messages=texts)
+
+
+def json_object(body: bytes) -> dict[str, Any]:
+    """Return the JSON object in a body; an empty one if there is none."""
+    with suppress(ValueError, RecursionError):
+        if isinstance(value := parse_json(body), dict):
+            return value
+    return {}

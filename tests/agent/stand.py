@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from conclave.agent.upstream import Document, Trust, Upstream
-from conclave.client.connection import Settings
+from conclave.client.settings import Settings
 from tests.e2e.processes.nodes import conclave, environment, free_ports, wait_until
 
 BAO = str(Path(sys.executable).with_name("bao"))

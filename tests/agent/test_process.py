@@ -10,7 +10,8 @@ from typing import Any
 
 import pytest
 
-from conclave.agent.upstream import Request, document
+from conclave.agent.upstream import Request
+from conclave.client.responses import json_object
 from tests.agent.stand import LISTENER, Agents, Server, upstream
 from tests.e2e.processes.nodes import conclave
 from tests.support.outside import Asked, HttpResponse, OutsideServer
@@ -162,7 +163,7 @@ def test_one_connection_carries_many_kinds_of_requests(place: str) -> None:
         for method, path, body in sent:
             connection.request(method, f"/v1/{path}", body, ASKING)
             response = connection.getresponse()
-            seen.append((response.status, response.will_close, document(response.read()).get("data")))
+            seen.append((response.status, response.will_close, json_object(response.read()).get("data")))
 
     assert seen == [(204, False, None), (200, False, None), (200, False, {"a": 1})]
 

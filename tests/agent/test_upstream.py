@@ -5,7 +5,7 @@ import pytest
 from conclave.agent.errors import AgentError
 from conclave.agent.server_settings import proxy_for
 from conclave.agent.upstream import Trust, Upstream
-from conclave.client.connection import Settings
+from conclave.client.settings import Settings
 from tests.agent.stand import Server, upstream
 from tests.support.outside import OutsideServer
 

@@ -2,7 +2,8 @@
 
 import pytest
 
-from tests.cli.conftest import FakeServer, Shell
+from tests.cli.conftest import Shell
+from tests.support.fake_api import FakeServer
 from tests.support.pgp_holders import Holder
 
 STATE, UPDATE, VERIFY = "/v1/sys/rotate/root/init", "/v1/sys/rotate/root/update", "/v1/sys/rotate/root/verify"

@@ -6,7 +6,8 @@ import pytest
 
 from conclave.cli.flags import Flag, Kind, Values
 from conclave.cli.registry import REGISTRY, load
-from tests.cli.conftest import FakeServer, Shell
+from tests.cli.conftest import Shell
+from tests.support.fake_api import FakeServer
 
 MOUNT = {"path": "secret/", "type": "kv", "options": {"version": "2"}}
 RESPONSE = {

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from conclave.cli import reading
-from conclave.client.connection import Client
+from conclave.client.api import Client
 from conclave.formats.text import TextError
 from tests.cli.conftest import Shell
 

@@ -10,7 +10,8 @@ import pytest
 from cryptography import x509
 
 from conclave.cli.pki import findings, health
-from conclave.client.connection import Client, Settings
+from conclave.client.api import Client
+from conclave.client.settings import Settings
 from tests.cli.conftest import Shell
 from tests.e2e.processes.nodes import Cluster, Node, environment
 

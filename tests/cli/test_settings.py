@@ -5,8 +5,8 @@ import pytest
 from conclave.cli.command import HTTP_FLAGS
 from conclave.cli.flags import parse_flags
 from conclave.cli.settings import client_settings, read_token, store_token
-from conclave.client.connection import TIMEOUT_SECONDS, Settings
 from conclave.client.errors import UsageError
+from conclave.client.settings import TIMEOUT_SECONDS, Settings
 
 
 def settings(**environment: str) -> Settings:

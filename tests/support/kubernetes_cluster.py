@@ -3,8 +3,8 @@
 from typing import Any
 
 from conclave.sdk.jwt import BadToken, read_public_key, read_token, verified_claims
-from tests.cli.authority import certificate
 from tests.kubernetes.rights import REVIEW_TOKENS, allows_request, documented_rules
+from tests.support.authority import certificate
 from tests.support.identity_provider import NOW, RSA, PrivateKey, pem, sign
 from tests.support.outside import Asked, HttpResponse
 

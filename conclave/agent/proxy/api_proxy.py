@@ -12,7 +12,8 @@ from conclave.agent.config import Config, Listener
 from conclave.agent.errors import AgentError
 from conclave.agent.metrics import Metrics
 from conclave.agent.proxy.cache import Cache
-from conclave.agent.upstream import Reply, Request, Upstream, document
+from conclave.agent.upstream import Reply, Request, Upstream
+from conclave.client.responses import json_object
 
 log = logging.getLogger(__name__)
 
@@ -81,7 +82,7 @@ class ApiProxy:
         return rejection(400, "format must be json or prometheus")
 
     def _clear(self, request: Request) -> Reply:
-        fields = document(request.body)
+        fields = json_object(request.body)
         try:
             if self._cache:
                 self._cache.clear(*(str(fields.get(name) or "") for name in ("type", "value", "namespace")))
@@ -117,7 +118,7 @@ class ApiProxy:
 
 def _without_token(reply: Reply, token: str) -> Reply:
     """Remove the agent's token and its accessor from the responses of lookup-self and renew-self."""
-    response = document(reply.body)
+    response = json_object(reply.body)
     data, auth = response.get("data") or {}, response.get("auth") or {}
     if data.get("id") == token and "accessor" in data:
         del data["id"], data["accessor"]

@@ -22,7 +22,8 @@ from conclave.agent.errors import AgentError
 from conclave.agent.leases import Lease, lease_of, renewed
 from conclave.agent.metrics import Metrics
 from conclave.agent.threads import NEVER, Worker
-from conclave.agent.upstream import Reply, Request, Upstream, document
+from conclave.agent.upstream import Reply, Request, Upstream
+from conclave.client.responses import json_object
 
 log = logging.getLogger(__name__)
 
@@ -167,7 +168,7 @@ class Cache(Worker):
         return reply._replace(headers=(*reply.headers, ("X-Cache", "MISS")))
 
     def _store(self, key: bytes, path: str, request: Request, body: bytes, now: float) -> None:
-        response, token = document(body), request.headers.get("x-vault-token", "")
+        response, token = json_object(body), request.headers.get("x-vault-token", "")
         lease = lease_of(response, token, now, request.headers.get("x-vault-namespace", ""))
         if lease is None or not lease.is_renewable:
             return
@@ -201,7 +202,7 @@ class Cache(Worker):
         if found is None:
             return
         area, variant, rest = found.groups("")
-        fields = document(request.body)
+        fields = json_object(request.body)
         if variant in ("-prefix", "-force"):
             directory = rest.rstrip("/") + "/"
             self._evict(

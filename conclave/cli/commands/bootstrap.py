@@ -14,7 +14,7 @@ from conclave.cli.flags import Flag, Kind
 from conclave.client.errors import CommandError, ServerError, UsageError
 
 if TYPE_CHECKING:
-    from conclave.client.connection import Client
+    from conclave.client.api import Client
     from conclave.kubernetes.key_secret import KeySecret
 
 MEMBERS_MAX: Final = 64

@@ -17,7 +17,7 @@ import conclave
 from conclave.cli.command import Call, command
 from conclave.cli.commands.monitor import LOG_FORMAT
 from conclave.cli.flags import Flag, Kind
-from conclave.client.connection import Client, Feed
+from conclave.client.api import Client, Feed
 from conclave.client.errors import EXIT_OK, CommandError, ServerError, UsageError
 from conclave.formats.documents import pretty_json
 from conclave.formats.go_durations import NANOSECONDS, parse_duration

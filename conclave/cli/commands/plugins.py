@@ -6,8 +6,7 @@ from conclave.cli.command import FORMAT, OUTPUT_FLAGS, Call, command, doing
 from conclave.cli.flags import Flag, Kind
 from conclave.cli.output import field_of, show_document, show_field, show_rows
 from conclave.cli.table import rows_of, table
-from conclave.client.connection import Missing
-from conclave.client.errors import EXIT_OK, UsageError
+from conclave.client.errors import EXIT_OK, Missing, UsageError
 from conclave.client.responses import secret_of
 from conclave.formats.documents import cell
 

@@ -15,7 +15,7 @@ from typing import Any, Final
 from urllib.parse import parse_qs, urlsplit
 
 from conclave.cli.command import Call, doing
-from conclave.client.connection import Client
+from conclave.client.api import Client
 from conclave.client.errors import CommandError, ServerError, UsageError
 from conclave.client.responses import Secret
 

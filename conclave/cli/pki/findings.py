@@ -7,7 +7,7 @@ from functools import cached_property
 from typing import Any, NamedTuple, TypeAlias
 
 from conclave.cli.pki.issuers import data_of, has_signed, parse_certificate
-from conclave.client.connection import Client
+from conclave.client.api import Client
 from conclave.client.errors import Rejected
 from conclave.formats.x509.reader import Certificate
 

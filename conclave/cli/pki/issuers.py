@@ -11,7 +11,7 @@ from typing import Any, NamedTuple, TypeVar
 from cryptography import x509
 
 from conclave.cli.command import doing
-from conclave.client.connection import Client
+from conclave.client.api import Client
 from conclave.client.errors import Rejected, ServerError
 from conclave.client.responses import Secret
 from conclave.formats.x509.reader import Certificate, read_certificates

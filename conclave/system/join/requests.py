@@ -10,14 +10,18 @@ Source: Vault's pages "Integrated storage" and "sys/storage/raft".
 
 import asyncio
 import base64
-import http.client
 import ssl
+from http import HTTPStatus
 from typing import Any, Final
 from urllib.parse import urlsplit
 
 import msgspec
 from msgspec import Struct
 
+from conclave.client.connection import HttpRequest, Transport
+from conclave.client.errors import Unreachable
+from conclave.client.settings import Settings
+from conclave.client.tls import trusting
 from conclave.cluster.errors import SignedAddressRejected
 from conclave.cluster.replica import Discovery, JoinRequest, JoinTicket
 from conclave.formats.pem import as_file
@@ -83,7 +87,7 @@ async def has_cluster(target: JoinTarget) -> bool:
     try:
         _, response = await asyncio.to_thread(_send, target, "GET", INIT_PATH, None, ASK_SECONDS_MAX)
         decoded = msgspec.json.decode(response)
-    except (OSError, http.client.HTTPException, ValueError):
+    except (Unreachable, OSError, ValueError):
         return False
     return isinstance(decoded, dict) and decoded.get("initialized") is True
 
@@ -163,17 +167,13 @@ async def _ask(
     body = msgspec.json.encode(fields)
     try:
         status, response = await asyncio.to_thread(_send, target, "POST", path, body, seconds_max)
-    except ssl.SSLCertVerificationError as error:
-        reason = error.verify_message or error.reason
-        text = WRONG_NAME if error.verify_code in _WRONG_NAME_CODES else NOT_TRUSTED
-        raise JoinFailed(text.format(address=target.leader_api_address, reason=reason)) from error
-    except (OSError, http.client.HTTPException, ValueError) as error:
-        raise JoinFailed(f"cannot reach {target.leader_api_address or 'the leader'}: {error}") from error
+    except (Unreachable, OSError, ValueError) as error:
+        raise JoinFailed(_unreachable(target.leader_api_address, error.__cause__ or error)) from error
     try:
         decoded = msgspec.json.decode(response)
     except ValueError as error:  # msgspec's own error, or text that is not UTF-8
         raise JoinFailed(f"{target.leader_api_address} returned no JSON") from error
-    if status != http.client.OK or not isinstance(decoded, dict) or not isinstance(decoded.get("data"), dict):
+    if status != HTTPStatus.OK or not isinstance(decoded, dict) or not isinstance(decoded.get("data"), dict):
         errors = decoded.get("errors") if isinstance(decoded, dict) else None
         text = "; ".join(str(each) for each in errors) if errors else f"status {status}"
         raise JoinFailed(text, is_rejection=400 <= status < 500)
@@ -181,50 +181,29 @@ async def _ask(
     return data
 
 
+def _unreachable(address: str, cause: BaseException) -> str:
+    if isinstance(cause, ssl.SSLCertVerificationError):
+        message = WRONG_NAME if cause.verify_code in _WRONG_NAME_CODES else NOT_TRUSTED
+        return message.format(address=address, reason=cause.verify_message or cause.reason)
+    return f"cannot reach {address or 'the leader'}: {cause}"
+
+
 def _send(target: JoinTarget, method: str, path: str, body: bytes | None, seconds_max: float) -> tuple[int, bytes]:
-    """Send one request, and return status and body. For a thread."""
-    connection = _connect(target, seconds_max)
-    try:
-        connection.request(method, path, body, {"Content-Type": "application/json", "X-Vault-Request": "true"})
-        response = connection.getresponse()
-        return response.status, response.read(RESPONSE_BYTES_MAX)
-    finally:
-        connection.close()
-
-
-def _connect(target: JoinTarget, seconds_max: float) -> http.client.HTTPConnection:
+    """Send one request, and return status and body. This blocks, so it runs in a thread."""
     address = urlsplit(target.leader_api_address)
     if address.scheme not in ("http", "https") or not address.hostname:
         raise ValueError(f"{target.leader_api_address!r} is not an address in the form https://host:port")
-    if address.scheme == "http":
-        return http.client.HTTPConnection(address.hostname, address.port or 80, timeout=seconds_max)
-    return _NamedConnection(
-        address.hostname,
-        address.port or 443,
-        server_name=target.server_name,
-        context=_tls_context(target),
-        seconds_max=seconds_max,
-    )
-
-
-class _NamedConnection(http.client.HTTPSConnection):
-    """A TLS connection whose certificate is checked against a configured name instead of the host."""
-
-    def __init__(self, host: str, port: int, *, server_name: str, context: ssl.SSLContext, seconds_max: float) -> None:
-        super().__init__(host, port, timeout=seconds_max, context=context)
-        self._tls = context
-        self._server_name = server_name
-
-    def connect(self) -> None:
-        """Connect, and verify the server's certificate."""
-        http.client.HTTPConnection.connect(self)
-        self.sock = self._tls.wrap_socket(self.sock, server_hostname=self._server_name or self.host)
+    _ = address.port  # raises a ValueError that says what is wrong with it
+    settings = Settings(tls_server_name=target.server_name, timeout_seconds=seconds_max)
+    headers = {"Content-Type": "application/json", "X-Vault-Request": "true"}
+    request = HttpRequest(method, f"{address.scheme}://{address.netloc}{path}", headers, body)
+    with Transport(settings, lambda: _tls_context(target)).send(request) as response:
+        return response.status, response.read(RESPONSE_BYTES_MAX)
 
 
 def _tls_context(target: JoinTarget) -> ssl.SSLContext:
-    context = ssl.create_default_context(cadata=target.authority_pem or None)
+    context = trusting(target.authority_pem)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
-    context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # like other clients; many private authorities lack an extension
     if target.client_certificate_pem:
         with as_file(f"{target.client_key_pem}\n{target.client_certificate_pem}") as name:
             context.load_cert_chain(name)

@@ -9,7 +9,8 @@ from urllib.request import ProxyHandler, build_opener
 
 import pytest
 
-from tests.cli.conftest import FakeServer, Run, Shell
+from tests.cli.conftest import Run, Shell
+from tests.support.fake_api import FakeServer
 
 PAGE = "https://idp.example/login?state=s1&nonce=n"
 BEGIN = "PUT /v1/auth/sso/oidc/auth_url"

@@ -5,7 +5,8 @@ from io import StringIO
 import pytest
 
 from conclave.cli.main import main
-from tests.cli.conftest import FakeServer, Shell
+from tests.cli.conftest import Shell
+from tests.support.fake_api import FakeServer
 
 PHONE, CARD = {"id": "m1", "name": "phone"}, {"id": "m2"}
 REQUIREMENT = {"mfa_request_id": "r1", "mfa_constraints": {"a": {"any": [PHONE, CARD]}, "b": {"any": [CARD]}}}

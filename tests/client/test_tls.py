@@ -5,10 +5,10 @@ from pathlib import Path
 import pytest
 from cryptography.x509 import load_der_x509_certificate
 
-from conclave.client.connection import Settings
 from conclave.client.errors import ServerError
+from conclave.client.settings import Settings
 from conclave.client.tls import tls_context
-from tests.cli.authority import certificate, key_pem
+from tests.support.authority import certificate, key_pem
 
 
 def names(context: ssl.SSLContext) -> list[str]:

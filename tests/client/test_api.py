@@ -1,13 +1,22 @@
+from collections.abc import Iterator
 from io import BytesIO
 from pathlib import Path
 
 import pytest
 
-from conclave.client.connection import Client, Settings
+from conclave.client.api import Client
 from conclave.client.errors import OutputOnly, Rejected, ServerError, Unreachable
-from tests.cli.conftest import FakeServer
+from conclave.client.settings import Settings
+from tests.support.fake_api import FakeServer
 
 NO_ERRORS: dict[str, list[str]] = {"errors": []}
+
+
+@pytest.fixture
+def server() -> Iterator[FakeServer]:
+    fake = FakeServer()
+    yield fake
+    fake.close()
 
 
 def client(server: FakeServer, **settings: object) -> Client:

@@ -1,0 +1,261 @@
+"""Vault's operations (read, list, write, patch, delete, unwrap), as the command line sends them.
+
+Rules: The token is only sent in X-Vault-Token, and never unencrypted to another host. At most one redirect is followed, and
+never from https to http. Requests are only retried if BAO_MAX_RETRIES allows it, and only after answers that mean that
+nothing was done (412 and 5xx except 501). A request may be shown instead of sent.
+Not supported: proxies, compression, reuse of connections; most commands make one to three requests.
+Source: Vault's pages "HTTP API" and "Commands (CLI)"; its environment variables.
+"""
+
+import http.client
+import re
+import socket
+import time
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from typing import IO, Any, Final
+from urllib.parse import quote, urlencode
+
+from conclave.client.connection import COPY_BYTES, RESPONSE_BYTES_MAX, HttpRequest, Transport, base_url, redirected
+from conclave.client.dry_run import curl_command, policy_for
+from conclave.client.errors import CommandError, Missing, OutputOnly, ServerError
+from conclave.client.responses import HttpReply, Secret, json_object, rejection, secret_of
+from conclave.client.settings import Settings
+from conclave.client.tls import tls_context
+from conclave.formats.documents import compact_json
+
+RETRY_WAIT_SECONDS: Final = 1.0
+_REDIRECTS: Final = frozenset({301, 302, 303, 307, 308})
+_PATH_SAFE: Final = "/-._~!$&'()*+,;=:@"
+_UNPRINTABLE: Final = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028\u2029\ud800-\udfff]")
+_HEADER_NAME: Final = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
+_PASSWORD: Final = re.compile(r"^(\w+://[^/@:]*):[^/@]*@")
+"""A password in an address; it is neither sent nor shown."""
+
+
+class Client:
+    """Sends requests to one server."""
+
+    def __init__(self, settings: Settings, *, pause: Callable[[float], None] = time.sleep) -> None:
+        self.settings = settings
+        self._pause = pause
+        self._transport = Transport(settings, lambda: tls_context(settings), header_encoding="utf-8")
+
+    def replaced(self, **changes: Any) -> "Client":
+        """Return a client with some settings changed, such as `token`, `wrap_ttl` or `show`."""
+        return Client(self.settings._replace(**changes), pause=self._pause)
+
+    # --- Vault's operations ---
+
+    def read(self, path: str, params: Mapping[str, str | list[str]] | None = None) -> Secret | None:
+        """Read a path; None if it does not exist.
+
+        Raises:
+            Rejected, Unreachable: see their classes; the same holds for all methods here.
+        """
+        return self._secret("GET", path, params=params)
+
+    def list_names(self, path: str, params: Mapping[str, str] | None = None, *, verb: str = "list") -> Secret | None:
+        """List a path (recursively with the verb "scan"); None if it has no names."""
+        return self._secret("GET", path, params={verb: "true", **(params or {})})
+
+    def write(self, path: str, data: Any = None, *, method: str = "PUT") -> Secret | None:
+        """Write; None if the response is empty."""
+        return self._secret(method, path, body=data, is_read=False)
+
+    def patch(self, path: str, data: Any) -> Secret | None:
+        """Merge data into the existing."""
+        return self._secret("PATCH", path, body=data, is_read=False)
+
+    def delete(self, path: str, params: Mapping[str, str | list[str]] | None = None) -> Secret | None:
+        """Delete a path; None if the response is empty."""
+        return self._secret("DELETE", path, params=params, is_read=False)
+
+    def unwrap(self, body: Any = None) -> Secret | None:
+        """Return the wrapped response of a wrapping token; None if that answer was a 404."""
+        return self._secret("PUT", "sys/wrapping/unwrap", body=body)
+
+    def fetch(
+        self, method: str, path: str, body: Any = None, params: Mapping[str, Any] | None = None
+    ) -> dict[str, Any]:
+        """Send a request to a `sys/` path and return the JSON object of its response."""
+        return self.request(method, path, params=params, body=body).json()
+
+    def _secret(
+        self,
+        method: str,
+        path: str,
+        *,
+        params: Mapping[str, Any] | None = None,
+        body: Any = None,
+        is_read: bool = True,
+    ) -> Secret | None:
+        try:
+            response = self.request(method, path, params=params, body=body)
+        except Missing as error:
+            if not is_read:
+                raise
+            content = json_object(error.body)
+            return secret_of(content) if content.get("data") or content.get("warnings") else None
+        content = response.json()
+        return secret_of(content) if content else None
+
+    # --- one request ---
+
+    def request(
+        self, method: str, path: str, *, params: Mapping[str, Any] | None = None, body: Any = None
+    ) -> HttpReply:
+        """Send one request, with a JSON body or none.
+
+        Raises:
+            Missing: status 404.
+            Rejected: any other error status.
+            Unreachable: there was no response.
+            OutputOnly: the request must be shown, not sent.
+        """
+        data = None if body is None else compact_json(body).encode()
+        sent = self._build(method, path, params, data)
+        self._show(sent, path)
+        response = self._send_with_retries(sent)
+        if response.status >= http.client.BAD_REQUEST:
+            raise rejection(response, self.settings.namespace)
+        return response
+
+    def download(self, path: str, target: IO[bytes]) -> None:
+        """Copy the body of a GET into a file, piece by piece."""
+        sent = self._build("GET", path, None, None)
+        self._reject_dry_run()
+        with self._open(sent) as response:
+            if response.status >= http.client.BAD_REQUEST:
+                answer = HttpReply(response.status, response.read(RESPONSE_BYTES_MAX), "GET", sent.url)
+                raise rejection(answer, self.settings.namespace)
+            while piece := response.read(COPY_BYTES):
+                try:
+                    target.write(piece)
+                except OSError as error:
+                    raise CommandError(f"failed to write the snapshot: {error.strerror}") from error
+
+    def feed(self, path: str, params: Mapping[str, Any]) -> "Feed":
+        """Start to read a response that continues until one side ends it.
+
+        Raises:
+            Rejected, Unreachable: see their classes.
+        """
+        sent = self._build("GET", path, params, None)
+        self._reject_dry_run()
+        exchange = self._transport.send(sent)
+        if exchange.response.status >= http.client.BAD_REQUEST:
+            with exchange as response:
+                raise rejection(HttpReply(response.status, response.read(RESPONSE_BYTES_MAX), "GET", sent.url), "")
+        return Feed(exchange.response, exchange.sock)
+
+    def upload(self, path: str, source: IO[bytes], length_bytes: int) -> None:
+        """Send a file as the body of a POST, piece by piece."""
+        sent = self._build("POST", path, None, source)
+        sent.headers["Content-Length"] = str(length_bytes)
+        self._reject_dry_run()
+        response = self._send(sent)
+        if response.status >= http.client.BAD_REQUEST:
+            raise rejection(response, self.settings.namespace)
+
+    def _build(
+        self, method: str, path: str, params: Mapping[str, Any] | None, body: bytes | IO[bytes] | None
+    ) -> HttpRequest:
+        settings = self.settings
+        base = base_url(_PASSWORD.sub(r"\1:***@", settings.address))
+        url = f"{base}/v1/{quote(path.lstrip('/'), safe=_PATH_SAFE)}"
+        if params:
+            url += "?" + urlencode({name: params[name] for name in sorted(params)}, doseq=True)
+        own = {
+            "X-Vault-Request": "true",
+            "X-Vault-Token": settings.token,
+            "X-Vault-Namespace": settings.namespace,
+            "X-Vault-Wrap-Ttl": settings.wrap_ttl or _own_wrap_ttl(method, path),
+            "X-Vault-Api-Lock-Unlock-Key": settings.unlock_key,
+            "X-Vault-Mfa": ",".join(settings.mfa),
+        }
+        headers = {name: value for name, value in own.items() if value}
+        if method == "PATCH":
+            headers["Content-Type"] = "application/merge-patch+json"
+        headers.update(settings.headers)
+        for name, value in headers.items():
+            _check_header(name, value)
+        return HttpRequest(method, url, headers, body)
+
+    def _show(self, sent: HttpRequest, path: str) -> None:
+        if self.settings.show == "curl":
+            raise OutputOnly(curl_command(sent.method, sent.url, sent.headers, sent.body))
+        if self.settings.show == "policy":
+            raise OutputOnly(policy_for(sent.method, path, sent.url))
+
+    def _reject_dry_run(self) -> None:
+        if self.settings.show:
+            raise ServerError("a request with a snapshot cannot be shown as a command or a policy")
+
+    def _send_with_retries(self, sent: HttpRequest) -> HttpReply:
+        for attempt in range(self.settings.retries_max + 1):
+            response = self._send(sent)
+            is_temporary = response.status == http.client.PRECONDITION_FAILED or (
+                response.status >= http.client.INTERNAL_SERVER_ERROR and response.status != http.client.NOT_IMPLEMENTED
+            )
+            if not is_temporary or attempt == self.settings.retries_max:
+                break
+            self._pause(RETRY_WAIT_SECONDS * (1 + attempt / 2))
+        return response
+
+    def _send(self, sent: HttpRequest) -> HttpReply:
+        with self._open(sent) as response:
+            body = response.read(RESPONSE_BYTES_MAX + 1)
+            if len(body) > RESPONSE_BYTES_MAX:
+                raise ServerError(f"the response of {sent.url} is larger than {RESPONSE_BYTES_MAX} bytes")
+            return HttpReply(response.status, body, sent.method, sent.url)
+
+    @contextmanager
+    def _open(self, sent: HttpRequest) -> Iterator[http.client.HTTPResponse]:
+        """Yield the response, after at most one redirect."""
+        with self._transport.send(sent) as response:
+            location = response.getheader("Location")
+            if not (location and response.status in _REDIRECTS and self.settings.are_redirects_followed):
+                yield response
+                return
+        with self._transport.send(redirected(sent, location)) as response:
+            yield response
+
+
+class Feed:
+    """A response that is read while it arrives, until `close`, which any thread may call."""
+
+    def __init__(self, response: http.client.HTTPResponse, sock: socket.socket) -> None:
+        self._response = response
+        self._socket = sock
+
+    def __iter__(self) -> Iterator[bytes]:
+        """Yield the received pieces until either side ends."""
+        try:
+            while piece := self._response.read1(COPY_BYTES):
+                yield piece
+        except (OSError, ValueError, http.client.HTTPException):
+            return  # closed by this side, or the server is gone: there will be no more
+
+    def close(self) -> None:
+        """End it, and wake the reading thread."""
+        with suppress(OSError):
+            self._socket.shutdown(socket.SHUT_RDWR)
+
+
+def _check_header(name: str, value: str) -> None:
+    """Check that a header can be sent.
+
+    Raises:
+        ServerError: it cannot; the message does not contain its value, which may be secret.
+    """
+    if not _HEADER_NAME.fullmatch(name):
+        raise ServerError(f"{name!r} is not a valid header name")
+    if _UNPRINTABLE.search(value):
+        what = "the token" if name == "X-Vault-Token" else f"the header {name!r}"
+        raise ServerError(f"{what} contains unprintable characters, such as a line end, and cannot be sent")
+
+
+def _own_wrap_ttl(method: str, path: str) -> str:
+    """These two requests exist only for wrapping, so they always have a lifetime."""
+    return "5m" if method != "GET" and path.strip("/") in ("sys/wrapping/wrap", "sys/wrapping/rewrap") else ""

@@ -1,0 +1,39 @@
+"""The settings of a client."""
+
+from typing import Final, NamedTuple
+
+TIMEOUT_SECONDS: Final = 60.0
+"""Time limit of one request, unless BAO_CLIENT_TIMEOUT sets another."""
+
+
+class Settings(NamedTuple):
+    """The client's settings for every request.
+
+    Attributes:
+        address: http://host:port, https://host:port or unix:///path/to/socket.
+        namespace: with a trailing slash, or "".
+        wrap_ttl: a duration in Go's form, or "".
+        headers: additional headers, sent unchanged.
+        retries_max: number of repetitions after a response that allows them.
+        timeout_seconds: for each step of a request; None for no limit.
+        show: "curl" or "policy" to raise `OutputOnly` instead of sending; "" to send.
+    """
+
+    address: str = "https://127.0.0.1:8200"
+    token: str = ""
+    namespace: str = ""
+    wrap_ttl: str = ""
+    mfa: tuple[str, ...] = ()
+    unlock_key: str = ""
+    headers: tuple[tuple[str, str], ...] = ()
+    ca_cert: str = ""
+    ca_cert_text: str = ""
+    ca_path: str = ""
+    client_cert: str = ""
+    client_key: str = ""
+    tls_server_name: str = ""
+    is_tls_checked: bool = True
+    are_redirects_followed: bool = True
+    retries_max: int = 0
+    timeout_seconds: float | None = TIMEOUT_SECONDS
+    show: str = ""

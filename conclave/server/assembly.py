@@ -61,13 +61,13 @@ from conclave.server.sockets import (
     require_free_addresses,
     unsafe_options,
 )
-from conclave.storage.environment import LMDB_FILE, make_directory
+from conclave.storage.environment import make_directory
 from conclave.storage.errors import StorageError, is_corruption
 from conclave.storage.state.memory import MemoryLog, MemoryState
 from conclave.storage.state.overlay import Overlay
 from conclave.storage.state.store import LmdbState, StateStore
 from conclave.storage.wal.file_log import FileLog
-from conclave.storage.wal.store import LmdbLog, LogStore
+from conclave.storage.wal.store import LogStore
 from conclave.system.backup.schedule import ScheduledSnapshots, remove_unfinished
 from conclave.system.join.requests import JoinTarget
 from conclave.system.lifecycle import Lifecycle
@@ -278,8 +278,7 @@ def open_storage(config: ServerConfig) -> tuple[LogStore, StateStore]:
     directory = Path(config.storage.path)
     try:
         make_directory(directory)
-        # A directory from before there was the other format goes on in its own.
-        log_store = (LmdbLog if (directory / "log" / LMDB_FILE).exists() else FileLog)(directory / "log")
+        log_store = FileLog(directory / "log")
     except (OSError, StorageError) as error:
         raise StartFailed(f"the log in {directory} cannot be opened: {error}{_advice(error)}") from error
     try:

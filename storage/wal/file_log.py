@@ -492,7 +492,10 @@ class FileLog:
 
     def _find_segments(self) -> list[_Segment]:
         if self._find(LMDB_FILE):
-            raise Corrupt(f"{self._directory.name}: there is a log of another format")
+            raise UnsupportedFormat(
+                f"{self._directory.name}/{LMDB_FILE} is the log of a development version before 0.1.0; "
+                "save a snapshot with the version that wrote it, and restore that into a new data directory"
+            )
         for draft in self._find("*.new"):
             self._files.unlink(draft)
         segments = [_Segment(int(path.stem, 16), path) for path in self._find("*.log")]

@@ -1,54 +1,37 @@
-"""The replicated log on disk: entries by index, hard state, and whose log it is.
+"""The interface of the replicated log: entries by index, hard state, and the identity of its node.
 
 An entry is a plain tuple `(term, index, kind, data)`. The only Raft rule here: an entry at an existing index replaces that
 entry and all later ones. Rules it enforces:
 
 * One `append` is one synced transaction: truncation, entries and hard state become durable together or not at all.
-* Entries are contiguous. LMDB never shows half a transaction, so a missing index or a wrong checksum is corruption, never a
-  torn tail: it raises `Corrupt`, and nothing is cut (Alagappan et al., "Protocol-Aware Recovery", FAST 2018).
+* Entries are contiguous. A missing index or a wrong checksum raises `Corrupt`.
 * The whole log is checked when it is opened, and each entry again when it is read from disk.
 * `append`, `compact` and `reset` are called by one thread at a time; everything else may be called by another thread
   meanwhile, and sees either the log before or the log after.
-
-Layout (docs/internals/storage.md): table `entries`: 8-byte big-endian index -> CRC-32C (4, seeded with that of the index) +
-term (8) + kind (1) + data. Table `meta`: `format`, `first`, `hard_state`, `identity`.
 """
 
-import struct
 from bisect import bisect_right
 from collections.abc import Sequence
-from pathlib import Path
 from typing import Final, Protocol, TypeAlias
 
 from msgspec import Struct, structs
 
-from conclave.storage.checksums import checksum
-from conclave.storage.environment import MAP_BYTES, Environment, Table, Transaction
-from conclave.storage.errors import Compacted, Corrupt, NotInLog, UnsupportedFormat
+from conclave.storage.errors import Compacted, NotInLog
 
 EntryTuple: TypeAlias = tuple[int, int, int, bytes]
 """Term, index, kind (0 to 255), data."""
 HardStateRecord: TypeAlias = tuple[int, int, int]
 """Term, vote, commit index: each 0 to 2**64 - 1."""
 
-FORMAT: Final = b"conclave-log-1"
 TAIL_ENTRIES_MAX: Final = 2048
 """The newest entries stay in memory for replication and application: at least this many, at times twice as many."""
 TAIL_BYTES_MAX: Final = 8 << 20
 NOWHERE: Final = 1 << 64
 """Higher than any index."""
-COMPACT_ENTRIES_MAX: Final = 512
-"""Entries deleted per transaction, so that an append never waits long for a compaction."""
-
-_INDEX: Final = struct.Struct(">Q")
-_HEAD: Final = struct.Struct(">IQB")
-_CHECKSUM: Final = struct.Struct(">I")
-_FIRST: Final = struct.Struct(">QQ")
-_HARD_STATE: Final = struct.Struct(">QQQ")
 
 
 class LogStore(Protocol):
-    """A durable log. `file_log.FileLog` and `LmdbLog` keep it on disk, `memory.MemoryLog` in memory; one suite tests all."""
+    """A durable log. `file_log.FileLog` keeps it on disk, `memory.MemoryLog` in memory; one suite tests both."""
 
     @property
     def first_index(self) -> int:
@@ -93,7 +76,7 @@ class LogStore(Protocol):
         """
 
     def compact(self, index: int) -> None:
-        """Delete the entries up to and including `index`, in bounded steps; the term at `index` stays known.
+        """Delete the entries up to and including `index`; the term at `index` stays known.
 
         A compacted index changes nothing; one above `last_index` is a bug of the caller.
         """
@@ -206,217 +189,6 @@ def check_append(view: LogView, entries: Sequence[EntryTuple]) -> None:
     first = entries[0][1]
     assert view.before_index < first <= view.last_index + 1, f"append at {first} does not fit the log"
     assert all(entry[1] == first + offset for offset, entry in enumerate(entries)), "entries are not contiguous"
-
-
-class LmdbLog:
-    """A `LogStore` in one LMDB environment."""
-
-    def __init__(self, directory: Path, *, map_bytes: int = MAP_BYTES) -> None:
-        """Open the log in `directory`, creating it if it is missing, and check all of it.
-
-        Raises:
-            Corrupt: an entry is missing or corrupt, or the directory has another format.
-            InUse: the directory is open already.
-        """
-        self._env = Environment(directory, ["entries", "meta"], map_bytes=map_bytes)
-        try:
-            self._entries, self._meta = self._env.table("entries"), self._env.table("meta")
-            self._check_format()
-            with self._env.read() as transaction:
-                self._hard_state = self._load_hard_state(transaction)
-                self._view = _load_view(transaction, self._entries, self._meta)
-        except BaseException:
-            self._env.close()
-            raise
-
-    @property
-    def first_index(self) -> int:
-        """See `LogStore`."""
-        return self._view.before_index + 1
-
-    @property
-    def last_index(self) -> int:
-        """See `LogStore`."""
-        return self._view.last_index
-
-    @property
-    def hard_state(self) -> HardStateRecord:
-        """See `LogStore`."""
-        return self._hard_state
-
-    def append(self, hard_state: HardStateRecord | None, entries: Sequence[EntryTuple]) -> None:
-        """See `LogStore`."""
-        before = self._view
-        if not entries:
-            kept = before
-        else:
-            check_append(before, entries)
-            kept = before.cut(entries[0][1] - 1)
-        # Readers on other threads must never see deleted entries, so the view shrinks before the commit.
-        self._view = kept
-        try:
-            with self._env.write() as transaction:
-                self._delete(transaction, kept.last_index + 1, before.last_index)
-                for entry in entries:
-                    transaction.put(_INDEX.pack(entry[1]), _encode(entry), db=self._entries, append=True)
-                if hard_state is not None:
-                    transaction.put(b"hard_state", _sealed_meta(_HARD_STATE.pack(*hard_state)), db=self._meta)
-        except BaseException:
-            self._view = before
-            raise
-        if hard_state is not None:
-            self._hard_state = hard_state
-        if entries:
-            self._view = kept.extended(entries)
-
-    def read(self, low: int, high: int, bytes_max: int) -> list[EntryTuple]:
-        """See `LogStore`."""
-        while True:
-            view = self._view
-            view.check_range(low, high)
-            if low >= view.tail_first:
-                return view.take_newest(low, high, bytes_max)
-            try:
-                return self._read_disk(low, high, bytes_max)
-            except Corrupt:
-                if self._view is view:
-                    raise
-                # The log was truncated during the read: check again with the new view.
-
-    def term(self, index: int) -> int:
-        """See `LogStore`."""
-        return self._view.term(index)
-
-    def compact(self, index: int) -> None:
-        """See `LogStore`."""
-        assert index <= self.last_index, "only entries of the log can be compacted"
-        while self._view.before_index < index:
-            before = self._view
-            piece = min(index, before.before_index + COMPACT_ENTRIES_MAX)
-            self._view = before.compacted(piece)
-            try:
-                with self._env.write() as transaction:
-                    self._delete(transaction, before.before_index + 1, piece)
-                    self._put_first(transaction, piece, self._view.before_term)
-            except BaseException:
-                self._view = before
-                raise
-
-    def reset(self, index: int, term: int, hard_state: HardStateRecord | None = None) -> None:
-        """See `LogStore`."""
-        before = self._view
-        self._view = LogView(before_index=index, before_term=term, last_index=index)
-        try:
-            with self._env.write() as transaction:
-                transaction.drop(self._entries, delete=False)
-                self._put_first(transaction, index, term)
-                if hard_state is not None:
-                    transaction.put(b"hard_state", _sealed_meta(_HARD_STATE.pack(*hard_state)), db=self._meta)
-        except BaseException:
-            self._view = before
-            raise
-        if hard_state is not None:
-            self._hard_state = hard_state
-
-    def get_identity(self) -> bytes:
-        """See `LogStore`."""
-        with self._env.read() as transaction:
-            return _open_meta(transaction, self._meta, b"identity") or b""
-
-    def set_identity(self, identity: bytes) -> None:
-        """See `LogStore`."""
-        with self._env.write() as transaction:
-            transaction.put(b"identity", _sealed_meta(identity), db=self._meta)
-
-    def close(self) -> None:
-        """See `LogStore`."""
-        self._env.close()
-
-    def _check_format(self) -> None:
-        with self._env.read() as transaction:
-            found = _open_meta(transaction, self._meta, b"format")
-        if found is None:
-            with self._env.write() as transaction:
-                transaction.put(b"format", _sealed_meta(FORMAT), db=self._meta)
-        elif found != FORMAT:
-            raise UnsupportedFormat(f"log: format {found!r} is not {FORMAT!r}; a newer version wrote it")
-
-    def _load_hard_state(self, transaction: Transaction) -> HardStateRecord:
-        record = _open_meta(transaction, self._meta, b"hard_state")
-        if record is None:
-            return (0, 0, 0)
-        term, vote, commit = _HARD_STATE.unpack(record)
-        return (term, vote, commit)
-
-    def _read_disk(self, low: int, high: int, bytes_max: int) -> list[EntryTuple]:
-        entries: list[EntryTuple] = []
-        total = 0
-        with self._env.read() as transaction, transaction.cursor(self._entries) as cursor:
-            found = cursor.set_key(_INDEX.pack(low))
-            for index in range(low, high):
-                if not found or cursor.key() != _INDEX.pack(index):
-                    raise Corrupt(f"log: entry {index} is missing")
-                entry = _decode(index, cursor.value())
-                total += len(entry[3])
-                if total > bytes_max and entries:
-                    break
-                entries.append(entry)
-                found = cursor.next()
-        return entries
-
-    def _delete(self, transaction: Transaction, low: int, high: int) -> None:
-        for index in range(low, high + 1):
-            transaction.delete(_INDEX.pack(index), db=self._entries)
-
-    def _put_first(self, transaction: Transaction, index: int, term: int) -> None:
-        transaction.put(b"first", _sealed_meta(_FIRST.pack(index, term)), db=self._meta)
-
-
-def _load_view(transaction: Transaction, entries: Table, meta: Table) -> LogView:
-    """Read and check the whole log."""
-    first = _open_meta(transaction, meta, b"first")
-    before_index, before_term = (0, 0) if first is None else _FIRST.unpack(first)
-    expected = before_index
-    starts: list[int] = []
-    terms: list[int] = []
-    with transaction.cursor(entries) as cursor:
-        for key, value in cursor:
-            expected += 1
-            if key != _INDEX.pack(expected):
-                raise Corrupt(f"log: entry {expected} is missing")
-            term = _decode(expected, value)[0]
-            if not terms or terms[-1] != term:
-                starts.append(expected)
-                terms.append(term)
-    return LogView(before_index, before_term, expected, tuple(starts), tuple(terms))
-
-
-def _encode(entry: EntryTuple) -> bytes:
-    term, index, kind, data = entry
-    body = _HEAD.pack(0, term, kind)[4:] + data
-    return _CHECKSUM.pack(checksum(body, checksum(_INDEX.pack(index)))) + body
-
-
-def _decode(index: int, value: bytes) -> EntryTuple:
-    if len(value) < _HEAD.size:
-        raise Corrupt(f"log: entry {index} is cut short")
-    stored, term, kind = _HEAD.unpack_from(value)
-    if checksum(value[4:], checksum(_INDEX.pack(index))) != stored:
-        raise Corrupt(f"log: entry {index} has a wrong checksum")
-    return (term, index, kind, value[_HEAD.size :])
-
-
-def _sealed_meta(record: bytes) -> bytes:
-    return _CHECKSUM.pack(checksum(record)) + record
-
-
-def _open_meta(transaction: Transaction, meta: Table, name: bytes) -> bytes | None:
-    value = transaction.get(name, db=meta)
-    if value is None:
-        return None
-    if len(value) < _CHECKSUM.size or _CHECKSUM.unpack_from(value)[0] != checksum(value[4:]):
-        raise Corrupt(f"log: the record {name.decode()!r} has a wrong checksum")
-    return value[4:]
 
 
 def _bounded_tail(entries: list[EntryTuple]) -> list[EntryTuple]:

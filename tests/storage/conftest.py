@@ -8,20 +8,18 @@ import pytest
 from conclave.storage.state.memory import MemoryLog, MemoryState
 from conclave.storage.state.store import LmdbState, StateStore
 from conclave.storage.wal.file_log import FileLog
-from conclave.storage.wal.store import LmdbLog, LogStore
+from conclave.storage.wal.store import LogStore
 
 MAP_BYTES = 1 << 28
 
 
-OPEN: dict[str, Callable[[Path], LogStore]] = {
-    "file": lambda directory: FileLog(directory, segment_bytes_max=20_000),
-    "lmdb": lambda directory: LmdbLog(directory, map_bytes=MAP_BYTES),
-}
+def file_log(directory: Path) -> LogStore:
+    return FileLog(directory, segment_bytes_max=20_000)
 
 
-@pytest.fixture(params=[*OPEN, "memory"])
+@pytest.fixture(params=["file", "memory"])
 def log(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[LogStore]:
-    store = OPEN[request.param](tmp_path / "log") if request.param in OPEN else MemoryLog()
+    store = file_log(tmp_path / "log") if request.param == "file" else MemoryLog()
     yield store
     store.close()
 
@@ -33,8 +31,8 @@ def state(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[StateStore
     store.close()
 
 
-@pytest.fixture(params=list(OPEN))
-def open_log(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Callable[[], LogStore]]:
+@pytest.fixture
+def open_log(tmp_path: Path) -> Iterator[Callable[[], LogStore]]:
     """Open the log of one directory again and again; each open closes the one before."""
     opened: list[LogStore] = []
 
@@ -42,7 +40,7 @@ def open_log(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Callabl
         for earlier in opened:
             earlier.close()
         opened.clear()
-        opened.append(OPEN[request.param](tmp_path / "log"))
+        opened.append(file_log(tmp_path / "log"))
         return opened[0]
 
     yield reopen

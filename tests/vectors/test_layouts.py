@@ -12,7 +12,6 @@ from conclave.core.quotas.rate_limits import RateLimit
 from conclave.core.tokens.store import RevokedPrefix, RevokedPrefixes
 from conclave.storage.barrier.keyring import DataKey, Keyring
 from conclave.storage.state.writeset import Stage, WriteSet
-from conclave.storage.wal import store
 
 
 def test_a_write_set_has_this_layout() -> None:
@@ -36,13 +35,6 @@ def test_a_write_set_of_a_restored_state_has_a_version_of_its_own() -> None:
 
 def test_a_write_set_without_the_newest_fields_can_be_read() -> None:
     assert WriteSet.decode(bytes.fromhex("01" + "9505" + "9090" + "c400c400")) == WriteSet(5)
-
-
-def test_a_log_entry_has_this_layout() -> None:
-    written = "8db02ed2" + "0000000000000003" + "01" + "64617461"
-
-    assert store._encode((3, 7, 1, b"data")).hex() == written
-    assert store._decode(7, bytes.fromhex(written)) == (3, 7, 1, b"data")
 
 
 def test_membership_changes_have_this_layout() -> None:

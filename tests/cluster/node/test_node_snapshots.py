@@ -10,7 +10,7 @@ from conclave.cluster.membership.records import decode_identity, encode_identity
 from conclave.cluster.raft import Snapshot
 from conclave.cluster.replica import NodeState
 from conclave.storage.state.store import LmdbState
-from conclave.storage.wal.store import LmdbLog
+from conclave.storage.wal.file_log import FileLog
 from tests.cluster.cluster_of_nodes import Cluster, Member, commit, commit_somewhere, is_settled, until
 
 MAP_BYTES = 1 << 28
@@ -139,7 +139,7 @@ def test_a_cluster_on_disk_goes_on_after_all_its_nodes_have_restarted(tmp_path: 
         stores = {}
         for name in "abc":
             stores[name] = (
-                LmdbLog(tmp_path / f"{name}-log", map_bytes=MAP_BYTES),
+                FileLog(tmp_path / f"{name}-log"),
                 LmdbState(tmp_path / f"{name}-state", map_bytes=MAP_BYTES),
             )
             options = {"log": stores[name][0], "state": stores[name][1], "use_threads": True}
@@ -171,7 +171,7 @@ def test_a_node_on_disk_takes_a_snapshot(tmp_path: Path) -> None:
         await write_and_cut(cluster, 300)
         new = cluster.member(
             "c",
-            log=LmdbLog(tmp_path / "log", map_bytes=MAP_BYTES),
+            log=FileLog(tmp_path / "log"),
             state=LmdbState(tmp_path / "state", map_bytes=MAP_BYTES),
             use_threads=True,
         )

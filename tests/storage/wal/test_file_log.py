@@ -8,11 +8,12 @@ from random import Random
 
 import pytest
 
-from conclave.storage.errors import Corrupt, Fenced, Full
+from conclave.storage.environment import Environment
+from conclave.storage.errors import Corrupt, Fenced, Full, UnsupportedFormat
 from conclave.storage.wal import file_log
 from conclave.storage.wal.file_log import FileLog
 from conclave.storage.wal.files import SystemFiles
-from conclave.storage.wal.store import EntryTuple, LmdbLog
+from conclave.storage.wal.store import EntryTuple
 
 LIMITLESS = 1 << 30
 GOLDEN = (
@@ -396,11 +397,14 @@ def test_an_append_is_one_sync_and_few_bytes(reopen: Open, directory: Path, monk
     assert used_bytes(segments(directory)[0].read_bytes()) - before < 220
 
 
-def test_the_directory_of_another_kind_of_log_is_rejected(directory: Path) -> None:
-    LmdbLog(directory, map_bytes=1 << 28).close()
+def test_a_log_in_lmdb_is_rejected_and_left_alone(directory: Path) -> None:
+    Environment(directory, ["entries", "meta"], map_bytes=1 << 28).close()
+    before = {path: path.read_bytes() for path in directory.iterdir()}
 
-    with pytest.raises(Corrupt):
+    with pytest.raises(UnsupportedFormat, match=r"data\.mdb is the log of a development version .* save a snapshot"):
         FileLog(directory)
+
+    assert {path: path.read_bytes() for path in directory.iterdir()} == before
 
 
 def test_a_segment_has_the_published_bytes(reopen: Open, directory: Path) -> None:

@@ -63,10 +63,11 @@ from conclave.server.sockets import (
 )
 from conclave.storage.environment import make_directory
 from conclave.storage.errors import StorageError, is_corruption
-from conclave.storage.state.memory import MemoryLog, MemoryState
+from conclave.storage.state.memory import MemoryState
 from conclave.storage.state.overlay import Overlay
 from conclave.storage.state.store import LmdbState, StateStore
 from conclave.storage.wal.file_log import FileLog
+from conclave.storage.wal.memory import MemoryLog
 from conclave.storage.wal.store import LogStore
 from conclave.system.backup.schedule import ScheduledSnapshots, remove_unfinished
 from conclave.system.join.requests import JoinTarget

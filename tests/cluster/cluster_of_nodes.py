@@ -9,8 +9,9 @@ from conclave.cluster.node.node import Node, NodeSettings, TransportFactory
 from conclave.cluster.replica import AutopilotRules, JoinRequest, JoinTicket, LogPosition, NodeState
 from conclave.cluster.transport.loopback import LoopbackNetwork, LoopbackTransport
 from conclave.cluster.transport.tls import Local, Transport
-from conclave.storage.state.memory import MemoryLog, MemoryState
+from conclave.storage.state.memory import MemoryState
 from conclave.storage.state.store import Applied, StateStore
+from conclave.storage.wal.memory import MemoryLog
 from conclave.storage.wal.store import LogStore
 
 WAIT_SECONDS_MAX = 20.0

@@ -15,8 +15,9 @@ from conclave.cluster.membership.records import (
 )
 from conclave.cluster.raft import ConfChangeKind, ConfState, EntryKind, encode_conf_change
 from conclave.server.recover import recover_stores
-from conclave.storage.state.memory import MemoryLog, MemoryState
+from conclave.storage.state.memory import MemoryState
 from conclave.storage.state.store import Applied
+from conclave.storage.wal.memory import MemoryLog
 from conclave.storage.wal.store import EntryTuple
 
 TERM = 3

@@ -5,9 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from conclave.storage.state.memory import MemoryLog, MemoryState
+from conclave.storage.state.memory import MemoryState
 from conclave.storage.state.store import LmdbState, StateStore
 from conclave.storage.wal.file_log import FileLog
+from conclave.storage.wal.memory import MemoryLog
 from conclave.storage.wal.store import LogStore
 
 MAP_BYTES = 1 << 28

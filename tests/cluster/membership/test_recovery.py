@@ -9,7 +9,8 @@ from conclave.cluster.errors import RecoveryRejected
 from conclave.cluster.membership.records import Identity, decode_identity, encode_identity
 from conclave.cluster.membership.recovery import TERM_STEP, Survivor, changes, examine, recover
 from conclave.cluster.replica import NodeState
-from conclave.storage.state.memory import MemoryLog, MemoryState
+from conclave.storage.state.memory import MemoryState
+from conclave.storage.wal.memory import MemoryLog
 from tests.cluster.cluster_of_nodes import Cluster, FakeMachine, Member, commit, is_settled, until
 
 

@@ -9,7 +9,7 @@ import pytest
 from conclave.cluster.errors import DiskFailed
 from conclave.cluster.replica import NodeState
 from conclave.storage.errors import Fenced, Full
-from conclave.storage.state.memory import MemoryLog
+from conclave.storage.wal.memory import MemoryLog
 from conclave.storage.wal.store import EntryTuple, HardStateRecord
 from tests.cluster.cluster_of_nodes import Cluster, commit, commit_somewhere, join, until
 

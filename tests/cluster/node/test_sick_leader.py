@@ -5,7 +5,7 @@ import threading
 from collections.abc import Sequence
 
 from conclave.cluster.raft import Role
-from conclave.storage.state.memory import MemoryLog
+from conclave.storage.wal.memory import MemoryLog
 from conclave.storage.wal.store import EntryTuple, HardStateRecord
 from tests.cluster.cluster_of_nodes import Cluster, commit_somewhere, until
 

@@ -15,7 +15,8 @@ from conclave.cluster.raft import (
 )
 from conclave.cluster.replica import LogPosition
 from conclave.cluster.replication.applied import AppliedLog
-from conclave.storage.state.memory import MemoryLog, MemoryState
+from conclave.storage.state.memory import MemoryState
+from conclave.storage.wal.memory import MemoryLog
 from tests.cluster.cluster_of_nodes import FakeMachine
 from tests.cluster.raft.harness import Cluster
 

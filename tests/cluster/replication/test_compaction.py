@@ -13,7 +13,7 @@ from conclave.cluster.replication.compaction import (
     compaction_index,
 )
 from conclave.cluster.replication.persistence import newest_sizes
-from conclave.storage.state.memory import MemoryLog
+from conclave.storage.wal.memory import MemoryLog
 
 index = integers(0, 2_000_000)
 

@@ -22,7 +22,7 @@ from conclave.cluster.replication.persistence import (
     merge,
 )
 from conclave.storage.errors import Fenced, Full
-from conclave.storage.state.memory import MemoryLog
+from conclave.storage.wal.memory import MemoryLog
 from conclave.storage.wal.store import EntryTuple, HardStateRecord
 
 WAIT_SECONDS = 10.0

@@ -25,8 +25,9 @@ from conclave.engines import REGISTRY as ENGINES
 from conclave.methods import REGISTRY as METHODS
 from conclave.sdk.engine import Operation, Response
 from conclave.sdk.errors import InvalidRequest
-from conclave.storage.state.memory import MemoryLog, MemoryState
+from conclave.storage.state.memory import MemoryState
 from conclave.storage.state.overlay import Overlay
+from conclave.storage.wal.memory import MemoryLog
 from conclave.system.join import requests
 from conclave.system.join.requests import JoinFailed, JoinTarget
 from conclave.system.lifecycle import Lifecycle, NodeInfo

@@ -18,7 +18,8 @@ from conclave.cluster.replication.persistence import (
     SaveIdentity,
     merge,
 )
-from conclave.storage.state.memory import MemoryLog, MemoryState
+from conclave.storage.state.memory import MemoryState
+from conclave.storage.wal.memory import MemoryLog
 from tests.simulator.nodes.faults import Faults
 from tests.simulator.nodes.loop import Process, VirtualLoop
 

@@ -14,8 +14,9 @@ from conclave.core.request.outcomes import Outcome
 from conclave.core.state.state_machine import ProposalResult
 from conclave.sdk.engine import Operation, Response
 from conclave.sdk.errors import Redirected, RequestError
-from conclave.storage.state.memory import MemoryLog, MemoryState
+from conclave.storage.state.memory import MemoryState
 from conclave.storage.state.writeset import Stage, WriteSet
+from conclave.storage.wal.memory import MemoryLog
 from conclave.system.backup import snapshots
 from conclave.system.join import requests
 from conclave.system.join.requests import JoinTarget

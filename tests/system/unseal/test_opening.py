@@ -3,7 +3,8 @@
 import pytest
 
 from conclave.sdk.engine import Response
-from conclave.storage.state.memory import MemoryLog, MemoryState
+from conclave.storage.state.memory import MemoryState
+from conclave.storage.wal.memory import MemoryLog
 from conclave.system.join import requests
 from conclave.system.join.requests import JoinTarget
 from conclave.system.unseal import opening

@@ -4,12 +4,11 @@
                    │         ▲
        roster, asks, snapshots, members, upkeep, ticker
 
-This module builds the components, passes events between them, hands over leadership, and ends every task that it started.
+This module builds the components, passes events between them, and ends every task that it started.
 Each component has its own file; `node.py` is the interface for other packages.
 """
 
 import asyncio
-import contextlib
 import datetime as dt
 import logging
 import random
@@ -18,14 +17,14 @@ from typing import Final
 
 from msgspec import structs
 
-from conclave.cluster.errors import DiskFailed, NoQuorum, NotAlone, NotLeader, Unreachable
+from conclave.cluster.errors import DiskFailed, NotAlone
 from conclave.cluster.features import PROTOCOL
 from conclave.cluster.membership.records import Identity, MembershipRecord, decode_record, encode_identity
 from conclave.cluster.membership.renewal import Issued, Renewal
 from conclave.cluster.membership.roster import Roster
 from conclave.cluster.node.discovery import Discovery
 from conclave.cluster.node.dispatch import Handler, Links
-from conclave.cluster.node.housekeeping import SUCCESSOR_CONTACT_SECONDS_MAX, Housekeeping
+from conclave.cluster.node.housekeeping import Housekeeping
 from conclave.cluster.node.member_changes import Members
 from conclave.cluster.raft import AppendJob
 from conclave.cluster.replica import AutopilotRules, NodeState, StateMachine
@@ -50,12 +49,8 @@ from conclave.storage.wal.store import LogStore
 
 log = logging.getLogger(__name__)
 
-HAND_OVER_TRIES: Final = 2
 SOURCE_LOST_SECONDS_MAX: Final = 1.0
 """How long the sender of a snapshot may be disconnected before the receiver gives up."""
-MEMBERSHIP_SECONDS_MAX: Final = 12.0
-"""How long the next leader may take to remove the previous one."""
-MEMBERSHIP_RETRY_SECONDS: Final = 0.02
 
 
 class Components:
@@ -70,8 +65,7 @@ class Components:
         log, state, machine, writer: this node's storage; they outlive this object.
         run_in_thread: runs functions that block on the disk.
         announcement: this node's data for its peers: id, addresses, version, whether it is sealed.
-        response: answers requests for the leader's vault.
-        respond_to_member: answers requests for any member's vault.
+        handlers: of RPCs, by service; read at each request. The cluster's own services are added to it.
         authority_key: the cluster authority's private key, PEM; None while this node is sealed.
         validity: of members' certificates.
         runtime: time and randomness.
@@ -94,15 +88,13 @@ class Components:
         writer: Writer,
         run_in_thread: RunInThread,
         announcement: Callable[[], Announce],
-        response: Handler,
-        respond_to_member: Handler,
+        handlers: dict[Service, Handler],
         authority_key: Callable[[], bytes | None],
         validity: dt.timedelta,
         runtime: NodeRuntime,
     ) -> None:
         self.identity = identity
         self.transport = transport
-        self._timing = timing
         self._state = state
         self._machine = machine
         self._writer = writer
@@ -115,7 +107,7 @@ class Components:
         self._seed = decode_record(identity.seed)
         self.roster = Roster(identity.raft_id, rules)
         self.sender = SnapshotSender(state, run_in_thread, self._clock, runtime.random_bytes)
-        self.receiver = SnapshotReceiver(state, self._send_question, run_in_thread)
+        self.receiver = SnapshotReceiver(state, self._request_chunk, run_in_thread)
         source = random.Random(runtime.random_bytes(16))
         self._session = source.randrange(1, 2**63)
         self._began_with_index = log.last_index
@@ -140,17 +132,19 @@ class Components:
             asks=self.asks,
             sender=self.sender,
             receiver=self.receiver,
-            handlers={
-                Service.APPLICATION: response,
-                Service.MEMBER: respond_to_member,
-                Service.MEMBERSHIP: self._respond_to_removal,
-                Service.DEMOTION: self._respond_to_demotion,
-                Service.CERTIFICATE: lambda body, asker: self._renewal.respond(body, asker),  # noqa: PLW0108  # made below
-            },
+            handlers=handlers,
             announcement=self.announcement,
             clock=self._clock,
         )
-        self.members = Members(lambda: self.identity, self.driver, self.roster, validity=validity, runtime=runtime)
+        self.members = Members(
+            lambda: self.identity,
+            self.driver,
+            self.roster,
+            self.links,
+            timing=timing,
+            validity=validity,
+            runtime=runtime,
+        )
         self.discovery = Discovery(
             lambda: self.identity,
             self.links,
@@ -162,12 +156,15 @@ class Components:
             lambda: self.identity,
             record=lambda: self.driver.record,
             authority_key=authority_key,
-            ask=lambda body, seconds: self.ask(Service.CERTIFICATE, body, timeout_seconds=seconds),
+            ask=lambda body, seconds: self.links.call_leader(Service.CERTIFICATE, body, timeout_seconds=seconds),
             adopt=self._adopt,
             validity=validity,
             clock=self._clock,
             utc_now=runtime.utc_now,
         )
+        handlers[Service.MEMBERSHIP] = self.members.serve_removal
+        handlers[Service.DEMOTION] = self.members.serve_demotion
+        handlers[Service.CERTIFICATE] = self._renewal.respond
         self._ticker = Ticker(timing.tick_seconds, self.driver.tick, self._clock)
         self._housekeeping = Housekeeping(
             driver=self.driver,
@@ -197,7 +194,7 @@ class Components:
         self.driver.schedule()
 
     async def stop(self) -> None:
-        """Stop taking part. This does not hand over leadership; call `step_down` before."""
+        """Stop taking part. This does not hand over leadership; call `Members.step_down` before."""
         self._ticker.stop()
         await self._housekeeping.stop()
         self.links.announce()  # so that the peers know this node's position when it returns
@@ -221,106 +218,6 @@ class Components:
             session=self._session,
             began_with_index=self._began_with_index,
             protocol=PROTOCOL,
-        )
-
-    # -- transfer of leadership --
-
-    async def step_down(self) -> None:
-        """Hand leadership to the best peer, or just give it up if none accepts. Does nothing if this node does not lead."""
-        driver = self.driver
-        if not driver.is_leader:
-            return
-        successors = self.roster.successors(
-            driver.matches(), now=self._clock(), contact_seconds_max=SUCCESSOR_CONTACT_SECONDS_MAX
-        )
-        for successor in successors[:HAND_OVER_TRIES]:
-            if await self._hands_over_to(successor):
-                break
-        driver.resign()
-        await driver.watch.until(
-            lambda: driver.leader not in {0, self.identity.raft_id},
-            timeout_seconds=2 * self._timing.election_seconds,
-        )
-
-    async def _hands_over_to(self, successor: int) -> bool:
-        driver = self.driver
-        driver.transfer(successor)
-        # The core gives up a transfer by itself after T.
-        await driver.watch.until(
-            lambda: not (driver.is_leader and driver.is_handing_over),
-            timeout_seconds=2 * self._timing.election_seconds,
-        )
-        return not driver.is_leader
-
-    async def remove(self, node_id: str) -> bool:
-        """Remove a member. If it is this node, the next leader does it."""
-        if not self._is_for_next_leader(node_id):
-            return await self.members.remove(node_id)
-        self.members.check_is_dispensable(node_id, "be removed")
-        await self._have_done(Service.MEMBERSHIP, node_id)
-        return True
-
-    async def demote(self, node_id: str) -> bool:
-        """Take a member's vote away. If it is this node's, the next leader does it."""
-        if not self._is_for_next_leader(node_id):
-            return await self.members.demote(node_id)
-        self.members.check_is_dispensable(node_id, "lose its vote")
-        await self._have_done(Service.DEMOTION, node_id)
-        return True
-
-    def _is_for_next_leader(self, node_id: str) -> bool:
-        member = self.driver.record.named(node_id)
-        if member is None or member.raft_id != self.identity.raft_id or self.driver.is_only_voter:
-            return False
-        if not self.driver.is_leader:
-            raise NotLeader("this node does not lead")
-        return True
-
-    async def _have_done(self, service: Service, node_id: str) -> None:
-        """Hand over leadership, and have the next leader change this node's membership."""
-        await self.step_down()
-        try:
-            async with asyncio.timeout(MEMBERSHIP_SECONDS_MAX):
-                await self._ask_next_leader(service, node_id)
-        except TimeoutError:
-            raise NoQuorum("the next leader has not confirmed the change in time; it may still happen") from None
-
-    async def _ask_next_leader(self, service: Service, node_id: str) -> None:
-        # The next leader answers only after it has applied everything. Its response may arrive after this node has
-        # applied the change itself. Repeating the request is safe.
-        while self.driver.node_state is not NodeState.REMOVED:
-            with contextlib.suppress(NotLeader, Unreachable):
-                await self.ask(service, node_id.encode(), timeout_seconds=MEMBERSHIP_SECONDS_MAX)
-                return
-            await asyncio.sleep(MEMBERSHIP_RETRY_SECONDS)
-
-    async def _respond_to_removal(self, body: bytes, asker: str) -> bytes:
-        """Remove a node at its own request, after it has handed over leadership."""
-        if body.decode() == asker:
-            await self.members.remove(asker)
-        return b""
-
-    async def _respond_to_demotion(self, body: bytes, asker: str) -> bytes:
-        """Take a node's vote away at its own request, after it has handed over leadership."""
-        if body.decode() == asker:
-            await self.members.demote(asker)
-        return b""
-
-    async def ask(self, service: Service, body: bytes, *, timeout_seconds: float) -> bytes:
-        """Ask the leader; see `replica.Peers.call_leader`."""
-        leader = self.driver.leader
-        if leader in {0, self.identity.raft_id}:
-            raise NotLeader("no other node is known to lead")
-        return await self.asks.ask(leader, self.driver.term, service, body, timeout_seconds=timeout_seconds)
-
-    async def call_member(self, node_id: str, body: bytes, *, timeout_seconds: float) -> bytes:
-        """Ask a member; see `replica.Peers.call_member`."""
-        member = self.driver.record.named(node_id)
-        peer = self.roster.peer(member.raft_id, 0, self._clock()) if member is not None else None
-        if peer is None or peer.raft_id == self.identity.raft_id or not peer.protocol:
-            raise NotLeader("the node is not another member that answers requests")
-        return await self.asks.ask(
-            peer.raft_id, self.driver.term, Service.MEMBER, body, timeout_seconds=timeout_seconds
         )
 
     # -- driver.Observer --
@@ -395,8 +292,8 @@ class Components:
 
     # -- snapshots --
 
-    def _send_question(self, peer: int, question: ChunkRequest) -> bool:
-        return self.links.ask_for_chunk(peer, question)
+    def _request_chunk(self, peer: int, request: ChunkRequest) -> bool:
+        return self.links.ask_for_chunk(peer, request)
 
     async def _install(self, job: AppendJob, source: int) -> None:
         snapshot = job.snapshot

@@ -15,10 +15,10 @@ can be outdated, which leads to four rules:
 """
 
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from typing import Final
 
-from conclave.cluster.errors import JoinRejected, SignedAddressRejected
+from conclave.cluster.errors import JoinRejected, NotLeader, SignedAddressRejected
 from conclave.cluster.membership.join import check_address
 from conclave.cluster.membership.records import MembershipRecord
 from conclave.cluster.membership.roster import Roster
@@ -77,7 +77,7 @@ class Links:
         asks: Rpcs,
         sender: SnapshotSender,
         receiver: SnapshotReceiver,
-        handlers: dict[Service, Handler],
+        handlers: Mapping[Service, Handler],
         announcement: Callable[[], Announce],
         clock: Callable[[], float],
     ) -> None:
@@ -266,6 +266,23 @@ class Links:
             log.warning("a peer rejects this node", extra={"peer": peer, "rejection": rejection.name, "reason": text})
 
     # -- requests --
+
+    async def call_leader(self, service: Service, body: bytes, *, timeout_seconds: float) -> bytes:
+        """Call a service of the leader; raises as `replica.Peers.call_leader`."""
+        leader = self._driver.leader
+        if leader in {0, self._raft_id}:
+            raise NotLeader("no other node is known to lead")
+        return await self._rpcs.ask(leader, self._driver.term, service, body, timeout_seconds=timeout_seconds)
+
+    async def call_member(self, node_id: str, body: bytes, *, timeout_seconds: float) -> bytes:
+        """Call a member; raises as `replica.Peers.call_member`."""
+        member = self._driver.record.named(node_id)
+        peer = self._roster.peer(member.raft_id, 0, self._clock()) if member is not None else None
+        if peer is None or peer.raft_id == self._raft_id or not peer.protocol:
+            raise NotLeader("the node is not another member that answers requests")
+        return await self._rpcs.ask(
+            peer.raft_id, self._driver.term, Service.MEMBER, body, timeout_seconds=timeout_seconds
+        )
 
     def _answerer(self, peer: int, frame: Forward) -> Callable[[bytes], Awaitable[bytes]] | None:
         """Return the handler of a request; None if it is for the leader of a term that this node does not lead."""

@@ -15,7 +15,7 @@ from conclave.cluster.errors import ClusterError
 from conclave.cluster.membership.renewal import Renewal
 from conclave.cluster.membership.roster import Roster
 from conclave.cluster.node.dispatch import Links
-from conclave.cluster.node.member_changes import Members
+from conclave.cluster.node.member_changes import SUCCESSOR_CONTACT_SECONDS_MAX, Members
 from conclave.cluster.replica import NodeState, Peer, StateMachine
 from conclave.cluster.replication.compaction import LogFacts, compaction_index
 from conclave.cluster.replication.driver import Driver
@@ -28,7 +28,6 @@ log = logging.getLogger(__name__)
 
 ROUND_SECONDS: Final = 0.1
 SLOW_ROUND_SECONDS: Final = 1.0
-SUCCESSOR_CONTACT_SECONDS_MAX: Final = 1.0
 LED_SECONDS_MIN: Final = 15.0
 """A corrupt leader keeps leading for at least this long, so that an operation that made it leader can finish."""
 RELIEF_PAUSE_SECONDS: Final = 60.0

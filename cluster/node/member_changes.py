@@ -5,13 +5,15 @@ the result. If leadership is lost before that, the caller gets an error that say
 a request is safe: a node that was added but never received its ticket gets another one, and removing a member twice reports
 that it is not there.
 
-A change that would leave no reachable majority of voters is rejected, because it could never be undone.
+A change that would leave no reachable majority of voters is rejected, because it could never be undone. A leader that is to
+be removed or demoted hands over first, and the next leader makes the change.
 
 `cluster/membership/join.py` decides who may join, `cluster/membership/autopilot.py` who is promoted or dead;
 `cluster/membership/records.py` has the records.
 """
 
 import asyncio
+import contextlib
 import datetime as dt
 import logging
 from collections.abc import Callable
@@ -19,21 +21,29 @@ from typing import Final
 
 from msgspec import structs
 
-from conclave.cluster.errors import JoinRejected, NoQuorum, NotLeader, RemovalRejected
+from conclave.cluster.errors import JoinRejected, NoQuorum, NotLeader, RemovalRejected, Unreachable
 from conclave.cluster.membership.autopilot import choose_promotion, choose_removal, has_caught_up
 from conclave.cluster.membership.join import JoinAction, decide_join
 from conclave.cluster.membership.records import Identity, Member, change_for, encode_record, majority_is_among
 from conclave.cluster.membership.roster import Roster
+from conclave.cluster.node.dispatch import Links
 from conclave.cluster.raft import ConfChangeKind
-from conclave.cluster.replica import JoinTicket
+from conclave.cluster.replica import JoinTicket, NodeState
 from conclave.cluster.replication.driver import Driver
 from conclave.cluster.runtime import NodeRuntime
+from conclave.cluster.timing import Timing
 from conclave.cluster.transport.certificates import is_authority_key, sign_request
+from conclave.cluster.transport.frames import Service
 
 log = logging.getLogger(__name__)
 
 CHANGE_SECONDS_MAX: Final = 10.0
 """How long a membership change may take, and how long it may wait for the previous one."""
+MEMBERSHIP_SECONDS_MAX: Final = 12.0
+"""How long the next leader may take to remove the previous one."""
+MEMBERSHIP_RETRY_SECONDS: Final = 0.02
+HAND_OVER_TRIES: Final = 2
+SUCCESSOR_CONTACT_SECONDS_MAX: Final = 1.0
 
 
 class Members:
@@ -43,6 +53,8 @@ class Members:
         identity: of this node, at the moment of the call.
         driver: appends changes to the log.
         roster: the current members.
+        links: reaches the next leader.
+        timing: durations.
         validity: of the certificates of new members.
         runtime: time and randomness.
     """
@@ -52,13 +64,17 @@ class Members:
         identity: Callable[[], Identity],
         driver: Driver,
         roster: Roster,
+        links: Links,
         *,
+        timing: Timing,
         validity: dt.timedelta,
         runtime: NodeRuntime,
     ) -> None:
         self._identity = identity
         self._driver = driver
         self._roster = roster
+        self._links = links
+        self._timing = timing
         self._validity = validity
         self._clock = runtime.clock
         self._runtime = runtime
@@ -119,12 +135,16 @@ class Members:
             RemovalRejected: no reachable majority would remain.
             NoQuorum: not confirmed in time; it may still happen.
         """
+        if self._is_for_next_leader(node_id):
+            self._check_is_dispensable(node_id, "be removed")
+            await self._have_done(Service.MEMBERSHIP, node_id)
+            return True
         async with self._turn:
             self._check_leads()
             member = self._driver.record.named(node_id)
             if member is None:
                 return False
-            self.check_is_dispensable(node_id, "be removed")
+            self._check_is_dispensable(node_id, "be removed")
             if sorted(self._driver.record.conf_state.voters) == sorted((self._identity().raft_id, member.raft_id)):
                 # Demote the only other voter first. A commit index is stored only with the next entry, so after a crash
                 # this node would otherwise need the vote of a member that has already left.
@@ -163,6 +183,10 @@ class Members:
             RemovalRejected: no reachable majority would remain.
             NoQuorum: not confirmed in time; it may still happen.
         """
+        if self._is_for_next_leader(node_id):
+            self._check_is_dispensable(node_id, "lose its vote")
+            await self._have_done(Service.DEMOTION, node_id)
+            return True
         async with self._turn:
             self._check_leads()
             record = self._driver.record
@@ -171,14 +195,14 @@ class Members:
                 return False
             wanted = structs.replace(member, may_vote=False)
             if record.is_voter(member.raft_id):
-                self.check_is_dispensable(node_id, "lose its vote")
+                self._check_is_dispensable(node_id, "lose its vote")
                 await self._change(ConfChangeKind.ADD_LEARNER, wanted)
                 log.info("took the vote of a node", extra={"node_id": node_id, "raft_id": member.raft_id})
             elif member.may_vote:
                 await self._change(ConfChangeKind.UPDATE, wanted)
             return True
 
-    def check_is_dispensable(self, node_id: str, what: str) -> None:
+    def _check_is_dispensable(self, node_id: str, what: str) -> None:
         """Check that the cluster can do without a member's vote.
 
         Args:
@@ -247,6 +271,72 @@ class Members:
             if own is not None and version:
                 await self._change(ConfChangeKind.UPDATE, own, version=version)
                 log.info("every member is upgraded; older versions cannot run any more", extra={"protocol": version})
+
+    # -- transfer of leadership --
+
+    async def step_down(self) -> None:
+        """Hand leadership to the best peer, or just give it up if none accepts. Does nothing if this node does not lead."""
+        driver = self._driver
+        if not driver.is_leader:
+            return
+        successors = self._roster.successors(
+            driver.matches(), now=self._clock(), contact_seconds_max=SUCCESSOR_CONTACT_SECONDS_MAX
+        )
+        for successor in successors[:HAND_OVER_TRIES]:
+            if await self._hands_over_to(successor):
+                break
+        driver.resign()
+        await driver.watch.until(
+            lambda: driver.leader not in {0, self._identity().raft_id},
+            timeout_seconds=2 * self._timing.election_seconds,
+        )
+
+    async def _hands_over_to(self, successor: int) -> bool:
+        driver = self._driver
+        driver.transfer(successor)
+        # The core gives up a transfer by itself after T.
+        await driver.watch.until(
+            lambda: not (driver.is_leader and driver.is_handing_over),
+            timeout_seconds=2 * self._timing.election_seconds,
+        )
+        return not driver.is_leader
+
+    def _is_for_next_leader(self, node_id: str) -> bool:
+        member = self._driver.record.named(node_id)
+        if member is None or member.raft_id != self._identity().raft_id or self._driver.is_only_voter:
+            return False
+        self._check_leads()
+        return True
+
+    async def _have_done(self, service: Service, node_id: str) -> None:
+        """Hand over leadership, and have the next leader change this node's membership."""
+        await self.step_down()
+        try:
+            async with asyncio.timeout(MEMBERSHIP_SECONDS_MAX):
+                await self._ask_next_leader(service, node_id)
+        except TimeoutError:
+            raise NoQuorum("the next leader has not confirmed the change in time; it may still happen") from None
+
+    async def _ask_next_leader(self, service: Service, node_id: str) -> None:
+        # The next leader answers only after it has applied everything. Its response may arrive after this node has
+        # applied the change itself. Repeating the request is safe.
+        while self._driver.node_state is not NodeState.REMOVED:
+            with contextlib.suppress(NotLeader, Unreachable):
+                await self._links.call_leader(service, node_id.encode(), timeout_seconds=MEMBERSHIP_SECONDS_MAX)
+                return
+            await asyncio.sleep(MEMBERSHIP_RETRY_SECONDS)
+
+    async def serve_removal(self, body: bytes, asker: str) -> bytes:
+        """Remove a node at its own request, after it has handed over leadership."""
+        if body.decode() == asker:
+            await self.remove(asker)
+        return b""
+
+    async def serve_demotion(self, body: bytes, asker: str) -> bytes:
+        """Take a node's vote away at its own request, after it has handed over leadership."""
+        if body.decode() == asker:
+            await self.demote(asker)
+        return b""
 
     def _check_leads(self) -> None:
         if not self._driver.is_leader:

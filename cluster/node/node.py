@@ -16,7 +16,7 @@ import datetime as dt
 import logging
 import random
 import ssl
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final, TypeVar
 
@@ -44,6 +44,7 @@ from conclave.cluster.membership.records import (
     encode_record,
 )
 from conclave.cluster.node.components import Components
+from conclave.cluster.node.dispatch import Handler
 from conclave.cluster.node.member_changes import new_raft_id
 from conclave.cluster.raft import ConfChangeKind, ConfState, CorruptLog, encode_conf_change
 from conclave.cluster.replica import (
@@ -96,7 +97,6 @@ NO_HARD_STATE: Final = (0, 0, 0)
 T = TypeVar("T")
 TransportFactory = Callable[[Identity], Transport]
 """Creates the transport once this node has an identity."""
-Handler = Callable[[bytes, str], Awaitable[bytes]]
 OpenWriter = Callable[[Callable[[str, bool], None]], Writer]
 
 
@@ -173,8 +173,7 @@ class Node:
         self._is_beginning = False
         self._fault = ""
         self._writing: set[asyncio.Future[None]] = set()
-        self._handler: Handler | None = None
-        self._member_handler: Handler | None = None
+        self._handlers: dict[Service, Handler] = {Service.APPLICATION: _not_serving, Service.MEMBER: _not_serving}
         self._announce = Announce(node_id, cluster_address, "", "", "", None, 0, 0, 0)
 
     async def start(self) -> None:
@@ -234,8 +233,7 @@ class Node:
                 writer=self._the_writer,
                 run_in_thread=self._run_in_thread,
                 announcement=lambda: self._announce,
-                response=self._respond,
-                respond_to_member=self._respond_to_member,
+                handlers=self._handlers,
                 authority_key=lambda: self._authority_key(),  # noqa: PLW0108  # it may be lent later
                 validity=self._settings.certificate_validity,
                 runtime=self._runtime,
@@ -257,7 +255,7 @@ class Node:
         part = self._part
         if part is not None and hand_over and not part.driver.is_only_voter:
             with contextlib.suppress(ClusterError):
-                await part.step_down()
+                await part.members.step_down()
         await self._close()
 
     async def _close(self) -> None:
@@ -328,29 +326,19 @@ class Node:
 
     async def call_leader(self, body: bytes, *, timeout_seconds: float) -> bytes:
         """See `replica.Peers`."""
-        return await self._taking_part().ask(Service.APPLICATION, body, timeout_seconds=timeout_seconds)
+        return await self._taking_part().links.call_leader(Service.APPLICATION, body, timeout_seconds=timeout_seconds)
 
     def serve(self, handler: Handler) -> None:
         """See `replica.Peers`."""
-        self._handler = handler
-
-    async def _respond(self, body: bytes, asker: str) -> bytes:
-        if self._handler is None:
-            raise NotLeader("this node does not answer requests yet")
-        return await self._handler(body, asker)
+        self._handlers[Service.APPLICATION] = handler
 
     async def call_member(self, node_id: str, body: bytes, *, timeout_seconds: float) -> bytes:
         """See `replica.Peers`."""
-        return await self._taking_part().call_member(node_id, body, timeout_seconds=timeout_seconds)
+        return await self._taking_part().links.call_member(node_id, body, timeout_seconds=timeout_seconds)
 
     def serve_members(self, handler: Handler) -> None:
         """See `replica.Peers`."""
-        self._member_handler = handler
-
-    async def _respond_to_member(self, body: bytes, asker: str) -> bytes:
-        if self._member_handler is None:
-            raise NotLeader("this node does not answer requests yet")
-        return await self._member_handler(body, asker)
+        self._handlers[Service.MEMBER] = handler
 
     def announce(
         self, *, is_sealed: bool, api_address: str, version: str, hostname: str, is_corrupt: bool = False
@@ -527,7 +515,7 @@ class Node:
 
     async def remove(self, node_id: str) -> bool:
         """See `replica.Membership`."""
-        return await self._taking_part().remove(node_id)
+        return await self._taking_part().members.remove(node_id)
 
     async def promote(self, node_id: str) -> bool:
         """See `replica.Membership`."""
@@ -535,7 +523,7 @@ class Node:
 
     async def demote(self, node_id: str) -> bool:
         """See `replica.Membership`."""
-        return await self._taking_part().demote(node_id)
+        return await self._taking_part().members.demote(node_id)
 
     def judge_by(self, rules: AutopilotRules) -> None:
         """See `replica.Membership`."""
@@ -553,7 +541,7 @@ class Node:
 
     async def step_down(self) -> None:
         """See `replica.Membership`."""
-        await self._taking_part().step_down()
+        await self._taking_part().members.step_down()
 
     # -- helpers --
 
@@ -609,6 +597,10 @@ class Node:
                 writing.cancel()
 
 
+async def _not_serving(_body: bytes, _caller: str) -> bytes:
+    raise NotLeader("this node does not serve requests yet")
+
+
 def tls_transport_factory(listen_address: tuple[str, int]) -> TransportFactory:
     """Return a factory for TLS transports that listen at an address and use a node's own certificate.
 
@@ -616,23 +608,18 @@ def tls_transport_factory(listen_address: tuple[str, int]) -> TransportFactory:
     """
 
     def connect(identity: Identity) -> Transport:
-        return tls_transport(identity, listen_address)
+        pems = {
+            "certificate_pem": identity.certificate_pem,
+            "private_key_pem": identity.private_key_pem,
+            "authority_pem": identity.authority_pem,
+        }
+        server, client = server_context(**pems), client_context(**pems)
+        return TlsTransport(
+            Local(identity.cluster_id, identity.raft_id, identity.incarnation),
+            listen(listen_address),
+            server=server,
+            client=client,
+            random=random.random,
+        )
 
     return connect
-
-
-def tls_transport(identity: Identity, listen_address: tuple[str, int]) -> TlsTransport:
-    """Return a TLS transport that listens at an address; raises the errors described in `tls_transport_factory`."""
-    pems = {
-        "certificate_pem": identity.certificate_pem,
-        "private_key_pem": identity.private_key_pem,
-        "authority_pem": identity.authority_pem,
-    }
-    server, client = server_context(**pems), client_context(**pems)
-    return TlsTransport(
-        Local(identity.cluster_id, identity.raft_id, identity.incarnation),
-        listen(listen_address),
-        server=server,
-        client=client,
-        random=random.random,
-    )

@@ -36,7 +36,7 @@ def test_bug_b18_whoever_waits_for_a_transfer_is_woken_by_a_step_down_for_anothe
         old, target = cluster.leader, cluster.followers[0]
         cluster.network.isolate(old.raft_id)
         driver = part_of(old).driver
-        waiting = asyncio.ensure_future(part_of(old)._hands_over_to(target.raft_id))
+        waiting = asyncio.ensure_future(part_of(old).members._hands_over_to(target.raft_id))
         await asyncio.sleep(0)
         is_under_way = driver.is_handing_over
 

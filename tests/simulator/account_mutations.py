@@ -29,7 +29,7 @@ def what_was_begun_is_forgotten() -> AbstractContextManager[None]:
     async def blind(self: Any) -> None:
         self._has_pending = False
 
-    return replaced(JobRunner, "_plan_unborn", blind)
+    return replaced(JobRunner, "_plan_pending", blind)
 
 
 @contextmanager

@@ -118,7 +118,7 @@ def vote_twice() -> AbstractContextManager[None]:
         raft.leader = NO_NODE
         respond(raft, message)
 
-    return replaced(follower, "answer_vote", generous)
+    return replaced(follower, "respond_to_vote", generous)
 
 
 def victory_by_half_of_the_votes() -> AbstractContextManager[None]:
@@ -256,7 +256,7 @@ def no_look_at_the_entry_before() -> AbstractContextManager[None]:
 
 def responses_before_the_sync() -> AbstractContextManager[None]:
     """Promises leave before what they promise is durable."""
-    return replaced(Node, "answers_before_durable", True)
+    return replaced(Node, "responses_before_durable", True)
 
 
 def failed_sync_tried_again() -> AbstractContextManager[None]:
@@ -333,7 +333,7 @@ def directory_not_synced_after_a_rename() -> AbstractContextManager[None]:
         if not self._durable_names:
             sync(self, directory)
 
-    return replaced(SimulatedFiles, "sync_folder", only_once)
+    return replaced(SimulatedFiles, "sync_directory", only_once)
 
 
 def segment_named_before_it_is_synced() -> AbstractContextManager[None]:
@@ -428,7 +428,7 @@ def read_of_what_is_not_applied() -> AbstractContextManager[None]:
         for _, floor in due:
             self.world.checkers.read_answered(floor, self.applied, f"read on node {self.id}")
 
-    return replaced(Node, "_answer_reads", respond)
+    return replaced(Node, "_respond_to_reads", respond)
 
 
 def no_promise() -> AbstractContextManager[None]:
@@ -510,7 +510,7 @@ def campaign_over_an_unapplied_change() -> AbstractContextManager[None]:
 
 def several_changes_at_once() -> AbstractContextManager[None]:
     """A leader takes membership changes while others wait to be applied."""
-    return replaced(leader, "_refusal", lambda raft, change: "")  # noqa: ARG005  (as above)
+    return replaced(leader, "_rejection", lambda raft, change: "")  # noqa: ARG005  (as above)
 
 
 def configuration_not_restored() -> AbstractContextManager[None]:
@@ -554,7 +554,7 @@ def later_term_kept_secret() -> AbstractContextManager[None]:
     def silent(self: Raft, message: Message) -> None:
         self.ignored(message, "of an earlier term")
 
-    return replaced(Raft, "_answer_lower_term", silent)
+    return replaced(Raft, "_respond_to_lower_term", silent)
 
 
 def commit_not_told_with_votes() -> AbstractContextManager[None]:

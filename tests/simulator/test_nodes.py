@@ -19,7 +19,7 @@ PORTION_SEEDS = 4
 SEED = 3
 NOTICED_WITHIN_SEEDS_MAX = 10
 NOTICED_SOON = (
-    "answers_before_the_sync",
+    "responses_before_the_sync",
     "leads_before_everything_is_applied",
     "read_barrier_without_a_round",
     "read_before_it_is_applied",

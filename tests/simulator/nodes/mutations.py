@@ -56,7 +56,7 @@ def leads_before_everything_is_applied() -> AbstractContextManager[None]:
         if self.node_state is NodeState.FOLLOWER and may_lead:
             self._change_node_state(NodeState.LEADER)
 
-    return replaced(Driver, "_settle_standing", hasty)
+    return replaced(Driver, "_settle_node_state", hasty)
 
 
 def read_barrier_without_a_round() -> AbstractContextManager[None]:

@@ -21,7 +21,7 @@ MODULES = {
     "conclave.core.field_marks": "conclave.sdk.fields.marks",
     "conclave.core.globs": "conclave.formats.globs",
     "conclave.core.http_calls": "conclave.sdk.connectors.http_client",
-    "conclave.core.idle_fields": "conclave.sdk.fields.ignored",
+    "conclave.core.idle_fields": "conclave.sdk.fields.marks",
     "conclave.core.kubernetes_api": "conclave.sdk.connectors.kubernetes_client",
     "conclave.core.kubernetes_objects": "conclave.sdk.connectors.kubernetes_objects",
     "conclave.core.listing": "conclave.sdk.listing",
@@ -60,8 +60,8 @@ NAMES = {
     "conclave.core.http_calls": {"refused": "rejected"},
     "conclave.core.idle_fields": {
         "idle": "ignored",
-        "idle_fields": "ignored_fields",
-        "idle_warnings": "ignored_warnings",
+        "idle_fields": "conclave._moved:idle_fields",
+        "idle_warnings": "conclave.sdk.fields.ignored:ignored_warnings",
     },
     "conclave.core.kubernetes_api": {
         "POD_FOLDER": "POD_DIRECTORY",
@@ -100,6 +100,12 @@ class Finder:
 def read_object(text: str, as_type: type) -> object:
     """Return JSON or YAML as a type. The current module has a function for each type instead."""
     return import_module("msgspec").convert(import_module("conclave.sdk.fields.yaml_text").read_yaml(text), as_type)
+
+
+def idle_fields(declared: type) -> list[tuple[str, str, str]]:
+    """Return attribute, name and reason of each ignored field."""
+    marks = import_module("conclave.sdk.fields.marks")
+    return [(field.name, field.encode_name, reason) for field, reason in marks.marked_fields(declared, marks.IGNORED)]
 
 
 def _current_name(name: str) -> str:

@@ -55,8 +55,7 @@ from conclave.sdk.errors import (
     unsupported_operation,
     unsupported_path,
 )
-from conclave.sdk.fields.ignored import ignored
-from conclave.sdk.fields.marks import needs
+from conclave.sdk.fields.marks import ignored, needs
 from conclave.sdk.listing import PIECE_NAMES, Page, all_paths, list_merged, list_names, list_selected, scan_names
 from conclave.sdk.records import Records
 

@@ -3,6 +3,7 @@
 import ast
 from collections.abc import Iterator
 from functools import cache
+from types import SimpleNamespace
 from typing import Annotated, Any
 
 import pytest
@@ -11,7 +12,7 @@ from msgspec import Struct, structs
 from conclave.engines import REGISTRY as ENGINES
 from conclave.methods import REGISTRY as METHODS
 from conclave.sdk.engine import Engine
-from conclave.sdk.fields.ignored import ignored, ignored_fields, ignored_warnings
+from conclave.sdk.fields.marks import IGNORED, check_marks, ignored, marked_fields
 from conclave.system.routes import System
 from tests.clients import client
 from tests.support.source import source_files
@@ -19,13 +20,13 @@ from tests.support.source import source_files
 WITHOUT_ITS_CASE = {
     "drsecondarycode": "a status code for a kind of node that this server has not",
     "performancestandbycode": "as above",
-    "sync": "a revocation is over when it is answered, which is what both values allow",
+    "sync": "a revocation is complete when the response is sent, which is what both values allow",
 }
 
 
 @cache
 def used_names() -> set[str]:
-    """Return all attributes that are read, and all texts, of the rooms that answer requests."""
+    """Return all attributes that are read, and all strings, of the packages that handle requests."""
     found: set[str] = set()
     for file in source_files("api", "core", "engines", "methods", "sdk", "system"):
         for node in ast.walk(ast.parse(file.read_text())):
@@ -46,14 +47,14 @@ def taken_fields(engine: type[Engine]) -> Iterator[type[Struct]]:
 def test_no_field_is_taken_and_ignored(engine: type[Engine]) -> None:
     names = used_names()
 
-    idle_here = {
+    unused = {
         f"{fields.__name__}.{field.name}"
         for fields in taken_fields(engine)
         for field in structs.fields(fields)
-        if field.name not in names | set(WITHOUT_ITS_CASE) | {marked[0] for marked in ignored_fields(fields)}
+        if field.name not in names | set(WITHOUT_ITS_CASE) | {each.name for each, _ in marked_fields(fields, IGNORED)}
     }
 
-    assert idle_here == set()
+    assert unused == set()
 
 
 class Fields(Struct):
@@ -62,8 +63,13 @@ class Fields(Struct):
 
 
 def test_a_field_without_effect_is_named_only_if_it_is_set() -> None:
-    assert list(ignored_warnings(Fields("x"))) == []
-    assert list(ignored_warnings(Fields("x", other=True))) == ["'other' has no effect: nobody looks at it"]
+    warnings: list[str] = []
+    ctx: Any = SimpleNamespace(warn=warnings.append)
+
+    check_marks(ctx, Fields("x"))
+    check_marks(ctx, Fields("x", other=True))
+
+    assert warnings == ["'other' has no effect: nobody looks at it"]
 
 
 @pytest.mark.parametrize(

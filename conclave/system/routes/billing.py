@@ -19,7 +19,7 @@ from conclave.formats.timestamps import rfc3339
 from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Engine, Operation, Response, operation
 from conclave.sdk.errors import InvalidRequest, NotFound
-from conclave.sdk.fields.ignored import ignored
+from conclave.sdk.fields.marks import ignored
 from conclave.sdk.listing import MERGED_AT_ONCE
 from conclave.system.lifecycle import Lifecycle
 

@@ -45,8 +45,7 @@ from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Engine, Feature, Later, Response, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, Unavailable, unsupported_path
 from conclave.sdk.fields.bodies import convert_fields
-from conclave.sdk.fields.ignored import ignored, ignored_warnings
-from conclave.sdk.fields.marks import needed_features, needs
+from conclave.sdk.fields.marks import check_marks, ignored, needs
 from conclave.sdk.names import table_path_of
 from conclave.system.lifecycle import Lifecycle
 
@@ -348,12 +347,9 @@ def _enable(ctx: VaultContext, path: str, body: Enable, known: Mapping[str, Engi
     _check_kv_version(mount)
     if body.options is None and "options" in ctx.request.parameters() and not mount.options:
         mount = msgspec.structs.replace(mount, options=None)  # an explicit null is shown as one
-    for name, feature in needed_features(settings):
-        ctx.require(feature, f"'{name}'")
+    check_marks(ctx, settings)
     if kind in OLDER_TYPES and mount.engine_key != "kv":
         ctx.require(Feature.VAULT_FIELDS, f"an engine of type {kind}")
-    for text in ignored_warnings(settings):
-        ctx.warn(text)
     mount = msgspec.structs.replace(
         mount,
         description=body.description,

@@ -10,7 +10,7 @@ from msgspec import Meta, Struct
 
 from conclave.sdk.engine import Context, Engine, Response, operation
 from conclave.sdk.errors import InvalidRequest
-from conclave.sdk.fields.ignored import ignored
+from conclave.sdk.fields.marks import ignored
 from conclave.system.lifecycle import Lifecycle
 from conclave.system.routes.redaction import redacted
 

@@ -19,7 +19,7 @@ from conclave.core.routing.router import no_handler
 from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Engine, Later, Response, operation
 from conclave.sdk.errors import NotFound, PermissionDenied, unsupported_path
-from conclave.sdk.fields.ignored import ignored
+from conclave.sdk.fields.marks import ignored
 from conclave.system.routes import openapi
 
 PIECE: Final = 128

@@ -56,6 +56,7 @@ MODULES = {
 """The current module for each documented one."""
 NAMES = {
     "conclave.core.bodies": {"decode_object": "conclave.sdk.body_check:decode_object", "refuse_long": "reject_long"},
+    "conclave.core.contract": {"Ending": "JobResult", "Open": "Resource"},
     "conclave.core.directory": {"DirectoryRefusal": "DirectoryRejection"},
     "conclave.core.http_calls": {"refused": "rejected"},
     "conclave.core.idle_fields": {
@@ -73,7 +74,7 @@ NAMES = {
     "conclave.core.open_things": {"OpenThings": "ResourcePool"},
     "conclave.core.root_rotation": {"refuse_schedule": "reject_schedule"},
     "conclave.core.turns": {"in_turns": "cooperatively"},
-    "conclave.methods.patterns": {"any_in_turns": "any_cooperatively"},
+    "conclave.methods.patterns": {"any_in_turns": "any_cooperatively", "TURN_SECONDS": "STEP_SECONDS"},
 }
 """The current name of each renamed member, with its module if that is another one."""
 

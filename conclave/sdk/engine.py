@@ -56,7 +56,7 @@ CALL_SECONDS_MAX: Final = 10
 
 T = TypeVar("T")
 S = TypeVar("S", bound=Struct)
-R = TypeVar("R", bound="Open")
+R = TypeVar("R", bound="Resource")
 Handler = TypeVar("Handler", bound=Callable[..., Any])
 Step: TypeAlias = Callable[["MountContext"], "Response"]
 """One atomic step of a coroutine, with a new context for the latest state."""
@@ -131,7 +131,7 @@ class IssuedToken(Struct, frozen=True):
     evidence: str = ""  # likewise
 
 
-Ending: TypeAlias = "Awaitable[Step | None] | None"
+JobResult: TypeAlias = "Awaitable[Step | None] | None"
 """The result of an engine's work without a request: an ordinary function returns None, a coroutine may return a last step."""
 Renewal: TypeAlias = "TokenParameters | Awaitable[TokenParameters | None] | None"
 """The new settings of a token, or a coroutine for them; None if the method cannot renew it."""
@@ -275,7 +275,7 @@ class Context(Protocol):
         """
 
 
-class Open(Protocol):
+class Resource(Protocol):
     """A resource that stays open with its mount: a connection pool, an HTTP client."""
 
     async def aclose(self) -> None:
@@ -585,7 +585,7 @@ class Engine:
         del ctx, token
         raise InvalidRequest("this auth type doesn't support renew")
 
-    def end_lease(self, ctx: MountContext, lease: HeldLease) -> Ending:
+    def end_lease(self, ctx: MountContext, lease: HeldLease) -> JobResult:
         """Revoke the secret of a lease; if it no longer exists, that counts as success.
 
         It is called again until it succeeds, and may be called for a lease without a secret. It may be a coroutine function,
@@ -606,7 +606,7 @@ class Engine:
         """
         return ctx.renewed(lease)
 
-    def run_task(self, ctx: MountContext, task: str) -> Ending:
+    def run_task(self, ctx: MountContext, task: str) -> JobResult:
         """Run a task scheduled with `MountContext.schedule`; return values and errors as for `end_lease`."""
         raise NotImplementedError(f"{type(self).__name__} has no tasks, but {ctx} scheduled {task}")
 

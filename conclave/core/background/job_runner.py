@@ -39,9 +39,9 @@ from conclave.formats.redaction import redacted
 from conclave.sdk.connectors.resources import BlockingCalls, Copy, ResourcePool
 from conclave.sdk.engine import (
     CALL_SECONDS_MAX,
-    Ending,
+    JobResult,
     MountInfo,
-    Open,
+    Resource,
     Response,
     Step,
 )
@@ -55,7 +55,7 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 S = TypeVar("S", bound=Struct)
-R = TypeVar("R", bound=Open)
+R = TypeVar("R", bound=Resource)
 T = TypeVar("T")
 
 RUNNING_MAX: Final = 64
@@ -447,7 +447,7 @@ class JobRunner:
         await self._commit(view)
 
     @staticmethod
-    def _work(job: Job, context: JobContext) -> Ending:
+    def _work(job: Job, context: JobContext) -> JobResult:
         engine = context.engine
         if job.kind is JobKind.TASK:
             Jobs(context.view).remove(job)  # the task may schedule itself again

@@ -175,7 +175,7 @@ class Caches:
         acls = self._personal_acls if entity_id else self._acls
         key = (policies, entity_id)
         found = acls.get(key)
-        if found is None or 0 < found.ends_ns <= view.now_ns:
+        if found is None or 0 < found.expires_ns <= view.now_ns:
             found = self._compile(acl_inputs_of(view, policies, entity_id), view.now_ns)
             bounded_put(acls, key, found, CACHED_ACLS_MAX)
         return found
@@ -183,7 +183,7 @@ class Caches:
     def _compile(self, acl_inputs: AclInputs, now_ns: int) -> Acl:
         """Return the permissions for this input, compiled only once."""
         found = self._compiled.get(acl_inputs)
-        if found is not None and 0 < found.ends_ns <= now_ns:
+        if found is not None and 0 < found.expires_ns <= now_ns:
             self._compiled_rules -= self._compiled.pop(acl_inputs).size
             found = None
         if found is None:

@@ -14,7 +14,7 @@ from conclave.core.policy.passwords import DEFAULT_POLICY, generate_password, pa
 from conclave.core.routing.locations import Location
 from conclave.core.routing.mounts import SYSTEM_PATH, MountTable
 from conclave.core.state.view import AREA_MOUNTS
-from conclave.sdk.engine import HeldLease, Lease, MountContext, MountInfo, Open, Request, Response, Step
+from conclave.sdk.engine import HeldLease, Lease, MountContext, MountInfo, Request, Resource, Response, Step
 from conclave.sdk.errors import InvalidRequest
 
 if TYPE_CHECKING:
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from conclave.core.tokens.store import TokenRecord
 
 S = TypeVar("S", bound=Struct)
-R = TypeVar("R", bound=Open)
+R = TypeVar("R", bound=Resource)
 T = TypeVar("T")
 
 

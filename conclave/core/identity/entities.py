@@ -93,7 +93,7 @@ class Identities:
         """Return the present state of an entity, for its tokens."""
         if not entity_id:
             return NOBODY
-        entity = self.bearer(entity_id)
+        entity = self.resolve_entity(entity_id)
         if entity is None or entity.is_disabled:
             return EntityRights(is_good=False)
         policies = set(entity.policies)
@@ -101,7 +101,7 @@ class Identities:
             policies.update(group.policies)
         return EntityRights(is_good=True, policies=tuple(sorted(policies)))
 
-    def bearer(self, entity_id: str) -> Entity | None:
+    def resolve_entity(self, entity_id: str) -> Entity | None:
         """Return the entity of a token: that with the id, or the one that it was merged into."""
         entity = self.entity(entity_id)
         if entity is None and is_id(entity_id):

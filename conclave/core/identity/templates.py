@@ -133,7 +133,7 @@ def fill_text(text: str, person: TemplateEntity | None, forbidden: str) -> str |
 def template_entity_of(view: StateView, entity_id: str) -> TemplateEntity | None:
     """Return the entity with this id, with its aliases and groups; None if there is none."""
     identities = Identities(view.area(AREA_IDENTITY), view.random, view.now_ns)
-    entity = identities.bearer(entity_id)
+    entity = identities.resolve_entity(entity_id)
     if entity is None:
         return None
     return TemplateEntity(entity, lambda: identities.aliases_of(entity), lambda: identities.groups_of(entity.id))

@@ -130,7 +130,7 @@ def _prolonged(
 def _follow_groups(ctx: VaultContext, mount: MountInfo, said: TokenParameters, record: TokenRecord) -> list[str] | None:
     """Set the external groups of a token's entity at its mount again, and return the names for the next renewal."""
     identities = Identities(ctx.view.area(AREA_IDENTITY), ctx.random, ctx.now_ns)
-    entity = identities.bearer(record.entity_id)
+    entity = identities.resolve_entity(record.entity_id)
     if entity is None:
         return record.groups
     if entity.id != record.entity_id and not any(

@@ -80,12 +80,12 @@ class Acl:
         "_prefixes",
         "_reach",
         "_segmented",
-        "ends_ns",
+        "expires_ns",
         "is_root",
     )
 
     def __init__(
-        self, exact: dict[str, Permissions], patterns: dict[str, Permissions], *, is_root: bool, ends_ns: int = 0
+        self, exact: dict[str, Permissions], patterns: dict[str, Permissions], *, is_root: bool, expires_ns: int = 0
     ) -> None:
         """Use `compile`. The first matching pattern applies."""
         self._exact = exact
@@ -102,11 +102,11 @@ class Acl:
         self._cache: RepeatCache[str, Permissions | None] = RepeatCache(CACHED_PATHS_MAX)
         self._reach: _Reach | None = None  # created on demand
         self.is_root = is_root
-        self.ends_ns = ends_ns
+        self.expires_ns = expires_ns
 
     @staticmethod
     def compile(policies: Sequence[Policy], fill: Callable[[str], str | None] | None = None, now_ns: int = 0) -> "Acl":
-        """Compile policies. The result is valid until `ends_ns`, unless that is 0.
+        """Compile policies. The result is valid until `expires_ns`, unless that is 0.
 
         Args:
             policies: the policies of a token.
@@ -115,20 +115,22 @@ class Acl:
             now_ns: the time; expired rules are omitted.
         """
         merged: dict[str, Permissions] = {}
-        ends = {policy.ends_ns for policy in policies} | {rule.ends_ns for policy in policies for rule in policy.rules}
+        ends = {policy.expires_ns for policy in policies} | {
+            rule.expires_ns for policy in policies for rule in policy.rules
+        }
         for policy in policies:
-            if 0 < policy.ends_ns <= now_ns:
+            if 0 < policy.expires_ns <= now_ns:
                 continue
             for rule in policy.rules:
-                if 0 < rule.ends_ns <= now_ns:
+                if 0 < rule.expires_ns <= now_ns:
                     continue
                 path = rule.path if not rule.is_templated else fill(rule.path) if fill is not None else None
                 if path is not None:
                     merged[path] = _merge(merged.get(path), rule)
         exact = {path: permissions for path, permissions in merged.items() if not is_pattern(path)}
         patterns = {path: merged[path] for path in sorted(filter(is_pattern, merged), key=_precedence, reverse=True)}
-        ends_ns = min((each for each in ends if each > now_ns), default=0)
-        return Acl(exact, patterns, is_root=any(policy.name == ROOT for policy in policies), ends_ns=ends_ns)
+        expires_ns = min((each for each in ends if each > now_ns), default=0)
+        return Acl(exact, patterns, is_root=any(policy.name == ROOT for policy in policies), expires_ns=expires_ns)
 
     def check(
         self,
@@ -239,7 +241,7 @@ class AclBelow(Acl):
     __slots__ = ("_outer", "_prefix")
 
     def __init__(self, outer: Acl, prefix: str) -> None:
-        super().__init__({}, {}, is_root=outer.is_root, ends_ns=outer.ends_ns)
+        super().__init__({}, {}, is_root=outer.is_root, expires_ns=outer.expires_ns)
         self._outer = outer
         self._prefix = prefix
 

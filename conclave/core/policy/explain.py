@@ -47,7 +47,7 @@ class Explanation(Struct, frozen=True):
     grant: str = ""
 
 
-class Question(Struct, frozen=True):
+class Query(Struct, frozen=True):
     """A request, and the policies that apply to it."""
 
     policies: Sequence[Policy]
@@ -59,7 +59,7 @@ class Question(Struct, frozen=True):
     parameters: dict[str, Any] = {}
 
 
-def explain(question: Question) -> Explanation:
+def explain(question: Query) -> Explanation:
     """Answer a question."""
     acl = _compiled(question, [])
     asked = _asked_path(question)
@@ -80,27 +80,27 @@ def explain(question: Question) -> Explanation:
     )
 
 
-def _compiled(question: Question, more: Sequence[Policy]) -> Acl:
+def _compiled(question: Query, more: Sequence[Policy]) -> Acl:
     return Acl.compile([*question.policies, *more], question.fill, question.now_ns)
 
 
-def _is_allowed(acl: Acl, question: Question) -> bool:
+def _is_allowed(acl: Acl, question: Query) -> bool:
     return acl.check(
         question.path, question.operation, parameters=lambda: question.parameters, sudo_needed=question.sudo_needed
     )
 
 
-def _asked_path(question: Question) -> str:
+def _asked_path(question: Query) -> str:
     is_open = question.operation.is_listing and not question.path.endswith("/")
     return question.path + "/" if is_open else question.path
 
 
-def _active_rules(question: Question) -> dict[str, list[tuple[Policy, Rule]]]:
+def _active_rules(question: Query) -> dict[str, list[tuple[Policy, Rule]]]:
     """Return the rules that count now, by the path that they mean for this token."""
     rules: dict[str, list[tuple[Policy, Rule]]] = {}
     for policy in question.policies:
         for rule in policy.rules:
-            if any(0 < each <= question.now_ns for each in (policy.ends_ns, rule.ends_ns)):
+            if any(0 < each <= question.now_ns for each in (policy.expires_ns, rule.expires_ns)):
                 continue
             path = rule.path if not rule.is_templated else question.fill(rule.path) if question.fill else None
             if path is not None:
@@ -112,7 +112,7 @@ def _view(policy: Policy, rule: Rule) -> RuleView:
     return RuleView(policy.name, rule.line, rule.path, sorted(rule.capabilities))
 
 
-def _reason(question: Question, asked: str, deciding: list[tuple[Policy, Rule]], *, is_allowed: bool) -> str:
+def _reason(question: Query, asked: str, deciding: list[tuple[Policy, Rule]], *, is_allowed: bool) -> str:
     needed = NEEDED[question.operation]
     if not deciding:
         return f"no rule covers {asked!r}"
@@ -131,7 +131,7 @@ def _reason(question: Question, asked: str, deciding: list[tuple[Policy, Rule]],
 # -- what would grant access --
 
 
-def _grant(question: Question, acl: Acl, asked: str, deciding: list[Rule], *, is_exact: bool) -> str:
+def _grant(question: Query, acl: Acl, asked: str, deciding: list[Rule], *, is_exact: bool) -> str:
     """Return rules for exactly this path that allow the request and leave every other right as it is."""
     if is_pattern(asked) or "{{" in asked or '"' in asked or not asked.isprintable():
         return ""
@@ -158,7 +158,7 @@ def _merged(path: str, capabilities: set[str], kept: list[Rule]) -> Rule:
     conditions = [rule for rule in kept if not rule.is_plain]
     if not conditions:
         return Rule(path, frozenset(capabilities))
-    return msgspec.structs.replace(conditions[0], path=path, capabilities=frozenset(capabilities), ends_ns=0)
+    return msgspec.structs.replace(conditions[0], path=path, capabilities=frozenset(capabilities), expires_ns=0)
 
 
 def _text(rule: Rule) -> str:

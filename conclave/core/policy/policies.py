@@ -129,7 +129,7 @@ class Rule(Struct, frozen=True):
     required_parameters: tuple[str, ...] = ()
     min_wrapping_ttl_seconds: int = 0
     max_wrapping_ttl_seconds: int = 0
-    ends_ns: int = 0  # its expiry; 0: none
+    expires_ns: int = 0  # its expiry; 0: none
     line: int = 0  # the first line of its block in the document
     has_unused_words: bool = False  # of Vault's features that this server lacks
 
@@ -150,7 +150,7 @@ class Policy(Struct, frozen=True, eq=False, dict=True):
 
     name: str
     rules: tuple[Rule, ...]
-    ends_ns: int = 0  # its expiry; 0: none
+    expires_ns: int = 0  # its expiry; 0: none
 
     @cached_property
     def templates(self) -> tuple[str, ...]:
@@ -166,13 +166,13 @@ class StoredPolicy(Struct, frozen=True, array_like=True, dict=True):
     version: int
     modified_ns: int
     cas_required: bool = False
-    ends_ns: int = 0  # its expiry; 0: none
+    expires_ns: int = 0  # its expiry; 0: none
 
     @cached_property
     def parsed(self) -> Policy:
         """The parsed document. It was valid when it was written, perhaps by a version with fewer checks."""
         parsed = parse_policy(self.name, self.text, allows_colons=True, tokens_max=math.inf)
-        return structs.replace(parsed, ends_ns=self.ends_ns)
+        return structs.replace(parsed, expires_ns=self.expires_ns)
 
 
 ROOT_POLICY: Final = Policy(ROOT, ())
@@ -244,7 +244,7 @@ def _parse_rule(block: hcl.Item) -> Rule:
     denied: dict[str, list[Scalar]] | None = None
     required: tuple[str, ...] = ()
     wrapping = {"min_wrapping_ttl": 0, "max_wrapping_ttl": 0}
-    ends_ns = 0
+    expires_ns = 0
     items = [item for item in block.value.items if not _is_unused(path, item)]
     has_unused_words = len(items) < len(block.value.items)
     for item in items:
@@ -264,7 +264,7 @@ def _parse_rule(block: hcl.Item) -> Rule:
             case "min_wrapping_ttl" | "max_wrapping_ttl":
                 wrapping[item.key] = _seconds(path, item)
             case "expiration":
-                ends_ns = _point_in_time(path, item)
+                expires_ns = _point_in_time(path, item)
             case _:
                 _reject(path, _invalid_keys([item]))
     if wrapping["max_wrapping_ttl"] and wrapping["max_wrapping_ttl"] < wrapping["min_wrapping_ttl"]:
@@ -280,7 +280,7 @@ def _parse_rule(block: hcl.Item) -> Rule:
         required,
         wrapping["min_wrapping_ttl"],
         wrapping["max_wrapping_ttl"],
-        ends_ns,
+        expires_ns,
         block.line,
         has_unused_words,
     )
@@ -412,7 +412,7 @@ def is_read_by_earlier_versions(policy: Policy, text: str) -> bool:
 
     Earlier versions do not support the expiry of rules, trailing commas in JSON, and unusual spaces and line ends.
     """
-    if any(rule.ends_ns for rule in policy.rules):
+    if any(rule.expires_ns for rule in policy.rules):
         return False
     if not text.lstrip("\ufeff").lstrip().startswith("{"):
         return _UNUSUAL_SPACE.search(_STRING.sub("", text.lstrip("\ufeff"))) is None
@@ -465,7 +465,7 @@ class PolicyStore:
         if name == ROOT:
             return None if namespace_id_of(self._storage) else StoredPolicy(ROOT, "", 0, 0)
         stored = self._storage.recall(_record_name(name), StoredPolicy) if name else None
-        return None if stored is None or 0 < stored.ends_ns <= self._now_ns else stored
+        return None if stored is None or 0 < stored.expires_ns <= self._now_ns else stored
 
     def exists(self, name: str) -> bool:
         """Whether a policy with this name exists for tokens."""
@@ -492,7 +492,7 @@ class PolicyStore:
         *,
         cas: int | None = None,
         cas_required: bool | None = None,
-        ends_ns: int = 0,
+        expires_ns: int = 0,
     ) -> StoredPolicy:
         """Create or replace a policy, and return its stored form.
 
@@ -502,7 +502,7 @@ class PolicyStore:
             now_ns: the time.
             cas: the version to replace, negative if there must be none; None to skip this check.
             cas_required: whether later writes need `cas`; None keeps the present setting.
-            ends_ns: its expiry; 0: none.
+            expires_ns: its expiry; 0: none.
 
         Raises:
             InvalidRequest: the name or document is invalid, or there is another version.
@@ -514,7 +514,7 @@ class PolicyStore:
             raise InvalidRequest("'policy' parameter not supplied or empty")
         if not 0 < len(name) <= NAME_CHARACTERS_MAX:
             raise InvalidRequest(f"a policy's name has 1 to {NAME_CHARACTERS_MAX} characters")
-        if 0 < ends_ns <= now_ns:
+        if 0 < expires_ns <= now_ns:
             raise InvalidRequest("refusing to update policy as expiration time has already elapsed")
         text = _decoded(text)
         parsed = parse_policy(name, text)
@@ -524,8 +524,8 @@ class PolicyStore:
             raise InvalidRequest("check-and-set parameter required for this call")
         if cas is not None and max(cas, 0) != before.version:
             raise InvalidRequest(f"check-and-set parameter {cas} did not match the current version {before.version}")
-        written = StoredPolicy(name, text, before.version + 1, now_ns, is_required, ends_ns)
-        written.__dict__["parsed"] = structs.replace(parsed, ends_ns=ends_ns)  # the property would parse it again
+        written = StoredPolicy(name, text, before.version + 1, now_ns, is_required, expires_ns)
+        written.__dict__["parsed"] = structs.replace(parsed, expires_ns=expires_ns)  # the property would parse it again
         self._storage.put(_record_name(name), written)
         return written
 

@@ -241,7 +241,7 @@ def caller(ctx: VaultContext) -> Entity:
     Raises:
         InvalidRequest: it has none.
     """
-    entity = None if ctx.token is None else identities(ctx).bearer(ctx.token.entity_id)
+    entity = None if ctx.token is None else identities(ctx).resolve_entity(ctx.token.entity_id)
     if entity is None:
         raise InvalidRequest("no entity associated with the request's token")
     return entity

@@ -35,7 +35,7 @@ from conclave.engines.pki.operations.listings import ListingOperations
 from conclave.engines.pki.operations.ocsp import OcspOperations
 from conclave.engines.pki.operations.revocation import RevocationOperations
 from conclave.engines.pki.store import crl
-from conclave.sdk import Ending, MountContext
+from conclave.sdk import JobResult, MountContext
 
 
 class Pki(
@@ -58,7 +58,7 @@ class Pki(
 
     type = "pki"
 
-    def run_task(self, ctx: MountContext, task: str) -> Ending:
+    def run_task(self, ctx: MountContext, task: str) -> JobResult:
         """Build a CRL, tidy, or do the work of ACME."""
         if task.startswith(acme.TASK_PREFIX):
             return acme.run_task(ctx, task)

@@ -11,7 +11,7 @@ from typing import Final
 
 from conclave.formats.globs import matches_glob
 
-TURN_SECONDS: Final = 0.002
+STEP_SECONDS: Final = 0.002
 
 
 def glob_steps(patterns: Sequence[str], texts: Iterable[str]) -> Iterator[bool]:
@@ -40,11 +40,11 @@ def _narrowed_steps(pattern: str, texts: Iterable[str]) -> Iterator[bool]:
 
 async def any_cooperatively(steps: Iterable[bool]) -> bool:
     """Whether a step finds a match."""
-    ends_seconds = time.monotonic() + TURN_SECONDS
+    ends_seconds = time.monotonic() + STEP_SECONDS
     for is_found in steps:
         if is_found:
             return True
         if time.monotonic() > ends_seconds:
             await asyncio.sleep(0)
-            ends_seconds = time.monotonic() + TURN_SECONDS
+            ends_seconds = time.monotonic() + STEP_SECONDS
     return False

@@ -16,10 +16,10 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 from msgspec import Struct
 
-from conclave.sdk.engine import Open
+from conclave.sdk.engine import Resource
 
 S = TypeVar("S", bound=Struct)
-R = TypeVar("R", bound=Open)
+R = TypeVar("R", bound=Resource)
 T = TypeVar("T")
 
 log = logging.getLogger(__name__)
@@ -52,7 +52,7 @@ class Lasting:
 
 class _Opened(NamedTuple):
     settings: Struct
-    thing: Open
+    thing: Resource
 
 
 class ResourcePool:
@@ -113,7 +113,7 @@ class ResourcePool:
         self._spawn(_closed(opened.thing))
 
 
-async def _closed(thing: Open) -> None:
+async def _closed(thing: Resource) -> None:
     try:
         await thing.aclose()
     except Exception as error:  # noqa: BLE001  # the edge of a library: it was to be closed, and nobody uses it any more

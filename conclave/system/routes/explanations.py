@@ -19,7 +19,7 @@ from conclave.core.context.system_context import (
     rights_of,
 )
 from conclave.core.leases.revocation import tokens_of
-from conclave.core.policy.explain import Explanation, Question, explain
+from conclave.core.policy.explain import Explanation, Query, explain
 from conclave.core.policy.policies import parse_policy
 from conclave.core.routing.namespaces import Namespace
 from conclave.core.state.view import AREA_TOKENS
@@ -68,7 +68,7 @@ class ExplainOperations(Engine):
         filled = dict(
             zip((path for each in acl_inputs.policies for path in each.templates), acl_inputs.filled, strict=True)
         )
-        question = Question(
+        question = Query(
             acl_inputs.policies,
             whole_path.removeprefix(owner.path),
             asked,
@@ -91,11 +91,11 @@ class ExplainOperations(Engine):
         return plan.declaration is not None and plan.declaration.sudo
 
 
-async def _respond_later(ctx: VaultContext, question: Question, path: str) -> Response:
+async def _respond_later(ctx: VaultContext, question: Query, path: str) -> Response:
     return _respond(question, path, await ctx.in_thread(partial(explain, question)))
 
 
-def _respond(question: Question, path: str, found: Explanation) -> Response:
+def _respond(question: Query, path: str, found: Explanation) -> Response:
     return Response(
         {
             "allowed": found.is_allowed,

@@ -154,7 +154,7 @@ class PolicyOperations(Engine):
         text = before.text if body.policy is None else body.policy
         if body.cas is None and not before.cas_required:
             body.cas = before.version
-        self._write(ctx, name, text, body, _end_of(ctx, body) or before.ends_ns)
+        self._write(ctx, name, text, body, _end_of(ctx, body) or before.expires_ns)
         return Response()
 
     @operation("policies/acl/{name...}", delete=True)
@@ -164,15 +164,15 @@ class PolicyOperations(Engine):
         return Response()
 
     @staticmethod
-    def _write(ctx: VaultContext, name: str, text: str, body: PolicyWrite | PolicyPatch, ends_ns: int) -> None:
+    def _write(ctx: VaultContext, name: str, text: str, body: PolicyWrite | PolicyPatch, expires_ns: int) -> None:
         """Create or replace a policy, if every member of the cluster can read it."""
         written = _store(ctx).write(
-            name, text, ctx.now_ns, cas=body.cas, cas_required=body.cas_required, ends_ns=ends_ns
+            name, text, ctx.now_ns, cas=body.cas, cas_required=body.cas_required, expires_ns=expires_ns
         )
-        if (ends_ns or not is_read_by_earlier_versions(written.parsed, written.text)) and not ctx.supports(
+        if (expires_ns or not is_read_by_earlier_versions(written.parsed, written.text)) and not ctx.supports(
             Feature.POLICY_EXTENSIONS
         ):
-            raise InvalidRequest(NOT_UPGRADED.format("one without an expiration" if ends_ns else PLAINER))
+            raise InvalidRequest(NOT_UPGRADED.format("one without an expiration" if expires_ns else PLAINER))
         if needs_vault_policies(written.parsed, written.text):
             ctx.require(Feature.VAULT_POLICIES)
 
@@ -311,8 +311,8 @@ def _describe(stored: StoredPolicy, text_key: str) -> dict[str, Any]:
         text_key: stored.text,
         "version": stored.version,
     }
-    if stored.ends_ns:
-        described["expiration"] = rfc3339(stored.ends_ns)
+    if stored.expires_ns:
+        described["expiration"] = rfc3339(stored.expires_ns)
     if stored.modified_ns:
         described["modified"] = rfc3339(stored.modified_ns)
     return described

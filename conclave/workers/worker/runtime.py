@@ -10,13 +10,13 @@ from conclave.core.context.caches import bounded_put
 from conclave.core.request.authorization import NeedsLeader
 from conclave.core.threads.pool import NODE, Requester, Threads
 from conclave.sdk.connectors.resources import OPEN_MAX, Copy
-from conclave.sdk.engine import MountInfo, Open
+from conclave.sdk.engine import MountInfo, Resource
 from conclave.workers.ipc.channel import Channel
 from conclave.workers.ipc.config_sync import from_main
 from conclave.workers.ipc.messages import Borrow, Reply, Verdict
 
 S = TypeVar("S", bound=Struct)
-R = TypeVar("R", bound=Open)
+R = TypeVar("R", bound=Resource)
 T = TypeVar("T")
 
 

@@ -6,7 +6,7 @@ import pytest
 from msgspec import structs
 
 from conclave.core.policy.acl import Acl
-from conclave.core.policy.explain import Explanation, Question, explain
+from conclave.core.policy.explain import Explanation, Query, explain
 from conclave.core.policy.policies import ROOT_POLICY, Policy, parse_policy
 from conclave.sdk.engine import Operation
 
@@ -16,7 +16,7 @@ OPERATIONS = (Operation.READ, Operation.UPDATE, Operation.CREATE, Operation.DELE
 
 
 def asked(text: str, path: str = "secret/data/app", operation: Operation = Operation.READ) -> Explanation:
-    return explain(Question([parse_policy("p", text)], path, operation))
+    return explain(Query([parse_policy("p", text)], path, operation))
 
 
 def test_the_deciding_rule_is_named_with_its_line() -> None:
@@ -50,7 +50,7 @@ def test_a_denial_of_the_very_path_cannot_be_lifted_by_another_rule() -> None:
 
 
 def test_the_root_policy_explains_itself() -> None:
-    assert explain(Question([ROOT_POLICY], "x", Operation.READ)).reason == "the policy 'root' allows everything"
+    assert explain(Query([ROOT_POLICY], "x", Operation.READ)).reason == "the policy 'root' allows everything"
 
 
 def random_policies(random: Random) -> list[Policy]:
@@ -83,7 +83,7 @@ def test_explanations_agree_with_decisions_and_grants_are_exact(part: int) -> No
         policies = random_policies(random)
         path = "/".join(random.choice(SEGMENTS) for _ in range(random.randint(1, 3)))
         operation = random.choice(OPERATIONS)
-        question = Question(policies, path, operation)
+        question = Query(policies, path, operation)
         found = explain(question)
 
         assert found.is_allowed == Acl.compile(policies).check(path, operation)

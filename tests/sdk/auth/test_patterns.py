@@ -25,7 +25,7 @@ def test_the_steps_of_usual_patterns_do_not_grow_with_the_texts() -> None:
 
 
 def test_other_work_runs_between_the_steps(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(patterns, "TURN_SECONDS", -1.0)
+    monkeypatch.setattr(patterns, "STEP_SECONDS", -1.0)
     done: list[str] = []
 
     async def run() -> bool:

@@ -78,7 +78,7 @@ def scope_text(scopes: list[Scope]) -> str:
 def assigned_entity(ctx: VaultContext, client: Client, entity_id: str, error_code: str) -> Entity:
     """Return an entity that may use a client now, or raise `OAuthError` with this code."""
     store = identities(ctx)
-    entity = store.bearer(entity_id)
+    entity = store.resolve_entity(entity_id)
     if entity is None or entity.is_disabled:
         raise OAuthError(error_code, "an enabled identity entity must be associated with the request")
     if ALLOW_ALL not in client.assignments:

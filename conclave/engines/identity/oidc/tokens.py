@@ -108,6 +108,6 @@ def _verify(ctx: VaultContext, text: str, client_id: str) -> None:
         raise BadToken("error validating claims: token is expired (exp)")
     if isinstance(claims.get("nbf"), int | float) and claims["nbf"] > now_seconds:
         raise BadToken("error validating claims: token not valid yet (nbf)")
-    entity = identities(ctx).bearer(claims["sub"])
+    entity = identities(ctx).resolve_entity(claims["sub"])
     if entity is None or entity.is_disabled:
         raise BadToken("entity was not found" if entity is None else "entity is disabled")

@@ -22,7 +22,7 @@ from conclave.engines.pki.acme.jws import Signed
 from conclave.engines.pki.acme.management import ManagementOperations
 from conclave.engines.pki.acme.problems import Problem
 from conclave.engines.pki.acme.records import BINDINGS
-from conclave.sdk import Context, Ending, Handler, Later, MountContext, Page, Response, Step, list_names, operation
+from conclave.sdk import Context, Handler, JobResult, Later, MountContext, Page, Response, Step, list_names, operation
 
 T = TypeVar("T")
 
@@ -168,7 +168,7 @@ def _within(ctx: Context, issuer_ref: str, role: str, respond: Callable[[directo
     return respond(found)
 
 
-def run_task(ctx: MountContext, task: str) -> Ending:
+def run_task(ctx: MountContext, task: str) -> JobResult:
     """Run a task whose name begins with `TASK_PREFIX`."""
     if task.startswith(validation.TASK):
         return validation.run(ctx, task)

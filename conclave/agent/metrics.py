@@ -4,6 +4,8 @@ import threading
 import time
 from typing import Final
 
+from conclave.telemetry.prometheus_text import header, sample
+
 COUNTERS: Final = {
     "auth.success": "Successful logins.",
     "auth.failure": "Failed logins.",
@@ -52,5 +54,5 @@ class Metrics:
         text = ""
         for name, kind, meaning, value in rows:
             full = f"{self._prefix}.{name}".replace(".", "_").replace("-", "_")
-            text += f"# HELP {full} {meaning}\n# TYPE {full} {kind}\n{full} {value}\n"
+            text += header(full, kind, meaning) + sample(full, value)
         return text

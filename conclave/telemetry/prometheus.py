@@ -4,7 +4,7 @@ Source: Prometheus' "Exposition formats"; the form of the JSON was recorded from
 """
 
 import math
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
 import msgspec
@@ -19,6 +19,7 @@ from conclave.telemetry.metrics import (
     Summary,
     prometheus_name,
 )
+from conclave.telemetry.prometheus_text import header, sample
 
 _KINDS: Final = {
     "counter": (Counter, LabelledCounter),
@@ -35,17 +36,15 @@ def prometheus(metrics: Iterable[Metric]) -> bytes:
 
 def _family(metric: Metric) -> str:
     name = prometheus_name(metric.name)
-    head = f"# HELP {name} {metric.help}\n# TYPE {name} {kind_of(metric)}\n"
+    head = header(name, kind_of(metric), metric.help)
     if isinstance(metric, LabelledGauge):
-        return head + "".join(
-            f'{name}{{{metric.label}="{_escaped(label)}"}} {_number(value)}\n' for label, value in metric.values.items()
-        )
+        return head + "".join(sample(name, value, {metric.label: label}) for label, value in metric.values.items())
     if isinstance(metric, LabelledCounter):
-        return head + "".join(f"{name}{{{_labels(each)}}} {value}\n" for each, value in _series(metric))
+        return head + "".join(sample(name, value, labels) for labels, value in _series(metric))
     if not isinstance(metric, Summary):
-        return f"{head}{name} {_number(metric.value)}\n"
-    quantiles = "".join(f'{name}{{quantile="{quantile}"}} {_number(value)}\n' for quantile, value in metric.quantiles())
-    return f"{head}{quantiles}{name}_sum {_number(metric.total)}\n{name}_count {metric.count}\n"
+        return head + sample(name, metric.value)
+    quantiles = "".join(sample(name, value, {"quantile": str(quantile)}) for quantile, value in metric.quantiles())
+    return head + quantiles + sample(f"{name}_sum", metric.total) + sample(f"{name}_count", metric.count)
 
 
 def kind_of(metric: Metric) -> str:
@@ -61,18 +60,6 @@ def _series(metric: LabelledCounter) -> Iterator[tuple[dict[str, str], int]]:
         yield dict(zip(metric.labels, values, strict=True)), count
 
 
-def _labels(labels: Mapping[str, str]) -> str:
-    return ",".join(f'{name}="{_escaped(value)}"' for name, value in labels.items())
-
-
-def _escaped(label: str) -> str:
-    return label.replace("\\", r"\\").replace('"', r"\"").replace("\n", r"\n")
-
-
-def _number(value: float) -> str:
-    return str(int(value)) if float(value).is_integer() else repr(float(value))
-
-
 def as_json(metrics: Metrics, timestamp: str) -> bytes:
     """Return the metrics as JSON.
 
@@ -85,7 +72,7 @@ def as_json(metrics: Metrics, timestamp: str) -> bytes:
         "Gauges": [gauge for metric in metrics for gauge in _gauges(metric)],
         "Points": [],
         "Counters": [counter for metric in metrics for counter in _counters(metric)],
-        "Samples": [_sample(metric) for metric in metrics if isinstance(metric, Summary)],
+        "Samples": [_summary(metric) for metric in metrics if isinstance(metric, Summary)],
     }
     return msgspec.json.encode(page) + b"\n"
 
@@ -111,7 +98,7 @@ def _counters(metric: Metric) -> list[dict[str, Any]]:
     ]
 
 
-def _sample(metric: Summary) -> dict[str, Any]:
+def _summary(metric: Summary) -> dict[str, Any]:
     latest = metric.latest()
     mean = math.fsum(latest) / len(latest) if latest else 0.0
     deviation = math.sqrt(math.fsum((each - mean) ** 2 for each in latest) / len(latest)) if latest else 0.0

@@ -61,6 +61,7 @@ nav:
           - Auth methods: guides/auth/methods.md
           - Tokens and leases: guides/auth/tokens.md
           - Policies: guides/auth/policies.md
+          - AppRole: guides/auth/approle.md
           - Single sign-on: guides/auth/single-sign-on.md
           - Let pods log in: guides/auth/pods.md
           - Log in with a certificate: guides/auth/certificate-logins.md
@@ -81,6 +82,7 @@ nav:
           - When something goes wrong: guides/operate/troubleshooting.md
       - Clients:
           - Agent and proxy: guides/clients/agent.md
+          - Terraform and client libraries: guides/clients/terraform.md
 
   - Reference:
       - Configuration: reference/configuration.md

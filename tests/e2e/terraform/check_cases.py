@@ -12,7 +12,7 @@ import pytest
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from tests.agent.stand import dev_server
-from tests.e2e.processes.nodes import started
+from tests.e2e.processes.nodes import conclave, started
 from tests.e2e.terraform.workspace import Workspace
 from tests.support.certificates import CA, issue
 from tests.support.servers import postgres_server
@@ -79,3 +79,16 @@ def test_terraform_sees_no_difference_from_vault(
     ]
     assert not differences, "\n".join(differences)
     assert {name: value for name, value in found.items() if name.endswith(": planned")} == {}
+
+
+def test_the_example_of_the_manual_is_applied_and_leaves_no_changes(tmp_path: Path) -> None:
+    page = Path(__file__).resolve().parents[3] / "docs" / "guides/clients/terraform.md"
+    case, directory = tmp_path / "main.tf", tmp_path / "terraform"
+    case.write_text(re.findall(r"^```hcl\n(.*?)^```", page.read_text("utf-8"), re.DOTALL | re.MULTILINE)[0])
+    directory.mkdir()
+
+    with dev_server(conclave(), tmp_path) as server:
+        found = Workspace(directory, case, {"address": server.address, "token": "root"}).apply(changed=False)
+
+    assert found["vault_approle_auth_backend_role.shop.token_policies.0"] == "shop"
+    assert [name for name in found if name.endswith(": planned")] == []

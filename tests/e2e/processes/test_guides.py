@@ -1,0 +1,49 @@
+"""The examples of the guides that need only a server, run in their order against a new one."""
+
+import re
+import shlex
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.agent.stand import dev_server
+from tests.e2e.processes.nodes import conclave, environment
+
+GUIDES = Path(__file__).resolve().parents[3] / "docs" / "guides"
+EXPECTED = {
+    "auth/approle.md": ["correct-horse", "the old secret id is rejected"],
+    "auth/policies.md": ['path "secret/data/app/db" {', "3 of 3 results are as expected"],
+    "auth/tokens.md": ["revoked on every node", "hvb.", "s3cret", "ssh/creds/otp/"],
+    "clients/terraform.md": ["correct-horse", '"key":"abc"'],
+    "operate/quotas.md": ["max_leases 5000"],
+    "secrets/kv.md": ["first", "read it again, then retry", "owner:ops", "plain"],
+    "secrets/mounts.md": ["Active clients"],
+    "secrets/totp.md": ["valid true"],
+}
+"""Parts of each page's output, besides its `text` blocks. One space stands for several."""
+
+
+@pytest.mark.parametrize("page", EXPECTED)
+def test_the_examples_print_what_the_page_says(page: str, tmp_path: Path) -> None:
+    blocks = re.findall(r"^```(\w+)\n(.*?)^```", (GUIDES / page).read_text("utf-8"), re.DOTALL | re.MULTILINE)
+    commands = [
+        code if kind == "sh" else shlex.join([sys.executable, "-c", code])
+        for kind, code in blocks
+        if kind in ("sh", "python")
+    ]
+    expected = [*EXPECTED[page], *(re.sub(" +", " ", text) for kind, text in blocks if kind == "text")]
+
+    with dev_server(conclave(), tmp_path) as server:
+        done = subprocess.run(
+            ["bash", "-euo", "pipefail", "-c", "\n".join(commands)],
+            capture_output=True,
+            text=True,
+            check=False,
+            cwd=tmp_path,
+            env=environment(tmp_path, VAULT_ADDR=server.address, VAULT_TOKEN="root"),
+        )
+
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert [part for part in expected if part not in re.sub(" +", " ", done.stdout)] == [], done.stdout

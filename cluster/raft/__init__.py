@@ -82,7 +82,7 @@ from conclave.cluster.raft.ready import (
     VoteGranted,
     VoteRejected,
 )
-from conclave.cluster.raft.storage import LogStorage, MemoryStorage
+from conclave.cluster.raft.storage import LogStorage
 
 __all__ = [
     "NO_LIMIT",
@@ -109,7 +109,6 @@ __all__ = [
     "HardState",
     "LogStorage",
     "MalformedMessage",
-    "MemoryStorage",
     "Message",
     "MessageIgnored",
     "MessageKind",

@@ -15,7 +15,6 @@ from conclave.cluster.raft import (
     ConfState,
     Entry,
     HardState,
-    MemoryStorage,
     Message,
     MessageKind,
     Raft,
@@ -43,6 +42,7 @@ from tests.simulator.disk import Disk
 from tests.simulator.files import SimulatedFiles
 from tests.simulator.node import Node
 from tests.simulator.world import World
+from tests.support.raft_storage import MemoryStorage
 
 Mutation = Callable[[], AbstractContextManager[None]]
 

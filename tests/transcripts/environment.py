@@ -18,7 +18,6 @@ from conclave.cluster.raft import (
     ConfState,
     EntryKind,
     HardState,
-    MemoryStorage,
     Message,
     MessageKind,
     ProposalDropped,
@@ -32,6 +31,7 @@ from conclave.cluster.raft import (
     UnknownPeer,
     decode_conf_change,
 )
+from tests.support.raft_storage import MemoryStorage
 from tests.transcripts.datadriven import Case
 from tests.transcripts.printing import CHANGE_KINDS, ROLE, entry_text, message_text, progress_text, snapshot_text
 

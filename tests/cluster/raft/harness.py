@@ -17,7 +17,6 @@ from conclave.cluster.raft import (
     EntryKind,
     Event,
     HardState,
-    MemoryStorage,
     Message,
     MessageKind,
     Raft,
@@ -30,6 +29,7 @@ from conclave.cluster.raft import (
     StepError,
     decode_conf_change,
 )
+from tests.support.raft_storage import MemoryStorage
 
 ELECTION_TICKS, HEARTBEAT_TICKS, LEASE_TICKS = 10, 2, 4
 BASE_INDEX = 1

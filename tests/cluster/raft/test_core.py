@@ -9,7 +9,6 @@ from conclave.cluster.raft import (
     Entry,
     HardState,
     MalformedMessage,
-    MemoryStorage,
     Message,
     MessageKind,
     Raft,
@@ -21,6 +20,7 @@ from conclave.cluster.raft import (
 )
 from conclave.cluster.raft.core import RandomSource
 from tests.cluster.raft.harness import BASE_INDEX, HEARTBEAT_TICKS, Cluster, FirstChoice, give_log
+from tests.support.raft_storage import MemoryStorage
 
 FIRST = BASE_INDEX + 1
 

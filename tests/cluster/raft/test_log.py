@@ -10,12 +10,12 @@ from conclave.cluster.raft import (
     CorruptLog,
     Entry,
     EntryKind,
-    MemoryStorage,
     NotInLog,
     Snapshot,
     SnapshotMeta,
 )
 from conclave.cluster.raft.log import RaftLog, Unstable
+from tests.support.raft_storage import MemoryStorage
 
 
 def entries(first: int, *terms: int) -> list[Entry]:

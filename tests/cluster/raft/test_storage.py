@@ -8,12 +8,12 @@ from conclave.cluster.raft import (
     ConfState,
     Entry,
     HardState,
-    MemoryStorage,
     NotInLog,
     Snapshot,
     SnapshotMeta,
     SnapshotTemporarilyUnavailable,
 )
+from tests.support.raft_storage import MemoryStorage
 
 STATE = ConfState((1, 2, 3))
 

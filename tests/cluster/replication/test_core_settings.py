@@ -5,7 +5,6 @@ from random import Random
 from conclave.cluster.raft import (
     ConfState,
     HardState,
-    MemoryStorage,
     Message,
     MessageKind,
     Raft,
@@ -14,6 +13,7 @@ from conclave.cluster.raft import (
 )
 from conclave.cluster.replication.core_settings import core_settings
 from conclave.cluster.timing import LEASE_TICKS
+from tests.support.raft_storage import MemoryStorage
 
 
 def test_a_core_that_begins_behaves_as_if_it_had_just_promised_a_leader_its_loyalty() -> None:

@@ -39,12 +39,10 @@ from conclave.cluster.raft.ready import (
     ConfigurationSwitched,
     Event,
     MessageIgnored,
-    PeerStatus,
     ReadState,
     Ready,
     Role,
     SoftState,
-    Status,
     VoteGranted,
     VoteRejected,
 )
@@ -64,7 +62,6 @@ _PROMISES = (
 )
 _WITHOUT_TERM = (MessageKind.PROPOSE, MessageKind.READ_INDEX)
 _RESPONSES_TO_LEADER = (MessageKind.APPEND_RESPONSE, MessageKind.HEARTBEAT_RESPONSE)
-_RESPONSES = (*_RESPONSES_TO_LEADER, MessageKind.VOTE_RESPONSE, MessageKind.PRE_VOTE_RESPONSE)
 
 
 class RandomSource(Protocol):
@@ -176,38 +173,6 @@ class Raft:
     def has_committed_own_term(self) -> bool:
         """Whether an entry of the current term is committed."""
         return self.log.matches(self.log.committed, self.term)
-
-    def status(self) -> Status:
-        """Return a summary of this core's state."""
-        peers: tuple[PeerStatus, ...] = ()
-        if self.role is Role.LEADER:
-            peers = tuple(self._peer_status(peer, progress) for peer, progress in self.tracker.progress.items())
-        return Status(
-            id=self.id,
-            term=self.term,
-            vote=self.vote,
-            role=self.role,
-            leader=self.leader,
-            commit=self.log.committed,
-            applied=self.log.applied,
-            last_index=self.log.last_index(),
-            transferee=self.transferee,
-            conf_state=self.tracker.conf_state,
-            peers=peers,
-        )
-
-    def _peer_status(self, peer: int, progress: Progress) -> PeerStatus:
-        return PeerStatus(
-            id=peer,
-            match=progress.match,
-            next=progress.next,
-            state=progress.state.value,
-            is_learner=self.tracker.is_learner(peer),
-            recently_active=progress.recently_active,
-            is_paused=progress.is_paused,
-            pending_snapshot=progress.pending_snapshot,
-            inflight=len(progress.inflights),
-        )
 
     # -- events --
 

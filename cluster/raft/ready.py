@@ -1,4 +1,4 @@
-"""The output of the core: `Ready` and its parts, `Status`, and the events.
+"""The output of the core: `Ready` and its parts, and the events.
 
 These types hold data only. The package's docstring lists the duties that come with a `Ready`.
 """
@@ -146,43 +146,3 @@ class Ready(msgspec.Struct, frozen=True):
     apply: ApplyJob | None
     reads: list[ReadState]
     events: list[Event]
-
-
-class PeerStatus(msgspec.Struct, frozen=True):
-    """A leader's view of one member.
-
-    Attributes:
-        match: the last entry known to be on its disk.
-        next: the next entry to send.
-        state: "probe", "replicate" or "snapshot".
-        recently_active: the member has answered since the last CheckQuorum round.
-        is_paused: nothing is sent until the member answers.
-        pending_snapshot: the index of the snapshot being sent; 0: none.
-        inflight: unanswered messages with entries.
-    """
-
-    id: int
-    match: int
-    next: int
-    state: str
-    is_learner: bool
-    recently_active: bool
-    is_paused: bool
-    pending_snapshot: int
-    inflight: int
-
-
-class Status(msgspec.Struct, frozen=True):
-    """A summary of one core, for operators. `peers` is in the order of ids, and empty if the node does not lead."""
-
-    id: int
-    term: int
-    vote: int
-    role: Role
-    leader: int
-    commit: int
-    applied: int
-    last_index: int
-    transferee: int
-    conf_state: ConfState
-    peers: tuple[PeerStatus, ...]

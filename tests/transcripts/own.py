@@ -38,6 +38,7 @@ from conclave.cluster.raft import (
     MessageIgnored,
     MessageKind,
     ProposalDropped,
+    Role,
     StepError,
     VoteGranted,
     VoteRejected,
@@ -209,13 +210,15 @@ class Play:
         ]
 
     def do_peers(self, case: Case) -> list[str]:
+        raft = self.cluster[_member(case)]
         return [
-            f"{peer.id} {peer.state} match={peer.match} next={peer.next}"
-            + " learner" * peer.is_learner
+            f"{peer_id} {peer.state.value} match={peer.match} next={peer.next}"
+            + " learner" * raft.tracker.is_learner(peer_id)
             + " paused" * peer.is_paused
             + " silent" * (not peer.recently_active)
-            + f" inflight={peer.inflight}" * bool(peer.inflight)
-            for peer in self.cluster[_member(case)].status().peers
+            + f" inflight={len(peer.inflights)}" * bool(peer.inflights)
+            for peer_id, peer in raft.tracker.progress.items()
+            if raft.role is Role.LEADER
         ]
 
     def do_responses(self, case: Case) -> list[str]:

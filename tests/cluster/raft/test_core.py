@@ -19,7 +19,7 @@ from conclave.cluster.raft import (
     UnknownPeer,
 )
 from conclave.cluster.raft.core import RandomSource
-from tests.cluster.raft.harness import BASE_INDEX, HEARTBEAT_TICKS, Cluster, FirstChoice, give_log
+from tests.cluster.raft.harness import BASE_INDEX, Cluster, FirstChoice, give_log
 from tests.support.raft_storage import MemoryStorage
 
 FIRST = BASE_INDEX + 1
@@ -31,6 +31,35 @@ def trio() -> Cluster:
 
 
 # -- start --
+
+
+def summary(raft: Raft) -> tuple[object, ...]:
+    peers = [
+        (
+            peer,
+            each.match,
+            each.next,
+            each.state,
+            each.recently_active,
+            each.is_paused,
+            each.pending_snapshot,
+            len(each.inflights),
+        )
+        for peer, each in raft.tracker.progress.items()
+    ]
+    log = raft.log
+    return (
+        raft.term,
+        raft.vote,
+        raft.role,
+        raft.leader,
+        raft.transferee,
+        raft.conf_state,
+        log.committed,
+        log.applied,
+        log.last_index(),
+        peers,
+    )
 
 
 def start(storage: MemoryStorage, *, applied: int = 0) -> Raft:
@@ -86,12 +115,12 @@ def test_a_restart_continues_behind_what_was_applied() -> None:
     ],
 )
 def test_a_message_that_contradicts_itself_changes_nothing(trio: Cluster, message: Message) -> None:
-    before = trio[1].status()
+    before = summary(trio[1])
 
     with pytest.raises(MalformedMessage):
         trio[1].step(message)
 
-    assert trio[1].status() == before
+    assert summary(trio[1]) == before
     assert not trio[1].has_ready()
 
 
@@ -264,18 +293,6 @@ def test_events_tell_what_happened(trio: Cluster) -> None:
     trio.elect(1)
 
     assert BecameLeader(2) in trio.members[1].events
-
-
-def test_the_status_of_a_leader_names_every_member_in_order(trio: Cluster) -> None:
-    trio.elect(2)
-    trio.tick(HEARTBEAT_TICKS, 2)
-    trio.settle()
-
-    status = trio[2].status()
-
-    assert (status.role, status.leader, status.term) == (Role.LEADER, 2, 2)
-    assert [(peer.id, peer.state, peer.match) for peer in status.peers] == [(i, "replicate", FIRST) for i in (1, 2, 3)]
-    assert trio[1].status().peers == ()
 
 
 def test_a_node_that_stalled_waits_longer_before_it_blames_the_leader(trio: Cluster) -> None:

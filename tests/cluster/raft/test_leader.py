@@ -144,12 +144,12 @@ def test_learners_do_not_count_towards_a_quorum() -> None:
 
 
 def test_reports_of_the_transport_do_not_change_who_was_active(trio: Cluster) -> None:
-    before = [peer.recently_active for peer in trio[1].status().peers]
+    before = [peer.recently_active for peer in trio[1].tracker.progress.values()]
 
     trio[1].report_unreachable(2)
     trio[1].report_snapshot(3, ok=False)
 
-    assert [peer.recently_active for peer in trio[1].status().peers] == before
+    assert [peer.recently_active for peer in trio[1].tracker.progress.values()] == before
 
 
 def test_an_old_leader_is_told_that_it_is_one() -> None:

@@ -11,7 +11,7 @@ Rules it enforces:
 
 * Both directions hold one chunk in memory. A tar header contains the length of its member, so the state is read twice, from
   the same moment. A temporary copy would need as much disk space as the state.
-* `verify_file` reads everything to its last byte. `restore_file` does that before it touches anything, then reads again.
+* `verify_file` reads everything to its last byte. A restore does that before it changes anything, then reads again.
 * A file with a changed or missing byte is rejected (`stored_gzip.py`).
 * Only these members are accepted, in this order, with bounded lengths. So a foreign archive cannot fill the memory, and no
   name in it becomes a path.
@@ -41,9 +41,8 @@ from conclave.storage.snapshot.stream import (
     Progress,
     Stream,
     advance,
-    encode_progress,
 )
-from conclave.storage.state.store import Applied, StateInstaller, StateReader
+from conclave.storage.state.store import StateReader
 
 META, STATE, SUMS, SEAL = "meta.json", "state.bin", "SHA256SUMS", "SHA256SUMS.sealed"
 META_BYTES_MAX: Final = 1024 * 1024
@@ -226,39 +225,6 @@ def verify_file(source: IO[bytes], *, open_seal: OpenSeal | None = None) -> tupl
     for _ in checking.records():
         pass
     return checking.result()
-
-
-def restore_file(
-    source: IO[bytes],
-    installer: StateInstaller,
-    *,
-    applied: Applied | None = None,
-    open_seal: OpenSeal | None = None,
-) -> Manifest:
-    """Check a snapshot file, then hand its records to an installer. Blocks on the disk.
-
-    Args:
-        source: seekable, positioned at the start of the file.
-        installer: its previous content is dropped.
-        applied: the log position to give the restored state; None keeps that of the snapshot.
-        open_seal: as for `verify_file`.
-
-    Raises:
-        Corrupt, SnapshotMismatch, WrongKey: as `verify_file`; nothing was touched.
-        Full: the disk has no room for the records; the state is unchanged.
-    """
-    beginning = source.tell()
-    _, manifest = verify_file(source, open_seal=open_seal)
-    source.seek(beginning)
-    checking = Checking(source, open_seal=None)
-    installer.start(encode_progress(Progress()))
-    for progress, pairs in checking.records():
-        if not progress.is_complete:
-            installer.put(pairs, encode_progress(progress))
-    if checking.result()[1] != manifest:
-        raise SnapshotMismatch("the snapshot file has changed while it was read")
-    installer.complete(applied or manifest.applied, encode_progress(checking.progress))
-    return manifest
 
 
 class Checking:

@@ -262,11 +262,6 @@ def sequence_of(progress: bytes) -> int:
     return _position(progress).sequence
 
 
-def encode_progress(progress: Progress) -> bytes:
-    """Encode a progress for storage with the records."""
-    return _encode(progress)
-
-
 def _position(progress: bytes) -> Position:
     """Decode a receiver's progress."""
     try:

@@ -15,10 +15,11 @@ from hypothesis.strategies import binary
 
 from conclave.storage.errors import Corrupt, SnapshotMismatch, StorageError, WrongKey
 from conclave.storage.snapshot import archive
-from conclave.storage.snapshot.archive import Server, new_spool, restore_file, verify_file, write_file
+from conclave.storage.snapshot.archive import Server, new_spool, verify_file, write_file
 from conclave.storage.snapshot.stored_gzip import Packer
 from conclave.storage.state.memory import MemoryState
 from conclave.storage.state.store import Applied, LmdbState, StateReader, StateStore
+from tests.support.snapshot_files import restore_file
 
 MAP_BYTES = 1 << 28
 APPLIED = Applied(7, 3, 5, b"m")
@@ -157,25 +158,6 @@ def test_a_file_restores_what_was_saved(state: StateStore) -> None:
     assert manifest.applied == state.applied_record == APPLIED
 
 
-def test_a_restored_state_may_stand_for_another_place_in_the_log() -> None:
-    target = MemoryState()
-
-    restore_file(io.BytesIO(SMALL), target.open_installer(), applied=Applied(99, 4, 6, b"other"))
-    target.install()
-
-    assert target.applied_record == Applied(99, 4, 6, b"other")
-
-
-def test_an_installation_that_was_cut_off_does_not_disturb_a_restore() -> None:
-    target = MemoryState()
-    target.open_installer().put([(b"\x77" * 32, b"left over")], b"progress")
-
-    restore_file(io.BytesIO(SMALL), target.open_installer())
-    target.install()
-
-    assert len(content(target)) == 3
-
-
 def test_verifying_tells_what_the_file_is() -> None:
     meta, manifest = verify_file(io.BytesIO(SMALL), open_seal=open_seal)
 
@@ -203,34 +185,6 @@ def test_a_seal_of_other_sums_is_rejected() -> None:
 
     with pytest.raises(SnapshotMismatch, match="seal is of other sums"):
         verify(packed(parts))
-
-
-def test_nothing_is_touched_by_a_file_that_is_corrupt_at_its_end() -> None:
-    target = MemoryState()
-    installer = target.open_installer()
-
-    with pytest.raises(StorageError):
-        restore_file(io.BytesIO(SMALL[:-1]), installer)
-
-    assert installer.progress() is None
-
-
-def test_a_file_that_changes_between_the_two_readings_is_no_state() -> None:
-    other = saved(filled(2, 40))
-
-    class Changing(io.BytesIO):
-        def seek(self, offset: int, whence: int = 0) -> int:
-            self.truncate(0)
-            super().seek(0)
-            self.write(other)
-            return super().seek(offset, whence)
-
-    target = MemoryState()
-
-    with pytest.raises(SnapshotMismatch, match="has changed"):
-        restore_file(Changing(SMALL), target.open_installer())
-    with pytest.raises(Corrupt):
-        target.install()
 
 
 # -- what is no snapshot --

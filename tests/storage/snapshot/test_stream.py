@@ -2,6 +2,7 @@
 
 from pathlib import Path
 
+import msgspec
 import pytest
 from hypothesis import given
 from hypothesis.strategies import binary, dictionaries, integers
@@ -18,7 +19,6 @@ from conclave.storage.snapshot.stream import (
     Progress,
     Stream,
     advance,
-    encode_progress,
 )
 from conclave.storage.state.memory import MemoryState
 from conclave.storage.state.store import Applied, LmdbState, StateStore
@@ -288,7 +288,7 @@ def test_a_progress_that_the_stream_has_not_led_to_is_rejected() -> None:
 def test_a_stored_progress_of_another_version_begins_anew() -> None:
     target = MemoryState()
     installer = target.open_installer()
-    installer.start(encode_progress(Progress(Position(5), Manifest(SNAPSHOT_ID, APPLIED, 9), version=2)))
+    installer.start(msgspec.msgpack.encode(Progress(Position(5), Manifest(SNAPSHOT_ID, APPLIED, 9), version=2)))
 
     assert Installation(installer, SNAPSHOT_ID).manifest is None
 
@@ -353,4 +353,4 @@ def test_a_stream_without_the_newest_fields_can_be_read() -> None:
 
 def test_progress_has_this_layout() -> None:
     assert snapshots._encode(Position(3, 2, b"kkk", bytes(32))).hex() == "940302c4036b6b6bc420" + "00" * 32
-    assert encode_progress(Progress()).hex() == "9494000" + "0c400c420" + "00" * 32 + "c0c201"
+    assert msgspec.msgpack.encode(Progress()).hex() == "9494000" + "0c400c420" + "00" * 32 + "c0c201"

@@ -17,7 +17,7 @@ Rules enforced here:
   event loop are written together: one TLS record, one system call. All frames stay in order.
 * Reconnection starts after 20 ms, with growing intervals of up to one second, and with jitter.
 
-`Transport` is the interface: `TlsTransport` here, `loopback.LoopbackTransport` within one process.
+`Transport` is the interface: `TlsTransport` for a cluster, `isolated.IsolatedTransport` for a node without peers.
 """
 
 import asyncio

@@ -22,11 +22,10 @@ from typing import Final
 
 from conclave.api.listener import Listeners
 from conclave.cluster.errors import ClusterError
-from conclave.cluster.membership.records import Identity, decode_identity
+from conclave.cluster.membership.records import decode_identity
 from conclave.cluster.node.node import Node, TransportFactory, tls_transport_factory
 from conclave.cluster.timing import boot_ns
-from conclave.cluster.transport.loopback import LoopbackNetwork, LoopbackTransport
-from conclave.cluster.transport.tls import Local, Transport
+from conclave.cluster.transport.isolated import IsolatedTransport
 from conclave.config.addresses import Addresses
 from conclave.config.cpu_count import worker_count
 from conclave.config.display import sanitized
@@ -321,12 +320,7 @@ def _node_id(config: ServerConfig, log_store: LogStore) -> str:
 def _transport_factory(config: ServerConfig, where: Addresses) -> TransportFactory:
     if isinstance(config.storage, RaftStorage):
         return tls_transport_factory(where.cluster_listen)
-
-    def alone(identity: Identity) -> Transport:
-        local = Local(identity.cluster_id, identity.raft_id, identity.incarnation)
-        return LoopbackTransport(local, LoopbackNetwork())
-
-    return alone
+    return lambda _: IsolatedTransport()
 
 
 def _both(first: Callable[[], None], second: Callable[[], None]) -> Callable[[], None]:

@@ -7,12 +7,12 @@ from conclave.cluster.errors import NotLeader
 from conclave.cluster.membership.records import Identity
 from conclave.cluster.node.node import Node, NodeSettings, TransportFactory
 from conclave.cluster.replica import AutopilotRules, JoinRequest, JoinTicket, LogPosition, NodeState
-from conclave.cluster.transport.loopback import LoopbackNetwork, LoopbackTransport
 from conclave.cluster.transport.tls import Local, Transport
 from conclave.storage.state.memory import MemoryState
 from conclave.storage.state.store import Applied, StateStore
 from conclave.storage.wal.memory import MemoryLog
 from conclave.storage.wal.store import LogStore
+from tests.support.loopback import LoopbackNetwork, LoopbackTransport
 
 WAIT_SECONDS_MAX = 20.0
 SETTINGS = NodeSettings(

@@ -14,7 +14,6 @@ import pytest
 
 from conclave.cluster.membership.records import Identity
 from conclave.cluster.node.node import Node, NodeSettings
-from conclave.cluster.transport.loopback import LoopbackNetwork, LoopbackTransport
 from conclave.cluster.transport.tls import Local
 from conclave.core.node.forwarding import LOST_IN_THE_MIDST
 from conclave.core.node.vault import Vault
@@ -36,6 +35,7 @@ from conclave.system.unseal import opening
 from tests.clients import rejection
 from tests.core.node.test_steps import Users
 from tests.support.fakes import data_of, on_loop, request_for
+from tests.support.loopback import LoopbackNetwork, LoopbackTransport
 from tests.system.ceremony import new_shares
 
 

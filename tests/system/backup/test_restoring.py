@@ -9,7 +9,6 @@ import pytest
 from conclave.cluster.node import housekeeping
 from conclave.cluster.replica import LogPosition
 from conclave.cluster.replication.compaction import compaction_index
-from conclave.cluster.transport.loopback import LoopbackNetwork
 from conclave.core.request.outcomes import Outcome
 from conclave.core.state.state_machine import ProposalResult
 from conclave.sdk.engine import Operation, Response
@@ -22,6 +21,7 @@ from conclave.system.join import requests
 from conclave.system.join.requests import JoinTarget
 from tests.core.node.test_three_vaults import Member, Trio, asking, come_true, trio
 from tests.support.fakes import on_loop, request_for
+from tests.support.loopback import LoopbackNetwork
 from tests.system.snapshot_files import FORCE, PATH, pieces_of
 
 

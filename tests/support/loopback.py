@@ -1,4 +1,4 @@
-"""A transport within one process: for tests, measurements, and nodes that share an event loop.
+"""A transport within one process: for nodes that share an event loop.
 
 Frames are encoded and decoded as on the wire. Links can be cut in one or both directions, and a node can be disconnected from
 the network and reconnected.

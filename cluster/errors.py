@@ -33,10 +33,6 @@ class NotAlone(ClusterError):
     """This operation requires a cluster of one node, but there are other members. Nothing was changed."""
 
 
-class Removed(ClusterError):
-    """This node is no longer a member of the cluster."""
-
-
 class RemovalRejected(ClusterError):
     """This member cannot be removed or demoted; the message says why. Nothing was changed."""
 

@@ -115,11 +115,6 @@ class Environment:
         """Translate an LMDB error of a read into one of ours."""
         return _translate(error, self.directory)
 
-    @property
-    def is_fenced(self) -> bool:
-        """Whether a failed write forbids further writes."""
-        return bool(self._fenced)
-
     def close(self) -> None:
         """Close the environment; no transaction may be open."""
         self._env.close()

@@ -276,12 +276,6 @@ class Node:
         """Why this node takes no part, or does not lead; empty if nothing is wrong."""
         return self._fault or (self._part.driver.fault if self._part is not None else "")
 
-    @property
-    def is_joining(self) -> bool:
-        """Whether this node has been admitted, but its log does not contain the admission yet."""
-        part = self._part
-        return part is not None and part.driver.record.member(part.identity.raft_id) is None
-
     # -- Replica --
 
     @property

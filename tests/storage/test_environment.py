@@ -48,7 +48,6 @@ def test_a_write_that_was_cut_short_is_tried_again_when_there_is_room(
     with environment.write() as transaction:
         transaction.put(b"key", b"value", db=environment.table("table"))
 
-    assert not environment.is_fenced
     environment.close()
 
 

@@ -27,7 +27,6 @@ def test_a_new_node_starts_detached_and_joins_as_a_learner() -> None:
         await join(new, cluster.leader, cluster.authority_key, is_voter=False)
 
         await until(lambda: new.machine.datas == [b"one"] and is_settled(new, 3))
-        assert not new.node.is_joining
         (peer,) = [peer for peer in new.node.peers() if peer.node_id == "d"]
         assert not peer.is_voter
         await cluster.stop()

@@ -1,69 +1,194 @@
-"""The tables of limits in docs/reference/limits.md say what the code enforces."""
+"""Every figure in the tables of docs/reference/limits.md is the one that the code enforces."""
 
+import re
 from pathlib import Path
 
 import pytest
 
+from conclave.agent.proxy import cache, listeners
 from conclave.api import connection, listener_context
 from conclave.api.protocol import head, translate
+from conclave.api.sockets import client_certificates
+from conclave.client.connection import RESPONSE_BYTES_MAX
+from conclave.config.schema import REQUEST_SECONDS_MAX, Listener
 from conclave.core.audit import broker
-from conclave.core.identity.attributes import ENTRIES_MAX, NAME_CHARACTERS_MAX
-from conclave.core.policy import policies
+from conclave.core.identity import attributes, mfa, templates
+from conclave.core.identity.groups import GROUPS_ABOVE_MAX
+from conclave.core.policy import parameter_rules, policies
 from conclave.core.quotas.scopes import QUOTAS_MAX
-from conclave.core.routing import mounts
-from conclave.core.tokens import roles
+from conclave.core.routing import mounts, namespaces
+from conclave.core.tokens import roles as token_roles
 from conclave.crypto import primitives
-from conclave.engines.identity.entities import DELETED_AT_ONCE_MAX, MERGED_AT_ONCE_MAX
-from conclave.engines.identity.groups import BODY_BYTES_MAX
-from conclave.engines.kv import records, v2
+from conclave.engines import totp
+from conclave.engines.identity import entities, groups
+from conclave.engines.identity.oidc import authorize, claims
+from conclave.engines.identity.oidc import keys as oidc_keys
+from conclave.engines.identity.oidc import records as oidc_records
+from conclave.engines.kv import records as kv_records
+from conclave.engines.kv import v2
+from conclave.engines.pki.acme import accounts, jws, limits, orders, validation
+from conclave.engines.pki.acme import routes as acme_routes
+from conclave.engines.pki.encoding import fields as pki_fields
+from conclave.engines.pki.encoding import formats, names
+from conclave.engines.pki.encoding import settings as pki_settings
+from conclave.engines.pki.issuance import roles as pki_roles
+from conclave.engines.pki.issuance import rules as pki_rules
+from conclave.engines.pki.operations import downloads, imports, listings, ocsp
+from conclave.engines.pki.store import catalog
+from conclave.engines.ssh import issuers as ssh_issuers
+from conclave.engines.ssh import keys as ssh_keys
+from conclave.engines.ssh import roles as ssh_roles
+from conclave.engines.ssh import rules as ssh_rules
 from conclave.engines.transit import batches, keyset
-from conclave.methods import approle, tokens
-from conclave.sdk import body_check
+from conclave.formats import hcl
+from conclave.formats.gotemplate.budget import AGENT_BUDGET, SERVER_BUDGET
+from conclave.formats.text import FILE_BYTES_MAX
+from conclave.kubernetes.injector.annotations import ANNOTATIONS_MAX
+from conclave.kubernetes.injector.containers import CONFIG_BYTES_MAX
+from conclave.kubernetes.injector.pods import CONTAINERS_MAX
+from conclave.methods import approle, cert, tokens
+from conclave.methods.cert import chains, revocation_lists
+from conclave.methods.cert import roles as cert_roles
+from conclave.methods.jwt import browser
+from conclave.methods.jwt import roles as jwt_roles
+from conclave.methods.jwt import settings as jwt_settings
+from conclave.sdk import body_check, jwt
 from conclave.sdk.auth import token_fields
-from conclave.sdk.fields import bodies, cidrs
-from conclave.sdk.fields.metadata import METADATA_BYTES_MAX
-from conclave.storage.barrier.tree import DEPTH_MAX
+from conclave.sdk.connectors import http_client
+from conclave.sdk.fields import bodies, cidrs, metadata, role_templates, yaml_text
+from conclave.storage.barrier import tree
+from conclave.system.routes import namespace_seals
+from conclave.system.routes import namespaces as namespace_routes
 from conclave.system.routes.policies import PATHS_MAX
 from conclave.system.routes.tools import RANDOM_BYTES_MAX
 
-PAGE = (Path(__file__).parent.parent.parent / "docs" / "reference/limits.md").read_text(encoding="utf-8")
-
-
-@pytest.mark.parametrize(
-    "row",
-    [
-        f"| {head.HEAD_BYTES_MAX >> 10} KiB; {translate.QUERY_FIELDS_MAX} query parameters |",
-        f"| {translate.REQUEST_BYTES_MAX >> 20} MiB (`max_request_size`), {body_check.VALUES_MAX:,} values,",
-        f" {body_check.DEPTH_MAX} levels |",
-        f"| body without a token, or of names, lists and settings | {bodies.FIELDS_BYTES_MAX >> 20} MiB;",
-        f"| form | {translate.FORM_BYTES_MAX >> 10} KiB, {translate.FORM_FIELDS_MAX:,} fields |",
-        f"| {listener_context.HEAD_SECONDS_MAX} s for the headers; a body has to come",
-        f" at {connection.BODY_BYTES_PER_SECOND_MIN >> 10} KiB/s on average;",
-        f"; a response takes {listener_context.REQUEST_SECONDS_MAX} s |",
-        f"| {listener_context.UNFINISHED_BYTES_MAX >> 20} MiB for a node |",
-        f"| {connection.CONNECTIONS_MAX:,} for each listener |",
-        f"| batch for transit | {batches.ITEMS_MAX:,} items |",
-        f"| capabilities | of {PATHS_MAX:,} paths |",
-        f"| entities | {DELETED_AT_ONCE_MAX:,} to delete, {MERGED_AT_ONCE_MAX} to merge |",
-        f"| random bytes | {RANDOM_BYTES_MAX:,} |",
-        f"| secret | {bodies.VALUE_BYTES_MAX >> 20} MiB; {records.VERSIONS_MAX:,} versions; {v2.CUSTOM_KEYS_MAX} keys",
-        f"| path | {DEPTH_MAX} directories, each with a name of {v2.SEGMENT_BYTES_MAX:,} bytes |",
-        f"| mount | a path of {mounts.PATH_CHARACTERS_MAX:,} characters |",
-        f"| policy | {policies.POLICY_CHARACTERS_MAX:,} characters,",
-        f"some 2,000 rules; a name of {policies.NAME_CHARACTERS_MAX} characters |",
-        f"| token, role or user | {token_fields.POLICIES_MAX} policies; {cidrs.CIDRS_MAX:,} address ranges |",
-        f"| metadata of a token | {tokens.NAMES_MAX} entries |",
-        f"| secret id of AppRole | {approle.METADATA_MAX} entries of metadata |",
-        f"| list of a token role | {roles.NAMES_MAX:,} entries |",
-        f"| entity or group | {ENTRIES_MAX:,} policies; {METADATA_BYTES_MAX:,} bytes of metadata in {ENTRIES_MAX:,} entries;",
-        f"entries; a name of {NAME_CHARACTERS_MAX} characters |",
-        f"| group | {ENTRIES_MAX:,} groups in it; it is in {ENTRIES_MAX:,} others; a write of {BODY_BYTES_MAX >> 20} MiB,",
-        f"| entity | is in {ENTRIES_MAX:,} groups |",
-        f"| transit key | {keyset.VERSIONS_MAX:,} versions, {keyset.VERSIONS_BYTES_MAX:,} bytes altogether:",
-        f"| password | {primitives.PASSWORD_BYTES_MAX} bytes |",
-        f"| audit devices | {broker.DEVICES_MAX} |",
-        f"| quotas | {QUOTAS_MAX} of each kind |",
+PAGE = (Path(__file__).resolve().parents[2] / "docs" / "reference" / "limits.md").read_text(encoding="utf-8")
+ROWS = dict(re.findall(r"^\| (.+?) \| (.*\d.*) \|$", PAGE, re.MULTILINE))
+UNITS = {"": 1, "Ki": 1 << 10, "Mi": 1 << 20, "Gi": 1 << 30, "minutes": 60}
+UNBOUND, BOUND = limits.USAGE_MAX["unbound"], limits.USAGE_MAX["bound"]
+FIGURES: dict[str, list[float]] = {
+    "request line and headers": [head.HEAD_BYTES_MAX, translate.QUERY_FIELDS_MAX],
+    "body": [translate.REQUEST_BYTES_MAX, body_check.VALUES_MAX, body_check.DEPTH_MAX],
+    "body without a token, or of names, lists and settings": [bodies.FIELDS_BYTES_MAX],
+    "form": [translate.FORM_BYTES_MAX, translate.FORM_FIELDS_MAX],
+    "time for the headers": [Listener().http_read_header_timeout_seconds],
+    "speed of a body": [connection.BODY_BYTES_PER_SECOND_MIN],
+    "duration of a request": [REQUEST_SECONDS_MAX],
+    "partly received requests": [listener_context.UNFINISHED_BYTES_MAX],
+    "connections": [connection.CONNECTIONS_MAX],
+    "`sys/capabilities`": [PATHS_MAX],
+    "random bytes": [RANDOM_BYTES_MAX],
+    "storage path": [tree.DEPTH_MAX],
+    "path of a mount": [mounts.PATH_CHARACTERS_MAX],
+    "policy": [policies.POLICY_CHARACTERS_MAX, policies.NAME_CHARACTERS_MAX],
+    "token, role or user": [token_fields.POLICIES_MAX, cidrs.CIDRS_MAX],
+    "metadata of a token": [tokens.NAMES_MAX],
+    "list in a token role": [token_roles.NAMES_MAX],
+    "audit devices": [broker.DEVICES_MAX],
+    "quotas": [QUOTAS_MAX],
+    "nesting of namespaces": [namespaces.DEPTH_MAX],
+    "name of a namespace": [namespaces.NAME_CHARACTERS_MAX],
+    "custom metadata of a namespace": [
+        namespace_routes.METADATA_ENTRIES_MAX,
+        namespace_routes.METADATA_NAME_CHARACTERS_MAX,
+        namespace_routes.METADATA_VALUE_CHARACTERS_MAX,
     ],
-)
-def test_a_limit_is_what_the_page_says(row: str) -> None:
-    assert row in PAGE
+    "key shares of a namespace": [namespace_seals.SHARES_MAX],
+    "`passthrough_request_headers`": [namespaces.HEADERS_MAX, namespaces.HEADER_CHARACTERS_MAX],
+    "Go template: account names, LDIF, LDAP filters": [
+        SERVER_BUDGET.tokens,
+        SERVER_BUDGET.steps,
+        SERVER_BUDGET.value_characters,
+        SERVER_BUDGET.characters,
+    ],
+    "YAML or JSON in a field": [yaml_text.TEXT_CHARACTERS_MAX, yaml_text.DEPTH_MAX, yaml_text.YAML_VALUES_MAX],
+    "HCL: policies, password policies": [hcl.CLIENT_TOKENS_MAX],
+    "identity templates in the policies of a token": [templates.VALUES_CHARACTERS_MAX],
+    "identity templates in a pki or ssh role": [role_templates.TEMPLATES_MAX, role_templates.FILLED_CHARACTERS_MAX],
+    "`allowed_parameters`, `denied_parameters`": [parameter_rules.COMPARISONS_MAX, parameter_rules.COMPARED_CHARACTERS],
+    "response of a login provider": [http_client.REPLY_BYTES_MAX, http_client.JSON_VALUES_MAX],
+    "kv secret": [bodies.VALUE_BYTES_MAX, kv_records.VERSIONS_MAX, v2.CUSTOM_KEYS_MAX, v2.SEGMENT_BYTES_MAX],
+    "transit key": [keyset.VERSIONS_MAX, keyset.VERSIONS_BYTES_MAX],
+    "transit batch": [batches.ITEMS_MAX],
+    "ssh request": [ssh_roles.BODY_BYTES_MAX, ssh_rules.PRINCIPALS_MAX],
+    "ssh issuers": [
+        ssh_issuers.ISSUERS_MAX,
+        ssh_keys.RSA_BITS_MIN,
+        ssh_keys.RSA_GENERATED_BITS_MAX,
+        ssh_keys.RSA_IMPORTED_BITS_MAX,
+    ],
+    "totp request": [totp.BODY_BYTES_MAX],
+    "pki mount": [catalog.ISSUERS_MAX, catalog.ISSUERS_MAX, bodies.VALUE_BYTES_MAX],
+    "certificate": [pki_fields.NAMES_MAX, pki_fields.TEXT_CHARACTERS_MAX, pki_settings.URLS_MAX],
+    "international names": [names.INTERNATIONAL_CHARACTERS_MAX],
+    "pki role": [pki_roles.DOMAINS_MAX, pki_roles.PATTERNS_MAX, pki_fields.NAMES_MAX],
+    "subject of a CSR": [formats.SUBJECT_ATTRIBUTES_MAX],
+    "matching of globs": [pki_rules.GLOB_STEPS_MAX],
+    "PEM": [formats.OBJECT_CHARACTERS_MAX, imports.BUNDLE_CHARACTERS_MAX, imports.BUNDLE_OBJECTS_MAX],
+    "list of certificates": [listings.SERIALS_MAX, listings.DETAILED_MAX],
+    "CRL in a response": [downloads.JSON_CRL_BYTES_MAX],
+    "OCSP request": [ocsp.REQUEST_CHARACTERS_MAX * 3 // 4 // 1024 * 1024],  # sent as Base64
+    "ACME request": [acme_routes.BODY_BYTES_MAX],
+    "order": [orders.IDENTIFIERS_MAX],
+    "account": [accounts.CONTACTS_MAX, jws.RSA_BITS_MIN, jws.RSA_BITS_MAX, orders.RECENT_MAX],
+    "accounts": [UNBOUND.accounts, BOUND.accounts],
+    "names in all orders": [UNBOUND.names, BOUND.names],
+    "names in unfinished orders": [UNBOUND.open_names, BOUND.open_names],
+    "the same, for one account": [limits.ACCOUNT_OPEN_NAMES_MAX, limits.ACCOUNT_OPEN_NAMES_MAX],
+    "waiting challenges": [validation.QUEUES, validation.WAITING_MAX, validation.QUEUES, validation.WAITING_MAX],
+    "userpass: password": [primitives.PASSWORD_BYTES_MAX],
+    "approle: metadata of a secret id": [approle.METADATA_MAX],
+    "jwt: token": [jwt.TOKEN_CHARACTERS_MAX],
+    "jwt: `bound_claims`": [jwt_roles.ENTRIES_MAX, jwt_roles.BOUND_VALUES_MAX, jwt_roles.PATTERN_CHARACTERS_MAX],
+    "jwt: other lists and maps of a role": [jwt_roles.ENTRIES_MAX],
+    "jwt: keys": [jwt.KEYS_MAX, jwt_settings.KEY_SETS_MAX, jwt.KEYS_MAX],
+    "oidc: login through a browser": [browser.LOGIN_SECONDS_MAX],
+    "groups of a login": [attributes.ENTRIES_MAX],
+    "cert: chain of a client": [chains.CHAIN_MAX, client_certificates.CHAIN_BYTES_MAX],
+    "cert: roles": [
+        cert.ROLES_MAX,
+        cert_roles.BUNDLE_CHARACTERS_MAX,
+        cert_roles.PATTERNS_MAX,
+        cert_roles.RESPONDERS_MAX,
+    ],
+    "cert: CRLs": [revocation_lists.LISTS_MAX, revocation_lists.SERIALS_MAX, revocation_lists.LENIENT_BYTES_MAX],
+    "entity or group": [
+        attributes.ENTRIES_MAX,
+        metadata.METADATA_BYTES_MAX,
+        metadata.ENTRIES_MAX,
+        attributes.NAME_CHARACTERS_MAX,
+    ],
+    "groups of an entity": [attributes.ENTRIES_MAX],
+    "group": [attributes.ENTRIES_MAX, attributes.ENTRIES_MAX, GROUPS_ABOVE_MAX],
+    "write to a group": [groups.BODY_BYTES_MAX],
+    "entities in one request": [entities.DELETED_AT_ONCE_MAX, entities.MERGED_AT_ONCE_MAX],
+    "MFA methods, enforcements": [mfa.RECORDS_MAX, mfa.RECORDS_BYTES_MAX],
+    "signing keys": [oidc_records.Key.count_max, oidc_keys.RETIRED_MAX],
+    "OIDC roles, clients, assignments, scopes, providers": [oidc_records.Named.count_max],
+    "lists in these": [
+        attributes.ENTRIES_MAX,
+        attributes.NAME_CHARACTERS_MAX,
+        oidc_records.REFERENCES_MAX,
+        oidc_records.REFERENCES_MAX - 1,
+    ],
+    "claims": [claims.TEMPLATE_CHARACTERS_MAX, claims.CLAIMS_BYTES_MAX],
+    "parameter of `authorize` or `token`": [authorize.PARAMETER_CHARACTERS_MAX],
+    "configuration, template source, `file`": [FILE_BYTES_MAX],
+    "one rendering": [AGENT_BUDGET.steps, AGENT_BUDGET.value_characters, AGENT_BUDGET.characters],
+    "agent's listener": [listeners.CONNECTIONS_MAX, listeners.HEAD_BYTES_MAX, listeners.SILENCE_SECONDS_MAX],
+    "response of the server": [RESPONSE_BYTES_MAX],
+    "cache": [cache.ENTRIES_MAX, cache.BYTES_MAX],
+    "annotated pod": [ANNOTATIONS_MAX, CONTAINERS_MAX, CONFIG_BYTES_MAX],
+}
+"""The figures of each row, in their order; sizes in bytes or characters, times in seconds."""
+
+
+def test_every_row_with_a_figure_is_checked() -> None:
+    assert list(ROWS) == list(FIGURES)
+
+
+@pytest.mark.parametrize("item", FIGURES)
+def test_a_limit_is_what_the_page_says(item: str) -> None:
+    written = re.findall(r"(?<![\w,-])(\d+(?:,\d{3})*) ?(Ki|Mi|Gi|minutes)?", ROWS[item])
+
+    assert [int(number.replace(",", "")) * UNITS[unit] for number, unit in written] == FIGURES[item]

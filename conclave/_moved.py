@@ -58,6 +58,10 @@ NAMES = {
     "conclave.core.bodies": {"decode_object": "conclave.sdk.body_check:decode_object", "refuse_long": "reject_long"},
     "conclave.core.contract": {"Ending": "JobResult", "Open": "Resource"},
     "conclave.core.directory": {"DirectoryRefusal": "DirectoryRejection"},
+    "conclave.core.durations": {
+        name: f"conclave.formats.duration_fields:{name}"
+        for name in ("SECONDS_KIND", "SIGNED_SECONDS_KIND", "Seconds", "SignedSeconds")
+    },
     "conclave.core.http_calls": {"refused": "rejected"},
     "conclave.core.idle_fields": {
         "idle": "ignored",

@@ -11,7 +11,7 @@ from enum import Enum
 from typing import Final, NamedTuple, TypeAlias
 
 from conclave.client.errors import UsageError
-from conclave.formats.go_durations import parse_duration
+from conclave.formats.durations import parse_strict_duration_ns
 from conclave.formats.text import variable
 
 Value: TypeAlias = str | bool | int | list[str] | dict[str, str] | None
@@ -215,7 +215,7 @@ def _convert(kind: Kind, name: str, text: str) -> Value:
         return text in _TRUE
     if kind is Kind.DURATION:
         try:
-            return SYSTEM_NS if text == "system" else parse_duration(text)
+            return SYSTEM_NS if text == "system" else parse_strict_duration_ns(text)
         except ValueError as error:
             raise UsageError(f'invalid value "{text}" for flag -{name}: {error}') from error
     function, bits = ("ParseUint", 64) if kind is Kind.COUNT else ("ParseInt", 63)

@@ -12,7 +12,7 @@ from conclave.cli.command import Call
 from conclave.client.errors import EXIT_OK, EXIT_SERVER, CommandError, ServerError, UsageError
 from conclave.client.responses import Secret
 from conclave.formats.documents import Fields, cell, pretty_json, quoted_list, scalar, yaml_document
-from conclave.formats.go_durations import human_seconds
+from conclave.formats.durations import format_short
 
 _TOKEN_FIELDS: Final = {
     "token": "client_token",
@@ -110,7 +110,7 @@ def secret_rows(secret: Secret) -> list[list[str]]:
 def _lease_rows(secret: Secret) -> list[list[str]]:
     if secret.lease_duration <= 0:
         return []
-    length = human_seconds(secret.lease_duration)
+    length = format_short(int(secret.lease_duration))
     if not secret.lease_id:
         return [["refresh_interval", length]]
     renewable = scalar(secret.renewable, none="")
@@ -123,7 +123,7 @@ def auth_rows(auth: Mapping[str, Any]) -> list[list[str]]:
     rows = [
         ["token", auth.get("client_token") or ""],
         ["token_accessor", auth.get("accessor") or ""],
-        ["token_duration", human_seconds(seconds) if seconds else "∞"],
+        ["token_duration", format_short(int(seconds)) if seconds else "∞"],
         ["token_renewable", scalar(bool(auth.get("renewable")), none="")],
         *([name, quoted_list(auth.get(name))] for name in ("token_policies", "identity_policies", "policies")),
     ]
@@ -136,7 +136,7 @@ def wrapping_rows(wrapping: Mapping[str, Any]) -> list[list[str]]:
     rows = [
         ["wrapping_token:", wrapping.get("token") or ""],
         ["wrapping_accessor:", wrapping.get("accessor") or ""],
-        ["wrapping_token_ttl:", human_seconds(wrapping.get("ttl") or 0)],
+        ["wrapping_token_ttl:", format_short(int(wrapping.get("ttl") or 0))],
         ["wrapping_token_creation_time:", _go_time(str(wrapping.get("creation_time") or ""))],
         ["wrapping_token_creation_path:", wrapping.get("creation_path") or ""],
     ]

@@ -13,7 +13,7 @@ from typing import Final
 from conclave.cli.flags import Values, setting
 from conclave.client.errors import UsageError
 from conclave.client.settings import TIMEOUT_SECONDS, Settings
-from conclave.formats.go_durations import NANOSECONDS, go_duration, parse_duration
+from conclave.formats.durations import NANOSECONDS, format_duration_ns, parse_strict_duration_ns
 from conclave.formats.text import clean_value, decode_text
 
 _DIGITS_MAX: Final = 18
@@ -38,7 +38,7 @@ def client_settings(flags: Values, environment: Mapping[str, str]) -> Settings:
         address=clean_value(flags.text("agent-address") or flags.text("address")) or Settings().address,
         token=read_token(environment),
         namespace=namespace + "/" if namespace else "",
-        wrap_ttl=go_duration(wrap_ns) if wrap_ns else "",
+        wrap_ttl=format_duration_ns(wrap_ns) if wrap_ns else "",
         mfa=tuple(flags.texts("mfa")),
         unlock_key=flags.text("unlock-key"),
         headers=tuple(headers.items()),
@@ -69,7 +69,7 @@ def _timeout_seconds(environment: Mapping[str, str]) -> float | None:
     if not text:
         return TIMEOUT_SECONDS
     try:
-        seconds = parse_duration(text) / NANOSECONDS
+        seconds = parse_strict_duration_ns(text) / NANOSECONDS
     except ValueError as error:
         raise UsageError(f"BAO_CLIENT_TIMEOUT: {error}") from error
     return seconds if seconds > 0 else None

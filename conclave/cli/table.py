@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from conclave.formats.documents import cell
-from conclave.formats.go_durations import human_seconds
+from conclave.formats.durations import format_short
 
 GAP: Final = "    "
 WRAP_COLUMNS: Final = 80
@@ -39,7 +39,7 @@ def rows_of(data: Mapping[str, Any]) -> list[list[str]]:
 def _entry(name: str, value: Any) -> str:
     is_length = name in _DURATION_NAMES or name.endswith(tuple("_" + suffix for suffix in _DURATION_NAMES))
     if is_length and isinstance(value, int | float) and not isinstance(value, bool):
-        return human_seconds(value)
+        return format_short(int(value))
     return cell(value)
 
 

@@ -1,13 +1,12 @@
 """Durations in Go's form ("768h0m0s", "1.5s", "300ms"), as in Vault's API.
 
-Pure. A number without a unit, as text or as a number, means seconds; "d" (24 hours) is Vault's addition to Go's units.
+Pure. A number without a unit means seconds; "d" (24 hours) is Vault's addition to Go's units. The command line imports this
+module at its start, so it must stay light.
 Source: the documentation of Go's `time.ParseDuration` and `Duration.String`; Vault's page "Duration format strings".
 """
 
 import re
-from typing import Annotated, Final, TypeAlias
-
-from msgspec import Meta
+from typing import Final
 
 from conclave.formats.text import clean_value
 
@@ -15,13 +14,6 @@ NANOSECONDS: Final = 1_000_000_000
 """Nanoseconds per second."""
 DURATION_NS_MAX: Final = 2**63 - 1
 """Go's longest duration, about 292 years."""
-
-SECONDS_KIND: Final = "seconds"
-Seconds: TypeAlias = Annotated[int, Meta(extra={"kind": SECONDS_KIND})]
-"""A field for whole seconds, at least 0; accepts "1h", "3600" and 3600."""
-SIGNED_SECONDS_KIND: Final = "signed seconds"
-SignedSeconds: TypeAlias = Annotated[int, Meta(extra={"kind": SIGNED_SECONDS_KIND})]
-"""The same for fields where negative values have a meaning."""
 
 _UNITS_NS: Final = {
     "ns": 1,
@@ -36,7 +28,9 @@ _UNITS_NS: Final = {
 }
 _PART = re.compile(r"(\d*)(?:\.(\d*))?([^\d.]*)", re.ASCII)
 _USUAL = re.compile(r"(\d{1,5})([smh])", re.ASCII)
-_NUMBER = re.compile(r"[+-]?\d{1,18}", re.ASCII)
+_NUMBER = re.compile(r"[+-]?(\d+)", re.ASCII)
+_DIGITS_MAX: Final = 18
+_STRICT_CHARACTERS_MAX: Final = 100
 
 
 def parse_duration_ns(text: str) -> int:
@@ -48,19 +42,28 @@ def parse_duration_ns(text: str) -> int:
     if usual := _USUAL.fullmatch(text):
         return int(usual[1]) * _UNITS_NS[usual[2]]
     text = clean_value(text)
-    if not text:
-        return 0
-    if _NUMBER.fullmatch(text):
+    return _parse(text, _DIGITS_MAX) if text else 0
+
+
+def parse_strict_duration_ns(text: str) -> int:
+    """Do the same for flags and templates: an empty string, white space, a second sign and a Greek mu are errors."""
+    if not text or len(text) > _STRICT_CHARACTERS_MAX or text.startswith("-+") or "μ" in text:
+        raise ValueError(f'time: invalid duration "{text[:_STRICT_CHARACTERS_MAX]}"')
+    return _parse(text, _STRICT_CHARACTERS_MAX)
+
+
+def _parse(text: str, digits_max: int) -> int:
+    if (number := _NUMBER.fullmatch(text)) and len(number[1]) <= digits_max:
         total = int(text) * NANOSECONDS
     else:
-        unsigned = text.removeprefix("-").removeprefix("+") if text[0] in "+-" else text
-        total = _sum_parts(unsigned, text) * (-1 if text[0] == "-" else 1)
+        total = _sum_parts(text, digits_max) * (-1 if text[0] == "-" else 1)
     if abs(total) > DURATION_NS_MAX:
         raise ValueError(f'time: invalid duration "{text}"')
     return total
 
 
-def _sum_parts(unsigned: str, text: str) -> int:
+def _sum_parts(text: str, digits_max: int) -> int:
+    unsigned = text.removeprefix("-").removeprefix("+")
     total = position = 0
     if not unsigned:
         raise ValueError(f'time: invalid duration "{text}"')
@@ -74,11 +77,11 @@ def _sum_parts(unsigned: str, text: str) -> int:
             raise ValueError(f'time: missing unit in duration "{text}"')
         if unit not in _UNITS_NS:
             raise ValueError(f'time: unknown unit "{unit}" in duration "{text}"')
-        if len(whole) > 18:
+        if len(whole) > digits_max:
             raise ValueError(f'time: invalid duration "{text}"')
         total += int(whole or 0) * _UNITS_NS[unit]
         if fraction:
-            digits = fraction[:18]
+            digits = fraction[:digits_max]
             total += int(digits) * _UNITS_NS[unit] // 10 ** len(digits)
         position = part.end()
     return total
@@ -104,7 +107,11 @@ def parse_seconds(value: str | float) -> int:
 
 def format_duration(seconds: float) -> str:
     """Return a duration as Go's `Duration.String` does: "768h0m0s", "1.5s", "300ms", "0s"."""
-    nanoseconds = round(seconds * NANOSECONDS) if isinstance(seconds, float) else seconds * NANOSECONDS
+    return format_duration_ns(round(seconds * NANOSECONDS))
+
+
+def format_duration_ns(nanoseconds: int) -> str:
+    """Do the same for nanoseconds."""
     sign = "-" if nanoseconds < 0 else ""
     nanoseconds = abs(nanoseconds)
     if nanoseconds == 0:

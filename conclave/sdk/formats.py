@@ -2,15 +2,8 @@
 
 from conclave.formats import base64_text, pem
 from conclave.formats.base64_text import DATA_KIND, Data
-from conclave.formats.durations import (
-    NANOSECONDS,
-    SECONDS_KIND,
-    Seconds,
-    SignedSeconds,
-    format_duration,
-    parse_duration_ns,
-    parse_seconds,
-)
+from conclave.formats.duration_fields import SECONDS_KIND, Seconds, SignedSeconds
+from conclave.formats.durations import NANOSECONDS, format_duration, parse_duration_ns, parse_seconds
 from conclave.formats.globs import matches_glob
 from conclave.formats.gotemplate import Record, Template, TemplateError
 from conclave.formats.redaction import shown_address

@@ -4,7 +4,15 @@ import pytest
 from hypothesis import given
 from hypothesis.strategies import integers, text
 
-from conclave.formats.durations import format_duration, format_short, parse_duration_ns, parse_seconds
+from conclave.formats.durations import (
+    NANOSECONDS,
+    format_duration,
+    format_duration_ns,
+    format_short,
+    parse_duration_ns,
+    parse_seconds,
+    parse_strict_duration_ns,
+)
 
 
 @pytest.mark.parametrize(
@@ -92,3 +100,67 @@ def test_no_text_raises_anything_but_a_value_error(anything: str) -> None:
         parse_duration_ns(anything)
     except ValueError:
         return
+
+
+@pytest.mark.parametrize(
+    ("text", "nanoseconds"),
+    [
+        ("60", 60 * NANOSECONDS),
+        ("-5", -5 * NANOSECONDS),
+        ("1h30m", 5400 * NANOSECONDS),
+        ("-1.5s", -3 * NANOSECONDS // 2),
+        ("2d", 172800 * NANOSECONDS),
+        ("100ms", NANOSECONDS // 10),
+        (".5s", NANOSECONDS // 2),
+        ("0", 0),
+    ],
+)
+def test_a_duration_of_a_flag_is_parsed(text: str, nanoseconds: int) -> None:
+    assert parse_strict_duration_ns(text) == nanoseconds
+
+
+@pytest.mark.parametrize(
+    "text",
+    ["", "-", "abc", "1x", "1.2.3s", ".s", "1h 2m", " 1h", "-+1h", "٣", "1.5", "9" * 10, "-300000000h", "9" * 5000],
+)
+def test_an_invalid_duration_of_a_flag_is_rejected(text: str) -> None:
+    with pytest.raises(ValueError, match=r"^time: "):
+        parse_strict_duration_ns(text)
+
+
+@pytest.mark.parametrize(
+    ("nanoseconds", "text"),
+    [
+        (0, "0s"),
+        (1, "1ns"),
+        (1500, "1.5µs"),
+        (905_858_358, "905.858358ms"),
+        (90 * NANOSECONDS, "1m30s"),
+        (3600 * NANOSECONDS, "1h0m0s"),
+        (-NANOSECONDS, "-1s"),
+        (2 * NANOSECONDS + 1, "2.000000001s"),
+    ],
+)
+def test_nanoseconds_are_formatted_as_in_go(nanoseconds: int, text: str) -> None:
+    assert format_duration_ns(nanoseconds) == text
+
+
+@pytest.mark.parametrize(
+    ("seconds", "text"),
+    [
+        (2764800, "768h"),
+        (2764799, "767h59m59s"),
+        (1800, "30m"),
+        (0, "0s"),
+        (90, "1m30s"),
+        (3601, "1h0m1s"),
+        (36000, "10h"),
+    ],
+)
+def test_a_reader_sees_no_zeros_at_the_end(seconds: int, text: str) -> None:
+    assert format_short(seconds) == text
+
+
+@given(nanoseconds=integers(-(2**62), 2**62))
+def test_what_is_written_is_read_again(nanoseconds: int) -> None:
+    assert parse_strict_duration_ns(format_duration_ns(nanoseconds)) == nanoseconds

@@ -7,7 +7,7 @@ from conclave.cli.flags import Flag, Kind
 from conclave.cli.output import change, show_document, show_rows
 from conclave.client.errors import EXIT_OK, UsageError
 from conclave.formats.documents import cell
-from conclave.formats.go_durations import go_duration
+from conclave.formats.durations import format_duration_ns
 
 _CONFIGURATION: Final = "sys/storage/raft/autopilot/configuration"
 _ROWS: Final = (
@@ -68,7 +68,7 @@ def set_config(call: Call) -> int:
             body[name.replace("-", "_")] = flags.integer(name)
     for name in ("dead-server-last-contact-threshold", "last-contact-threshold", "server-stabilization-time"):
         if flags.is_given(name):
-            body[name.replace("-", "_")] = go_duration(flags.integer(name))
+            body[name.replace("-", "_")] = format_duration_ns(flags.integer(name))
     if not body:
         raise UsageError("Nothing to set: give at least one of the flags in -h")
     with doing("Error updating the autopilot configuration"):

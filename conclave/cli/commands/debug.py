@@ -20,7 +20,7 @@ from conclave.cli.flags import Flag, Kind
 from conclave.client.api import Client, Feed
 from conclave.client.errors import EXIT_OK, CommandError, ServerError, UsageError
 from conclave.formats.documents import pretty_json
-from conclave.formats.go_durations import NANOSECONDS, parse_duration
+from conclave.formats.durations import NANOSECONDS, parse_strict_duration_ns
 
 LOG_BYTES_MAX: Final = 64 << 20
 """Limit of the collected log."""
@@ -40,9 +40,9 @@ _FILES: Final = {"server-status": "server_status"}
 @command(
     "debug [options]",
     Flag("compress", "Write a .tar.gz file instead of a directory.", Kind.BOOLEAN, default=True),
-    Flag("duration", "Duration of the collection.", Kind.DURATION, default=parse_duration("2m")),
-    Flag("interval", "Interval for the state of the server.", Kind.DURATION, default=parse_duration("30s")),
-    Flag("metrics-interval", "Interval for metrics.", Kind.DURATION, default=parse_duration("10s")),
+    Flag("duration", "Duration of the collection.", Kind.DURATION, default=parse_strict_duration_ns("2m")),
+    Flag("interval", "Interval for the state of the server.", Kind.DURATION, default=parse_strict_duration_ns("30s")),
+    Flag("metrics-interval", "Interval for metrics.", Kind.DURATION, default=parse_strict_duration_ns("10s")),
     LOG_FORMAT,
     Flag("output", "Output path; by default, a name with the time."),
     Flag("target", f"What to collect: {', '.join(TARGETS)}. Can be repeated; by default, everything.", Kind.TEXTS),

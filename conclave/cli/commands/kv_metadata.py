@@ -9,7 +9,7 @@ from conclave.cli.kv_paths import MOUNT, nothing_at, versioned
 from conclave.cli.output import show_document, show_written
 from conclave.client.errors import EXIT_OK, ServerError
 from conclave.formats.documents import compact_json
-from conclave.formats.go_durations import go_duration
+from conclave.formats.durations import format_duration_ns
 
 _SETTINGS: Final = (
     Flag("cas-required", "Require -cas for every write.", Kind.BOOLEAN),
@@ -74,7 +74,7 @@ def settings_body(flags: Values) -> dict[str, Any]:
     if flags.is_given("cas-required"):
         body["cas_required"] = flags.boolean("cas-required")
     if flags.is_given("delete-version-after"):
-        body["delete_version_after"] = go_duration(flags.integer("delete-version-after"))
+        body["delete_version_after"] = format_duration_ns(flags.integer("delete-version-after"))
     if flags.is_given("max-versions"):
         body["max_versions"] = flags.integer("max-versions")
     removed = dict.fromkeys(flags.texts("remove-custom-metadata"))

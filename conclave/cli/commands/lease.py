@@ -6,7 +6,7 @@ from conclave.cli.command import FORMAT, Call, command, doing
 from conclave.cli.flags import Flag, Kind
 from conclave.cli.output import show_written
 from conclave.client.errors import EXIT_OK, UsageError
-from conclave.formats.go_durations import NANOSECONDS
+from conclave.formats.durations import NANOSECONDS
 
 
 @command("lease lookup [options] LEASE-ID", FORMAT, arguments=(1, 1))

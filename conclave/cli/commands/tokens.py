@@ -7,7 +7,7 @@ from conclave.cli.flags import Flag, Kind
 from conclave.cli.output import show_document, show_secret
 from conclave.client.errors import EXIT_LOCAL, EXIT_OK, ServerError, UsageError
 from conclave.client.responses import Secret
-from conclave.formats.go_durations import NANOSECONDS, go_duration
+from conclave.formats.durations import NANOSECONDS, format_duration_ns
 
 _LENGTHS: Final = {"ttl": "ttl", "period": "period", "explicit-max-ttl": "explicit_max_ttl"}
 _CAPPED: Final = "Token renewal completed with capped duration, failing the command because of --fail-if-not-fulfilled"
@@ -59,7 +59,7 @@ def create(call: Call) -> int:
 
 
 def _length(nanoseconds: int) -> str:
-    return go_duration(nanoseconds) if nanoseconds else ""
+    return format_duration_ns(nanoseconds) if nanoseconds else ""
 
 
 def _found(secret: Secret | None) -> Secret:

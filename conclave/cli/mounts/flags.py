@@ -3,7 +3,7 @@
 from typing import Any, Final
 
 from conclave.cli.flags import Flag, Kind, Values
-from conclave.formats.go_durations import go_duration
+from conclave.formats.durations import format_duration_ns
 
 TUNE_FLAGS: Final = (
     Flag("allowed-managed-keys", "The name of a managed key; only stored. Can be repeated.", Kind.TEXTS),
@@ -50,7 +50,7 @@ def configuration(flags: Values) -> dict[str, Any]:
     for name in _LENGTHS:
         if flags.is_given(name):
             nanoseconds = flags.integer(name)
-            config[_key(name)] = "system" if nanoseconds < 0 else go_duration(nanoseconds)
+            config[_key(name)] = "system" if nanoseconds < 0 else format_duration_ns(nanoseconds)
     for name in _CONFIG_LISTS:
         if flags.is_given(name):
             config[_key(name)] = [part.strip() for text in flags.texts(name) for part in text.split(",")]
@@ -115,7 +115,7 @@ def _lockout(flags: Values) -> dict[str, Any]:
         ("user-lockout-counter-reset-duration", "lockout_counter_reset_duration"),
     ):
         if flags.is_given(name):
-            config[key] = go_duration(flags.integer(name))
+            config[key] = format_duration_ns(flags.integer(name))
     return config
 
 

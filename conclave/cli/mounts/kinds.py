@@ -12,7 +12,7 @@ from conclave.cli.output import change, show_document
 from conclave.cli.table import table
 from conclave.client.errors import EXIT_OK
 from conclave.formats.documents import cell, scalar
-from conclave.formats.go_durations import human_seconds
+from conclave.formats.durations import format_short
 
 _FIRST_TITLES: Final = ("Path", "Plugin", "Accessor", "Default TTL", "Max TTL")
 _LAST_TITLES: Final = (
@@ -116,7 +116,7 @@ class MountKind(NamedTuple):
 
 
 def _length(seconds: Any, *, has_no_lease: bool) -> str:
-    return human_seconds(seconds) if seconds else "n/a" if has_no_lease else "system"
+    return format_short(int(seconds)) if seconds else "n/a" if has_no_lease else "system"
 
 
 _COLUMNS: Final = {"Type": "type", "Accessor": "accessor", "Description": "description"}

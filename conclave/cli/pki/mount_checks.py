@@ -8,7 +8,7 @@ from typing import Final
 
 from conclave.cli.pki.findings import Finding, Findings, Mount, Options, Status, severity
 from conclave.client.errors import CommandError
-from conclave.formats.go_durations import parse_duration
+from conclave.formats.durations import parse_strict_duration_ns
 
 _PUBLIC_FIELDS: Final = {
     "audit_non_hmac_request_keys": (
@@ -79,7 +79,7 @@ def duration(value: object) -> dt.timedelta:
     Raises:
         ValueError: it is neither.
     """
-    return dt.timedelta(microseconds=parse_duration(str(value)) // 1000)
+    return dt.timedelta(microseconds=parse_strict_duration_ns(str(value)) // 1000)
 
 
 def tidy_last_run(mount: Mount, options: Options) -> Findings:

@@ -22,7 +22,8 @@ from msgspec import Meta, Struct
 from conclave.core.routing.mounts import LockoutSettings
 from conclave.core.state.shared_table import SharedTable
 from conclave.crypto.primitives import hash_text
-from conclave.formats.durations import NANOSECONDS, Seconds
+from conclave.formats.duration_fields import Seconds
+from conclave.formats.durations import NANOSECONDS
 from conclave.sdk.errors import InvalidRequest
 
 NAMES_MAX: Final = 100_000

@@ -19,7 +19,7 @@ from typing import Annotated, Any, Final, TypeVar
 from msgspec import Meta, Struct
 
 from conclave.core.tokens.store import BATCH, with_default
-from conclave.formats.durations import Seconds
+from conclave.formats.duration_fields import Seconds
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.cidrs import check_cidrs
 from conclave.sdk.names import DEFAULT

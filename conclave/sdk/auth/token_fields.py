@@ -9,7 +9,7 @@ from typing import Annotated, Any, Final, TypeVar
 
 from msgspec import Meta, Struct
 
-from conclave.formats.durations import Seconds
+from conclave.formats.duration_fields import Seconds
 from conclave.sdk.engine import Feature, TokenParameters
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.cidrs import check_cidrs

@@ -7,7 +7,7 @@ from typing import Annotated, Any
 
 from msgspec import Meta, Struct
 
-from conclave.formats.durations import Seconds
+from conclave.formats.duration_fields import Seconds
 from conclave.sdk.errors import InvalidRequest
 
 _ONLY_EMPTY = Meta(description="Must be empty: the mount's own password is not changed on a schedule.")

@@ -12,7 +12,7 @@ from msgspec import Meta, Struct
 from conclave.core.context.system_context import VaultContext
 from conclave.core.seal import rotation
 from conclave.core.seal.keys import Keys
-from conclave.formats.durations import Seconds
+from conclave.formats.duration_fields import Seconds
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.engine import Engine, Response, operation
 from conclave.sdk.errors import InvalidRequest

@@ -25,7 +25,7 @@ from conclave.core.leases.revocation import lookup_lease, revoke_lease, revoke_p
 from conclave.core.leases.store import LeaseKind, LeaseRecord, leases_of
 from conclave.core.request.pipeline import NO_RESPONSE
 from conclave.core.state.view import AREA_LEASES
-from conclave.formats.durations import Seconds
+from conclave.formats.duration_fields import Seconds
 from conclave.formats.redaction import redacted
 from conclave.formats.text import clean_value
 from conclave.formats.timestamps import rfc3339

@@ -13,7 +13,7 @@ import msgspec
 from msgspec import Meta, Raw, Struct, structs
 
 from conclave.core.routing.mounts import FIXED_PATHS, is_auth_path
-from conclave.formats.durations import SECONDS_KIND
+from conclave.formats.duration_fields import SECONDS_KIND
 from conclave.sdk.engine import Declaration, Engine, Operation
 from conclave.sdk.fields.bodies import escape_html
 from conclave.sdk.names import AUTH_PREFIX, table_path_of

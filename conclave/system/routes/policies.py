@@ -25,7 +25,8 @@ from conclave.core.policy.policies import (
 from conclave.core.routing.router import Router
 from conclave.core.state.view import AREA_POLICIES, AREA_TOKENS, StateView
 from conclave.core.tokens.store import TokenRecord
-from conclave.formats.durations import NANOSECONDS, Seconds
+from conclave.formats.duration_fields import Seconds
+from conclave.formats.durations import NANOSECONDS
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Engine, Feature, Later, Response, operation

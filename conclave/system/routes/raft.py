@@ -18,7 +18,8 @@ from conclave.cluster.replica import Peer
 from conclave.core.context.system_context import VaultContext
 from conclave.core.node.forwarding import NO_LEADER
 from conclave.core.state.autopilot_rules import change_rules, read_rules
-from conclave.formats.durations import Seconds, format_duration
+from conclave.formats.duration_fields import Seconds
+from conclave.formats.durations import format_duration
 from conclave.formats.pem import certificates, private_key
 from conclave.formats.text import TextError, clean_value
 from conclave.formats.timestamps import rfc3339

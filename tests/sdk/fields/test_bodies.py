@@ -9,7 +9,7 @@ from hypothesis.strategies import binary, booleans, dictionaries, integers, list
 from msgspec import Meta, Raw, Struct
 
 from conclave.formats.base64_text import Data
-from conclave.formats.durations import Seconds, SignedSeconds
+from conclave.formats.duration_fields import Seconds, SignedSeconds
 from conclave.sdk.body_check import DEPTH_MAX, decode_object
 from conclave.sdk.engine import Operation, Request
 from conclave.sdk.errors import InvalidRequest, TooLarge

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from conclave.agent.templates.functions.tables import Function, Table, bounded, of_text, of_texts
 from conclave.config import address_templates
-from conclave.formats.go_durations import parse_duration
+from conclave.formats.durations import parse_strict_duration_ns
 from conclave.formats.gotemplate.times import NANOSECONDS, formatted
 from conclave.formats.gotemplate.values import Receiver, text_of
 
@@ -51,7 +51,7 @@ def _date(layout: str, moment: Any) -> str:
 
 def _shifted(duration: str, moment: Any) -> Time:
     try:
-        shift_ns = parse_duration(duration)
+        shift_ns = parse_strict_duration_ns(duration)
     except ValueError:
         raise ValueError('expected a duration like "-1h30m"') from None
     return Time(_nanoseconds(moment) + shift_ns)

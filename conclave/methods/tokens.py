@@ -11,7 +11,8 @@ from typing import Annotated, Any, Final, cast
 from msgspec import Meta, Struct
 
 from conclave.core.context import system_context
-from conclave.core.context.system_context import RESPONSE_WRAPPING, VaultContext, rights_of
+from conclave.core.context.permissions import RESPONSE_WRAPPING, rights_of
+from conclave.core.context.system_context import VaultContext
 from conclave.core.identity.entities import Identities
 from conclave.core.leases.revocation import (
     clear_token,

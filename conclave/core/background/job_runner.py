@@ -12,15 +12,18 @@ node loses leadership; the next leader continues from the state, and reverts ope
 import asyncio
 import contextlib
 import logging
+import uuid
 from collections import Counter, deque
 from collections.abc import Callable, Collection, Mapping, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import msgspec
 from msgspec import Struct
 
 from conclave.cluster.errors import ClusterError, NotLeader
-from conclave.core.background.job_context import JobContext
+from conclave.core.context.plans import Plan
+from conclave.core.context.request_context import RequestContext
 from conclave.core.leases import secret_leases
 from conclave.core.leases.disabled_mounts import disabled_mount, disabled_mounts
 from conclave.core.leases.jobs import TABLE_JOBS, Job, JobKind, Jobs
@@ -28,6 +31,7 @@ from conclave.core.leases.secret_leases import AREA_PENDING_LEASES
 from conclave.core.leases.store import LeaseRecord, leases_of
 from conclave.core.request.pacing import Throttle
 from conclave.core.request.pipeline import NO_RESPONSE
+from conclave.core.routing.locations import Location
 from conclave.core.routing.mounts import Mount
 from conclave.core.routing.namespaces import namespace_id_in
 from conclave.core.state.mount_index import AREA_MOUNT_INDEX, view_of_mount
@@ -41,6 +45,8 @@ from conclave.sdk.engine import (
     CALL_SECONDS_MAX,
     JobResult,
     MountInfo,
+    Operation,
+    Request,
     Resource,
     Response,
     Step,
@@ -76,6 +82,8 @@ READ_AHEAD: Final = 96
 """Jobs of a queue that are read together."""
 QUEUES_MAX: Final = 256
 """How many queues are looked up between two requests."""
+TASK_PAUSE_NS: Final = NANOSECONDS
+"""The least time from a task to the next that it schedules, so that one that is overdue does not spin."""
 NOT_WRITTEN: Final = "leadership was lost, or too much is in flight; it is tried again by itself"
 GONE: Final = "its mount is not there any more"
 
@@ -447,7 +455,7 @@ class JobRunner:
         await self._commit(view)
 
     @staticmethod
-    def _work(job: Job, context: JobContext) -> JobResult:
+    def _work(job: Job, context: RequestContext) -> JobResult:
         engine = context.engine
         if job.kind is JobKind.TASK:
             Jobs(context.view).remove(job)  # the task may schedule itself again
@@ -515,21 +523,21 @@ class JobRunner:
         if result is not ProposalResult.COMMITTED:
             raise NotLeader
 
-    async def step(self, context: JobContext, step: Step) -> Response:
+    async def _step(self, mount: Mount, step: Step) -> Response:
         """Run one atomic step of an engine that does a job."""
         view = self._writing()
-        response = step(context.within(view_of_mount(view, context.mount.uuid)))
+        response = step(self.context(mount, view_of_mount(view, mount.uuid)))
         await self._commit(view)
         return response
 
-    def _context(self, job: Job, view: StateView) -> JobContext | None:
+    def _context(self, job: Job, view: StateView) -> RequestContext | None:
         view = view_of_mount(view, job.mount_uuid)
         if view.is_sealed:
             raise Sealed(NAMESPACE_SEALED)
         mount = self._mount(job.mount_uuid, view)
         return None if mount is None else self.context(mount, view)
 
-    def context(self, mount: Mount, view: StateView) -> JobContext:
+    def context(self, mount: Mount, view: StateView) -> RequestContext:
         """Return the context in which an engine works for a mount without a request.
 
         Raises:
@@ -539,9 +547,15 @@ class JobRunner:
         engine = pipeline.engine_of(mount)
         if engine is None:
             raise InternalError(f"no engine of type {mount.type!r}")
-        return JobContext.of(self._vault, self.step, engine, mount, view)
+        info = mount.info(view.limits.default_lease_ttl_seconds, view.limits.max_lease_ttl_seconds)
+        plan = Plan(engine, None, {}, Location(mount.path, mount, "", view.namespace), info)
+        request = Request(str(uuid.uuid4()), Operation.UPDATE, mount.path, namespace=view.namespace.path)
+        context = RequestContext(plan, request, view, None, pipeline.caches, pipeline.runtime)
+        context.run_step = partial(self._step, mount)
+        context.earliest_task_ns = view.now_ns + TASK_PAUSE_NS
+        return context
 
-    def context_of(self, mount_uuid: str, view: StateView) -> JobContext:
+    def context_of(self, mount_uuid: str, view: StateView) -> RequestContext:
         """Return the context in which the engine of a mount works for a request to `sys/`.
 
         Raises:

@@ -18,7 +18,7 @@ from typing import Final, TypeVar, overload
 
 from msgspec import Struct
 
-from conclave.core.context.system_context import AclInputs, acl_inputs_of, acl_within, policies_of, rights_of
+from conclave.core.context.permissions import AclInputs, acl_inputs_of, acl_within, policies_of, rights_of
 from conclave.core.identity.entities import NOBODY, EntityRights
 from conclave.core.policy.acl import Acl
 from conclave.core.routing.router import Router

@@ -1,73 +1,74 @@
-"""The context of a request's handler: the `Context` of the engine contract, and its extensions for the vault's own engines.
+"""The `ctx` of a handler: the core's implementation of the SDK's `MountContext`.
 
 A context belongs to one transaction. A coroutine keeps it longer than that transaction lasts, so it changes state only
 through `atomically`, which passes a new context to each step. It may still read the old transaction's storage, but other
 changes are lost.
+
+The core's own engines (`sys/`, `identity/`, `auth/token/`) also use the members that the SDK does not have, such as `view`.
 """
 
-import os
-from collections.abc import Callable
-from typing import TYPE_CHECKING, Protocol, TypeVar
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from typing import Protocol, TypeVar
 
+from msgspec import Struct, structs
+from typing_extensions import override
+
+from conclave.core.context.attempts import Attempt
 from conclave.core.context.caches import Caches
-from conclave.core.context.mount_context import LeaderServices, MountTools
-from conclave.core.identity.templates import TemplateEntity
+from conclave.core.context.plans import Plan
+from conclave.core.identity.templates import TemplateEntity, fill_text, template_entity_of
+from conclave.core.leases import secret_leases
+from conclave.core.leases.jobs import Job, JobKind, Jobs
+from conclave.core.leases.secret_leases import LeaseOptions
+from conclave.core.leases.store import LeaseRecord
 from conclave.core.policy.acl import Acl
+from conclave.core.policy.passwords import DEFAULT_POLICY, generate_password, parse_password_policy, stored_policy
 from conclave.core.routing.locations import Location
-from conclave.core.state.view import StateView
+from conclave.core.routing.mounts import SYSTEM_PATH, Mount, MountTable
+from conclave.core.state.view import AREA_MOUNTS, StateView
 from conclave.core.threads.pool import NODE, Requester
 from conclave.core.tokens.store import TokenRecord
-from conclave.sdk.engine import MountInfo, Request, Response, Step, Storage, TokenView
+from conclave.sdk.engine import (
+    Context,
+    Engine,
+    HeldLease,
+    Lease,
+    MountContext,
+    MountInfo,
+    Request,
+    Resource,
+    Response,
+    Step,
+    Storage,
+    TokenView,
+)
+from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.feature_gates import FeatureGates
 
-if TYPE_CHECKING:
-    from conclave.core.context.plans import Plan
-
+S = TypeVar("S", bound=Struct)
+R = TypeVar("R", bound=Resource)
 T = TypeVar("T")
 
 
-class Attempt:
-    """One attempt to execute a request on the leader; all its steps belong to the term in which it began.
+class LeaderServices(Protocol):
+    """The leader's resources for engines that call external systems."""
 
-    Attributes:
-        request_id: identifies a forwarded request in the log; empty for a request of this node's own clients.
-        term: a leader of another term may have executed the request, or reported that it did not happen.
-        is_concluded: whether its last step was run.
-        has_committed: whether a part of it is in the log, so that it must not be restarted.
-        lease_ids: the leases that it has begun (`core/leases/secret_leases.py`).
-        handed_out: the lease in the response of its last step.
-        is_uncertain: whether the outcome of a step is unknown; it may still be committed.
-        is_confidential: whether its response must stay out of the log, which a namespace's key does not encrypt.
-    """
+    def expect(self, lease_id: str) -> None:
+        """Register a pending lease, until its request reports whether the client got it."""
 
-    __slots__ = (
-        "handed_out",
-        "has_committed",
-        "is_concluded",
-        "is_confidential",
-        "is_uncertain",
-        "lease_ids",
-        "request_id",
-        "term",
-    )
+    def resource(self, mount: MountInfo, name: str, settings: S, make: Callable[[S], R]) -> R:
+        """Implement `MountContext.resource` for a mount."""
 
-    def __init__(self, request_id: bytes, term: int) -> None:
-        self.request_id = request_id
-        self.term = term
-        self.is_concluded = False
-        self.has_committed = False
-        self.is_uncertain = False
-        self.is_confidential = False
-        self.lease_ids: list[str] = []
-        self.handed_out = ""
+    async def call(self, mount: MountInfo, work: Callable[[], T]) -> T:
+        """Implement `MountContext.call` for a mount."""
 
 
 class Runtime(Protocol):
-    """The services of the vault for handlers."""
+    """What contexts need from their process, which is a node's main process or a worker."""
 
     @property
     def leader_services(self) -> LeaderServices:
-        """The node's resources and threads for engines."""
+        """The open resources and pending leases of engines."""
 
     @property
     def leader_address(self) -> str:
@@ -81,45 +82,35 @@ class Runtime(Protocol):
         """Run a computation in a thread."""
 
     async def atomically(self, context: "RequestContext", step: Step, *, is_last: bool = False) -> Response:
-        """Run a step in a transaction of its own, and return its response after the commit.
+        """Run a step of a request's coroutine in a transaction of its own, and return its response after the commit.
 
-        Args:
-            context: of the coroutine.
-            step: called with a context of that transaction.
-            is_last: whether its response is the request's.
+        The response of the last step is the request's.
         """
 
 
-class RequestContext(MountTools, FeatureGates):
-    """The context of one authenticated or unauthenticated request.
+class RequestContext(FeatureGates, MountContext):
+    """The context of an engine within one transaction, for a request or a job.
 
-    Args:
+    Attributes:
         plan: the handler and mount of the request.
-        request: the request.
-        view: the vault's records within the request's transaction.
+        view: the state within the transaction.
         token_record: the token's record after this use; None for an unauthenticated operation.
-        caches: compiled policies.
-        runtime: runs the steps of a coroutine.
-        attempt: the attempt of a coroutine's steps; None if nothing can be changed.
+        attempt: the progress of a write; None in reads and jobs.
+        run_step: replaces `runtime.atomically` for a job, or for another mount.
+        earliest_task_ns: `schedule` delays earlier tasks until this time.
     """
 
-    __slots__ = (
-        "_caches",
-        "_person",
-        "_runtime",
-        "_storage",
-        "attempt",
-        "now_ns",
-        "plan",
-        "request",
-        "token_record",
-        "view",
-        "warnings",
-    )
+    __slots__ = ("now_ns", "request")  # These replace the read-only properties of the protocol.
+    request: Request
+    now_ns: int
+    run_step: Callable[[Step], Awaitable[Response]] | None = None
+    earliest_task_ns = 0
+    _storage: Storage | None = None
+    _entity: TemplateEntity | None = None
 
     def __init__(
         self,
-        plan: "Plan",
+        plan: Plan,
         request: Request,
         view: StateView,
         token_record: TokenRecord | None,
@@ -133,18 +124,42 @@ class RequestContext(MountTools, FeatureGates):
         self.token_record = token_record
         self.now_ns = view.now_ns
         self.attempt = attempt
+        self.runtime = runtime
         self.warnings: list[str] = []
         self._caches = caches
-        self._runtime = runtime
-        self._storage: Storage | None = None
-        self._person: TemplateEntity | None = None
+
+    def for_mount(self, mount: Mount) -> "RequestContext":
+        """Return the context of this request with another mount and its storage. It cannot begin leases."""
+        limits = self.view.limits
+        plan = structs.replace(
+            self.plan, info=mount.info(limits.default_lease_ttl_seconds, limits.max_lease_ttl_seconds)
+        )
+        other = RequestContext(plan, self.request, self.view, self.token_record, self._caches, self.runtime)
+        other.warnings = self.warnings
+        other.run_step = lambda step: self.atomically(lambda inner: step(core_context(inner).for_mount(mount)))
+        return other
+
+    # -- the request --
 
     @property
+    @override
     def storage(self) -> Storage:
-        """This mount's storage."""
         if self._storage is None:
             self._storage = self.view.mount_storage(self.mount.uuid)
         return self._storage
+
+    @property
+    @override
+    def mount(self) -> MountInfo:
+        info = self.plan.info
+        assert info is not None, "a handler belongs to a mount"
+        return info
+
+    @property
+    def engine(self) -> Engine:
+        """The engine that handles the request or job."""
+        assert self.plan.engine is not None, "a handler belongs to an engine"
+        return self.plan.engine
 
     @property
     def location(self) -> Location:
@@ -152,123 +167,157 @@ class RequestContext(MountTools, FeatureGates):
         return self.plan.location
 
     @property
-    def mount(self) -> MountInfo:
-        """This mount."""
-        info = self.plan.info
-        assert info is not None, "a handler belongs to a mount"
-        return info
+    @override
+    def headers(self) -> Mapping[str, Sequence[str]]:
+        allowed, token = self.mount.request_headers, self.request.token
+        return {
+            name: [value for value in values if not token or token not in value]  # engines never see the token
+            for name, values in self.request.passed_headers.items()
+            if name in allowed
+        }
 
     @property
-    def leader_services(self) -> LeaderServices:
-        """The node's resources and threads for engines."""
-        return self._runtime.leader_services
-
-    @property
-    def leader_address(self) -> str:
-        """The leader's API address; raises `Unavailable` if it is unknown."""
-        return self._runtime.leader_address
-
-    @property
+    @override
     def token(self) -> TokenView | None:
-        """The part of the token's data that engines may see."""
         return None if self.token_record is None else self.token_record.view()
 
     @property
     def acl(self) -> Acl | None:
-        """The permissions of that token."""
+        """The permissions of the client's token; None in an unauthenticated operation."""
         return None if self.token_record is None else self._caches.acl(self.view, self.token_record)
 
-    @property
-    def cluster_version(self) -> int:
-        """The lowest protocol version among the members."""
-        return self._runtime.cluster_version
+    @override
+    def fill_identity(self, text: str, forbidden: str = "") -> str | None:
+        if "{{" not in text:
+            return text
+        if self._entity is None and self.token_record is not None:
+            self._entity = template_entity_of(self.view, self.token_record.entity_id)
+        return fill_text(text, self._entity, forbidden)
 
-    def random(self, length: int) -> bytes:
-        """Return random bytes."""
-        return self.view.random(length)
-
+    @override
     def warn(self, text: str) -> None:
-        """Add a warning to the response."""
         self.warnings.append(text)
 
+    def keep_response_out_of_log(self) -> None:
+        """Do not record the response for the node that has forwarded the request; it is lost if this leader fails."""
+        assert self.attempt is not None, "only responses of writes are recorded"
+        self.attempt.is_confidential = True
+
+    # -- the node --
+
+    @property
+    @override
+    def cluster_version(self) -> int:
+        return self.runtime.cluster_version
+
+    @override
+    def random(self, length: int) -> bytes:
+        return self.view.random(length)
+
+    @override
+    def password(self, policy: str = "") -> str:
+        if not policy:
+            return generate_password(DEFAULT_POLICY, self.view.random)
+        system = MountTable(self.view.area(AREA_MOUNTS)).at(SYSTEM_PATH)
+        assert system is not None, "sys/ is always mounted"
+        stored = stored_policy(self.view.mount_storage(system.uuid), policy)
+        if stored is None:
+            raise InvalidRequest(f"unknown password policy {policy!r}")
+        return generate_password(parse_password_policy(stored.text), self.view.random)
+
+    @override
     async def in_thread(self, work: Callable[[], T]) -> T:
-        """Run a computation in a thread."""
         request, is_anonymous = self.request, not self.plan.is_authenticated
         requester = Requester(
             self.view.namespace.id, self.mount.uuid, request.remote_address, request.path, is_anonymous
         )
-        return await self._runtime.in_thread(work, requester)
+        return await self.runtime.in_thread(work, requester)
 
-    def person(self) -> TemplateEntity | None:
-        """Return the entity of the request's token; it is read once, however many templates there are."""
-        if self._person is None:
-            self._person = super().person()
-        return self._person
-
+    @override
     async def atomically(self, step: Step) -> Response:
-        """Run one atomic step, and return its response after the commit."""
-        return await self._runtime.atomically(self, step)
-
-    def keep_response_out_of_log(self) -> None:
-        """Do not record the response for the node that has forwarded the request; it is lost if this leader fails."""
-        assert self.attempt is not None, "only answers of writes are recorded"
-        self.attempt.is_confidential = True
+        return await (self.run_step(step) if self.run_step else self.runtime.atomically(self, step))
 
     async def conclude(self, step: Step) -> Response:
-        """Run the last step now, and return its complete answer, which the handler must return.
+        """Run the last step now, and return its complete response, which the handler must return.
 
-        For the vault's own operations with work after the last step; others return the step.
+        This is for the core's own operations with work after the last step; others return the step.
         """
-        return await self._runtime.atomically(self, step, is_last=True)
+        return await self.runtime.atomically(self, step, is_last=True)
+
+    # -- leases --
+
+    @override
+    async def begin_lease(
+        self,
+        data: Struct,
+        *,
+        ttl_seconds: int = 0,
+        max_ttl_seconds: int = 0,
+        is_renewable: bool = True,
+        target: str = "",
+    ) -> Lease:
+        assert self.attempt is not None, "a lease is begun by an operation with writes=True"
+        record = self._new_lease(data, LeaseOptions(ttl_seconds, max_ttl_seconds, is_renewable, target))
+        self.attempt.lease_ids.append(record.id)
+        self.runtime.leader_services.expect(record.id)
+
+        def begin(step: MountContext) -> Response:
+            secret_leases.begin(core_context(step).view, record)
+            return Response()
+
+        await self.atomically(begin)
+        return secret_leases.as_returned(record, record.issued_ns)
+
+    @override
+    def lease(
+        self,
+        data: Struct,
+        *,
+        ttl_seconds: int = 0,
+        max_ttl_seconds: int = 0,
+        is_renewable: bool = True,
+        target: str = "",
+    ) -> Lease:
+        record = self._new_lease(data, LeaseOptions(ttl_seconds, max_ttl_seconds, is_renewable, target))
+        secret_leases.register(self.view, record)
+        return secret_leases.as_returned(record, record.issued_ns)
+
+    def _new_lease(self, data: Struct, options: LeaseOptions) -> LeaseRecord:
+        record, ttl = secret_leases.new_lease(self.view, self.mount, self.token_record, self.location, data, options)
+        self.warnings.extend(ttl.warnings)
+        return record
+
+    @override
+    def renewed(self, lease: HeldLease, *, ttl_seconds: int = 0, max_ttl_seconds: int = 0) -> Lease:
+        ttl = secret_leases.renewed(lease, self.mount, LeaseOptions(ttl_seconds, max_ttl_seconds), self.now_ns)
+        self.warnings.extend(ttl.warnings)
+        return Lease(lease.id, ttl.ttl_seconds, renewable=True, expires_ns=ttl.expires_ns)
+
+    # -- tasks and external systems --
+
+    @override
+    def schedule(self, task: str, due_ns: int, *, target: str = "") -> None:
+        Jobs(self.view).plan(Job(JobKind.TASK, task, self.mount.uuid, max(due_ns, self.earliest_task_ns), target))
+
+    @override
+    def unschedule(self, task: str) -> None:
+        Jobs(self.view).remove(Job(JobKind.TASK, task, self.mount.uuid, 0))
+
+    @override
+    def planned(self, task: str) -> int | None:
+        job = Jobs(self.view).find(JobKind.TASK, task, self.mount.uuid)
+        return None if job is None else job.due_ns
+
+    @override
+    def resource(self, name: str, settings: S, make: Callable[[S], R]) -> R:
+        return self.runtime.leader_services.resource(self.mount, name, settings, make)
+
+    @override
+    async def call(self, work: Callable[[], T]) -> T:
+        return await self.runtime.leader_services.call(self.mount, work)
 
 
-class NodeContext(FeatureGates):
-    """The context of an operation that also works on sealed nodes.
-
-    There is no token, and no sealed data.
-    """
-
-    __slots__ = ("_runtime", "now_ns", "request", "warnings")
-
-    def __init__(self, request: Request, now_ns: int, runtime: Runtime) -> None:
-        self.request = request
-        self.now_ns = now_ns
-        self.warnings: list[str] = []
-        self._runtime = runtime
-
-    @property
-    def storage(self) -> Storage:
-        """There is none."""
-        raise AssertionError("an operation that a sealed node answers has no storage")
-
-    @property
-    def mount(self) -> MountInfo:
-        """There is none."""
-        raise AssertionError("an operation that a sealed node answers has no mount")
-
-    @property
-    def token(self) -> TokenView | None:
-        """There is none."""
-        return None
-
-    @property
-    def cluster_version(self) -> int:
-        """The lowest protocol version among the members."""
-        return self._runtime.cluster_version
-
-    def random(self, length: int) -> bytes:
-        """Return random bytes."""
-        return os.urandom(length)
-
-    def warn(self, text: str) -> None:
-        """Add a warning to the response."""
-        self.warnings.append(text)
-
-    async def in_thread(self, work: Callable[[], T]) -> T:
-        """Run a computation in a thread."""
-        return await self._runtime.in_thread(work)
-
-    async def atomically(self, step: Step) -> Response:
-        """There is no state to change."""
-        del step
-        raise AssertionError("an operation that a sealed node answers changes no state in a step")
+def core_context(context: Context) -> RequestContext:
+    """Return the context of a step with the members that the SDK hides."""
+    assert isinstance(context, RequestContext), "the core creates the context of every step"
+    return context

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple, TypeAlias
 from msgspec import UNSET, msgpack
 
 from conclave.core.context.caches import bounded_put
-from conclave.core.context.system_context import RESPONSE_WRAPPING, policies_of
+from conclave.core.context.permissions import RESPONSE_WRAPPING, policies_of
 from conclave.core.identity.entities import NOBODY, EntityRights, Identities
 from conclave.core.identity.groups import GENERATION
 from conclave.core.leases.revocation import register_token, tokens_of

@@ -18,7 +18,7 @@ from typing import Any, Final, TypeAlias
 
 from msgspec import Struct, structs
 
-from conclave.core.context.system_context import rights_of
+from conclave.core.context.permissions import rights_of
 from conclave.core.identity.entities import Identities
 from conclave.core.identity.mfa import RECORDS_MAX, TOTP, Authenticator, Method, MfaRecords
 from conclave.core.login import issue, tickets

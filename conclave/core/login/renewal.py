@@ -14,19 +14,18 @@ user or role.
 Source: Vault's page "Tokens"; messages measured on a real server.
 """
 
-from collections.abc import Awaitable, Callable, Coroutine
-from typing import Any, TypeAlias, TypeVar, cast
+from collections.abc import Awaitable, Coroutine
+from typing import Any, TypeAlias
 
 from msgspec import structs
 
-from conclave.core.context.mount_context import LeaderServices, MountTools
-from conclave.core.context.system_context import VaultContext, rights_of
+from conclave.core.context.permissions import rights_of
+from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.identity.entities import Identities
 from conclave.core.leases.revocation import renew_token, tokens_of
 from conclave.core.login.issue import auth_of, kept_names
-from conclave.core.routing.locations import Location
 from conclave.core.routing.mounts import TOKEN_PATH, Mount
-from conclave.core.state.view import AREA_IDENTITY, AREA_TOKENS, StateView
+from conclave.core.state.view import AREA_IDENTITY, AREA_TOKENS
 from conclave.core.tokens.roles import TokenRole
 from conclave.core.tokens.store import FIRST_ROOT_PATH, USES_SPENT, TokenRecord
 from conclave.core.tokens.ttl import least, lifetime
@@ -36,22 +35,17 @@ from conclave.sdk.engine import (
     MountInfo,
     ParametersWithGroups,
     Renewal,
-    Request,
     Response,
     Step,
-    Storage,
     TokenParameters,
-    TokenView,
 )
 from conclave.sdk.errors import InvalidRequest
-from conclave.sdk.feature_gates import FeatureGates
 
-T = TypeVar("T")
 Confirmation: TypeAlias = Response | Coroutine[Any, Any, Step]
 """The return value of a handler: the response, or a coroutine with a last step."""
 
 
-def renew(ctx: VaultContext, record: TokenRecord, text: str, increment_seconds: int) -> Confirmation:
+def renew(ctx: RequestContext, record: TokenRecord, text: str, increment_seconds: int) -> Confirmation:
     """Renew a token, if its origin confirms it.
 
     Args:
@@ -72,62 +66,64 @@ def renew(ctx: VaultContext, record: TokenRecord, text: str, increment_seconds: 
     if not record.is_renewable:
         raise InvalidRequest("lease is not renewable")
     try:
-        giver = _giver_of(ctx, record)
-        said = _own_terms(ctx, record) if giver is None else giver.ask(record)
+        mount = _method_mount(ctx, record)
+        origin = ctx if mount is None else ctx.for_mount(mount)
+        parameters = _own_parameters(ctx, record) if mount is None else _confirm(origin, mount, record)
     except InvalidRequest as error:
         raise _rejected(error) from None
-    if isinstance(said, Awaitable):
-        return _renew_later(said, record, text, increment_seconds)
-    return _prolonged(ctx, ctx.mount if giver is None else giver.mount, said, record, text, increment_seconds)
+    if isinstance(parameters, Awaitable):
+        return _renew_later(parameters, record, text, increment_seconds)
+    return _renewed(ctx, origin.mount, parameters, record, text, increment_seconds)
 
 
 async def _renew_later(
     response: Awaitable[TokenParameters | None], record: TokenRecord, text: str, increment_seconds: int
 ) -> Step:
     try:
-        said = await response
+        parameters = await response
     except InvalidRequest as error:
         raise _rejected(error) from None
 
     def step(inner: Context) -> Response:
-        vault = cast("VaultContext", inner)  # all contexts of the token method have this type
-        tokens, storage = tokens_of(vault.view), vault.view.area(AREA_TOKENS)
-        current = tokens.lookup_accessor(storage, record.accessor, vault.now_ns)
+        ctx = core_context(inner)
+        current = tokens_of(ctx.view).lookup_accessor(ctx.view.area(AREA_TOKENS), record.accessor, ctx.now_ns)
         if current is None:
             raise InvalidRequest("token not found")
-        giver = _giver_of(vault, current)
-        assert giver is not None, "only other auth methods use coroutines"
-        return _prolonged(vault, giver.mount, said, current, text, increment_seconds)
+        mount = _method_mount(ctx, current)
+        assert mount is not None, "only other auth methods use coroutines"
+        return _renewed(ctx, ctx.for_mount(mount).mount, parameters, current, text, increment_seconds)
 
     return step
 
 
-def _prolonged(
-    ctx: VaultContext,
+def _renewed(
+    ctx: RequestContext,
     mount: MountInfo,
-    said: TokenParameters | None,
+    parameters: TokenParameters | None,
     record: TokenRecord,
     text: str,
     increment_seconds: int,
 ) -> Response:
-    if said is None:
+    if parameters is None:
         return Response()
     # That of a login is fixed, whatever the role's later changes; that of a token role follows the role.
-    explicit_max = least(record.explicit_max_ttl_seconds, said.explicit_max_ttl_seconds if record.role else 0)
+    explicit_max = least(record.explicit_max_ttl_seconds, parameters.explicit_max_ttl_seconds if record.role else 0)
     left = lifetime(
-        structs.replace(said, explicit_max_ttl_seconds=explicit_max),
+        structs.replace(parameters, explicit_max_ttl_seconds=explicit_max),
         mount,
         created_ns=record.created_ns,
         now_ns=ctx.now_ns,
         increment_seconds=increment_seconds,
     )
-    groups = _follow_groups(ctx, mount, said, record)
+    groups = _follow_groups(ctx, mount, parameters, record)
     renewed = renew_token(ctx.view, structs.replace(record, groups=groups), left.expires_ns)
     rights = rights_of(ctx.view, renewed.entity_id)
     return Response(auth=auth_of(renewed, text, left.ttl_seconds, rights), warnings=list(left.warnings))
 
 
-def _follow_groups(ctx: VaultContext, mount: MountInfo, said: TokenParameters, record: TokenRecord) -> list[str] | None:
+def _follow_groups(
+    ctx: RequestContext, mount: MountInfo, parameters: TokenParameters, record: TokenRecord
+) -> list[str] | None:
     """Set the external groups of a token's entity at its mount again, and return the names for the next renewal."""
     identities = Identities(ctx.view.area(AREA_IDENTITY), ctx.random, ctx.now_ns)
     entity = identities.resolve_entity(record.entity_id)
@@ -142,7 +138,7 @@ def _follow_groups(ctx: VaultContext, mount: MountInfo, said: TokenParameters, r
             mount.accessor, entity.id, identities.group_names(mount.accessor, entity.id, ctx.now_ns)
         )
         return record.groups
-    names = said.groups if isinstance(said, ParametersWithGroups) else record.groups
+    names = parameters.groups if isinstance(parameters, ParametersWithGroups) else record.groups
     if names is not None:
         return kept_names(identities.follow_groups(mount.accessor, entity.id, names))
     # The login's names are unknown, so it vouches for no new group, and for none whose alias has changed since.
@@ -154,7 +150,7 @@ def _follow_groups(ctx: VaultContext, mount: MountInfo, said: TokenParameters, r
 # -- the origin of a token --
 
 
-def _own_terms(ctx: VaultContext, record: TokenRecord) -> TokenParameters:
+def _own_parameters(ctx: RequestContext, record: TokenRecord) -> TokenParameters:
     """Return the present settings of a token created through `auth/token/`."""
     if not record.role:
         return TokenParameters(ttl_seconds=record.last_ttl_seconds, period_seconds=record.period_seconds)
@@ -173,8 +169,8 @@ def _rejected(error: InvalidRequest) -> InvalidRequest:
     return InvalidRequest(f"1 error occurred:\n\t* failed to renew entry: {', '.join(error.messages)}\n\n")
 
 
-def _giver_of(ctx: VaultContext, record: TokenRecord) -> "_Giver | None":
-    """Return the auth method of a token; None for the token method itself.
+def _method_mount(ctx: RequestContext, record: TokenRecord) -> Mount | None:
+    """Return the mount of a token's auth method; None for the token method itself.
 
     Raises:
         InvalidRequest: it no longer exists.
@@ -182,101 +178,17 @@ def _giver_of(ctx: VaultContext, record: TokenRecord) -> "_Giver | None":
     mount = ctx.view.router.locate(record.path).mount
     if mount is None or not mount.is_auth:
         raise InvalidRequest("the auth method of this token no longer exists")
-    return None if mount.path == TOKEN_PATH else _Giver(ctx, mount)
+    return None if mount.path == TOKEN_PATH else mount
 
 
-class _Giver(MountTools, FeatureGates):
-    """The auth method of a token, and the context for its confirmation.
+def _confirm(ctx: RequestContext, mount: Mount, record: TokenRecord) -> Renewal:
+    """Return the auth method's current settings for a token, or a coroutine for them; None if it cannot renew the token.
 
-    That is the request's context, but with the mount and storage of the method.
+    Raises:
+        InvalidRequest: the method rejected the renewal.
     """
-
-    __slots__ = ("_mount", "_outer")
-
-    def __init__(self, outer: VaultContext, mount: Mount) -> None:
-        self._outer = outer
-        self._mount = mount
-
-    def ask(self, record: TokenRecord) -> Renewal:
-        """Return the token's present settings, or a coroutine for them; None if the method cannot renew it.
-
-        Raises:
-            InvalidRequest: the method rejected.
-        """
-        method = self._outer.view.methods.get(self._mount.engine_key)
-        if method is None:
-            raise InvalidRequest(f"no auth method of type {self._mount.type!r}")
-        path = record.path.removeprefix(self._mount.path)
-        return method.renewal(self, IssuedToken(path, record.policies, record.meta or {}, record.evidence))
-
-    @property
-    def storage(self) -> Storage:
-        """The storage of the method's mount."""
-        return self._outer.view.mount_storage(self._mount.uuid)
-
-    @property
-    def request(self) -> Request:
-        """The request for the renewal."""
-        return self._outer.request
-
-    @property
-    def mount(self) -> MountInfo:
-        """The method's mount."""
-        limits = self._outer.view.limits
-        return self._mount.info(limits.default_lease_ttl_seconds, limits.max_lease_ttl_seconds)
-
-    @property
-    def token(self) -> TokenView | None:
-        """The part of the data of the request's token that engines may see."""
-        return self._outer.token
-
-    @property
-    def view(self) -> StateView:
-        """The vault's records."""
-        return self._outer.view
-
-    @property
-    def token_record(self) -> TokenRecord | None:
-        """The record of the token of the request."""
-        return self._outer.token_record
-
-    @property
-    def attempt(self) -> None:
-        """None: a renewal does not begin leases."""
-        return
-
-    @property
-    def location(self) -> Location:
-        """The mount and path of the request."""
-        return self._outer.location
-
-    @property
-    def leader_services(self) -> LeaderServices:
-        """The node's resources and threads for engines."""
-        return self._outer.leader_services
-
-    @property
-    def now_ns(self) -> int:
-        """The request's time."""
-        return self._outer.now_ns
-
-    @property
-    def cluster_version(self) -> int:
-        """The lowest protocol version among the members."""
-        return self._outer.cluster_version
-
-    def random(self, length: int) -> bytes:
-        """Return random bytes."""
-        return self._outer.random(length)
-
-    def warn(self, text: str) -> None:
-        """Add a warning to the response."""
-        self._outer.warn(text)
-
-    async def in_thread(self, work: Callable[[], T]) -> T:
-        """Run a computation in a thread."""
-        return await self._outer.in_thread(work)
-
-    async def atomically(self, step: Step) -> Response:
-        """Run a step on the storage of the method's mount."""
-        return await self._outer.atomically(lambda inner: step(_Giver(cast("VaultContext", inner), self._mount)))
+    method = ctx.view.methods.get(mount.engine_key)
+    if method is None:
+        raise InvalidRequest(f"no auth method of type {mount.type!r}")
+    path = record.path.removeprefix(mount.path)
+    return method.renewal(ctx, IssuedToken(path, record.policies, record.meta or {}, record.evidence))

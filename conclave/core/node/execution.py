@@ -19,8 +19,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from conclave.cluster.errors import ClusterError, NoQuorum, NotLeader, Overloaded
-from conclave.core.context.mount_context import LeaderServices
-from conclave.core.context.request_context import Attempt, RequestContext
+from conclave.core.context.attempts import Attempt
+from conclave.core.context.request_context import LeaderServices, RequestContext
 from conclave.core.leases.secret_leases import activate_lease
 from conclave.core.node.forwarding import LOST_IN_THE_MIDST, UNKNOWN_OUTCOME, Reply
 from conclave.core.node.response_cache import ResponseCache

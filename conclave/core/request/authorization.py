@@ -10,9 +10,9 @@ from msgspec import structs
 
 from conclave.core.audit.records import Subject
 from conclave.core.context.caches import Caches
+from conclave.core.context.permissions import check_bearer, find_token, rejection_of_unknown
 from conclave.core.context.plans import Plan
 from conclave.core.context.request_context import RequestContext, Runtime
-from conclave.core.context.system_context import check_bearer, find_token, rejection_of_unknown
 from conclave.core.leases.revocation import note_cubbyhole, tokens_of, use_token
 from conclave.core.request import wrapping
 from conclave.core.request.namespace_routing import UNWRAPPING_PATHS

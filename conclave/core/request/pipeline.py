@@ -24,9 +24,11 @@ from typing import Any, Final
 
 from msgspec import structs
 
+from conclave.core.context.attempts import Attempt
 from conclave.core.context.caches import Caches
+from conclave.core.context.node_context import NodeContext
 from conclave.core.context.plans import Plan
-from conclave.core.context.request_context import Attempt, NodeContext, RequestContext, Runtime
+from conclave.core.context.request_context import RequestContext, Runtime
 from conclave.core.login import issue
 from conclave.core.login.lockout import DEFAULTS, NAME_UNKNOWN, Lockouts
 from conclave.core.login.mfa import SecondFactors, is_enforced

@@ -13,7 +13,8 @@ from typing import Any, Final
 import msgspec
 from msgspec import UNSET, Raw, Struct, UnsetType, structs
 
-from conclave.core.context.system_context import RESPONSE_WRAPPING, VaultContext, find_token
+from conclave.core.context.permissions import RESPONSE_WRAPPING, find_token
+from conclave.core.context.system_context import VaultContext
 from conclave.core.leases.revocation import register_token, revoke_token, tokens_of
 from conclave.core.request.namespace_routing import UNWRAPPING_PATHS, check_open
 from conclave.core.request.outcomes import json_text

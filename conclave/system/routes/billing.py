@@ -11,7 +11,7 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from msgspec import Meta, Struct
 
-from conclave.core.background.job_context import JobContext
+from conclave.core.context.request_context import RequestContext
 from conclave.core.context.system_context import VaultContext
 from conclave.core.request.activity import month_name, month_of
 from conclave.core.request.namespace_routing import open_namespaces
@@ -87,7 +87,7 @@ class BillingOperations(Engine):
         return Response({"months": [{"month": month, "updated_at": rfc3339(ctx.now_ns), "usage_metrics": metrics}]})
 
 
-async def _count(context: JobContext, listing: _Listing, path: str) -> int:
+async def _count(context: RequestContext, listing: _Listing, path: str) -> int:
     """Count the names that an engine lists at a path and below it."""
     match = context.engine.match(path, listing.operation)
     assert match is not None, "the engine has this listing"

@@ -5,7 +5,7 @@ Source: Vault's page "TCP listener"; answers measured on a real server.
 
 from typing import Any, Final
 
-from conclave.core.context.system_context import find_token
+from conclave.core.context.permissions import find_token
 from conclave.core.node.vault import Vault
 from conclave.sdk.engine import Request
 from conclave.storage.errors import StorageError

@@ -6,7 +6,7 @@ from unittest.mock import patch
 
 import pytest
 
-from conclave.core.context.system_context import rights_of
+from conclave.core.context.permissions import rights_of
 from conclave.core.login.issue import LoginEntity, entity_of
 from conclave.sdk.engine import Login, TokenParameters
 from conclave.sdk.errors import PermissionDenied

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from conclave.cluster.features import PROTOCOL
-from conclave.core.context.system_context import rights_of
+from conclave.core.context.permissions import rights_of
 from conclave.core.identity.entities import Identities
 from conclave.core.login.issue import entity_of
 from conclave.core.state.view import AREA_IDENTITY, StateView

@@ -103,7 +103,7 @@ def _path(ctx: Context, prefix: str = "/v1/") -> str:
 
 def token_issuer(ctx: VaultContext) -> str:
     """Return the issuer of identity tokens."""
-    return (_configured_origin(ctx) or ctx.leader_address) + _path(ctx)
+    return (_configured_origin(ctx) or ctx.runtime.leader_address) + _path(ctx)
 
 
 def is_token_issuer(ctx: Context, issuer: str) -> bool:
@@ -114,7 +114,7 @@ def is_token_issuer(ctx: Context, issuer: str) -> bool:
 
 def provider_issuer(ctx: VaultContext, provider: Provider) -> str:
     """Return the issuer of a provider's tokens."""
-    return f"{provider.issuer or ctx.leader_address}{_path(ctx)}/provider/{quote(provider.name)}"
+    return f"{provider.issuer or ctx.runtime.leader_address}{_path(ctx)}/provider/{quote(provider.name)}"
 
 
 def keys_used_by(ctx: Context, kind: type[Role | Client]) -> list[dict[str, str]]:

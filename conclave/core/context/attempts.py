@@ -1,0 +1,27 @@
+"""The progress of a write on the leader, which the steps of its handler share."""
+
+from msgspec import Struct
+
+
+class Attempt(Struct, eq=False):
+    """One attempt to execute a request on the leader; all its steps belong to the term in which it began.
+
+    Attributes:
+        request_id: identifies a forwarded request in the log; empty for a request of this node's own clients.
+        term: a leader of another term may have executed the request, or reported that it did not happen.
+        is_concluded: whether its last step was run.
+        has_committed: whether a part of it is in the log, so that it must not be restarted.
+        lease_ids: the leases that it has begun (`core/leases/secret_leases.py`).
+        handed_out: the lease in the response of its last step.
+        is_uncertain: whether the outcome of a step is unknown; it may still be committed.
+        is_confidential: whether its response must stay out of the log, which a namespace's key does not encrypt.
+    """
+
+    request_id: bytes
+    term: int
+    is_concluded: bool = False
+    has_committed: bool = False
+    lease_ids: list[str] = []
+    handed_out: str = ""
+    is_uncertain: bool = False
+    is_confidential: bool = False

@@ -1,7 +1,7 @@
 """The lifecycle of a node: founding or joining a cluster, unsealing and sealing.
 
     initialize   create the keys, found a cluster of one node, write the first records; key shares leave the node sealed
-    begin_join   ask a cluster for its number of shares; with these, this node later proves that it may join
+    begin_join   query a cluster's number of shares; with these, this node later proves that it may join
     unseal       get the unseal key (`unseal/unsealer.py`); open the root key with it, and the keyring with the root key
     seal         hand leadership over, then drop every key
 
@@ -77,7 +77,7 @@ ALREADY_INITIALIZED: Final = "Vault is already initialized"
 AUTHORITY_KEY: Final = "authority-key"
 NO_PUBLIC_KEY: Final = (
     "the root key cannot be replaced separately yet: "
-    "seal the active node and unseal it with the present key shares, or create new ones"
+    "seal the active node and unseal it with the current key shares, or create new ones"
 )
 _INFO: Final = "info"
 
@@ -143,10 +143,10 @@ class UnsafeOptions(Struct, frozen=True):
 
 
 class Lifecycle:
-    """The lifecycle of one node's vault.
+    """The lifecycle of one node.
 
     Args:
-        vault: persists through all states.
+        vault: the core, which persists through all states.
         node: this node's data for clients and peers.
         unsafe_options: the additional operations that the configuration allows.
         seals: the automatic seals of the configuration.
@@ -189,7 +189,7 @@ class Lifecycle:
         vault.store.overlay.subscribe(CLEAR_DIRECTORY, self._clear_record_changed)
 
     def start(self) -> None:
-        """Start the background work of automatic seals; it ends with the vault."""
+        """Start the background work of automatic seals; it stops with the core."""
         self.vault.spawn(self._unsealer.automatic.run())
         self.vault.spawn(self.seal_manager.housekeeping.run())
         for service in filter(None, (self.seals.current, self.seals.disabled)):
@@ -313,28 +313,28 @@ class Lifecycle:
             raise InvalidRequest(ALREADY_INITIALIZED)
         self._is_initializing = True
         try:
-            made = await self._create(config, pgp_keys, root_token_pgp_key)
+            created = await self._create(config, pgp_keys, root_token_pgp_key)
         finally:
             self._is_initializing = False
         log.info("initialized", extra={"secret_shares": secret_shares, "secret_threshold": secret_threshold})
-        return made
+        return created
 
     async def _create(self, numbers: SealConfig, pgp_keys: Sequence[str], root_token_pgp_key: str) -> Initialized:
-        made = new_shares(numbers, os.urandom)
+        created = new_shares(numbers, os.urandom)
         field = "recovery_pgp_keys" if numbers.is_automatic else "pgp_keys"
-        made = structs.replace(made, encrypted=await encrypt_shares(field, pgp_keys, made.shares))
+        created = structs.replace(created, encrypted=await encrypt_shares(field, pgp_keys, created.shares))
         shown = token = new_token_text(os.urandom)
         if root_token_pgp_key:
             shown = NewToken.for_pgp(
                 token, await encrypt_token("root_token_pgp_key", root_token_pgp_key, token)
             ).encoded
         if self.seals.current is None:
-            await self._found(numbers, made.key, token)
+            await self._found(numbers, created.key, token)
         else:
-            config, unseal_key = await new_seal(self.seals.current, Recovery.of(made.key, numbers))
+            config, unseal_key = await new_seal(self.seals.current, Recovery.of(created.key, numbers))
             await self._found(config, unseal_key, token)
             await self._opening.open_when_there(unseal_key)
-        return Initialized(made.shown, shown)
+        return Initialized(created.shown, shown)
 
     async def _found(self, config: SealConfig, unseal_key: bytes, root_token: str) -> None:
         """Write the first records."""
@@ -439,8 +439,8 @@ class Lifecycle:
 
         After restoring a snapshot of another cluster, it holds that cluster's key. This node then creates a new authority,
         and stores it first for itself, then in the state. If it is interrupted in between, the two still differ, and it tries
-        again. The keyring also gets a new key term, because the number of records that the other cluster has sealed with the
-        old ones is unknown.
+        again. The keyring also gets a new key term, because the number of records that the other cluster has encrypted
+        with the old ones is unknown.
         """
         while self.vault.is_active:
             try:
@@ -473,7 +473,7 @@ class Lifecycle:
         """Replace the root key, and keep the unseal key (a `root_key_rotation.RootKeyWriter`).
 
         Raises:
-            InvalidRequest: the present key shares were never entered at an active node.
+            InvalidRequest: the current key shares were never entered at an active node.
         """
         lock = current_public_key(view, self.vault.serving_keys().public_key)
         if lock is None:
@@ -508,7 +508,7 @@ class Lifecycle:
         """Contact a cluster in order to join it. A member that misses others exchanges addresses; else nothing happens.
 
         Raises:
-            InternalError: the cluster did not answer, and no further attempts were requested.
+            InternalError: the cluster did not respond, and no further attempts were requested.
             RequestError: likewise, if a node with an automatic seal could not become a member.
         """
         if self.vault.replica.node_state is NodeState.DETACHED:
@@ -519,7 +519,7 @@ class Lifecycle:
             await self._discovery.begin(target, keep_trying=keep_trying)
 
     def retry_join(self, targets: Sequence[JoinTarget], *, is_voter: bool = True) -> None:
-        """Contact these nodes repeatedly: to join, until one answers; as a member, whenever it misses others."""
+        """Contact these nodes repeatedly: to join, until one responds; as a member, whenever it misses others."""
         self._joiner.retry(targets, is_voter=is_voter)
         self._discovery.look(targets)
 

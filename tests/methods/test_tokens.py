@@ -335,7 +335,7 @@ def test_each_batch_token_that_is_made_can_be_used(length: int, is_made: bool) -
         if is_made:
             assert vault.data("auth/token/lookup-self", token=auth_of(made).client_token)["type"] == "batch"
         else:
-            assert "so make a service token" in rejection(made)
+            assert "so create a service token" in rejection(made)
 
 
 @pytest.mark.parametrize(

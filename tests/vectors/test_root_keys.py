@@ -6,7 +6,7 @@ import pytest
 from conclave.core.seal.rekey_results import RekeyResult
 from conclave.core.seal.unseal_public_key import UnsealPublicKey
 from conclave.storage.barrier.seal import lock_of, unwrap_root_key
-from conclave.system.unseal.root_key_rotation import Kind, Note, Reply, RootKeys, Verdict
+from conclave.system.unseal.root_key_rotation import Kind, Message, Reply, RootKeys, Verdict
 
 UNSEAL_KEY, ROOT_KEY = b"u" * 32, b"r" * 32
 
@@ -34,7 +34,7 @@ def test_the_lock_of_an_unseal_key_stays_the_same() -> None:
         (RootKeys((b"a", b"b"), ((1, 2),), (((3, 4),),)), "93" + "92c40161c40162" + "91920102" + "9191920304"),
         (UnsealPublicKey(b"l", b"h"), "92" + "c4016c" + "c40168"),
         (RekeyResult(b"p", b"{}", 5), "94" + "c40170" + "c4027b7d" + "05" + "c400"),
-        (Note(1, Kind.TELL, b"s", b"n", 7), "95" + "01" + "01" + "c40173" + "c4016e" + "07"),
+        (Message(1, Kind.FETCH, b"s", b"n", 7), "95" + "01" + "01" + "c40173" + "c4016e" + "07"),
         (Reply(1, Verdict.REJECTED, b"s"), "93" + "01" + "02" + "c40173"),
     ],
 )

@@ -1,8 +1,8 @@
-"""Audit devices: their configuration, and the rule that every answered request must be recorded.
+"""Audit devices: their configuration, and the rule that every served request must be recorded.
 
-The devices are replicated records. Each node opens them itself, so a standby that answers a read records it, too. A request
+The devices are replicated records. Each node opens them itself, so a standby that serves a read records it, too. A request
 is recorded before it is served, and its response before it is sent. If there are devices, but none accepts a record, the
-request is rejected: an unrecorded answer would be worse than none.
+request is rejected: an unrecorded response would be worse than none.
 
 Area `audit`: `<path>`, one record per device. Source: Vault's page "Audit devices".
 """
@@ -70,11 +70,7 @@ class AuditDevice(Struct, array_like=True, frozen=True):
 
 
 class AuditTable:
-    """The devices, in one directory.
-
-    Args:
-        storage: the directory.
-    """
+    """The devices, in one directory."""
 
     __slots__ = ("_storage",)
 
@@ -221,7 +217,7 @@ class AuditBroker:
         self._hashed.add(request, [opened.style for opened in list(self._open.values())])
 
     def forget(self, request: Request) -> None:
-        """Drop the hashes of an answered request."""
+        """Drop the hashes of a finished request."""
         self._hashed.forget(request)
 
     def response_lines(self, subject: Subject, outcome: Response) -> Lines:
@@ -368,7 +364,7 @@ def probe(record: AuditDevice, subject: Subject, forbidden: Sequence[Path], now_
 
 
 def options_of(given: Mapping[str, object]) -> dict[str, str]:
-    """Return a device's options as texts."""
+    """Return a device's options as strings."""
     return {
         name: ("true" if value is True else "false" if value is False else str(value)) for name, value in given.items()
     }

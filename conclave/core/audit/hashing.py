@@ -36,9 +36,9 @@ class Hashers(Struct, frozen=True, eq=False):
 
 
 def hasher(key: bytes) -> Hide:
-    """Return a function that hashes texts with a device's key: HMAC-SHA256 with precomputed states (RFC 2104, section 4).
+    """Return a function that hashes strings with a device's key: HMAC-SHA256 with precomputed states (RFC 2104, section 4).
 
-    That reduces the time per text to a third; a large batch has tens of thousands.
+    That reduces the time per string to a third; a large batch has tens of thousands.
     """
     assert len(key) <= _BLOCK_BYTES, "longer keys need to be hashed first"
     padded = key.ljust(_BLOCK_BYTES, b"\0")
@@ -55,7 +55,7 @@ def hasher(key: bytes) -> Hide:
 
 
 def hidden(value: Any, hashers: Hashers, clear: Collection[str] = ()) -> Any:
-    """Return JSON data with every text hashed, except under the top-level keys in `clear`.
+    """Return JSON data with every string hashed, except under the top-level keys in `clear`.
 
     Below the top level, such keys belong to the client's data, and may contain secrets.
     """
@@ -80,5 +80,5 @@ def _hidden_member(key: str, value: Any, hashers: Hashers, clear: Collection[str
 
 
 def _is_time(text: str) -> bool:
-    """Whether a text is a time in this server's format, not a client's value under such a key."""
+    """Whether a string is a time in this server's format, not a client's value under such a key."""
     return _TIME.fullmatch(text) is not None

@@ -1,6 +1,6 @@
 """Audit records as JSONx, the XML form of JSON. Pure.
 
-As in Vault, a record is its members, sorted by name, without an element around them. Unlike in Vault, texts are escaped, so
+As in Vault, a record is its members, sorted by name, without an element around them. Unlike in Vault, strings are escaped, so
 that a value cannot forge a record, and each record is one line. Source: the IETF draft "JSONx, an XML Encoding for JSON".
 """
 

@@ -1,6 +1,6 @@
 """Slow hashes for the audit log, computed in a thread before the record is written.
 
-A batch has tens of thousands of texts, and each hash takes two microseconds, which would block the event loop. So a large
+A batch has tens of thousands of strings, and each hash takes two microseconds, which would block the event loop. So a large
 request waits for its hashes before it is served, and a large response before it is sent. Small ones are hashed when they are
 recorded. This module defines which requests are large, and stores the hashes of large requests in progress.
 """
@@ -40,7 +40,7 @@ class HashedRequests:
         return self._fields.get(request.id, {}).get(style)
 
     def forget(self, request: Request) -> None:
-        """Drop the hashes of an answered request."""
+        """Drop the hashes of a finished request."""
         self._fields.pop(request.id, None)
 
 

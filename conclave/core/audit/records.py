@@ -40,7 +40,7 @@ from conclave.sdk.fields.bodies import decode_as_sent
 from conclave.sdk.names import ROOT_NAME
 
 Hashed = Mapping[str, Raw] | Converted
-"""The fields of a request, with every text hashed, and encoded for one device."""
+"""The fields of a request, with every string hashed, and encoded for one device."""
 
 TOKENS_CACHED_MAX: Final = 1024
 """Tokens whose hashed data each device caches."""
@@ -252,7 +252,7 @@ def _auth(subject: Subject, hidden_token: str, hidden_accessor: str, *, is_allow
         auth["policy_results"] = {"allowed": True, "granting_policies": granting}
     else:
         auth["policy_results"] = {"allowed": False}
-    if token.num_uses:  # the present use was already subtracted, and is shown as remaining
+    if token.num_uses:  # the current use was already subtracted, and is shown as remaining
         auth["remaining_uses"] = 1 if token.num_uses == USES_SPENT else token.num_uses + is_allowed
     auth["token_type"] = token.type
     if token.ttl_seconds:

@@ -96,7 +96,7 @@ class SocketDevice(Device):
         patience_seconds = 0.0
         if self._attempt is None:
             if self._clock() < self._left_alone_until:
-                raise DeviceFailed("the audit socket did not answer a moment ago")
+                raise DeviceFailed("the audit socket was unreachable a moment ago")
             self._attempt = _begin_to_connect(self._address, self._kind, self._write_seconds)
             patience_seconds = self._patience_seconds
         attempt = self._attempt

@@ -71,14 +71,14 @@ class LineStream:
         """Send the waiting data, in a thread."""
         writable = select.poll()
         writable.register(self._socket, select.POLLOUT)
-        ends_seconds = None  # after `close`
+        deadline_seconds = None  # after `close`
         while True:
             is_writable = writable.poll(self._seconds_max * 1000)
             with self._lock:
-                if self._is_closed and ends_seconds is None:
-                    ends_seconds = time.monotonic() + self._seconds_max
+                if self._is_closed and deadline_seconds is None:
+                    deadline_seconds = time.monotonic() + self._seconds_max
                 try:
-                    if not is_writable or (ends_seconds is not None and time.monotonic() > ends_seconds):
+                    if not is_writable or (deadline_seconds is not None and time.monotonic() > deadline_seconds):
                         raise TimeoutError(errno.ETIMEDOUT, "the reader accepts no data")
                     del self._waiting[: self._sent(self._waiting)]
                 except OSError as error:

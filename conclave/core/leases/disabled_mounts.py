@@ -1,10 +1,10 @@
 """Disabled mounts with pending work in external systems: their records are kept until it is done.
 
-Such a mount is unreachable, and its path is free at once. Its leases end (`core/leases/revocation.py`), each through an
-job that needs the mount's settings. After the last one, its storage is deleted. `sys/leases/revoke-force` ends the
-wait for a system that will never return.
+Such a mount is unreachable, and its path is free at once. Its leases are revoked (`core/leases/revocation.py`), each
+through an job that needs the mount's settings. After the last one, its storage is deleted. `sys/leases/revoke-force`
+ends the wait for a system that will never return.
 
-Area `closing-mounts`: `<mount uuid>`.
+Area `area-mounts`: `<mount uuid>`.
 """
 
 from typing import Final
@@ -16,7 +16,7 @@ from conclave.core.routing.mounts import Mount
 from conclave.core.state.view import AREA_DISABLED_MOUNTS, StateView
 
 LISTED_MAX: Final = 1024
-"""Limit of closing mounts, and of pending leases, that are examined."""
+"""Limit of disabled mounts, and of pending leases, that are examined."""
 
 
 def keep_disabled(view: StateView, mount: Mount) -> None:
@@ -26,19 +26,19 @@ def keep_disabled(view: StateView, mount: Mount) -> None:
 
 
 def disabled_mount(view: StateView, mount_uuid: str) -> Mount | None:
-    """Return a closing mount; None if it is not closing."""
+    """Return a disabled mount; None if there is no such record."""
     return view.area(AREA_DISABLED_MOUNTS).get(mount_uuid, Mount)
 
 
 def disabled_mounts(view: StateView) -> list[Mount]:
-    """Return the closing mounts."""
-    closing = view.area(AREA_DISABLED_MOUNTS)
-    names, _ = closing.directory.list_piece(limit=LISTED_MAX)
-    return [mount for mount in (closing.get(uuid, Mount) for uuid in names) if mount is not None]
+    """Return the disabled mounts."""
+    area = view.area(AREA_DISABLED_MOUNTS)
+    names, _ = area.directory.list_piece(limit=LISTED_MAX)
+    return [mount for mount in (area.get(uuid, Mount) for uuid in names) if mount is not None]
 
 
 def forget_disabled(view: StateView, mount: Mount) -> None:
-    """Remove the record of a mount that has been closed."""
+    """Remove the record of a disabled mount whose work is done."""
     view.area(AREA_DISABLED_MOUNTS).delete(mount.uuid)
 
 

@@ -1,16 +1,16 @@
 """Jobs: pending work of engines, stored in the replicated state so that every leader can do it.
 
-    LEASE     the end of a lease: revoke its secret
-    PENDING    the same for a lease whose request was never answered
+    LEASE     revoke the secret of an expired or revoked lease
+    PENDING   roll back a pending lease, whose request never got a response
     TASK      a task scheduled by an engine (`MountContext.schedule`)
 
-Jobs wait in queues, ordered by the time at which they are due. A mount has one queue for each of its targets (the other
-systems that it works with), so that an unreachable system delays nothing else. A failed job remains, is retried later, and
-is never given up. Finding due jobs takes time proportional to their number, not to that of all jobs.
+Jobs wait in queues, ordered by the time at which they are due. A mount has one queue for each of its targets (the
+external systems that it works with), so that an unreachable system delays nothing else. A failed job remains, is
+retried later, and is never given up. Finding due jobs takes time proportional to their number, not to that of all jobs.
 `core/background/job_runner.py` runs them.
 
-Area `jobs`: `<mount uuid>/<ident>` the jobs, `failing/<ident>` those of leases that fail repeatedly. The table
-`job-queues` has a row for each job. All namespaces share both; `failing.<id>/` lists the failing jobs of one.
+Area `errands`: `<mount uuid>/<ident>` the jobs, `failing/<ident>` those of leases that fail repeatedly. The table
+`errand-queues` has a row for each job. All namespaces share both; `failing.<id>/` lists the failing jobs of one.
 """
 
 from enum import StrEnum
@@ -74,7 +74,7 @@ class Job(Struct, array_like=True, frozen=True):
 
 
 class Jobs:
-    """The jobs of the vault, within one transaction."""
+    """The jobs of all namespaces, within one transaction."""
 
     __slots__ = ("_queues", "_storage", "_view")
 

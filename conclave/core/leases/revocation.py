@@ -39,20 +39,20 @@ from conclave.core.tokens.store import (
 from conclave.sdk.errors import TooManyRequests
 
 EXPIRED_MAX: Final = 16
-"""Leases that one background step ends: about 2 ms of work."""
+"""Leases that one background step revokes: about 2 ms of work."""
 CLEARED_MAX: Final = 32
 """Tokens that one background step deletes."""
 DISABLED_MOUNTS_MAX: Final = 16
 """Disabled mounts that one background step examines."""
 EMPTIED_MAX: Final = 512
-"""Records of doomed directories that one background step deletes."""
+"""Records of pending deletions that one background step deletes."""
 REVOKED_AT_ONCE_MAX: Final = 32
 """Leases that a revocation by prefix deletes before its response; the others are already invalid, and deleted later."""
 REVOKED_PREFIXES_MAX: Final = 64
 """Limit of revoked prefixes that wait for deletion; each lookup of a token is compared with all of them."""
 
 MOVE_PAUSE_NS: Final = 10**9
-"""Pause before the leases of a moved mount are deleted, so that a client that asks at once sees the move in progress."""
+"""Pause before the leases of a moved mount are deleted, so that a client that polls at once sees the move in progress."""
 
 AREA_MOVED: Final = "moved-mounts"
 """Has the `_Origins` of mounts, by their ids."""
@@ -79,7 +79,7 @@ class _Origins(Struct, array_like=True, frozen=True):
 
 
 def tokens_of(view: StateView) -> Tokens:
-    """Return the tokens of the vault, within this transaction."""
+    """Return the token store, within this transaction."""
     return Tokens(view.random, view.barrier)
 
 
@@ -176,10 +176,10 @@ def lookup_lease(view: StateView, lease_id: str) -> LeaseRecord | None:
     lease = leases_of(view).lookup(lease_id)
     if lease is None or lease.kind is LeaseKind.SECRET:  # these exist until the secret is revoked
         return lease
-    ended = view.area(AREA_TOKENS).get(REVOKED_PREFIXES, RevokedPrefixes)
+    revoked = view.area(AREA_TOKENS).get(REVOKED_PREFIXES, RevokedPrefixes)
     if 0 < lease.expires_ns <= view.now_ns:
         return None
-    return None if ended is not None and ended.cover(lease.id, lease.issued_ns) else lease
+    return None if revoked is not None and revoked.cover(lease.id, lease.issued_ns) else lease
 
 
 def revoke_prefix(view: StateView, prefix: str, *, is_forced: bool = False) -> None:
@@ -212,7 +212,7 @@ def _revoke_or_forget(view: StateView, lease: LeaseRecord, *, is_forced: bool) -
 
 
 def forget_pending(view: StateView, prefix: str) -> None:
-    """Drop the pending reversals of unanswered requests below a prefix."""
+    """Drop the rollbacks of pending leases below a prefix."""
     mounts = MountTable(view.area(AREA_MOUNTS)).all() + disabled_mounts(view)
     for mount in mounts:
         if mount.overlaps(prefix):
@@ -247,23 +247,23 @@ def revoke_all(view: StateView) -> None:
 
 def is_clearing(view: StateView, prefix: str) -> bool:
     """Return whether leases below exactly this prefix still wait for deletion."""
-    ended = view.area(AREA_TOKENS).get(REVOKED_PREFIXES, RevokedPrefixes)
-    return ended is not None and any(each.prefix == prefix for each in ended.prefixes)
+    revoked = view.area(AREA_TOKENS).get(REVOKED_PREFIXES, RevokedPrefixes)
+    return revoked is not None and any(each.prefix == prefix for each in revoked.prefixes)
 
 
 def next_clearing_ns(view: StateView) -> int | None:
     """Return when the next deletion of revoked leases is due; None if there is none."""
-    ended = view.area(AREA_TOKENS).get(REVOKED_PREFIXES, RevokedPrefixes)
-    return min((each.clearing_ns for each in ended.prefixes), default=None) if ended is not None else None
+    revoked = view.area(AREA_TOKENS).get(REVOKED_PREFIXES, RevokedPrefixes)
+    return min((each.clearing_ns for each in revoked.prefixes), default=None) if revoked is not None else None
 
 
-def _add_revoked_prefix(view: StateView, ending: RevokedPrefix) -> None:
+def _add_revoked_prefix(view: StateView, added: RevokedPrefix) -> None:
     storage = view.area(AREA_TOKENS)
-    ended = storage.get(REVOKED_PREFIXES, RevokedPrefixes) or RevokedPrefixes()
-    others = [each for each in ended.prefixes if each.prefix != ending.prefix]
+    revoked = storage.get(REVOKED_PREFIXES, RevokedPrefixes) or RevokedPrefixes()
+    others = [each for each in revoked.prefixes if each.prefix != added.prefix]
     if len(others) >= REVOKED_PREFIXES_MAX:
         raise TooManyRequests("too many revocations by prefix are in progress; try again later")
-    storage.put(REVOKED_PREFIXES, RevokedPrefixes([ending, *others]))
+    storage.put(REVOKED_PREFIXES, RevokedPrefixes([added, *others]))
     view.note_cleanup()
 
 
@@ -306,7 +306,7 @@ def delete_members_later(view: StateView, group_id: str) -> None:
 
 
 def is_clearing_token(view: StateView, name: str) -> bool:
-    """Return whether an ended token still has data; until it has none, its text cannot be chosen again."""
+    """Return whether a revoked token still has data; until it has none, its text cannot be chosen again."""
     storage = view.area(AREA_TOKENS)
     record = storage.get(name, TokenRecord)
     if record is None:
@@ -321,9 +321,9 @@ def is_clearing_token(view: StateView, name: str) -> bool:
 
 
 def expire_due(view: StateView, limit: int = EXPIRED_MAX, skip: int = 0) -> int:
-    """End expired leases."""
-    over, looked_at = leases_of(view).due(view.now_ns, limit, skip)
-    for lease in over:
+    """Revoke expired leases."""
+    expired, looked_at = leases_of(view).due(view.now_ns, limit, skip)
+    for lease in expired:
         owner = view.above(namespace_id_in(lease.id))
         if owner.is_sealed:
             leases_of(owner).unschedule(lease)
@@ -334,7 +334,7 @@ def expire_due(view: StateView, limit: int = EXPIRED_MAX, skip: int = 0) -> int:
 
 
 def overdue_step(view: StateView, limit: int) -> int:
-    """Revoke the leases and tokens that have ended while their namespace was sealed."""
+    """Revoke the leases and tokens that expired or were revoked while their namespace was sealed."""
     overdue = view.area(AREA_OVERDUE)
     names, _ = overdue.directory.list_piece(limit=limit)
     for name in names:
@@ -347,15 +347,15 @@ def overdue_step(view: StateView, limit: int) -> int:
 
 
 def clear_step(view: StateView, limit: int = CLEARED_MAX, skip: int = 0) -> int:
-    """Delete the remaining data of an ended token, or else leases below a revoked prefix."""
-    names = tokens_of(view).ending(view.area(AREA_TOKENS), skip + 1)
+    """Delete the remaining data of a revoked token, or else leases below a revoked prefix."""
+    names = tokens_of(view).uncleared(view.area(AREA_TOKENS), skip + 1)
     if len(names) > skip:
         return clear_token(view, names[skip], limit)
     return _clear_prefix(view, limit, skip - len(names))
 
 
 def clear_token(view: StateView, name: str, limit: int = CLEARED_MAX) -> int:
-    """Delete an ended token's record, if it still exists, and some of its children."""
+    """Delete a revoked token's record, if it still exists, and some of its children."""
     held = secret_leases.revoke_held(view, name, limit)
     if held == limit:
         return held
@@ -369,7 +369,7 @@ def clear_token(view: StateView, name: str, limit: int = CLEARED_MAX) -> int:
         _revoke_child(view, child, name, is_spared=record is not None and record.is_released)
     if not children.has_more:
         storage.delete(name)
-        tokens.ended(storage, name)
+        tokens.mark_cleared(storage, name)
     return len(children.names) + 1
 
 
@@ -391,13 +391,13 @@ def _revoke_child(view: StateView, name: str, parent: str, *, is_spared: bool) -
 def _clear_prefix(view: StateView, limit: int, skip: int = 0) -> int:
     """Revoke some leases below a revoked prefix; remove the prefix at the end of its listing."""
     storage = view.area(AREA_TOKENS)
-    ended = storage.get(REVOKED_PREFIXES, RevokedPrefixes)
-    if ended is None:
+    revoked = storage.get(REVOKED_PREFIXES, RevokedPrefixes)
+    if revoked is None:
         return 0
-    first = next((each for each in ended.prefixes[skip:] if each.clearing_ns <= view.now_ns), None)
+    first = next((each for each in revoked.prefixes[skip:] if each.clearing_ns <= view.now_ns), None)
     if first is None:
         return 0
-    others = [each for each in ended.prefixes if each is not first]
+    others = [each for each in revoked.prefixes if each is not first]
     walk = list(first.walk)
     looked_at = 0
     while walk and looked_at < limit:
@@ -420,7 +420,7 @@ def _clear_prefix(view: StateView, limit: int, skip: int = 0) -> int:
 
 
 def empty_step(view: StateView, limit: int = EMPTIED_MAX, skip: int = 0) -> int:
-    """Delete records of doomed data."""
+    """Delete some records of a pending deletion."""
     deletions_area = view.area(AREA_PENDING_DELETIONS)
     for name in deletions_area.directory.list_piece(limit=skip + 1)[0][skip:]:
         deletion = deletions_area.get(name, PendingDeletion)
@@ -446,7 +446,7 @@ def _is_emptied(view: StateView, deletion: PendingDeletion, limit: int) -> bool:
 
 
 def revoke_mount(view: StateView, mount: Mount) -> None:
-    """End the leases of a removed mount, and delete its storage once nothing needs it."""
+    """Revoke the leases of a removed mount, and delete its storage once nothing needs it."""
     revoke_prefix(view, mount.path)
     if _is_needed(view, mount):
         keep_disabled(view, mount)

@@ -1,16 +1,16 @@
 """Leases of secrets, such as accounts, which an engine creates and must revoke.
 
-    begun    before the secret is created: the record is in the area `pending-leases`, invisible to clients
-    live     the entry with the client's response moves it to the leases
-    ending   it expired or was revoked, or its token or mount has ended: a job revokes the secret
-    gone     the entry with the result of the job removes the record
+    pending    before the secret is created: the record is in the area `unborn-leases`, invisible to clients
+    active     the entry with the client's response moves it to the leases
+    revoking   it expired, or it, its token or its mount was revoked: a job revokes the secret
+    gone       the entry with the result of the job removes the record
 
-Each transition is one atomic step, so whichever node fails, no account is left without a lease or a job. A lease that was
-begun but not answered is revoked at once, and again when no operation can be in progress any more: the external system may
-execute a failed leader's request late.
+Each transition is one atomic step, so whichever node fails, no account is left without a lease or a job. A pending
+lease whose request fails is rolled back at once, and again when no operation can be in progress any more: the external
+system may execute a failed leader's request late.
 
-Area `held-leases`: `<name of a token>/<last part of a lease id>` the ids of the leases that end with a token.
-It is in the token's namespace, which may be above that of the lease. All namespaces share `pending-leases`.
+Area `held-leases`: `<name of a token>/<last part of a lease id>` the ids of the leases that are revoked with a token.
+It is in the token's namespace, which may be above that of the lease. All namespaces share `unborn-leases`.
 """
 
 from collections.abc import Iterable
@@ -35,7 +35,7 @@ from conclave.sdk.records import Records
 AREA_PENDING_LEASES: Final = "unborn-leases"
 SETTLE_SECONDS: Final = CALL_SECONDS_MAX + 2
 """How long after its beginning the secret of a lease can still be created."""
-LAST_USE: Final = "a token with one use left cannot get credentials, because they would end with it"
+LAST_USE: Final = "a token with one use left cannot get credentials, because they would be revoked with it"
 LOST: Final = "the secret of this request was revoked, because its mount or the leader has changed; try again"
 
 T = TypeVar("T")
@@ -50,7 +50,7 @@ class LeaseOptions(Struct, frozen=True):
     target: str = ""
 
 
-# -- making --
+# -- creation --
 
 
 def new_lease(
@@ -66,37 +66,37 @@ def new_lease(
     Args:
         view: for the time, and for randomness.
         mount: of the engine.
-        token: the client's token, with which the lease ends; None if there is none.
+        token: the client's token, with which the lease is revoked; None if there is none.
         location: of the request; the lease id starts with its path.
         data: the engine's data for the revocation.
         options: the engine's settings.
 
     Raises:
-        InvalidRequest: the token ends with this request.
+        InvalidRequest: this request is the token's last use.
     """
     if token is not None and token.num_uses == USES_SPENT:
         raise InvalidRequest(LAST_USE)
     now_ns = view.now_ns
-    said = TokenParameters(ttl_seconds=options.ttl_seconds, max_ttl_seconds=options.max_ttl_seconds)
-    lives = lifetime(said, mount, created_ns=now_ns, now_ns=now_ns)
-    if token is not None and token.is_batch and token.expires_ns:  # it has no lease of its own that would end others
-        expires_ns = min(lives.expires_ns, token.expires_ns)
-        lives = Lifetime((expires_ns - now_ns) // NANOSECONDS, expires_ns, lives.warnings)
+    parameters = TokenParameters(ttl_seconds=options.ttl_seconds, max_ttl_seconds=options.max_ttl_seconds)
+    granted = lifetime(parameters, mount, created_ns=now_ns, now_ns=now_ns)
+    if token is not None and token.is_batch and token.expires_ns:  # it has no lease of its own that would revoke others
+        expires_ns = min(granted.expires_ns, token.expires_ns)
+        granted = Lifetime((expires_ns - now_ns) // NANOSECONDS, expires_ns, granted.warnings)
     record = LeaseRecord(
         id=qualified(f"{location.path}/{new_base62(view.random, ID_CHARACTERS)}", view.namespace.id),
         kind=LeaseKind.SECRET,
         issued_ns=now_ns,
-        expires_ns=lives.expires_ns,
+        expires_ns=granted.expires_ns,
         token="" if token is None else token.name or token.parent,
         is_renewable=options.is_renewable,
-        ttl_seconds=lives.ttl_seconds,
+        ttl_seconds=granted.ttl_seconds,
         max_ttl_seconds=options.max_ttl_seconds,
         mount_uuid=mount.uuid,
         data=msgspec.msgpack.encode(data),
         target=options.target,
         settles_ns=now_ns + SETTLE_SECONDS * NANOSECONDS,
     )
-    return record, lives
+    return record, granted
 
 
 def begin(view: StateView, record: LeaseRecord) -> None:
@@ -130,7 +130,7 @@ def activate_lease(view: StateView, lease: Lease) -> None:
 
 
 def opened(view: StateView, pending: LeaseRecord) -> LeaseRecord:
-    """Return a lease that was begun with the engine's data in clear."""
+    """Return a pending lease with the engine's data in clear."""
     if view.cipher is None:
         return pending
     return msgspec.structs.replace(pending, data=view.cipher.decrypt(pending.id.encode(), pending.data))
@@ -154,17 +154,17 @@ def as_held(record: LeaseRecord, increment_seconds: int = 0) -> HeldLease:
     return HeldLease(record.id, record.issued_ns, record.expires_ns, record.data, record.target, increment_seconds)
 
 
-# -- ending --
+# -- revocation --
 
 
 def revoke(view: StateView, record: LeaseRecord) -> None:
-    """End a lease: its secret is revoked as soon as possible."""
+    """Revoke a lease: a job revokes its secret as soon as possible."""
     if record.is_revoking:
         return
     leases = leases_of(view)
     leases.remove(record.id)
-    ending = msgspec.structs.replace(record, is_revoking=True, expires_ns=min(record.expires_ns, view.now_ns))
-    leases.keep(ending)
+    revoking = msgspec.structs.replace(record, is_revoking=True, expires_ns=min(record.expires_ns, view.now_ns))
+    leases.keep(revoking)
     _detach_from_token(view, record)
     Jobs(view).plan(job_of(record, view.now_ns))
 
@@ -182,7 +182,7 @@ def forget(view: StateView, record: LeaseRecord) -> None:
 
 
 def revoke_held(view: StateView, token: str, limit: int) -> int:
-    """End some leases of an ended token; return their number."""
+    """Revoke some leases of a revoked token; return their number."""
     held = view.area(AREA_HELD)
     names, _ = held.directory.list_piece(token, limit=limit)
     for name in names:
@@ -202,7 +202,7 @@ def holds_leases(view: StateView, token: str) -> bool:
 
 
 def roll_back_pending(view: StateView, names: Iterable[str]) -> list[Job]:
-    """Schedule the revocation of leases that were begun but will never be answered; return the jobs.
+    """Schedule the rollback of pending leases that will never be returned; return the jobs.
 
     Args:
         view: in a transaction that writes.
@@ -227,9 +227,9 @@ def renewed(lease: HeldLease, mount: MountInfo, options: LeaseOptions, now_ns: i
     Raises:
         InvalidRequest: it has reached its maximum age.
     """
-    said = TokenParameters(ttl_seconds=options.ttl_seconds, max_ttl_seconds=options.max_ttl_seconds)
+    parameters = TokenParameters(ttl_seconds=options.ttl_seconds, max_ttl_seconds=options.max_ttl_seconds)
     increment = lease.increment_seconds
-    return lifetime(said, mount, created_ns=lease.issued_ns, now_ns=now_ns, increment_seconds=increment)
+    return lifetime(parameters, mount, created_ns=lease.issued_ns, now_ns=now_ns, increment_seconds=increment)
 
 
 def _detach_from_token(view: StateView, record: LeaseRecord) -> None:

@@ -5,7 +5,7 @@ expired leases takes time proportional to their number. Renewing a lease moves i
 these rows (`core/quotas/lease_counts.py`).
 
 A service token with an expiry has the lease `<path of its creation>/h<a hash>`. `core/leases/revocation.py` handles
-expired leases; `core/leases/secret_leases.py` creates and ends the leases of secrets, which engines must revoke.
+expired leases; `core/leases/secret_leases.py` creates and revokes the leases of secrets, which engines must revoke.
 Each namespace has its own records, but all share the table. Below the root namespace, a row has the lease's role after its
 id, so that it can be counted and removed while the namespace is sealed.
 
@@ -50,7 +50,7 @@ class LeaseRecord(Struct, array_like=True, frozen=True):
     kind: LeaseKind
     issued_ns: int
     expires_ns: int
-    token: str = ""  # name of its token, or of the token that it ends with
+    token: str = ""  # name of its token, or of the token that it is revoked with
     is_renewable: bool = False
     renewed_ns: int = 0
     ttl_seconds: int = 0
@@ -212,15 +212,15 @@ class Leases:
             limit: of the examined rows.
             skip: number of the oldest rows to skip.
         """
-        over: list[LeaseRecord] = []
+        expired: list[LeaseRecord] = []
         rows = self._expiry.due(now_ns, limit, skip)
         for time_ns, key, row in rows:
             found = self._of_row(time_ns, row)
             if found is None:
                 self._expiry.delete_key(key)  # otherwise, a row without a lease would be found again and again
             else:
-                over.append(found[0])
-        return over, len(rows)
+                expired.append(found[0])
+        return expired, len(rows)
 
     def next_expiry_ns(self) -> int | None:
         """Return when the next lease expires; None if there is none."""
@@ -234,6 +234,6 @@ def leases_of(view: StateView) -> Leases:
 
 
 def postpone(view: StateView, name: str) -> None:
-    """Note the id of a lease, or the name of a token, that must end once its sealed namespace is unsealed."""
+    """Note the id of a lease, or the name of a token, that must be revoked once its sealed namespace is unsealed."""
     view.area(AREA_OVERDUE).put(name.rpartition("/")[2], name.encode())
     view.note_cleanup()

@@ -36,11 +36,11 @@ _DEFAULT_HEADERS: Final = {SYSTEM_PATH: ["Accept"], IDENTITY_PATH: ["Authorizati
 GENERIC: Final = "generic"
 """The name of kv version 1 before Vault 0.10, which old configuration files still use; such a mount keeps its name."""
 OLDER_TYPES: Final = {GENERIC: "kv", "openldap": "ldap"}
-"""The present type of each older name."""
+"""The current type of each older name."""
 NAMESPACE_TYPE_PREFIX: Final = "ns_"
 """Starts the types of the built-in mounts below the root namespace."""
 BUILT_IN_TYPES: Final = frozenset({"system", "cubbyhole", "identity", "token"})
-"""Types with a single mount, created with the vault. Vault reports no deprecation status for them."""
+"""Types with a single mount, created with the cluster. Vault reports no deprecation status for them."""
 
 
 class LockoutSettings(Struct, array_like=True, frozen=True):
@@ -202,11 +202,7 @@ class Mount(Struct, array_like=True, frozen=True):
 
 
 class MountTable:
-    """All mounts, in one directory.
-
-    Args:
-        storage: the directory.
-    """
+    """All mounts, in one directory."""
 
     __slots__ = ("_storage",)
 
@@ -214,7 +210,7 @@ class MountTable:
         self._storage = storage
 
     def create_defaults(self, random: Random, now_ns: int, type_prefix: str = "") -> list[Mount]:
-        """Write the mounts of a new vault or namespace, and return them."""
+        """Write the mounts of a new cluster or namespace, and return them."""
         mounts = []
         for path, kind, description in (
             (SYSTEM_PATH, "system", "system endpoints used for control, policy and debugging"),

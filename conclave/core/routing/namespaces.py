@@ -25,7 +25,7 @@ DEPTH_MAX: Final = 16
 NAME_CHARACTERS_MAX: Final = 128
 HEADERS_MAX: Final = 1024
 """Limit of the request headers that a mount in a namespace passes on, and of the names in the record that all share. While
-a mount's names do not fit into it, listeners keep all headers; so no namespace can use up the room of others."""
+a mount's names do not fit into it, listeners keep all headers; so no namespace can use up the space of others."""
 HEADER_CHARACTERS_MAX: Final = 128
 PIECE_NAMES: Final = 64
 """Children read at once."""

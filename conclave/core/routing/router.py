@@ -10,11 +10,7 @@ from conclave.sdk.errors import NotFound
 
 
 class Router:
-    """Finds mounts by their longest prefix, with one dictionary lookup per segment of the path.
-
-    Args:
-        mounts: all of them.
-    """
+    """Finds mounts by their longest prefix, with one dictionary lookup per segment of the path."""
 
     __slots__ = ("_auth_mounts", "_by_path", "_by_uuid", "_infos", "_segments_max")
 

@@ -15,7 +15,7 @@ from conclave.storage.state.overlay import Overlay
 log = logging.getLogger(__name__)
 
 ROOT_KEYS_MAX: Final = 16
-"""Limit of root keys in memory: the present one, and offered or replaced ones while entries are in transit. Changes of the
+"""Limit of root keys in memory: the current one, and offered or replaced ones while entries are in transit. Changes of the
 root key are rare, so a few are sufficient."""
 _OUTCOME_PERSON: Final = b"conclave-outcome"
 
@@ -29,7 +29,7 @@ class HasOverlay(Protocol):
 
 
 class Keys:
-    """The keys of an unsealed vault.
+    """The keys of an unsealed node.
 
     Args:
         root_key: 32 bytes; wraps the keyring.
@@ -53,7 +53,7 @@ class Keys:
 
     @property
     def root_keys(self) -> tuple[bytes, ...]:
-        """All root keys that this node has, the present one first."""
+        """All root keys that this node has, the current one first."""
         return (self.root_key, *self._others)
 
     def open_keyring(self, wrapped: bytes) -> tuple[bytes, Keyring]:
@@ -71,7 +71,7 @@ class Keys:
         raise WrongKey("no root key of this node opens the keyring")
 
     def use(self, root_key: bytes, keyring: Keyring) -> None:
-        """Use this keyring, wrapped by this root key, for sealing from now on."""
+        """Use this keyring, wrapped by this root key, for encryption from now on."""
         if root_key != self.root_key:
             self.offer(root_key)
             before, self.root_key = self.root_key, root_key
@@ -83,7 +83,7 @@ class Keys:
         """Adopt the newest keyring, even one that this leader has only proposed; return False if no key opens it.
 
         Rotation reaches the other nodes only through the log: each node calls this after the record of a rotation, before it
-        applies anything sealed with the new key term.
+        applies anything encrypted with the new key term.
         """
         wrapped = store.overlay.get(KEYRING_KEY, uncommitted=True)
         if wrapped is None:
@@ -96,7 +96,7 @@ class Keys:
             log.exception("cannot open the keyring in the state")
             return False
         if keyring.name_key != self.barrier.keyring.name_key:
-            log.error("the keyring in the state belongs to another vault")
+            log.error("the keyring in the state belongs to another cluster")
             return False
         if keyring.active != self.barrier.keyring.active:
             log.info("keyring rotated", extra={"key_term": keyring.active})

@@ -1,10 +1,10 @@
 """The response to the last key share of a ceremony, kept briefly in case its sender did not get it.
 
-New key shares take effect with the commit of their entry, and are returned in a single answer. If that is lost with the
-leader or a connection, nobody could unseal the vault any more. So the sender can enter the same share again with the same
+New key shares take effect with the commit of their entry, and are returned in a single response. If that is lost with the
+leader or a connection, nobody could unseal the cluster any more. So the sender can enter the same share again with the same
 nonce, at any node, and gets the same response. Other shares reveal nothing.
 
-It is part of the state, sealed with the key term of the new shares, and the leader deletes it after some minutes.
+It is part of the state, encrypted with the key term of the new shares, and the leader deletes it after some minutes.
 """
 
 import hmac
@@ -27,8 +27,8 @@ class RekeyResult(Struct, array_like=True, frozen=True):
 
     Attributes:
         proof: a keyed hash of the nonce and the share.
-        answer: JSON.
-        until_ns: by the vault's clock.
+        response: JSON.
+        until_ns: by the cluster's clock.
         join_key: the key of the proof, if the state has a newer one.
     """
 
@@ -64,7 +64,7 @@ def carry_result(view: StateView) -> None:
 
 
 def forget_result(view: StateView) -> int:
-    """Delete an expired answer; return whether there was one (0 or 1). A background step."""
+    """Delete an expired result; return whether there was one (0 or 1). A background step."""
     cluster = view.area(AREA_CLUSTER)
     kept = cluster.get(REKEY_RESULT, RekeyResult)
     if kept is None or view.now_ns < kept.until_ns:
@@ -74,6 +74,6 @@ def forget_result(view: StateView) -> int:
 
 
 def _proof(view: StateView, nonce: str, share: bytes, join_key: bytes = b"") -> bytes:
-    """Return a value that requires this share and nonce, and the present key shares."""
-    present = join_key or view.area(AREA_CLUSTER).get(JOIN_KEY) or b""
-    return hmac.digest(present, b"conclave last answer v1\0" + nonce.encode() + b"\0" + share, "sha256")
+    """Return a value that requires this share and nonce, and the current key shares."""
+    current = join_key or view.area(AREA_CLUSTER).get(JOIN_KEY) or b""
+    return hmac.digest(current, b"conclave last answer v1\0" + nonce.encode() + b"\0" + share, "sha256")

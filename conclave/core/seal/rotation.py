@@ -1,11 +1,11 @@
-"""Rotation of the keyring: a new key term for all data sealed from then on.
+"""Rotation of the keyring: a new key term for all data encrypted from then on.
 
 The new keyring is an ordinary record in an ordinary entry, wrapped by the root key. Every node, including the leader, adopts
-it when that entry is applied (`Keys.refresh`). So no node can miss it, and data sealed with the new term always comes after
-that entry; with a new root key (`system/unseal/root_key_rotation.py`), the entry itself contains such data.
+it when that entry is applied (`Keys.refresh`). So no node can miss it, and data encrypted with the new term always
+comes after that entry; with a new root key (`system/unseal/root_key_rotation.py`), the entry itself contains such data.
 
-A key may seal at most 2**32 records (NIST SP 800-38D, section 8.3). The active node rotates automatically, long before that:
-it stores its count from time to time, and the margin covers the part that a crash loses.
+A key may encrypt at most 2**32 records (NIST SP 800-38D, section 8.3). The active node rotates automatically, long
+before that: it stores its count from time to time, and the margin covers the part that a crash loses.
 
 Source: Vault's pages "Key rotation" and "sys/rotate/config".
 """
@@ -44,7 +44,7 @@ class RotationConfig(Struct, array_like=True, frozen=True):
 
 
 class EncryptionCount(Struct, array_like=True, frozen=True):
-    """The last stored number of records sealed with a key term."""
+    """The last stored number of records encrypted with a key term."""
 
     key_term: int
     count: int
@@ -70,7 +70,7 @@ def rotate(view: StateView, keys: Keys, new_root_key: bytes | None = None) -> by
             if the transaction is not proposed, the caller must revert that (`Keys.refresh`).
     """
     wrapped = view.transaction.get(KEYRING_KEY)
-    assert wrapped is not None, "an unsealed vault has a keyring"
+    assert wrapped is not None, "an unsealed node has a keyring"
     root_key, keyring = keys.open_keyring(wrapped)
     keyring = keyring.rotate(view.now_ns)
     view.transaction.put(KEYRING_KEY, wrap_keyring(new_root_key or root_key, keyring))

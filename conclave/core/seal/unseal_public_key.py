@@ -1,7 +1,7 @@
-"""The lock of the present unseal key, part of the state: it wraps a new root key without key shares.
+"""The public key of the current unseal key, part of the state: it wraps a new root key without key shares.
 
-The lock (`storage/barrier/seal.py`) is a public key. It is stored with a hash of the join key, which is derived from
-the same unseal key, so that the lock of earlier key shares is never used. It is written whenever the unseal key is
+`storage/barrier/seal.py` derives it. It is stored with a hash of the join key, which is derived from
+the same unseal key, so that the public key of earlier key shares is never used. It is written whenever the unseal key is
 available: at the initialisation, with new key shares, and when a node is unsealed and the state has none.
 """
 
@@ -18,37 +18,37 @@ UNSEAL_PUBLIC_KEY: Final = "unseal-lock"
 
 
 class UnsealPublicKey(Struct, array_like=True, frozen=True):
-    """A lock, and the identifier of its unseal key. New fields go last, with defaults."""
+    """A public key, and the identifier of its unseal key. New fields go last, with defaults."""
 
     public_key: bytes
     join_key_hash: bytes
 
 
 def public_key_for(unseal_key: bytes) -> UnsealPublicKey:
-    """Return the lock of an unseal key."""
+    """Return the public key of an unseal key."""
     return UnsealPublicKey(lock_of(unseal_key), _hash(join_key(unseal_key)))
 
 
 def put_unseal_key(view: StateView, unseal_key: bytes) -> None:
-    """Store the data derived from the unseal key: the join key for the proofs of joining nodes, and the lock."""
+    """Store the data derived from the unseal key: the join key for the proofs of joining nodes, and the public key."""
     cluster = view.area(AREA_CLUSTER)
     cluster.put(JOIN_KEY, join_key(unseal_key))
     cluster.put(UNSEAL_PUBLIC_KEY, public_key_for(unseal_key))
 
 
 def current_public_key(view: StateView, known: UnsealPublicKey | None = None) -> bytes | None:
-    """Return the lock of the present unseal key; None if neither the state nor this node has it.
+    """Return the public key of the current unseal key; None if neither the state nor this node has it.
 
     Args:
         view: with the state.
-        known: the lock of the unseal key with which this node was unsealed.
+        known: the public key of the unseal key with which this node was unsealed.
     """
     stored = view.area(AREA_CLUSTER).get(UNSEAL_PUBLIC_KEY, UnsealPublicKey)
     return next((each.public_key for each in (stored, known) if each is not None and _is_current(view, each)), None)
 
 
 def store_public_key(view: StateView, known: UnsealPublicKey | None) -> int:
-    """Store the lock if the state has none, or an outdated one; return whether it did (0 or 1)."""
+    """Store the public key if the state has none, or an outdated one; return whether it did (0 or 1)."""
     if known is None or current_public_key(view) is not None or not _is_current(view, known):
         return 0
     view.area(AREA_CLUSTER).put(UNSEAL_PUBLIC_KEY, known)
@@ -56,8 +56,8 @@ def store_public_key(view: StateView, known: UnsealPublicKey | None) -> int:
 
 
 def _is_current(view: StateView, public_key: UnsealPublicKey) -> bool:
-    present = view.area(AREA_CLUSTER).get(JOIN_KEY)
-    return present is not None and public_key.join_key_hash == _hash(present)
+    current = view.area(AREA_CLUSTER).get(JOIN_KEY)
+    return current is not None and public_key.join_key_hash == _hash(current)
 
 
 def _hash(key: bytes) -> bytes:

@@ -1,11 +1,11 @@
 """Collects key shares, and handles the challenge by which a joining node proves that it has the unseal key.
 
-Pure: it combines shares and verifies answers; `core/node/vault.py` stores, asks and signs.
+Pure: it combines shares and verifies proofs; `system/lifecycle.py` and `system/join/joiner.py` do the rest.
 
-The join key is derived from the unseal key (HKDF, RFC 5869) and stored in the sealed state, so every leader can create a
+The join key is derived from the unseal key (HKDF, RFC 5869) and stored in the encrypted state, so every leader can create a
 challenge that only a holder of the unseal key can read. The challenge contains a keyed hash of the node id and the time slot,
-so the leader stores nothing for it. This secret is never sent back: it is the key of a hash of the node's whole petition, so
-someone who overhears a proof can only repeat the same petition.
+so the leader stores nothing for it. This secret is never sent back: it is the key of a hash of all of the node's claims, so
+someone who overhears a proof can only repeat the same claims.
 """
 
 import base64
@@ -29,7 +29,7 @@ from conclave.storage.barrier import shamir
 from conclave.storage.errors import InvalidShares
 
 JOIN_KEY: Final = "join-key"
-"""The name of the join key in the sealed records of the cluster."""
+"""The name of the join key in the encrypted records of the cluster."""
 SHARE_BYTES_MIN: Final = 16
 CHALLENGE_SLOT_SECONDS: Final = 300
 """A proof is valid in the time slot of its challenge and in the next one: 5 to 10 minutes."""
@@ -70,7 +70,7 @@ def encode_share(share: bytes) -> str:
 
 
 class JoinClaims(Struct, frozen=True, array_like=True):
-    """A joining node's petition, which its proof covers, apart from its node id. The order of fields never changes."""
+    """A joining node's claims, which its proof covers, apart from its node id. The order of fields never changes."""
 
     cluster_address: str
     request_pem: bytes
@@ -119,7 +119,7 @@ class Progress:
 
 
 def join_key(unseal_key: bytes) -> bytes:
-    """Return the 32-byte key under which challenges for joining nodes are sealed (HKDF-SHA256)."""
+    """Return the 32-byte key under which challenges for joining nodes are encrypted (HKDF-SHA256)."""
     return HKDF(algorithm=SHA256(), length=32, salt=None, info=b"conclave join challenge v1").derive(unseal_key)
 
 
@@ -146,12 +146,12 @@ def open_challenge(key: bytes, node_id: str, challenge: bytes) -> bytes | None:
 
 
 def prove(response: bytes, claims: JoinClaims) -> bytes:
-    """Return the proof that the sender of this petition has opened the challenge with `response`."""
+    """Return the proof that the sender of these claims has opened the challenge with `response`."""
     return hmac.digest(response, b"conclave join proof v1\0" + msgspec.msgpack.encode(claims), "sha256")
 
 
 def is_proof(key: bytes, node_id: str, proof: bytes, claims: JoinClaims, *, now_seconds: int) -> bool:
-    """Whether a proof is valid for this petition, in the present time slot or the previous one."""
+    """Whether a proof is valid for these claims, in the current time slot or the previous one."""
     slot = now_seconds // CHALLENGE_SLOT_SECONDS
     responses = (expected_response(key, node_id, each) for each in (slot, slot - 1))
     return any(hmac.compare_digest(proof, prove(response, claims)) for response in responses)

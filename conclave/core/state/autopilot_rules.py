@@ -1,7 +1,7 @@
-"""The rules of autopilot: how the leader judges, promotes and removes members. Operators set them in the replicated state.
+"""The rules of autopilot: how the leader assesses, promotes and removes members. Operators set them in the replicated state.
 
-The record is sealed like any other, so only unsealed nodes can read it. Every such node passes the rules to its own part in
-the cluster, so each leader uses the same ones. `cluster/membership/autopilot.py` applies them.
+The record is encrypted like any other, so only unsealed nodes can read it. Every such node passes the rules to its own
+part in the cluster, so each leader uses the same ones. `cluster/membership/autopilot.py` applies them.
 
 Source: Vault's page "/sys/storage/raft/autopilot"; messages recorded from a real server.
 """

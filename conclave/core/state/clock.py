@@ -1,7 +1,7 @@
 """The clock for the expiry of tokens and leases: the wall clock, with jumps smoothed out.
 
 A wall clock can be set. If the leader followed a jump of an hour forward, all shorter leases would expire at once,
-permanently and on all nodes, because the vault's time never goes back; after a jump back, they would last longer. So this
+permanently and on all nodes, because the cluster's time never goes back; after a jump back, they would last longer. So this
 clock runs at a steady rate, and approaches the wall clock by at most a tenth of the elapsed time. Only at the start of the
 process does it adopt the wall clock directly.
 
@@ -16,9 +16,9 @@ from typing import Final
 
 log = logging.getLogger(__name__)
 
-WALK_DIVISOR: Final = 10
+SLEW_DIVISOR: Final = 10
 """During the adjustment, a lease of ten hours expires up to an hour early or late."""
-TOLD_NS_MIN: Final = 60 * 10**9
+LOGGED_NS_MIN: Final = 60 * 10**9
 """Smaller deviations are not logged."""
 
 
@@ -37,25 +37,25 @@ class SlewedClock:
         self._reached_ns = reached_ns
         self._now_ns = wall_ns()
         self._counted_ns = steady_ns()
-        self._is_told = False
+        self._is_logged = False
 
     def now_ns(self) -> int:
         """Return nanoseconds since 1970; never less than before, nor than the log's time."""
         counted_ns = self._steady_ns()
         passed_ns = counted_ns - self._counted_ns
-        away_ns = self._wall_ns() - self._now_ns - passed_ns
-        most_ns = passed_ns // WALK_DIVISOR
+        offset_ns = self._wall_ns() - self._now_ns - passed_ns
+        most_ns = passed_ns // SLEW_DIVISOR
         self._counted_ns = counted_ns
-        self._now_ns = max(self._now_ns + passed_ns + max(-most_ns, min(most_ns, away_ns)), self._reached_ns())
-        self._tell(away_ns)
+        self._now_ns = max(self._now_ns + passed_ns + max(-most_ns, min(most_ns, offset_ns)), self._reached_ns())
+        self._log_jump(offset_ns)
         return self._now_ns
 
-    def _tell(self, away_ns: int) -> None:
+    def _log_jump(self, offset_ns: int) -> None:
         """Log a large deviation of the wall clock, once per occurrence."""
-        has_jumped = abs(away_ns) >= TOLD_NS_MIN
-        if has_jumped and not self._is_told:
+        has_jumped = abs(offset_ns) >= LOGGED_NS_MIN
+        if has_jumped and not self._is_logged:
             log.warning(
                 "the wall clock has jumped; the expiry of tokens and leases follows it slowly",
-                extra={"ahead_seconds": away_ns // 10**9},
+                extra={"ahead_seconds": offset_ns // 10**9},
             )
-        self._is_told = has_jumped
+        self._is_logged = has_jumped

@@ -67,11 +67,7 @@ class QuotaSettings(Struct, array_like=True, frozen=True):
 
 
 class Settings:
-    """The settings, in one directory.
-
-    Args:
-        storage: the directory.
-    """
+    """The settings, in one directory."""
 
     __slots__ = ("_storage",)
 

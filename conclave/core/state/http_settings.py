@@ -1,7 +1,7 @@
-"""What the vault and its HTTP listeners know of each other: settings of HTTP, and the requests under way.
+"""State shared by the core and its HTTP listeners: HTTP settings, and the requests in flight.
 
-Records under `sys/config/` hold the settings; the vault of each node keeps one `HttpRules` up to date, and listeners look at
-it for each request. Source: Vault's API pages "sys/config/cors", "sys/config/auditing", "sys/config/ui" and
+Records under `sys/config/` hold the settings; the core of each node keeps one `HttpRules` up to date, and listeners
+read it for each request. Source: Vault's API pages "sys/config/cors", "sys/config/auditing", "sys/config/ui" and
 "sys/in-flight-req".
 """
 
@@ -19,7 +19,7 @@ OWN_HEADERS: Final = frozenset({MFA_HEADER, AUTHORIZATION_HEADER})
 
 
 class CorsRules(Struct, frozen=True):
-    """Which web pages may ask this server from a browser."""
+    """The web pages that may call this server from a browser."""
 
     allowed_origins: tuple[str, ...]  # "http://a.example"; "*" alone allows every page
     allowed_headers: tuple[str, ...]  # the complete list, as a browser is shown it
@@ -45,16 +45,16 @@ class HttpSettings(NamedTuple):
 
 
 class HttpRules:
-    """The settings as they are now.
+    """The current settings.
 
     Attributes:
         cors: None where requests of web pages are treated like any other.
         audited_headers: names in lower case; whether their values are hashed.
-        passed_headers: names in lower case of those that some mount lets through to its engine.
+        passed_headers: names in lower case of those that some mount passes to its engine.
         ui_headers: of responses below `/ui/`, with their values.
         wants_certificates: whether a mounted auth method reads client certificates.
-        listeners: each returns its requests under way; listeners add themselves.
-        senders: each sends the responses that its listener has collected in this turn of the event loop.
+        listeners: each returns its requests in flight; listeners add themselves.
+        senders: each sends the responses that its listener has collected in this event loop iteration.
         ask_workers: updates the requests of worker processes among these; None without workers.
     """
 

@@ -1,6 +1,6 @@
 """The namespace of each mount, for work that knows only the mount's id: jobs, open resources and sweeping.
 
-Area `mount-homes`: `<mount uuid>` the id of its namespace, `swept/<mount uuid>` the directory that its engine sweeps. Mounts
+Area `mount-index`: `<mount uuid>` the id of its namespace, `swept/<mount uuid>` the directory that its engine sweeps. Mounts
 of the root namespace have neither.
 """
 
@@ -18,11 +18,11 @@ def index_mount(view: StateView, mount: Mount) -> None:
     if not view.namespace.id:
         unindex_mount(view, mount.uuid)
         return
-    homes = view.root.area(AREA_MOUNT_INDEX)
-    homes.put(mount.uuid, view.namespace.id.encode())
+    index = view.root.area(AREA_MOUNT_INDEX)
+    index.put(mount.uuid, view.namespace.id.encode())
     engine = (view.methods if mount.is_auth else view.engines).get(mount.engine_key)
     if engine is not None and engine.swept:
-        homes.put(SWEPT + mount.uuid, engine.swept.encode())
+        index.put(SWEPT + mount.uuid, engine.swept.encode())
     if engine is not None and engine.reads_certificates:
         view.namespaces.note_certificates(mount.uuid, are_wanted=True)
     if mount.path not in FIXED_PATHS:
@@ -31,9 +31,9 @@ def index_mount(view: StateView, mount: Mount) -> None:
 
 def unindex_mount(view: StateView, mount_uuid: str) -> None:
     """Remove the records of a mount."""
-    homes = view.root.area(AREA_MOUNT_INDEX)
-    if homes.delete(mount_uuid):
-        homes.delete(SWEPT + mount_uuid)
+    index = view.root.area(AREA_MOUNT_INDEX)
+    if index.delete(mount_uuid):
+        index.delete(SWEPT + mount_uuid)
         view.namespaces.note_certificates(mount_uuid, are_wanted=False)
         view.namespaces.pass_headers(mount_uuid, ())
 

@@ -1,4 +1,4 @@
-"""The vault's replicated state: applied entries, the outcome of proposals, and the feed of changes.
+"""The replicated state: applied entries, the outcome of proposals, and the feed of changes.
 
 `ReplicatedState` is the state machine of a `Replica`. It combines the overlay, the barrier's transactions and the
 replica: `commit` proposes a transaction's effects as one entry, and reports its outcome exactly once, as determined by
@@ -200,8 +200,8 @@ class ReplicatedState:
         Args:
             transaction: from `writing()`; must not be used again.
             done: called once, possibly before this returns.
-            request_id: 16 bytes that identify a forwarded request. `response` is its sealed outcome, for which its sender can
-                ask any later leader.
+            request_id: 16 bytes that identify a forwarded request. `response` is its encrypted outcome, which its sender can
+                fetch from any later leader.
             response: see request_id.
 
         Raises:
@@ -237,7 +237,7 @@ class ReplicatedState:
         return position
 
     def settled(self, done: Callable[[ProposalResult], None]) -> None:
-        """Report once all present proposals are settled; at once if nothing is in flight."""
+        """Report once all current proposals are settled; at once if nothing is in flight."""
         index = self.overlay.last_proposed_index
         pending = self._pending.get(index) if index > self.overlay.applied_index else None
         if pending is None:
@@ -375,7 +375,7 @@ class ReplicatedState:
         self._settle(index, term)
 
     def node_state_changed(self, node_state: NodeState, term: int) -> None:
-        """Drop uncommitted effects after a loss of leadership; notify the vault."""
+        """Drop uncommitted effects after a loss of leadership; notify the core."""
         if node_state is not NodeState.LEADER:
             self.overlay.drop_proposed()
             self._freeze = None
@@ -383,7 +383,7 @@ class ReplicatedState:
         self.on_node_state(node_state, term)
 
     async def prepare_replacement(self) -> None:
-        """End the current flush, and start no other: the state environment is about to be replaced."""
+        """Finish the current flush, and start no other: the state environment is about to be replaced."""
         self._is_being_replaced = True
         await self._is_idle.wait()
 

@@ -1,11 +1,11 @@
-"""The vault's records for its own engines (`sys/`, `auth/token/`, cubbyhole), within one transaction.
+"""The core's records for its built-in engines (`sys/`, `auth/token/`, cubbyhole), within one transaction.
 
-An ordinary engine only gets a `Context`. The few that are part of the vault also access its records: mounts, policies,
-tokens, leases. Each area is a directory of the sealed tree. All of them share the request's transaction, so a change to
+An ordinary engine only gets a `Context`. The few that are part of the core also access its records: mounts, policies,
+tokens, leases. Each area is a directory of the encrypted tree. All of them share the request's transaction, so a change to
 several is one atomic step.
 
 A `StateView` belongs to one namespace, and its areas lie below that namespace's directory. Code reaches another
-namespace only by asking for it: `root`, `within`, `of` or `above`.
+namespace only explicitly, through `root`, `within`, `of` or `above`.
 """
 
 from collections.abc import Callable, Mapping
@@ -51,7 +51,7 @@ NAMESPACE_AREAS: Final = _SEALABLE_AREAS | {AREA_DISABLED_MOUNTS, AREA_PENDING_D
 
 
 def area_id(barrier: Barrier, name: str) -> bytes:
-    """Return the 16-byte directory id of an area with the vault's own records."""
+    """Return the 16-byte directory id of an area with the core's own records."""
     return barrier.descend(ROOT, name + "/")
 
 

@@ -35,12 +35,12 @@ _PATH_SUFFIX: Final = re.compile(r"\w[\w.-]+\w", re.ASCII)
 
 
 class RoleFields(Struct):
-    """The fields of a role; None keeps the present value."""
+    """The fields of a role; None keeps the current value."""
 
     allowed_policies: Annotated[list[str] | None, Meta(description="Policies that its tokens can have.")] = None
-    allowed_policies_glob: Annotated[list[str] | None, Meta(description="The same, with `*` for any text.")] = None
+    allowed_policies_glob: Annotated[list[str] | None, Meta(description="The same, with `*` for any string.")] = None
     disallowed_policies: Annotated[list[str] | None, Meta(description="Policies that its tokens cannot have.")] = None
-    disallowed_policies_glob: Annotated[list[str] | None, Meta(description="The same, with `*` for any text.")] = None
+    disallowed_policies_glob: Annotated[list[str] | None, Meta(description="The same, with `*` for any string.")] = None
     allowed_entity_aliases: Annotated[list[str] | None, Meta(description="Names that `entity_alias` can take.")] = None
     orphan: Annotated[bool | None, Meta(description="Create its tokens without a parent.")] = None
     renewable: Annotated[bool | None, Meta(description="Whether its tokens can be renewed.")] = None
@@ -205,7 +205,7 @@ def role_warnings(role: TokenRole, sent: RoleFields, longest_seconds: int) -> li
     if explicit_max > longest_seconds:
         warnings.append(
             f"Given explicit max TTL of {explicit_max} is greater than system/mount allowed value of {longest_seconds} "
-            "seconds; tokens of this role end by the latter"
+            "seconds; tokens of this role expire by the latter"
         )
     return warnings
 
@@ -258,7 +258,7 @@ def _first(sent: T | None, before: T) -> T:
 
 
 def _fits(name: str, globs: Sequence[str]) -> bool:
-    """Whether a name matches one of some globs, in which only `*` has a special meaning: any text."""
+    """Whether a name matches one of some globs, in which only `*` has a special meaning: any string."""
     return any(_fits_one(name, first, middle, last) for first, middle, last in _parts(tuple(globs)))
 
 

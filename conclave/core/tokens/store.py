@@ -1,17 +1,17 @@
-"""Tokens: creating, finding, renewing and ending them.
+"""Tokens: creating, finding, renewing and revoking them.
 
 A service token has a record. The token itself is never stored, only its hash, which is the name of the record. An index leads
-from a parent to its children. A batch token has no record: its text is the sealed record.
+from a parent to its children. A batch token has no record: its text is the encrypted record.
 
 * The hash of a *direct* token is also its accessor, which saves a record. *Indexed* tokens have a random accessor, and an
   index from it to the name. Release 0.1.0 cannot find direct tokens, so they are created only in an upgraded cluster.
 * A token is valid if its record exists, has not expired and has uses left, and its parent is valid, up to a token without a
-  parent. So deleting one record ends a whole tree of tokens at once; `core/leases/revocation.py` deletes the rest of
+  parent. So deleting one record revokes a whole tree of tokens at once; `core/leases/revocation.py` deletes the rest of
   the tree in limited steps.
-* A token may be ended without its children: its record then remains, marked `is_released` and unusable, until all children
+* A token may be revoked without its children: its record then remains, marked `is_released` and unusable, until all children
   have become orphans.
-* One record, `ended-prefixes`, ends all tokens of a mount at once: every token that was issued before its time, with a lease
-  below its prefix, is invalid.
+* One record, `ended-prefixes`, revokes all tokens of a mount at once: every token that was issued before its time, with
+  a lease below its prefix, is invalid.
 * A token's parent may be in a namespace above. The index of children is always in the parent's namespace.
 
 Area `tokens`: `<name>` the records, `accessor/<accessor>`, `child/<parent>/<name>`, `ending/<name>` tokens to delete,
@@ -60,7 +60,7 @@ RECORD_CHARACTERS_MAX: Final = 32_768
 SERVICE: Final = "service"
 BATCH: Final = "batch"
 FIRST_ROOT_PATH: Final = "auth/token/root"
-"""The path of the first root token of a new vault; no other token has it."""
+"""The path of the first root token of a new cluster; no other token has it."""
 USES_SPENT: Final = -1
 """`num_uses` of a token during and after its last use; 0 means unlimited."""
 
@@ -87,7 +87,7 @@ class TokenRecord(Struct, array_like=True, frozen=True):
     role: str = ""
     renewed_ns: int = 0
     bound_cidrs: list[str] = []
-    is_released: bool = False  # ended without its children
+    is_released: bool = False  # revoked without its children
     max_ttl_seconds: int = 0  # its maximum age with renewals; 0: the system's
     has_lease: bool = False  # even without an expiry; tokens of release 0.1.0 without one have none
     evidence: str = ""  # confidential data of the auth method, for renewals
@@ -165,7 +165,7 @@ _decoder = msgspec.msgpack.Decoder(TokenRecord)
 
 
 class Tokens:
-    """The tokens of the vault; every method takes their directory as an argument.
+    """The token store; every method takes the directory of tokens as an argument.
 
     Args:
         random: returns this many random bytes.
@@ -318,7 +318,7 @@ class Tokens:
             if len(text) > TEXT_CHARACTERS_MAX:
                 raise InvalidRequest(
                     f"a batch token with so many policies or so much metadata has {len(text)} characters; the most is "
-                    f"{TEXT_CHARACTERS_MAX}, so make a service token"
+                    f"{TEXT_CHARACTERS_MAX}, so create a service token"
                 )
             return text, record
         if storage.exists(name):
@@ -344,7 +344,7 @@ class Tokens:
     def use(self, storage: Storage, record: TokenRecord) -> TokenRecord:
         """Count one use of a token with limited uses, and return its new record.
 
-        After its last use, the token is no longer accepted; the present request continues, and the record will be deleted.
+        After its last use, the token is no longer accepted; the current request continues, and the record will be deleted.
         """
         if record.num_uses <= 0:
             return record
@@ -362,7 +362,7 @@ class Tokens:
         return record
 
     def remove(self, storage: Records, record: TokenRecord) -> None:
-        """End a token and all its children: they become invalid at once, and are marked for deletion."""
+        """Revoke a token and all its children: they become invalid at once, and are marked for deletion."""
         storage.delete(record.name)
         if record.accessor != record.name:
             storage.delete(f"accessor/{record.accessor}")
@@ -372,7 +372,7 @@ class Tokens:
             storage.put(f"ending/{record.name}", b"")
 
     def release(self, storage: Records, record: TokenRecord) -> None:
-        """End a token; its children become orphans: at once in effect, one by one in their records."""
+        """Revoke a token; its children become orphans: at once in effect, one by one in their records."""
         self.remove(storage, record)
         if storage.get(f"ending/{record.name}") is not None:
             storage.put(record.name, msgspec.structs.replace(record, is_released=True))
@@ -384,11 +384,11 @@ class Tokens:
         if child is not None:
             storage.put(name, msgspec.structs.replace(child, parent=""))
 
-    def ending(self, storage: Records, limit: int) -> list[str]:
-        """Return the names of at most `limit` ended tokens with remaining data."""
+    def uncleared(self, storage: Records, limit: int) -> list[str]:
+        """Return the names of at most `limit` revoked tokens with remaining data."""
         return storage.directory.list_piece("ending", limit=limit)[0]
 
-    def ended(self, storage: Storage, name: str) -> None:
+    def mark_cleared(self, storage: Storage, name: str) -> None:
         """Record that a token has no remaining data."""
         storage.delete(f"ending/{name}")
 
@@ -404,7 +404,7 @@ def direct_name_of(text: str) -> str:
 
 
 def is_listed_accessor(storage: Storage, name: str) -> bool:
-    """Whether a name in one of `ACCESSOR_DIRECTORIES` is an accessor, and not the remaining record of an ended token."""
+    """Whether a name in one of `ACCESSOR_DIRECTORIES` is an accessor, and not the remaining record of a revoked token."""
     return _is_accessor(name) and not storage.exists(f"ending/{name}")
 
 
@@ -420,18 +420,18 @@ def _owner(storage: Storage, parent: str) -> Storage:
 
 
 def is_valid(storage: Storage, record: TokenRecord, now_ns: int) -> bool:
-    """Whether a token can be used: it has not expired, been used up or ended, and neither have its ancestors."""
-    ended = storage.recall(REVOKED_PREFIXES, RevokedPrefixes)
+    """Whether a token can be used: it has not expired, been used up or revoked, and neither have its ancestors."""
+    revoked = storage.recall(REVOKED_PREFIXES, RevokedPrefixes)
     for _ in range(ANCESTORS_MAX):
         if record.num_uses < 0 or record.is_released or 0 < record.expires_ns <= now_ns:
             return False
-        if ended is not None and ended.cover(record.lease_id, record.created_ns):
+        if revoked is not None and revoked.cover(record.lease_id, record.created_ns):
             return False
         if not record.parent:
             return True
         if record.namespace_id:
             storage = _owner(storage, record.parent)
-            ended = storage.recall(REVOKED_PREFIXES, RevokedPrefixes)
+            revoked = storage.recall(REVOKED_PREFIXES, RevokedPrefixes)
         parent = storage.recall(record.parent, TokenRecord)
         if parent is None or parent.created_ns > record.created_ns:  # the latter: another token with the same text
             return False

@@ -1,14 +1,11 @@
 """The lifetime of tokens: one calculation for new and renewed ones. Pure.
 
-The present settings apply, so a changed mount or role takes effect at the next renewal:
+The current settings apply, so a changed mount or role takes effect at the next renewal:
 
-    the longest life     the least of the mount's maximum (which stands for the system's where it has none), the role's, and
-                         the explicit one
-    periodic             each renewal gives one period, no longer than the longest life at a time, without end; only an
-                         explicit maximum ends it
-    any other            what was asked for, else what the role says, else the mount's default; its age never exceeds the
-                         longest life
-    root                 without an end where nothing is said, unless the token that makes it has one
+    maximum TTL   the least of the mount's (by default the system's), the role's, and the explicit one
+    periodic      each renewal gives one period, at most the maximum TTL; only an explicit maximum limits its age
+    any other     the requested TTL, else the role's, else the mount's default; its age never exceeds the maximum TTL
+    root          no expiry by default, unless its parent has one
 
 In whole seconds, as in Vault. Source: Vault's page "Tokens", "Token time-to-live, periodic tokens, and explicit max TTLs";
 details that it does not cover were measured on a real server (`python -m tests.compat.lifetimes`).
@@ -30,12 +27,12 @@ class Lifetime(Struct, frozen=True):
 
 
 def lifetime(
-    said: TokenParameters, mount: MountInfo, *, created_ns: int, now_ns: int, increment_seconds: int = 0
+    parameters: TokenParameters, mount: MountInfo, *, created_ns: int, now_ns: int, increment_seconds: int = 0
 ) -> Lifetime:
     """Return the lifetime of a new or renewed token.
 
     Args:
-        said: the settings of its role or request; 0 means not set.
+        parameters: the settings of its role or request; 0 means not set.
         mount: its auth mount, with the system's lifetimes if it has none of its own.
         created_ns: the time of its creation; `now_ns` for a new one.
         now_ns: the time.
@@ -44,15 +41,15 @@ def lifetime(
     Raises:
         InvalidRequest: it has reached its maximum age.
     """
-    explicit_max = said.explicit_max_ttl_seconds
-    longest = least(mount.max_lease_ttl_seconds, said.max_ttl_seconds, explicit_max)
+    explicit_max = parameters.explicit_max_ttl_seconds
+    longest = least(mount.max_lease_ttl_seconds, parameters.max_ttl_seconds, explicit_max)
     warnings: list[str] = []
-    if said.period_seconds:
-        wanted, oldest = min(said.period_seconds, longest), explicit_max
-        if wanted < said.period_seconds:
-            warnings.append(_capped("period", said.period_seconds, longest))
+    if parameters.period_seconds:
+        wanted, oldest = min(parameters.period_seconds, longest), explicit_max
+        if wanted < parameters.period_seconds:
+            warnings.append(_capped("period", parameters.period_seconds, longest))
     else:
-        wanted, oldest = increment_seconds or said.ttl_seconds or mount.default_lease_ttl_seconds, longest
+        wanted, oldest = increment_seconds or parameters.ttl_seconds or mount.default_lease_ttl_seconds, longest
     if not oldest:
         return Lifetime(wanted, now_ns + wanted * NANOSECONDS, tuple(warnings))
     left = oldest - (now_ns - created_ns) // NANOSECONDS
@@ -64,15 +61,15 @@ def lifetime(
     return Lifetime(ttl, min(now_ns + ttl * NANOSECONDS, created_ns + oldest * NANOSECONDS), tuple(warnings))
 
 
-def root_lifetime(said: TokenParameters, mount: MountInfo, *, now_ns: int, has_expiring_parent: bool) -> Lifetime:
+def root_lifetime(parameters: TokenParameters, mount: MountInfo, *, now_ns: int, has_expiring_parent: bool) -> Lifetime:
     """Return the lifetime of a new root token; unlimited by default.
 
     Raises:
         InvalidRequest: it would be unlimited, but its parent is not.
     """
-    if said.ttl_seconds or said.period_seconds:
-        return lifetime(said, mount, created_ns=now_ns, now_ns=now_ns)
-    explicit_max = said.explicit_max_ttl_seconds
+    if parameters.ttl_seconds or parameters.period_seconds:
+        return lifetime(parameters, mount, created_ns=now_ns, now_ns=now_ns)
+    explicit_max = parameters.explicit_max_ttl_seconds
     if not explicit_max and has_expiring_parent:
         raise InvalidRequest("expiring root tokens cannot create non-expiring root tokens")
     return Lifetime(explicit_max, now_ns + explicit_max * NANOSECONDS if explicit_max else 0)

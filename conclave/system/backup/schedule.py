@@ -4,8 +4,8 @@
 
 Rules it enforces:
 
-* A file with a final name is complete, durable, and can be restored by this vault: it was read to its last byte, and its seal
-  was opened. Incomplete files have other names.
+* A file with a final name is complete, durable, and can be restored by this cluster: it was read to its last byte, and
+  its seal was opened. Incomplete files have other names.
 * The newest files are kept, as many as the schedule says; an old one is removed only after a new one was verified.
 * The names of the existing files determine when the next one is due, so a restart neither skips nor repeats one.
 * Nothing is saved while this node is sealed. Failures are logged, and retried soon.
@@ -44,7 +44,7 @@ RETRY_SECONDS: Final = 60.0
 """Pause after a failed snapshot."""
 RESERVED_PART: Final = 0.25
 """The reserved part of a small disk; on a large one, `DISK_RESERVE_BYTES` are reserved."""
-ROOM_CHECK_BYTES: Final = 1 << 20
+SPACE_CHECK_BYTES: Final = 1 << 20
 """Number of bytes written between two checks of the free space."""
 NAME_FORMAT: Final = "conclave-%Y%m%dT%H%M%SZ.snap"
 _PATTERN: Final = "conclave-*Z.snap"
@@ -71,7 +71,7 @@ class ScheduledSnapshots:
     """The scheduled snapshots of one node.
 
     Args:
-        vault: the vault to save.
+        vault: the core to save.
         snapshots: saves and verifies.
         schedule: the interval and the directory.
         utc_now: the date.
@@ -90,7 +90,7 @@ class ScheduledSnapshots:
         self._utc_now = utc_now
 
     def start(self) -> None:
-        """Start; the vault ends it when it stops.
+        """Start; it stops with the core.
 
         Raises:
             OSError: the directory cannot be created.
@@ -138,7 +138,7 @@ class ScheduledSnapshots:
         directory, in_thread = self._schedule.directory, self._vault.store.in_thread
         final = directory / self._utc_now().strftime(NAME_FORMAT)
         unfinished = directory / _UNFINISHED
-        await in_thread(self._require_room_for_another)
+        await in_thread(self._require_space_for_another)
         saved = await self._snapshots.save()
         opened = contextlib.ExitStack()  # cleans up even if the file is created after a cancellation
         try:
@@ -147,7 +147,7 @@ class ScheduledSnapshots:
             async for piece in saved:
                 await in_thread(_writing(file, piece))
                 unchecked_bytes += len(piece)
-                if unchecked_bytes >= ROOM_CHECK_BYTES:
+                if unchecked_bytes >= SPACE_CHECK_BYTES:
                     unchecked_bytes = 0
                     await in_thread(lambda: require_space(directory))
             await in_thread(lambda: _sync(file))
@@ -161,7 +161,7 @@ class ScheduledSnapshots:
         log.info("saved a scheduled snapshot", extra={"file": final.name, "size_bytes": size_bytes, "records": count})
         return final
 
-    def _require_room_for_another(self) -> None:
+    def _require_space_for_another(self) -> None:
         """Check that there is enough space for a file like the newest one.
 
         Raises:

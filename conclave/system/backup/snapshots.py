@@ -7,7 +7,7 @@ Rules it enforces:
 
 * A saved file contains every write that was acknowledged before the request.
 * Nothing changes before the uploaded file was read to its last byte, its checksums were compared, and its keys were found to
-  be those of this vault. Forcing skips the last check: a snapshot with other keys also replaces keys and shares, and this
+  be those of this cluster. Forcing skips the last check: a snapshot with other keys also replaces keys and shares, and this
   node seals itself in the same step. Only the only member of a cluster accepts that.
 * Restored records reach every node as log entries, staged beside the live state. One last entry replaces the state by them,
   so each node has either the old state or the new one, at the same index. During that time nothing else can be proposed, so
@@ -15,7 +15,7 @@ Rules it enforces:
 * The cluster keeps its own records: its key shares with their backups, its root keys, and the secrets for joining. A
   snapshot from before a change of the shares would otherwise need shares that nobody may have any more. Its keyring is opened
   with the root key of its time, which the state still has.
-* Each restore adds a key term, because the records sealed after the snapshot with the old terms are no longer counted.
+* Each restore adds a key term, because the records encrypted after the snapshot with the old terms are no longer counted.
 * A snapshot names the cluster version that wrote it. A cluster with an older version rejects it.
 * An interrupted restore (lost leadership, full disk) changes nothing; the staged records are dropped.
 * Writing and checking a file uses at most half of one core, so that writes continue.
@@ -82,7 +82,7 @@ IN_FLIGHT_MAX: Final = 4
 RECORD_OVERHEAD_BYTES: Final = 8
 DISK_RESERVE_BYTES: Final = 256 << 20
 """Disk space that a restore leaves free, because the log and the state continue to grow."""
-ROOM_CHECK_BYTES: Final = 16 << 20
+SPACE_CHECK_BYTES: Final = 16 << 20
 """Number of uploaded bytes between two checks of the free space."""
 DOWNLOADS_MAX: Final = 4
 """Simultaneous downloads: each prevents the reuse of its pages."""
@@ -90,12 +90,12 @@ KEY_BYTES_MAX: Final = 511
 """The longest key in the state."""
 
 FOREIGN: Final = (
-    "the snapshot was taken from a vault with other keys, so it cannot be read here; restore it into a node of its "
+    "the snapshot was taken from a cluster with other keys, so it cannot be read here; restore it into a node of its "
     "own cluster, or with -force (snapshot-force) into a new one: that replaces everything, including keys and shares, and "
-    "afterwards the shares of the snapshot's vault unseal the node"
+    "afterwards the shares of the snapshot's cluster unseal the node"
 )
 NOT_ALONE: Final = (
-    "the snapshot was taken from a vault with other keys, which the other members of this cluster could not open; "
+    "the snapshot was taken from a cluster with other keys, which the other members of this cluster could not open; "
     "remove them first (operator raft remove-peer), restore, and let them join again with wiped data directories"
 )
 BROKEN_OFF: Final = "leadership was lost while the snapshot was being restored; nothing has changed, try again"
@@ -108,14 +108,14 @@ OWN_RECORDS: Final = (JOIN_KEY, UNSEAL_PUBLIC_KEY, AUTHORITY_KEY, ROOT_KEYS, REK
 SHARE_BACKUPS: Final = (UNSEAL_KEYS_BACKUP, RECOVERY_KEYS_BACKUP)
 """They stay with the shares. One that the cluster lacks was deleted on purpose, so the snapshot's is left out."""
 SEAL_LOCATION: Final = blake2b(b"snapshot sums", digest_size=32, person=b"conclave.sums").digest()
-"""The associated data of the sealed checksums, like the storage key of a record."""
+"""The associated data of the encrypted checksums, like the storage key of a record."""
 
 
 class Snapshots:
-    """Saves and restores the state of one node's vault. Every method runs on the event loop.
+    """Saves and restores the state of one node. Every method runs on the event loop.
 
     Args:
-        vault: the vault to save or restore.
+        vault: the core to save or restore.
         spool_directory: directory for an upload while it is checked, in an unnamed file; None: that of temporary files.
     """
 
@@ -128,7 +128,7 @@ class Snapshots:
     # -- saving --
 
     async def save(self) -> "SavedFile":
-        """Return the present state as a file, to be read piece by piece and closed.
+        """Return the current state as a file, to be read piece by piece and closed.
 
         Raises:
             Unavailable: too many are being read, the state cannot be written, or it is corrupt here but intact on other
@@ -212,7 +212,7 @@ class Snapshots:
         async for piece in upload:
             received_bytes += len(piece)
             unchecked_bytes += len(piece)
-            if unchecked_bytes >= ROOM_CHECK_BYTES:
+            if unchecked_bytes >= SPACE_CHECK_BYTES:
                 unchecked_bytes = 0
                 self._require_space(received_bytes)
             try:
@@ -224,14 +224,14 @@ class Snapshots:
     def _require_space(self, received_bytes: int) -> None:
         """Check that there is space for two more copies, in the log and beside the live state."""
         if shutil.disk_usage(self._spool_directory).free < DISK_RESERVE_BYTES + 2 * received_bytes:
-            raise TooLarge("there is no room on this node's disk for the snapshot")
+            raise TooLarge("there is no space on this node's disk for the snapshot")
 
     async def check(self, file: IO[bytes]) -> int:
         """Verify a file as before a restore, and return its number of records.
 
         Raises:
             Corrupt, SnapshotMismatch: it is corrupt, or contains invalid records.
-            WrongKey: its keys are not those of this vault.
+            WrongKey: its keys are not those of this cluster.
         """
         count, _ = await self._verify(file, self._vault.serving_keys())
         return count
@@ -239,11 +239,11 @@ class Snapshots:
     async def _verify(self, spool: IO[bytes], keys: Keys, *, is_forced: bool = False) -> tuple[int, Keyring | None]:
         """Verify a spooled file; return its number of records, and the keyring that opens them.
 
-        The keyring is None if the file was forced and has another vault's keys.
+        The keyring is None if the file was forced and has another cluster's keys.
 
         Raises:
             Corrupt, SnapshotMismatch: it is corrupt, or contains invalid records.
-            WrongKey: its keys are not those of this vault, or its seal does not match them.
+            WrongKey: its keys are not those of this cluster, or its seal does not match them.
         """
         store = self._vault.store
         earlier = earlier_root_keys(self._vault.view(keys, store.reading()))
@@ -362,12 +362,12 @@ async def _paced(store: ReplicatedState, pieces: Iterator[T]) -> AsyncIterator[T
 class _KeyCheck:
     """Checks whether this node can open a snapshot's records.
 
-    The snapshot contains its own keyring, wrapped by the root key. Its terms may differ from those of this vault.
+    The snapshot contains its own keyring, wrapped by the root key. Its terms may differ from those of this cluster.
 
     Args:
-        keys: of this vault.
+        keys: of this cluster.
         earlier: its previous root keys.
-        takes_other_keys: whether to accept another vault's keyring, whose seal cannot be checked.
+        takes_other_keys: whether to accept another cluster's keyring, whose seal cannot be checked.
     """
 
     def __init__(self, keys: Keys, earlier: Sequence[bytes], *, takes_other_keys: bool) -> None:
@@ -385,7 +385,7 @@ class _KeyCheck:
                 self._clear[key] = value
 
     def open_seal(self, sealed: bytes) -> bytes | None:
-        """Open the sealed checksums with the snapshot's own keyring; None if that belongs to another vault."""
+        """Open the encrypted checksums with the snapshot's own keyring; None if that belongs to another cluster."""
         keyring = self.keyring()
         if keyring is None:
             return None
@@ -395,11 +395,11 @@ class _KeyCheck:
             raise WrongKey("the snapshot's seal does not open") from error
 
     def keyring(self) -> Keyring | None:
-        """Return the snapshot's keyring; None for an accepted one of another vault.
+        """Return the snapshot's keyring; None for an accepted one of another cluster.
 
         Raises:
-            WrongKey: it does not belong to this vault.
-            Corrupt: it belongs to another vault, and no shares could unseal the state.
+            WrongKey: it does not belong to this cluster.
+            Corrupt: it belongs to another cluster, and no shares could unseal the state.
         """
         wrapped = self._clear.get(KEYRING_KEY)
         if not wrapped:
@@ -407,7 +407,7 @@ class _KeyCheck:
         keyring = self._opened(wrapped)
         if keyring is None:
             if not self._takes_other_keys:
-                raise WrongKey("the snapshot's keyring belongs to another root key than those of this vault")
+                raise WrongKey("the snapshot's keyring belongs to another root key than those of this cluster")
             check_clear_records(self._clear)
             return None
         if keyring.name_key != self._keys.barrier.keyring.name_key:
@@ -491,22 +491,22 @@ def own_records(view: Transaction, keys: Keys, keyring: Keyring, now_ns: int) ->
     """Return the records that a restore keeps, by storage key; None for those that stay absent.
 
     Args:
-        view: the present state.
-        keys: of the present state.
+        view: the current state.
+        keys: of the current state.
         keyring: the snapshot's; key terms of the state may be missing in it.
         now_ns: the start of the new key term.
     """
-    present, keyring = keys.barrier, keyring.rotate(now_ns, after=keys.barrier.keyring.active)
+    current, keyring = keys.barrier, keyring.rotate(now_ns, after=keys.barrier.keyring.active)
     restored = Barrier(keyring)
     own: dict[bytes, bytes | None] = {
         key: value for key in (SEAL_CONFIG_KEY, ROOT_KEY_KEY) if (value := view.get(key)) is not None
     }
     own[KEYRING_KEY] = wrap_keyring(keys.root_key, keyring)
     for name in (*OWN_RECORDS, *SHARE_BACKUPS):
-        key = present.child_key(area_id(present, AREA_CLUSTER), name.encode())
+        key = current.child_key(area_id(current, AREA_CLUSTER), name.encode())
         stored = view.get(key)
         if stored is not None:
-            own[key] = restored.seal_record(key, present.open_record(key, stored))
+            own[key] = restored.seal_record(key, current.open_record(key, stored))
         elif name in SHARE_BACKUPS:
             own[key] = None
     return own

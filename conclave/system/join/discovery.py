@@ -22,11 +22,11 @@ log = logging.getLogger(__name__)
 
 LOOK_SECONDS: Final = 0.3
 """How often to check for missing voters; a node that has not moved is connected before the first check."""
-ASK_AGAIN_SECONDS: Final = 1.0
+RETRY_SECONDS: Final = 1.0
 """Pause before the same nodes are contacted again, with jitter downwards."""
-ASK_LATER_SECONDS: Final = 5.0
-"""The same after one of them has answered: a voter that is still missing is down, and will contact others itself."""
-ASKED_AT_ONCE: Final = 3
+RETRY_LATER_SECONDS: Final = 5.0
+"""The same after one of them has responded: a voter that is still missing is down, and will contact others itself."""
+CONTACTED_AT_ONCE: Final = 3
 NOT_CONTACTED: Final = (
     "failed to join raft cluster: this node is already a member of a cluster, and found no node of that cluster there; "
     "its log says why"
@@ -50,9 +50,9 @@ class PeerDiscovery:
         self._spawn = spawn
         self._targets: tuple[JoinTarget, ...] = ()
         self._named: JoinTarget | None = None  # the last one named by a client, while a voter is missing
-        self._turn = asyncio.Lock()  # so that an unresponsive node occupies only one thread
+        self._lock = asyncio.Lock()  # so that an unresponsive node occupies only one thread
         self._looking: asyncio.Task[None] | None = None
-        self._told: dict[JoinTarget, str] = {}  # the last outcome for each node; empty: success
+        self._logged: dict[JoinTarget, str] = {}  # the last outcome for each node; empty: success
 
     @property
     def is_needed(self) -> bool:
@@ -68,9 +68,9 @@ class PeerDiscovery:
         """
         if not self.is_needed:
             return
-        async with self._turn:
-            outcome = await self._meet(target)
-        _tell(target, outcome)
+        async with self._lock:
+            outcome = await self._contact(target)
+        _log_outcome(target, outcome)
         if not outcome:
             return
         if not keep_trying:
@@ -84,7 +84,7 @@ class PeerDiscovery:
         self._look()
 
     def _look(self) -> None:
-        self._told.clear()
+        self._logged.clear()
         if self._looking is None or self._looking.done():
             self._looking = self._spawn(self._keep_looking())
 
@@ -92,29 +92,29 @@ class PeerDiscovery:
         while True:
             await asyncio.sleep(LOOK_SECONDS)
             if not self.is_needed:
-                self._told.clear()
+                self._logged.clear()
                 self._named = None
-            elif await self._meets_any():
-                await asyncio.sleep(ASK_LATER_SECONDS * random.uniform(0.5, 1.0))
+            elif await self._contacts_any():
+                await asyncio.sleep(RETRY_LATER_SECONDS * random.uniform(0.5, 1.0))
             else:
-                await asyncio.sleep(ASK_AGAIN_SECONDS * random.uniform(0.3, 0.7))
+                await asyncio.sleep(RETRY_SECONDS * random.uniform(0.3, 0.7))
 
-    async def _meets_any(self) -> bool:
-        turns = asyncio.Semaphore(ASKED_AT_ONCE)
+    async def _contacts_any(self) -> bool:
+        slots = asyncio.Semaphore(CONTACTED_AT_ONCE)
 
-        async def meets(target: JoinTarget) -> bool:
-            async with turns:
-                outcome = await self._meet(target)
-            if self._told.get(target) != outcome:
-                self._told[target] = outcome
-                _tell(target, outcome)
+        async def contacts(target: JoinTarget) -> bool:
+            async with slots:
+                outcome = await self._contact(target)
+            if self._logged.get(target) != outcome:
+                self._logged[target] = outcome
+                _log_outcome(target, outcome)
             return not outcome
 
         named = () if self._named is None else (self._named,)
-        return any(await asyncio.gather(*(meets(target) for target in (*self._targets, *named))))
+        return any(await asyncio.gather(*(contacts(target) for target in (*self._targets, *named))))
 
-    async def _meet(self, target: JoinTarget) -> str:
-        """Exchange addresses with a node; return the reason of a failure, or an empty text."""
+    async def _contact(self, target: JoinTarget) -> str:
+        """Exchange addresses with a node; return the reason of a failure, or an empty string."""
         discovery = self._membership.discovery
         if discovery is None:
             return "this node is no longer part of a cluster"
@@ -125,7 +125,7 @@ class PeerDiscovery:
         return ""
 
 
-def _tell(target: JoinTarget, outcome: str) -> None:
+def _log_outcome(target: JoinTarget, outcome: str) -> None:
     fields = {"leader_api_address": target.leader_api_address}
     if outcome:
         log.info("cannot exchange addresses with a node", extra=fields | {"reason": outcome})

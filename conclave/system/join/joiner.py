@@ -1,8 +1,8 @@
 """The new node's side of joining: contact a cluster, then prove to it that this node holds the unseal key.
 
-First, this node asks the cluster how many shares unseal it; that changes nothing on either side. Once enough shares were
+First, this node queries the cluster's number of shares; that changes nothing on either side. Once enough shares were
 entered, it fetches a new challenge (the first may have expired) and opens it with the unseal key. The response makes
-this node a member. With several nodes in `retry_join`, the first one that answers is used. With an automatic seal, the
+this node a member. With several nodes in `retry_join`, the first one that responds is used. With an automatic seal, the
 challenge comes with the encrypted unseal key, and the node's key service replaces the shares.
 
 `system/join/requests.py` has the HTTP requests; `core/seal/unsealing.py` verifies the proof.
@@ -25,8 +25,8 @@ from conclave.system.join.requests import REASON_CHARACTERS_MAX, JoinFailed, Joi
 
 log = logging.getLogger(__name__)
 
-MEET_AGAIN_SECONDS_MAX: Final = 3.0
-"""How long entering a share waits for the cluster's present number of shares."""
+CONTACT_AGAIN_SECONDS_MAX: Final = 3.0
+"""How long entering a share waits for the cluster's current number of shares."""
 RETRY_SECONDS: Final = 2.0
 """Pause before the nodes of `retry_join` are contacted again."""
 WRONG_KEY: Final = (
@@ -38,9 +38,9 @@ NO_CHALLENGE: Final = "failed to join raft cluster: failed to get raft challenge
 
 
 class ContactedCluster(Struct, frozen=True):
-    """A cluster that has answered, and that this node will ask for its admission."""
+    """A cluster that has responded, and that this node will join."""
 
-    targets: tuple[JoinTarget, ...]  # the one that answered first, then the others
+    targets: tuple[JoinTarget, ...]  # the one that responded first, then the others
     seal_config: SealConfig
     is_voter: bool
 
@@ -56,7 +56,7 @@ class Joiner:
         seal_type: of this node's configuration; the cluster must have the same.
 
     Attributes:
-        on_contacted: called when a cluster has answered and this node should keep trying to join it.
+        on_contacted: called when a cluster has responded and this node should keep trying to join it.
     """
 
     def __init__(
@@ -80,7 +80,7 @@ class Joiner:
     async def begin(self, target: JoinTarget, *, is_voter: bool, keep_trying: bool) -> None:
         """Contact a cluster; see `Lifecycle.begin_join`."""
         try:
-            await self._meet([target], is_voter=is_voter)
+            await self._contact([target], is_voter=is_voter)
         except JoinFailed as error:
             log.warning("cannot join yet", extra={"reason": str(error)})
             if not keep_trying:
@@ -90,30 +90,30 @@ class Joiner:
             self.on_contacted()
 
     def forget(self) -> None:
-        """Give up on the cluster that has answered, and return to the nodes of `retry`, if there are any."""
+        """Give up on the cluster that has responded, and return to the nodes of `retry`, if there are any."""
         self.contacted = None
         if self._retried is not None:
             targets, is_voter = self._retried
             self.retry(targets, is_voter=is_voter)
 
     def retry(self, targets: Sequence[JoinTarget], *, is_voter: bool) -> None:
-        """Contact these nodes in turn until one of them answers or this node belongs to a cluster."""
+        """Contact these nodes in turn until one of them responds or this node belongs to a cluster."""
         if self._retrying is not None:
             self._retrying.cancel()
         self._retried = targets, is_voter
-        self._retrying = self._spawn(self._keep_meeting(targets, is_voter=is_voter))
+        self._retrying = self._spawn(self._keep_contacting(targets, is_voter=is_voter))
 
-    async def _keep_meeting(self, targets: Sequence[JoinTarget], *, is_voter: bool) -> None:
+    async def _keep_contacting(self, targets: Sequence[JoinTarget], *, is_voter: bool) -> None:
         while self.contacted is None and self._may_join():
             try:
-                await self._meet(targets, is_voter=is_voter)
+                await self._contact(targets, is_voter=is_voter)
             except JoinFailed as error:
                 log.info("cannot join yet", extra={"reason": str(error)})
                 await asyncio.sleep(RETRY_SECONDS)
         self.on_contacted()
 
-    async def _meet(self, targets: Sequence[JoinTarget], *, is_voter: bool) -> None:
-        """Contact these nodes until one answers.
+    async def _contact(self, targets: Sequence[JoinTarget], *, is_voter: bool) -> None:
+        """Contact these nodes until one responds.
 
         Raises:
             JoinFailed: none did; with the reason of each.
@@ -140,12 +140,12 @@ class Joiner:
         raise JoinFailed("; ".join(reasons) or "there is no node to contact")
 
     async def contact_again(self) -> None:
-        """Ask the cluster again for its number of shares, which may have changed; without a response, keep the old one."""
+        """Query the cluster's number of shares again, which may have changed; without a response, keep the old one."""
         contacted = self.contacted
-        assert contacted is not None, "a detached node that is initialized has met a cluster"
+        assert contacted is not None, "a detached node that is initialized has contacted a cluster"
         with contextlib.suppress(JoinFailed, TimeoutError):
-            async with asyncio.timeout(MEET_AGAIN_SECONDS_MAX):
-                await self._meet(contacted.targets, is_voter=contacted.is_voter)
+            async with asyncio.timeout(CONTACT_AGAIN_SECONDS_MAX):
+                await self._contact(contacted.targets, is_voter=contacted.is_voter)
 
     async def prove(self, unseal_key: bytes) -> None:
         """Prove to the cluster that this node holds the unseal key, and become a member.
@@ -155,13 +155,11 @@ class Joiner:
             InternalError: none of its nodes could be reached.
         """
         contacted = self.contacted
-        assert contacted is not None, "a detached node that is initialized has met a cluster"
+        assert contacted is not None, "a detached node that is initialized has contacted a cluster"
         failed = JoinFailed("there is no node to contact")
         for target in contacted.targets:
             try:
-                private_key_pem, ticket = await self._ask_to_be_admitted(
-                    target, unseal_key, is_voter=contacted.is_voter
-                )
+                private_key_pem, ticket = await self._request_admission(target, unseal_key, is_voter=contacted.is_voter)
             except JoinFailed as error:
                 failed = error
                 if error.is_rejection:
@@ -173,7 +171,7 @@ class Joiner:
         rejected = InvalidRequest if failed.is_rejection else InternalError
         raise rejected(f"failed to join raft cluster: {failed}") from failed
 
-    async def _ask_to_be_admitted(
+    async def _request_admission(
         self, target: JoinTarget, unseal_key: bytes, *, is_voter: bool
     ) -> tuple[bytes, JoinTicket]:
         challenge = await requests.ask_challenge(target, self._node_id)

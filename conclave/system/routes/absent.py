@@ -1,4 +1,4 @@
-"""The status of Vault's features that this server does not have. Clients ask for it before they use one.
+"""The status of Vault's features that this server does not have. Clients query it before they use one.
 
 Each response is that of a Vault on which the feature is off or empty; none can be turned on. Recorded from a real server.
 """

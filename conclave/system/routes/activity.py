@@ -22,7 +22,7 @@ from conclave.sdk.fields.marks import needs
 from conclave.sdk.listing import all_paths
 
 AT_ONCE: Final = 128
-"""Records read before other requests get a turn."""
+"""Records read before yielding to the event loop."""
 DISABLED: Final = "Clients are not being counted; write enabled=enable to sys/internal/counters/config."
 
 
@@ -39,7 +39,7 @@ class Period(Struct):
     """The months of a report."""
 
     start_time: Annotated[str, Meta(description="A time in the first month; by default, the oldest one.")] = ""
-    end_time: Annotated[str, Meta(description="A time in the last month; by default, the present one.")] = ""
+    end_time: Annotated[str, Meta(description="A time in the last month; by default, the current one.")] = ""
     limit_namespaces: Annotated[int, Meta(description="Show only so many of the largest namespaces; 0: all.")] = 0
 
 
@@ -114,7 +114,7 @@ class ActivityOperations(Engine):
 
     @operation("internal/counters/activity/monthly", read=True, writes=True)
     async def report_month(self, ctx: VaultContext) -> Response:
-        """Count the distinct clients of the present month, in this namespace and those below it."""
+        """Count the distinct clients of the current month, in this namespace and those below it."""
         total, months = await _count(ctx, [month_of(ctx.now_ns)])
         return Response({**_counts(total), "by_namespace": _by_namespace(total), "months": months})
 

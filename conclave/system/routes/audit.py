@@ -34,7 +34,7 @@ class EnableAudit(Struct):
     """The new device."""
 
     type: Annotated[str, Meta(description="`file`, `socket` or `syslog`.")] = ""
-    description: Annotated[str, Meta(description="For people.")] = ""
+    description: Annotated[str, Meta(description="A human-readable description.")] = ""
     options: Annotated[
         dict[str, Any],
         Meta(

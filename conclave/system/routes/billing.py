@@ -1,7 +1,7 @@
-"""sys/billing/overview: the present number of secrets, roles and keys in all namespaces, in the form of Vault's report.
+"""sys/billing/overview: the current number of secrets, roles and keys in all namespaces, in the form of Vault's report.
 
 Nothing is billed, and nothing is stored: each request counts, through the engines' own listings. So the report has the
-present month only, and lacks Vault's figures about calls and certificates. JSON recorded from a real server.
+current month only, and lacks Vault's figures about calls and certificates. JSON recorded from a real server.
 """
 
 import re
@@ -24,7 +24,7 @@ from conclave.sdk.listing import MERGED_AT_ONCE
 from conclave.system.lifecycle import Lifecycle
 
 AT_ONCE: Final = 8
-"""Mounts or namespaces counted before other requests get a turn."""
+"""Mounts or namespaces counted before yielding to the event loop."""
 _MONTH: Final = re.compile(r"\d{4}-(0[1-9]|1[0-2])", re.ASCII)
 
 

@@ -1,6 +1,6 @@
 """sys/generate-root-token and sys/generate-root, and the parts that they share with `rekeying.py`.
 
-Each ceremony has two families of paths. OpenBao's response with the envelope. Vault's response without it, and are the
+Each ceremony has two families of paths. OpenBao's respond with the envelope. Vault's respond without it, and are the
 ones that the leader's configuration can open to clients without a token (`UnsafeOptions`).
 """
 

@@ -22,7 +22,7 @@ _HEADER_VALUE: Final = re.compile(r"[\t\x20-\x7e\x80-\xff]{0,4096}")
 
 
 async def no_configuration(_subsystem: str) -> None:
-    """Reject a reload: a vault without a server has no configuration."""
+    """Reject a reload: a core without a server has no configuration."""
     raise InvalidRequest("this server has no configuration to reload")
 
 

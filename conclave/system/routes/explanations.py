@@ -1,4 +1,4 @@
-"""sys/policies/explain: why a request is allowed or rejected. It exists in no other vault.
+"""sys/policies/explain: why a request is allowed or denied. Vault and OpenBao do not have it.
 
 `core/policy/explain.py` has the reasoning; this module finds the policies of a token, an entity, or a list of names.
 """
@@ -29,7 +29,7 @@ RULES_AT_ONCE_MAX: Final = 200
 
 
 class Explain(Struct):
-    """A request, and who makes it: one of `token`, `accessor`, `entity_id` and `policies`; by default the client itself."""
+    """A request, and its client: one of `token`, `accessor`, `entity_id` and `policies`; by default the client itself."""
 
     path: Annotated[str, Meta(description="The path of the request.")] = ""
     operation: Annotated[str, Meta(description="read, create, update, patch, delete, list or scan.")] = "read"
@@ -55,7 +55,7 @@ class ExplainOperations(Engine):
         path = body.path.strip().removeprefix("/").removeprefix("v1/")
         if not path:
             raise InvalidRequest("missing path")
-        asked = _operation(body.operation)
+        requested = _operation(body.operation)
         acl_inputs, owner = _acl_inputs(ctx, body)
         whole_path = ctx.view.namespace.path + path
         filled = dict(
@@ -64,10 +64,10 @@ class ExplainOperations(Engine):
         question = Query(
             acl_inputs.policies,
             whole_path.removeprefix(owner.path),
-            asked,
+            requested,
             filled.get,
             ctx.now_ns,
-            self._needs_sudo(ctx, path, asked),
+            self._needs_sudo(ctx, path, requested),
             body.parameters or {},
         )
         if not whole_path.startswith(owner.path):
@@ -77,8 +77,8 @@ class ExplainOperations(Engine):
             return _respond_later(ctx, question, path)
         return _respond(question, path, explain(question))
 
-    def _needs_sudo(self, ctx: VaultContext, path: str, asked: Operation) -> bool:
-        usual = Operation.UPDATE if asked is Operation.CREATE else asked
+    def _needs_sudo(self, ctx: VaultContext, path: str, requested: Operation) -> bool:
+        usual = Operation.UPDATE if requested is Operation.CREATE else requested
         request = Request("", usual, path, namespace=ctx.view.namespace.path)
         plan, _, _ = self.lifecycle.vault.pipeline.route(request, ctx.view.root)
         return plan.declaration is not None and plan.declaration.sudo
@@ -112,15 +112,15 @@ def _operation(name: str) -> Operation:
 
 
 def _acl_inputs(ctx: VaultContext, body: Explain) -> tuple[AclInputs, Namespace]:
-    """Return the policies that apply to the caller in question, and their namespace."""
+    """Return the policies that apply to the specified client, and their namespace."""
     given = [name for name in ("token", "accessor", "entity_id") if getattr(body, name)]
     given += ["policies"] if body.policies is not None or body.document else []
     if len(given) > 1:
-        raise InvalidRequest(f"only one of {' and '.join(given)} can be asked about at once")
+        raise InvalidRequest(f"only one of {' and '.join(given)} can be explained at once")
     if given == ["policies"]:
         names = tuple(dict.fromkeys(name.lower() for name in body.policies or ()))
         if len(names) > POLICIES_MAX:
-            raise InvalidRequest(f"at most {POLICIES_MAX} policies can be asked about at once")
+            raise InvalidRequest(f"at most {POLICIES_MAX} policies can be explained at once")
         acl_inputs = acl_inputs_of(ctx.view, names, "")
         return _with_document(acl_inputs, body.document) if body.document else acl_inputs, ctx.view.namespace
     if body.entity_id:
@@ -132,7 +132,7 @@ def _acl_inputs(ctx: VaultContext, body: Explain) -> tuple[AclInputs, Namespace]
     owner = ctx.view.above(record.namespace_id)
     rights = rights_of(owner, record.entity_id)
     if not rights.is_good:
-        raise InvalidRequest("the token's entity is disabled or gone: every request is rejected")
+        raise InvalidRequest("the token's entity is disabled or gone: every request is denied")
     names = policies_of(record, rights)
     return acl_inputs_of(owner, names, record.entity_id), owner.namespace
 
@@ -150,5 +150,5 @@ def _token(ctx: VaultContext, body: Explain) -> TokenRecord:
     else:
         record = find_token(ctx.view, body.token or ctx.request.token)
     if record is None or not is_known_to_caller(ctx, record):
-        raise InvalidRequest("the token is unknown, or it has ended")
+        raise InvalidRequest("the token is unknown, or it has expired or was revoked")
     return record

@@ -26,7 +26,7 @@ _NEVER: Final = "0001-01-01T00:00:00Z"
 _KIBIBYTE: Final = 1024
 _MEMORY_NAMES: Final = {"total": "MemTotal", "free": "MemFree", "available": "MemAvailable", "cached": "Cached"}
 CODE_MIN: Final = 200
-"""After a 1xx code, the client would wait for the real answer."""
+"""After a 1xx code, the client would wait for the final response."""
 CODE_MAX: Final = 599
 
 _TRUE: Final = frozenset({"", "1", "t", "T", "true", "TRUE", "True"})
@@ -194,7 +194,7 @@ def _disk(path: str) -> dict[str, Any]:
 
 
 def _memory() -> dict[str, int]:
-    """Return the machine's memory in bytes, according to Linux; empty on external systems."""
+    """Return the machine's memory in bytes, according to Linux; empty on other operating systems."""
     try:
         with open("/proc/meminfo", encoding="ascii") as file:  # noqa: PTH123  (a kernel file, 50 lines, never slow)
             lines = dict(line.split(":", 1) for line in file)

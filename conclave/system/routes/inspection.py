@@ -1,6 +1,6 @@
-"""sys/internal/inspect and sys/raw: how this server routes and understands requests, and its records as they are stored.
+"""sys/internal/inspect and sys/raw: how this server routes and parses requests, and its stored records.
 
-They are for finding faults, and off unless the configuration has `introspection_endpoint` or `raw_storage_endpoint`. Records
+They are for debugging, and off unless the configuration has `introspection_endpoint` or `raw_storage_endpoint`. Records
 lie in areas ("mounts", "policies", "logical/<uuid of a mount>", …); keys by which nodes join and sign are never shown.
 
 Source: Vault's API pages "sys/internal/inspect/router" and "sys/raw"; shapes recorded from a real server.
@@ -49,7 +49,7 @@ AREAS: Final = frozenset(
         AREA_TOKENS,
     }
 )
-"""Directories of the vault's own records; `logical/<uuid>` has those of a mount."""
+"""Directories of the core's own records; `logical/<uuid>` has those of a mount."""
 PROTECTED: Final = frozenset({f"{AREA_CLUSTER}/join-key", f"{AREA_CLUSTER}/authority-key"})
 """Keys by which nodes become members and sign certificates."""
 _TAGS: Final = frozenset({"root", "accessor", "uuid", "storage"})
@@ -72,12 +72,12 @@ class RawRead(Struct):
 class RawWrite(Struct):
     """A record."""
 
-    value: Annotated[str, Meta(description="What it holds.")] = ""
+    value: Annotated[str, Meta(description="Its value.")] = ""
     encoding: Annotated[str, Meta(description="`base64` if the value is encoded like that.")] = ""
 
 
 class InspectionOperations(Engine):
-    """The part of `sys/` for finding faults; mixed into `System`."""
+    """The part of `sys/` for debugging; mixed into `System`."""
 
     type = "system-inspection"
     diagnostics: Diagnostics
@@ -91,7 +91,7 @@ class InspectionOperations(Engine):
 
     @operation("internal/inspect/request", read=True, sudo=True)
     def inspect_request(self, ctx: VaultContext) -> Response:
-        """Show how this very request is understood; its token is shown by its accessor."""
+        """Show how this request was parsed; its token is shown by its accessor."""
         if not self.diagnostics.introspection:
             raise unsupported_path()
         request, record = ctx.request, ctx.token_record
@@ -126,11 +126,11 @@ class InspectionOperations(Engine):
         try:
             return Response({"value": value.decode()})
         except UnicodeDecodeError:
-            raise InvalidRequest("this record is no text: ask for it with encoding=base64") from None
+            raise InvalidRequest("this record is not UTF-8: read it with encoding=base64") from None
 
     @operation("raw/{path...}", update=RawWrite, sudo=True)
     def write_raw(self, ctx: VaultContext, path: str, body: RawWrite) -> Response:
-        """Replace a record; a wrong one can make the vault unusable."""
+        """Replace a record; a wrong one can make the cluster unusable."""
         records, name = self._located(ctx, path)
         if body.encoding not in _ENCODINGS:
             raise InvalidRequest(f"invalid encoding {body.encoding!r}: use 'base64' or nothing")
@@ -144,7 +144,7 @@ class InspectionOperations(Engine):
 
     @operation("raw/{path...}", delete=True, sudo=True)
     def delete_raw(self, ctx: VaultContext, path: str) -> Response:
-        """Delete a record; a wrong one can make the vault unusable."""
+        """Delete a record; a wrong one can make the cluster unusable."""
         records, name = self._located(ctx, path)
         records.delete(name)
         _invalidate_caches(ctx, path)

@@ -1,13 +1,13 @@
-"""sys/leases: look at leases, list them, prolong them, end them.
+"""sys/leases: look up, list, renew and revoke leases.
 
-Leases of tokens end here, and are renewed through `auth/token/`. Those of secrets are an engine's business: it prolongs
-them and undoes what they stand for (`core/leases/secret_leases.py`). With `sync`, which is the default, a revocation is
-answered when that is done or has failed; what has failed is tried again without another call.
+Leases of tokens are revoked here, and renewed through `auth/token/`. Those of secrets are renewed and revoked by their engine
+(`core/leases/secret_leases.py`). With `sync`, the default, the response waits until the secret is revoked or that has failed;
+a failed revocation is retried automatically.
 
-Revoking by prefix holds for tokens at once, however many leases lie below. Renewal and revocation also have their older
-paths, without `leases/`.
+Revoking by prefix invalidates tokens at once, however many there are. Renewal and revocation also have their older paths,
+without `leases/`.
 
-Source: Vault's API page "sys/leases"; texts and shapes recorded from a real server.
+Source: Vault's API page "sys/leases"; messages and JSON recorded from a real server.
 """
 
 import asyncio
@@ -35,7 +35,7 @@ from conclave.sdk.listing import Page, list_names
 from conclave.system.lifecycle import Lifecycle
 
 IRREVOCABLE_MAX: Final = 10_000
-"""How many leases that could not be ended are listed and counted."""
+"""Limit of the irrevocable leases that are listed and counted."""
 FORCE_SECONDS_MAX: Final = 5
 """How long a forced revocation tries to revoke the secrets before it forgets their leases."""
 
@@ -47,27 +47,27 @@ class WhichLease(Struct):
 
 
 class RevokeLease(WhichLease):
-    """A lease to end."""
+    """A lease to revoke."""
 
-    sync: Annotated[bool, Meta(description="Whether to answer only when what it stands for is undone.")] = True
+    sync: Annotated[bool, Meta(description="Whether to wait until its secret is revoked.")] = True
 
 
 class RenewLease(WhichLease):
     """A lease, and for how long."""
 
-    increment: Annotated[Seconds, Meta(description="How long from now it shall be good for.")] = 0
+    increment: Annotated[Seconds, Meta(description="The requested TTL, from now.")] = 0
 
 
 class RevokePrefix(Struct):
-    """How to end leases."""
+    """How to revoke leases."""
 
-    sync: Annotated[bool, Meta(description="Whether to answer only when what they stand for is undone.")] = True
+    sync: Annotated[bool, Meta(description="Whether to wait until their secrets are revoked.")] = True
 
 
 class Count(Struct):
     """Which leases to count."""
 
-    type: Annotated[str, Meta(description="`irrevocable`: those that could not be ended.")] = ""
+    type: Annotated[str, Meta(description="`irrevocable`: those whose revocation keeps failing.")] = ""
 
 
 class LeaseOperations(Engine):
@@ -87,7 +87,7 @@ class LeaseOperations(Engine):
     @operation("leases/lookup", list=Page, sudo=True)
     @operation("leases/lookup/{prefix...}", list=Page, sudo=True)
     def list_leases(self, ctx: VaultContext, body: Page, prefix: str = "") -> Response | Later:
-        """List what lies directly below a prefix."""
+        """List the leases and prefixes directly below a prefix."""
         return list_names(ctx.view.area(AREA_LEASES), prefix, body)
 
     @operation("leases/renew", update=RenewLease)
@@ -116,7 +116,7 @@ class LeaseOperations(Engine):
             leases_of(step.view).renew(_renewable(step, lease_id), renewed.expires_ns, step.now_ns)
             return Response(lease=renewed, warnings=context.warnings)
 
-        return keep  # type: ignore[return-value]  # the vault's own engines are handed more
+        return keep  # type: ignore[return-value]  # built-in engines get a larger context
 
     @operation("leases/revoke", update=RevokeLease)
     @operation("revoke", update=RevokeLease)
@@ -140,11 +140,11 @@ class LeaseOperations(Engine):
         return Response(status=202 if lease.kind is LeaseKind.SECRET else 0)
 
     async def _revoke_now(self, ctx: VaultContext, lease: LeaseRecord) -> Response:
-        def end(step: VaultContext) -> Response:
+        def revoke(step: VaultContext) -> Response:
             revoke_lease(step.view, lookup_lease(step.view, lease.id) or lease)
             return Response()
 
-        await ctx.atomically(end)  # type: ignore[arg-type]  # as above
+        await ctx.atomically(revoke)  # type: ignore[arg-type]  # as above
         error = await self.lifecycle.vault.jobs.finish(secret_leases.job_of(lease))
         if error == NOT_WRITTEN:
             raise Unavailable(error)
@@ -167,11 +167,11 @@ class LeaseOperations(Engine):
         return Response(status=202)
 
     async def _revoke_all_now(self, ctx: VaultContext, prefix: str, seconds: float) -> Response:
-        def end(step: VaultContext) -> Response:
+        def revoke(step: VaultContext) -> Response:
             revoke_prefix(step.view, prefix)
             return Response()
 
-        await ctx.atomically(end)  # type: ignore[arg-type]  # as above
+        await ctx.atomically(revoke)  # type: ignore[arg-type]  # as above
         try:
             async with asyncio.timeout(seconds):
                 failed, count = await self.lifecycle.vault.jobs.finish_below(ctx.view.namespace.id, prefix, ctx.now_ns)
@@ -187,7 +187,7 @@ class LeaseOperations(Engine):
     @operation("leases/revoke-force/{prefix...}", update=RevokePrefix, sudo=True)
     @operation("revoke-force/{prefix...}", update=RevokePrefix, sudo=True)
     def force_revocation(self, ctx: VaultContext, prefix: str, body: RevokePrefix) -> Response | Later:
-        """Revoke all leases below a prefix, even if their engines cannot undo them."""
+        """Revoke all leases below a prefix, even if their engines cannot revoke the secrets."""
         del body
         if not prefix.strip("/"):
             raise unsupported_path()
@@ -202,7 +202,7 @@ class LeaseOperations(Engine):
 
     @operation("leases/count", read=Count)
     def count_leases(self, ctx: VaultContext, body: Count) -> Response:
-        """Count the leases that could not be ended, by their mounts."""
+        """Count the irrevocable leases, by mount."""
         failing = _irrevocable(ctx, body)
         mounts = self.lifecycle.vault.jobs.mounts(ctx.view)
         accessors = [mounts[job.mount_uuid].accessor for job in failing if job.mount_uuid in mounts]
@@ -210,7 +210,7 @@ class LeaseOperations(Engine):
 
     @operation("leases", read=Count, sudo=True)
     def irrevocable_leases(self, ctx: VaultContext, body: Count) -> Response:
-        """List the leases that could not be ended, and why. They are tried again all the time."""
+        """List the irrevocable leases, with their errors. Their revocation is still retried."""
         failing = _irrevocable(ctx, body)
         leases = [{"lease_id": job.name, "error": redacted(job.error)} for job in failing]
         return Response({"lease_count": len(leases), "leases": sorted(leases, key=lambda each: each["lease_id"])})
@@ -219,7 +219,7 @@ class LeaseOperations(Engine):
     def tidy(self, ctx: VaultContext) -> Response:
         """Do nothing: the server tidies by itself."""
         del ctx
-        return Response(status=202, warnings=["Leases that are over are cleared all the time; nothing was left."])
+        return Response(status=202, warnings=["Expired leases are removed continuously; nothing was left."])
 
 
 def _force(ctx: VaultContext, prefix: str) -> Response:
@@ -235,7 +235,7 @@ def _required(given: str) -> str:
 
 
 def _irrevocable(ctx: VaultContext, body: Count) -> list[Job]:
-    """Return the leases that have often failed to end; no other kind can be counted, as in Vault."""
+    """Return the leases whose revocation keeps failing; no other kind can be counted, as in Vault."""
     if body.type != "irrevocable":
         raise NotFound
     return Jobs(ctx.view).failing(IRREVOCABLE_MAX)
@@ -260,7 +260,7 @@ def _describe(ctx: VaultContext, lease: LeaseRecord) -> dict[str, Any]:
 
 
 def _renewable(ctx: VaultContext, lease_id: str) -> LeaseRecord:
-    """Return the lease of a secret that can be prolonged.
+    """Return the lease of a secret that can be renewed.
 
     Raises:
         InvalidRequest: it cannot.

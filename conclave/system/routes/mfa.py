@@ -42,12 +42,12 @@ class MfaOperations(Engine):
 
 def _codes(payload: object) -> Codes:
     if isinstance(payload, dict):
-        return [(clean_value(method), code) for method, given in payload.items() for code in _texts(given)]
-    return parse_codes(_texts(payload))
+        return [(clean_value(method), code) for method, given in payload.items() for code in _strings(given)]
+    return parse_codes(_strings(payload))
 
 
-def _texts(value: Any) -> list[str]:
-    texts = value if isinstance(value, list) else [value]
-    if not all(isinstance(each, str) for each in texts):
+def _strings(value: Any) -> list[str]:
+    strings = value if isinstance(value, list) else [value]
+    if not all(isinstance(each, str) for each in strings):
         raise InvalidRequest('invalid mfa payload: it has the form {"METHOD": ["CODE"]}, or METHOD:CODE')
-    return texts
+    return strings

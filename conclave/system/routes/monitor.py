@@ -97,7 +97,7 @@ class LogStream:
 
 
 def no_log(_level: str, _form: str, _take: Callable[[str], object]) -> Callable[[], None]:
-    """Reject: a vault without a server has no log."""
+    """Reject: a core without a server has no log."""
     raise InvalidRequest("this server has no log")
 
 

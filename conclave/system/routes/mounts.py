@@ -1,8 +1,8 @@
-"""sys/mounts, sys/auth, sys/remount and what user interfaces ask about mounts.
+"""sys/mounts, sys/auth, sys/remount and sys/internal/ui/mounts.
 
-What a mount is and which paths can be had: `core/routing/mounts.py`. Here are the shapes of requests and answers, the
-check of lifetimes, and what goes with a mount that is removed or moved: its leases end, and if it is removed, its data
-is emptied in the background. Both are one small step in effect, whatever hangs on the mount.
+`core/routing/mounts.py` has the records and the rules for paths; this module has the requests, the responses and the check of
+TTLs. Disabling or moving a mount revokes its leases, and disabling deletes its data in the background. Both take effect in
+one small step, however large the mount is.
 
 Source: Vault's API pages "sys/mounts", "sys/auth", "sys/remount", "sys/internal/ui/mounts"; recorded from a real server.
 """
@@ -50,7 +50,7 @@ from conclave.sdk.names import table_path_of
 from conclave.system.lifecycle import Lifecycle
 
 DESCRIBED_AT_ONCE: Final = 128
-"""How many mounts are described before others have a turn: about 2 ms."""
+"""How many mounts are described before yielding to the event loop: about 2 ms."""
 MIGRATIONS_MAX: Final = 32
 """How many moves of mounts are remembered for `sys/remount/status`."""
 _MIGRATIONS: Final = "migrations"
@@ -67,12 +67,14 @@ _VERSION: Final = "Only the running version: engines come with the server."
 
 
 class Settings(Struct):
-    """What can be set for a mount when it is made, and tuned later; None leaves a setting as it is."""
+    """The settings of a new or tuned mount; None leaves a setting unchanged."""
 
     default_lease_ttl: Annotated[str | None, Meta(description="Lifetime of leases; `system` for the system's.")] = None
     max_lease_ttl: Annotated[str | None, Meta(description="The longest lifetime; `system` for the system's.")] = None
     listing_visibility: Annotated[str | None, Meta(description="`unauth` shows the mount without a token.")] = None
-    token_type: Annotated[str | None, Meta(description="Auth methods: which kind of token logins give.")] = None
+    token_type: Annotated[str | None, Meta(description="Auth methods: the type of the tokens that logins create.")] = (
+        None
+    )
     audit_non_hmac_request_keys: Annotated[list[str] | None, Meta(description="Fields audited in clear.")] = None
     audit_non_hmac_response_keys: Annotated[list[str] | None, Meta(description="Likewise, in responses.")] = None
     passthrough_request_headers: Annotated[
@@ -99,10 +101,10 @@ class NewSettings(Settings):
 
 
 class Enable(Struct):
-    """The mount to make."""
+    """The mount to enable."""
 
     type: Annotated[str, Meta(description='Which engine: "kv", "kv-v2", "approle" …')] = ""
-    description: Annotated[str, Meta(description="For people.")] = ""
+    description: Annotated[str, Meta(description="A human-readable description.")] = ""
     config: Annotated[dict[str, Any], Meta(description="Lifetimes and visibility.")] = {}
     options: Annotated[dict[str, str] | None, Meta(description="The engine's own, such as `version` of kv.")] = None
     local: Annotated[bool, ignored("there is no replication between clusters")] = False
@@ -113,21 +115,21 @@ class Enable(Struct):
 
 
 class Tune(Settings):
-    """What to change of a mount."""
+    """The changes of a mount."""
 
-    description: Annotated[str | None, Meta(description="For people.")] = None
+    description: Annotated[str | None, Meta(description="A human-readable description.")] = None
     options: Annotated[dict[str, str] | None, Meta(description="The engine's own; others stay as they are.")] = None
 
 
 class Remount(Struct):
-    """From where to where."""
+    """The old and the new path of a mount."""
 
     from_: Annotated[str, Meta(description="The mount's path.")] = msgspec.field(default="", name="from")
-    to: Annotated[str, Meta(description="Where it is to be.")] = ""
+    to: Annotated[str, Meta(description="Its new path.")] = ""
 
 
 class Migration(Struct, array_like=True, frozen=True):
-    """A move that was made. New fields come last, with defaults."""
+    """A completed move. New fields go last, with defaults."""
 
     id: str
     source: str
@@ -179,9 +181,9 @@ class MountOperations(Engine):
 
     @operation("mounts/{path...}", delete=True)
     def disable_mount(self, ctx: VaultContext, path: str) -> Response:
-        """Disable a secrets engine: its leases end, its data is deleted."""
+        """Disable a secrets engine: its leases are revoked, its data is deleted."""
         full_path = _named(path, is_auth=False)
-        if is_auth_path(full_path) and _table(ctx).at(full_path) is not None:  # only sys/auth asks for sudo
+        if is_auth_path(full_path) and _table(ctx).at(full_path) is not None:  # only sys/auth requires sudo
             raise InvalidRequest(f'cannot unmount "{full_path}"')
         return _disable(ctx, full_path)
 
@@ -212,12 +214,12 @@ class MountOperations(Engine):
 
     @operation("auth/{path...}", delete=True, sudo=True)
     def disable_method(self, ctx: VaultContext, path: str) -> Response:
-        """Disable an auth method: the tokens that it gave end, its data is deleted."""
+        """Disable an auth method: its tokens are revoked, its data is deleted."""
         return _disable(ctx, _named(path, is_auth=True))
 
     @operation("remount", update=Remount, sudo=True)
     def remount(self, ctx: VaultContext, body: Remount) -> Response:
-        """Move a mount to another path, also into or out of a namespace below; its leases end."""
+        """Move a mount to another path, also into or out of a namespace below; its leases are revoked."""
         source, target = body.from_.strip("/"), body.to.strip("/")
         if not source or not target:
             raise InvalidRequest("both 'from' and 'to' path must be specified as a string")
@@ -228,12 +230,12 @@ class MountOperations(Engine):
         return Response(
             {"migration_id": move.id},
             is_doubled=True,
-            warnings=["The mount has been moved, and its leases have ended; their records are being cleared."],
+            warnings=["The mount has been moved, and its leases are revoked; their records are being cleared."],
         )
 
     @operation("remount/status/{migration_id}", read=True)
     def remount_status(self, ctx: VaultContext, migration_id: str) -> Response:
-        """Show the status of a move; it is over when the leases of the old path have been cleared."""
+        """Show the status of a move; it is complete when the leases of the old path have been cleared."""
         moves = (ctx.storage.get(_MIGRATIONS, Migrations) or Migrations()).moves
         move = next((move for move in moves if move.id == migration_id), None)
         if move is None:
@@ -246,7 +248,7 @@ class MountOperations(Engine):
 
     @operation("internal/ui/mounts", read=True, authenticated=False)
     def visible_mounts(self, ctx: VaultContext) -> Response | Later:
-        """List the mounts that the caller may know of: by its token, or because they are shown to everybody."""
+        """List the mounts that the client's token has access to, and those that are visible without a token."""
         acl = acl_of_caller(ctx)
         tables: dict[str, dict[str, Any]] = {"auth": {}, "secret": {}}
 
@@ -305,7 +307,7 @@ def _describe_all(ctx: VaultContext, *, is_auth: bool) -> Response | Later:
 
 
 def _after_each(mounts: Collection[Mount], work: Callable[[Mount], None], response: Response) -> Response | Later:
-    """Do something for each mount, with turns for others where there are many; then answer."""
+    """Do something for each mount, yielding to the event loop if there are many; then respond."""
     if len(mounts) > DESCRIBED_AT_ONCE:
         return _after_each_later(mounts, work, response)
     for mount in mounts:
@@ -335,7 +337,7 @@ def _describe_tuning(ctx: VaultContext, path: str) -> Response:
     return Response(tuning, is_doubled=True)
 
 
-# -- making and removing --
+# -- enabling and disabling --
 
 
 def _enable(ctx: VaultContext, path: str, body: Enable, known: Mapping[str, Engine]) -> Response:
@@ -385,8 +387,8 @@ def _check_type(kind: str, known: Mapping[str, Engine], *, is_auth: bool) -> Non
         raise InvalidRequest("token credential backend cannot be instantiated")
     if kind in BUILT_IN_TYPES:
         raise InvalidRequest(f'mount type of "{kind}" is not mountable')
-    present = kind if is_auth else "kv" if kind == "kv-v1" else OLDER_TYPES.get(kind, kind)
-    if present not in known:
+    current = kind if is_auth else "kv" if kind == "kv-v1" else OLDER_TYPES.get(kind, kind)
+    if current not in known:
         raise InvalidRequest(f"plugin not found in the catalog: {kind}")
 
 

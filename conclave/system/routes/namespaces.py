@@ -134,7 +134,7 @@ class NamespaceOperations(Engine):
 
     @operation("namespaces/{path...}", delete=True)
     def delete_namespace(self, ctx: VaultContext, path: str) -> Response:
-        """Delete a child namespace: its tokens end at once, its accounts and data in the background."""
+        """Delete a child namespace: its tokens are revoked at once, its accounts and data are deleted in the background."""
         namespace = child_named(ctx, path)
         if namespace is None:
             return Response(warnings=[ABSENT])

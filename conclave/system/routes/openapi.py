@@ -1,6 +1,6 @@
-"""What the declarations of engines say about their paths, for tools and for people: OpenAPI 3.0, and help on one path.
+"""Builds the OpenAPI 3.0 document and path help from the declarations of engines.
 
-Pure. The declarations are also what routes and validates, so what is said here cannot differ from what is done.
+Pure. The same declarations route and validate requests, so the documentation cannot differ from the behaviour.
 Source: the OpenAPI Specification 3.0.2; Vault's page "/sys/internal/specs/openapi".
 """
 
@@ -39,7 +39,7 @@ def openapi(mounts: Iterable[bytes], version: str) -> bytes:
     """Return the document, JSON text, of all paths below some mounts.
 
     Args:
-        mounts: what `mount_paths` returned of each.
+        mounts: the result of `mount_paths` for each.
         version: of the server.
     """
     document = {
@@ -89,7 +89,7 @@ def _encoded_items(engine: type[Engine]) -> dict[str, dict[str, Any]]:
 
 
 def _generic_paths(path: str, engine: type[Engine]) -> dict[str, Any]:
-    """Return the path items of a mount whose path is a parameter, with the present one as its default."""
+    """Return the path items of a mount whose path is a parameter, with the current one as its default."""
     table, name = (AUTH_PREFIX if is_auth_path(path) else ""), table_path_of(path).strip("/")
     parameter = f"{re.sub(r'[^A-Za-z0-9]', '_', name)}_mount_path"
     described = {
@@ -170,8 +170,8 @@ class Field(Struct, frozen=True):
     """One field of an operation.
 
     Attributes:
-        kind: its type in JSON's words: "string", "integer", "boolean", "number", "array", "object".
-        item_kind: what an array holds.
+        kind: its type in JSON Schema: "string", "integer", "boolean", "number", "array", "object".
+        item_kind: the type of an array's items.
     """
 
     name: str
@@ -245,7 +245,7 @@ def _schema(field: Field) -> dict[str, Any]:
 
 
 def help_text(engine: type[Engine], relative_path: str) -> str | None:
-    """Return help on a path of an engine; None if it has no such path. On the mount itself: what paths there are."""
+    """Return help on a path of an engine; None if it has no such path. On the mount itself: its paths."""
     if not relative_path:
         return _help_on_engine(engine)
     declarations = engine.declarations_of(relative_path)

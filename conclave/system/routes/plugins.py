@@ -26,7 +26,7 @@ ANY_KIND: Final = "unknown"
 MOUNTS_MAX: Final = 1024
 """Limit of the mounts that one reload names."""
 AT_ONCE: Final = 64
-"""Mounts or namespaces examined before other requests get a turn."""
+"""Mounts or namespaces examined before yielding to the event loop."""
 _BUILT_IN_ONLY: Final = "engines, auth methods and database plugins come with the server"
 
 
@@ -95,7 +95,7 @@ class PluginOperations(Engine):
 
     @operation("plugins/catalog/{kind}/{name}", delete=True, writes=False, sudo=True)
     def deregister(self, ctx: VaultContext, kind: str, name: str) -> Response:
-        """Refuse to remove a built-in plugin; there are no others."""
+        """Reject: built-in plugins cannot be removed, and there are no others."""
         if name in _built_in(ctx.view, kind):
             raise InvalidRequest(f'cannot deregister "{name}": {_BUILT_IN_ONLY}')
         return Response()

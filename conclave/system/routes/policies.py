@@ -1,7 +1,7 @@
 """sys/policies/acl, the older sys/policy, sys/capabilities, and the permissions of a token.
 
 `core/policy/policies.py` has the language and the storage, `core/policy/acl.py` the evaluation of rules; this module
-has the requests and answers. Source: Vault's API pages "sys/policies", "sys/policy", "sys/capabilities"; recorded from
+has the requests and responses. Source: Vault's API pages "sys/policies", "sys/policy", "sys/capabilities"; recorded from
 a real server.
 """
 
@@ -34,15 +34,15 @@ from conclave.sdk.engine import Engine, Feature, Later, Response, operation
 from conclave.sdk.errors import InvalidRequest, NotFound
 from conclave.sdk.names import ROOT
 
-EXPIRATION: Final = "When the policy ends: RFC 3339, or seconds since 1970."
+EXPIRATION: Final = "When the policy expires: RFC 3339, or seconds since 1970."
 NOT_UPGRADED: Final = "some nodes may run a version that cannot read this policy; upgrade them first, or write {}"
 PLAINER: Final = "it without unusual spaces, last commas and expirations"
 PATHS_MAX: Final = 10_000
-"""Limit of paths in one request; user interfaces ask for a few dozen."""
+"""Limit of paths in one request; user interfaces send a few dozen."""
 PIECE: Final = 256
-"""Policies or paths processed before other requests get a turn."""
+"""Policies or paths processed before yielding to the event loop."""
 PATHS_AT_ONCE: Final = 16
-"""Paths processed between two turns; each may be compared with thousands of rules."""
+"""Paths processed in one event loop iteration; each may be compared with thousands of rules."""
 
 
 class PolicyRead(Struct):
@@ -144,7 +144,7 @@ class PolicyOperations(Engine):
     @operation("policies/acl/{name...}", update=PolicyWrite)
     def write_policy(self, ctx: VaultContext, name: str, body: PolicyWrite) -> Response:
         """Create or replace a policy."""
-        self._write(ctx, name, body.policy, body, _end_of(ctx, body))
+        self._write(ctx, name, body.policy, body, _expiry_of(ctx, body))
         return Response()
 
     @operation("policies/acl/{name...}", patch=PolicyPatch)
@@ -156,7 +156,7 @@ class PolicyOperations(Engine):
         text = before.text if body.policy is None else body.policy
         if body.cas is None and not before.cas_required:
             body.cas = before.version
-        self._write(ctx, name, text, body, _end_of(ctx, body) or before.expires_ns)
+        self._write(ctx, name, text, body, _expiry_of(ctx, body) or before.expires_ns)
         return Response()
 
     @operation("policies/acl/{name...}", delete=True)
@@ -199,7 +199,7 @@ class PolicyOperations(Engine):
     def write_legacy(self, ctx: VaultContext, name: str, body: LegacyPolicyWrite) -> Response:
         """Create or replace a policy."""
         text = body.policy or body.rules
-        self._write(ctx, name, text, body, _end_of(ctx, body))
+        self._write(ctx, name, text, body, _expiry_of(ctx, body))
         return Response(warnings=[] if body.policy else ["'rules' is deprecated, please use 'policy' instead"])
 
     @operation("policy/{name...}", delete=True)
@@ -222,7 +222,7 @@ class PolicyOperations(Engine):
         if not body.token:
             raise InvalidRequest("1 error occurred:\n\t* no token found\n\n")
         record = find_token(ctx.view, body.token)
-        return _capabilities(_acl_of_good(ctx, record), body.paths or body.path)
+        return _capabilities(_acl_of_valid(ctx, record), body.paths or body.path)
 
     @operation("capabilities-accessor", update=AccessorPaths, writes=False)
     def accessor_capabilities(self, ctx: VaultContext, body: AccessorPaths) -> Response | Later:
@@ -232,7 +232,7 @@ class PolicyOperations(Engine):
         record = tokens_of(ctx.view).lookup_accessor(ctx.view.area(AREA_TOKENS), body.accessor, ctx.now_ns)
         if record is None:
             raise InvalidRequest("1 error occurred:\n\t* invalid accessor\n\n")
-        return _capabilities(_acl_of_good(ctx, record), body.paths or body.path)
+        return _capabilities(_acl_of_valid(ctx, record), body.paths or body.path)
 
     @operation("internal/ui/resultant-acl", read=True)
     def resultant_acl(self, ctx: VaultContext) -> Response:
@@ -246,7 +246,7 @@ class PolicyOperations(Engine):
 
 
 def _below(view: StateView, start: str, *, is_open: bool) -> tuple[Router, str] | None:
-    """Find the namespace of a rule; see `policy_warnings.Below`."""
+    """Find the namespace of a rule; see `lint.Below`."""
     namespace, rest = view.namespaces.descend(view.namespace, start)
     if is_open and "/" not in rest and view.namespaces.has_children(namespace):
         return None
@@ -265,7 +265,7 @@ def _read(ctx: VaultContext, name: str) -> StoredPolicy:
 
 
 async def _existing(ctx: VaultContext, prefix: str) -> AsyncIterator[StoredPolicy]:
-    """Yield the policies with this prefix, with regular turns for other requests."""
+    """Yield the policies with this prefix, pausing regularly for other requests."""
     store = _store(ctx)
     start = f"{prefix.strip('/').lower()}/" if prefix else ""
     found = (store.read(name) if name.startswith(start) else None for name in store.names())
@@ -288,7 +288,7 @@ async def _list_in_detail(ctx: VaultContext, prefix: str) -> Response:
     return Response({"keys": list(found), "key_info": found})
 
 
-def _end_of(ctx: VaultContext, body: PolicyWrite | PolicyPatch) -> int:
+def _expiry_of(ctx: VaultContext, body: PolicyWrite | PolicyPatch) -> int:
     """Return the expiration of a policy; 0 if there is none.
 
     Raises:
@@ -320,7 +320,7 @@ def _describe(stored: StoredPolicy, text_key: str) -> dict[str, Any]:
     return described
 
 
-def _acl_of_good(ctx: VaultContext, record: TokenRecord | None) -> Acl:
+def _acl_of_valid(ctx: VaultContext, record: TokenRecord | None) -> Acl:
     """Return the permissions of a token.
 
     Raises:
@@ -336,7 +336,7 @@ def _capabilities(acl: Acl, paths: list[str]) -> Response | Later:
     if not paths:
         raise InvalidRequest("paths must be supplied")
     if len(paths) > PATHS_MAX:
-        raise InvalidRequest(f"at most {PATHS_MAX} paths can be asked for at once, not {len(paths)}")
+        raise InvalidRequest(f"at most {PATHS_MAX} paths can be checked at once, not {len(paths)}")
     found = ((path, acl.capabilities(path.removeprefix("/"))) for path in paths)
     return _capable(dict(found), paths) if len(paths) <= PATHS_AT_ONCE else _capable_later(found, paths)
 

@@ -24,7 +24,7 @@ from conclave.sdk.errors import InvalidRequest, NotFound, Unavailable
 from conclave.sdk.fields.marks import needs
 
 RATE_MAX: Final = 1e9
-"""More requests in an interval than anybody can make."""
+"""More requests in an interval than any client can send."""
 INTERVAL_SECONDS_MAX: Final = 366 * 24 * 3600
 LEASES_MAX: Final = 2**53
 TEXT_BYTES_MAX: Final = 1024
@@ -44,7 +44,7 @@ class QuotaConfig(Struct):
 
     enable_rate_limit_audit_logging: Annotated[bool, Meta(description="Whether rejected requests are audited.")] = False
     enable_rate_limit_response_headers: Annotated[
-        bool, Meta(description="Whether answers tell how many requests are left.")
+        bool, Meta(description="Whether responses show how many requests are left.")
     ] = False
     rate_limit_exempt_paths: Annotated[
         list[str], Meta(description="Paths without a limit; all below one that ends in `/` or `*`.")
@@ -57,9 +57,9 @@ class QuotaConfig(Struct):
 
 
 class RateLimitWrite(Struct):
-    """A limit to make or change."""
+    """A limit to create or change."""
 
-    rate: Annotated[float, Meta(description="How many requests an address may make within the interval.")] = 0.0
+    rate: Annotated[float, Meta(description="How many requests an address may send within the interval.")] = 0.0
     path: Annotated[str, _PATH] = ""
     interval: Annotated[str, Meta(description="The interval, a second by default.")] = ""
     block_interval: Annotated[str, Meta(description="How long a client is rejected after exceeding the rate.")] = ""

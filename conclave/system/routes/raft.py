@@ -34,7 +34,7 @@ NODE_ID_CHARACTERS_MAX: Final = 255
 """The longest accepted node id. Anyone may request a challenge, so longer ones are rejected before any cryptography."""
 
 STATEMENT_CHARACTERS_MAX: Final = 128 * 1024
-"""Anyone may send a statement; longer ones are rejected before decoding."""
+"""Anyone may send a signed address; longer ones are rejected before decoding."""
 
 
 class Join(Struct):
@@ -45,7 +45,7 @@ class Join(Struct):
     leader_client_cert: Annotated[str, Meta(description="PEM of a client certificate for that API.")] = ""
     leader_client_key: Annotated[str, Meta(description="PEM of that certificate's key.")] = ""
     leader_tls_servername: Annotated[str, Meta(description="Name to expect in its certificate.")] = ""
-    retry: Annotated[bool, Meta(description="Keep trying in the background if the cluster does not answer.")] = False
+    retry: Annotated[bool, Meta(description="Keep trying in the background if the cluster does not respond.")] = False
     non_voter: Annotated[bool, Meta(description="Join as a non-voter.")] = False
     auto_join: Annotated[str, Meta(description="Not supported: must be empty.")] = ""
 
@@ -81,7 +81,9 @@ class MemberAddress(Struct):
 
     statement: Annotated[
         str,
-        Meta(description="The member's signed answer to a challenge, base64; without it, a new challenge is returned."),
+        Meta(
+            description="The member's signed response to a challenge, base64; without it, a new challenge is returned."
+        ),
     ] = ""
 
 
@@ -140,7 +142,7 @@ class RaftOperations(Engine):
 
     @operation("step-down", update=StepDown, sudo=True, is_local=True)
     async def step_down(self, ctx: Context, body: StepDown) -> Response:
-        """Let the active node hand leadership over; any node can be asked."""
+        """Let the active node hand leadership over; any node accepts the request."""
         vault = self.lifecycle.vault
         if vault.is_active:
             if body.leader in ("", self.lifecycle.node.node_id):
@@ -233,7 +235,7 @@ class RaftOperations(Engine):
 
     @operation("storage/raft/bootstrap/address", update=MemberAddress, authenticated=False, while_sealed=True)
     def address(self, ctx: Context, body: MemberAddress) -> Response:
-        """Exchange addresses with a member that has moved; only signed requests of members are answered."""
+        """Exchange addresses with a member that has moved; only signed requests of members are served."""
         del ctx
         discovery = self.lifecycle.vault.membership.discovery
         if discovery is None:
@@ -268,7 +270,7 @@ class RaftOperations(Engine):
 
     @operation("storage/raft/remove-peer", update=ServerId)
     async def remove_peer(self, ctx: Context, body: ServerId) -> Response:
-        """Remove a member; it refuses to serve afterwards."""
+        """Remove a member; it rejects all requests afterwards."""
         del ctx
         _check_is_named(body)
         await _changed(self.lifecycle.vault.membership.remove(body.server_id))

@@ -1,6 +1,6 @@
 """Hides fields of the responses that need no token, for listeners with `redact_…`. A client with a valid token sees them.
 
-Source: Vault's page "TCP listener"; answers measured on a real server.
+Source: Vault's page "TCP listener"; responses measured on a real server.
 """
 
 from typing import Any, Final
@@ -32,5 +32,5 @@ def _has_valid_token(request: Request, vault: Vault) -> bool:
         return False
     try:
         return find_token(vault.view(vault.keys, vault.store.reading()), request.token) is not None
-    except StorageError:  # these paths must answer on a corrupt node, too
+    except StorageError:  # these paths must respond on a corrupt node, too
         return False

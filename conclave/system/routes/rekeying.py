@@ -1,6 +1,6 @@
 """sys/rotate/root, rotate/recovery, rekey and rekey-recovery-key: a new root key, new key shares, new recovery keys.
 
-`sys/rotate/root` itself needs no quorum: it keeps the present shares. With an automatic seal, the recovery keys form the
+`sys/rotate/root` itself needs no quorum: it keeps the current shares. With an automatic seal, the recovery keys form the
 quorum, and the ceremony for the root key returns no shares. `ceremonies.py` explains the two families of paths.
 """
 
@@ -72,7 +72,7 @@ class RekeyOperations(QuorumOperations):
     @operation("rotate/root/init", update=StartRekey)
     @operation("rotate/recovery/init", update=StartRekey)
     def start_rotation(self, ctx: VaultContext, body: StartRekey) -> Started:
-        """Start a change of the shares. A vault without recovery keys returns its first ones at once."""
+        """Start a change of the shares. A cluster without recovery keys returns its first ones at once."""
         if _is_recovery(ctx) and not self._required:
             return self._first_recovery_keys(ctx, body)
         return self._start_rekey(ctx, body, lambda: Response(self._rotation_status(ctx)))
@@ -87,7 +87,7 @@ class RekeyOperations(QuorumOperations):
     @operation("rotate/root/update", update=GiveShare)
     @operation("rotate/recovery/update", update=GiveShare)
     def update_rotation(self, ctx: VaultContext, body: GiveShare) -> Response | Later:
-        """Enter one of the present shares; the response to the last one has the new shares, also when it is repeated."""
+        """Enter one of the current shares; the response to the last one has the new shares, also when it is repeated."""
         return self._give_share(ctx, body, self._rotation_status, is_bare=False)
 
     @operation("rotate/root/verify", read=True, writes=True)
@@ -99,7 +99,7 @@ class RekeyOperations(QuorumOperations):
     @operation("rotate/root/verify", update=GiveShare)
     @operation("rotate/recovery/verify", update=GiveShare)
     def verify_rotation(self, ctx: VaultContext, body: GiveShare) -> Response | Later:
-        """Enter one of the new shares; the last one puts them in force."""
+        """Enter one of the new shares; the last one puts them into effect."""
         return self._verify(ctx, body, is_bare=False)
 
     @operation("rotate/root/verify", delete=True)
@@ -136,7 +136,7 @@ class RekeyOperations(QuorumOperations):
     @operation("rekey/update", update=GiveShare)
     @operation("rekey-recovery-key/update", update=GiveShare)
     def update_rekey(self, ctx: VaultContext, body: GiveShare) -> Response | Later:
-        """Enter one of the present shares; the response to the last one has the new shares, also when it is repeated."""
+        """Enter one of the current shares; the response to the last one has the new shares, also when it is repeated."""
         return self._give_share(ctx, body, self._rekey_status, is_bare=True)
 
     @operation("rekey/verify", read=True, writes=True)
@@ -148,7 +148,7 @@ class RekeyOperations(QuorumOperations):
     @operation("rekey/verify", update=GiveShare)
     @operation("rekey-recovery-key/verify", update=GiveShare)
     def verify_rekey(self, ctx: VaultContext, body: GiveShare) -> Response | Later:
-        """Enter one of the new shares; the last one puts them in force."""
+        """Enter one of the new shares; the last one puts them into effect."""
         return self._verify(ctx, body, is_bare=True)
 
     @operation("rekey/verify", delete=True)
@@ -245,12 +245,12 @@ class RekeyOperations(QuorumOperations):
         self.lifecycle.seal_manager.verify(NO_KEY)  # the number of shares is stored in clear, and proves nothing
         self._start_now(ctx, body, prepared)
         rekey = self._rekey(ctx)
-        nonce, made = rekey.nonce, rekey.create(ctx.random)
-        complete = Response(self._rekeyed(ctx, made, nonce) | {"n": body.secret_shares, "t": body.secret_threshold})
+        nonce, created = rekey.nonce, rekey.create(ctx.random)
+        complete = Response(self._rekeyed(ctx, created, nonce) | {"n": body.secret_shares, "t": body.secret_threshold})
         if rekey.needs_verification:
             return complete
         try:
-            return await self._put_in_force(ctx, made, "", nonce, complete)
+            return await self._put_into_effect(ctx, created, "", nonce, complete)
         finally:
             rekey.finish(nonce)
 
@@ -261,14 +261,14 @@ class RekeyOperations(QuorumOperations):
         response = _respond_again(ctx, body.key, nonce)
         if response is not None:
             return Response(response, is_bare=is_bare)
-        made = self._rekey(ctx).give(body.key, nonce, self._required, self.lifecycle.seal_manager.verify, ctx.random)
-        if made is None:
+        created = self._rekey(ctx).give(body.key, nonce, self._required, self.lifecycle.seal_manager.verify, ctx.random)
+        if created is None:
             return Response(status(ctx), is_bare=is_bare)
-        complete = Response(self._rekeyed(ctx, made, nonce), is_bare=is_bare)
+        complete = Response(self._rekeyed(ctx, created, nonce), is_bare=is_bare)
         return (
             complete
-            if self._rekey(ctx).unverified is made
-            else self._put_in_force(ctx, made, body.key, nonce, complete)
+            if self._rekey(ctx).unverified is created
+            else self._put_into_effect(ctx, created, body.key, nonce, complete)
         )
 
     def _verify(self, ctx: VaultContext, body: GiveShare, *, is_bare: bool) -> Response | Later:
@@ -276,25 +276,25 @@ class RekeyOperations(QuorumOperations):
         response = _respond_again(ctx, body.key, nonce)
         if response is not None:
             return Response(response, is_bare=is_bare)
-        made = self._rekey(ctx).verify(body.key, nonce, ctx.random)
-        if made is None:
+        created = self._rekey(ctx).verify(body.key, nonce, ctx.random)
+        if created is None:
             return Response(self._verification_status(ctx), is_bare=is_bare)
         complete = Response({"complete": True, "nonce": nonce}, is_bare=is_bare)
-        return self._put_in_force(ctx, made, body.key, nonce, complete)
+        return self._put_into_effect(ctx, created, body.key, nonce, complete)
 
-    async def _put_in_force(
-        self, ctx: VaultContext, made: NewShares, key: str, nonce: str, complete: Response
+    async def _put_into_effect(
+        self, ctx: VaultContext, created: NewShares, key: str, nonce: str, complete: Response
     ) -> Response:
         """Put the new shares into effect, and store the response for the client that entered the last share."""
         ceremony = self._rekey(ctx).nonce
-        write = await self._writer(made)
+        write = await self._writer(created)
 
         def step(inner: VaultContext, root_key: bytes) -> Response:
             if self._rekey(ctx).nonce != ceremony:  # cancelled in the meantime
                 raise InvalidRequest(NOT_STARTED)
             write(inner.view, root_key)
             if self._rekey(ctx).has_backup:
-                _backups(inner).put(Backup(ceremony, made.encrypted))
+                _backups(inner).put(Backup(ceremony, created.encrypted))
             if _is_recovery(ctx):
                 self.lifecycle.rekey.cancel()  # the old recovery keys may have authorised it
             if key:
@@ -305,12 +305,12 @@ class RekeyOperations(QuorumOperations):
         self._rekey(ctx).finish(ceremony)
         return response
 
-    async def _writer(self, made: NewShares) -> RootKeyWriter:
+    async def _writer(self, created: NewShares) -> RootKeyWriter:
         if self._seal_config.is_automatic:
             return await self.lifecycle.seal_manager.prepare(
-                Recovery.of(made.key, made.config) if made.shares else None
+                Recovery.of(created.key, created.config) if created.shares else None
             )
-        return lambda view, root_key: put_seal(view, made.config, made.key, root_key)
+        return lambda view, root_key: put_seal(view, created.config, created.key, root_key)
 
     def _rotation_status(self, ctx: VaultContext) -> dict[str, Any]:
         rekey = self._rekey(ctx)
@@ -343,13 +343,13 @@ class RekeyOperations(QuorumOperations):
         }
         return status | ({"verification_nonce": rekey.verification_nonce} if rekey.verification_nonce else {})
 
-    def _rekeyed(self, ctx: VaultContext, made: NewShares, nonce: str) -> dict[str, Any]:
+    def _rekeyed(self, ctx: VaultContext, created: NewShares, nonce: str) -> dict[str, Any]:
         """Return the new shares, which are shown only once."""
         return {
             "backup": self._rekey(ctx).has_backup,
             "complete": True,
-            "keys": [share.hex() for share in made.shown],
-            "keys_base64": [encode_share(share) for share in made.shown],
+            "keys": [share.hex() for share in created.shown],
+            "keys_base64": [encode_share(share) for share in created.shown],
             "nonce": nonce,
             "pgp_fingerprints": self._rekey(ctx).fingerprints or None,
             "verification_nonce": self._rekey(ctx).verification_nonce,
@@ -381,8 +381,8 @@ async def _prepared(ctx: VaultContext, body: StartRekey, numbers: SealConfig) ->
     """Return new shares for the request's PGP keys; None if it has none."""
     if not body.pgp_keys:
         return None
-    made = new_shares(numbers, ctx.random)
-    return structs.replace(made, encrypted=await encrypt_shares("pgp_keys", body.pgp_keys, made.shares))
+    created = new_shares(numbers, ctx.random)
+    return structs.replace(created, encrypted=await encrypt_shares("pgp_keys", body.pgp_keys, created.shares))
 
 
 def _respond_again(ctx: VaultContext, key: str, nonce: str) -> dict[str, Any] | None:

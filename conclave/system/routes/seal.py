@@ -1,6 +1,6 @@
 """sys/init, seal-status, unseal, seal: initialising, unsealing and sealing a node.
 
-All but `seal` work in any state of the node, on the addressed node itself, and answer without the envelope, as in Vault (API
+All but `seal` work in any state of the node, on the addressed node itself, and respond without the envelope, as in Vault (API
 documentation, "System backend"). `system/lifecycle.py` has the logic.
 """
 
@@ -56,21 +56,25 @@ class SealOperations(Engine):
             return await self._initialize_automatic(body)
         if body.recovery_shares or body.recovery_threshold or body.recovery_pgp_keys:
             raise InvalidRequest("recovery shares need an auto-unseal, which is not configured")
-        made = await self.lifecycle.initialize(
+        created = await self.lifecycle.initialize(
             body.secret_shares, body.secret_threshold, body.pgp_keys, body.root_token_pgp_key
         )
-        data = {"keys": made.shares_hex, "keys_base64": made.shares_base64, "root_token": made.root_token}
+        data = {"keys": created.shares_hex, "keys_base64": created.shares_base64, "root_token": created.root_token}
         return Response(data, is_bare=True)
 
     async def _initialize_automatic(self, body: Initialize) -> Response:
         given = ",".join(name for name in ("secret_shares", "secret_threshold", "pgp_keys") if getattr(body, name))
         if given:
             raise InvalidRequest(f"parameters {given} not applicable to seal type {self.lifecycle.seals.type}")
-        made = await self.lifecycle.initialize(
+        created = await self.lifecycle.initialize(
             body.recovery_shares, body.recovery_threshold, body.recovery_pgp_keys, body.root_token_pgp_key
         )
-        recovery = {"recovery_keys": made.shares_hex, "recovery_keys_base64": made.shares_base64} if made.shares else {}
-        return Response({"keys": [], "keys_base64": [], **recovery, "root_token": made.root_token}, is_bare=True)
+        recovery = (
+            {"recovery_keys": created.shares_hex, "recovery_keys_base64": created.shares_base64}
+            if created.shares
+            else {}
+        )
+        return Response({"keys": [], "keys_base64": [], **recovery, "root_token": created.root_token}, is_bare=True)
 
     @operation("seal-status", read=True, authenticated=False, while_sealed=True)
     def seal_status(self, ctx: Context) -> Response:

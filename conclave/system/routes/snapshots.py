@@ -10,7 +10,7 @@ other operation.
 * `snapshot-force` also accepts a state with other keys, if the node is the only member. The node is sealed before the
   response is sent; afterwards, the shares of the restored state unseal it.
 
-Source: Vault's API page "sys/storage/raft"; recorded from a real server, which answers invalid files with 500 instead of 400.
+Source: Vault's API page "sys/storage/raft"; recorded from a real server, which rejects invalid files with 500 instead of 400.
 """
 
 from conclave.core.node.forwarding import NO_LEADER
@@ -29,18 +29,18 @@ class SnapshotOperations(Engine):
 
     @operation("storage/raft/snapshot", read=True, is_local=True)
     async def save_snapshot(self, ctx: Context) -> Response:
-        """Save the state of the whole vault, sealed, to a file."""
+        """Save the whole state, encrypted, to a file."""
         del ctx
         return Response(download=await self.snapshots.save())
 
     @operation("storage/raft/snapshot", update=True, is_local=True)
     async def restore_snapshot(self, ctx: Context) -> Response:
-        """Restore the state of the whole vault from a file that was saved by this cluster."""
+        """Restore the whole state from a file that was saved by this cluster."""
         return await self._restore(ctx, is_forced=False)
 
     @operation("storage/raft/snapshot-force", update=True, is_local=True)
     async def force_snapshot(self, ctx: Context) -> Response:
-        """Restore the state of the whole vault from a file, even of a vault with other keys."""
+        """Restore the whole state from a file, even of a cluster with other keys."""
         return await self._restore(ctx, is_forced=True)
 
     async def _restore(self, ctx: Context, *, is_forced: bool) -> Response:

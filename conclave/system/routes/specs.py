@@ -1,7 +1,7 @@
-"""sys/internal/specs/openapi, and help on any path: what can be asked of this server, made from the declarations.
+"""sys/internal/specs/openapi, and help on any path, generated from the declarations.
 
-Both show a caller the mounts that its token may use, and those that are shown to everybody. Help is asked for as
-`GET <path>?help=1`; the API hands that over as `sys/internal/help/<path>`.
+Both show a caller the mounts that its token may use, and those that are shown to everybody. Help is requested with
+`GET <path>?help=1`; the API translates that to `sys/internal/help/<path>`.
 """
 
 from collections.abc import Iterable
@@ -23,7 +23,7 @@ from conclave.sdk.fields.marks import ignored
 from conclave.system.routes import openapi
 
 PIECE: Final = 128
-"""How many mounts are described before others have a turn: about 2 ms."""
+"""How many mounts are described before yielding to the event loop: about 2 ms."""
 JSON: Final = "application/json"
 
 
@@ -44,7 +44,7 @@ class SpecOperations(Engine):
     @operation("internal/specs/openapi", read=SpecFields, authenticated=False)
     @operation("internal/specs/openapi", update=SpecFields, writes=False, authenticated=False)
     def describe_api(self, ctx: VaultContext, body: SpecFields) -> Response | Later:
-        """Describe all paths that the caller may know of, as OpenAPI."""
+        """Describe all paths that are visible to the client, as OpenAPI."""
         acl = acl_of_caller(ctx)
         mounts = sorted(ctx.view.router.mounts, key=lambda mount: mount.path)
         described = (_described(ctx, acl, mount, is_generic=body.generic_mount_paths) for mount in mounts)
@@ -72,7 +72,7 @@ class SpecOperations(Engine):
 
 
 def _described(ctx: VaultContext, acl: Acl | None, mount: Mount, *, is_generic: bool) -> bytes:
-    """Return the paths of a mount; nothing if the caller may not know of it."""
+    """Return the paths of a mount; nothing if it is not visible to the client."""
     is_shown = (acl is not None and acl.reaches(mount.path)) or mount.listing_visibility == "unauth"
     engine = _engine_of(ctx, mount)
     return (

@@ -21,7 +21,7 @@ from conclave.sdk.errors import NotFound
 from conclave.system.lifecycle import Lifecycle
 
 COUNTED_MAX: Final = 1000
-"""Names counted before other requests get a turn."""
+"""Names counted before yielding to the event loop."""
 
 
 class WhichLocked(Struct):

@@ -1,9 +1,6 @@
 """Automatic seals: the key services that encrypt the unseal key.
 
-    service     the interface, and helpers for libraries and secrets
-    choice      which of a node's seals opens a state, and whether a migration is due
-    static, transit, hsm, aws, google, azure    one service each
-
+    Start with `service.py`, the interface. `choice.py` decides which seal opens a state; each other file is one service.
 For a new service, add a file here, a block in `config/seals.py`, and a line in `_SERVICES`.
 """
 

@@ -39,7 +39,7 @@ class Seals(Struct, frozen=True):
         return SHAMIR if self.current is None else self.current.type
 
     def is_migration(self, config: SealConfig) -> bool:
-        """Tell whether the configuration asks to move this state to another seal."""
+        """Tell whether the configuration moves this state to another seal."""
         if config.stored_key is None:
             return self.current is not None
         if self.disabled is None or self.disabled.type != config.type:

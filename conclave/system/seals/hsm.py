@@ -1,7 +1,8 @@
 """`seal "pkcs11"`: AES-GCM or RSA-OAEP with a key that stays in a hardware security module.
 
-The node logs in once. After a failure it initialises the library again, so that a module that was away needs no restart. A
-rejected PIN is not sent again, because modules lock the user after a few attempts. Source: PKCS #11 version 2.40.
+The node logs in once. After a failure it initialises the library again, so that a module that was unreachable needs no
+restart. A rejected PIN is not sent again, because modules lock the user after a few attempts. Source: PKCS #11 version
+2.40.
 """
 
 import contextlib

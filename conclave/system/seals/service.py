@@ -4,8 +4,8 @@ Rules it enforces:
 
 * Every call has a time limit, and none blocks the event loop.
 * Every failure is a `SealFailed` with one line that names the seal and the cause.
-* A sealed node answers anyone, so it shows only the kind of a failure. The service's address and words go to the log.
-* A ciphertext is used only after the service has decrypted it again. Otherwise, a missing permission would lose the vault.
+* A sealed node responds to anyone, so it shows only the kind of a failure. The service's address and words go to the log.
+* A ciphertext is used only after the service has decrypted it again. Otherwise, a missing permission would lose all data.
 """
 
 import asyncio
@@ -34,15 +34,17 @@ NETWORK_SECONDS_MAX: Final = 8
 REASON_CHARACTERS_MAX: Final = 500
 SECRET_BYTES_MAX: Final = 64 * 1024
 """Limit of a file with a key, a token or a PIN."""
+_STATUS: Final = "(?:answered|responded|returned)(?: with)? "
+"""Precedes the HTTP status in the messages of `transit.py` and of the HTTP client."""
 _KINDS: Final = {
     "the certificate is not trusted": "certificate",
     "no response in time": "within|timed? ?out|deadline",
     "connection refused": "connection refused",
     "the service is unreachable": "connect|resolve|name or service|unreachable",
     "the token rejected the PIN": r"\bpin\b",
-    "permission denied": r"answered 40[13]|denied|forbidden|unauthori|unauthenti|credential|authenticat",
-    "the key was not found": "not ?found|no such|no suitable|answered 404",
-    "the service is unavailable": r"answered 5\d\d|unavailable|sealed",
+    "permission denied": f"{_STATUS}40[13]|denied|forbidden|unauthori|unauthenti|credential|authenticat",
+    "the key was not found": f"not ?found|no such|no suitable|{_STATUS}404",
+    "the service is unavailable": rf"{_STATUS}5\d\d|unavailable|sealed",
 }
 """The kinds of failure, with the words by which the first one that fits is chosen."""
 
@@ -107,7 +109,7 @@ class KeyService(ABC):
         """Keep the credentials valid while the node runs."""
 
     async def cluster_id(self) -> str:
-        """Return the id of the service's cluster; empty if it is no vault, or does not show it."""
+        """Return the id of the service's cluster; empty if it is no Vault-compatible server, or does not show it."""
         return ""
 
     @abstractmethod
@@ -138,11 +140,11 @@ class BlockingService(KeyService):
 
     @abstractmethod
     def _encrypt_blocking(self, plaintext: bytes) -> tuple[str, bytes]:
-        """See `KeyService._encrypt`."""
+        """Do the work of `_encrypt`, in the thread."""
 
     @abstractmethod
     def _decrypt_blocking(self, stored: StoredKey) -> bytes:
-        """See `KeyService._decrypt`."""
+        """Do the work of `_decrypt`, in the thread."""
 
     async def _encrypt(self, plaintext: bytes) -> tuple[str, bytes]:
         return await self._in_thread(lambda: self._encrypt_blocking(plaintext))
@@ -178,7 +180,7 @@ def secret_bytes(value: str) -> bytes:
 
 
 def secret_text(value: str, key: str) -> str:
-    """Return `secret_bytes` as a text without surrounding white space; `key` names it in errors."""
+    """Return `secret_bytes` as a string without surrounding white space; `key` names it in errors."""
     return clean_value(decode_text(secret_bytes(value), key))
 
 

@@ -80,7 +80,7 @@ class Rekey:
         self._progress = Progress()
         self._verification = Progress()
         self._unverified: NewShares | None = None
-        self._made: dict[bytes, NewShares] = {}  # by the last share, until they take effect
+        self._created: dict[bytes, NewShares] = {}  # by the last share, until they take effect
 
     @property
     def is_started(self) -> bool:
@@ -139,7 +139,7 @@ class Rekey:
         self.__init__()  # type: ignore[misc]  # a new start is what a cancelled one is
 
     def give(self, text: str, nonce: str, threshold: int, verify_key: VerifyKey, random: Random) -> NewShares | None:
-        """Enter one of the present shares; return the new ones once the threshold is reached, else None.
+        """Enter one of the current shares; return the new ones once the threshold is reached, else None.
 
         Without verification, the caller puts them into effect and then calls `finish`. If that fails, entering the last share
         again is enough for another attempt.
@@ -154,25 +154,25 @@ class Rekey:
             raise InvalidRequest(f'incorrect nonce supplied; nonce for this rekey operation is "{self.nonce}"')
         if self._unverified is not None:
             raise InvalidRequest("rekey operation already finished; verification must be performed")
-        if share in self._made and not self._progress.count:
-            return self._made[share]
+        if share in self._created and not self._progress.count:
+            return self._created[share]
         key = self._progress.add(share, threshold=threshold)
         if key is None:
             return None
         verify_key(key)
-        made = self.create(random)
+        created = self.create(random)
         if not self.needs_verification:
-            self._made = {share: made}
-        return made
+            self._created = {share: created}
+        return created
 
     def create(self, random: Random) -> NewShares:
         """Create the new shares, once the change is authorised."""
         assert self.config is not None, "only called after the start"
-        made = self._prepared or new_shares(self.config, random)
+        created = self._prepared or new_shares(self.config, random)
         if self.needs_verification:
-            self._unverified = made
+            self._unverified = created
             self.verification_nonce = new_uuid(random)
-        return made
+        return created
 
     def finish(self, nonce: str) -> None:
         """Record that the new shares of this rekeying are in effect."""
@@ -185,34 +185,34 @@ class Rekey:
         Raises:
             InvalidRequest: nothing waits for verification, the nonce is wrong, or the shares are wrong.
         """
-        made = self._unverified
-        if made is None:
+        created = self._unverified
+        if created is None:
             raise InvalidRequest("no rekey verification in progress")
         share = parse_share(text)
         if nonce != self.verification_nonce:
             raise InvalidRequest(
                 f'incorrect nonce supplied; nonce for this verify operation is "{self.verification_nonce}"'
             )
-        if share in self._made and not self._verification.count:
-            return made
-        restored = self._verification.add(share, threshold=made.config.secret_threshold)
+        if share in self._created and not self._verification.count:
+            return created
+        restored = self._verification.add(share, threshold=created.config.secret_threshold)
         if restored is None:
             return None
-        if restored != made.key:
+        if restored != created.key:
             self.restart_verification(random)
             raise InvalidRequest("rekey verification failed; incorrect shares supplied")
-        self._made = {share: made}
-        return made
+        self._created = {share: created}
+        return created
 
     def restart_verification(self, random: Random) -> None:
         """Discard the progress of the verification."""
-        self._verification, self._made = Progress(), {}
+        self._verification, self._created = Progress(), {}
         if self._unverified is not None:
             self.verification_nonce = new_uuid(random)
 
 
 def new_shares(config: SealConfig, random: Random) -> NewShares:
-    """Create a key and split it; an automatic seal may ask for no shares."""
+    """Create a key and split it; an automatic seal may have no shares."""
     if not config.secret_shares:
         return NewShares(NO_KEY, config, [])
     key = random(KEY_BYTES)

@@ -5,7 +5,7 @@ Rules it enforces:
 * Each change is one log entry with a new unseal key, a new root key and a new key term (`root_key_rotation.py`). After
   a crash, the state has either the old seal or the new one. The old seal opens nothing that is written later.
 * The key service is called before the entry is built. The entry is rejected if the seal has changed in the meantime.
-* A migration needs a quorum of the present shares, entered at this node with `migrate`. The shares stay the same: key shares
+* A migration needs a quorum of the current shares, entered at this node with `migrate`. The shares stay the same: key shares
   become recovery keys, and recovery keys become key shares.
 * Only a migration returns to the key of the previous configuration, because the operator may be about to delete it.
 
@@ -88,7 +88,7 @@ class SealManager:
     """Changes the seal while this node is active.
 
     Args:
-        vault: with the state.
+        vault: the core, with the state.
         seals: of this node's configuration.
         root_key_rotation: commits the changes.
         on_migrated: called when the entry of a migration is built.
@@ -135,7 +135,7 @@ class SealManager:
             raise InvalidRequest(MIGRATING)
 
     async def prepare(self, recovery: Recovery | None = None) -> RootKeyWriter:
-        """Prepare a new unseal key for the present automatic seal, optionally with a new recovery key.
+        """Prepare a new unseal key for the current automatic seal, optionally with a new recovery key.
 
         Raises:
             SealFailed: this node lacks the seal, or its service does not work.
@@ -146,7 +146,7 @@ class SealManager:
         service = self._seals.service_for(before)
         assert before.stored_key is not None, "the seal has a service"
         if service.fingerprint != before.stored_key.fingerprint:
-            await service.fetch(before.stored_key)  # a node with an outdated configuration must not undo a change
+            await service.fetch(before.stored_key)  # a node with an outdated configuration must not revert a change
         return partial(self._replace, before, *await _renewed_seal(before, service, recovery))
 
     async def _keep_up(self) -> None:
@@ -211,5 +211,5 @@ class SealManager:
 
     def _record(self, key: bytes) -> bytes:
         value = self._vault.store.overlay.get(key, uncommitted=True)
-        assert value is not None, "an unsealed vault has all records of its seal"
+        assert value is not None, "an unsealed node has all records of its seal"
         return value

@@ -1,7 +1,7 @@
 """Opens the state with the unseal key: at once, when the state arrives, and again while this node catches up.
 
 A node can be unsealed before it has applied all committed entries, or before the leader knows that it is unsealed. A new root
-key may then still arrive through the log. Members do not tell it to nodes that were sealed when it was replaced, but the same
+key may then still arrive through the log. Members do not send it to nodes that were sealed when it was replaced, but the same
 key shares may open it. So the unseal key is kept until this node has caught up, and no longer.
 """
 
@@ -29,7 +29,7 @@ JOINED_SECONDS_MAX: Final = 3.0
 """How long the response to the last share waits for a new member's state; unsealing continues afterwards."""
 CAUGHT_UP_SECONDS_MAX: Final = 3.0
 """How long entering a share waits until this node has applied all committed entries, which takes a moment after a restart."""
-ASK_AGAIN_SECONDS: Final = 0.1
+RETRY_SECONDS: Final = 0.1
 """Pause before the commit index is requested again."""
 NOT_CAUGHT_UP: Final = (
     "these key shares do not open this node's state, which is not up to date with the cluster yet: "
@@ -41,7 +41,7 @@ class Opening:
     """Opens one node's state.
 
     Args:
-        vault: the vault to unseal.
+        vault: the core to unseal.
         opens: called before each unsealing.
 
     Attributes:
@@ -56,7 +56,7 @@ class Opening:
         self._changed = asyncio.Event()
 
     async def catch_up(self) -> None:
-        """Apply all committed entries, if possible within a short time: only then are the present shares known."""
+        """Apply all committed entries, if possible within a short time: only then are the current shares known."""
         replica = self._vault.replica
         if self.is_behind and replica.leader is None:
             return
@@ -162,6 +162,6 @@ class Opening:
         try:
             await self._vault.replica.read_barrier()
         except ClusterError:
-            await asyncio.sleep(ASK_AGAIN_SECONDS)
+            await asyncio.sleep(RETRY_SECONDS)
             return self._vault.replica.node_state is NodeState.REMOVED
         return True

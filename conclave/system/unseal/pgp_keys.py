@@ -1,6 +1,6 @@
 """New key shares and root tokens, encrypted with their holders' PGP keys; and the backup of such shares.
 
-They are created and encrypted before anything changes, so an unusable key cannot leave a vault that nobody can open. As in
+They are created and encrypted before anything changes, so an unusable key cannot leave a cluster that nobody can open. As in
 Vault, a share is encrypted in hex, and the same key may get several shares.
 """
 
@@ -87,9 +87,9 @@ async def encrypt_token(field: str, key: str, token: str) -> Encrypted:
     return (await _encrypted(field, [key], [token]))[0]
 
 
-async def _encrypted(field: str, keys: Sequence[str], texts: Sequence[str]) -> tuple[Encrypted, ...]:
+async def _encrypted(field: str, keys: Sequence[str], plaintexts: Sequence[str]) -> tuple[Encrypted, ...]:
     try:
-        found = await asyncio.to_thread(encrypt, keys, texts)
+        found = await asyncio.to_thread(encrypt, keys, plaintexts)
     except PgpError as error:
         raise InvalidRequest(f"error parsing PGP key in {field}: {error}") from None
     except OSError as error:

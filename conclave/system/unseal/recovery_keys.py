@@ -18,10 +18,10 @@ from conclave.storage.errors import WrongKey
 
 PURPOSE: Final = b"conclave recovery key hash"
 NO_KEY: Final = b""
-"""Stands for the recovery key of a vault that was initialised without one. No share is this short."""
+"""Stands for the recovery key of a cluster that was initialised without one. No share is this short."""
 WRONG_RECOVERY_KEY: Final = "invalid key: failed to verify recovery key: recovery key does not match submitted values"
 NO_RECOVERY_KEYS: Final = (
-    "this vault has no recovery keys; create them with `operator rotate-keys -target=recovery -init`"
+    "this cluster has no recovery keys; create them with `operator rotate-keys -target=recovery -init`"
 )
 
 
@@ -38,16 +38,16 @@ class Recovery(Struct, frozen=True):
         return Recovery(numbers.secret_shares, numbers.secret_threshold, _digest(key))
 
     @staticmethod
-    def read(config: SealConfig, present_join_key: bytes) -> "Recovery":
+    def read(config: SealConfig, current_join_key: bytes) -> "Recovery":
         """Return the recovery key's data from the configuration of an automatic seal.
 
         Raises:
             InvalidRequest: the configuration belongs to another unseal key.
         """
         try:
-            digest = unwrap(_wrapping_key(present_join_key), PURPOSE, config.recovery_hash)
+            digest = unwrap(_wrapping_key(current_join_key), PURPOSE, config.recovery_hash)
         except WrongKey as error:
-            raise InvalidRequest("the stored hash of the recovery key does not belong to this vault") from error
+            raise InvalidRequest("the stored hash of the recovery key does not belong to this cluster") from error
         return Recovery(config.secret_shares, config.secret_threshold, digest)
 
     def verify(self, key: bytes) -> None:

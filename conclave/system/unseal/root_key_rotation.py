@@ -1,19 +1,19 @@
-"""Succession: how a new root key takes effect, and how every unsealed member gets it.
+"""Root key rotation: how a new root key takes effect, and how every unsealed member gets it.
 
     hand over   the leader creates a root key, and sends it to the unsealed members over the cluster's connections
     commit      one entry: a keyring with a new key term, wrapped by the new root key, and the record that opens this key
-    follow      a member that applies the entry without the key seals itself, asks the others for it, and unseals again
+    follow      a member that applies the entry without the key seals itself, fetches it from the others, and unseals again
 
 Rules it enforces:
 
 * Neither the log nor the state contains the new root key in a form that earlier keys open. Between members it is also wrapped
-  by the present root key, so that a sealed member learns nothing.
-* The entry and everything after it, including the response within the entry, are sealed with the new key term.
-* The entry is proposed only after another unsealed member has received the key, if any answers: otherwise the key could be
+  by the current root key, so that a sealed member learns nothing.
+* The entry and everything after it, including the response within the entry, are encrypted with the new key term.
+* The entry is proposed only after another unsealed member has received the key, if any responds: otherwise the key could be
   lost with the leader.
-* A member that asks for the key later must prove that it has an earlier one, and that it has been unsealed without
-  interruption since before the replacement. Otherwise, only the present key shares unseal it.
-* Earlier root keys remain in the state, sealed, to open earlier snapshots of this vault.
+* A member that requests the key later must prove that it has an earlier one, and that it has been unsealed without
+  interruption since before the replacement. Otherwise, only the current key shares unseal it.
+* Earlier root keys remain in the state, encrypted, to open earlier snapshots of this cluster.
 * The root key cannot be changed while a member runs a version without this protocol.
 
 Source: Vault's pages "Key rotation" and "sys/rotate/root". See docs/internals/storage.md and
@@ -56,72 +56,72 @@ ROOT_KEYS: Final = "root-keys"
 EARLIER_MAX: Final = 1000
 """Number of earlier root keys to keep, 34 bytes each. Older snapshots can only be restored with force."""
 CHANGES_MAX: Final = 16
-"""Number of changes for which the unsealed members are remembered. After more changes, a member needs the present key
+"""Number of changes for which the unsealed members are remembered. After more changes, a member needs the current key
 shares."""
 HAND_OVER_SECONDS_MAX: Final = 3.0
-"""How long a member may take to accept a root key; a slower one asks for it later."""
+"""How long a member may take to accept a root key; a slower one fetches it later."""
 FOLLOW_SECONDS_MAX: Final = 30.0
-"""How long a member asks the others for the root key. The sender of the entry is connected, so seconds are enough."""
+"""How long a member tries to fetch the root key. The sender of the entry is connected, so seconds are enough."""
 FOLLOW_RETRY_SECONDS: Final = 0.1
 
 OFFER_PURPOSE: Final = b"conclave root key for a member"
 RESPONSE_PURPOSE: Final = b"conclave root keys for a member that asked"
 
 CHANGING: Final = "the root key is being changed at this moment; try again"
-NOT_TAKEN: Final = "no other unsealed node has accepted the new root key in time; nothing has changed, try again"
+NOT_ACCEPTED: Final = "no other unsealed node has accepted the new root key in time; nothing has changed, try again"
 OUTDATED: Final = (
     "the root key cannot be changed while members run a version that does not support it; upgrade these first: {names}"
 )
 
 
-Heirs: TypeAlias = tuple[tuple[int, int], ...]
+UnsealedMembers: TypeAlias = tuple[tuple[int, int], ...]
 """Raft id and `Peer.unsealing` of the members that were unsealed at a certain time."""
 
 
 class RootKeys(Struct, array_like=True, frozen=True):
-    """The stored root keys, sealed. New fields go last, with defaults.
+    """The stored root keys. New fields go last, with defaults.
 
     Attributes:
         earlier: the previous ones, oldest first.
-        heirs: the members that were unsealed at the last change.
-        heirs_before: the same for the earlier changes, newest last.
+        unsealed: the members that were unsealed at the last change.
+        unsealed_before: the same for the earlier changes, newest last.
     """
 
     earlier: tuple[bytes, ...] = ()
-    heirs: Heirs = ()
-    heirs_before: tuple[Heirs, ...] = ()
+    unsealed: UnsealedMembers = ()
+    unsealed_before: tuple[UnsealedMembers, ...] = ()
 
-    def replaced(self, root_key: bytes, heirs: Heirs) -> "RootKeys":
+    def replaced(self, root_key: bytes, unsealed: UnsealedMembers) -> "RootKeys":
         """Return a copy with one more replaced root key, and the members unsealed at that time."""
-        before = (*self.heirs_before, self.heirs)[1 - CHANGES_MAX :]
-        return RootKeys((*self.earlier, root_key)[-EARLIER_MAX:], heirs, before)
+        before = (*self.unsealed_before, self.unsealed)[1 - CHANGES_MAX :]
+        return RootKeys((*self.earlier, root_key)[-EARLIER_MAX:], unsealed, before)
 
-    def heirs_of(self, at: int) -> Heirs:
+    def unsealed_at(self, at: int) -> UnsealedMembers:
         """Return the members unsealed when the root key at this index of `earlier` was replaced; empty for old changes."""
-        changes = (*self.heirs_before, self.heirs)
+        changes = (*self.unsealed_before, self.unsealed)
         ago = len(self.earlier) - at
         return changes[-ago] if ago <= len(changes) else ()
 
 
 class Kind(IntEnum):
-    """The kind of a member's message to another."""
+    """The kind of an RPC between members."""
 
-    TAKE = 0  # "this is the next root key"
-    TELL = 1  # "send me the root keys after this one"
+    OFFER = 0  # "this is the next root key"
+    FETCH = 1  # "send me the root keys after this one"
 
 
-class Note(Struct, array_like=True, frozen=True):
-    """A message from member to member. New fields go last, with defaults.
+class Message(Struct, array_like=True, frozen=True):
+    """An RPC from member to member. New fields go last, with defaults.
 
     Attributes:
-        sealed: for TAKE: the next root key, wrapped by the present one.
-        name: for TELL: the name of the requester's root key.
-        unsealing: for TELL: the requester's last unsealing, as in `Peer.unsealing`.
+        wrapped: for OFFER: the next root key, wrapped by the current one.
+        name: for FETCH: the name of the requester's root key.
+        unsealing: for FETCH: the requester's last unsealing, as in `Peer.unsealing`.
     """
 
     version: int
     kind: Kind
-    sealed: bytes = b""
+    wrapped: bytes = b""
     name: bytes = b""
     unsealing: int = 0
 
@@ -138,16 +138,16 @@ class Reply(Struct, array_like=True, frozen=True):
     """The response.
 
     Attributes:
-        sealed: for TELL: all later root keys, wrapped by the requester's.
+        wrapped: for FETCH: all later root keys, wrapped by the requester's.
     """
 
     version: int
     verdict: Verdict
-    sealed: bytes = b""
+    wrapped: bytes = b""
 
 
 VERSION: Final = 1
-_note = msgspec.msgpack.Decoder(Note)
+_message = msgspec.msgpack.Decoder(Message)
 _reply = msgspec.msgpack.Decoder(Reply)
 _root_keys = msgspec.msgpack.Decoder(tuple[bytes, ...])
 
@@ -167,7 +167,7 @@ def _known(view: StateView) -> RootKeys:
 
 
 class RootKeyRotation:
-    """One node's part in the succession: as the leader, as a member that receives a key, and as one that lacks it.
+    """One node's part in a rotation: as the leader, as a member that receives a key, and as one that lacks it.
 
     Args:
         vault: the owner of the root key.
@@ -245,8 +245,8 @@ class RootKeyRotation:
             yield root_key
             log.info("the root key was changed", extra={"key_term": keys.barrier.keyring.active})
         finally:
-            # If nothing was proposed, the new key term must not seal anything, because no state contains it. This runs in the
-            # same turn of the event loop.
+            # If nothing was proposed, the new key term must not encrypt anything, because no state contains it. This
+            # runs in the same event loop iteration.
             self.take_newest()
             if keys.barrier.keyring.active == key_term:
                 keys.barrier.encryption_count = max(keys.barrier.encryption_count, count)
@@ -263,9 +263,9 @@ class RootKeyRotation:
         Raises:
             Unavailable: there are some, but none has accepted it.
         """
-        note = Note(VERSION, Kind.TAKE, wrap(keys.root_key, OFFER_PURPOSE, root_key))
+        message = Message(VERSION, Kind.OFFER, wrap(keys.root_key, OFFER_PURPOSE, root_key))
         unsealed = [peer for peer in self._others() if peer.is_sealed is False]
-        replies = await asyncio.gather(*(self._ask(peer, note) for peer in unsealed))
+        replies = await asyncio.gather(*(self._call(peer, message) for peer in unsealed))
         late = [
             peer
             for peer, reply in zip(unsealed, replies, strict=True)
@@ -277,57 +277,61 @@ class RootKeyRotation:
                 extra={"node_ids": [peer.node_id for peer in late]},
             )
         if late and not any(reply is not None and reply.verdict is Verdict.DONE for reply in replies):
-            raise Unavailable(NOT_TAKEN)
+            raise Unavailable(NOT_ACCEPTED)
 
     def _replace(self, view: StateView, root_key: bytes) -> None:
         keys = self._vault.serving_keys()
         known = _known(view)
         before = rotation.rotate(view, keys, root_key)
-        heirs = tuple(
+        unsealed = tuple(
             (peer.raft_id, peer.unsealing) for peer in self._vault.membership.peers() if peer.is_sealed is False
         )
-        view.area(AREA_CLUSTER).put(ROOT_KEYS, known.replaced(before, heirs))
+        view.area(AREA_CLUSTER).put(ROOT_KEYS, known.replaced(before, unsealed))
 
-    async def _ask(self, peer: Peer, note: Note) -> Reply | None:
+    async def _call(self, peer: Peer, message: Message) -> Reply | None:
         """Return a member's reply; None if there is none."""
         try:
-            body = msgspec.msgpack.encode(note)
+            body = msgspec.msgpack.encode(message)
             return _reply.decode(
                 await self._vault.peers.call_member(peer.node_id, body, timeout_seconds=HAND_OVER_SECONDS_MAX)
             )
         except (ClusterError, msgspec.MsgspecError) as error:
             log.info(
-                "cannot reach a member, or it did not answer", extra={"node_id": peer.node_id, "reason": str(error)}
+                "cannot reach a member, or it did not respond", extra={"node_id": peer.node_id, "reason": str(error)}
             )
             return None
 
     # -- receiving messages --
 
-    async def _serve(self, body: bytes, asker: str) -> bytes:
+    async def _serve(self, body: bytes, requester: str) -> bytes:
         if body.startswith(MESSAGE_PREFIX):
             return await self._vault.namespace_keys.serve(body)
         try:
-            note = _note.decode(body)
+            message = _message.decode(body)
         except msgspec.MsgspecError as error:
-            raise NotLeader(f"a message of {asker} has an unknown kind") from error
+            raise NotLeader(f"a message of {requester} has an unknown kind") from error
         keys = self._vault.keys
         reply = Reply(VERSION, Verdict.NOT_NOW)
         if keys is not None:
-            reply = self._take(keys, note) if note.kind is Kind.TAKE else self._tell(keys, note, asker)
+            reply = (
+                self._serve_offer(keys, message)
+                if message.kind is Kind.OFFER
+                else self._serve_fetch(keys, message, requester)
+            )
         return msgspec.msgpack.encode(reply)
 
     @staticmethod
-    def _take(keys: Keys, note: Note) -> Reply:
+    def _serve_offer(keys: Keys, message: Message) -> Reply:
         """Store a root key that is about to take effect. It has no meaning unless it later opens the keyring."""
         for root_key in keys.root_keys:
             try:
-                keys.offer(unwrap(root_key, OFFER_PURPOSE, note.sealed))
+                keys.offer(unwrap(root_key, OFFER_PURPOSE, message.wrapped))
             except WrongKey:
                 continue
             return Reply(VERSION, Verdict.DONE)
         return Reply(VERSION, Verdict.NOT_NOW)
 
-    def _tell(self, keys: Keys, note: Note, asker: str) -> Reply:
+    def _serve_fetch(self, keys: Keys, message: Message, requester: str) -> Reply:
         """Return the root keys after the requester's."""
         vault = self._vault
         try:
@@ -336,13 +340,16 @@ class RootKeyRotation:
             vault.failure(error)
             return Reply(VERSION, Verdict.NOT_NOW)
         chain = (*known.earlier, keys.root_key)
-        behind = next((at for at, root_key in enumerate(chain[:-1]) if _name(root_key) == note.name), None)
+        behind = next((at for at, root_key in enumerate(chain[:-1]) if _name(root_key) == message.name), None)
         if behind is None:
             return Reply(VERSION, Verdict.NOT_NOW)
-        heirs = known.heirs_of(behind)
-        if not any((peer.raft_id, note.unsealing) in heirs for peer in self._others() if peer.node_id == asker):
+        unsealed = known.unsealed_at(behind)
+        if not any(
+            (peer.raft_id, message.unsealing) in unsealed for peer in self._others() if peer.node_id == requester
+        ):
             log.warning(
-                "rejected the root key to a member that has been sealed after the last change", extra={"node_id": asker}
+                "denied the root key to a member that has been sealed after the last change",
+                extra={"node_id": requester},
             )
             return Reply(VERSION, Verdict.REJECTED)
         later = msgspec.msgpack.encode(chain[behind + 1 :])
@@ -359,19 +366,19 @@ class RootKeyRotation:
         vault.seal()
         self.stop_following()
         if self._others():
-            self._following = vault.spawn(self._ask_others(keys))
+            self._following = vault.spawn(self._fetch_from_others(keys))
 
     def stop_following(self) -> None:
-        """Stop asking: this node is unsealed by key shares, or must stay sealed."""
+        """Stop fetching the root key: this node is unsealed by key shares, or must stay sealed."""
         if self._following is not None:
             self._following.cancel()
             self._following = None
 
-    async def _ask_others(self, keys: Keys) -> None:
+    async def _fetch_from_others(self, keys: Keys) -> None:
         vault, loop = self._vault, asyncio.get_running_loop()
         deadline = loop.time() + FOLLOW_SECONDS_MAX
         while loop.time() < deadline and vault.is_sealed and vault.replica.node_state is not NodeState.REMOVED:
-            verdicts = await asyncio.gather(*(self._ask_for_later(peer, keys) for peer in self._others()))
+            verdicts = await asyncio.gather(*(self._fetch_from(peer, keys) for peer in self._others()))
             if self._opens(keys):
                 log.info("received the root key from another member")
                 return
@@ -380,24 +387,24 @@ class RootKeyRotation:
             await asyncio.sleep(FOLLOW_RETRY_SECONDS)
         config = vault.store.overlay.get(SEAL_CONFIG_KEY, uncommitted=False)
         if config is None or not SealConfig.decode(config).is_automatic:  # otherwise, the key service unseals it
-            log.error("cannot get the new root key from any member; unseal this node with the present key shares")
+            log.error("cannot get the new root key from any member; unseal this node with the current key shares")
 
-    async def _ask_for_later(self, peer: Peer, keys: Keys) -> Verdict:
+    async def _fetch_from(self, peer: Peer, keys: Keys) -> Verdict:
         own = next((each for each in self._vault.membership.peers() if each.node_id == self._node_id), None)
         unsealing = own.unsealing if own is not None else 0
         for root_key in keys.root_keys:
-            reply = await self._ask(peer, Note(VERSION, Kind.TELL, name=_name(root_key), unsealing=unsealing))
+            reply = await self._call(peer, Message(VERSION, Kind.FETCH, name=_name(root_key), unsealing=unsealing))
             if reply is None:
                 return Verdict.NOT_NOW
             if reply.verdict is Verdict.REJECTED:
                 return reply.verdict
             if reply.verdict is Verdict.DONE:
-                _offer_all(keys, _opened(root_key, reply.sealed))
+                _offer_all(keys, _opened(root_key, reply.wrapped))
                 return reply.verdict
         return Verdict.NOT_NOW
 
     def _opens(self, keys: Keys) -> bool:
-        """Unseal this node if these keys open the present keyring of the state."""
+        """Unseal this node if these keys open the current keyring of the state."""
         vault = self._vault
         wrapped = vault.store.overlay.get(KEYRING_KEY, uncommitted=False)
         try:
@@ -417,9 +424,9 @@ def _name(root_key: bytes) -> bytes:
     return blake2b(root_key, digest_size=16, person=b"conclave.rootkey").digest()
 
 
-def _opened(root_key: bytes, sealed: bytes) -> tuple[bytes, ...]:
+def _opened(root_key: bytes, wrapped: bytes) -> tuple[bytes, ...]:
     try:
-        return _root_keys.decode(unwrap(root_key, RESPONSE_PURPOSE, sealed))
+        return _root_keys.decode(unwrap(root_key, RESPONSE_PURPOSE, wrapped))
     except (WrongKey, msgspec.MsgspecError) as error:
         log.warning("cannot open a member's response with the root key", extra={"reason": str(error)})
         return ()

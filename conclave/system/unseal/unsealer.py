@@ -4,7 +4,7 @@ Rules it enforces:
 
 * A node with an automatic seal joins and unseals by itself, and retries for as long as the key service fails.
 * A node that an operator has sealed stays sealed until it gets the recovery keys, or restarts.
-* If the configuration asks for a migration, only shares that are entered with `migrate` unseal the node.
+* If the configuration requires a migration, only shares that are entered with `migrate` unseal the node.
 * A seal that does not match the state never stops the process. The state may be outdated, and a sealed node still catches up.
 
 `opening.py` uses the key. Source: Vault's page "Seal/Unseal"; messages measured on a real server.
@@ -36,7 +36,7 @@ HALF_INITIALIZED: Final = (
 NO_MIGRATION: Final = "can't perform a seal migration, no migration seal found"
 MIGRATION_PENDING: Final = "migrate option not provided and seal migration is pending"
 AWAITS_MIGRATION: Final = (
-    "the configuration asks for a seal migration; enter the shares with `operator unseal -migrate`"
+    "the configuration requires a seal migration; enter the shares with `operator unseal -migrate`"
 )
 SEAL_UNHEALTHY: Final = "this node cannot check or change its seal; its log has the reason"
 
@@ -59,7 +59,7 @@ class Unsealer:
         self._seal_manager = seal_manager
         self._is_held = False
         self._entered_for = ""  # the seal's type when the last share was entered
-        self._turn = asyncio.Lock()  # a request to join makes its own attempt
+        self._lock = asyncio.Lock()  # a request to join makes its own attempt
 
     def seal_config(self) -> SealConfig | None:
         """Return the seal configuration of the state, or of the cluster to join; None without both."""
@@ -76,7 +76,7 @@ class Unsealer:
 
     @property
     def warning(self) -> str:
-        """The present problem of the seal, for the status; empty without one."""
+        """The current problem of the seal, for the status; empty without one."""
         if self._vault.is_sealed:
             return self.automatic.fault
         return SEAL_UNHEALTHY if self._seal_manager.housekeeping.fault else ""
@@ -143,7 +143,7 @@ class Unsealer:
     # -- without an operator --
 
     async def join_now(self) -> None:
-        """Join the cluster that has just answered, if it has an automatic seal.
+        """Join the cluster that has just responded, if it has an automatic seal.
 
         Raises:
             RequestError: that failed; this node is uninitialised again.
@@ -156,7 +156,7 @@ class Unsealer:
                 raise
 
     async def _attempt(self) -> None:
-        async with self._turn:
+        async with self._lock:
             await self._finish_migration()
             if self._needed_config() is None or not await self._is_sealed_and_up_to_date():
                 return
@@ -197,7 +197,7 @@ class Unsealer:
         return config
 
     async def _is_sealed_and_up_to_date(self) -> bool:
-        """Wait briefly for the present seal configuration; return whether this node is still sealed."""
+        """Wait briefly for the current seal configuration; return whether this node is still sealed."""
         if self._vault.replica.node_state is NodeState.DETACHED:
             await self._joiner.contact_again()
         else:

@@ -1,4 +1,4 @@
-"""What ends with a token, a lease or a prefix, and that the rest is cleared in bounded pieces.
+"""Revocation of tokens, leases and prefixes, and the deletion of their records in bounded steps.
 
 Each test works in one transaction of a vault, so nothing goes on beside it.
 """

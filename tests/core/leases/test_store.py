@@ -1,4 +1,4 @@
-"""conclave/core/leases/store.py and sys/leases: leases by id and in order of their end."""
+"""conclave/core/leases/store.py and sys/leases: leases by id and in order of expiry."""
 
 from typing import Any
 

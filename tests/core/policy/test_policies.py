@@ -398,7 +398,7 @@ def test_many_paths_are_asked_for_at_once_but_not_any_number() -> None:
 
         assert data_of(vault.write("sys/capabilities-self", {"paths": paths})) == {path: ["root"] for path in paths}
         assert rejection(vault.write("sys/capabilities-self", {"paths": paths * 11})) == (
-            "InvalidRequest: at most 10000 paths can be asked for at once, not 11000"
+            "InvalidRequest: at most 10000 paths can be checked at once, not 11000"
         )
 
 

@@ -14,7 +14,7 @@ from conclave.sdk.errors import InvalidRequest
 from conclave.storage.barrier import shamir
 
 KEY = unsealing.join_key(b"k" * 32)
-PETITION = unsealing.JoinClaims("127.0.0.1:8211", b"request", b"i" * 16, is_voter=True)
+CLAIMS = unsealing.JoinClaims("127.0.0.1:8211", b"request", b"i" * 16, is_voter=True)
 
 
 @given(share=binary(min_size=16, max_size=64))
@@ -94,11 +94,11 @@ def test_whoever_holds_the_key_opens_the_challenge_and_proves_it(node_id: str, n
     response = unsealing.open_challenge(KEY, node_id, challenge)
 
     assert response is not None
-    proof = unsealing.prove(response, PETITION)
-    assert unsealing.is_proof(KEY, node_id, proof, PETITION, now_seconds=now)
-    assert unsealing.is_proof(KEY, node_id, proof, PETITION, now_seconds=now + unsealing.CHALLENGE_SLOT_SECONDS)
+    proof = unsealing.prove(response, CLAIMS)
+    assert unsealing.is_proof(KEY, node_id, proof, CLAIMS, now_seconds=now)
+    assert unsealing.is_proof(KEY, node_id, proof, CLAIMS, now_seconds=now + unsealing.CHALLENGE_SLOT_SECONDS)
     later = now + 2 * unsealing.CHALLENGE_SLOT_SECONDS
-    assert not unsealing.is_proof(KEY, node_id, proof, PETITION, now_seconds=later)
+    assert not unsealing.is_proof(KEY, node_id, proof, CLAIMS, now_seconds=later)
 
 
 def test_another_key_another_node_and_a_changed_challenge_open_nothing() -> None:
@@ -111,10 +111,10 @@ def test_another_key_another_node_and_a_changed_challenge_open_nothing() -> None
 
 
 def test_a_proof_is_one_nodes_own() -> None:
-    proof = unsealing.prove(unsealing.expected_response(KEY, "n1", 0), PETITION)
+    proof = unsealing.prove(unsealing.expected_response(KEY, "n1", 0), CLAIMS)
 
-    assert not unsealing.is_proof(KEY, "n2", proof, PETITION, now_seconds=0)
-    assert not unsealing.is_proof(KEY, "n1", b"", PETITION, now_seconds=0)
+    assert not unsealing.is_proof(KEY, "n2", proof, CLAIMS, now_seconds=0)
+    assert not unsealing.is_proof(KEY, "n1", b"", CLAIMS, now_seconds=0)
 
 
 @pytest.mark.parametrize(
@@ -127,9 +127,9 @@ def test_a_proof_is_one_nodes_own() -> None:
     ],
 )
 def test_an_overheard_proof_is_good_for_nothing_else(changed: dict[str, Any]) -> None:
-    proof = unsealing.prove(unsealing.expected_response(KEY, "n1", 0), PETITION)
+    proof = unsealing.prove(unsealing.expected_response(KEY, "n1", 0), CLAIMS)
 
-    other = structs.replace(PETITION, **changed)
+    other = structs.replace(CLAIMS, **changed)
 
     assert not unsealing.is_proof(KEY, "n1", proof, other, now_seconds=0)
 
@@ -137,4 +137,4 @@ def test_an_overheard_proof_is_good_for_nothing_else(changed: dict[str, Any]) ->
 def test_the_response_itself_is_no_proof() -> None:
     response = unsealing.expected_response(KEY, "n1", 0)
 
-    assert not unsealing.is_proof(KEY, "n1", response, PETITION, now_seconds=0)
+    assert not unsealing.is_proof(KEY, "n1", response, CLAIMS, now_seconds=0)

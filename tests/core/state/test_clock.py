@@ -1,4 +1,4 @@
-"""The clock by which leases end, when somebody sets the machine's."""
+"""The clock for the expiry of leases, when the wall clock jumps."""
 
 import pytest
 

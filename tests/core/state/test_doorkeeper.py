@@ -1,4 +1,4 @@
-"""What is asked for again is told from what is not, in a memory that does not grow."""
+"""The doorkeeper detects repeated keys in constant memory."""
 
 from conclave.core.state.doorkeeper import Doorkeeper, RepeatCache
 

@@ -1,4 +1,4 @@
-"""Globs of token roles: `*` for any text, and nothing else; a long list is read once."""
+"""Globs of token roles: `*` for any string, and nothing else; a long list is read once."""
 
 import re
 

@@ -1,4 +1,4 @@
-"""How long a token lives: what goes before what, when it is made and when it is renewed."""
+"""The TTL of a token: the precedence of settings at creation and at renewal."""
 
 from typing import Any
 

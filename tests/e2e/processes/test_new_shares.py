@@ -65,7 +65,7 @@ def test_old_shares_open_the_backup_of_their_time_and_none_of_later(cluster: Clu
         assert thief.read(node, "x") == {"kind": "before"}
 
         rejected = run(tmp_path, thief, node, *restore, str(second))
-        assert "taken from a vault with other keys" in rejected.stderr
+        assert "taken from a cluster with other keys" in rejected.stderr
         assert run(tmp_path, thief, node, *restore, "-force", str(second)).returncode == 0
         assert node.request("PUT", "sys/unseal", {"key": old_key})[0] == 400
         thief.key = cluster.key

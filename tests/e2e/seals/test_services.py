@@ -17,6 +17,8 @@ from conclave.config.display import sanitized
 from conclave.config.reader import ConfigError, load
 from conclave.config.schema import ServerConfig
 from conclave.config.seals import SEALS, AwsSeal, Pkcs11Seal, Seal, StaticSeal, TransitSeal
+from conclave.sdk.connectors.http_client import Reply
+from conclave.sdk.errors import Unavailable
 from conclave.server.sockets import node_addresses
 from conclave.system import seals
 from conclave.system.seals import hsm, load_seals, transit
@@ -203,7 +205,7 @@ def test_a_rejection_hides_the_password_in_an_address(start: Start) -> None:
     service = start("transit")
     client = client_of(service, address=service.keys["address"].replace("//", f"//user:{SECRET}@"), token="unknown")
 
-    with pytest.raises(SealFailed, match=f"{service.keys['address']} answered 403"):
+    with pytest.raises(SealFailed, match=f"{service.keys['address']} responded with 403"):
         asyncio.run(client.store(KEY))
 
 
@@ -254,3 +256,12 @@ def test_a_module_keeps_its_session_and_replaces_a_broken_one(start: Start) -> N
     session.close()
 
     assert asyncio.run(client.fetch(stored)) == KEY
+
+
+def test_a_proxys_error_page_is_shown_by_its_status() -> None:
+    with pytest.raises(Unavailable) as raised:
+        Reply(502, "Bad Gateway", b"<html>").json()
+
+    shown = KeyService.in_public(mock.Mock(), SealFailed(str(raised.value)))
+
+    assert "the service is unavailable" in shown.messages[0]

@@ -1,4 +1,4 @@
-"""A member that has moved meets others over their APIs: what it asks, when it stops, and what the asked one answers."""
+"""Discovery: a member that has moved exchanges addresses with others over their APIs."""
 
 import asyncio
 import base64
@@ -60,7 +60,7 @@ class Meetings:
 def meetings(monkeypatch: pytest.MonkeyPatch) -> Iterator[Meetings]:
     fake = Meetings()
     monkeypatch.setattr(requests, "meet", fake.meet)
-    for pause in ("LOOK_SECONDS", "ASK_AGAIN_SECONDS", "ASK_LATER_SECONDS"):
+    for pause in ("LOOK_SECONDS", "RETRY_SECONDS", "RETRY_LATER_SECONDS"):
         monkeypatch.setattr(discovery, pause, 0.0)
     return fake  # type: ignore[return-value]  # pytest hands it on
 

@@ -1,4 +1,4 @@
-"""sys/config: which web pages may ask, which headers are audited or sent; every wrong value is rejected with its name."""
+"""sys/config: which web pages may call, which headers are audited or sent; every wrong value is rejected with its name."""
 
 from typing import Any
 

@@ -10,11 +10,11 @@ def test_health_reports_corruption_to_the_record_with_the_name_of_the_cluster() 
     with client() as vault:
         view = vault.fake.view()
         key = view.barrier.child_key(area_id(view.barrier, AREA_CLUSTER), _INFO.encode())
-        view.transaction.put(key, b"damaged")
+        view.transaction.put(key, b"corrupt")
         vault.commit(view)
 
         response = vault.read("sys/health")
 
         assert isinstance(response, Response), response
         assert response.status == 474
-        assert "damaged" in response.data["fault"]
+        assert "corrupt" in response.data["fault"]

@@ -1,4 +1,4 @@
-"""sys/policies/explain answers for tokens, entities, names of policies and documents that are not written yet."""
+"""sys/policies/explain works for tokens, entities, names of policies and documents that are not written yet."""
 
 from collections.abc import Iterator
 from typing import Any

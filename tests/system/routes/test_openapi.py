@@ -1,4 +1,4 @@
-"""OpenAPI and help, as made from the declarations."""
+"""OpenAPI and help, as generated from the declarations."""
 
 import json
 from typing import Any

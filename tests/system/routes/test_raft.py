@@ -1,4 +1,4 @@
-"""sys/storage/raft/join: what names no node of a cluster is rejected before anybody is asked."""
+"""sys/storage/raft/join: an invalid address is rejected before any node is contacted."""
 
 import pytest
 

@@ -49,7 +49,7 @@ async def test_old_shares_that_unseal_a_member_behind_the_change_get_nothing_of_
 
         await catch_up(fake, away)
         await come_true(
-            lambda: "unseal this node with the present key shares" in caplog.text or not away.vault.is_sealed
+            lambda: "unseal this node with the current key shares" in caplog.text or not away.vault.is_sealed
         )
 
         assert was_unsealed
@@ -66,7 +66,7 @@ async def test_a_later_change_makes_no_heir_of_who_was_unsealed_by_old_shares(ca
         assert await fake.write("sys/rotate/root") == Response()
         await catch_up(fake, away)
         await come_true(
-            lambda: "unseal this node with the present key shares" in caplog.text or not away.vault.is_sealed
+            lambda: "unseal this node with the current key shares" in caplog.text or not away.vault.is_sealed
         )
 
         assert was_unsealed

@@ -1,4 +1,4 @@
-"""Present key shares unseal a node for good, whatever changes while it joins or catches up."""
+"""Current key shares unseal a node for good, whatever changes while it joins or catches up."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""A new root key: what old shares open afterwards, and what becomes of members, leaders and answers on the way."""
+"""Root key rotation: what old shares open afterwards, and failures of members, leaders and responses during it."""
 
 import asyncio
 from typing import Any
@@ -15,7 +15,7 @@ from conclave.sdk.errors import InvalidRequest, Unavailable
 from conclave.storage.state.writeset import WriteSet
 from conclave.system.backup.snapshots import FOREIGN
 from conclave.system.lifecycle import NO_PUBLIC_KEY
-from conclave.system.unseal.root_key_rotation import CHANGING, NOT_TAKEN, earlier_root_keys
+from conclave.system.unseal.root_key_rotation import CHANGING, NOT_ACCEPTED, earlier_root_keys
 from tests.clients import rejection
 from tests.support.fakes import FakeVault, data_of, on_loop, request_for, started_standby, started_vault, until
 from tests.system.ceremony import INIT, UPDATE, VERIFY, begun, give, new_shares, state_of, thief
@@ -282,9 +282,9 @@ async def test_a_ceremony_that_is_cancelled_in_the_last_moment_changes_nothing()
         may_response, serve = asyncio.Event(), standby.replica.member_handler
         assert serve is not None
 
-        async def slow(body: bytes, asker: str) -> bytes:
+        async def slow(body: bytes, requester: str) -> bytes:
             await may_response.wait()
-            return await serve(body, asker)
+            return await serve(body, requester)
 
         standby.replica.member_handler = slow
         nonce = await begun(fake)
@@ -479,7 +479,7 @@ async def test_who_was_sealed_when_the_root_key_changed_is_not_told_it(caplog: p
 
         standby.vault.keys = earlier  # as if old shares had unsealed it on its old state
         standby.lifecycle.root_key_rotation.follow()
-        await until(lambda: "unseal this node with the present key shares" in caplog.text)
+        await until(lambda: "unseal this node with the current key shares" in caplog.text)
 
         assert standby.vault.is_sealed
         assert await reopened(standby, made[:2])
@@ -495,7 +495,7 @@ async def test_new_shares_wait_until_another_unsealed_member_has_the_root_key() 
         standby.replica.is_reachable = True
         made = data_of(await give(fake, nonce, shares_of(fake)))["keys"]
 
-        assert rejection(rejected) == f"Unavailable: {NOT_TAKEN}"
+        assert rejection(rejected) == f"Unavailable: {NOT_ACCEPTED}"
         assert await reopened(standby, made[:2])
 
 
@@ -513,7 +513,7 @@ async def test_the_last_share_alone_tries_again_what_another_member_has_held_up(
 
         done = data_of(await give(fake, nonce, given[-1:], path))
 
-        assert rejection(rejected) == f"Unavailable: {NOT_TAKEN}"
+        assert rejection(rejected) == f"Unavailable: {NOT_ACCEPTED}"
         assert done["complete"]
         assert await reopened(standby, given if require_verification else done["keys"][:2])
 

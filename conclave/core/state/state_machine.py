@@ -23,8 +23,10 @@ from concurrent.futures import ThreadPoolExecutor
 from enum import Enum
 from typing import Final, TypeVar
 
+from typing_extensions import override
+
 from conclave.cluster.errors import NotLeader
-from conclave.cluster.replica import LogPosition, NodeState, Replica
+from conclave.cluster.replica import LogPosition, NodeState, Replica, StateMachine
 from conclave.cluster.waiting import to_the_end
 from conclave.sdk.errors import Unavailable
 from conclave.storage.errors import Full, StorageError
@@ -95,7 +97,7 @@ class Freeze:
         self.swap_index = 0
 
 
-class ReplicatedState:
+class ReplicatedState(StateMachine):
     """The state machine, and the interface for proposing. Every method runs on the event loop.
 
     Args:
@@ -342,23 +344,24 @@ class ReplicatedState:
     # -- called by the replica (StateMachine) --
 
     @property
+    @override
     def applied(self) -> tuple[int, int]:
-        """Index and term of the last applied entry."""
         return self.overlay.applied_index, self.overlay.applied_term
 
     @property
+    @override
     def durable_index(self) -> int:
         """The index of the durable state, which other nodes can use, too; staged records are not part of their snapshots."""
         overlay = self.overlay
         return min(overlay.durable_index, overlay.staging_since - 1) if overlay.staging_since else overlay.durable_index
 
     @property
+    @override
     def membership(self) -> bytes:
-        """The membership record beside the applied index."""
         return self.overlay.membership
 
+    @override
     def apply(self, index: int, term: int, data: bytes) -> None:
-        """Apply a committed entry: its effects, then the waiting responses."""
         self.overlay.apply(index, term, data)
         if self.overlay.swapped_at == index:
             self._freeze = self._corruption = None
@@ -367,26 +370,27 @@ class ReplicatedState:
             self.on_applied(index, data)
         self._settle(index, term)
 
+    @override
     def apply_membership(self, index: int, term: int, membership: bytes) -> None:
-        """Apply a committed membership change."""
         self.overlay.apply_membership(index, term, membership)
         if self.on_applied is not None:
             self.on_applied(index, b"")
         self._settle(index, term)
 
+    @override
     def node_state_changed(self, node_state: NodeState, term: int) -> None:
-        """Drop uncommitted effects after a loss of leadership; notify the core."""
         if node_state is not NodeState.LEADER:
             self.overlay.drop_proposed()
             self._freeze = None
             self._need_changed()
         self.on_node_state(node_state, term)
 
+    @override
     async def prepare_replacement(self) -> None:
-        """Finish the current flush, and start no other: the state environment is about to be replaced."""
         self._is_being_replaced = True
         await self._is_idle.wait()
 
+    @override
     def state_replaced(self) -> None:
         """Start again with a state from a snapshot; the outcome of proposals that it covers is unknown."""
         self._is_being_replaced = False

@@ -12,6 +12,8 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Final
 
+from typing_extensions import override
+
 from conclave.core.routing.namespaces import ROOT_NAMESPACE, Namespace, NamespaceTable, namespace_id_in
 from conclave.core.routing.router import Router
 from conclave.core.state.namespace_view import NamespaceCipher, NamespaceRecords, SealableDirectory
@@ -219,6 +221,7 @@ class NamespaceView(StateView):
         self._root = root
         self._key = key
 
+    @override
     def area(self, name: str) -> Records:
         """Return the directory of one of `NAMESPACE_AREAS`."""
         records = self._directories.get(name)
@@ -230,6 +233,7 @@ class NamespaceView(StateView):
             records = self._directories[name] = NamespaceRecords(directory, self.namespace.id, above)
         return records
 
+    @override
     def mount_storage(self, uuid: str) -> Records:
         """Return the directory of a mount's own data, which stays in its place when the mount changes namespaces."""
         return Records(self._directory(f"{AREA_LOGICAL}/{uuid}/", self.cipher))
@@ -241,18 +245,18 @@ class NamespaceView(StateView):
         return SealableDirectory(self.transaction, self.barrier, directory_id, cipher)
 
     @property
+    @override
     def cipher(self) -> NamespaceCipher | None:
-        """Encrypts with the namespace's key; None if it has none."""
         return NamespaceCipher(self._key) if self.namespace.seal_ids else None
 
     @property
+    @override
     def is_sealed(self) -> bool:
-        """Whether this node lacks the key of the namespace or of an ancestor."""
         return self._key is None and bool(self.namespace.seal_ids)
 
     @property
+    @override
     def root(self) -> StateView:
-        """The records of the root namespace."""
         return self._root
 
 

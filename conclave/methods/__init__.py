@@ -1,4 +1,7 @@
-"""Auth methods, a file or package each. A new method is that and a line here; the key is a mount's type."""
+"""Auth methods, one module or package each. `REGISTRY` has them by the type of a mount.
+
+Start with `userpass.py`. `docs/internals/writing-an-engine.md` explains how to add one.
+"""
 
 from typing import Final
 

@@ -15,6 +15,7 @@ from typing import Annotated, Any, Final
 
 import msgspec
 from msgspec import Meta, Struct
+from typing_extensions import override
 
 from conclave.sdk import (
     Context,
@@ -81,7 +82,7 @@ class SecretId(Struct, array_like=True, frozen=True):
     bound_cidrs: list[str] = []
     token_bound_cidrs: list[str] = []
 
-    def is_over(self, now_ns: int) -> bool:
+    def is_expired(self, now_ns: int) -> bool:
         """Whether it has expired."""
         return 0 < self.expires_ns <= now_ns
 
@@ -106,7 +107,7 @@ class WriteRole(TokenFields):
 class GenerateSecretId(Struct):
     """The new secret id."""
 
-    metadata: Annotated[str, Meta(description="A JSON object of texts, which becomes the tokens' metadata.")] = ""
+    metadata: Annotated[str, Meta(description="A JSON object of strings, which becomes the tokens' metadata.")] = ""
     cidr_list: Annotated[list[str], Meta(description="Networks from which it can be used.")] = []
     token_bound_cidrs: Annotated[list[str], Meta(description="Networks from which its tokens can be used.")] = []
     num_uses: Annotated[int | None, Meta(description="Number of logins; by default, the role's setting.")] = None
@@ -160,32 +161,32 @@ class AppRole(Engine):
         _, role_key, hashed = path.split("/")
         is_orphaned = storage.exists(f"orphaned/{role_key}")
         secret = storage.get(path, SecretId)
-        if secret is not None and (is_orphaned or secret.is_over(now_ns)):
+        if secret is not None and (is_orphaned or secret.is_expired(now_ns)):
             _remove(storage, role_key, hashed)
         if is_orphaned and not storage.exists(f"secret/{role_key}/"):
             storage.delete(f"orphaned/{role_key}")
 
+    @override
     def exists(self, ctx: Context, path: str) -> bool | None:
-        """Tell create from update for roles."""
         area, _, name = path.partition("/")
         return _find(ctx, name) is not None if area == "role" and name and "/" not in name else None
 
+    @override
     def login_alias(self, ctx: Context, path: str) -> str:
-        """Return the role id in a login request."""
         if path != "login" or len(ctx.request.body) > FIELDS_BYTES_MAX:  # such a login is rejected
             return ""
         return clean_value(str(ctx.request.parameters().get("role_id", "")))[:ID_CHARACTERS_MAX]
 
+    @override
     def login_role(self, ctx: Context, path: str) -> str:
-        """Return the name of the role whose id is in a login request."""
         return _role_with(ctx, decode_fields(Credentials, ctx.request)[0].role_id) if path == "login" else ""
 
+    @override
     def knows_login(self, ctx: Context, alias: str) -> bool:
-        """Tell whether a role has this id."""
         return bool(_role_with(ctx, alias))
 
     def renewal(self, ctx: Context, token: IssuedToken) -> TokenParameters:
-        """Return the role's present settings for its tokens, if the role exists and grants all policies of the token."""
+        """Return the role's current settings for its tokens, if the role exists and grants all policies of the token."""
         name = token.metadata.get("role_name", "")
         role = _find(ctx, name)
         if role is None:
@@ -212,7 +213,7 @@ class AppRole(Engine):
             metadata = secret.metadata | metadata
             if secret.token_bound_cidrs:
                 parameters = msgspec.structs.replace(parameters, bound_cidrs=secret.token_bound_cidrs)
-        confirm = partial(check_unchanged, path=_place(name), record=role)  # It may wait for a second factor.
+        confirm = partial(check_unchanged, path=_path(name), record=role)  # It may wait for a second factor.
         return Response(login=Login(role.role_id, "", parameters, metadata, confirm=confirm, role=name))
 
     # roles
@@ -255,7 +256,7 @@ class AppRole(Engine):
         """Remove a role with all its secret ids."""
         role = _find(ctx, role_name)
         if role is not None:
-            ctx.storage.delete(_place(role_name))
+            ctx.storage.delete(_path(role_name))
             ctx.storage.delete(f"role_id/{_hash(role.role_id)}")
             if ctx.storage.exists(f"secret/{role.key}/"):
                 ctx.storage.put(f"orphaned/{role.key}", b"")  # unusable from now on, and deleted in the background
@@ -279,14 +280,14 @@ class AppRole(Engine):
     @operation("role/{role_name}/secret-id", update=GenerateSecretId)
     def generate_secret_id(self, ctx: Context, role_name: str, body: GenerateSecretId) -> Response:
         """Create a secret id; it is shown only once."""
-        return _make(ctx, role_name, new_uuid(ctx.random), body)
+        return _create_secret_id(ctx, role_name, new_uuid(ctx.random), body)
 
     @operation("role/{role_name}/custom-secret-id", update=CustomSecretId)
     def set_secret_id(self, ctx: Context, role_name: str, body: CustomSecretId) -> Response:
         """Create a secret id with a value of the client's choice."""
         if not clean_value(body.secret_id):
             raise InvalidRequest("missing secret_id")
-        return _make(ctx, role_name, clean_value(body.secret_id), body)
+        return _create_secret_id(ctx, role_name, clean_value(body.secret_id), body)
 
     @operation("role/{role_name}/secret-id", list=Page)
     @operation("role/{role_name}/secret-id/", list=Page)
@@ -300,7 +301,7 @@ class AppRole(Engine):
         if not body.secret_id:
             raise InvalidRequest("missing secret_id")
         _, secret = _secret(ctx, _known(ctx, role_name), body.secret_id)
-        return Response() if secret is None or secret.is_over(ctx.now_ns) else Response(_describe_secret(secret))
+        return Response() if secret is None or secret.is_expired(ctx.now_ns) else Response(_describe_secret(secret))
 
     @operation("role/{role_name}/secret-id/destroy", update=WhichSecretId, delete=WhichSecretId)
     def destroy(self, ctx: Context, role_name: str, body: WhichSecretId) -> Response:
@@ -316,8 +317,8 @@ class AppRole(Engine):
         """Look up a secret id by its accessor."""
         role = _known(ctx, role_name)
         hashed = _hash_of(ctx, role, body.secret_id_accessor)
-        secret = None if hashed is None else ctx.storage.get(_secret_place(role, hashed), SecretId)
-        if secret is None or secret.is_over(ctx.now_ns):
+        secret = None if hashed is None else ctx.storage.get(_secret_path(role, hashed), SecretId)
+        if secret is None or secret.is_expired(ctx.now_ns):
             raise NotFound(f'failed to find accessor entry for secret_id_accessor: "{body.secret_id_accessor}"')
         return Response(_describe_secret(secret))
 
@@ -419,7 +420,7 @@ def _names(field: str) -> tuple[str, ...]:
     return names
 
 
-def _place(role_name: str) -> str:
+def _path(role_name: str) -> str:
     return f"role/{role_name.lower()}"
 
 
@@ -448,7 +449,7 @@ def _role_with(ctx: Context, role_id: str) -> str:
 
 
 def _find(ctx: Context, role_name: str) -> Role | None:
-    return ctx.storage.recall(_place(role_name), Role)
+    return ctx.storage.recall(_path(role_name), Role)
 
 
 def _known(ctx: Context, role_name: str) -> Role:
@@ -488,7 +489,7 @@ def _save(ctx: Context, role_name: str, role: Role, role_id: str) -> None:
         raise InvalidRequest("role_id already in use")
     if role_id != role.role_id:
         ctx.storage.delete(f"role_id/{_hash(role.role_id)}")
-    ctx.storage.put(_place(role_name), msgspec.structs.replace(role, role_id=role_id))
+    ctx.storage.put(_path(role_name), msgspec.structs.replace(role, role_id=role_id))
     ctx.storage.put(f"role_id/{_hash(role_id)}", name)
 
 
@@ -506,11 +507,11 @@ def _describe(role: Role) -> dict[str, Any]:
 # -- secret ids --
 
 
-def _secret_place(role: Role, hashed: str) -> str:
+def _secret_path(role: Role, hashed: str) -> str:
     return f"secret/{role.key}/{hashed}"
 
 
-def _make(ctx: Context, role_name: str, text: str, body: GenerateSecretId) -> Response:
+def _create_secret_id(ctx: Context, role_name: str, text: str, body: GenerateSecretId) -> Response:
     role = _known(ctx, role_name)
     if not role.binds_secret_id:
         raise InvalidRequest("bind_secret_id is not set on the role")
@@ -525,7 +526,7 @@ def _make(ctx: Context, role_name: str, text: str, body: GenerateSecretId) -> Re
     if role.secret_id_ttl_seconds and (ttl == 0 or ttl > role.secret_id_ttl_seconds):
         raise InvalidRequest("ttl cannot be longer than the role's secret_id_ttl")
     hashed = _hash(text, role.key)
-    if ctx.storage.get(_secret_place(role, hashed), SecretId) is not None:
+    if ctx.storage.get(_secret_path(role, hashed), SecretId) is not None:
         raise InvalidRequest("SecretID is already registered")
     bound_cidrs, token_bound_cidrs = (
         check_cidrs(cidrs, keeps_length=True) for cidrs in (body.cidr_list, body.token_bound_cidrs)
@@ -546,7 +547,7 @@ def _make(ctx: Context, role_name: str, text: str, body: GenerateSecretId) -> Re
         bound_cidrs=bound_cidrs,
         token_bound_cidrs=token_bound_cidrs,
     )
-    ctx.storage.put(_secret_place(role, hashed), secret)
+    ctx.storage.put(_secret_path(role, hashed), secret)
     ctx.storage.put(f"accessor/{role.key}/{secret.accessor}", hashed.encode())
     return Response(
         {
@@ -566,7 +567,7 @@ def _metadata(text: str) -> dict[str, str]:
     try:
         metadata = msgspec.json.decode(text, type=dict[str, str])
     except msgspec.MsgspecError:
-        raise InvalidRequest("failed to parse metadata: it must be a JSON object of texts") from None
+        raise InvalidRequest("failed to parse metadata: it must be a JSON object of strings") from None
     if len(metadata) > METADATA_MAX:
         raise InvalidRequest(f"a secret id has at most {METADATA_MAX} entries of metadata")
     return metadata
@@ -577,7 +578,7 @@ def _secret(ctx: Context, role: Role, text: str) -> tuple[str, SecretId | None]:
     hashed = ""
     for spelling in _spellings(text):
         hashed = _hash(spelling, role.key)
-        secret = ctx.storage.recall(_secret_place(role, hashed), SecretId)
+        secret = ctx.storage.recall(_secret_path(role, hashed), SecretId)
         if secret is not None:
             return hashed, secret
     return hashed, None
@@ -588,7 +589,7 @@ def _use(ctx: Context, role: Role, text: str) -> SecretId:
     if not clean_value(text):
         raise InvalidRequest("missing secret_id")
     hashed, secret = _secret(ctx, role, text)
-    if secret is None or secret.is_over(ctx.now_ns):
+    if secret is None or secret.is_expired(ctx.now_ns):
         raise InvalidCredentials(_REJECTED)
     if not contains(secret.bound_cidrs, ctx.request.remote_address):
         raise InvalidCredentials(f"source address {ctx.request.remote_address!r} unauthorized by CIDR restrictions")
@@ -596,7 +597,7 @@ def _use(ctx: Context, role: Role, text: str) -> SecretId:
         _remove(ctx.storage, role.key, hashed)
     elif secret.uses_left:
         used = msgspec.structs.replace(secret, uses_left=secret.uses_left - 1, updated_ns=ctx.now_ns)
-        ctx.storage.put(_secret_place(role, hashed), used)
+        ctx.storage.put(_secret_path(role, hashed), used)
     return secret
 
 

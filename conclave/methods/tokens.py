@@ -85,7 +85,7 @@ class Create(Struct):
 
     id: Annotated[str, Meta(description="The token itself; needs sudo. Random by default.")] = ""
     policies: Annotated[list[str], Meta(description="Its policies; the parent's by default.")] = []
-    meta: Annotated[dict[str, str] | None, Meta(description="Free text by name.")] = None
+    meta: Annotated[dict[str, str] | None, Meta(description="Metadata: strings by name.")] = None
     no_parent: Annotated[bool, Meta(description="Create it without a parent; needs sudo.")] = False
     no_default_policy: Annotated[bool, Meta(description="Leave the policy `default` out.")] = False
     renewable: Annotated[bool, Meta(description="Whether it can be renewed.")] = True
@@ -261,7 +261,10 @@ class TokenMethod(Engine):
     def tidy(self, ctx: VaultContext) -> Response:
         """Do nothing: the server tidies by itself."""
         del ctx
-        return Response(status=202, warnings=["Data of ended tokens is removed continuously; there was nothing to do."])
+        return Response(
+            status=202,
+            warnings=["Data of expired and revoked tokens is removed continuously; there was nothing to do."],
+        )
 
     # roles
 
@@ -338,7 +341,7 @@ def _create_once_free(
 
 
 async def _is_left(ctx: VaultContext, name: str) -> bool:
-    """Remove a part of an ended token's data, and return whether there is more."""
+    """Remove a part of an expired or revoked token's data, and return whether there is more."""
     is_left = False
 
     def clear(step: Context) -> Response:
@@ -369,7 +372,7 @@ def _create(ctx: VaultContext, body: Create, *, is_orphan: bool, path: str, role
     if token_type == BATCH and is_root:
         raise InvalidRequest("batch tokens cannot be root tokens")
     warnings = [_ROLE_DECIDES] if role is not None and body.no_parent and not role.is_orphan else []
-    said = _said(body, role, token_type, warnings)
+    said = _requested_lifetime(body, role, token_type, warnings)
     lived = (
         root_lifetime(said, ctx.mount, now_ns=ctx.now_ns, has_expiring_parent=parent.expires_ns > 0)
         if is_root
@@ -481,7 +484,7 @@ def _policies(parent: TokenRecord, body: Create, role: TokenRole | None, *, has_
         policies = _own_policies(parent, body, role, has_sudo=has_sudo)
     if body.no_default_policy:  # even if it was inherited or requested
         policies = [policy for policy in policies if policy != DEFAULT]
-    if RESPONSE_WRAPPING in policies:  # a token with this policy counts as a wrapping token of the vault
+    if RESPONSE_WRAPPING in policies:  # a token with this policy counts as a wrapping token
         raise InvalidRequest(f'cannot assign policy "{RESPONSE_WRAPPING}"')
     if ROOT in policies and not parent.is_root:
         raise InvalidRequest("root tokens may not be created without parent token being root")
@@ -514,7 +517,7 @@ def _entity_id(ctx: VaultContext, body: Create, role: TokenRole | None, inherite
     return entity_id
 
 
-def _said(body: Create, role: TokenRole | None, token_type: str, warnings: list[str]) -> TokenParameters:
+def _requested_lifetime(body: Create, role: TokenRole | None, token_type: str, warnings: list[str]) -> TokenParameters:
     """Return the lifetime settings of a new token, from the request and the role."""
     ttl = _positive("ttl", body.ttl) or _positive("lease", body.lease)
     explicit_max = _positive("explicit_max_ttl", body.explicit_max_ttl)
@@ -525,10 +528,10 @@ def _said(body: Create, role: TokenRole | None, token_type: str, warnings: list[
     return TokenParameters(ttl_seconds=ttl, explicit_max_ttl_seconds=explicit_max, period_seconds=period)
 
 
-def _lesser(name: str, asked: int, role: int, warnings: list[str]) -> int:
+def _lesser(name: str, requested: int, role: int, warnings: list[str]) -> int:
     """Return the smaller of two limits, from the request and the role, with a warning if both are set."""
-    seconds = least(asked, role)
-    if asked and role:
+    seconds = least(requested, role)
+    if requested and role:
         warnings.append(
             f"{name} specified both during creation call and in role; using the lesser value of {seconds} seconds"
         )
@@ -553,7 +556,7 @@ def _display_name(wanted: str) -> str:
     return re.sub(r"[^a-zA-Z0-9-]", "-", f"token-{wanted}").removesuffix("-")
 
 
-# -- answers --
+# -- responses --
 
 
 def _describe(ctx: VaultContext, record: TokenRecord, text: str) -> Response:

@@ -9,6 +9,7 @@ from typing import Annotated, Final
 
 import msgspec
 from msgspec import Meta, Struct
+from typing_extensions import override
 
 from conclave.sdk import (
     Context,
@@ -78,23 +79,23 @@ class Userpass(Engine):
 
     type = "userpass"
 
+    @override
     def exists(self, ctx: Context, path: str) -> bool | None:
-        """Tell create from update for users."""
         area, _, name = path.partition("/")
-        return ctx.storage.exists(_place(name)) if area == "users" and name and "/" not in name else None
+        return ctx.storage.exists(_path(name)) if area == "users" and name and "/" not in name else None
 
+    @override
     def login_alias(self, ctx: Context, path: str) -> str:
-        """Return the user name in a login request."""
         del ctx
         return path.removeprefix("login/").lower() if path.startswith("login/") else ""
 
+    @override
     def knows_login(self, ctx: Context, alias: str) -> bool:
-        """Tell whether a user with this name exists."""
-        return ctx.storage.exists(_place(alias))
+        return ctx.storage.exists(_path(alias))
 
     def renewal(self, ctx: Context, token: IssuedToken) -> TokenParameters | None:
-        """Return the user's present settings for tokens, if the user still exists and has the same policies."""
-        user = ctx.storage.get(_place(token.path.removeprefix("login/")), User)
+        """Return the user's current settings for tokens, if the user still exists and has the same policies."""
+        user = ctx.storage.get(_path(token.path.removeprefix("login/")), User)
         if user is None:
             return None
         check_same_policies(token, user.parameters)
@@ -106,12 +107,12 @@ class Userpass(Engine):
         if not body.password:
             raise InvalidRequest("missing password")
         name = username.lower()
-        stored = ctx.storage.get(_place(name), User)
+        stored = ctx.storage.get(_path(name), User)
         user = await ctx.in_thread(lambda: _verified(stored, body.password))
         check_origin(ctx, user.parameters)
 
         def confirm(storage: Storage) -> None:
-            if storage.get(_place(name), User) != user:  # deleted or changed during the comparison
+            if storage.get(_path(name), User) != user:  # deleted or changed during the comparison
                 raise InvalidCredentials(_REJECTED)
 
         login = Login(name, name, user.parameters, {"username": name}, confirm=confirm)
@@ -126,7 +127,7 @@ class Userpass(Engine):
     @operation("users/{username}", read=True)
     def read_user(self, ctx: Context, username: str) -> Response:
         """Show a user, without the password."""
-        user = ctx.storage.get(_place(username), User)
+        user = ctx.storage.get(_path(username), User)
         if user is None:
             raise NotFound
         return Response(token_fields.describe(_parameters(user)))
@@ -137,13 +138,13 @@ class Userpass(Engine):
         hashed = await _hashed(ctx, body.password, body.password_hash)
 
         def write(step: Context) -> Response:
-            before = step.storage.get(_place(username), User)
+            before = step.storage.get(_path(username), User)
             if before is None and not hashed:
                 raise InvalidRequest(_NO_PASSWORD)
             user = before or User("")
             if hashed:
                 user = msgspec.structs.replace(user, password_hash=hashed)
-            step.storage.put(_place(username), _changed(user, body))
+            step.storage.put(_path(username), _changed(user, body))
             return Response()
 
         return write
@@ -151,7 +152,7 @@ class Userpass(Engine):
     @operation("users/{username}", delete=True)
     def delete_user(self, ctx: Context, username: str) -> Response:
         """Remove a user; existing tokens live until they expire, and cannot be renewed."""
-        ctx.storage.delete(_place(username))
+        ctx.storage.delete(_path(username))
         return Response()
 
     @operation("users/{username}/password", update=Password)
@@ -162,7 +163,7 @@ class Userpass(Engine):
             raise InvalidRequest(_NO_PASSWORD)
 
         def write(step: Context) -> Response:
-            step.storage.put(_place(username), msgspec.structs.replace(_known(step, username), password_hash=hashed))
+            step.storage.put(_path(username), msgspec.structs.replace(_known(step, username), password_hash=hashed))
             return Response()
 
         return write
@@ -172,7 +173,7 @@ class Userpass(Engine):
         """Change a user's policies."""
         user = _known(ctx, username)
         sent = TokenFields(token_policies=body.token_policies, policies=body.policies)
-        ctx.storage.put(_place(username), _changed(user, sent))
+        ctx.storage.put(_path(username), _changed(user, sent))
         return Response()
 
 
@@ -184,7 +185,7 @@ def _verified(user: User | None, password: str) -> User:
     return user
 
 
-def _place(username: str) -> str:
+def _path(username: str) -> str:
     return f"user/{username.lower()}"
 
 
@@ -200,7 +201,7 @@ def _changed(user: User, sent: TokenFields) -> User:
 
 
 def _known(ctx: Context, username: str) -> User:
-    user = ctx.storage.get(_place(username), User)
+    user = ctx.storage.get(_path(username), User)
     if user is None:
         raise InvalidRequest("username does not exist")
     return user

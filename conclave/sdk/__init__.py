@@ -4,7 +4,8 @@
 
 This module has what nearly every engine needs: declarations, the context, responses, errors and listings. The rest is in:
 
-* `formats`, `crypto`, `x509`, `jwt`, `totp`: durations and text; ids, hashes and keys; certificates; signed tokens; codes
+* `formats`: durations (`Seconds`), times, Base64, PEM, globs and templates
+* `crypto`, `x509`, `jwt`, `totp`: ids, hashes and keys; certificates; signed tokens; one-time codes
 * `fields`: the bodies of requests, and kinds of values such as address ranges and schedules
 * `auth`: the `token_…` fields, roles and checks of auth methods
 * `connectors`: clients of external systems

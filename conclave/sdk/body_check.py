@@ -142,12 +142,12 @@ def decode_json(decoder: msgspec.json.Decoder[Any], text: bytes) -> Any:
 
 
 def _may_be_too_deep(text: bytes) -> bool:
-    """Whether a text has more opening brackets than `DEPTH_MAX`."""
+    """Whether JSON text has more opening brackets than `DEPTH_MAX`."""
     return len(text) > DEPTH_MAX and len(text) - len(text.replace(b"[", b"").replace(b"{", b"")) > DEPTH_MAX
 
 
 def _too_deep() -> InvalidRequest:
-    """Return the rejection of a text that is nested too deeply."""
+    """Return the rejection of JSON that is nested too deeply."""
     return InvalidRequest(f"failed to decode JSON input: exceeded max depth of {DEPTH_MAX}")
 
 

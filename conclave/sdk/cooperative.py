@@ -1,4 +1,4 @@
-"""Long work in steps, with turns for other requests on the event loop in between."""
+"""Long work in steps that yield to the event loop, so that other requests run in between."""
 
 import asyncio
 from collections.abc import AsyncIterator, Iterable
@@ -12,7 +12,7 @@ SECONDS_AT_ONCE: Final = 0.005
 
 
 async def cooperatively(items: Iterable[T], at_once: int) -> AsyncIterator[T]:
-    """Yield items, with a turn for other requests after each step.
+    """Yield items, and let other requests run after each step.
 
     Args:
         items: time for computing them counts as well.

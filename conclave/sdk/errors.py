@@ -10,10 +10,10 @@ from conclave.formats.redaction import redacted
 
 
 class RequestError(Exception):
-    """A request that cannot be answered.
+    """A request that cannot be served.
 
     Args:
-        messages: the texts for the client, one per error; may be empty (Vault's empty 404).
+        messages: the messages for the client, one per error; may be empty (Vault's empty 404).
 
     Attributes:
         headers: additional headers of the response, by name.
@@ -45,7 +45,7 @@ def forget_frames(error: BaseException | None) -> None:
 
 
 class InvalidRequest(RequestError):
-    """The request is invalid: its body, a parameter, or the operation in the present state."""
+    """The request is invalid: its body, a parameter, or the operation in the current state."""
 
 
 class InvalidCredentials(InvalidRequest):
@@ -77,7 +77,7 @@ class Sealed(RequestError):
 
 
 class Unavailable(RequestError):
-    """The cluster cannot answer at the moment: no leader, no quorum, or too much in flight. The client should retry.
+    """The cluster cannot serve the request now: no leader, no quorum, or too much in flight. The client should retry.
 
     Args:
         messages: as for every request error.
@@ -90,7 +90,7 @@ class Unavailable(RequestError):
 
 
 class Redirected(RequestError):
-    """Only the leader can answer, and the client does not want the request to be forwarded.
+    """Only the leader can serve the request, and the client does not want the request to be forwarded.
 
     Args:
         location: the leader's API address and the path, for the Location header.
@@ -115,16 +115,16 @@ class TooManyRequests(RequestError):
 
 
 class InternalError(RequestError):
-    """Something that the documented API answers with 500 (a failed join, an unreachable leader)."""
+    """An error with the status 500 in Vault's API (a failed join, an unreachable leader)."""
 
 
 def permission_denied() -> PermissionDenied:
-    """Return the rejection by a policy, in the words that clients match."""
+    """Return the denial by a policy, in the words that clients match."""
     return PermissionDenied("1 error occurred:\n\t* permission denied\n\n")
 
 
 def invalid_token() -> PermissionDenied:
-    """Return the rejection of a token that has ended or never existed; `vault agent` logs in again at these words."""
+    """Return the rejection of a token that is expired, revoked or unknown; `vault agent` logs in again at these words."""
     return PermissionDenied("2 errors occurred:\n\t* permission denied\n\t* invalid token\n\n")
 
 

@@ -7,7 +7,7 @@ from conclave.sdk.errors import Unavailable
 
 
 class FeatureGates(ABC):
-    """The part of every context that answers questions about features; `contract.Context` describes it."""
+    """The part of every context that checks features; `engine.Context` describes it."""
 
     __slots__ = ()
 

@@ -227,13 +227,13 @@ def check_times(claims: Claims, leeways: Leeways, now_seconds: float) -> None:
     Raises:
         BadToken: the token is expired, not valid yet, or has no times.
     """
-    issued, begins, ends = _time(claims, "iat"), _time(claims, "nbf"), _time(claims, "exp")
-    if not (issued or begins or ends):
+    issued, begins, expires = _time(claims, "iat"), _time(claims, "nbf"), _time(claims, "exp")
+    if not (issued or begins or expires):
         raise BadToken("no issued at (iat), not before (nbf), or expiration time (exp) claims in token")
-    ends = ends or max(issued, begins) + _leeway(leeways.expiration, LIFETIME_SECONDS)
-    begins = begins or issued or ends - _leeway(leeways.not_before, LIFETIME_SECONDS)
+    expires = expires or max(issued, begins) + _leeway(leeways.expiration, LIFETIME_SECONDS)
+    begins = begins or issued or expires - _leeway(leeways.not_before, LIFETIME_SECONDS)
     clock = _leeway(leeways.clock, CLOCK_SECONDS)
-    if now_seconds - clock > ends:
+    if now_seconds - clock > expires:
         raise BadToken("invalid expiration time (exp) claim: token is expired")
     if now_seconds + clock < begins:
         raise BadToken("invalid not before (nbf) claim: token not yet valid")

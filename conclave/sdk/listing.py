@@ -1,7 +1,7 @@
-"""Listings: the names in a directory, optionally in pages. Engines answer LIST and SCAN with them.
+"""Listings: the names in a directory, optionally in pages. Engines respond to LIST and SCAN with them.
 
 `list_page` is for directories that stay small. Directories without a limit are listed by `list_names` and `scan_names` in
-steps, with turns for other requests in between. Such a listing contains every name that existed throughout, and none that
+steps, and other requests run in between. Such a listing contains every name that existed throughout, and none that
 never existed; it is a consistent snapshot only if a single step is sufficient.
 """
 
@@ -50,12 +50,12 @@ def _listed(names: list[str]) -> Response:
 def list_names(
     storage: Storage, directory: str, page: Page, show: Callable[[list[str]], Response] = _listed
 ) -> Response | Later:
-    """Answer like `list_page`, for a directory of any size; `show` creates the response from the sorted names."""
+    """Respond like `list_page`, for a directory of any size; `show` creates the response from the sorted names."""
     return _respond(_names(storage, directory, is_deep=False), page, show)
 
 
 def list_selected(storage: Storage, directories: Iterable[str], page: Page, select: _Select) -> Response | Later:
-    """Answer like `list_names`, with the selected names of several directories."""
+    """Respond like `list_names`, with the selected names of several directories."""
     return list_merged(storage, directories, page, select=select)
 
 
@@ -68,7 +68,7 @@ def list_merged(
     is_deep: bool = False,
     select: _Select = bool,
 ) -> Response | Later:
-    """Answer like `list_names`, or with `is_deep` like `scan_names`, for directories that are read one after the other."""
+    """Respond like `list_names`, or with `is_deep` like `scan_names`, for directories that are read one after the other."""
     pieces = (names for directory in directories for names in _names(storage, directory, is_deep=is_deep))
     return _respond(pieces, page, show or (_scanned if is_deep else _listed), select)
 

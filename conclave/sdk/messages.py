@@ -1,4 +1,4 @@
-"""A request, and the parts of a response. Engines import them from `engine.py`."""
+"""A request, and the parts of a response. Engines import them from `conclave.sdk`."""
 
 from __future__ import annotations
 
@@ -54,16 +54,16 @@ class Request(Struct, omit_defaults=True):
     remote_port: int = 0
     is_forwarding_rejected: bool = field(default=False, name="is_forwarding_refused")
     """X-Vault-No-Request-Forwarding: redirect to the leader instead of forwarding. Nodes send the field's `name`."""
-    is_for_leader: bool = False  # X-Vault-Forward: active-node: let the leader answer in any case
+    is_for_leader: bool = False  # X-Vault-Forward: active-node: the leader handles it in any case
     upload: AsyncIterator[bytes] | None = None  # a streamed body; only for operations about one node
     headers: dict[str, AuditedHeader] = {}  # those in audit records, names in lower case
-    passed_headers: dict[str, list[str]] = {}  # those that the vault or the engine of some mount reads, likewise
+    passed_headers: dict[str, list[str]] = {}  # those that the core or the engine of some mount reads, likewise
     client_certificates: tuple[bytes, ...] = ()  # DER; TLS has proven the key of the first, but not that it is trusted
     namespace: str = ""  # "team/app/": that of the header; for handlers, the one that `path` is in
     is_counted: bool = False  # this node's rate limits have admitted it
     is_from_proxy: bool = False  # sent by Vault Proxy, according to its User-Agent
     needs_token: bool = False  # its listener requires a token even for `Pipeline.open_paths`
-    redacted: tuple[str, ...] = ()  # fields of status answers that its listener hides from clients without a token
+    redacted: tuple[str, ...] = ()  # fields of status responses that its listener hides from clients without a token
 
     def parameters(self) -> dict[str, Any]:
         """Return the fields as plain values: those of the body, where numbers keep their type, or of a read's query.

@@ -1,4 +1,4 @@
-"""Typed records in a directory of the sealed tree: the `Storage` of engines and of the vault's own parts."""
+"""Typed records in a directory of the encrypted tree: the `Storage` of engines and of the core."""
 
 from collections.abc import Callable
 from typing import Any, Final, TypeVar, overload
@@ -15,7 +15,7 @@ _encode = msgspec.msgpack.Encoder().encode
 
 
 class _Decoders(dict[type, Callable[[bytes], Any]]):
-    """What decodes records of each type, made when it is needed first; it raises `UnsupportedFormat`."""
+    """The decoder of each type of record, created at its first use; it raises `UnsupportedFormat`."""
 
     def __missing__(self, as_type: type) -> Callable[[bytes], Any]:
         decoder = self[as_type] = _new_decoder(as_type)
@@ -42,7 +42,7 @@ class Records:
 
         Raises:
             Corrupt: the record cannot be decrypted.
-            Misfit: it cannot be decoded.
+            UnsupportedFormat: it cannot be decoded.
         """
         stored = self.directory.get(path)
         return stored if stored is None or as_type is None else _decoders[as_type](stored)
@@ -56,7 +56,7 @@ class Records:
         return self.directory.derived(path, _decoders[as_type])
 
     def exists(self, path: str) -> bool:
-        """Whether `path` has a record, without opening it."""
+        """Whether `path` has a record, without decrypting it."""
         return self.directory.exists(path)
 
     def put(self, path: str, value: bytes | Struct) -> None:

@@ -42,7 +42,7 @@ class CodeKey(Struct, frozen=True, array_like=True):
 
     def code(self, step: int) -> str:
         """Return the code of a time step."""
-        # Many services hand out secrets of 80 bits, fewer than RFC 4226 asks for.
+        # Many services hand out secrets of 80 bits, fewer than RFC 4226 requires.
         generator = HOTP(self.secret, self.digits, ALGORITHMS[self.algorithm](), enforce_key_length=False)
         return generator.generate(step).decode()
 

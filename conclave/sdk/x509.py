@@ -1,4 +1,7 @@
-"""Certificates and signing requests for engines, also those that are not strict DER."""
+"""Certificates and signing requests (`Request`) for engines, also those that are not strict DER.
+
+`encode` builds DER from a tag: `SEQUENCE`, `SET`, `OCTETS`, or `FIRST` for the constructed field [0].
+"""
 
 from conclave.crypto.critical_extensions import unknown_critical
 from conclave.formats.x509.reader import LIBRARY_ERRORS, Certificate, Request, read_certificates

@@ -1,4 +1,4 @@
-"""Machines that log in, through a whole vault."""
+"""The AppRole auth method, on an in-memory server."""
 
 from types import SimpleNamespace
 from typing import Any

@@ -1,4 +1,4 @@
-"""For every auth method: a provider that hangs, is down or answers nonsense admits nobody, and is reported."""
+"""For every auth method: a provider that hangs, is down or sends nonsense admits nobody, and is reported."""
 
 import asyncio
 import socket

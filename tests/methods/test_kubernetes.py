@@ -358,7 +358,7 @@ def test_a_token_is_renewed_while_the_cluster_cannot_be_asked(world: World, brok
     response = world.renew(token)
 
     assert auth_of(response).lease_duration == 7200
-    assert "could not be asked" in str(response)
+    assert "API server is unavailable" in str(response)
 
 
 def test_a_client_that_may_no_longer_ask_about_itself_is_not_renewed(world: World) -> None:

@@ -147,7 +147,7 @@ def test_tls_needs_the_directorys_authority(vault: Client, slapd: Slapd, starts_
     configure(vault, url=url, starttls=starts_tls, certificate=AUTHORITY.pem.replace("\n", " "))
     assert auth_of(login(vault))
     configure(vault, certificate=issue("CN=Other", None, CA).pem)
-    assert "no valid answer" in rejection(login(vault))
+    assert "no valid response" in rejection(login(vault))
     configure(vault, insecure_tls=True)
     assert auth_of(login(vault))
 
@@ -346,7 +346,7 @@ def test_a_token_and_its_groups_outlive_a_renewal_without_the_directory(vault: C
     with socket.socket() as deaf:
         deaf.bind(("127.0.0.1", 0))
         configure(vault, url=f"ldap://127.0.0.1:{deaf.getsockname()[1]}")
-        assert "no valid answer" in rejection(vault.write("auth/token/renew-self", token=token))
+        assert "no valid response" in rejection(vault.write("auth/token/renew-self", token=token))
 
     assert vault.data("auth/token/lookup-self", token=token)["identity_policies"] == ["outer"]
     configure(vault, url=slapd.url, groupdn="", token_policies="ops")

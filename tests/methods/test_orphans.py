@@ -1,4 +1,4 @@
-"""Who may make tokens without a parent, and with what: the rights that a real server asks for at each path."""
+"""Orphan tokens: the capabilities that a real server requires at each path that creates them."""
 
 import pytest
 

@@ -120,6 +120,6 @@ def test_a_token_outlives_a_renewal_without_the_server(vault: Client, server: Ra
     with radius_server() as stopped:
         vault.write("auth/radius/config", stopped.config)
 
-    assert "no valid answer" in rejection(vault.write("auth/token/renew-self", token=token))
+    assert "no valid response" in rejection(vault.write("auth/token/renew-self", token=token))
     vault.write("auth/radius/config", server.config)
     assert auth_of(vault.write("auth/token/renew-self", token=token))

@@ -1,4 +1,4 @@
-"""auth/token/: who may make which token, what it is like, and how it ends; rules measured on a real server."""
+"""auth/token/: creation, lookup, renewal and revocation of tokens; rules measured on a real server."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""Logging in with name and password, through a whole vault."""
+"""The userpass auth method, on an in-memory server."""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""What is taken for the body of a request, and what is rejected at the door."""
+"""Which bodies of requests are accepted, and which are rejected on arrival."""
 
 import json
 

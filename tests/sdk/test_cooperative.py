@@ -1,4 +1,4 @@
-"""However long a piece of work is, others have their turn."""
+"""Long work lets other requests run."""
 
 import asyncio
 from collections.abc import Iterator

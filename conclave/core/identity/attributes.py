@@ -44,7 +44,7 @@ class Attributes(Protocol):
 
     @property
     def metadata(self) -> dict[str, str] | None:
-        """Free text by name."""
+        """Strings by name."""
 
 
 def name_key(name: str) -> str:

@@ -1,6 +1,6 @@
 """Identity: entities (users) and their aliases (names at auth mounts).
 
-A token from a login has its entity's id. The present policies of that entity, of its groups and of their ancestors
+A token from a login has its entity's id. The current policies of that entity, of its groups and of their ancestors
 (`core/identity/groups.py`) apply to every request with the token. So adding an entity to a group, or disabling it,
 affects existing tokens. When entities are merged, the tokens of the removed ones belong to the remaining one.
 
@@ -37,7 +37,7 @@ CLEARED_BYTES_MAX: Final = 256 * 1024
 
 
 class Entity(Struct, array_like=True, frozen=True):
-    """A user or program that uses the vault. New fields go last, with defaults."""
+    """A user or program that uses Conclave. New fields go last, with defaults."""
 
     id: str
     name: str
@@ -52,7 +52,7 @@ class Entity(Struct, array_like=True, frozen=True):
 
 
 class EntityRights(Struct, frozen=True):
-    """The present state of an entity: whether its tokens are valid, and their policies."""
+    """The current state of an entity: whether its tokens are valid, and their policies."""
 
     is_good: bool
     policies: tuple[str, ...] = ()
@@ -63,7 +63,7 @@ NOBODY: Final = EntityRights(is_good=True)
 
 
 class Identities:
-    """The identities of the vault, in one directory.
+    """The identities of a namespace, in one directory.
 
     Args:
         storage: the directory.
@@ -90,7 +90,7 @@ class Identities:
     # -- data for tokens --
 
     def rights(self, entity_id: str) -> EntityRights:
-        """Return the present state of an entity, for its tokens."""
+        """Return the current state of an entity, for its tokens."""
         if not entity_id:
             return NOBODY
         entity = self.resolve_entity(entity_id)
@@ -358,7 +358,7 @@ class Identities:
             holder_id = (self._storage.get(key) or b"").decode()
             if (
                 holder_id == alias.id or self.alias(holder_id) is None
-            ):  # an earlier version left names of aliases that went
+            ):  # an earlier version left the names of removed aliases
                 found.append(key)
         return found
 
@@ -375,7 +375,7 @@ class Identities:
     ) -> Entity:
         """Return the entity of a login; a new one for an unknown name.
 
-        Only a new alias gets `custom_metadata`, as in Vault: a login does not undo an administrator's changes.
+        Only a new alias gets `custom_metadata`, as in Vault: a login does not revert an administrator's changes.
         """
         alias = self.alias_named(mount_accessor, name)
         entity = None if alias is None else self.entity(alias.entity_id)
@@ -393,7 +393,7 @@ class Identities:
         return entity
 
     def follow_groups(self, mount_accessor: str, entity_id: str, names: Iterable[str]) -> list[str]:
-        """Make an entity a member of exactly these external groups of an auth mount, given by their aliases.
+        """Put an entity in exactly these external groups of an auth mount, given by their aliases.
 
         It also leaves all external groups without an alias, because no mount vouches for those.
 

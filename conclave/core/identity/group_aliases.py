@@ -22,7 +22,7 @@ from conclave.sdk.records import Records
 
 
 class GroupAliases:
-    """The group aliases of the vault; the `entity_id` of each is the id of its group.
+    """The group aliases of a namespace; the `entity_id` of each is the id of its group.
 
     Args:
         storage: the identities' directory.
@@ -87,7 +87,7 @@ class GroupAliases:
         self._changed()
 
     def _changed(self) -> None:
-        self._storage.put(GENERATION, b"")  # Caches compare the sealed record, which differs after each write.
+        self._storage.put(GENERATION, b"")  # Caches compare the encrypted record, which differs after each write.
 
     def mount_removed(self, mount_accessor: str, limit: int) -> int:
         """Remove at most `limit` aliases of a removed auth mount; return their number."""

@@ -66,7 +66,7 @@ class Group(GroupHead, array_like=True, frozen=True):
 
 
 class Groups:
-    """The groups of the vault.
+    """The groups of a namespace.
 
     Args:
         storage: the identities' directory.
@@ -83,10 +83,10 @@ class Groups:
         self._left_bytes = REWRITTEN_BYTES_MAX
         self.index = MemberIndex(storage)
 
-    # -- finding --
+    # -- lookups --
 
     def find(self, group_id: str) -> Group | None:
-        """Return a group by its id, with the present members of its record."""
+        """Return a group by its id, with the current members of its record."""
         group = self._storage.get(f"group/{group_id}", Group) if is_id(group_id) else None
         if group is None:
             return None
@@ -153,7 +153,7 @@ class Groups:
     # -- changing --
 
     def new(self, name: str = "") -> Group:
-        """Return a group that is not kept yet, with a name of its own if none is given."""
+        """Return a new group that is not stored yet; by default with a generated name."""
         name = name or free_name(self._storage, "group", self._random)
         return Group(
             qualified(new_uuid(self._random), namespace_id_of(self._storage)),
@@ -167,7 +167,7 @@ class Groups:
         """Check a new or changed group.
 
         Raises:
-            InvalidRequest: its name is taken, a member does not exist, or it would be above itself.
+            InvalidRequest: its name is taken, a member does not exist, or it would be its own ancestor.
         """
         self._checked(group, self.find(group.id))
 
@@ -227,7 +227,7 @@ class Groups:
         self._changed()
 
     def join(self, group_id: str, entity_id: str) -> None:
-        """Make an entity a member of an external group."""
+        """Add an entity to an external group."""
         if self.index.is_begun:
             self.index.add(group_id, entity_id)
         else:
@@ -249,7 +249,7 @@ class Groups:
             self._put(group_id, encoded)
 
     def leave(self, group_id: str, entity_id: str) -> None:
-        """Let an entity be no member of an external group any more."""
+        """Remove an entity from an external group."""
         self._move("member", group_id, entity_id, "")
         self._changed()
 
@@ -273,16 +273,16 @@ class Groups:
         return True
 
     def replace_entity(self, entity_id: str, successor_id: str = "", limit: int | None = None) -> None:
-        """Put one entity, or nobody, in the place of another in all its groups, `limit` of them at most."""
+        """Replace an entity by another, or remove it, in at most `limit` of its groups."""
         self._replace("member", entity_id, successor_id, limit)
 
     def _replace(self, directory: str, former_id: str, successor_id: str, limit: int | None = None) -> None:
-        """Let somebody else, or nobody, be where a member is: at once in effect, whatever the groups' size."""
+        """Replace or remove a member. It takes effect at once, whatever the size of the groups."""
         for group_id in self._storage.list(f"{directory}/{former_id}", limit=limit):
             self._move(directory, group_id, former_id, successor_id)
 
     def _move(self, directory: str, group_id: str, former_id: str, successor_id: str) -> None:
-        """Do that in one group."""
+        """Replace or remove a member in one group."""
         if directory == "member":
             if successor_id and self._is_member(group_id, successor_id):
                 successor_id = ""
@@ -304,7 +304,7 @@ class Groups:
             self._storage.put(f"moved/{group_id}/{former_id}", successor_id.encode())
 
     def _put(self, group_id: str, encoded: bytes) -> None:
-        """Write a group with its members as they are now."""
+        """Write a group with its current members."""
         self._storage.put(f"group/{group_id}", encoded)
         self._forget_moves(group_id)
 
@@ -354,7 +354,7 @@ class Groups:
                 raise InvalidRequest(f'group "{group_id}" is in {ENTRIES_MAX} groups already, which is the most')
 
     def _index(self, directory: str, change: "_Change", group_id: str) -> None:
-        """Let the records of one kind of memberships say what the group's own record says."""
+        """Update the records of one kind of membership to match the group's own record."""
         for member in change.gone:
             self._storage.delete(f"{directory}/{member}/{group_id}")
         for member in change.come:
@@ -362,7 +362,7 @@ class Groups:
 
 
 class _Change:
-    """Who is no member any more, and who is new."""
+    """The removed and the added members."""
 
     __slots__ = ("come", "gone")
 
@@ -385,7 +385,7 @@ def _successors(members: list[str], moved: dict[str, str]) -> list[str]:
     found = []
     for member in members:
         current = member
-        while current in moved:  # it ends: who has left is in no group any more
+        while current in moved:  # This terminates, because a removed member is in no group.
             current = moved[current]
         found.append(current)
     return [each for each in dict.fromkeys(found) if each]
@@ -400,5 +400,5 @@ def free_name(storage: Records, kind: str, random: Random) -> str:
 
 
 def is_id(text: str) -> bool:
-    """Whether a client's text can be the id of anything here."""
+    """Whether a client's string can be the id of anything here."""
     return bool(text) and "/" not in text

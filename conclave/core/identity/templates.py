@@ -74,32 +74,32 @@ def check_template(path: str) -> None:
         raise ValueError("unbalanced templating characters")
 
 
-def fill_all(paths: Iterable[str], person: TemplateEntity | None) -> tuple[str | None, ...]:
+def fill_all(paths: Iterable[str], entity: TemplateEntity | None) -> tuple[str | None, ...]:
     """Return the result of `fill` for each of a token's paths; they share one limit."""
     found, left = [], VALUES_CHARACTERS_MAX
     for path in paths:
-        found.append(filled := fill(path, person, left))
+        found.append(filled := fill(path, entity, left))
         left -= max(0, len(filled or "") - len(path))
     return tuple(found)
 
 
-def fill(path: str, person: TemplateEntity | None, characters_max: int = VALUES_CHARACTERS_MAX) -> str | None:
+def fill(path: str, entity: TemplateEntity | None, characters_max: int = VALUES_CHARACTERS_MAX) -> str | None:
     """Return a rule's path for an entity; None if the rule does not apply.
 
     Args:
         path: with templates.
-        person: None for a token without an entity.
+        entity: None for a token without an entity.
         characters_max: the limit of its values.
 
     Raises:
         ForbiddenValue: a value would widen the path, or the values are too long.
     """
-    if person is None:
+    if entity is None:
         return None
     parts: list[str] = []
     end = 0
     for template in _TEMPLATE.finditer(path):
-        value = _value(template.group(1).strip(), person)
+        value = _value(template.group(1).strip(), entity)
         if not value:
             return None
         characters_max -= len(value)
@@ -113,15 +113,15 @@ def fill(path: str, person: TemplateEntity | None, characters_max: int = VALUES_
     return "".join([*parts, path[end:]])
 
 
-def fill_text(text: str, person: TemplateEntity | None, forbidden: str) -> str | None:
-    """Return a text of an engine's role for an entity; None if a template has no value.
+def fill_text(text: str, entity: TemplateEntity | None, forbidden: str) -> str | None:
+    """Return a string of an engine's role for an entity; None if a template has no value.
 
     Raises:
         InvalidRequest: a value contains one of the `forbidden` characters.
     """
     parts = _TEMPLATE.split(text)
     for at in range(1, len(parts), 2):
-        value = _value(parts[at].strip(), person) if person else None
+        value = _value(parts[at].strip(), entity) if entity else None
         if not value:
             return None
         if mark := next((mark for mark in forbidden if mark in value), ""):
@@ -139,22 +139,23 @@ def template_entity_of(view: StateView, entity_id: str) -> TemplateEntity | None
     return TemplateEntity(entity, lambda: identities.aliases_of(entity), lambda: identities.groups_of(entity.id))
 
 
-def _value(name: str, person: TemplateEntity) -> str | None:
+def _value(name: str, entity: TemplateEntity) -> str | None:
     match name.split(".", 3):
         case ["identity", "entity", "aliases", rest]:
-            return _of_alias(person, rest)
+            return _of_alias(entity, rest)
         case ["identity", "entity", *rest]:
-            return _attribute(person.entity.id, person.entity.name, {"metadata": person.entity.metadata}, rest)
+            record = entity.entity
+            return _attribute(record.id, record.name, {"metadata": record.metadata}, rest)
         case ["identity", "groups", "ids", rest]:
-            return _of_group(person.groups_by_id, rest)
+            return _of_group(entity.groups_by_id, rest)
         case ["identity", "groups", "names", rest]:
-            return _of_group(person.groups_by_name, rest)
+            return _of_group(entity.groups_by_name, rest)
     return None
 
 
-def _of_alias(person: TemplateEntity, rest: str) -> str | None:
+def _of_alias(entity: TemplateEntity, rest: str) -> str | None:
     accessor, _, attribute = rest.partition(".")
-    alias = next((alias for alias in person.aliases() if alias.mount_accessor == accessor), None)
+    alias = next((alias for alias in entity.aliases() if alias.mount_accessor == accessor), None)
     if alias is None:
         return None
     maps = {"metadata": alias.metadata, "custom_metadata": alias.custom_metadata}

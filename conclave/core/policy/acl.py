@@ -23,6 +23,7 @@ from operator import itemgetter
 from typing import Any, Final
 
 from msgspec import Struct
+from typing_extensions import override
 
 from conclave.core.policy.parameter_rules import parameters_fit
 from conclave.core.policy.policies import Policy, Rule, Scalar
@@ -115,7 +116,7 @@ class Acl:
             now_ns: the time; expired rules are omitted.
         """
         merged: dict[str, Permissions] = {}
-        ends = {policy.expires_ns for policy in policies} | {
+        expiries = {policy.expires_ns for policy in policies} | {
             rule.expires_ns for policy in policies for rule in policy.rules
         }
         for policy in policies:
@@ -129,7 +130,7 @@ class Acl:
                     merged[path] = _merge(merged.get(path), rule)
         exact = {path: permissions for path, permissions in merged.items() if not is_pattern(path)}
         patterns = {path: merged[path] for path in sorted(filter(is_pattern, merged), key=_precedence, reverse=True)}
-        expires_ns = min((each for each in ends if each > now_ns), default=0)
+        expires_ns = min((each for each in expiries if each > now_ns), default=0)
         return Acl(exact, patterns, is_root=any(policy.name == ROOT for policy in policies), expires_ns=expires_ns)
 
     def check(
@@ -245,8 +246,8 @@ class AclBelow(Acl):
         self._outer = outer
         self._prefix = prefix
 
+    @override
     def described(self) -> tuple[dict[str, list[str]], dict[str, list[str]]]:
-        """Return the rules that apply in the namespace, as `Acl.described` does."""
         exact, prefixes = self._outer.described()
         nearest = max(filter(self._prefix.startswith, prefixes), key=len, default=None)
         return self._inside(exact), self._inside(prefixes) | ({} if nearest is None else {"": prefixes[nearest]})
@@ -254,8 +255,8 @@ class AclBelow(Acl):
     def _inside(self, rules: dict[str, list[str]]) -> dict[str, list[str]]:
         return {path.removeprefix(self._prefix): each for path, each in rules.items() if path.startswith(self._prefix)}
 
+    @override
     def reaches(self, prefix: str) -> bool:
-        """Whether anything is permitted at or below `prefix`."""
         return self._outer.reaches(self._prefix + prefix)
 
     def _find(self, path: str) -> Permissions | None:
@@ -273,15 +274,15 @@ class _Missing:
 _MISSING: Final = _Missing()
 
 
-def covering(rule_paths: Iterable[str], asked: str) -> list[str]:
+def covering(rule_paths: Iterable[str], requested: str) -> list[str]:
     """Return the paths of the rules that cover a path, the deciding one first."""
     known = set(rule_paths)
     patterns = sorted(filter(is_pattern, known), key=_precedence, reverse=True)
     found: list[str] = []
-    without_slash = asked.removesuffix("/")
-    found += [each for each in dict.fromkeys((asked, without_slash)) if each in known and not is_pattern(each)]
+    without_slash = requested.removesuffix("/")
+    found += [each for each in dict.fromkeys((requested, without_slash)) if each in known and not is_pattern(each)]
     segmented = {pattern: _Segments(pattern) for pattern in patterns if _has_segment_wildcard(pattern)}
-    for path in dict.fromkeys((asked, without_slash)):
+    for path in dict.fromkeys((requested, without_slash)):
         segments = path.split("/")
         found += [
             pattern
@@ -343,7 +344,7 @@ def _no_literals(_segments: list[str]) -> None:
 class _Reach:
     """An index of all permitted paths, so that not every rule must be examined.
 
-    User interfaces ask this for every mount; there may be thousands of mounts and of rules.
+    User interfaces query this for every mount; there may be thousands of mounts and of rules.
     """
 
     __slots__ = ("_beginnings", "_paths", "_with_segments")

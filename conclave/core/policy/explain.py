@@ -1,6 +1,6 @@
-"""Why a request is allowed or rejected: the rule that decides, the ones that lose to it, and what would grant access.
+"""Why a request is allowed or denied: the rule that decides, the ones that lose to it, and what would grant access.
 
-It works on the same policies as `acl.py` and asks it for the result, so both always agree. Pure.
+It works on the same policies as `acl.py` and takes the result from it, so both always agree. Pure.
 """
 
 from collections.abc import Callable, Sequence
@@ -30,7 +30,7 @@ class RuleView(Struct, frozen=True):
 
 
 class Explanation(Struct, frozen=True):
-    """The result of a question.
+    """The result of a query.
 
     Attributes:
         is_allowed: whether the request is allowed.
@@ -59,50 +59,48 @@ class Query(Struct, frozen=True):
     parameters: dict[str, Any] = {}
 
 
-def explain(question: Query) -> Explanation:
-    """Answer a question."""
-    acl = _compiled(question, [])
-    asked = _asked_path(question)
+def explain(query: Query) -> Explanation:
+    """Explain the decision on a request."""
+    acl = _compiled(query, [])
+    path = _query_path(query)
     if acl.is_root:
         return Explanation(is_allowed=True, reason=f"the policy {ROOT!r} allows everything", deciding=[], outranked=[])
-    rules = _active_rules(question)
-    ranked = covering(rules, asked)
+    rules = _active_rules(query)
+    ranked = covering(rules, path)
     deciding = rules[ranked[0]] if ranked else []
-    is_allowed = _is_allowed(acl, question)
+    is_allowed = _is_allowed(acl, query)
     return Explanation(
         is_allowed=is_allowed,
-        reason=_reason(question, asked, deciding, is_allowed=is_allowed),
+        reason=_reason(query, path, deciding, is_allowed=is_allowed),
         deciding=[_view(policy, rule) for policy, rule in deciding],
         outranked=[_view(policy, rule) for path in ranked[1:] for policy, rule in rules[path]][:LOSERS_MAX],
         grant=""
         if is_allowed
-        else _grant(question, acl, asked, [rule for _, rule in deciding], is_exact=ranked[:1] == [asked]),
+        else _grant(query, acl, path, [rule for _, rule in deciding], is_exact=ranked[:1] == [path]),
     )
 
 
-def _compiled(question: Query, more: Sequence[Policy]) -> Acl:
-    return Acl.compile([*question.policies, *more], question.fill, question.now_ns)
+def _compiled(query: Query, more: Sequence[Policy]) -> Acl:
+    return Acl.compile([*query.policies, *more], query.fill, query.now_ns)
 
 
-def _is_allowed(acl: Acl, question: Query) -> bool:
-    return acl.check(
-        question.path, question.operation, parameters=lambda: question.parameters, sudo_needed=question.sudo_needed
-    )
+def _is_allowed(acl: Acl, query: Query) -> bool:
+    return acl.check(query.path, query.operation, parameters=lambda: query.parameters, sudo_needed=query.sudo_needed)
 
 
-def _asked_path(question: Query) -> str:
-    is_open = question.operation.is_listing and not question.path.endswith("/")
-    return question.path + "/" if is_open else question.path
+def _query_path(query: Query) -> str:
+    is_open = query.operation.is_listing and not query.path.endswith("/")
+    return query.path + "/" if is_open else query.path
 
 
-def _active_rules(question: Query) -> dict[str, list[tuple[Policy, Rule]]]:
+def _active_rules(query: Query) -> dict[str, list[tuple[Policy, Rule]]]:
     """Return the rules that count now, by the path that they mean for this token."""
     rules: dict[str, list[tuple[Policy, Rule]]] = {}
-    for policy in question.policies:
+    for policy in query.policies:
         for rule in policy.rules:
-            if any(0 < each <= question.now_ns for each in (policy.expires_ns, rule.expires_ns)):
+            if any(0 < each <= query.now_ns for each in (policy.expires_ns, rule.expires_ns)):
                 continue
-            path = rule.path if not rule.is_templated else question.fill(rule.path) if question.fill else None
+            path = rule.path if not rule.is_templated else query.fill(rule.path) if query.fill else None
             if path is not None:
                 rules.setdefault(path, []).append((policy, rule))
     return rules
@@ -112,41 +110,41 @@ def _view(policy: Policy, rule: Rule) -> RuleView:
     return RuleView(policy.name, rule.line, rule.path, sorted(rule.capabilities))
 
 
-def _reason(question: Query, asked: str, deciding: list[tuple[Policy, Rule]], *, is_allowed: bool) -> str:
-    needed = NEEDED[question.operation]
+def _reason(query: Query, path: str, deciding: list[tuple[Policy, Rule]], *, is_allowed: bool) -> str:
+    needed = NEEDED[query.operation]
     if not deciding:
-        return f"no rule covers {asked!r}"
+        return f"no rule covers {path!r}"
     granted = frozenset[str]().union(*(rule.capabilities for _, rule in deciding))
     where = ", ".join(f"policy {policy.name!r}, line {rule.line}" for policy, rule in deciding)
     if is_allowed:
         return f"{needed!r} is granted by {where}"
     if "deny" in granted:
         return f"denied by {where}"
-    missing = [each for each in (needed, "sudo") if each not in granted and (each == needed or question.sudo_needed)]
+    missing = [each for each in (needed, "sudo") if each not in granted and (each == needed or query.sudo_needed)]
     if missing:
         return f"the deciding rule ({where}) lacks {' and '.join(map(repr, missing))}"
-    return f"a condition on parameters or wrapping rejects the request ({where})"
+    return f"a condition on parameters or wrapping denies the request ({where})"
 
 
 # -- what would grant access --
 
 
-def _grant(question: Query, acl: Acl, asked: str, deciding: list[Rule], *, is_exact: bool) -> str:
+def _grant(query: Query, acl: Acl, path: str, deciding: list[Rule], *, is_exact: bool) -> str:
     """Return rules for exactly this path that allow the request and leave every other right as it is."""
-    if is_pattern(asked) or "{{" in asked or '"' in asked or not asked.isprintable():
+    if is_pattern(path) or "{{" in path or '"' in path or not path.isprintable():
         return ""
     denied = any("deny" in rule.capabilities for rule in deciding)
     if denied and is_exact:
         return ""
-    needed = {NEEDED[question.operation]} | ({"sudo"} if question.sudo_needed else set())
+    needed = {NEEDED[query.operation]} | ({"sudo"} if query.sudo_needed else set())
     kept = [] if denied or is_exact else deciding  # an exact rule takes the place of a pattern's, conditions included
     capabilities = needed.union(*(rule.capabilities for rule in kept))
-    rules = [_merged(asked, capabilities, kept)]
-    if not asked.endswith("/"):  # such a rule also decides about listings of the directory of the same name
-        before = _at_directory(acl, asked)
-        if before != _at_directory(_compiled(question, [Policy("grant", tuple(rules))]), asked):
-            rules.append(Rule(asked + "/", frozenset(before or {"deny"})))
-    is_enough = _is_allowed(_compiled(question, [Policy("grant", tuple(rules))]), question)
+    rules = [_merged(path, capabilities, kept)]
+    if not path.endswith("/"):  # such a rule also decides about listings of the directory of the same name
+        before = _at_directory(acl, path)
+        if before != _at_directory(_compiled(query, [Policy("grant", tuple(rules))]), path):
+            rules.append(Rule(path + "/", frozenset(before or {"deny"})))
+    is_enough = _is_allowed(_compiled(query, [Policy("grant", tuple(rules))]), query)
     return "\n".join(map(_text, rules)) if is_enough else ""
 
 

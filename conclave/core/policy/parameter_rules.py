@@ -14,11 +14,11 @@ Listed: TypeAlias = Mapping[str, Sequence[Scalar]]
 """Values by the names of parameters; an empty list stands for all values."""
 
 COMPARISONS_MAX: Final = 50_000
-"""Limit of a request's comparisons of a text with a glob: about 20 ms."""
+"""Limit of a request's comparisons of a string with a glob: about 20 ms."""
 COMPARED_CHARACTERS: Final = 256
-"""A text counts once more for each piece of this length."""
+"""A string counts once more for each piece of this length."""
 _POLICY_FIELDS: Final = frozenset({"policies", "token_policies"})
-"""Parameters with names of policies, which are case-insensitive, and may be one text with commas."""
+"""Parameters with names of policies, which are case-insensitive, and may be one string with commas."""
 
 
 def parameters_fit(allowed: Listed, denied: Listed, parameters: Mapping[str, Any]) -> bool:
@@ -67,14 +67,14 @@ class _Comparer:
         self._comparisons = 0
 
     def is_any_denied(self, denied: Sequence[Scalar], values: list[Any]) -> bool:
-        """Compare as text, so that no other spelling gets through."""
+        """Compare as strings, so that no other spelling gets through."""
         if not denied:
             return True
         texts = set(map(_text, _entries(values)))
         return len(self._unmatched(texts, map(_text, denied))) < len(texts)
 
     def are_all_allowed(self, allowed: Sequence[Scalar], values: list[Any]) -> bool:
-        """Compare texts by globs, numbers and booleans by value. A single `*` allows nothing, as in Vault."""
+        """Compare strings by globs, numbers and booleans by value. A single `*` allows nothing, as in Vault."""
         if not allowed:
             return True
         entries = _entries(values)
@@ -88,7 +88,7 @@ class _Comparer:
         return not self._unmatched({each for each in entries if isinstance(each, str)}, patterns)
 
     def _unmatched(self, texts: set[str], patterns: Iterable[str]) -> set[str]:
-        """Return the texts that match no pattern."""
+        """Return the strings that match no pattern."""
         known = set(patterns)
         globs = [each for each in known if each.startswith("*") or each.endswith("*")]
         left = texts - known
@@ -119,7 +119,7 @@ def _text(value: object) -> str:
 
 
 def _matches(glob: str, text: str) -> bool:
-    """Match a text against a glob with `*` at its start, its end, or both."""
+    """Match a string against a glob with `*` at its start, its end, or both."""
     if not glob.endswith("*"):
         return text.endswith(glob[1:])
     return glob[1:-1] in text if glob.startswith("*") else text.startswith(glob[:-1])

@@ -74,12 +74,12 @@ _LEGACY: Final = {
 """The form before capabilities: `policy = "read"`."""
 
 DEFAULT_POLICY: Final = """\
-# A token may see what it is, and prolong or end itself.
+# A token may look up, renew and revoke itself.
 path "auth/token/lookup-self" { capabilities = ["read"] }
 path "auth/token/renew-self"  { capabilities = ["update"] }
 path "auth/token/revoke-self" { capabilities = ["update"] }
 
-# It may ask what it is allowed to do.
+# It may look up its capabilities.
 path "sys/capabilities-self"        { capabilities = ["update"] }
 path "sys/internal/ui/resultant-acl" { capabilities = ["read"] }
 
@@ -453,7 +453,7 @@ class PolicyStore:
         self._now_ns = now_ns
 
     def create_defaults(self, now_ns: int) -> None:
-        """Write the built-in policies of a new vault or namespace."""
+        """Write the built-in policies of a new cluster or namespace."""
         self._storage.put(DEFAULT, StoredPolicy(DEFAULT, DEFAULT_POLICY, 1, now_ns))
         self._storage.put(CEILING, StoredPolicy(CEILING, CEILING_POLICY, 1, now_ns))
 
@@ -501,7 +501,7 @@ class PolicyStore:
             text: HCL or JSON, possibly in base64.
             now_ns: the time.
             cas: the version to replace, negative if there must be none; None to skip this check.
-            cas_required: whether later writes need `cas`; None keeps the present setting.
+            cas_required: whether later writes need `cas`; None keeps the current setting.
             expires_ns: its expiry; 0: none.
 
         Raises:

@@ -1,6 +1,6 @@
 """Lease-count quotas: limits on the number of live leases, for the whole cluster.
 
-A quota counts rows of the expiry table. So tokens that never expire are free, and a revoked lease makes room before its
+A quota counts rows of the expiry table. So tokens that never expire are free, and a revoked lease stops counting before its
 account is gone. A count changes in the same entry as its lease, which keeps it exact across failovers.
 
 A lease counts for its narrowest quota only (`scopes.py`). When the scopes change, the leader counts all leases again in
@@ -27,7 +27,7 @@ _COUNT_BYTES: Final = 8
 
 
 class LeaseQuota(Struct, array_like=True, frozen=True):
-    """A stored quota; `path` and `role` as in `quota_scopes.Scoped`. New fields go last, with defaults."""
+    """A stored quota; `path` and `role` as in `scopes.Scoped`. New fields go last, with defaults."""
 
     name: str
     path: str

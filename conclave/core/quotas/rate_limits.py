@@ -29,7 +29,7 @@ QUOTAS_PREFIX: Final = "sys/quotas/"
 
 
 class RateLimit(Struct, array_like=True, frozen=True):
-    """A stored limit; `path` and `role` as in `quota_scopes.Scoped`. New fields go last, with defaults."""
+    """A stored limit; `path` and `role` as in `scopes.Scoped`. New fields go last, with defaults."""
 
     name: str
     path: str

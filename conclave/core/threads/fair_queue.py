@@ -1,4 +1,4 @@
-"""The order of computations that wait for a thread: namespaces take turns, and so do the clients in each. Pure.
+"""The order of computations that wait for a thread: round-robin among namespaces, and among the clients in each. Pure.
 
 * A namespace runs a limited number at once, so threads remain for the others.
 * A client's jobs run in order of arrival. But one address may stand for many users (a load balancer). While most of its
@@ -47,7 +47,7 @@ class _Client(Generic[J]):
 
 
 class _Namespace(Generic[J]):
-    """The clients of one namespace, in the order of their turns."""
+    """The clients of one namespace, in round-robin order."""
 
     def __init__(self) -> None:
         self.clients: dict[Hashable, _Client[J]] = {}
@@ -72,7 +72,7 @@ class JobQueue(Generic[J]):
         self._free = running_max
         self._running_each_max = running_each_max
         self._waiting_each_max = waiting_each_max
-        self._namespaces: dict[str, _Namespace[J]] = {}  # in the order of their turns
+        self._namespaces: dict[str, _Namespace[J]] = {}  # in round-robin order
 
     def add(self, namespace_id: str, client_id: Hashable, job: J, now_seconds: float, subject: str) -> None:
         """Let a job wait; if its namespace has too many, this or another one is dropped."""

@@ -28,7 +28,7 @@ BUSY: Final = "too many requests without a token are waiting; try again"
 
 
 class Requester(NamedTuple):
-    """Whose turn a computation takes."""
+    """The namespace and client in whose queue a computation waits."""
 
     namespace_id: str
     mount_uuid: str = ""
@@ -57,7 +57,7 @@ class Threads:
         self._lock = threading.Lock()  # A thread takes its next job itself, without waiting for the event loop.
 
     async def run(self, work: Callable[[], T], requester: Requester) -> T:
-        """Run a computation in its turn. If it raises `InvalidCredentials`, it counts as a failed login.
+        """Run a computation from the fair queue. If it raises `InvalidCredentials`, it counts as a failed login.
 
         Raises:
             TooManyRequests: it has no token, and too many others are waiting.

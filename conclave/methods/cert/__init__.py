@@ -9,7 +9,7 @@ standby forwards the client's chain with the request.
 * `revocation_lists` CRLs, pasted or fetched
 * `responders`       OCSP
 
-Source: Vault's API page "TLS certificate auth method"; texts measured on a real server.
+Source: Vault's API page "TLS certificate auth method"; messages measured on a real server.
 """
 
 import asyncio
@@ -74,7 +74,7 @@ class WriteConfig(Struct):
     enable_identity_alias_metadata: Annotated[
         bool | None, Meta(description="Whether the entity's alias gets the metadata of the token.")
     ] = None
-    ocsp_cache_size: Annotated[int | None, Meta(description="Number of cached OCSP answers; 0: 100.")] = None
+    ocsp_cache_size: Annotated[int | None, Meta(description="Number of cached OCSP responses; 0: 100.")] = None
     enable_metadata_on_failures: Annotated[
         bool | None, Meta(description="Whether a rejected login returns the metadata of the client's certificate.")
     ] = None
@@ -120,7 +120,7 @@ class Cert(RevocationListOperations):
     async def renewal(self, ctx: MountContext, token: IssuedToken) -> TokenParameters:
         """Check the client's certificate again, and return the role's current token parameters."""
         name = token.metadata["cert_name"]
-        role = ctx.storage.recall(_place(name), Role)
+        role = ctx.storage.recall(_path(name), Role)
         if role is None:
             raise InvalidRequest(f"role {name} does not exist during renewal")
         if not _config(ctx).disable_binding:
@@ -155,20 +155,20 @@ class Cert(RevocationListOperations):
     @operation("certs/{name}", update=WriteRole)
     def write_role(self, ctx: MountContext, name: str, body: WriteRole) -> Response:
         """Create or change a role: trusted certificates, constraints, and the settings of tokens."""
-        before = ctx.storage.get(_place(name), Role)
+        before = ctx.storage.get(_path(name), Role)
         if before is None and len(ctx.storage.list("cert")) >= ROLES_MAX:
             raise InvalidRequest(f"a mount has at most {ROLES_MAX} roles")
         role = changed(before or Role(), body, name.lower())
         if not is_strict(role):
             ctx.require(Feature.VAULT_FIELDS, "a certificate that is not strict DER")
-        ctx.storage.put(_place(name), role)
+        ctx.storage.put(_path(name), role)
         health_of(ctx, self.type).forget(_responder_of(name))
         return Response()
 
     @operation("certs/{name}", read=True)
     def read_role(self, ctx: Context, name: str) -> Response:
         """Return a role."""
-        role = ctx.storage.get(_place(name), Role)
+        role = ctx.storage.get(_path(name), Role)
         if role is None:
             raise NotFound
         return Response(shown_fields(role))
@@ -176,7 +176,7 @@ class Cert(RevocationListOperations):
     @operation("certs/{name}", delete=True)
     def delete_role(self, ctx: MountContext, name: str) -> Response:
         """Delete a role. Its tokens stay valid, but cannot be renewed."""
-        ctx.storage.delete(_place(name))
+        ctx.storage.delete(_path(name))
         health_of(ctx, self.type).forget(_responder_of(name))
         return Response()
 
@@ -194,7 +194,7 @@ async def _login(ctx: MountContext, wanted: str) -> Response:
         raise InvalidRequest("missing name in alias: the certificate has no common name")
 
     def confirm(storage: Storage) -> None:
-        check_unchanged(storage, _place(name), role)
+        check_unchanged(storage, _path(name), role)
         if is_revoked(storage, chain):
             raise InvalidRequest(_NO_MATCH)
 
@@ -221,7 +221,7 @@ async def _match(ctx: MountContext, wanted: str) -> _Match:
     presented = chains.presented(ctx.request.client_certificates, now)
     rejection = _UNTRUSTED
     for name in [wanted] if wanted else ctx.storage.list("cert"):
-        role = ctx.storage.recall(_place(name), Role) if "/" not in name else None
+        role = ctx.storage.recall(_path(name), Role) if "/" not in name else None
         if role is not None and (chain := chains.trusted_chain(presented, role, now)):
             rejection = _NO_MATCH
             if await chains.meets_constraints(chain[0], role) and not is_revoked(ctx.storage, chain):
@@ -242,9 +242,9 @@ async def _ocsp_problem(
     if status is None:
         try:
             with health_of(ctx, Cert.type).watching(_responder_of(name)):
-                status = await responders.ask(role, certificates, now)
+                status = await responders.query(role, certificates, now)
         except Unverifiable:
-            return "its OCSP status is unavailable: there is no valid answer; the server's log has the reason"
+            return "its OCSP status is unavailable: there is no valid response; the server's log has the reason"
         except Unavailable:
             status = None
     if status != "good" and responders.was_revoked(certificates[0]):
@@ -257,7 +257,7 @@ def _config(ctx: Context) -> Config:
     return ctx.storage.recall("config", Config) or Config(has_default_cache=True)
 
 
-def _place(name: str) -> str:
+def _path(name: str) -> str:
     return f"cert/{name.lower()}"
 
 

@@ -14,14 +14,14 @@ from conclave.sdk.x509 import LIBRARY_ERRORS, Certificate, read_certificates
 E = TypeVar("E", bound=x509.ExtensionType)
 
 UNREADABLE: Final = LIBRARY_ERRORS
-"""The library's errors for malformed certificates, CRLs and OCSP answers."""
+"""The library's errors for malformed certificates, CRLs and OCSP responses."""
 _TEXT_TAGS: Final = {0x0C: "utf-8", 0x12: "ascii", 0x13: "ascii", 0x14: "latin-1", 0x16: "ascii", 0x1E: "utf-16-be"}
 """The encodings of ASN.1's string types, by tag."""
 
 
 @lru_cache(maxsize=1024)
 def read_bundle(text: str) -> tuple[Certificate, ...]:
-    """Return the certificates of a PEM text; none for an empty text. Raises one of `UNREADABLE`."""
+    """Return the certificates of a PEM text; none for an empty string. Raises one of `UNREADABLE`."""
     if not text:
         return ()
     return tuple(map(with_key, read_certificates(text.encode(), "certificate")))

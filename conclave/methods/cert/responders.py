@@ -1,11 +1,11 @@
-"""OCSP: asks responders whether a client's certificate is revoked.
+"""OCSP: checks with responders whether a client's certificate is revoked.
 
 A response counts if it is about this certificate, is current, and is signed by the issuer, by a certificate in the role's
 `ocsp_ca_certificates`, or by a responder that one of these has certified for OCSP. It is cached until its `nextUpdate`.
 Addresses come from the role, or from a certificate that the role already trusts.
 
 A role that fails open admits a client only if no responder can be reached, or they do not know the certificate. An invalid
-answer is not an outage, and a revocation counts however old it is.
+response is not an outage, and a revocation counts however old it is.
 
 Source: RFC 6960, sections 3.2 and 4.2.2.2, and appendix A.
 """
@@ -47,7 +47,7 @@ _STATUS: Final[dict[ocsp.OCSPCertStatus, Status]] = {
 
 
 class Unverifiable(Unavailable):
-    """There is no status, and not because of an outage: a response is invalid, or no request can be made."""
+    """There is no status, and not because of an outage: a response is invalid, or no request can be built."""
 
 
 class CacheSettings(Struct, frozen=True):
@@ -56,7 +56,7 @@ class CacheSettings(Struct, frozen=True):
     size: int
 
 
-class _Question(NamedTuple):
+class _Query(NamedTuple):
     request: ocsp.OCSPRequest
     signers: Sequence[Certificate]
     role: Role
@@ -80,14 +80,14 @@ class Responders:
         """Return a status that is still current, and was obtained with the same settings."""
         if certificate not in self._responses:
             return None
-        asked_for, response = self._responses[certificate]
-        return response.status if asked_for == role and now < response.cached_until else None
+        cached_role, response = self._responses[certificate]
+        return response.status if cached_role == role and now < response.cached_until else None
 
     def was_revoked(self, certificate: Certificate) -> bool:
         """Whether the last response, current or not, calls a certificate revoked."""
         return certificate in self._responses and self._responses[certificate][1].status == "revoked"
 
-    async def ask(self, role: Role, certificates: Sequence[Certificate], now: datetime) -> Status:
+    async def query(self, role: Role, certificates: Sequence[Certificate], now: datetime) -> Status:
         """Return the status of the first certificate. Its issuer is among the others, or in the role.
 
         Raises:
@@ -102,7 +102,7 @@ class Responders:
             raise Unverifiable("the certificate's issuer is unknown: add it to ocsp_ca_certificates")
         if not addresses:
             raise Unverifiable("the certificate names no OCSP responder: set ocsp_servers_override")
-        response = await self._decide(addresses, _Question(_request(own, issuer), (issuer, *extra), role, now))
+        response = await self._decide(addresses, _Query(_request(own, issuer), (issuer, *extra), role, now))
         if response.status != "unknown":
             self._responses[own] = role, response
             if len(self._responses) > self._size:
@@ -113,15 +113,15 @@ class Responders:
         """Close the connections."""
         await self._clients.aclose()
 
-    async def _decide(self, addresses: Sequence[str], question: _Question) -> _Response:
-        """Ask the responders in order. "revoked" overrides "good", then come invalid answers, then "unknown"."""
+    async def _decide(self, addresses: Sequence[str], query: _Query) -> _Response:
+        """Query the responders in order. "revoked" overrides "good", then come invalid responses, then "unknown"."""
         responses: dict[Status, _Response] = {}
         failures: list[Unavailable] = []
         for address in addresses:
-            response = await self._with_retries(address, question, CALL_SECONDS_MAX / len(addresses), failures)
+            response = await self._with_retries(address, query, CALL_SECONDS_MAX / len(addresses), failures)
             if response is None:
                 continue
-            if response.status == "revoked" or (response.status == "good" and not question.role.ocsp_query_all_servers):
+            if response.status == "revoked" or (response.status == "good" and not query.role.ocsp_query_all_servers):
                 return response
             responses[response.status] = response
         if "good" in responses:
@@ -134,30 +134,30 @@ class Responders:
         return responses["unknown"]
 
     async def _with_retries(
-        self, address: str, question: _Question, seconds_max: float, failures: list[Unavailable]
+        self, address: str, query: _Query, seconds_max: float, failures: list[Unavailable]
     ) -> _Response | None:
         """Return a responder's response; without one, add the failures of all attempts."""
         failed: list[Unavailable] = []
         try:
             async with asyncio.timeout(seconds_max):
-                for retry in range(question.role.ocsp_max_retries + 1):
+                for retry in range(query.role.ocsp_max_retries + 1):
                     await asyncio.sleep(RETRY_SECONDS if retry else 0)
                     try:
-                        return await self._once(address, question)
+                        return await self._once(address, query)
                     except Unavailable as error:
                         failed.append(error)
         except TimeoutError:
-            failed.append(Unavailable(f"{shown_address(address)} does not answer in time"))
+            failed.append(Unavailable(f"{shown_address(address)} does not respond in time"))
         failures.extend(failed)
         return None
 
-    async def _once(self, address: str, question: _Question) -> _Response:
-        content, headers = question.request.public_bytes(Encoding.DER), {"Content-Type": "application/ocsp-request"}
+    async def _once(self, address: str, query: _Query) -> _Response:
+        content, headers = query.request.public_bytes(Encoding.DER), {"Content-Type": "application/ocsp-request"}
         reply = await self._clients.call("POST", address.strip(), value=content, headers=headers)
         if not reply.is_success:
             raise Unverifiable(f"{shown_address(address)}: {reply.status} {reply.reason}")
         try:
-            return _verified(reply.body, question)
+            return _verified(reply.body, query)
         except UNREADABLE as error:
             raise Unverifiable(f"{shown_address(address)}: invalid OCSP response: {str(error)[:200]}") from None
 
@@ -179,7 +179,7 @@ def _addresses_in(certificate: Certificate) -> list[str]:
     ][:RESPONDERS_MAX]
 
 
-def _verified(content: bytes, question: _Question) -> _Response:
+def _verified(content: bytes, query: _Query) -> _Response:
     """Return a responder's response, or raise one of `UNREADABLE` with the reason."""
     if len(content) > RESPONSE_BYTES_MAX:
         raise ValueError(f"it has more than {RESPONSE_BYTES_MAX} bytes")
@@ -187,28 +187,28 @@ def _verified(content: bytes, question: _Question) -> _Response:
     if response.response_status is not ocsp.OCSPResponseStatus.SUCCESSFUL:
         raise ValueError(f"its status is {response.response_status.name}")
     enclosed = [Certificate(each.public_bytes(Encoding.DER)) for each in response.certificates]
-    delegates = [each for each in enclosed if _is_delegate(each, question)]
-    if not any(_has_signed(signer, response) for signer in (*question.signers, *delegates)):
+    delegates = [each for each in enclosed if _is_delegate(each, query)]
+    if not any(_has_signed(signer, response) for signer in (*query.signers, *delegates)):
         raise ValueError("its signer is not trusted")
-    single = next((each for each in response.responses if _subject_of(each) == _subject_of(question.request)), None)
+    single = next((each for each in response.responses if _subject_of(each) == _subject_of(query.request)), None)
     if single is None:
         raise ValueError("it is about another certificate")
     try:
-        return _Response(_STATUS[single.certificate_status], _current_until(single, question))
+        return _Response(_STATUS[single.certificate_status], _current_until(single, query))
     except ValueError:
         if single.certificate_status is ocsp.OCSPCertStatus.REVOKED:
-            return _Response("revoked", question.now)
+            return _Response("revoked", query.now)
         raise
 
 
-def _current_until(single: ocsp.OCSPSingleResponse, question: _Question) -> datetime:
+def _current_until(single: ocsp.OCSPSingleResponse, query: _Query) -> datetime:
     """Return how long a response may be cached, or raise `ValueError` if it is not current."""
-    issued, expires, now = single.this_update_utc, single.next_update_utc, question.now
+    issued, expires, now = single.this_update_utc, single.next_update_utc, query.now
     if issued > now + CLOCK_TOLERANCE or (expires is not None and expires < now):
         raise ValueError("it is not current")
     left_seconds = ((expires or now) - now).total_seconds()
-    if question.role.ocsp_this_update_max_age:
-        left_seconds = min(left_seconds, question.role.ocsp_this_update_max_age - (now - issued).total_seconds())
+    if query.role.ocsp_this_update_max_age:
+        left_seconds = min(left_seconds, query.role.ocsp_this_update_max_age - (now - issued).total_seconds())
         if left_seconds < 0:
             raise ValueError("it is older than ocsp_this_update_max_age")
     return now + timedelta(seconds=left_seconds)
@@ -218,11 +218,11 @@ def _subject_of(message: ocsp.OCSPRequest | ocsp.OCSPSingleResponse) -> tuple[in
     return message.serial_number, message.issuer_name_hash, message.issuer_key_hash
 
 
-def _is_delegate(certificate: Certificate, question: _Question) -> bool:
+def _is_delegate(certificate: Certificate, query: _Query) -> bool:
     return (
         ExtendedKeyUsageOID.OCSP_SIGNING in (extension(certificate, x509.ExtendedKeyUsage) or ())
-        and certificate.not_valid_before_utc <= question.now <= certificate.not_valid_after_utc
-        and any(certificate.is_issued_by(signer) for signer in question.signers)
+        and certificate.not_valid_before_utc <= query.now <= certificate.not_valid_after_utc
+        and any(certificate.is_issued_by(signer) for signer in query.signers)
     )
 
 

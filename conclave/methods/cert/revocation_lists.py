@@ -51,7 +51,7 @@ class RevocationList(Struct, frozen=True, array_like=True):
     """A stored list. New fields come last, with defaults.
 
     Attributes:
-        serials: decimal numbers, each between spaces. One text loads much faster than a set.
+        serials: decimal numbers, each between spaces. One string loads much faster than a set.
         url: its source; empty for a pasted list.
         issued_seconds: its `thisUpdate`.
         expires_seconds: its `nextUpdate`; 0 if it has none.
@@ -88,11 +88,11 @@ class RevocationListOperations(Engine):
                 raise InvalidRequest(f"failed to fetch CRL: {error}") from None
 
         def write(step: MountContext) -> Response:
-            if not step.storage.exists(_place(name)) and len(step.storage.list("crls")) >= LISTS_MAX:
+            if not step.storage.exists(_path(name)) and len(step.storage.list("crls")) >= LISTS_MAX:
                 raise InvalidRequest(f"a mount has at most {LISTS_MAX} CRLs")
-            step.storage.put(_place(name), found)
-            _plan_refresh(step, _place(name), found)
-            health_of(step, self.type).forget(_place(name))
+            step.storage.put(_path(name), found)
+            _schedule_refresh(step, _path(name), found)
+            health_of(step, self.type).forget(_path(name))
             return Response()
 
         return write
@@ -108,9 +108,9 @@ class RevocationListOperations(Engine):
     def delete_list(self, ctx: MountContext, name: str) -> Response:
         """Delete a certificate revocation list."""
         _stored(ctx, name)
-        ctx.storage.delete(_place(name))
-        ctx.unschedule(_place(name))
-        health_of(ctx, self.type).forget(_place(name))
+        ctx.storage.delete(_path(name))
+        ctx.unschedule(_path(name))
+        health_of(ctx, self.type).forget(_path(name))
         return Response()
 
     @operation("crls", list=Page)
@@ -130,7 +130,7 @@ class RevocationListOperations(Engine):
             if step.storage.get(task, RevocationList) == before:
                 if found != before:
                     step.storage.put(task, found)
-                _plan_refresh(step, task, found)
+                _schedule_refresh(step, task, found)
             return Response()
 
         return keep
@@ -138,11 +138,11 @@ class RevocationListOperations(Engine):
 
 def is_revoked(storage: Storage, chain: Sequence[Certificate]) -> bool:
     """Whether a list of the mount has the serial number of a certificate in the chain."""
-    lists = (storage.recall(_place(name), RevocationList) for name in storage.list("crls"))
+    lists = (storage.recall(_path(name), RevocationList) for name in storage.list("crls"))
     return any(f" {each.serial_number} " in found.serials for found in lists if found is not None for each in chain)
 
 
-def _plan_refresh(step: MountContext, path: str, found: RevocationList) -> None:
+def _schedule_refresh(step: MountContext, path: str, found: RevocationList) -> None:
     if not found.url:
         step.unschedule(path)
         return
@@ -210,11 +210,11 @@ def _record(serials: Iterable[int], count: int, url: str, issued: datetime, expi
 
 
 def _stored(ctx: Context, name: str) -> RevocationList:
-    found = ctx.storage.get(_place(name), RevocationList)
+    found = ctx.storage.get(_path(name), RevocationList)
     if found is None:
         raise InvalidRequest(f"no such CRL {name[:200].lower()}")
     return found
 
 
-def _place(name: str) -> str:
+def _path(name: str) -> str:
     return f"crls/{name.lower()}"

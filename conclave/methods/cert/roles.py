@@ -69,7 +69,7 @@ class WriteRole(TokenFields):
     ] = None
     ocsp_enabled: Annotated[bool | None, Meta(description="Whether logins check the certificate by OCSP.")] = None
     ocsp_ca_certificates: Annotated[
-        str | None, Meta(description="Further certificates that may sign OCSP answers, as PEM.")
+        str | None, Meta(description="Further certificates that may sign OCSP responses, as PEM.")
     ] = None
     ocsp_servers_override: Annotated[
         list[str] | None, Meta(description="Addresses of OCSP responders, instead of those in the certificate.")
@@ -78,7 +78,7 @@ class WriteRole(TokenFields):
         bool | None, Meta(description="Whether to allow a login if no responder knows the status.")
     ] = None
     ocsp_query_all_servers: Annotated[
-        bool | None, Meta(description="Whether to ask all responders, and not only until one knows the status.")
+        bool | None, Meta(description="Whether to query all responders, and not only until one knows the status.")
     ] = None
     ocsp_this_update_max_age: Annotated[
         Seconds | None, Meta(description="Maximum age of an OCSP response; 0: no limit.")

@@ -11,7 +11,7 @@ If the key is known, a login needs no call to the provider.
 * `browser`            login through a browser; `form_post` is its second response mode
 * `completion`         groups and fields from a directory: `entra`, or `gsuite` with `google_credentials`
 
-Source: Vault's API page "JWT/OIDC auth method"; texts measured on a real server.
+Source: Vault's API page "JWT/OIDC auth method"; messages measured on a real server.
 """
 
 from typing import Annotated
@@ -73,7 +73,7 @@ class BeginLogin(Struct):
 
     role: Annotated[str, Meta(description="The role; `default_role` of the configuration if not set.")] = ""
     redirect_uri: Annotated[str, Meta(description="Address to which the provider redirects the browser.")] = ""
-    client_nonce: Annotated[str, Meta(description="Random text; the callback must then have the same.")] = ""
+    client_nonce: Annotated[str, Meta(description="A random string; the callback must then have the same.")] = ""
 
 
 class EndLogin(Struct):
@@ -82,7 +82,7 @@ class EndLogin(Struct):
     state: Annotated[str, Meta(description="The `state` of the login page's address.")] = ""
     code: Annotated[str, Meta(description="The authorization code.")] = ""
     id_token: Annotated[str, Meta(description="The ID token of the response type `id_token`; only in a POST.")] = ""
-    client_nonce: Annotated[str, Meta(description="The same text as at the beginning.")] = ""
+    client_nonce: Annotated[str, Meta(description="The same string as at the beginning.")] = ""
     error: Annotated[str, Meta(description="The provider's error if there is no code.")] = ""
     error_description: Annotated[str, Meta(description="Details of the error.")] = ""
 

@@ -2,7 +2,7 @@
 
 A name with a leading slash is a JSON pointer (RFC 6901), such as `/org/unit/0`. A null claim counts as missing.
 
-Source: Vault's API page "JWT/OIDC auth method"; RFC 7519, section 4.1; texts measured on a real server.
+Source: Vault's API page "JWT/OIDC auth method"; RFC 7519, section 4.1; messages measured on a real server.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -13,7 +13,7 @@ from conclave.sdk.auth.patterns import any_cooperatively, glob_steps
 from conclave.sdk.jwt import Claims
 
 HELD_VALUES_MAX: Final = 32 * 1024
-"""Limit of the values of a claim that a role reads. No signed token has room for more, but a provider's response has."""
+"""Limit of the values of a claim that a role reads. No signed token can hold more, but a provider's response has."""
 
 
 def claim(claims: Claims, name: str) -> Any:

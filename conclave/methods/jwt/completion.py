@@ -1,4 +1,4 @@
-"""Completes verified claims with the groups and fields that `provider_config` asks for.
+"""Completes verified claims with the groups and fields that `provider_config` names.
 
 Fetched groups become the value of the role's `groups_claim`, and custom schemas become claims, so that `bound_claims` and
 `claim_mappings` see them. If a fetch fails, so does the login: it would take the user out of every external group.
@@ -31,7 +31,7 @@ class _GraphSettings(Struct, frozen=True):
 
 
 def needs_directory(config: Config, role: Role, claims: Claims) -> bool:
-    """Whether a login has to ask the provider's directory."""
+    """Whether a login has to query the provider's directory."""
     custom = config.custom
     if custom.fetches_schemas or (role.groups_claim and custom.fetch_groups):
         return True
@@ -39,7 +39,7 @@ def needs_directory(config: Config, role: Role, claims: Claims) -> bool:
 
 
 def with_split_groups(config: Config, role: Role, claims: Claims) -> Claims:
-    """Return the claims with a list of groups, if the provider sends them as one text."""
+    """Return the claims with a list of groups, if the provider sends them as one string."""
     separator = GROUP_SEPARATORS.get(config.custom.provider)
     groups = claim(claims, role.groups_claim) if separator and role.groups_claim else None
     return with_claim(claims, role.groups_claim, groups.split(separator)) if isinstance(groups, str) else claims
@@ -49,7 +49,7 @@ async def from_directory(ctx: MountContext, config: Config, role: Role, claims: 
     """Return the completed claims of a login that `needs_directory`.
 
     Raises:
-        InvalidRequest: the directory rejects, or cannot be reached.
+        InvalidRequest: the directory rejects the request, or cannot be reached.
     """
     custom = config.custom
     if custom.provider != GSUITE:
@@ -85,6 +85,6 @@ async def _fetching(ctx: MountContext, what: str) -> AsyncIterator[None]:
                 async with asyncio.timeout(CALL_SECONDS_MAX):
                     yield
             except TimeoutError:
-                raise Unavailable(f"the directory does not answer within {CALL_SECONDS_MAX:g} seconds") from None
+                raise Unavailable(f"the directory does not respond within {CALL_SECONDS_MAX:g} seconds") from None
     except (InvalidRequest, Unavailable) as error:
         raise InvalidRequest(f"failed to fetch {what}: {', '.join(error.messages)}") from None

@@ -1,6 +1,6 @@
 """Groups of Entra ID from Microsoft Graph, for the provider `azure`.
 
-The token of a user in more than 200 groups has none of them, but an address. That is asked with the user's access token.
+The token of a user in more than 200 groups has none of them, but an address. That is called with the user's access token.
 
 Source: OpenID Connect Core 1.0, section 5.6.2 (distributed claims); Microsoft Graph, "getMemberObjects".
 """

@@ -21,7 +21,7 @@ from conclave.sdk.jwt import BadToken
 from conclave.sdk.names import table_path_of
 
 POSTED_CODE: Final = "no_code"
-"""The `code` with which a client asks for the posted one."""
+"""The `code` with which a client requests the posted one."""
 POSTED_SUFFIX: Final = "-posted"
 CODE_CHARACTERS_MAX: Final = 4096
 _PAGE: Final = b"""\

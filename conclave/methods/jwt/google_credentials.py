@@ -99,8 +99,8 @@ class AccessTokens:
 
     def __init__(self, config: ProviderConfig, clients: HttpClients) -> None:
         self._config, self._clients = config, clients
-        self._asking = asyncio.Lock()
-        self._token, self._ends_ns = "", 0
+        self._lock = asyncio.Lock()
+        self._token, self._expires_ns = "", 0
 
     async def current(self, ctx: MountContext) -> str:
         """Return a token.
@@ -108,13 +108,13 @@ class AccessTokens:
         Raises:
             Unavailable: the credentials cannot be read, or Google rejects them or cannot be reached.
         """
-        async with self._asking:
-            if ctx.now_ns >= self._ends_ns:
+        async with self._lock:
+            if ctx.now_ns >= self._expires_ns:
                 try:
                     self._token = await self._new(ctx)
                 except InvalidRequest as error:
                     raise Unavailable(*error.messages) from None
-                self._ends_ns = ctx.now_ns + KEPT_SECONDS * NANOSECONDS
+                self._expires_ns = ctx.now_ns + KEPT_SECONDS * NANOSECONDS
             return self._token
 
     async def _new(self, ctx: MountContext) -> str:
@@ -201,7 +201,7 @@ def _default_token(*scopes: str) -> str:
 
 def _library() -> Any:
     for name in ("google", "urllib3"):
-        logging.getLogger(name).setLevel(logging.WARNING)  # Their debug lines have requests and answers.
+        logging.getLogger(name).setLevel(logging.WARNING)  # Their debug lines have requests and responses.
     try:
         importlib.import_module("google.auth.transport.requests")
     except ImportError:

@@ -35,11 +35,11 @@ def proven_by_known_key(
 async def proven_by_new_key(providers: Sequence[Provider], token: SignedToken, algorithms: Sequence[str]) -> Claims:
     """Fetch the current keys, and return the claims of a token that is signed with one of them.
 
-    A provider that does not answer delays no token of another.
+    A provider that does not respond delays no token of another.
 
     Raises:
         BadToken: it is signed with none of them.
-        Unavailable: the same, but a provider has not answered.
+        Unavailable: the same, but a provider has not responded.
     """
     fetches = [asyncio.ensure_future(provider.newest_keys()) for provider in providers]
     failure: BadToken | Unavailable | None = None
@@ -60,7 +60,7 @@ async def proven_by_new_key(providers: Sequence[Provider], token: SignedToken, a
 
 
 async def status_of(providers: Sequence[Provider]) -> str:
-    """Return "valid", or the error of a provider's last fetch. Providers without keys are asked first."""
+    """Return "valid", or the error of a provider's last fetch. Providers without keys are called first."""
 
     async def fill(provider: Provider) -> None:
         with suppress(Unavailable):
@@ -71,7 +71,7 @@ async def status_of(providers: Sequence[Provider]) -> str:
 
 
 async def problem_of(config: Config) -> str:
-    """Fetch all keys over new connections; return the first error, or an empty text."""
+    """Fetch all keys over new connections; return the first error, or an empty string."""
     problems = await asyncio.gather(*map(_problem, config.providers))
     return next(filter(None, problems), "")
 

@@ -14,6 +14,7 @@ from typing import Any, Final, TypeVar
 
 import msgspec
 from msgspec import Struct
+from typing_extensions import override
 
 from conclave.sdk import RequestError, Unavailable
 from conclave.sdk.auth.provider_health import ProviderHealth
@@ -96,8 +97,8 @@ class Provider(Copyable):
         self._clients = HttpClients(settings.authorities_pem, settings.tolerated_extensions)
         self._discovered: Discovered | None = None
         self._published = PublishedKeys([])
-        self._asked_seconds = float("-inf")
-        self._asking: asyncio.Task[RequestError | None] | None = None
+        self._fetched_seconds = float("-inf")
+        self._fetching: asyncio.Task[RequestError | None] | None = None
         self.status = "valid"
         """"valid", or the error of the last attempt to fetch the keys."""
 
@@ -106,10 +107,10 @@ class Provider(Copyable):
         """The cached keys. Old ones are refreshed in the background."""
         return self.copy()[1].keys
 
+    @override
     def copy(self) -> tuple[bytes, PublishedKeys]:
-        """Return the cached keys with their version."""
-        if self._published.keys and _now_seconds() - self._asked_seconds > KEYS_SECONDS_MAX:
-            self._ask()
+        if self._published.keys and _now_seconds() - self._fetched_seconds > KEYS_SECONDS_MAX:
+            self._start_fetch()
         return self._published.version, self._published
 
     async def newest_keys(self) -> list[PublicKey]:
@@ -118,11 +119,11 @@ class Provider(Copyable):
         Raises:
             Unavailable: the provider cannot be reached, or its response is invalid.
         """
-        asking = self._ask()
-        await asyncio.wait([asking])
-        if asking.cancelled():
+        fetching = self._start_fetch()
+        await asyncio.wait([fetching])
+        if fetching.cancelled():
             raise Unavailable("the settings of the identity provider have just been changed; try again")
-        error = asking.result()
+        error = fetching.result()
         if error is not None:
             raise Unavailable(*error.messages)
         return self._published.keys
@@ -158,20 +159,20 @@ class Provider(Copyable):
 
     async def aclose(self) -> None:
         """Close the connections."""
-        if self._asking is not None:
-            self._asking.cancel()
+        if self._fetching is not None:
+            self._fetching.cancel()
         await self._clients.aclose()
 
-    def _ask(self) -> "asyncio.Task[RequestError | None]":
-        if self._asking is None:
-            self._asking = asyncio.get_running_loop().create_task(self._fetch())
-        return self._asking
+    def _start_fetch(self) -> "asyncio.Task[RequestError | None]":
+        if self._fetching is None:
+            self._fetching = asyncio.get_running_loop().create_task(self._fetch())
+        return self._fetching
 
     async def _fetch(self) -> RequestError | None:
         """Fetch the keys; return the error, or None."""
         try:
-            await asyncio.sleep(self._asked_seconds + PAUSE_SECONDS - _now_seconds())
-            self._asked_seconds = _now_seconds()
+            await asyncio.sleep(self._fetched_seconds + PAUSE_SECONDS - _now_seconds())
+            self._fetched_seconds = _now_seconds()
             with self.watching(self._settings.key_set):
                 address = (await self.endpoints()).jwks_uri if self._settings.is_discovered else self._settings.address
                 self._published = PublishedKeys((await self._document(address, _KeySet)).keys[:PUBLISHED_KEYS_MAX])
@@ -180,7 +181,7 @@ class Provider(Copyable):
             self.status = ", ".join(error.messages)
             return error
         finally:
-            self._asking = None
+            self._fetching = None
         self.status = "valid"
         return None
 

@@ -15,7 +15,7 @@ from conclave.sdk.fields.bodies import convert_fields
 AZURE: Final = "azure"
 GSUITE: Final = "gsuite"
 GROUP_SEPARATORS: Final = {"ibmisam": " ", "secureauth": ","}
-"""Providers that send all groups as one text."""
+"""Providers that send all groups as one string."""
 CONFIG_BYTES_MAX: Final = 64 * 1024
 _SECRET: Final = "gsuite_service_account"  # noqa: S105  (the name of a setting)
 

@@ -101,7 +101,7 @@ class WriteConfig(Struct):
     bound_issuer: Annotated[str, Meta(description="The only accepted issuer (`iss`).")] = ""
     default_role: Annotated[str, Meta(description="The role for logins without one.")] = ""
     skip_jwks_validation: Annotated[
-        bool, Meta(description="Whether to save the configuration even if the provider does not answer.")
+        bool, Meta(description="Whether to save the configuration even if the provider does not respond.")
     ] = False
     provider_config: Annotated[
         dict[str, Any],

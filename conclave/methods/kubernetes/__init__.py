@@ -2,18 +2,19 @@
 
 The cluster reviews the token (TokenReview) at each login, and again at each renewal. So logins and renewals fail after the
 account or the pod is deleted. With configured public keys, the signature is checked first. A renewal also checks the role's
-present bounds, and succeeds if the cluster cannot be asked: its outage must not end tokens and their leases.
+current bounds, and succeeds if the cluster is unreachable: its outage must not let tokens and their leases expire.
 
 * `roles`    the fields of a role, and their validation
 * `accounts` the account in a token's claims, and the review by the cluster
 * `reviewer` the checks that need the cluster, and the meaning of its failures
 
-Source: Vault's API page "Kubernetes auth method"; texts measured on a real server.
+Source: Vault's API page "Kubernetes auth method"; messages measured on a real server.
 """
 
 from typing import Annotated, Final
 
 from msgspec import Meta, Struct
+from typing_extensions import override
 
 from conclave.methods.kubernetes.accounts import Account, account_of
 from conclave.methods.kubernetes.reviewer import ANNOTATION, DENIED, OTHER_NAMESPACE, PROVIDERS, Reviewer
@@ -61,7 +62,7 @@ from conclave.sdk.jwt import (
 )
 
 DEFAULT_ISSUER: Final = "kubernetes/serviceaccount"
-_UNREVIEWED: Final = "the Kubernetes API server could not be asked; the token was renewed without its review"
+_UNREVIEWED: Final = "the Kubernetes API server is unavailable; the token was renewed without its review"
 
 
 class Config(Struct, frozen=True, array_like=True):
@@ -211,8 +212,8 @@ class Kubernetes(RoleMethod):
         )
         return Response(login=login)
 
+    @override
     def login_role(self, ctx: Context, path: str) -> str:
-        """Return the role in a login request."""
         return decode_fields(TokenLogin, ctx.request)[0].role if path == "login" else ""
 
     async def renewal(self, ctx: MountContext, token: IssuedToken) -> TokenParameters:

@@ -69,7 +69,7 @@ class _Review(Struct, frozen=True):
 
 
 async def review(server: ApiServer, token: str, claims: Claims, audience: str) -> bool:
-    """Ask the cluster whether a token is valid, and belongs to the account in its claims.
+    """Check with the cluster that a token is valid and belongs to the account in its claims.
 
     Args:
         server: the API server, with the reviewer's token.

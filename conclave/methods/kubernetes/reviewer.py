@@ -1,4 +1,4 @@
-"""The checks of a login or renewal that need the cluster. They tell a rejection of the client from a failure to ask."""
+"""The checks of a login or renewal that need the cluster. They tell a rejection of the client from a failed call."""
 
 import logging
 from collections.abc import Awaitable
@@ -26,9 +26,9 @@ PROVIDERS: Final = (_REVIEWS, _OBJECTS)
 
 
 class Reviewer:
-    """Asks the API server about one client.
+    """Checks one client with the API server.
 
-    Its methods raise `PermissionDenied` if the client is rejected, and `Unavailable` if the cluster cannot be asked.
+    Its methods raise `PermissionDenied` if the client is rejected, and `Unavailable` if the call to the cluster fails.
 
     Args:
         ctx: of the request.
@@ -47,7 +47,7 @@ class Reviewer:
         except InvalidRequest as rejection:
             if self._has_own_token:  # this says nothing about the client's token
                 raise Unavailable(*rejection.messages) from None
-            log.info("a client's token may not ask for its own review", extra={"reason": str(rejection)})
+            log.info("a client's token may not request its own review", extra={"reason": str(rejection)})
             is_valid = False
         if not is_valid:
             raise PermissionDenied(DENIED)

@@ -1,8 +1,8 @@
 """The ldap auth method: a directory checks the user's password, and names the user's groups.
 
 A token gets the policies of the configuration, of the user, and of the user's groups. A renewal logs in at the directory
-again, so the token's sealed record keeps the password. Empty passwords are always rejected, because directories treat them as
-anonymous logins. Clients cannot tell an unknown user from a wrong password by the message.
+again, so the token's encrypted record keeps the password. Empty passwords are always rejected, because directories
+treat them as anonymous logins. Clients cannot tell an unknown user from a wrong password by the message.
 
 * `settings`   the configuration
 * `mappings`   policies of users and groups
@@ -51,7 +51,7 @@ from conclave.sdk.connectors.ldap_client import has_paths
 PASSWORD_CHARACTERS_MAX: Final = 1024
 _PROVIDER: Final = "directory"
 _REJECTED: Final = "ldap operation failed: failed to bind as user"
-_NO_RESPONSE: Final = "ldap operation failed: the directory gave no valid answer; the server's log has the reason"
+_NO_RESPONSE: Final = "ldap operation failed: the directory gave no valid response; the server's log has the reason"
 
 
 class Credentials(Struct):

@@ -60,7 +60,7 @@ async def log_in(connection: Connection, config: Config, name: str, password: st
     except DirectoryRejection as rejection:
         reason = hidden(str(rejection), secrets)[:REASON_CHARACTERS_MAX]
         raise Misconfigured(f"{connection.url}: {reason}") from None
-    names = _texts(user)
+    names = _values(user)
     if not names and not config.username_as_alias:
         raise Misconfigured(f"the entry of a user has no readable {config.userattr!r} for the alias")
     if len(names) > 1 and not config.username_as_alias:  # Any of them may be the name of another user's entity.
@@ -149,7 +149,7 @@ async def _groups(connection: Connection, config: Config, name: str, dn: str) ->
     return {
         common_name(text, needs_capitals=config.use_pre111_group_cn_behavior)
         for entry in await connection.search(search)
-        for text in _texts(entry) or ([] if entry.dn.lower() == dn.lower() else [entry.dn])
+        for text in _values(entry) or ([] if entry.dn.lower() == dn.lower() else [entry.dn])
     }
 
 
@@ -167,7 +167,7 @@ async def _token_groups(connection: Connection, dn: str) -> set[str]:
 
 
 def common_name(text: str, *, needs_capitals: bool = False) -> str:
-    """Return the first CN of a DN without its escapes (RFC 4514); any other text unchanged.
+    """Return the first CN of a DN without its escapes (RFC 4514); any other string unchanged.
 
     With `needs_capitals`, `cn=` does not count, as in Vault before 1.1.1.
     """
@@ -178,8 +178,8 @@ def common_name(text: str, *, needs_capitals: bool = False) -> str:
     return _ESCAPE.sub(lambda found: found[2] or bytes([int(found[1], 16)]), value.encode()).decode(errors="replace")
 
 
-def _texts(entry: Entry) -> list[str]:
-    """Return the values of the one attribute that was asked for; directories may answer with another of its names."""
+def _values(entry: Entry) -> list[str]:
+    """Return the values of the one attribute that was requested; directories may respond with another of its names."""
     return [
         value.decode(errors="backslashreplace") for values in entry.attributes.values() for value in values if value
     ]

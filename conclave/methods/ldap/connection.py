@@ -30,9 +30,9 @@ T = TypeVar("T")
 
 CONNECTIONS_MAX: Final = 256
 """Limit of the simultaneous logins of a mount; further ones wait."""
-REQUESTS_PER_TURN: Final = 8
+REQUESTS_PER_ITERATION: Final = 8
 RECEIVED_BYTES_MAX: Final = 1 << 20
-"""Limit of all answers of one login."""
+"""Limit of all responses of one login."""
 INLINE_BYTES_MAX: Final = 8192
 """Larger messages are decoded in a thread."""
 _TOO_MUCH: Final = f"it sends more than {RECEIVED_BYTES_MAX} bytes"
@@ -44,29 +44,29 @@ class Connector:
     """Opens the connections of one mount.
 
     Attributes:
-        turn: held for one turn of the event loop by each request, whose encoding takes up to a millisecond. So a burst of
+        pacing: held for one event loop iteration by each request, whose encoding takes up to a millisecond. So a burst of
             logins does not delay other work.
     """
 
     def __init__(self, settings: DirectorySettings) -> None:
         self.settings = settings
-        self.turn = asyncio.Semaphore(REQUESTS_PER_TURN)
+        self.pacing = asyncio.Semaphore(REQUESTS_PER_ITERATION)
         self._loading = asyncio.Lock()
-        self._places = asyncio.Semaphore(CONNECTIONS_MAX)
+        self._slots = asyncio.Semaphore(CONNECTIONS_MAX)
         self._loaded: tuple[Codec, ssl.SSLContext | None] | None = None
 
     async def run(self, work: Callable[["Connection"], Awaitable[T]]) -> T:
         """Run `work` on a new connection; if that fails, on a connection to the next address.
 
         Raises:
-            Unavailable: no address gives valid answers in time.
+            Unavailable: no address gives valid responses in time.
         """
         async with self._loading:
             if self._loaded is None:
                 self._loaded = await asyncio.to_thread(self._load)
         failures = []
         try:
-            async with asyncio.timeout(CALL_SECONDS_MAX), self._places:
+            async with asyncio.timeout(CALL_SECONDS_MAX), self._slots:
                 for url in self.settings.urls:
                     connection = Connection(self, url, *self._loaded)
                     try:
@@ -81,7 +81,7 @@ class Connector:
         raise Unavailable(*failures)
 
     async def aclose(self) -> None:
-        """End with the mount; each login closes its own connection."""
+        """Do nothing: each login closes its own connection."""
 
     def _load(self) -> tuple[Codec, ssl.SSLContext | None]:
         has_tls = self.settings.starts_tls or any(url.lower().startswith("ldaps:") for url in self.settings.urls)
@@ -93,41 +93,41 @@ class Connection:
 
     def __init__(self, connector: Connector, url: str, codec: Codec, tls: ssl.SSLContext | None) -> None:
         self.url = url
-        self._settings, self._turn, self._codec, self._tls = connector.settings, connector.turn, codec, tls
+        self._settings, self._pacing, self._codec, self._tls = connector.settings, connector.pacing, codec, tls
         self._share_seconds = CALL_SECONDS_MAX / len(self._settings.urls)  # A dead address leaves time for the others.
         self._reader = asyncio.StreamReader()
         self._transport: asyncio.Transport | None = None
         self._last_id = 0
 
     async def open(self) -> None:
-        """Connect, with TLS if the address or the settings ask for it."""
+        """Connect, with TLS if the address or the settings require it."""
         address, loop = urlsplit(self.url), asyncio.get_running_loop()
         host, is_secure = address.hostname or "", address.scheme == "ldaps"
         async with asyncio.timeout(min(self._settings.connect_seconds, self._share_seconds)):
             port = address.port or (636 if is_secure else 389)
             self._transport, _ = await loop.create_connection(partial(_Receiver, self._reader), host, port)
             if self._settings.starts_tls and not is_secure:
-                await self._ask(self._codec.start_tls, Kind.EXTENDED)
+                await self._request(self._codec.start_tls, Kind.EXTENDED)
             if self._settings.starts_tls or is_secure:
                 assert self._tls is not None, "the connector loads it for these settings"
-                self._reader = asyncio.StreamReader()  # Bytes that arrived without TLS must not count as answers.
+                self._reader = asyncio.StreamReader()  # Bytes that arrived without TLS must not count as responses.
                 plain, self._transport = self._transport, None  # A failed handshake closes it.
                 self._transport = await loop.start_tls(plain, _Receiver(self._reader), self._tls, server_hostname=host)
 
     async def bind(self, user: str, password: str) -> None:
         """Log in as a user."""
-        await self._ask(partial(self._codec.bind, user=user, password=password), Kind.BIND)
+        await self._request(partial(self._codec.bind, user=user, password=password), Kind.BIND)
 
     async def bind_as_reader(self, user: str, password: str) -> None:
         """Log in with the method's own account; anonymously without a user."""
-        await self._ask(partial(self._codec.own_bind, user=user, password=password), Kind.BIND)
+        await self._request(partial(self._codec.own_bind, user=user, password=password), Kind.BIND)
 
     async def search(self, search: Search) -> list[Entry]:
         """Return the entries of all pages."""
         entries: list[Entry] = []
         cookie = b""
         while True:
-            page, cookie = await self._ask(partial(self._codec.search, search=search, cookie=cookie), Kind.SEARCH)
+            page, cookie = await self._request(partial(self._codec.search, search=search, cookie=cookie), Kind.SEARCH)
             entries += page
             if not (cookie and search.page_size):
                 return entries
@@ -138,10 +138,10 @@ class Connection:
             self._transport.write(self._codec.unbind(self._last_id + 1))
             self._transport.abort()
 
-    async def _ask(self, encode: Callable[[int], bytes], expected: Kind) -> tuple[list[Entry], bytes]:
+    async def _request(self, encode: Callable[[int], bytes], expected: Kind) -> tuple[list[Entry], bytes]:
         """Send a request; return the entries before its result, and the result's cookie."""
         self._last_id += 1
-        async with self._turn:
+        async with self._pacing:
             if self._transport is None or self._transport.is_closing():
                 raise EOFError
             self._transport.write(encode(self._last_id))

@@ -51,7 +51,7 @@ class MappingOperations(Engine):
     @operation("groups/{name...}", update=WriteGroup)
     def write_group(self, ctx: Context, name: str, body: WriteGroup) -> Response:
         """Set the policies of a group."""
-        ctx.storage.put(_place(ctx, "group", name), Grant(policy_names(body.policies)))
+        ctx.storage.put(_path(ctx, "group", name), Grant(policy_names(body.policies)))
         return Response()
 
     @operation("groups/{name...}", read=True)
@@ -62,14 +62,14 @@ class MappingOperations(Engine):
     @operation("groups/{name...}", delete=True)
     def delete_group(self, ctx: Context, name: str) -> Response:
         """Delete the policies of a group."""
-        ctx.storage.delete(_place(ctx, "group", name))
+        ctx.storage.delete(_path(ctx, "group", name))
         return Response()
 
     @operation("groups", list=Page)
     @operation("groups/{name...}", list=Page)
     def list_groups(self, ctx: Context, body: Page, name: str = "") -> Response | Later:
         """List the groups with policies."""
-        return list_names(ctx.storage, _place(ctx, "group", name) if name else "group", body)
+        return list_names(ctx.storage, _path(ctx, "group", name) if name else "group", body)
 
     @operation("users/{name...}", update=WriteUser)
     def write_user(self, ctx: Context, name: str, body: WriteUser) -> Response:
@@ -77,7 +77,7 @@ class MappingOperations(Engine):
         if len(body.groups) > EXTRA_GROUPS_MAX:
             raise InvalidRequest(f"a user has at most {EXTRA_GROUPS_MAX} additional groups")
         groups = sorted({_checked(ctx, group) for group in body.groups if group.strip()})
-        ctx.storage.put(_place(ctx, "user", name), Grant(policy_names(body.policies), groups))
+        ctx.storage.put(_path(ctx, "user", name), Grant(policy_names(body.policies), groups))
         return Response()
 
     @operation("users/{name...}", read=True)
@@ -89,14 +89,14 @@ class MappingOperations(Engine):
     @operation("users/{name...}", delete=True)
     def delete_user(self, ctx: Context, name: str) -> Response:
         """Delete the policies and additional groups of a user, who can still log in."""
-        ctx.storage.delete(_place(ctx, "user", name))
+        ctx.storage.delete(_path(ctx, "user", name))
         return Response()
 
     @operation("users", list=Page)
     @operation("users/{name...}", list=Page)
     def list_users(self, ctx: Context, body: Page, name: str = "") -> Response | Later:
         """List the users with policies or additional groups."""
-        return list_names(ctx.storage, _place(ctx, "user", name) if name else "user", body)
+        return list_names(ctx.storage, _path(ctx, "user", name) if name else "user", body)
 
 
 def groups_and_policies(
@@ -114,13 +114,13 @@ def groups_and_policies(
 
 
 def _stored(ctx: Context, kind: str, name: str) -> Grant:
-    grant = ctx.storage.get(_place(ctx, kind, name), Grant)
+    grant = ctx.storage.get(_path(ctx, kind, name), Grant)
     if grant is None:
         raise NotFound
     return grant
 
 
-def _place(ctx: Context, kind: str, name: str) -> str:
+def _path(ctx: Context, kind: str, name: str) -> str:
     return f"{kind}/{_checked(ctx, name)}"
 
 

@@ -20,7 +20,7 @@ from conclave.sdk.formats import NANOSECONDS
 PASSWORD_CHARACTERS: Final = 64
 RACF_PASSWORD_CHARACTERS: Final = 8
 RESUME_SECONDS: Final = 15
-"""When an unfinished rotation is taken up again: after the time limit of its request."""
+"""When an unfinished rotation is resumed: after the time limit of its request."""
 _TASK: Final = "root"
 
 
@@ -28,11 +28,11 @@ class _Nothing(Struct, frozen=True):
     """A lock needs no settings."""
 
 
-class _Turn(asyncio.Lock):
+class _Lock(asyncio.Lock):
     """Held during a rotation: the last password that is set must be the one that is kept."""
 
     async def aclose(self) -> None:
-        """End with the mount; nothing is open."""
+        """Do nothing: nothing is open."""
 
 
 class RotationOperations(Engine):
@@ -52,10 +52,10 @@ class RotationOperations(Engine):
 
 
 async def _rotate(ctx: MountContext, begin: Step) -> None:
-    turn = ctx.resource("rotation", _Nothing(), lambda _: _Turn())
-    if turn.locked():
+    lock = ctx.resource("rotation", _Nothing(), lambda _: _Lock())
+    if lock.locked():
         raise Unavailable("the password is being changed by another request; try again")
-    async with turn:
+    async with lock:
         is_resumed = bool(_stored(ctx).next_password)
         config: Config = (await ctx.atomically(begin)).data
         if not config.next_password:
@@ -63,12 +63,11 @@ async def _rotate(ctx: MountContext, begin: Step) -> None:
         try:
             await ctx.call(partial(_set_password, config, ctx.now_ns))
         except DirectoryRejection as rejection:
-            if not (
-                is_resumed and rejection.is_login
-            ):  # An earlier attempt may have set it for an account that is locked.
-                await ctx.atomically(partial(_end, config.next_password, is_set=False))
+            # An earlier attempt may have set it for an account that is locked.
+            if not (is_resumed and rejection.is_login):
+                await ctx.atomically(partial(_finish, config.next_password, is_set=False))
             raise InvalidRequest(f"failed to change the password: {rejection}") from None
-        await ctx.atomically(partial(_end, config.next_password, is_set=True))
+        await ctx.atomically(partial(_finish, config.next_password, is_set=True))
 
 
 def _begin(step: MountContext) -> Response:
@@ -83,7 +82,7 @@ def _begin(step: MountContext) -> Response:
     return Response(config)
 
 
-def _end(password: str, step: MountContext, *, is_set: bool) -> Response:
+def _finish(password: str, step: MountContext, *, is_set: bool) -> Response:
     config = _stored(step)
     if config.next_password == password:  # Otherwise, an operator has configured other credentials meanwhile.
         if is_set:

@@ -1,7 +1,7 @@
 """The radius auth method: a RADIUS server checks the user's name and password.
 
-A renewal asks the server again, so the token's sealed record keeps the password. Names are sent as typed, and stored in lower
-case. As in Vault, there is no lockout: the server has its own.
+A renewal authenticates again, so the token's encrypted record keeps the password. Names are sent as typed, and stored
+in lower case. As in Vault, there is no lockout: the server has its own.
 
 * `exchange` the request to the server
 
@@ -12,6 +12,7 @@ import re
 from typing import Annotated, Final
 
 from msgspec import Meta, Struct, structs
+from typing_extensions import override
 
 from conclave.methods.radius.exchange import ATTRIBUTE_BYTES_MAX, PASSWORD_BYTES_MAX, Config, RadiusClient
 from conclave.sdk import (
@@ -79,7 +80,7 @@ class WriteConfig(TokenFields):
     nas_port: Annotated[int | None, Meta(description="The NAS-Port of requests; 10 by default.")] = None
     nas_identifier: Annotated[str | None, Meta(description="The NAS-Identifier of requests.")] = None
     require_message_authenticator: Annotated[
-        bool | None, Meta(description="Whether to ignore answers without a Message-Authenticator.")
+        bool | None, Meta(description="Whether to ignore responses without a Message-Authenticator.")
     ] = None
 
 
@@ -117,15 +118,15 @@ class Radius(Engine):
         return Response(login=login)
 
     async def renewal(self, ctx: MountContext, token: IssuedToken) -> TokenParameters:
-        """Ask the server again, and return the current token parameters."""
+        """Authenticate again, and return the current token parameters."""
         config, name = _configured(ctx), token.metadata["username"]
         await _authenticate(ctx, config, name, token.evidence)
         parameters = with_policies(config.parameters, _policies(ctx.storage, config, name))
         check_same_policies(token, parameters)
         return parameters
 
+    @override
     def exists(self, ctx: Context, path: str) -> bool | None:
-        """Tell create from update for the configuration and for users."""
         if path.startswith("users/"):
             return _user(ctx.storage, path.removeprefix("users/")) is not None
         return ctx.storage.exists("config") if path == "config" else None
@@ -148,7 +149,7 @@ class Radius(Engine):
     @operation("users/{name}", update=WriteUser)
     def write_user(self, ctx: Context, name: str, body: WriteUser) -> Response:
         """Set the policies of a user."""
-        ctx.storage.put(_place(name), User(policy_names(body.policies)))
+        ctx.storage.put(_path(name), User(policy_names(body.policies)))
         return Response()
 
     @operation("users/{name}", read=True)
@@ -162,7 +163,7 @@ class Radius(Engine):
     @operation("users/{name}", delete=True)
     def delete_user(self, ctx: Context, name: str) -> Response:
         """Delete the policies of a user, who can still log in as an unregistered user."""
-        ctx.storage.delete(_place(name))
+        ctx.storage.delete(_path(name))
         return Response()
 
     @operation("users", list=Page)
@@ -177,7 +178,7 @@ async def _authenticate(ctx: MountContext, config: Config, name: str, password: 
             is_accepted = await ctx.resource("server", config, RadiusClient).accepts(name, password)
     except Unavailable:
         raise InvalidRequest(
-            "the authentication server gave no valid answer; the server's log has the reason"
+            "the authentication server gave no valid response; the server's log has the reason"
         ) from None
     if not is_accepted:
         raise InvalidCredentials("access denied by the authentication server")
@@ -221,8 +222,8 @@ def _policies(storage: Storage, config: Config, name: str) -> list[str]:
 
 
 def _user(storage: Storage, name: str) -> User | None:
-    return storage.get(_place(name), User) if name and "/" not in name else None
+    return storage.get(_path(name), User) if name and "/" not in name else None
 
 
-def _place(name: str) -> str:
+def _path(name: str) -> str:
     return f"user/{name.lower()}"

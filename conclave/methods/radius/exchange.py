@@ -16,7 +16,7 @@ from conclave.sdk import TokenParameters, Unavailable
 from conclave.sdk.connectors.http_client import cause_of
 
 CALL_SECONDS_MAX: Final = 9.0
-"""Below `contract.CALL_SECONDS_MAX`, so that the cause is reported."""
+"""Below `sdk.CALL_SECONDS_MAX`, so that the cause is reported."""
 RESEND_SECONDS: Final = 1.0
 REQUESTS_MAX: Final = 256
 """Limit of simultaneous requests of a mount; further ones wait."""
@@ -48,21 +48,21 @@ class RadiusClient:
 
     def __init__(self, config: Config) -> None:
         self._config = config
-        self._places = asyncio.Semaphore(REQUESTS_MAX)
+        self._slots = asyncio.Semaphore(REQUESTS_MAX)
         self._packets: Any = None
 
     async def accepts(self, name: str, password: str) -> bool:
         """Return whether the server accepts the credentials. A challenge counts as a rejection.
 
         Raises:
-            Unavailable: no valid answer arrived in time.
+            Unavailable: no valid response arrived in time.
         """
         if self._packets is None:
             self._packets = await asyncio.to_thread(importlib.import_module, "pyrad.packet")
         config = self._config
         receiver = _Receiver(self._request(name, password), is_strict=config.require_message_authenticator)
         try:
-            async with asyncio.timeout(CALL_SECONDS_MAX), self._places:
+            async with asyncio.timeout(CALL_SECONDS_MAX), self._slots:
                 return bool(await self._exchange(receiver) == self._packets.AccessAccept)
         except TimeoutError:
             cause = "its responses are invalid" if receiver.has_ignored else "no response in time"
@@ -71,7 +71,7 @@ class RadiusClient:
             raise Unavailable(f"{config.host}:{config.port}: {cause_of(error)}") from None
 
     async def aclose(self) -> None:
-        """End with the mount; each request closes its own socket."""
+        """Do nothing: each request closes its own socket."""
 
     def _request(self, name: str, password: str) -> Any:
         request = self._packets.AuthPacket(secret=self._config.secret.encode())
@@ -84,7 +84,7 @@ class RadiusClient:
         return request
 
     async def _exchange(self, receiver: "_Receiver") -> int:
-        """Send a request until it is answered, and return the response's code."""
+        """Send a request until a response arrives, and return its code."""
         config, loop = self._config, asyncio.get_running_loop()
         async with asyncio.timeout(config.dial_timeout or None):
             transport, _ = await loop.create_datagram_endpoint(lambda: receiver, remote_addr=(config.host, config.port))
@@ -99,7 +99,7 @@ class RadiusClient:
 
 
 class _Receiver(asyncio.DatagramProtocol):
-    """Waits for the first authentic answer to a request."""
+    """Waits for the first authentic response to a request."""
 
     def __init__(self, request: Any, *, is_strict: bool) -> None:
         self.request = request

@@ -3,6 +3,7 @@
 from typing import Any, ClassVar, TypeVar
 
 from msgspec import Struct
+from typing_extensions import override
 
 from conclave.sdk.engine import Context, Engine, IssuedToken, Later, Response, operation
 from conclave.sdk.errors import InvalidRequest, NotFound
@@ -42,8 +43,8 @@ class RoleMethod(Engine):
         """List the roles."""
         return list_names(ctx.storage, "role", body)
 
+    @override
     def exists(self, ctx: Context, path: str) -> bool | None:
-        """Tell whether a role exists, to distinguish create from update."""
         area, _, name = path.partition("/")
         return ctx.storage.exists(role_path(name)) if area == "role" and name and "/" not in name else None
 

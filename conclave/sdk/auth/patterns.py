@@ -1,4 +1,4 @@
-"""Compares many patterns with many texts, such as the bound claims of a role with the groups of a user.
+"""Compares many patterns with many strings, such as the bound claims of a role with the groups of a user.
 
 Clients write both, and the worst case is their product. So the work comes in small steps. A caller with little work runs them
 at once, with `any`; others use `any_cooperatively`, which lets other requests run in between.
@@ -15,14 +15,14 @@ STEP_SECONDS: Final = 0.002
 
 
 def glob_steps(patterns: Sequence[str], texts: Iterable[str]) -> Iterator[bool]:
-    """Yield after each step whether it has found a text that matches a pattern."""
+    """Yield after each step whether it has found a string that matches a pattern."""
     distinct = set(texts)
     yield not distinct.isdisjoint(patterns)
     joined = "\0".join(["", *distinct, ""])
     for pattern in patterns:
         if "*" not in pattern:
             continue
-        # Plain searches rule out most patterns and texts, at a fraction of the cost of a match.
+        # Plain searches rule out most patterns and strings, at a fraction of the cost of a match.
         for piece in f"\0{pattern}\0".split("*"):
             yield False
             if piece not in joined:
@@ -40,11 +40,11 @@ def _narrowed_steps(pattern: str, texts: Iterable[str]) -> Iterator[bool]:
 
 async def any_cooperatively(steps: Iterable[bool]) -> bool:
     """Whether a step finds a match."""
-    ends_seconds = time.monotonic() + STEP_SECONDS
+    deadline_seconds = time.monotonic() + STEP_SECONDS
     for is_found in steps:
         if is_found:
             return True
-        if time.monotonic() > ends_seconds:
+        if time.monotonic() > deadline_seconds:
             await asyncio.sleep(0)
-            ends_seconds = time.monotonic() + STEP_SECONDS
+            deadline_seconds = time.monotonic() + STEP_SECONDS
     return False

@@ -1,11 +1,11 @@
 """The health of the systems that auth methods depend on: identity providers, directories, API servers, OCSP responders.
 
     with health_of(ctx, "ldap").watching("directory"):
-        account = await ask_the_directory()
+        account = await find_account()
 
-The last call decides: a provider is unhealthy if that call failed or was slow. Rejected credentials are a healthy answer.
-Only the leader calls providers, so only its `sys/health`, metrics and log report them. The state is an open resource of the
-mount, and ends with the mount or with the leadership.
+The last call decides: a provider is unhealthy if that call failed or was slow. A provider that rejects credentials is
+healthy. Only the leader calls providers, so only its `sys/health`, metrics and log report them. The state is an open
+resource of the mount, and is dropped with the mount or when the node loses leadership.
 """
 
 import logging
@@ -46,7 +46,7 @@ class ProviderHealth:
 
     @property
     def is_healthy(self) -> bool:
-        """Whether each provider has answered its last call in time."""
+        """Whether each provider has responded to its last call in time."""
         return not self._logged_seconds
 
     @contextmanager
@@ -63,7 +63,7 @@ class ProviderHealth:
             self.last_call_seconds = time.monotonic() - began_seconds
         self.failures = 0
         if self.last_call_seconds > SLOW_SECONDS:
-            self._report(provider, f"it took {self.last_call_seconds:.1f} seconds to answer")
+            self._report(provider, f"it took {self.last_call_seconds:.1f} seconds to respond")
         elif self._logged_seconds.pop(provider, None) is not None:
             log.info("a login provider is healthy again", extra={"mount": self.mount_path, "provider": provider})
 
@@ -75,7 +75,7 @@ class ProviderHealth:
             self.failures = 0
 
     async def aclose(self) -> None:
-        """End with the mount; there is no connection to close."""
+        """Do nothing: there is no connection to close."""
 
     def _report(self, provider: str, reason: str) -> None:
         now_seconds = time.monotonic()

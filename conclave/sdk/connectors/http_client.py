@@ -1,11 +1,11 @@
-"""Calls to the HTTP APIs of external systems: a client that engines and auth methods keep open for as long as their mount is.
+"""Calls to the HTTP APIs of external systems: a client that engines and auth methods keep open with their mount.
 
     client = ctx.resource("api", HttpSettings("https://broker:15671"), HttpClient)
     reply = await client.call("PUT", "/api/users/app", {"password": password})
 
 Rules it enforces:
 
-* A call ends after `CALL_SECONDS_MAX`, whatever the other side does, and takes at most `REPLY_BYTES_MAX`.
+* A call times out after `CALL_SECONDS_MAX`, whatever the server does, and reads at most `REPLY_BYTES_MAX`.
 * Compression is not requested. A body that is compressed anyway has the same limit while it is decompressed.
 * Certificates are checked, against the given authorities or the system's.
 * Redirects are not followed: credentials would go to an address that nobody configured.
@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 CALL_SECONDS_MAX: Final = 8.0
-"""Below `contract.CALL_SECONDS_MAX`, so that the client gets the cause."""
+"""Below `sdk.CALL_SECONDS_MAX`, so that the client gets the cause."""
 REPLY_BYTES_MAX: Final = 4 * 1024 * 1024
 JSON_VALUES_MAX: Final = 100_000
 """Decoded, a small value takes a hundred times its length in memory."""
@@ -54,13 +54,13 @@ _LOOPBACK: Final = ("all://localhost", "all://127.0.0.1", "all://[::1]")
 
 
 class HttpSettings(Struct, frozen=True):
-    """How a system is reached.
+    """The connection settings of an external system.
 
     Attributes:
         address: "https://broker:15671", perhaps with a path.
-        authorities_pem: certificates that its own has to lead to; empty: those of the system.
+        authorities_pem: the trusted CA certificates; empty: those of the system.
         certificate_pem: of this client, with its key; empty: none.
-        is_insecure: whether any certificate will do.
+        is_insecure: whether to accept any certificate.
         username: for basic authentication.
         password: likewise.
         server_name: the name to expect in its certificate; empty: that of the address.
@@ -81,7 +81,7 @@ class HttpSettings(Struct, frozen=True):
 
 
 class Reply(Struct, frozen=True):
-    """What the external system has answered."""
+    """The response of an external system."""
 
     status: int
     reason: str
@@ -89,20 +89,20 @@ class Reply(Struct, frozen=True):
 
     @property
     def is_success(self) -> bool:
-        """Whether the status is of the 200s."""
+        """Whether the status is 2xx."""
         return 200 <= self.status < 300
 
     def json(self) -> Any:
         """Return the value in the body.
 
         Raises:
-            Unavailable: it is no JSON.
+            Unavailable: it is not JSON.
         """
         self._check_size()
         try:
             return msgspec.json.decode(self.body) if self.body else None
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-            raise Unavailable(f"the external system answered {self.status} with something that is not JSON") from None
+            raise Unavailable(f"the external system returned {self.status} with a body that is not JSON") from None
 
     def read(self, as_type: type[T]) -> T:
         """Return the value in the body as a type.
@@ -114,13 +114,11 @@ class Reply(Struct, frozen=True):
         try:
             return msgspec.json.decode(self.body, type=as_type)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-            raise Unavailable(
-                f"the external system answered {self.status} with something that was not expected"
-            ) from None
+            raise Unavailable(f"the external system returned {self.status} with an unexpected body") from None
 
     def _check_size(self) -> None:
         if sum(map(self.body.count, (b",", b"[", b"{"))) > JSON_VALUES_MAX:
-            raise Unavailable(f"the external system answered {self.status} with more than {JSON_VALUES_MAX} values")
+            raise Unavailable(f"the external system returned {self.status} with more than {JSON_VALUES_MAX} values")
 
 
 class HttpClient:
@@ -136,7 +134,7 @@ class HttpClient:
         self._places = asyncio.Semaphore(CONNECTIONS_MAX)
 
     def check(self) -> None:
-        """See that the certificates can be read; nothing is sent.
+        """Check that the certificates can be read; nothing is sent.
 
         Raises:
             InvalidRequest: they cannot.
@@ -162,13 +160,13 @@ class HttpClient:
 
         Args:
             method: "GET", "PUT" …
-            path: behind the address, with a slash first and percent-encoded.
+            path: appended to the address; with a leading slash, and percent-encoded.
             value: bytes are sent unchanged, other values as JSON; None for no body.
             headers: more headers.
             form: fields that are sent as a form instead.
 
         Raises:
-            Unavailable: the system cannot be reached, does not answer in time, or answers too much.
+            Unavailable: the system cannot be reached, times out, or sends too much.
         """
         client = await self._opened()
         import httpx  # noqa: PLC0415
@@ -188,7 +186,7 @@ class HttpClient:
             ):
                 return Reply(reply.status_code, reply.reason_phrase, await self._body(reply))
         except (TimeoutError, httpx.TimeoutException):
-            raise Unavailable(f"{self._shown} does not answer within {CALL_SECONDS_MAX:g} seconds") from None
+            raise Unavailable(f"{self._shown} does not respond within {CALL_SECONDS_MAX:g} seconds") from None
         except RuntimeError:
             if not client.is_closed:
                 raise
@@ -208,7 +206,7 @@ class HttpClient:
             self._check_length(received)
         coding = reply.headers.get("Content-Encoding", "").strip().lower()
         if "," in coding:
-            raise Unavailable(f"{self._shown} answers with more than one Content-Encoding")
+            raise Unavailable(f"{self._shown} responds with more than one Content-Encoding")
         if coding not in _COMPRESSED or not received:
             return bytes(received)
         body = await asyncio.to_thread(zlib.decompressobj(_GZIP_OR_ZLIB).decompress, received, REPLY_BYTES_MAX + 1)
@@ -217,7 +215,7 @@ class HttpClient:
 
     def _check_length(self, body: bytes | bytearray) -> None:
         if len(body) > REPLY_BYTES_MAX:
-            raise Unavailable(f"{self._shown} answers more than {REPLY_BYTES_MAX} bytes")
+            raise Unavailable(f"{self._shown} responds with more than {REPLY_BYTES_MAX} bytes")
 
     async def aclose(self) -> None:
         """Close the connections."""
@@ -286,7 +284,7 @@ def check_address(address: str, name: str) -> str:
     """Return an HTTP address without spaces and a slash at its end.
 
     Raises:
-        InvalidRequest: it is none; the message has `name`, which the client knows the field by.
+        InvalidRequest: it is invalid; the message has `name`, the name of the field.
     """
     cleaned = address.strip().rstrip("/")
     scheme, separator, rest = cleaned.partition("://")
@@ -296,7 +294,7 @@ def check_address(address: str, name: str) -> str:
 
 
 def rejected(reply: Reply, what: str) -> RequestError:
-    """Return the error for a response that is no success: the external system's own words, shortened."""
+    """Return the error for a failed response, with the external system's shortened message."""
     try:
         value = reply.json()
     except Unavailable:
@@ -328,7 +326,7 @@ def _tls_context(settings: HttpSettings) -> ssl.SSLContext:
 
 
 def cause_of(error: BaseException) -> str:
-    """Return the deepest cause that has a text, in the words of the operating system where there are any."""
+    """Return the deepest cause that has a message, in the words of the operating system where there are any."""
     texts = [str(error)]
     for each in _chain(error):
         if isinstance(each, ssl.SSLCertVerificationError):

@@ -59,7 +59,7 @@ def pod_credentials() -> PodCredentials:
     try:
         return PodCredentials((POD_DIRECTORY / "ca.crt").read_text(), (POD_DIRECTORY / "token").read_text().strip())
     except (OSError, UnicodeDecodeError) as error:
-        reason = getattr(error, "strerror", None) or "not a text"
+        reason = getattr(error, "strerror", None) or "not text"
         raise InvalidRequest(f"this node has no credentials of a pod ({reason})") from None
 
 
@@ -82,7 +82,7 @@ def server_address(host: str) -> str:
     """Return the address for a `kubernetes_host`, which may lack its scheme.
 
     Raises:
-        InvalidRequest: it is none.
+        InvalidRequest: it is invalid.
     """
     host = clean_value(host)
     return check_address(host if "://" in host else f"https://{host}", "kubernetes_host")
@@ -111,10 +111,10 @@ class ApiServer:
 
         Raises:
             InvalidRequest: the token is malformed.
-            Unavailable: the server cannot be reached, or asks to try again later.
+            Unavailable: the server cannot be reached, or is busy.
         """
         headers = {"User-Agent": USER_AGENT}
-        if token := bearer_token(self._token, "the token for the API server"):  # older versions stored any text
+        if token := bearer_token(self._token, "the token for the API server"):  # older versions stored any string
             headers["Authorization"] = f"Bearer {token}"
         if method == "PATCH":
             headers["Content-Type"] = "application/json-patch+json"
@@ -162,7 +162,7 @@ def object_path(namespace: str, resource: str, name: str = "") -> str:
 class OwnCluster:
     """Requests to this pod's API server, always with the pod's newest credentials.
 
-    Each raises `InvalidRequest` if it is rejected, and `Unavailable` if there is no valid answer.
+    Each raises `InvalidRequest` if it is rejected, and `Unavailable` if there is no valid response.
     """
 
     def __init__(self) -> None:

@@ -29,7 +29,7 @@ _LABEL_VALUE: Final = re.compile(rf"(?:{_LABEL_NAME})?", re.ASCII)
 
 
 class _NoObject(ValueError):
-    """A text is a scalar or a list."""
+    """The document is a scalar or a list."""
 
 
 class Requirement(Struct, frozen=True, rename="camel"):
@@ -75,13 +75,13 @@ class Rules(Struct, frozen=True):
 
 
 class Parsed(Struct, Generic[T], frozen=True):
-    """The object in a text, and whether the text spells it exactly as Kubernetes does."""
+    """The object in a document, and whether the document spells it exactly as Kubernetes does."""
 
     value: T
     is_exact: bool
 
     def for_storage(self, ctx: Context) -> T:
-        """Return the object, if every member reads the text alike.
+        """Return the object, if every member reads the document alike.
 
         Raises:
             Unavailable: an older member would drop keys that have another case.
@@ -109,7 +109,7 @@ def read_selector(text: str) -> Parsed[Selector]:
 
 
 def read_rules(text: str) -> Parsed[Rules]:
-    """Parse the key `rules` of a text, which may be a whole Role.
+    """Parse the key `rules` of a document, which may be a whole Role.
 
     Raises:
         ValueError: it is invalid; the message says why.
@@ -121,7 +121,7 @@ def read_rules(text: str) -> Parsed[Rules]:
 
 
 def invalid_text(message: str, error: ValueError) -> InvalidRequest:
-    """Return the rejection of a text: Vault's message, and the cause unless that message already says it."""
+    """Return the rejection of a document: Vault's message, and the cause unless that message already says it."""
     return InvalidRequest(message if isinstance(error, _NoObject) else f"{message}: {error}")
 
 

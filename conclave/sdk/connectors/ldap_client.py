@@ -9,7 +9,7 @@
 Its calls block, so they run in threads (`MountContext.call`). Rules it enforces:
 
 * Everything within `connected` together takes `CALL_SECONDS_MAX` at most, and nothing is sent after that.
-* Addresses are tried in their order until one answers. Of several passwords, the first that the directory accepts counts.
+* Addresses are tried in their order until one responds. Of several passwords, the first that the directory accepts counts.
 * Certificates are checked, against the given authorities or the system's. If StartTLS fails, nothing is sent.
 * Referrals are not followed: credentials would go to an address that nobody configured.
 * Names are escaped where they become part of a DN (`dn_value`) or a filter (`filter_value`).
@@ -36,9 +36,9 @@ from conclave.formats.text import clean_value
 from conclave.sdk.errors import InvalidRequest, Unavailable
 
 CALL_SECONDS_MAX: Final = 8.0
-"""Below `contract.CALL_SECONDS_MAX`, so that the client gets the cause."""
+"""Below `sdk.CALL_SECONDS_MAX`, so that the client gets the cause."""
 CONTEXTS_MAX: Final = 64
-"""How many directories' settings of TLS are kept ready."""
+"""Limit of cached TLS contexts."""
 ENTRIES_MAX: Final = 10_000
 """The most entries that a search returns."""
 REASON_CHARACTERS_MAX: Final = 300
@@ -54,7 +54,7 @@ _URL: Final = re.compile(
     re.IGNORECASE,
 )
 _STARTS_TLS: Final = re.compile(r"(?:\A|\?)!?(?:x-)?(?:starttls|1\.3\.6\.1\.4\.1\.1466\.20037)\Z", re.IGNORECASE)
-"""The extension of an address with which other clients ask for TLS."""
+"""The extension of an address with which other clients request TLS."""
 _INVALID_CREDENTIALS: Final = 49
 _BUSY: Final = {51, 52}
 _WORDS: Final = re.compile(r"(?<=[a-z])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])")
@@ -66,20 +66,20 @@ Scope = Literal["base", "one", "subtree"]
 
 
 class DirectorySettings(Struct, frozen=True):
-    """How a directory is reached.
+    """The connection settings of a directory.
 
     Attributes:
         urls: "ldap://host:389" or "ldaps://host:636", in the order in which they are tried.
-        user: who logs in: a DN, or in Active Directory also user@domain. Empty for nobody.
+        user: the bind DN, or in Active Directory also user@domain. Empty for an anonymous bind.
         passwords: of the user; the first that is valid counts.
         starts_tls: whether a connection by ldap:// is secured before anything else is sent.
-        is_insecure: whether any certificate will do.
-        authorities_pem: certificates that the directory's own has to lead to; empty: those of the system.
+        is_insecure: whether to accept any certificate.
+        authorities_pem: the trusted CA certificates; empty: those of the system.
         certificate_pem: of this client, with its key; empty: none.
         tls_min_version: a key of `TLS_VERSIONS`.
         tls_max_version: likewise.
         connect_seconds: how long opening one address may take.
-        request_seconds: how long the directory may take to answer.
+        request_seconds: how long the directory may take to respond.
     """
 
     urls: tuple[str, ...]
@@ -99,7 +99,7 @@ class DirectorySettings(Struct, frozen=True):
 
 
 class DirectoryRejection(Exception):
-    """The directory answers that it does not do something.
+    """The directory has rejected a request.
 
     Attributes:
         code: the result code (RFC 4511, appendix A).
@@ -133,7 +133,7 @@ class EntryChange(Struct, frozen=True, array_like=True):
     Attributes:
         kind: "rename" also moves an entry.
         dn: of the entry.
-        changes: of its attributes; for "add" what it begins with.
+        changes: of its attributes; for "add" their initial values.
         new_name: the first part of its new DN.
         keeps_old_name: whether the old name stays as a value.
         new_parent: where it is moved; empty: it stays below its parent.
@@ -150,8 +150,8 @@ class EntryChange(Struct, frozen=True, array_like=True):
 class Directory:
     """A connection, as long as `connected` lasts. Every method may raise `DirectoryRejection` and `Unavailable`."""
 
-    def __init__(self, connection: Any, url: str, settings: DirectorySettings, ends: float) -> None:
-        self._connection, self._url, self._settings, self._ends = connection, url, settings, ends
+    def __init__(self, connection: Any, url: str, settings: DirectorySettings, deadline: float) -> None:
+        self._connection, self._url, self._settings, self._deadline = connection, url, settings, deadline
         self.password = ""
         """The valid one of the settings' passwords."""
 
@@ -217,10 +217,10 @@ class Directory:
             raise DirectoryRejection(f"failed to bind as {user}: {failure}", failure.code, is_login=True)
 
     def _do(self, work: Callable[[Any], object]) -> None:
-        """Send one request, and look at the result."""
-        left = self._ends - time.monotonic()
+        """Send one request, and check the result."""
+        left = self._deadline - time.monotonic()
         if left <= 0:
-            raise Unavailable(f"{self._url} does not answer within {CALL_SECONDS_MAX:g} seconds")
+            raise Unavailable(f"{self._url} does not respond within {CALL_SECONDS_MAX:g} seconds")
         self._connection.socket.settimeout(min(left, self._settings.request_seconds))
         try:
             work(self._connection)
@@ -246,19 +246,19 @@ def connected(settings: DirectorySettings) -> Iterator[Directory]:
     """Connect and log in, and close the connection at the end.
 
     Raises:
-        DirectoryRejection: the directory does not let the user in.
-        Unavailable: no address answers.
+        DirectoryRejection: the directory rejects the bind.
+        Unavailable: no address responds.
     """
-    ends = time.monotonic() + CALL_SECONDS_MAX
+    deadline = time.monotonic() + CALL_SECONDS_MAX
     failures = []
     for url in settings.urls:
         try:
-            connection = _opened(url, settings, ends)
+            connection = _opened(url, settings, deadline)
         except Unavailable as error:
             failures.append(str(error))
             continue
         try:
-            directory = Directory(connection, url, settings, ends)
+            directory = Directory(connection, url, settings, deadline)
             directory.log_in()
             yield directory
         finally:
@@ -270,9 +270,9 @@ def connected(settings: DirectorySettings) -> Iterator[Directory]:
     raise Unavailable("; ".join(failures)[:REASON_CHARACTERS_MAX])
 
 
-def _opened(url: str, settings: DirectorySettings, ends: float) -> Any:
+def _opened(url: str, settings: DirectorySettings, deadline: float) -> Any:
     ldap3 = library()
-    seconds = min(settings.connect_seconds, ends - time.monotonic())
+    seconds = min(settings.connect_seconds, deadline - time.monotonic())
     if seconds <= 0:
         raise Unavailable(f"{url}: there was no time left to try it")
     tls = ldap3.Tls()
@@ -307,7 +307,7 @@ def check_tls(settings: DirectorySettings) -> None:
 
 @lru_cache(maxsize=CONTEXTS_MAX)
 def tls_context(settings: DirectorySettings) -> ssl.SSLContext:
-    """Return what connections are secured with."""
+    """Return the TLS context for connections."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     if settings.is_insecure:
         context.check_hostname = False
@@ -339,7 +339,7 @@ def check_urls(text: str) -> tuple[str, ...]:
     """Return scheme, host and port of the addresses in a list with commas. A DN after the host is ignored (RFC 4516).
 
     Raises:
-        InvalidRequest: one of them is none. The message does not quote it, because it may contain a password.
+        InvalidRequest: one of them is invalid. The message does not quote it, because it may contain a password.
     """
     urls: list[str] = []
     is_in_path = False
@@ -351,7 +351,7 @@ def check_urls(text: str) -> tuple[str, ...]:
         elif not is_in_path or "://" in part:  # a DN has commas too
             raise InvalidRequest(f"url must be ldap://host:port or ldaps://host:port; address {len(urls) + 1} is not")
         if _STARTS_TLS.search(part):
-            raise InvalidRequest("url cannot ask for StartTLS; set starttls=true")
+            raise InvalidRequest("url cannot request StartTLS; set starttls=true")
     if not urls:
         raise InvalidRequest("at least one url must be provided")
     return tuple(urls)
@@ -363,7 +363,7 @@ def has_paths(text: str) -> bool:
 
 
 def password_changes(schema: str, password: str, *, is_phrase: bool = False) -> list[ValueChange]:
-    """Return how an entry gets a password: in "openldap", "ad" or "racf".
+    """Return the changes that set an entry's password, for the schema "openldap", "ad" or "racf".
 
     Args:
         schema: see above.
@@ -382,7 +382,7 @@ def password_changes(schema: str, password: str, *, is_phrase: bool = False) -> 
 
 
 def dn_value(text: str) -> str:
-    """Return a text as it stands for a value in a DN (RFC 4514, section 2.4)."""
+    """Escape a string for use as a value in a DN (RFC 4514, section 2.4)."""
     escaped = re.sub(r'[\\,+"<>;=]', lambda found: "\\" + found[0], text).replace("\0", "\\00")
     if escaped.endswith(" "):
         escaped = escaped[:-1] + "\\ "
@@ -390,7 +390,7 @@ def dn_value(text: str) -> str:
 
 
 def filter_value(text: str) -> str:
-    """Return a text as it stands for a value in a filter (RFC 4515, section 3)."""
+    """Escape a string for use as a value in a filter (RFC 4515, section 3)."""
     return re.sub(r"[\\*()\0]", lambda found: f"\\{ord(found[0]):02x}", text)
 
 

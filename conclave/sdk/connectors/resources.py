@@ -1,7 +1,7 @@
 """Open resources of engines (connections to external systems), and their blocking calls, on the leader.
 
 Resources (connection pools, HTTP clients) are identified by a mount and a name. They are opened at their first use, and
-closed when their settings change, when their mount ends, and when this node loses leadership.
+closed when their settings change, when their mount is disabled, and when this node loses leadership.
 
 A blocking call has a thread of its own. Threads cannot be stopped: a hanging call keeps using its mount's quota.
 """
@@ -35,7 +35,7 @@ class Copy(NamedTuple):
 
     settings: Struct
     version: bytes
-    thing: object
+    thing: object  # the substitute
 
 
 class Copyable(ABC):
@@ -52,7 +52,7 @@ class Lasting:
 
 class _Opened(NamedTuple):
     settings: Struct
-    thing: Resource
+    resource: Resource
 
 
 class ResourcePool:
@@ -72,27 +72,27 @@ class ResourcePool:
         opened = self._opened.get(key)
         if opened is not None and opened.settings == settings:
             self._opened.move_to_end(key)
-            return opened.thing  # type: ignore[return-value]  # what `make` made of the same settings
-        thing = make(settings)
-        self._opened[key] = _Opened(settings, thing)
+            return opened.resource  # type: ignore[return-value]  # `make` created it from the same settings
+        resource = make(settings)
+        self._opened[key] = _Opened(settings, resource)
         self._opened.move_to_end(key)
         if opened is not None:
             self._close(opened)
         elif len(self._opened) > OPEN_MAX:
             self._close(self._opened.popitem(last=False)[1])
-        return thing
+        return resource
 
     def copy_of(self, mount_uuid: str, name: str) -> Copy | None:
         """Return the substitute for an open resource, if it has one."""
         opened = self._opened.get((mount_uuid, name))
-        if opened is None or not isinstance(opened.thing, Copyable):
+        if opened is None or not isinstance(opened.resource, Copyable):
             return None
         self._opened.move_to_end((mount_uuid, name))
-        return Copy(opened.settings, *opened.thing.copy())
+        return Copy(opened.settings, *opened.resource.copy())
 
     def of_type(self, kind: type[R]) -> list[R]:
         """Return the open resources of one type, of all mounts."""
-        return [opened.thing for opened in self._opened.values() if isinstance(opened.thing, kind)]
+        return [opened.resource for opened in self._opened.values() if isinstance(opened.resource, kind)]
 
     def mounts(self) -> set[str]:
         """Return the ids of the mounts with open resources."""
@@ -106,24 +106,24 @@ class ResourcePool:
     def reopen(self, mount_uuid: str) -> None:
         """Close the resources of a mount, except lasting ones; each is opened again at its next use."""
         for key, opened in list(self._opened.items()):
-            if key[0] == mount_uuid and not isinstance(opened.thing, Lasting):
+            if key[0] == mount_uuid and not isinstance(opened.resource, Lasting):
                 self._close(self._opened.pop(key))
 
     def _close(self, opened: _Opened) -> None:
-        self._spawn(_closed(opened.thing))
+        self._spawn(_closed(opened.resource))
 
 
-async def _closed(thing: Resource) -> None:
+async def _closed(resource: Resource) -> None:
     try:
-        await thing.aclose()
+        await resource.aclose()
     except Exception as error:  # noqa: BLE001  # the edge of a library: it was to be closed, and nobody uses it any more
         log.info(
-            "cannot close a resource properly", extra={"kind": type(thing).__name__, "reason": type(error).__name__}
+            "cannot close a resource properly", extra={"kind": type(resource).__name__, "reason": type(error).__name__}
         )
 
 
 class BlockingCalls:
-    """Blocking calls of engines, each in a daemon thread, which does not prevent the process from ending."""
+    """Blocking calls of engines, each in a daemon thread, which does not prevent the process from exiting."""
 
     def __init__(self) -> None:
         self._places: dict[str, asyncio.Semaphore] = {}
@@ -143,7 +143,7 @@ class BlockingCalls:
         def run() -> None:
             try:
                 result = work()
-            except BaseException as error:  # noqa: BLE001  # whatever it is, it is for the caller
+            except BaseException as error:  # noqa: BLE001  # the caller gets it
                 _tell(loop, settle, lambda error=error: response.set_exception(error))  # type: ignore[misc]
             else:
                 _tell(loop, settle, lambda: response.set_result(result))

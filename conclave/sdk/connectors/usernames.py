@@ -23,7 +23,7 @@ from conclave.sdk.errors import InvalidRequest
 TEMPLATE_CHARACTERS_MAX: Final = 16_384
 RANDOM_CHARACTERS_MAX: Final = 1_024
 HASH_CHARACTERS: Final = 8
-"""Length of the hash that `truncate_sha256` puts in place of the end of a text."""
+"""Length of the hash that `truncate_sha256` puts in place of the end of a string."""
 
 
 def account_text(
@@ -40,7 +40,7 @@ def account_text(
         fields: names as in Vault: `DisplayName`, `RoleName` and others of the engine.
         now_ns: nanoseconds since 1970.
         random: returns the given number of random bytes.
-        functions: more functions. One that returns bytes which are no UTF-8 decodes them with `surrogateescape`.
+        functions: more functions. One that returns bytes which are not UTF-8 decodes them with `surrogateescape`.
 
     Raises:
         InvalidRequest: the template is invalid; the message has the position.

@@ -131,7 +131,7 @@ class _Field(Struct, frozen=True):
     needs_check: bool  # whether a converted value can still violate the type
     is_required: bool
     exact_type: Any  # values of exactly this type need no conversion; None if there is no such type
-    characters_max: int  # a longer text is converted anyway, which rejects it; 0: there is no limit
+    characters_max: int  # a longer string is converted anyway, which rejects it; 0: there is no limit
 
 
 def decode_fields(struct_type: type[S], request: Request) -> tuple[S, list[str]]:
@@ -243,7 +243,7 @@ def _bare(kind: msgspec.inspect.Type) -> msgspec.inspect.Type:
 
 
 def _exact_values(kind: msgspec.inspect.Type) -> tuple[type[object] | None, int]:
-    """Return the type whose values need no conversion (None if each must be checked), and the longest such text."""
+    """Return the type whose values need no conversion (None if each must be checked), and the longest such string."""
     if _special_kind(kind):
         return None, 0
     bare = _bare(kind)
@@ -386,7 +386,7 @@ def _to_map(value: Any) -> dict[str, Any]:
 
 
 def _to_string_map(value: Any) -> dict[str, str]:
-    """Accept an object, a list of objects, or "k=v" texts: one, several separated by commas, or a list."""
+    """Accept an object, a list of objects, or "k=v" strings: one, several separated by commas, or a list."""
     if isinstance(value, list) and all(isinstance(each, dict) for each in value):
         value = _to_map(value)
     if isinstance(value, dict):

@@ -1,6 +1,7 @@
-"""The fields that ask for a key in a hardware module or a key service. Pure.
+"""The fields that name a key in a hardware module or a key service. Pure.
 
-Engines keep their keys in the vault. They reject these fields, because the client would believe that its key is elsewhere.
+Engines keep their keys in Conclave's storage. They reject these fields, because the client would believe that its key is
+external.
 """
 
 from typing import Annotated, TypeAlias
@@ -9,10 +10,10 @@ from msgspec import Meta
 
 from conclave.sdk.errors import InvalidRequest
 
-ManagedKey: TypeAlias = Annotated[str, Meta(description="Must be empty: keys outside the vault are not supported.")]
+ManagedKey: TypeAlias = Annotated[str, Meta(description="Must be empty: external keys are not supported.")]
 
 
 def reject_managed_key(*references: str) -> None:
-    """Reject a request that names a key outside the vault."""
+    """Reject a request that names an external key."""
     if any(references):
         raise InvalidRequest("managed keys and external keys are not supported; omit the fields that name one")

@@ -10,10 +10,10 @@ METADATA_BYTES_MAX: Final = 64 * 1024
 
 
 def check_metadata(metadata: dict[str, str] | None) -> None:
-    """Check free text by name.
+    """Check the size of metadata.
 
     Raises:
-        InvalidRequest: there are too many entries, or too much text.
+        InvalidRequest: there are too many entries, or they are too long.
     """
     if not metadata:
         return

@@ -25,7 +25,7 @@ class RoleTemplates:
         """Return the result of `MountContext.fill_identity`.
 
         Raises:
-            InvalidRequest: as there, or the field's texts so far exceed the budget.
+            InvalidRequest: as there, or the field's values so far exceed the budget.
         """
         if "{{" not in text:
             return text

@@ -26,7 +26,7 @@ class RootRotation(Struct):
 
 
 def reject_schedule(sent: RootRotation) -> None:
-    """Check that no schedule is asked for.
+    """Check that no schedule is set.
 
     Raises:
         InvalidRequest: one is.

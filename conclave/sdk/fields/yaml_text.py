@@ -1,7 +1,7 @@
 """YAML or JSON in a request's field, read once and with limits, because the event loop waits for it.
 
-JSON is tried first; its parser is many times faster. YAML is built from the parser's events, so that the work ends at the
-first limit. Anchors are rejected: they can turn a small text into an enormous value.
+JSON is tried first; its parser is many times faster. YAML is built from the parser's events, so that the work stops at the
+first limit. Anchors are rejected: they can turn a small document into an enormous value.
 """
 
 from collections.abc import Iterator
@@ -18,7 +18,7 @@ DEPTH_MAX: Final = 32
 YAML_VALUES_MAX: Final = 5_000
 """Keys, scalars and collections: about 20 ms."""
 _TYPED_CHARACTERS_MAX: Final = 64
-"""A longer scalar is a text. Converting a long number takes quadratic time."""
+"""A longer scalar is a string. Converting a long number takes quadratic time."""
 _TAGS: Final = "tag:yaml.org,2002:"
 _TYPED: Final = frozenset(_TAGS + name for name in ("null", "bool", "int", "float"))
 _TOO_DEEP: Final = f"the text has more than {DEPTH_MAX} levels"
@@ -26,7 +26,7 @@ _NOT_YAML: Final = "the text is not YAML"
 
 
 def read_yaml(text: str) -> Any:
-    """Parse a YAML or JSON text into the values of JSON; a date stays a text.
+    """Parse YAML or JSON into the values of JSON; a date stays a string.
 
     Raises:
         ValueError: it is invalid, exceeds a limit, or has anchors.
@@ -69,7 +69,7 @@ def _from_yaml(text: str) -> Any:
 
 
 class _Builder:
-    """Builds values from the events of one text."""
+    """Builds values from the parser's events."""
 
     def __init__(self, yaml: Any, loader: Any) -> None:
         self._yaml = yaml

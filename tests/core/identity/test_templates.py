@@ -1,4 +1,4 @@
-"""Paths of policies that mean something else for everybody."""
+"""Identity templates in the paths of policies."""
 
 import pytest
 

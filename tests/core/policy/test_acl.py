@@ -1,4 +1,4 @@
-"""Which rule decides, and what it asks of a request."""
+"""Which rule decides, and what it requires of a request."""
 
 import re
 from typing import Any

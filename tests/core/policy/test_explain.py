@@ -1,4 +1,4 @@
-"""What it says agrees with what a request gets, and what it proposes grants that and nothing else."""
+"""An explanation agrees with the ACL, and the proposed policy grants the request and nothing else."""
 
 from random import Random
 

@@ -1,4 +1,4 @@
-"""Many patterns against many texts."""
+"""Many patterns against many strings."""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""Calls to external systems end in time, take no more than they should, and say what went wrong."""
+"""Calls to external systems have limits on time and size, and report the cause of a failure."""
 
 import gzip
 import threading
@@ -64,7 +64,7 @@ async def test_a_server_that_does_not_answer_is_given_up(monkeypatch: pytest.Mon
         return 200, None
 
     with outside_server(slow) as server:
-        with pytest.raises(Unavailable, match=r"does not answer within 0\.05 seconds"):
+        with pytest.raises(Unavailable, match=r"does not respond within 0\.05 seconds"):
             await call(server.address)
         gate.set()
 
@@ -74,7 +74,7 @@ async def test_an_endless_answer_is_cut_off(monkeypatch: pytest.MonkeyPatch) -> 
     monkeypatch.setattr(http_client, "REPLY_BYTES_MAX", 1000)
     with (
         outside_server(lambda _: (200, b"x" * 2000)) as server,
-        pytest.raises(Unavailable, match="answers more than 1000 bytes"),
+        pytest.raises(Unavailable, match="responds with more than 1000 bytes"),
     ):
         await call(server.address)
 
@@ -129,7 +129,7 @@ async def test_a_compressed_answer_is_read_although_none_was_requested(coding: s
     assert server.asked[0].headers["accept-encoding"] == "identity"
 
 
-@pytest.mark.parametrize(("layers", "cause"), [(1, "answers more than"), (2, "more than one Content-Encoding")])
+@pytest.mark.parametrize(("layers", "cause"), [(1, "responds with more than"), (2, "more than one Content-Encoding")])
 @on_loop
 async def test_a_compressed_answer_is_limited_while_it_is_decompressed(layers: int, cause: str) -> None:
     body = b" " * 30_000_000

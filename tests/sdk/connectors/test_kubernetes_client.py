@@ -30,7 +30,7 @@ def test_a_node_outside_of_a_pod_has_no_credentials(monkeypatch: pytest.MonkeyPa
         pod_credentials()
     (tmp_path / "token").write_text("t")
     (tmp_path / "ca.crt").write_bytes(b"\xff")
-    with pytest.raises(InvalidRequest, match="not a text"):
+    with pytest.raises(InvalidRequest, match="not text"):
         pod_credentials()
 
 

@@ -1,4 +1,4 @@
-"""Names of accounts come out of templates as Vault's engines make them."""
+"""Templates generate the same names of accounts as in Vault's engines."""
 
 import hashlib
 from base64 import b64encode

@@ -30,8 +30,8 @@ from conclave.config.addresses import Addresses
 from conclave.config.cpu_count import worker_count
 from conclave.config.display import sanitized
 from conclave.config.schema import InmemStorage, RaftStorage, ServerConfig
+from conclave.core.local_node import Event
 from conclave.core.node.vault import Vault
-from conclave.core.request.pipeline import Pipeline
 from conclave.core.state.clock import SlewedClock
 from conclave.core.state.state_machine import WHAT_TO_DO_ABOUT_CORRUPTION, ReplicatedState
 from conclave.core.state.view import Limits
@@ -142,25 +142,23 @@ class Server:
         )
         self.store.connect(self.node)
         limits = Limits(int(config.default_lease_ttl_seconds), int(config.max_lease_ttl_seconds))
-        pipeline = Pipeline(
-            {name: engine() for name, engine in ENGINES.items()},
-            {name: method() for name, method in METHODS.items()},
-            limits,
-        )
-        pipeline.lockouts = lockouts(config)
+        engines = {name: engine() for name, engine in ENGINES.items()}
+        methods = {name: method() for name, method in METHODS.items()}
         self.vault = Vault(
-            self.store, self.node, self.node, self.node, pipeline, forbidden_directories=private_directories(config)
+            self.store, self.node, self.node, self.node, engines, methods, limits, private_directories(config)
         )
+        pipeline = self.vault.pipeline
+        pipeline.lockouts = lockouts(config)
         self.lifecycle = Lifecycle(self.vault, node_info(config, where, node_id), unsafe_options(config), seals)
         self.declared_audit = DeclaredAudit(self.vault, declared_devices(config), os.urandom)
-        self.vault.on_active = _both(self.declared_audit.settle, self.vault.on_active)
-        self.vault.on_state_replaced = _both(self.vault.on_state_replaced, self.declared_audit.settle)
+        self.vault.subscribe(Event.ACTIVE, self.declared_audit.settle)
+        self.vault.subscribe(Event.STATE_REPLACED, self.declared_audit.settle)
         self.system = System(self.lifecycle, sanitized(config, where), spool_directory(config), diagnostics(config))
         pipeline.install_system(self.system)
         self.scheduled_snapshots = ScheduledSnapshots(self.vault, self.system.snapshots, schedule) if schedule else None
         self.metrics = pipeline.metrics
         self._collector = CollectorWatch(self.metrics)
-        self.vault.on_active = _both(self.vault.on_active, Measuring(self.vault, self.metrics).start)
+        self.vault.subscribe(Event.ACTIVE, Measuring(self.vault, self.metrics).start)
         self._pod_labels = PodLabels(config.service_registration, os.environ, lambda: self.lifecycle.condition)
         self.system.watch_log = logs.watch
         self.listeners = Listeners(self.vault, listener_settings(config, node_id), self.metrics, self.vault.http_rules)
@@ -258,7 +256,7 @@ class Server:
         pipeline.limits.max_lease_ttl_seconds = int(config.max_lease_ttl_seconds)
         pipeline.lockouts = lockouts(config)
         pipeline.caches.clear()  # plans hold the effective lifetimes of their mount
-        self.vault.on_rules_changed()
+        self.vault.publish(Event.RULES_CHANGED)
         self.lifecycle.unsafe_options = unsafe_options(config)
         self.system.diagnostics = diagnostics(config)
         self.system.sanitized_config = sanitized(in_use(self.config, config), self.where)
@@ -321,14 +319,6 @@ def _transport_factory(config: ServerConfig, where: Addresses) -> TransportFacto
     if isinstance(config.storage, RaftStorage):
         return tls_transport_factory(where.cluster_listen)
     return lambda _: IsolatedTransport()
-
-
-def _both(first: Callable[[], None], second: Callable[[], None]) -> Callable[[], None]:
-    def call() -> None:
-        first()
-        second()
-
-    return call
 
 
 async def _bounded(what: str, work: Awaitable[object], seconds_max: float) -> None:

@@ -17,6 +17,7 @@ from msgspec import Struct, structs
 from conclave.cluster.errors import ClusterError
 from conclave.core.audit.broker import DEVICES_MAX, KEY_BYTES, AuditDevice, AuditTable
 from conclave.core.audit.options import check_options
+from conclave.core.local_node import Event
 from conclave.core.state.state_machine import ProposalResult
 from conclave.core.state.view import AREA_AUDIT
 from conclave.sdk.errors import InvalidRequest, RequestError
@@ -150,7 +151,7 @@ class DeclaredAudit:
         devices = table.all()
         vault.store.commit(transaction, self._settled)
         vault.audit_broker.use(devices)
-        vault.on_rules_changed()
+        vault.publish(Event.RULES_CHANGED)
         return True
 
     def _settled(self, result: ProposalResult) -> None:

@@ -23,6 +23,7 @@ from msgspec import Struct, structs
 import conclave
 from conclave.cluster.errors import ClusterError, JoinRejected, NoQuorum, NotAlone, NotLeader
 from conclave.cluster.replica import AutopilotRules, JoinTicket, NodeState
+from conclave.core.local_node import Event
 from conclave.core.node.vault import REMOVED, Vault
 from conclave.core.policy.policies import PolicyStore
 from conclave.core.routing.mounts import MountTable
@@ -180,12 +181,12 @@ class Lifecycle:
         vault.on_unknown_keyring = self.root_key_rotation.follow
         self._is_initializing = False
         self._authorizing: asyncio.Task[None] | None = None
-        vault.on_sealed_changed = self._sealed_changed
+        vault.subscribe(Event.SEAL_CHANGED, self._sealed_changed)
         vault.store.on_corruption = self.announce
         vault.membership.lend_authority(self._authority_key)
-        vault.on_state_replaced = self._state_replaced
-        vault.on_active = self._became_active
-        vault.on_standby = self._became_standby
+        vault.subscribe(Event.STATE_REPLACED, self._state_replaced)
+        vault.subscribe(Event.ACTIVE, self._became_active)
+        vault.subscribe(Event.STANDBY, self._became_standby)
         vault.store.overlay.subscribe(CLEAR_DIRECTORY, self._clear_record_changed)
 
     def start(self) -> None:

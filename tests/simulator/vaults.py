@@ -18,7 +18,6 @@ from typing import Any, Final
 from conclave.cluster.replica import NodeState, StateMachine
 from conclave.core.node.vault import Vault
 from conclave.core.request.outcomes import Outcome
-from conclave.core.request.pipeline import Pipeline
 from conclave.core.state.state_machine import ReplicatedState
 from conclave.engines import REGISTRY as ENGINES
 from conclave.methods import REGISTRY as METHODS
@@ -71,10 +70,10 @@ class VaultServer(Server):
     def _build(self) -> None:
         super()._build()
         self.store.connect(self.node)
-        pipeline = Pipeline(self.engines(), {name: kind() for name, kind in METHODS.items()})
-        self.vault = Vault(self.store, self.node, self.node, self.node, pipeline)
+        methods = {name: kind() for name, kind in METHODS.items()}
+        self.vault = Vault(self.store, self.node, self.node, self.node, self.engines(), methods)
         self.lifecycle = Lifecycle(self.vault, NodeInfo(self.name, f"http://{self.address}"))
-        pipeline.install_system(System(self.lifecycle))
+        self.vault.pipeline.install_system(System(self.lifecycle))
 
     def engines(self) -> dict[str, Engine]:
         """Return the engines of the vault."""

@@ -29,7 +29,6 @@ from conclave.cluster.replica import (
 from conclave.core.node.vault import Vault
 from conclave.core.policy.acl import Acl
 from conclave.core.request.outcomes import Outcome
-from conclave.core.request.pipeline import Pipeline
 from conclave.core.routing.mounts import MountTable, new_mount
 from conclave.core.state.state_machine import ProposalResult, ReplicatedState
 from conclave.core.state.view import AREA_MOUNTS, StateView
@@ -326,11 +325,10 @@ class FakeVault:
         )
         self.replica.machine = self.store
         self.store.connect(self.replica)
-        self.pipeline = Pipeline(
-            {name: kind() for name, kind in ENGINES.items()} | dict(engines or {}),
-            {name: kind() for name, kind in METHODS.items()},
-        )
-        self.vault = Vault(self.store, self.replica, self.replica, self.replica, self.pipeline)
+        all_engines = {name: kind() for name, kind in ENGINES.items()} | dict(engines or {})
+        methods = {name: kind() for name, kind in METHODS.items()}
+        self.vault = Vault(self.store, self.replica, self.replica, self.replica, all_engines, methods)
+        self.pipeline = self.vault.pipeline
         self.lifecycle = Lifecycle(
             self.vault,
             NodeInfo(node_id, "http://127.0.0.1:8200", cluster_name="test"),

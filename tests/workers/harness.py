@@ -9,6 +9,7 @@ import msgspec
 
 from conclave.api.handler import ask
 from conclave.api.listener_context import render_metrics
+from conclave.core.local_node import Event
 from conclave.core.request.pipeline import Pipeline
 from conclave.sdk.engine import Operation
 from conclave.system.routes.policies import PolicyOperations
@@ -19,6 +20,7 @@ from conclave.workers.pool.feed import Feed
 from conclave.workers.pool.host import Host
 from conclave.workers.pool.validation import Validation
 from conclave.workers.worker.mirror import Mirror
+from conclave.workers.worker.runtime import WorkerRuntime
 from conclave.workers.worker.serving import Serving
 from conclave.workers.worker.view import LocalState
 from tests.clients import Client, client
@@ -66,21 +68,22 @@ class Worker(Client):
         self._rules = None
         memory = mmap.mmap(-1, MEMORY_BYTES)
         self.feed = Feed(memory, fake.overlay, lambda: 0)
-        pipeline = Pipeline(fake.pipeline.engines, fake.pipeline.methods)
+        self.channel, theirs = Channel(), Channel()
+        runtime = WorkerRuntime(self.channel)
+        pipeline = Pipeline(fake.pipeline.engines, fake.pipeline.methods, runtime)
         pipeline.install_system(PolicyOperations())
         mirror = Mirror(memory, lambda: fake.overlay._state)
         self.local = LocalState(
             mirror, pipeline, fake.clock.wall_ns, lambda number: self.local.use(number, self._rules)
         )
-        self.channel, theirs = Channel(), Channel()
         self.wire = Wire(theirs)
         self.channel.connection_made(self.wire)
         theirs.connection_made(Wire(self.channel))
-        self.serving = Serving(self.local, self.channel)
+        self.serving = Serving(self.local, self.channel, runtime)
         metrics_page = partial(render_metrics, fake.pipeline.metrics)
         Host(fake.vault, self.feed, Validation(fake.vault, self.feed), theirs, metrics_page)
         fake.store.on_applied = self._applied
-        fake.vault.on_rules_changed = fake.vault.keys.on_changed = self._brief
+        fake.vault.subscribe(Event.RULES_CHANGED, self._brief)
         self._brief()
 
     def _brief(self):

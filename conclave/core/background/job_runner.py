@@ -16,7 +16,7 @@ import uuid
 from collections import Counter, deque
 from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import Any, Final, TypeVar
 
 import msgspec
 from msgspec import Struct
@@ -29,6 +29,7 @@ from conclave.core.leases.disabled_mounts import disabled_mount, disabled_mounts
 from conclave.core.leases.jobs import TABLE_JOBS, Job, JobKind, Jobs
 from conclave.core.leases.secret_leases import AREA_PENDING_LEASES
 from conclave.core.leases.store import LeaseRecord, leases_of
+from conclave.core.local_node import LocalNode
 from conclave.core.request.pacing import Throttle
 from conclave.core.request.pipeline import NO_RESPONSE
 from conclave.core.routing.locations import Location
@@ -54,9 +55,6 @@ from conclave.sdk.engine import (
 from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, Sealed, Unavailable
 from conclave.storage.barrier.queues import queue_of, time_of
 from conclave.storage.errors import StorageError
-
-if TYPE_CHECKING:
-    from conclave.core.node.vault import Vault
 
 log = logging.getLogger(__name__)
 
@@ -126,19 +124,15 @@ class _Queue:
 
 
 class JobRunner:
-    """Runs the jobs of one node.
+    """Runs the jobs of one node."""
 
-    Args:
-        vault: the owner of the jobs.
-    """
-
-    def __init__(self, vault: "Vault") -> None:
-        self._vault = vault
-        self._resources = ResourcePool(vault.spawn)
+    def __init__(self, node: LocalNode) -> None:
+        self._node = node
+        self._resources = ResourcePool(node.spawn)
         self._calls = BlockingCalls()
         self._task: asyncio.Task[None] | None = None
         self._term = 0
-        self._throttle = Throttle(vault.pacer)
+        self._throttle = Throttle(node.pacer)
         self._wake = asyncio.Event()
         self._unsubscribe: list[Callable[[], None]] = []
         self._queues: dict[bytes, _Queue] = {}
@@ -154,10 +148,10 @@ class JobRunner:
     def start(self) -> None:
         """Start, after this node has become active."""
         self.stop()
-        keys = self._vault.keys
+        keys = self._node.keys
         assert keys is not None, "an active node is unsealed"
-        self._term = self._vault.leading_term
-        subscribe, barrier = self._vault.store.overlay.subscribe, keys.barrier
+        self._term = self._node.leading_term
+        subscribe, barrier = self._node.store.overlay.subscribe, keys.barrier
         self._unsubscribe = [
             subscribe(area_id(barrier, TABLE_JOBS), self._job_changed),
             subscribe(area_id(barrier, AREA_MOUNTS), self._mounts_changed),
@@ -165,7 +159,7 @@ class JobRunner:
             subscribe(area_id(barrier, AREA_MOUNT_INDEX), self._mounts_changed),
             subscribe(area_id(barrier, AREA_UNSEALED), self._mounts_changed),
         ]
-        self._task = self._vault.spawn(self._run())
+        self._task = self._node.spawn(self._run())
 
     def stop(self) -> None:
         """Stop at once: this node is no longer active."""
@@ -207,7 +201,7 @@ class JobRunner:
 
     def expect(self, lease_id: str) -> None:
         """Hear that the request of this task has begun a lease, and will say what became of it (`settle`)."""
-        self._expected[lease_id] = asyncio.current_task(), self._vault.store.monotonic_seconds()
+        self._expected[lease_id] = asyncio.current_task(), self._node.store.monotonic_seconds()
 
     def settle(self, lease_ids: Collection[str], handed_out: str) -> None:
         """Hear that a request is over which has begun these leases; what it has not handed out is undone."""
@@ -235,7 +229,7 @@ class JobRunner:
         Raises:
             Unavailable: this process was frozen, and the next leader may have undone what the request is about to make.
         """
-        task, latest = asyncio.current_task(), self._vault.store.monotonic_seconds() - CALL_SECONDS_MAX
+        task, latest = asyncio.current_task(), self._node.store.monotonic_seconds() - CALL_SECONDS_MAX
         if any(began < latest for holder, began in self._expected.values() if holder is task):
             raise Unavailable(NO_RESPONSE)
         return self._resources.get(mount.uuid, name, settings, make)
@@ -312,9 +306,9 @@ class JobRunner:
 
     def _begin_due(self) -> float:
         """Begin the tasks that are due, up to the limit; return the time until the next one."""
-        if self._vault.store.is_frozen:  # a snapshot is being restored, and nothing could be written down
+        if self._node.store.is_frozen:  # a snapshot is being restored, and nothing could be written down
             return FROZEN_SECONDS
-        now_ns = self._vault.store.now_ns()
+        now_ns = self._node.store.now_ns()
         share = self._throttle.share(MOUNT_RUNNING_MAX, now_ns)
         jobs: Jobs | None = None
         for queue_id, queue in list(self._queues.items()):
@@ -358,7 +352,7 @@ class JobRunner:
             queue.due_ns = now_ns
 
     def _begin(self, job: Job, queue: _Queue) -> asyncio.Task[str]:
-        task = self._vault.spawn(self._do(job, queue))
+        task = self._node.spawn(self._do(job, queue))
         self._running[job.path] = task
         self._running_by_mount[job.mount_uuid] += 1
         queue.running += 1
@@ -414,10 +408,10 @@ class JobRunner:
                 await self._attempt(job)
         except ClusterError as error:  # it is done again: by the next leader, or when less is in flight
             log.info("a job could not be written down", extra={"reason": str(error)})
-            queue.unreachable(self._vault.store.now_ns())
+            queue.unreachable(self._node.store.now_ns())
             return NOT_WRITTEN
         except Sealed:  # it waits, without writes
-            queue.unreachable(self._vault.store.now_ns())
+            queue.unreachable(self._node.store.now_ns())
             return NAMESPACE_SEALED
         except Unavailable as error:
             return await self._failed(job, ", ".join(error.messages), queue)
@@ -428,7 +422,7 @@ class JobRunner:
             queue.reached()
             return await self._failed(job, ", ".join(error.messages))
         except Exception as error:  # noqa: BLE001  # the edge of an engine: the job is tried again, and others go on
-            self._vault.failure(error)
+            self._node.failure(error)
             return await self._failed(job, f"internal error ({type(error).__name__})")
         queue.reached()
         return ""
@@ -489,7 +483,7 @@ class JobRunner:
     async def _failed(self, job: Job, error: str, unreachable: _Queue | None = None) -> str:
         """Record a failure, and return its reason."""
         error = redacted(error)
-        retry_seconds = None if unreachable is None else unreachable.unreachable(self._vault.store.now_ns())
+        retry_seconds = None if unreachable is None else unreachable.unreachable(self._node.store.now_ns())
         fields = {"kind": job.kind.value, "target": job.target, "attempts": job.attempts + 1, "reason": error}
         log.info("a job failed and will be retried", extra=fields)
         try:
@@ -505,21 +499,21 @@ class JobRunner:
     # -- contexts and steps --
 
     def _view(self) -> StateView:
-        keys = self._vault.keys
-        if keys is None or self._vault.leading_term != self._term:
+        keys = self._node.keys
+        if keys is None or self._node.leading_term != self._term:
             raise NotLeader
-        return self._vault.view(keys, self._vault.store.reading())
+        return self._node.view(keys, self._node.store.reading())
 
     def _writing(self) -> StateView:
-        keys = self._vault.keys
-        if keys is None or self._vault.leading_term != self._term:
+        keys = self._node.keys
+        if keys is None or self._node.leading_term != self._term:
             raise NotLeader
-        return self._vault.view(keys, self._vault.store.writing())
+        return self._node.view(keys, self._node.store.writing())
 
     async def _commit(self, view: StateView) -> None:
         if not view.transaction.has_changes:
             return
-        result = await result_of(lambda done: self._vault.store.commit(view.transaction, done))
+        result = await result_of(lambda done: self._node.store.commit(view.transaction, done))
         if result is not ProposalResult.COMMITTED:
             raise NotLeader
 
@@ -543,7 +537,7 @@ class JobRunner:
         Raises:
             InternalError: this node has no such engine.
         """
-        pipeline = self._vault.pipeline
+        pipeline = self._node.pipeline
         engine = pipeline.engine_of(mount)
         if engine is None:
             raise InternalError(f"no engine of type {mount.type!r}")

@@ -20,7 +20,7 @@ import asyncio
 import contextlib
 import logging
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import Final, TypeAlias
 
 import conclave
 from conclave.cluster.errors import ClusterError
@@ -41,6 +41,7 @@ from conclave.core.leases.revocation import (
     next_clearing_ns,
 )
 from conclave.core.leases.store import COUNTED_MAX, leases_of
+from conclave.core.local_node import LocalNode
 from conclave.core.quotas.lease_counts import RULES
 from conclave.core.request.pacing import Throttle
 from conclave.core.seal.keys import Keys
@@ -60,9 +61,6 @@ from conclave.core.tokens.store import REVOKED_PREFIXES
 from conclave.formats.durations import NANOSECONDS
 from conclave.storage.errors import Corrupt, LimitExceeded, StorageError, is_corruption
 from conclave.storage.state.transaction import Transaction
-
-if TYPE_CHECKING:
-    from conclave.core.node.vault import Vault
 
 log = logging.getLogger(__name__)
 
@@ -116,19 +114,15 @@ class _CleanupStep:
 
 
 class Background:
-    """The background work of one node.
+    """The background work of one node."""
 
-    Args:
-        vault: the vault with the state.
-    """
-
-    def __init__(self, vault: "Vault") -> None:
-        self._vault = vault
+    def __init__(self, node: LocalNode) -> None:
+        self._node = node
         self.on_expired: Callable[[int], None] = lambda count: None  # noqa: ARG005  (told how many leases were ended)
         self._task: asyncio.Task[None] | None = None
         self._wake = asyncio.Event()
         self._sleeps_until_ns = 0
-        self._throttle = Throttle(vault.pacer)
+        self._throttle = Throttle(node.pacer)
         self._is_expiry_last = False
         self._waking_keys: tuple[bytes, ...] = ()
         self._unsubscribe: list[Callable[[], None]] = []
@@ -154,13 +148,13 @@ class Background:
     def start(self) -> None:
         """Start, after this node has become active."""
         self.stop()
-        self._sweeper = Sweeper(self._vault.store.now_ns())
+        self._sweeper = Sweeper(self._node.store.now_ns())
         self._namespace_cleanup = NamespaceCleanup()
         self._indexing = MemberIndexing()
         self._steps = self._new_steps()
-        keys = self._vault.keys
+        keys = self._node.keys
         assert keys is not None, "an active node is unsealed"
-        overlay = self._vault.store.overlay
+        overlay = self._node.store.overlay
         tokens = area_id(keys.barrier, AREA_TOKENS)
         quotas = area_id(keys.barrier, AREA_LEASE_QUOTAS)
         self._waking_keys = (
@@ -177,10 +171,10 @@ class Background:
             overlay.subscribe(quotas, self._record_changed),
         ]
         try:
-            restore_count(self._vault.pipeline.view(self._vault.store.reading(), keys.barrier, 0), keys)
+            restore_count(self._node.pipeline.view(self._node.store.reading(), keys.barrier, 0), keys)
         except StorageError as error:  # called while this node becomes active, which must not be delayed
-            self._vault.failure(error)
-        self._task = self._vault.spawn(self._run())
+            self._node.failure(error)
+        self._task = self._node.spawn(self._run())
 
     def stop(self) -> None:
         """Stop at once: this node is no longer active."""
@@ -217,7 +211,7 @@ class Background:
             except (ClusterError, StorageError) as error:
                 log.warning("background work is delayed", extra={"reason": str(error)})
                 if is_corruption(error):
-                    self._vault.store.note_corruption(error)
+                    self._node.store.note_corruption(error)
                 pause_seconds = RETRY_SECONDS
             except Exception:  # the edge of the loop: expiry must continue whatever happens to one record
                 log.exception("background work failed")
@@ -234,12 +228,12 @@ class Background:
             ClusterError: this node no longer leads, or too much is in flight.
             StorageError: everything is done except failed items.
         """
-        vault = self._vault
-        keys = vault.keys
-        if keys is None or not vault.is_active or vault.store.is_frozen:
+        node = self._node
+        keys = node.keys
+        if keys is None or not node.is_active or node.store.is_frozen:
             return False
-        if vault.store.has_leftovers:
-            return await self._settled(vault.store.abandon)
+        if node.store.has_leftovers:
+            return await self._settled(node.store.abandon)
         for step in self._next_steps():
             if step.has_given_up:
                 continue
@@ -263,9 +257,9 @@ class Background:
 
     async def _piece(self, step: _CleanupStep, keys: Keys) -> bool | None:
         """Do one step of a duty; return whether there may be more work, None if nothing was due."""
-        vault = self._vault
-        transaction = vault.store.writing()
-        view = vault.pipeline.view(transaction, keys.barrier, vault.store.now_ns())
+        node = self._node
+        transaction = node.store.writing()
+        view = node.pipeline.view(transaction, keys.barrier, node.store.now_ns())
         if not step.work(view, keys, step.size, step.skip):
             return None
         return await self._commit(transaction) if transaction.has_changes else True
@@ -277,7 +271,7 @@ class Background:
         return count
 
     async def _commit(self, transaction: Transaction) -> bool:
-        return await self._settled(lambda done: self._vault.store.commit(transaction, done))
+        return await self._settled(lambda done: self._node.store.commit(transaction, done))
 
     @staticmethod
     async def _settled(propose: Callable[[Callable[[ProposalResult], None]], None]) -> bool:
@@ -290,19 +284,19 @@ class Background:
         return self._namespace_cleanup.step(view, size)
 
     def _index_members(self, view: StateView, _keys: Keys, size: int, skip: int) -> int:
-        if self._vault.execution.cluster_version < Feature.LARGE_GROUPS.version:
+        if self._node.membership.cluster_version() < Feature.LARGE_GROUPS.version:
             self._indexing = MemberIndexing()  # until the upgrade ends, any namespace can get such groups
             return 0
         return 0 if skip else self._indexing.step(view, size)
 
     def _pause_seconds(self) -> float:
         """Return the time until something is due."""
-        vault = self._vault
-        keys = vault.keys
+        node = self._node
+        keys = node.keys
         if keys is None:
             return SLEEP_SECONDS_MAX
-        now_ns = vault.store.now_ns()
-        view = vault.pipeline.view(vault.store.reading(), keys.barrier, now_ns)
+        now_ns = node.store.now_ns()
+        view = node.pipeline.view(node.store.reading(), keys.barrier, now_ns)
         latest_ns = now_ns + int(SLEEP_SECONDS_MAX * NANOSECONDS)
         due_ns = (leases_of(view).next_expiry_ns(), next_clearing_ns(view), self._namespace_cleanup.due_ns, latest_ns)
         self._sleeps_until_ns = min(each_ns for each_ns in due_ns if each_ns is not None)

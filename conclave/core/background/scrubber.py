@@ -6,13 +6,11 @@ bit of it, and of its storage key, is unchanged.
 
 import asyncio
 import logging
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from conclave.core.local_node import LocalNode
 from conclave.storage.barrier.seal import CLEAR_KEYS
 from conclave.storage.errors import is_corruption
-
-if TYPE_CHECKING:
-    from conclave.core.node.vault import Vault
 
 log = logging.getLogger(__name__)
 
@@ -29,14 +27,10 @@ ROUND_SECONDS: Final = 24 * 3600.0
 
 
 class Scrubber:
-    """Reads the durable state of one node while it is unsealed.
+    """Reads the durable state of one node while it is unsealed."""
 
-    Args:
-        vault: the vault with the state.
-    """
-
-    def __init__(self, vault: "Vault") -> None:
-        self._vault = vault
+    def __init__(self, node: LocalNode) -> None:
+        self._node = node
         self._task: asyncio.Task[None] | None = None
         self._after = b""
         self.rounds = 0  # number of complete rounds since the node was unsealed
@@ -45,7 +39,7 @@ class Scrubber:
         """Start with the first record, after this node was unsealed."""
         self.stop()
         self._after, self.rounds = b"", 0
-        self._task = self._vault.spawn(self._run())
+        self._task = self._node.spawn(self._run())
 
     def stop(self) -> None:
         """Stop at once: this node is sealed."""
@@ -59,17 +53,17 @@ class Scrubber:
         Raises:
             Corrupt: a record cannot be decrypted, or LMDB's structure is corrupt.
         """
-        vault = self._vault
-        assert vault.keys is not None, "only an unsealed node can open records"
-        overlay = vault.store.overlay
-        if vault.store.is_frozen or overlay.durable_index < overlay.swapped_at:
+        node = self._node
+        assert node.keys is not None, "only an unsealed node can open records"
+        overlay = node.store.overlay
+        if node.store.is_frozen or overlay.durable_index < overlay.swapped_at:
             return True  # the durable state is being replaced, perhaps by one with other keys
         looked_at = size_bytes = 0
         reader = overlay.open_reader()
         try:
             for key, sealed in reader.pairs(self._after):
                 if key not in CLEAR_KEYS:
-                    vault.keys.barrier.open_record(key, sealed)
+                    node.keys.barrier.open_record(key, sealed)
                 self._after = key
                 looked_at += 1
                 size_bytes += len(sealed)
@@ -86,7 +80,7 @@ class Scrubber:
             try:
                 pause_seconds = STEP_SECONDS if self.step() else ROUND_SECONDS
             except Exception as error:  # noqa: BLE001  # the loop's edge: what it cannot look at now it looks at later
-                self._vault.failure(error)
+                self._node.failure(error)
                 if is_corruption(error):
                     return  # one is enough: the advice in the fault replaces the whole state
                 pause_seconds = RETRY_SECONDS

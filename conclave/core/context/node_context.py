@@ -1,32 +1,59 @@
 """The `ctx` of an operation that also works on a sealed node. It has no token, mount or storage."""
 
 import os
+from collections.abc import Callable
 from typing import TypeVar
 
 from typing_extensions import override
 
 from conclave.core.context.request_context import Runtime
-from conclave.sdk.engine import Request
+from conclave.sdk.engine import Context, MountInfo, Request, Response, Step, Storage
 from conclave.sdk.feature_gates import FeatureGates
 
 T = TypeVar("T")
 
 
-class NodeContext(FeatureGates):
-    """The part of the SDK's `Context` that needs no keys."""
+class NodeContext(FeatureGates, Context):
+    """The part of a context that needs no keys."""
 
+    __slots__ = ("now_ns", "request")  # These replace the read-only properties of the protocol.
+    request: Request
+    now_ns: int
     token = None
 
     def __init__(self, request: Request, now_ns: int, runtime: Runtime) -> None:
         self.request = request
         self.now_ns = now_ns
-        self.random = os.urandom
-        self.in_thread = runtime.in_thread
         self.warnings: list[str] = []
-        self.warn = self.warnings.append
         self._runtime = runtime
+
+    @property
+    @override
+    def storage(self) -> Storage:
+        raise AssertionError("an operation of sealed nodes has no storage")
+
+    @property
+    @override
+    def mount(self) -> MountInfo:
+        raise AssertionError("an operation of sealed nodes has no mount")
 
     @property
     @override
     def cluster_version(self) -> int:
         return self._runtime.cluster_version
+
+    @override
+    def random(self, length: int) -> bytes:
+        return os.urandom(length)
+
+    @override
+    def warn(self, text: str) -> None:
+        self.warnings.append(text)
+
+    @override
+    async def in_thread(self, work: Callable[[], T]) -> T:
+        return await self._runtime.in_thread(work)
+
+    @override
+    async def atomically(self, step: Step) -> Response:
+        raise AssertionError("an operation of sealed nodes has no steps")

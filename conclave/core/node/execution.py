@@ -16,17 +16,21 @@ import asyncio
 import logging
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import Final, TypeVar
 
 from conclave.cluster.errors import ClusterError, NoQuorum, NotLeader, Overloaded
+from conclave.core.audit.broker import AuditBroker
+from conclave.core.background.job_runner import JobRunner
 from conclave.core.context.attempts import Attempt
 from conclave.core.context.request_context import LeaderServices, RequestContext
 from conclave.core.leases.secret_leases import activate_lease
+from conclave.core.local_node import LocalNode
 from conclave.core.node.forwarding import LOST_IN_THE_MIDST, UNKNOWN_OUTCOME, Reply
 from conclave.core.node.response_cache import ResponseCache
 from conclave.core.request import outcomes, wrapping
 from conclave.core.request.outcomes import Outcome
 from conclave.core.request.request_audit import RequestAudit, hash_first
+from conclave.core.request.slow_log import SlowLog
 from conclave.core.seal.keys import Keys
 from conclave.core.state.state_machine import ProposalResult, result_of
 from conclave.core.threads.pool import NODE, Requester, Threads
@@ -34,9 +38,6 @@ from conclave.sdk.engine import CALL_SECONDS_MAX, Later, MountContext, Operation
 from conclave.sdk.errors import RequestError, TooLarge, Unavailable
 from conclave.storage.errors import LimitExceeded, StorageError
 from conclave.storage.state.transaction import Transaction
-
-if TYPE_CHECKING:
-    from conclave.core.node.vault import Vault
 
 log = logging.getLogger(__name__)
 
@@ -53,15 +54,14 @@ ROLLBACK_SECONDS_MAX: Final = 3.0
 
 
 class Execution:
-    """Executes requests on the leader. Every method runs on the event loop.
+    """Executes requests on the leader. Every method runs on the event loop."""
 
-    Args:
-        vault: the owner of the state.
-    """
-
-    def __init__(self, vault: "Vault") -> None:
-        self._vault = vault
-        self._response_cache = ResponseCache(vault.store.monotonic_seconds)
+    def __init__(self, node: LocalNode, jobs: JobRunner, audit_broker: AuditBroker, slow_log: SlowLog) -> None:
+        self._node = node
+        self._jobs = jobs
+        self._audit_broker = audit_broker
+        self._slow_log = slow_log
+        self._response_cache = ResponseCache(node.store.monotonic_seconds)
         self._threads = Threads()
 
     def stop(self) -> None:
@@ -82,10 +82,10 @@ class Execution:
             request_id: 16 bytes if it was forwarded, else empty.
             done: gets the outcome once it is certain, or the reason for its absence.
         """
-        vault = self._vault
-        if request_id and vault.audit_broker.has_to_hash(request):  # forwarded by another node
+        node = self._node
+        if request_id and self._audit_broker.has_to_hash(request):  # forwarded by another node
             serve = partial(self.execute, request, request_id)
-            vault.spawn(hash_first(vault.audit_broker, self.in_thread, request, serve, done, Reply.NOT_HAPPENED))
+            node.spawn(hash_first(self._audit_broker, self.in_thread, request, serve, done, Reply.NOT_HAPPENED))
             return
         self._guard(request, lambda: self._execute(request, request_id, done), done)
 
@@ -101,7 +101,7 @@ class Execution:
         self._guard(request, lambda: self._wrap(request, response, request_id, done), done)
 
     def _guard(self, request: Request, work: Callable[[], None], done: Settled) -> None:
-        began = self._vault.slow_log.now()
+        began = self._slow_log.now()
         try:
             work()
         except RequestError as error:
@@ -109,42 +109,42 @@ class Execution:
         except NotLeader:
             done(Reply.NOT_HAPPENED)
         except Exception as error:  # noqa: BLE001  # the edge of a request: its client gets a response and the server goes on
-            done(self._vault.failure(error))
+            done(self._node.failure(error))
         if request.forwarded_by:  # else the vault measures the whole turn
-            self._vault.slow_log.ended(request, began)
+            self._slow_log.ended(request, began)
 
     def _wrap(self, request: Request, response: Response, request_id: bytes, done: Settled) -> None:
-        vault, transaction = self._vault, self._vault.store.writing()
-        view = vault.view(self._leading_keys(), transaction)
+        node, transaction = self._node, self._node.store.writing()
+        view = node.view(self._leading_keys(), transaction)
         wrapped = Response(wrap_info=wrapping.wrap(view, response, request))
-        attempt = Attempt(request_id, vault.leading_term)
+        attempt = Attempt(request_id, node.leading_term)
         self._commit(transaction, self._when_settled(wrapped, attempt, done), attempt, wrapped)
 
     def _execute(self, request: Request, request_id: bytes, done: Settled) -> None:
-        vault = self._vault
+        node = self._node
         keys = self._leading_keys()
-        transaction = vault.store.writing()
-        plan, request, view = vault.pipeline.route(request, vault.view(keys, transaction))
-        audit = RequestAudit(vault.audit_broker, vault.pipeline, plan, request, view)
+        transaction = node.store.writing()
+        plan, request, view = node.pipeline.route(request, node.view(keys, transaction))
+        audit = RequestAudit(self._audit_broker, node.pipeline, plan, request, view)
         done = self._recorded(request, audit, done)
-        attempt = Attempt(request_id, vault.leading_term)
+        attempt = Attempt(request_id, node.leading_term)
         if view.namespace.seal_ids:
             attempt.is_confidential = True
         outcome: Outcome
         try:
-            result = vault.pipeline.perform(plan, request, view, audit.admit(), attempt)
+            result = node.pipeline.perform(plan, request, view, audit.admit(), attempt)
             if not isinstance(result, Response):
                 later = self._execute_later(result, attempt, transaction, self._kept(request, request_id, done))
-                vault.spawn(vault.slow_log.watch(later, request))
+                node.spawn(self._slow_log.watch(later, request))
                 return
             outcome = result
         except RequestError as error:
             outcome = error
         except Exception as error:  # noqa: BLE001  # as in execute(), but with the token's use counted and the response recorded
-            outcome = self._vault.failure(error)
+            outcome = self._node.failure(error)
         if not isinstance(outcome, Response):  # its changes are dropped, but it still counts as a use of its token
-            transaction = vault.store.writing()
-            vault.pipeline.authorizer.count_use(plan, request, vault.view(keys, transaction))
+            transaction = node.store.writing()
+            node.pipeline.authorizer.count_use(plan, request, node.view(keys, transaction))
         if not transaction.has_changes:
             done = self._kept(request, request_id, done)
         try:
@@ -153,17 +153,17 @@ class Execution:
             done(error)
 
     def _leading_keys(self) -> Keys:
-        if not self._vault.is_active:
+        if not self._node.is_active:
             raise NotLeader
-        return self._vault.serving_keys()
+        return self._node.serving_keys()
 
     def _recorded(self, request: Request, audit: RequestAudit, done: Settled) -> Settled:
         """Pass on an outcome only after it is in the audit log; a request that did not happen has no record."""
-        slow_log = self._vault.slow_log
+        slow_log = self._slow_log
 
         def recorded(outcome: Outcome | Reply) -> None:
             if not isinstance(outcome, Reply) and audit.has_to_hash(outcome):
-                self._vault.spawn(self._record_later(outcome, audit, done))
+                self._node.spawn(self._record_later(outcome, audit, done))
                 return
             began = slow_log.now()
             done(outcome if isinstance(outcome, Reply) else audit.answered(outcome))
@@ -202,7 +202,7 @@ class Execution:
             attempt: of the request.
             outcome: for the forwarding node, in case it asks another leader.
         """
-        commit, request_id = self._vault.store.commit, attempt.request_id
+        commit, request_id = self._node.store.commit, attempt.request_id
         if attempt.is_confidential and isinstance(outcome, Response) and outcome != Response():
             outcome = Unavailable(RESPONSE_LOST)
         try:
@@ -222,7 +222,7 @@ class Execution:
             raise Unavailable(f"this node cannot write: {error}") from error
 
     def _sealed(self, request_id: bytes, outcome: Outcome) -> bytes:
-        return self._vault.serving_keys().encrypt_outcome(request_id, outcomes.encode(outcome))
+        return self._node.serving_keys().encrypt_outcome(request_id, outcomes.encode(outcome))
 
     def _when_settled(self, outcome: Outcome, attempt: Attempt, done: Settled) -> Callable[[ProposalResult], None]:
         def settled(result: ProposalResult) -> None:
@@ -230,10 +230,10 @@ class Execution:
                 done(Reply.NOT_HAPPENED)
             elif result is ProposalResult.UNKNOWN:
                 done(Reply.UNKNOWN)
-            elif result is ProposalResult.COMMITTED or self._vault.replica.has_lease():
+            elif result is ProposalResult.COMMITTED or self._node.replica.has_lease():
                 done(outcome)
             else:
-                self._vault.spawn(self._confirm(outcome, attempt, done))
+                self._node.spawn(self._confirm(outcome, attempt, done))
 
         return settled
 
@@ -256,31 +256,31 @@ class Execution:
             NotLeader: it has not, or this is unknown. Another leader may have changed the state.
         """
         try:
-            await self._vault.replica.read_barrier()
+            await self._node.replica.read_barrier()
         except NoQuorum:
             raise NotLeader from None
         self._check_leads(attempt)
 
     def _check_leads(self, attempt: Attempt) -> None:
-        if self._vault.leading_term != attempt.term:
+        if self._node.leading_term != attempt.term:
             raise NotLeader
 
     # -- coroutines --
 
     async def _execute_later(self, work: Later, attempt: Attempt, transaction: Transaction, done: Settled) -> None:
         """Run a coroutine to its end; if its client does not get the response, revert its work in external systems."""
-        began_seconds = self._vault.store.monotonic_seconds()
+        began_seconds = self._node.store.monotonic_seconds()
         try:
             outcome = await self._outcome_of(work, attempt, transaction)
             if attempt.lease_ids and isinstance(outcome, RequestError):
-                left_seconds = CALL_SECONDS_MAX - (self._vault.store.monotonic_seconds() - began_seconds)
-                await self._vault.jobs.undo(attempt.lease_ids, min(ROLLBACK_SECONDS_MAX, left_seconds))
+                left_seconds = CALL_SECONDS_MAX - (self._node.store.monotonic_seconds() - began_seconds)
+                await self._jobs.undo(attempt.lease_ids, min(ROLLBACK_SECONDS_MAX, left_seconds))
         except asyncio.CancelledError:
             done(Reply.UNKNOWN)
             raise
         finally:
             if attempt.lease_ids:
-                self._vault.jobs.settle(attempt.lease_ids, attempt.handed_out if attempt.is_concluded else "")
+                self._jobs.settle(attempt.lease_ids, attempt.handed_out if attempt.is_concluded else "")
         done(outcome)
 
     async def _outcome_of(self, work: Later, attempt: Attempt, transaction: Transaction) -> Outcome | Reply:
@@ -296,7 +296,7 @@ class Execution:
         except ClusterError as error:
             return Unavailable(str(error))
         except Exception as error:  # noqa: BLE001  # as in execute()
-            return self._vault.failure(error)
+            return self._node.failure(error)
         finally:
             work.close()
 
@@ -304,7 +304,7 @@ class Execution:
         """Return what a coroutine's rejection means: nothing if another leader may know better than what it has read."""
         if attempt.is_uncertain:
             return Reply.UNKNOWN
-        if not attempt.has_committed and not self._vault.replica.has_lease():
+        if not attempt.has_committed and not self._node.replica.has_lease():
             try:
                 await self._check_led(attempt)
             except NotLeader:
@@ -314,12 +314,12 @@ class Execution:
     @property
     def leader_services(self) -> LeaderServices:
         """The node's resources and threads for engines."""
-        return self._vault.jobs
+        return self._jobs
 
     @property
     def leader_address(self) -> str:
         """The leader's API address; raises `Unavailable` if it is unknown."""
-        leader = self._vault.replica.leader
+        leader = self._node.replica.leader
         if leader is None or not leader.api_address:
             raise Unavailable("the leader's API address is not known yet; try again")
         return leader.api_address.rstrip("/")
@@ -327,7 +327,7 @@ class Execution:
     @property
     def cluster_version(self) -> int:
         """The lowest protocol version among the members."""
-        return self._vault.membership.cluster_version()
+        return self._node.membership.cluster_version()
 
     async def in_thread(self, work: Callable[[], T], requester: Requester = NODE) -> T:
         """Run a computation in a thread."""
@@ -345,11 +345,11 @@ class Execution:
         assert not attempt.is_concluded, "no step may follow the last one"
         try:
             self._check_leads(attempt)
-            vault, transaction = self._vault, self._vault.store.writing()
-            view = vault.view(self._leading_keys(), transaction)
+            node, transaction = self._node, self._node.store.writing()
+            view = node.view(self._leading_keys(), transaction)
             if is_last and attempt.lease_ids:
                 step = _handing_out(step, attempt)
-            response = vault.pipeline.perform_step(step, context, view, is_last=is_last)
+            response = node.pipeline.perform_step(step, context, view, is_last=is_last)
             await self._settle(transaction, attempt, response if is_last else Unavailable(LOST_IN_THE_MIDST))
         except NotLeader:
             if attempt.has_committed:
@@ -377,7 +377,7 @@ class Execution:
             raise Unavailable(UNKNOWN_OUTCOME)
         if result is ProposalResult.LOST:
             raise NotLeader
-        if result is ProposalResult.NOTHING and not self._vault.replica.has_lease():
+        if result is ProposalResult.NOTHING and not self._node.replica.has_lease():
             await self._check_led(attempt)
         attempt.has_committed = attempt.has_committed or has_changes
 
@@ -386,20 +386,20 @@ class Execution:
     @property
     def applied_index(self) -> int:
         """The index up to which this node has applied the log."""
-        return self._vault.store.applied[0]
+        return self._node.store.applied[0]
 
     def outcome(self, request_id: bytes, after_index: int) -> bytes | Reply:
         """Return the outcome of a forwarded request; see `forwarding.Executor`."""
-        vault = self._vault
-        overlay = vault.store.overlay
-        if not vault.is_active or vault.keys is None:
+        node = self._node
+        overlay = node.store.overlay
+        if not node.is_active or node.keys is None:
             return Reply.UNKNOWN
         response_cache = self._response_cache.get(request_id)
         if response_cache is not None:
             return response_cache
         found = overlay.outcome(request_id)
         if found is not None:
-            return vault.keys.decrypt_outcome(request_id, found[1]) or Reply.UNKNOWN
+            return node.keys.decrypt_outcome(request_id, found[1]) or Reply.UNKNOWN
         # Outcomes are only remembered from a certain index on; for older ones, NOT_HAPPENED would be a guess.
         return Reply.UNKNOWN if after_index + 1 < overlay.outcomes_since else Reply.NOT_HAPPENED
 

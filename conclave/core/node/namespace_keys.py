@@ -13,22 +13,19 @@ Between members, keys are encrypted by the barrier as well as by TLS, so a seale
 import asyncio
 import contextlib
 import hashlib
-from collections.abc import Mapping
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable, Mapping
+from typing import Final
 
 import msgspec
 
 from conclave.cluster.errors import ClusterError, NotLeader
+from conclave.core.local_node import Event, LocalNode
 from conclave.core.seal.keys import Keys
 from conclave.core.seal.unsealing import Progress
 from conclave.core.state.view import AREA_UNSEALED
 from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.records import Records
 from conclave.storage.errors import StorageError
-
-if TYPE_CHECKING:
-    from conclave.core.node.vault import Vault
-
 
 MESSAGE_PREFIX: Final = b"namespace keys 1:"
 """Starts a message between members. One with keys offers them; one without asks for all keys."""
@@ -52,10 +49,11 @@ class NamespaceKeys:
         progress: the shares that this node has received as the leader, by namespace id.
     """
 
-    def __init__(self, vault: "Vault") -> None:
+    def __init__(self, node: LocalNode, on_adopted: Callable[[], None]) -> None:
         self.progress: dict[str, Progress] = {}
-        self._vault = vault
-        self._held = vault.pipeline.namespace_keys
+        self._node = node
+        self._on_adopted = on_adopted
+        self._held = node.pipeline.namespace_keys
         self._ids: dict[bytes, str] = {}  # of the held keys, by the storage keys of their records
         self._fetching: asyncio.Task[None] | None = None
 
@@ -68,15 +66,15 @@ class NamespaceKeys:
 
     def record_changed(self, _index: int, storage_key: bytes) -> None:
         """Handle the feed's report that a namespace was sealed or unsealed."""
-        if self._vault.store.reading().get(storage_key) is None:
+        if self._node.store.reading().get(storage_key) is None:
             self._drop(storage_key)
-            self._vault.on_rules_changed()
+            self._node.publish(Event.RULES_CHANGED)
         else:
             self.fetch()
 
     def state_replaced(self) -> None:
         """Hold the keys of the namespaces that are unsealed in a new state, and no others."""
-        state = self._vault.store.reading()
+        state = self._node.store.reading()
         for storage_key in [each for each in self._ids if state.get(each) is None]:
             self._drop(storage_key)
         self.fetch()
@@ -94,8 +92,8 @@ class NamespaceKeys:
     def fetch(self) -> None:
         """Start to ask the other members for missing keys."""
         self._stop_fetching()
-        if not self._vault.is_sealed:
-            self._fetching = self._vault.spawn(self._fetch())
+        if self._node.keys is not None:
+            self._fetching = self._node.spawn(self._fetch())
 
     def _stop_fetching(self) -> None:
         if self._fetching is not None:
@@ -110,16 +108,16 @@ class NamespaceKeys:
                 await asyncio.sleep(pause_seconds)
                 pause_seconds = min(2 * pause_seconds, RETRY_SECONDS_MAX)
         except StorageError as error:
-            self._vault.failure(error)
+            self._node.failure(error)
 
     async def _exchange(self, offered: Mapping[str, bytes]) -> None:
         message = MESSAGE_PREFIX + self._encrypted(offered)
-        members = [peer.node_id for peer in self._vault.membership.peers() if not peer.is_sealed]
+        members = [peer.node_id for peer in self._node.membership.peers() if not peer.is_sealed]
         await asyncio.gather(*(self._ask(node_id, message) for node_id in members))
 
     async def _ask(self, node_id: str, message: bytes) -> None:
         with contextlib.suppress(ClusterError):  # the member that lacks a key asks again
-            response = await self._vault.peers.call_member(node_id, message, timeout_seconds=RESPONSE_SECONDS_MAX)
+            response = await self._node.peers.call_member(node_id, message, timeout_seconds=RESPONSE_SECONDS_MAX)
             await self._adopt(self._decrypted(response))
 
     async def serve(self, message: bytes) -> bytes:
@@ -131,7 +129,7 @@ class NamespaceKeys:
         offered = self._decrypted(message.removeprefix(MESSAGE_PREFIX))
         if not offered:
             return self._encrypted(self._held)
-        await self._vault.replica.read_barrier()
+        await self._node.replica.read_barrier()
         await self._adopt(offered)
         return self._encrypted({})
 
@@ -141,16 +139,16 @@ class NamespaceKeys:
             if records.get(namespace_id) == fingerprint(keys[namespace_id]):
                 self._held[namespace_id] = keys[namespace_id]
                 self._ids[self._keys().barrier.child_key(records.directory.id, namespace_id.encode())] = namespace_id
-                self._vault.background.wake()
-        self._vault.on_rules_changed()
+                self._on_adopted()
+        self._node.publish(Event.RULES_CHANGED)
 
     def _keys(self) -> Keys:
-        if self._vault.keys is None:
+        if self._node.keys is None:
             raise NotLeader("this node is sealed")
-        return self._vault.keys
+        return self._node.keys
 
     def _records(self) -> Records:
-        return self._vault.view(self._keys(), self._vault.store.reading()).area(AREA_UNSEALED)
+        return self._node.view(self._keys(), self._node.store.reading()).area(AREA_UNSEALED)
 
     def _encrypted(self, keys: Mapping[str, bytes]) -> bytes:
         return self._keys().barrier.seal_record(_LOCATION, msgspec.msgpack.encode(keys))

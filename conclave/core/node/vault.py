@@ -23,6 +23,8 @@ from pathlib import Path
 from typing import Any, Final
 from urllib.parse import quote, urlencode
 
+from typing_extensions import override
+
 from conclave.cluster.errors import ClusterError, NoQuorum, NotLeader
 from conclave.cluster.replica import Membership, NodeState, Peers, Replica
 from conclave.core.audit.broker import AuditBroker, AuditTable
@@ -30,6 +32,7 @@ from conclave.core.background.job_runner import JobRunner
 from conclave.core.background.scheduler import Background
 from conclave.core.background.scrubber import Scrubber
 from conclave.core.context.plans import Plan
+from conclave.core.local_node import Event, LocalNode
 from conclave.core.node.execution import Execution
 from conclave.core.node.forwarding import NO_LEADER, UNKNOWN_OUTCOME, Forwarder, Reply
 from conclave.core.node.namespace_keys import NamespaceKeys
@@ -53,10 +56,11 @@ from conclave.core.state.view import (
     AREA_QUOTAS,
     AREA_SETTINGS,
     AREA_UNSEALED,
+    Limits,
     StateView,
     area_id,
 )
-from conclave.sdk.engine import Feature, Later, Operation, Request, Response
+from conclave.sdk.engine import Engine, Feature, Later, Operation, Request, Response
 from conclave.sdk.errors import (
     InternalError,
     PermissionDenied,
@@ -87,14 +91,19 @@ NOT_WITH_A_USE_LIMIT: Final = (
 )
 
 
-class Vault:
-    """One node's vault. Every method runs on the event loop.
+class Vault(LocalNode):
+    """The core of one node.
 
     Args:
         store: the replicated state, connected to `replica`.
-        replica, peers, membership: this node's part in the cluster (one object in practice).
-        pipeline: engines, methods and caches.
+        replica, peers, membership: this node's part in the cluster.
+        engines, methods: secrets engines by `Mount.engine_key`, and auth methods by type.
+        limits: the system's TTLs.
         forbidden_directories: directories where audit logs are not allowed.
+
+    Attributes:
+        admitting: the number of nodes that are being admitted.
+        on_unknown_keyring: called if this node has no root key for the keyring of a new state.
     """
 
     def __init__(
@@ -103,45 +112,53 @@ class Vault:
         replica: Replica,
         peers: Peers,
         membership: Membership,
-        pipeline: Pipeline,
+        engines: Mapping[str, Engine],
+        methods: Mapping[str, Engine],
+        limits: Limits | None = None,
         forbidden_directories: Sequence[Path] = (),
     ) -> None:
         self.store = store
         self.replica = replica
         self.peers = peers
         self.membership = membership
-        self.pipeline = pipeline
         self.keys: Keys | None = None
         self.active_since_ns: int | None = None
-        self.leading_term = 0  # the term in which this node leads; 0: it does not
-        self.admitting = 0  # number of nodes that are being admitted
-        self.slow_log = SlowLog(store.monotonic_seconds, self._place_of)
-        self.execution = Execution(self)
-        self.forwarder = Forwarder(peers, self.execution, time.monotonic)
-        self.uploads = self.forwarder.uploads = Uploads(peers, self.handle)
-        self.http_rules = HttpRules()
-        self.pacer = Pacer(self.http_rules.send_responses)
-        self.background = Background(self)
-        self.jobs = JobRunner(self)
-        self.scrubber = Scrubber(self)
-        self.namespace_keys = NamespaceKeys(self)
-        self.audit_broker = AuditBroker(forbidden_directories, store.now_ns)
-        self.rate_limiter = RateLimiter()
+        self.leading_term = 0
+        self.is_stopping = False
+        self.admitting = 0
+        self.on_unknown_keyring: Callable[[], None] = self.seal
+        self._subscribers: list[tuple[Event, Callable[[], None]]] = []
         self._unsubscribe: list[Callable[[], None]] = []
-        self.on_active: Callable[[], None] = lambda: None
-        self.on_standby: Callable[[], None] = lambda: None
-        self.on_sealed_changed: Callable[[], None] = lambda: None
-        self.on_rules_changed: Callable[[], None] = lambda: None  # keys, audit devices, rate limits or settings of HTTP
-        self.on_state_replaced: Callable[[], None] = lambda: None
-        self.on_unknown_keyring: Callable[[], None] = self.seal  # this node has no root key for the state's keyring
-        self._is_stopping = False
         self._tasks: set[asyncio.Task[Any]] = set()
         self._reads: list[tuple[Request, Done]] = []
         self._barrier_task: asyncio.Task[None] | None = None
-        pipeline.connect(self.execution)
+
+        self.http_rules = HttpRules()
+        self.pacer = Pacer(self.http_rules.send_responses)
+        self.audit_broker = AuditBroker(forbidden_directories, store.now_ns)
+        self.rate_limiter = RateLimiter()
+        self.slow_log = SlowLog(store.monotonic_seconds, self._place_of)
+        self.background = Background(self)
+        self.jobs = JobRunner(self)
+        self.scrubber = Scrubber(self)
+        self.execution = Execution(self, self.jobs, self.audit_broker, self.slow_log)
+        self.pipeline = Pipeline(engines, methods, self.execution, limits)
+        self.namespace_keys = NamespaceKeys(self, self.background.wake)
+        self.forwarder = Forwarder(peers, self.execution, time.monotonic)
+        self.uploads = self.forwarder.uploads = Uploads(peers, self.handle)
         store.on_node_state = self._node_state_changed
         store.on_replaced = self._state_replaced
         peers.serve(self.forwarder.serve)
+
+    def subscribe(self, event: Event, subscriber: Callable[[], None]) -> None:
+        """Call a function at each occurrence of an event."""
+        self._subscribers.append((event, subscriber))
+
+    @override
+    def publish(self, event: Event) -> None:
+        for wanted, subscriber in self._subscribers:
+            if wanted is event:
+                subscriber()
 
     # -- the state of this node --
 
@@ -151,8 +168,8 @@ class Vault:
         return self.keys is None
 
     @property
+    @override
     def is_active(self) -> bool:
-        """Whether this node is the active one."""
         return self.keys is not None and self.replica.node_state is NodeState.LEADER
 
     def unseal_with(self, keys: Keys) -> None:
@@ -168,10 +185,10 @@ class Vault:
         self._unsubscribe.append(self.store.overlay.subscribe(unsealed, self.namespace_keys.record_changed))
         self.namespace_keys.fetch()
         self.scrubber.start()
-        keys.on_changed = self.on_rules_changed
-        self.on_rules_changed()
+        keys.on_changed = partial(self.publish, Event.RULES_CHANGED)
+        self.publish(Event.RULES_CHANGED)
         log.info("unsealed")
-        self.on_sealed_changed()
+        self.publish(Event.SEAL_CHANGED)
         self._consider_activity()
 
     def seal(self) -> None:
@@ -184,23 +201,23 @@ class Vault:
         self.namespace_keys.forget()
         self.active_since_ns = None
         self.keys = None
-        self.on_standby()
+        self.publish(Event.STANDBY)
         self.execution.forget()
         self.pipeline.caches.detach(self.store.overlay)
         for unsubscribe in self._unsubscribe:
             unsubscribe()
         self._unsubscribe = []
         self.audit_broker.close()
-        self.on_rules_changed()
+        self.publish(Event.RULES_CHANGED)
         log.info("sealed")
-        self.on_sealed_changed()
+        self.publish(Event.SEAL_CHANGED)
 
     def _follow(self, keys: Keys, area: str, use: Callable[[Keys], None]) -> None:
         """Call `use` now, and again after each change in an area of records."""
 
         def changed(_index: int, _key: bytes) -> None:
             use(keys)
-            self.on_rules_changed()
+            self.publish(Event.RULES_CHANGED)
 
         self._unsubscribe.append(self.store.overlay.subscribe(area_id(keys.barrier, area), changed))
         use(keys)
@@ -243,7 +260,7 @@ class Vault:
 
     async def stop(self) -> None:
         """Seal, and end all tasks of this vault; waiting requests are rejected."""
-        self._is_stopping = True
+        self.is_stopping = True
         self.pacer.start_all()
         await asyncio.sleep(0)  # A task that is cancelled before its first step would not answer its request.
         self.background.stop()
@@ -274,12 +291,12 @@ class Vault:
             self._use_settings(self.keys)
             self._use_mounts(self.keys)
             self.namespace_keys.state_replaced()
-            self.on_rules_changed()
+            self.publish(Event.RULES_CHANGED)
             self.scrubber.start()
         if self.active_since_ns is not None:
             self.background.start()  # restart, because the next expiry belongs to the old state
             self.jobs.start()
-        self.on_state_replaced()
+        self.publish(Event.STATE_REPLACED)
 
     def _consider_activity(self) -> None:
         if self.is_active and self.active_since_ns is None:
@@ -288,12 +305,12 @@ class Vault:
             self.jobs.start()
             self.namespace_keys.fetch()
             log.info("active")
-            self.on_active()
+            self.publish(Event.ACTIVE)
         elif not self.is_active and self.active_since_ns is not None:
             self.active_since_ns = None
             self.background.stop()
             self.jobs.stop()
-            self.on_standby()
+            self.publish(Event.STANDBY)
             log.info("standby")
 
     # -- requests --
@@ -433,21 +450,16 @@ class Vault:
             raise outcome
         return outcome
 
+    @override
     def serving_keys(self) -> Keys:
-        """Return the keys, if this node can serve.
-
-        Raises:
-            Sealed: it has none.
-            Unavailable: it is no longer a member.
-        """
         if self.replica.node_state is NodeState.REMOVED:
             raise Unavailable(REMOVED)
         if self.keys is None:
             raise Sealed(VAULT_IS_SEALED)
         return self.keys
 
+    @override
     def view(self, keys: Keys, transaction: Transaction) -> StateView:
-        """Return the vault's records within a transaction, at the present time."""
         return self.pipeline.view(transaction, keys.barrier, self.store.now_ns())
 
     async def _await(self, work: Coroutine[Any, Any, Response], done: Done) -> None:
@@ -465,19 +477,16 @@ class Vault:
         except Exception as error:  # noqa: BLE001  # as in handle()
             done(self.failure(error))
 
+    @override
     def failure(self, error: Exception) -> RequestError:
-        """Return the client's error for an unexpected exception, without the exception's message.
-
-        For a corrupt state, the advice is to try again, because other nodes have the same data.
-        """
-        if is_corruption(error):
+        if is_corruption(error):  # Clients should try again, because other nodes have the same data.
             self.store.note_corruption(error)
             return Unavailable(CORRUPT)
         log.error("a request failed", exc_info=error)
         return InternalError("internal error")
 
+    @override
     def spawn(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
-        """Run a coroutine as a task that this vault owns."""
         task = asyncio.get_running_loop().create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
@@ -590,7 +599,7 @@ class Vault:
             self.pacer.defer(partial(self._write_in_turn, request, done), is_costly=plan.is_costly)
 
     def _write(self, request: Request, done: Done) -> None:
-        if self._is_stopping:
+        if self.is_stopping:
             done(Unavailable(STOPPING))
         elif self.is_active:
             self.execution.execute(request, b"", lambda outcome: self._deliver(request, outcome, done))

@@ -17,7 +17,7 @@ Messages and order recorded from a real server.
 import asyncio
 import os
 import time
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Coroutine, Mapping
 from functools import partial
 from http import HTTPStatus
 from typing import Any, Final
@@ -68,8 +68,7 @@ from conclave.sdk.errors import (
     unsupported_path,
 )
 from conclave.sdk.fields.bodies import bounded, decode_fields, reject_long
-from conclave.sdk.fields.ignored import ignored_warnings
-from conclave.sdk.fields.marks import needed_features
+from conclave.sdk.fields.marks import check_marks
 from conclave.sdk.names import ROOT_NAME
 from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.errors import LimitExceeded, StorageError
@@ -88,21 +87,21 @@ class Pipeline:
     Args:
         engines: secrets engines by `Mount.engine_key`.
         methods: auth methods by type.
+        runtime: runs the steps of coroutines.
         limits: the system's lifetimes.
-        random: returns this many bytes from a cryptographic source.
     """
 
     def __init__(
         self,
         engines: Mapping[str, Engine],
         methods: Mapping[str, Engine],
+        runtime: Runtime,
         limits: Limits | None = None,
-        random: Callable[[int], bytes] = os.urandom,
     ) -> None:
         self.engines: dict[str, Engine] = dict(engines)
         self.methods: dict[str, Engine] = dict(methods)
         self.limits = limits or Limits(DEFAULT_LEASE_TTL_SECONDS, DEFAULT_LEASE_TTL_SECONDS)
-        self.random = random
+        self.runtime = runtime
         self.caches = Caches()
         self.namespace_keys: dict[str, bytes] = {}  # filled by `NamespaceKeys`
         self.lockouts = Lockouts()
@@ -110,11 +109,6 @@ class Pipeline:
         self.metrics = Metrics()
         self.open_paths: frozenset[str] = frozenset()  # the node's configuration serves these without a token
         self._while_sealed: dict[str, dict[Operation, Declaration]] = {}
-        self._runtime: Runtime | None = None
-
-    def connect(self, runtime: Runtime) -> None:
-        """Set the runtime for coroutines; once, before the first request."""
-        self._runtime = runtime
         self.authorizer = Authorizer(self.caches, runtime)
 
     def install_system(self, system: Engine) -> None:
@@ -127,19 +121,13 @@ class Pipeline:
             if declared.pattern in patterns:
                 self._while_sealed.setdefault(SYSTEM_PATH + declared.pattern, {})[declared.operation] = declared
 
-    @property
-    def runtime(self) -> Runtime:
-        """Runs the steps of coroutines."""
-        assert self._runtime is not None, "connect() comes first"
-        return self._runtime
-
     def view(self, transaction: Transaction, barrier: Barrier, now_ns: int) -> StateView:
         """Return the vault's records within a transaction."""
         return StateView(
             transaction,
             barrier,
             now_ns=now_ns,
-            random=self.random,
+            random=os.urandom,
             limits=self.limits,
             engines=self.engines,
             methods=self.methods,
@@ -613,10 +601,7 @@ def _call(
     unknown = [name for name in unknown if name not in arguments]  # some clients repeat the path's fields in the body
     if unknown:
         context.warn(f"Endpoint ignored these unrecognized parameters: [{' '.join(unknown)}]")
-    for name, feature in needed_features(body):
-        context.require(feature, f"'{name}'")
-    for text in ignored_warnings(body):
-        context.warn(text)
+    check_marks(context, body)
     return handler(context, **arguments, body=body)  # type: ignore[no-any-return]  # as above
 
 

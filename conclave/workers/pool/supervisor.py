@@ -15,6 +15,7 @@ import msgspec
 from conclave.api.listener import DRAIN_SECONDS_MAX, Listeners
 from conclave.api.listener_context import render_metrics
 from conclave.cluster.timing import boot_ns
+from conclave.core.local_node import Event
 from conclave.core.node.vault import Vault
 from conclave.formats.pem import memory_file
 from conclave.storage.state.store import LmdbState
@@ -74,7 +75,7 @@ class Pool:
         self._validation = Validation(vault, self.feed)
         vault.store.on_applied = self.feed.applied
         vault.store.on_reloaded = self._state_reloaded
-        vault.on_rules_changed = self.sync_config
+        vault.subscribe(Event.RULES_CHANGED, self.sync_config)
         vault.http_rules.listeners.append(lambda: (each for child in self._children for each in child.in_flight))
         vault.http_rules.ask_workers = self._gather
         vault.pipeline.metrics.workers.follow(lambda: self._is_sharing + sum(each.is_ready for each in self._children))

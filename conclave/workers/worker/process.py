@@ -28,6 +28,7 @@ from conclave.workers.ipc import config_sync, messages
 from conclave.workers.ipc.channel import Channel, Replied
 from conclave.workers.ipc.reports import LogSender, take_report
 from conclave.workers.worker.mirror import Mirror
+from conclave.workers.worker.runtime import WorkerRuntime
 from conclave.workers.worker.serving import Serving
 from conclave.workers.worker.view import LocalState
 
@@ -61,13 +62,13 @@ class Worker:
         mirror = Mirror(
             mmap.mmap(descriptors.memory, 0, prot=mmap.PROT_READ), lambda: LmdbState(directory, is_guest=True)
         )
-        pipeline = Pipeline(
-            {name: engine() for name, engine in ENGINES.items()}, {name: method() for name, method in METHODS.items()}
-        )
+        self._channel = Channel()
+        runtime = WorkerRuntime(self._channel)
+        engines = {name: engine() for name, engine in ENGINES.items()}
+        pipeline = Pipeline(engines, {name: method() for name, method in METHODS.items()}, runtime)
         pipeline.install_system(PolicyOperations())
         self._local = LocalState(mirror, pipeline, boot_ns, self._await_config)
-        self._channel = Channel()
-        serving = Serving(self._local, self._channel)
+        serving = Serving(self._local, self._channel, runtime)
         self._channel.handlers = {
             messages.Poll: self._report,
             messages.Pull: lambda message, reply: serving.uploads.pull(message.stream, reply),

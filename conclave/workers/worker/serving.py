@@ -62,18 +62,17 @@ class Serving:
         uploads: the streamed bodies of relayed requests.
     """
 
-    def __init__(self, local: LocalState, channel: Channel) -> None:
+    def __init__(self, local: LocalState, channel: Channel, runtime: WorkerRuntime) -> None:
         self.uploads = Offers()
         self._local = local
         self._pipeline = local.pipeline
         self._channel = channel
-        self._runtime = WorkerRuntime(channel)
+        self._runtime = runtime
         self._preparer = Preparer(local, self._runtime)
         self._pacer = Pacer(local.http_rules.send_responses)
         self._slow_log = SlowLog(time.monotonic, self._place_of)
         self._reads: list[tuple[Request, Done]] = []  # these wait for the next barrier
         self._tasks: set[asyncio.Task[None]] = set()
-        local.pipeline.connect(self._runtime)
 
     def handle(self, request: Request, done: Done) -> None:
         """Answer a request: `done` gets its outcome exactly once."""

@@ -18,7 +18,6 @@ from conclave.cluster.transport.tls import Local
 from conclave.core.node.forwarding import LOST_IN_THE_MIDST
 from conclave.core.node.vault import Vault
 from conclave.core.request.outcomes import Outcome
-from conclave.core.request.pipeline import Pipeline
 from conclave.core.state.state_machine import ReplicatedState
 from conclave.engines import REGISTRY as ENGINES
 from conclave.methods import REGISTRY as METHODS
@@ -68,11 +67,10 @@ class Member:
         )
         self.store.connect(self.node)
         self.users = Users()
-        self.pipeline = Pipeline(
-            {name: kind() for name, kind in ENGINES.items()} | {"users": self.users},
-            {name: kind() for name, kind in METHODS.items()},
-        )
-        self.vault = Vault(self.store, self.node, self.node, self.node, self.pipeline)
+        all_engines = {name: kind() for name, kind in ENGINES.items()} | {"users": self.users}
+        methods = {name: kind() for name, kind in METHODS.items()}
+        self.vault = Vault(self.store, self.node, self.node, self.node, all_engines, methods)
+        self.pipeline = self.vault.pipeline
         self.lifecycle = Lifecycle(self.vault, NodeInfo(f"n{number}", f"http://127.0.0.1:{9200 + number}"))
         self.pipeline.install_system(System(self.lifecycle))
 

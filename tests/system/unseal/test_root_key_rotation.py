@@ -5,6 +5,7 @@ from typing import Any
 
 import pytest
 
+from conclave.core.local_node import Event
 from conclave.core.request.outcomes import Outcome
 from conclave.core.seal import keys as keys_module
 from conclave.core.seal.rekey_results import RESULT_SECONDS
@@ -423,7 +424,7 @@ async def test_each_restoring_begins_a_key_term_that_was_never_used() -> None:
 async def test_an_unsealed_member_follows_without_being_sealed_for_a_moment() -> None:
     async with started_vault(3, 2) as fake, started_standby(fake) as standby:
         changes: list[bool] = []
-        standby.vault.on_sealed_changed = lambda: changes.append(standby.vault.is_sealed)
+        standby.vault.subscribe(Event.SEAL_CHANGED, lambda: changes.append(standby.vault.is_sealed))
 
         await new_shares(fake, shares_of(fake))
         await written(fake, "after")

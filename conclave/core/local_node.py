@@ -1,0 +1,68 @@
+"""What the parts of a node's core share. They depend on this interface; `node/vault.py` implements it and owns them."""
+
+import asyncio
+from collections.abc import Coroutine
+from enum import Enum, auto
+from typing import Any, Protocol
+
+from conclave.cluster.replica import Membership, Peers, Replica
+from conclave.core.request.pacing import Pacer
+from conclave.core.request.pipeline import Pipeline
+from conclave.core.seal.keys import Keys
+from conclave.core.state.state_machine import ReplicatedState
+from conclave.core.state.view import StateView
+from conclave.sdk.errors import RequestError
+from conclave.storage.state.transaction import Transaction
+
+
+class Event(Enum):
+    """A change of a node that others can subscribe to."""
+
+    ACTIVE = auto()
+    STANDBY = auto()  # also when it is sealed
+    SEAL_CHANGED = auto()
+    RULES_CHANGED = auto()  # keys, audit devices, rate limits or settings of HTTP
+    STATE_REPLACED = auto()  # by a snapshot
+
+
+class LocalNode(Protocol):
+    """This node. Every method runs on the event loop.
+
+    Attributes:
+        keys: None while it is sealed.
+        leading_term: the term in which it leads; 0 if it does not.
+    """
+
+    store: ReplicatedState
+    replica: Replica
+    peers: Peers
+    membership: Membership
+    pipeline: Pipeline
+    pacer: Pacer
+    keys: Keys | None
+    leading_term: int
+    is_stopping: bool
+
+    @property
+    def is_active(self) -> bool:
+        """Whether it leads and is unsealed."""
+
+    def serving_keys(self) -> Keys:
+        """Return the keys, if this node can serve.
+
+        Raises:
+            Sealed: it has none.
+            Unavailable: it is no longer a member.
+        """
+
+    def view(self, keys: Keys, transaction: Transaction) -> StateView:
+        """Return the state within a transaction, at the current time."""
+
+    def spawn(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
+        """Run a coroutine as a task that is cancelled when the node stops."""
+
+    def failure(self, error: Exception) -> RequestError:
+        """Report an unexpected exception, and return the client's error for it, without the exception's message."""
+
+    def publish(self, event: Event) -> None:
+        """Call the subscribers of an event, in the order of their subscription."""

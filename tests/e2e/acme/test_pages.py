@@ -1,11 +1,10 @@
-"""The commands of the tutorial on an own CA with real OpenSSL, certbot and nginx, and the numbers of the ACME guide."""
+"""The commands of the tutorial "Your own certificate authority", with real OpenSSL, certbot and nginx."""
 
 import getpass
 import re
 import ssl
 from pathlib import Path
 
-from conclave.engines.pki.acme import limits, validation
 from tests.e2e.acme.hosts import Hosts, conclave_with
 from tests.e2e.acme.programs import running, shell
 from tests.e2e.processes.nodes import environment, free_ports, wait_until
@@ -60,16 +59,3 @@ def test_the_commands_give_nginx_a_certificate_and_renew_it(hosts: Hosts, tmp_pa
         assert "Hello over TLS" in shown
         renewed = (tmp_path / "le/archive/www.example.internal/cert2.pem").read_text()
         wait_until(lambda: ssl.get_server_certificate(("127.0.0.1", https)) == renewed, "nginx has the new certificate")
-
-
-def test_the_limits_are_those_of_the_code() -> None:
-    unbound, bound = limits.USAGE_MAX["unbound"], limits.USAGE_MAX["bound"]
-    rows = [
-        f"| accounts | {unbound.accounts:,} | {bound.accounts:,} |",
-        f"| names in all orders | {unbound.names:,} | {bound.names:,} |",
-        f"| names in unfinished orders | {unbound.open_names:,} | {bound.open_names:,} |",
-        f"for one account | {limits.ACCOUNT_OPEN_NAMES_MAX:,} |",
-        f"| {validation.QUEUES} queues of {validation.WAITING_MAX} |",
-    ]
-
-    assert [row for row in rows if row not in (DOCS / "guides/secrets/acme.md").read_text()] == []

@@ -8,13 +8,13 @@ from msgspec import Meta, Struct, field
 SERVICE_ACCOUNT_FILE: Final = "/var/run/secrets/kubernetes.io/serviceaccount/token"
 
 Verbatim = NewType("Verbatim", str)
-"""A text whose surrounding white space counts."""
+"""A string whose surrounding white space counts."""
 Mode = NewType("Mode", int)
 Command = NewType("Command", tuple[str, ...])
 Share = NewType("Share", float)
 Place = NewType("Place", str)
 """An address, which may have templates such as `{{ GetPrivateIP }}`."""
-Lending: TypeAlias = Literal["false", "true", "force"]
+AutoAuthMode: TypeAlias = Literal["false", "true", "force"]
 Interval: TypeAlias = Annotated[float, Meta(ge=0.01)]
 RENEWAL_THRESHOLD: Final = Share(0.9)
 
@@ -230,7 +230,7 @@ class Persist(Struct, frozen=True):
 class Cache(Struct, frozen=True):
     """`cache`."""
 
-    lending: Lending = field(default="false", name="use_auto_auth_token")
+    auto_auth_mode: AutoAuthMode = field(default="false", name="use_auto_auth_token")
     disable_caching_dynamic_secrets: bool = False
     persist: Persist | None = None
 
@@ -238,7 +238,7 @@ class Cache(Struct, frozen=True):
 class ApiProxy(Struct, frozen=True):
     """`api_proxy`."""
 
-    lending: Lending = field(default="false", name="use_auto_auth_token")
+    auto_auth_mode: AutoAuthMode = field(default="false", name="use_auto_auth_token")
     prepend_configured_namespace: bool = False
 
 
@@ -302,7 +302,7 @@ class Config(Struct, frozen=True):
     telemetry: Telemetry = Telemetry()
 
     @property
-    def lending(self) -> Lending:
+    def auto_auth_mode(self) -> AutoAuthMode:
         """The value of `use_auto_auth_token`, from either of its places."""
-        choices = [block.lending for block in (self.api_proxy, self.cache) if block]
+        choices = [block.auto_auth_mode for block in (self.api_proxy, self.cache) if block]
         return next((choice for choice in choices if choice != "false"), "false")

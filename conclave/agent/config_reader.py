@@ -95,7 +95,7 @@ class _Reader:
         if kind is Struct:
             values["type"] = values.get("type", "").lower()
             kind = _method_config(values["type"])
-        if field.name == "lending":
+        if field.name == "auto_auth_mode":
             values[field.name] = convert(field, _TRUTHS.get(str(item.value).lower(), item.value))
         elif kind in _CONVERSIONS:
             try:
@@ -189,7 +189,7 @@ def _warning(block: Struct) -> str:
 
 def _conflicts(config: Config) -> Iterator[str]:
     auth = config.auto_auth
-    uses_token = bool(config.template or config.env_template or config.lending != "false")
+    uses_token = bool(config.template or config.env_template or config.auto_auth_mode != "false")
     if not (auth or config.cache or config.listener):
         yield "there is no auto_auth, cache or listener block"
     if bool(config.exec) != bool(config.env_template):

@@ -11,7 +11,7 @@ class AgentError(Exception):
 
 
 class Rejected(AgentError):
-    """The server answered with an error status."""
+    """The server returned an error status."""
 
     def __init__(self, text: str, status: int) -> None:
         super().__init__(text)

@@ -42,7 +42,7 @@ def write(
     user: str = "",
     group: str = "",
     *,
-    makes_directories: bool = False,
+    creates_directories: bool = False,
     keeps_backup: bool = False,
 ) -> bool:
     """Give a file this content; return whether the content changed. Mode and owner default to the old file's.
@@ -60,7 +60,7 @@ def write(
         previous = path.read_bytes() if old and os.access(path, os.R_OK) else None
         if old and previous == content and _has_access(old, mode, owner):
             return False
-        if makes_directories:
+        if creates_directories:
             path.parent.mkdir(0o755, parents=True, exist_ok=True)
         if keeps_backup and previous is not None and previous != content:
             _replace(path.with_name(path.name + ".bak"), previous, mode, owner, old)

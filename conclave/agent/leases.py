@@ -9,7 +9,7 @@ import random
 import time
 from typing import Final
 
-from msgspec import Struct, structs
+from msgspec import Struct, field, structs
 
 from conclave.agent.errors import AgentError, is_final
 from conclave.agent.upstream import Document, Upstream
@@ -35,7 +35,7 @@ class Lease(Struct, frozen=True):
     lease_id: str
     namespace: str | None
     seconds: float
-    ends_at: float = 0.0
+    expires_at: float = field(default=0.0, name="ends_at")  # the name in the persistent cache
     due_at: float = 0.0
     is_renewable: bool = False
 
@@ -52,11 +52,11 @@ def lease_of(response: Document, token: str, now: float, namespace: str | None =
 
 def extended(lease: Lease, response: Document, now: float) -> Lease:
     """Return a lease with the times that a response grants."""
-    terms = response.get("auth") or response
-    seconds = terms.get("lease_duration") or 0
+    granted = response.get("auth") or response
+    seconds = granted.get("lease_duration") or 0
     renew_at = now + seconds * random.uniform(0.6, 2 / 3)
     return _scheduled(
-        structs.replace(lease, ends_at=now + seconds, is_renewable=bool(terms.get("renewable"))), renew_at
+        structs.replace(lease, expires_at=now + seconds, is_renewable=bool(granted.get("renewable"))), renew_at
     )
 
 
@@ -67,7 +67,7 @@ def renewed(lease: Lease, upstream: Upstream) -> Lease | None:
     path, body = ("sys/leases/renew", {"lease_id": lease.lease_id}) if lease.lease_id else ("auth/token/renew-self", {})
     now = time.time()
     try:
-        response = upstream.ask("PUT", path, lease.token, {**body, "increment": 0}, namespace=lease.namespace)
+        response = upstream.call("PUT", path, lease.token, {**body, "increment": 0}, namespace=lease.namespace)
     except AgentError as error:
         log.warning("renewal failed", extra={"reason": str(error)})
         return None if is_final(error) else _scheduled(lease, time.time() + min(lease.seconds / 30, RETRY_SECONDS_MAX))
@@ -75,7 +75,7 @@ def renewed(lease: Lease, upstream: Upstream) -> Lease | None:
 
 
 def _scheduled(lease: Lease, renew_at: float) -> Lease:
-    replace_at = lease.ends_at - lease.seconds * RESERVE_SHARE
+    replace_at = lease.expires_at - lease.seconds * RESERVE_SHARE
     if lease.is_renewable and renew_at < replace_at:
         return structs.replace(lease, due_at=renew_at)
     return structs.replace(lease, due_at=replace_at, is_renewable=False)

@@ -12,6 +12,7 @@ from typing import Final
 
 import msgspec
 from msgspec import Struct
+from typing_extensions import override
 
 from conclave.agent import files
 from conclave.agent.auth.auto_auth import AutoAuth
@@ -80,8 +81,9 @@ class Persistence(Worker):
         self._cache.resume(state.entries)
         log.info("restored the persistent cache")
 
+    @override
     def step(self) -> float:
-        """See `Worker`. The main thread takes a last step at the exit."""
+        # The main thread takes a last step at the exit.
         with self._lock:
             try:
                 if self._is_saving:

@@ -1,7 +1,7 @@
 """The process of an agent or proxy: connects the configured parts, and handles signals.
 
 The exit code is 0 after SIGTERM, SIGINT, the quit endpoint or `exit_after_auth`, and 1 after an error. In exec mode it is the
-code of a child that ends by itself.
+code of a child that exits by itself.
 """
 
 import logging
@@ -74,7 +74,7 @@ class _Process:
         self._reloads: list[Callable[[], object]] = [logs.reopen, self._reload_log_level, self._upstreams.reload]
 
     def run(self) -> int:
-        """Start all parts, and wait for the end."""
+        """Start all parts, and wait until the agent must exit."""
         for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
             signal.signal(number, lambda number, _: self._events.put("reload" if number == signal.SIGHUP else 0))
         if self._config.log_format == "standard":
@@ -86,7 +86,7 @@ class _Process:
         for worker in self._workers:
             worker.start(lambda: self._events.put("progress"), lambda: self._events.put(1))
         self._notify_systemd()
-        # In exec mode, the child decides the end.
+        # In exec mode, the agent exits with its child.
         exits_early = self._config.exit_after_auth and not self._config.exec
         while not isinstance(event := self._events.get(), int):
             if event == "reload":

@@ -8,7 +8,7 @@ from urllib.parse import urlsplit
 from conclave.agent.config import Cert, Config
 from conclave.agent.errors import AgentError
 from conclave.agent.options import Options
-from conclave.agent.upstream import Trust, Upstream
+from conclave.agent.upstream import TlsContextCache, Upstream
 from conclave.client.settings import Settings
 from conclave.formats.text import variable
 
@@ -23,13 +23,13 @@ class Upstreams:
     def __init__(self, config: Config, options: Options) -> None:
         settings = _settings(config, options)
         proxy = proxy_for(settings.address, options.environment)
-        trust = Trust(settings)
-        closing = {*config.disable_idle_connections, *config.disable_keep_alives}
-        self.templating = Upstream(trust, keeps_alive="templating" not in closing, proxy=proxy)
-        self.proxying = Upstream(trust, keeps_alive=not closing & {"caching", "proxying"}, proxy=proxy)
+        trust = TlsContextCache(settings)
+        unpooled = {*config.disable_idle_connections, *config.disable_keep_alives}
+        self.templating = Upstream(trust, keeps_alive="templating" not in unpooled, proxy=proxy)
+        self.proxying = Upstream(trust, keeps_alive=not unpooled & {"caching", "proxying"}, proxy=proxy)
         if config.auto_auth and isinstance(given := config.auto_auth.method.config, Cert):
             own = settings._replace(ca_cert=given.ca_cert or settings.ca_cert)
-            trust = Trust(
+            trust = TlsContextCache(
                 own._replace(client_cert=given.client_cert, client_key=given.client_key) if given.client_cert else own
             )
         # Logins and renewals are rare, and a new connection presents the newest client certificate.

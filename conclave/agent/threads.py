@@ -35,15 +35,15 @@ class Worker:
         raise NotImplementedError
 
     def wake(self) -> None:
-        """Ask for a step; from any thread."""
+        """Request a step; from any thread."""
         self._woken.set()
 
     def start(self, stepped: Callable[[], object], failed: Callable[[], object]) -> None:
-        """Run steps until the process ends or one fails."""
+        """Run steps until the process exits or one fails."""
         threading.Thread(target=self._run, args=(stepped, failed), name=type(self).__name__, daemon=True).start()
 
     def halt(self, seconds_max: float) -> bool:
-        """Let the present step end, and allow no further one in the thread; return whether it ended in time."""
+        """Let the current step finish, and allow no further one in the thread; return whether it finished in time."""
         return self._stepping.acquire(timeout=seconds_max)
 
     def _run(self, stepped: Callable[[], object], failed: Callable[[], object]) -> None:

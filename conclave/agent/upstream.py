@@ -28,7 +28,7 @@ from conclave.client.settings import Settings
 from conclave.client.tls import tls_context
 
 _STREAMED: Final = ("/sys/monitor", "/sys/storage/raft/snapshot")
-"""Answers without a limit on their size."""
+"""Responses without a limit on their size."""
 
 Document: TypeAlias = dict[str, Any]
 
@@ -51,7 +51,7 @@ class Reply(NamedTuple):
     stream: Generator[bytes, None, None] | None = None
 
 
-class Trust:
+class TlsContextCache:
     """The TLS context for the server. It is built on first use and shared: the system's authorities take 2 MB."""
 
     def __init__(self, settings: Settings) -> None:
@@ -78,13 +78,13 @@ class Trust:
 class Upstream:
     """The server; `proxy` is the URL of an HTTP proxy in front of it."""
 
-    def __init__(self, trust: Trust, *, keeps_alive: bool = True, proxy: str = "") -> None:
+    def __init__(self, trust: TlsContextCache, *, keeps_alive: bool = True, proxy: str = "") -> None:
         self.trust = trust
         self.settings = trust.settings
         self._keeps_alive = keeps_alive
         self._transport = Transport(self.settings, trust.context, proxy=proxy)
 
-    def ask(
+    def call(
         self,
         method: str,
         path: str,
@@ -98,7 +98,7 @@ class Upstream:
 
         Raises:
             Rejected: the response has an error status.
-            AgentError: there is no valid answer.
+            AgentError: there is no valid response.
         """
         headers = {
             "user-agent": f"Conclave Agent/{__version__}",

@@ -13,7 +13,7 @@ UNCERTAIN: Final = (
 )
 
 
-_ELSEWHERE: Final = (HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND, HTTPStatus.METHOD_NOT_ALLOWED)
+_WRONG_PATH_STATUSES: Final = (HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND, HTTPStatus.METHOD_NOT_ALLOWED)
 """The responses of a server, or of a policy, that knows only the other path. The request has had no effect."""
 
 
@@ -45,7 +45,7 @@ def fetch_data(call: Call, method: str, paths: Paths, body: dict[str, Any] | Non
     try:
         response = call.client.fetch(method, paths.first, body)
     except Rejected as first:
-        if first.status not in _ELSEWHERE:
+        if first.status not in _WRONG_PATH_STATUSES:
             raise
         try:
             response = call.client.fetch(method, paths.other, body)
@@ -57,7 +57,7 @@ def fetch_data(call: Call, method: str, paths: Paths, body: dict[str, Any] | Non
     return data if isinstance(data, dict) else response
 
 
-def give_share(call: Call, at: Endpoints, *, failure: str, nothing_runs: str) -> dict[str, Any]:
+def submit_share(call: Call, at: Endpoints, *, failure: str, not_started: str) -> dict[str, Any]:
     """Send the share from the arguments, stdin or the terminal; return the progress of the ceremony.
 
     A share from an argument or stdin needs -nonce, so that it cannot go to a ceremony that someone else has started.
@@ -70,7 +70,7 @@ def give_share(call: Call, at: Endpoints, *, failure: str, nothing_runs: str) ->
         state = _state(call, at)
     # The last share may be sent again to a finished ceremony: the response with the new key shares may have been lost.
     if not state.get("started") and not nonce:
-        raise ServerError(nothing_runs)
+        raise ServerError(not_started)
     if key and not nonce:
         raise ServerError("A share on the command line or stdin needs -nonce, so that it goes to the right ceremony")
     if key == "-":
@@ -78,7 +78,7 @@ def give_share(call: Call, at: Endpoints, *, failure: str, nothing_runs: str) ->
     if not key:
         nonce = nonce or str(state.get("nonce", ""))
         call.warn(f"Operation nonce: {nonce}")
-        key = call.ask_hidden("Key share (will be hidden): ")
+        key = call.prompt_hidden("Key share (will be hidden): ")
     with doing(failure):
         try:
             return fetch_data(call, "POST", at.update, {"key": key, "nonce": nonce})
@@ -86,7 +86,7 @@ def give_share(call: Call, at: Endpoints, *, failure: str, nothing_runs: str) ->
             if error.status >= HTTPStatus.INTERNAL_SERVER_ERROR:
                 raise _uncertain(error, nonce) from error
             if error.status == HTTPStatus.BAD_REQUEST and not state.get("started"):
-                raise ServerError(nothing_runs) from error
+                raise ServerError(not_started) from error
             raise
         except Unreachable as error:
             raise _uncertain(error, nonce) from error

@@ -36,7 +36,7 @@ HTTP_FLAGS: Final = (
     Flag("header", "Additional header for every request, as name=value. Can be repeated.", Kind.PAIRS),
     Flag("mfa", "A one-time code for a login, as METHOD:CODE. Can be repeated.", Kind.TEXTS, variable="MFA"),
     Flag("namespace", "The namespace of the request.", variable="NAMESPACE", aliases=("ns",)),
-    Flag("non-interactive", "Never ask at the terminal.", Kind.BOOLEAN),
+    Flag("non-interactive", "Never prompt for input.", Kind.BOOLEAN),
     Flag("output-curl-string", "Print the request as a curl command instead of sending it.", Kind.BOOLEAN),
     Flag("output-policy", "Print a policy that allows the request instead of sending it.", Kind.BOOLEAN),
     Flag("policy-override", "Sent for compatibility; has no effect.", Kind.BOOLEAN),
@@ -157,8 +157,8 @@ class Call:
         """Return a path argument without surrounding slashes and spaces."""
         return self.argument(position).strip().strip("/")
 
-    def ask_hidden(self, question: str) -> str:
-        """Ask at the terminal, without echoing the input.
+    def prompt_hidden(self, prompt: str) -> str:
+        """Prompt at the terminal, without echoing the input.
 
         Raises:
             CommandError: there is no terminal, -non-interactive is set, or the input is not text.
@@ -170,7 +170,7 @@ class Call:
         import getpass
 
         try:
-            return getpass.getpass(question, stream=self.stderr).strip()
+            return getpass.getpass(prompt, stream=self.stderr).strip()
         except EOFError:
             raise CommandError("\nno input") from None
         except UnicodeDecodeError:

@@ -54,7 +54,7 @@ TRAILING: Final = frozenset({"format", "output-curl-string", "output-policy"})
 
 
 class Values:
-    """The parsed flags of a command line; asking for the wrong type is a bug in the command."""
+    """The parsed flags of a command line; reading one as the wrong type is a bug in the command."""
 
     def __init__(self, values: dict[str, Value], given: frozenset[str]) -> None:
         self._values = values

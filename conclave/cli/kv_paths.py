@@ -1,6 +1,6 @@
 """Paths of a key/value engine: users write `secret/app`, a versioned engine stores it at `secret/data/app`.
 
-The server knows the mount of a path, and whether it is versioned; it rejects this question to tokens without permissions
+The server knows the mount of a path, and whether it is versioned; it denies this query to tokens without permissions
 there.
 """
 
@@ -34,21 +34,21 @@ class KvPath(NamedTuple):
 
 
 def kv_path(call: Call, position: int = 0) -> KvPath:
-    """Ask the server for the mount of an argument's key.
+    """Query the server for the mount of an argument's key.
 
     Raises:
         Rejected: the token has no permissions there, or there is no such mount.
     """
     named, mount = _clean(call.argument(position)), call.flags.text("mount").strip("/ ")
-    asked = mount or named
+    path = mount or named
     client = call.client.replaced(show="", wrap_ttl="")
     try:
-        response = client.fetch("GET", f"sys/internal/ui/mounts/{asked}").get("data") or {}
+        response = client.fetch("GET", f"sys/internal/ui/mounts/{path}").get("data") or {}
     except Rejected as error:
         if error.status != 404:
             raise
         # A server without this endpoint has only unversioned engines; then the first segment of the path is the mount.
-        first, _, rest = asked.partition("/")
+        first, _, rest = path.partition("/")
         return KvPath(mount or first, named if mount else rest, is_versioned=False)
     found = str(response.get("path") or "").strip("/")
     is_versioned = str((response.get("options") or {}).get("version") or "") == "2"

@@ -1,7 +1,8 @@
 """The entry point: finds and runs the command, prints errors, and returns the exit code.
 
-The exit codes are Vault's: 0 success; 1 wrong usage or a local error; 2 the server rejected or cannot be reached; 127 unknown
-command. Modules are imported only when their command runs, because `conclave version` must start within a tenth of a second.
+The exit codes are Vault's: 0 success; 1 wrong usage or a local error; 2 the server returned an error or is unreachable;
+127 unknown command. Modules are imported only when their command runs, because `conclave version` must start within a
+tenth of a second.
 """
 
 import io
@@ -40,7 +41,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         return EXIT_INTERRUPTED
     except OSError as error:
         # The reader is gone (`conclave ... | head`), or the disk is full. Nothing more can be written there, not even by the
-        # interpreter at its end.
+        # interpreter when it exits.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         if not isinstance(error, BrokenPipeError):
             sys.stderr.write(f"Error: the output cannot be written: {error.strerror}\n")
@@ -74,7 +75,7 @@ def _dispatch(words: list[str]) -> int:
 
 
 def _flags_in_front(words: Sequence[str]) -> list[str]:
-    """Only a flag asks for help, never data: `kv put a x=1 -h` writes."""
+    """Only a flag requests help, never data: `kv put a x=1 -h` writes."""
     end = next((i for i, word in enumerate(words) if not word.startswith("-") or word in ("-", "--")), len(words))
     return list(words[:end])
 
@@ -113,7 +114,7 @@ def _fault(error: Exception) -> str:
     own = [frame for frame in frames if "conclave" in frame.filename] or frames
     place = f"{os.path.basename(own[-1].filename)}:{own[-1].lineno}"  # noqa: PTH119  (pathlib takes as long as the command)
     return (
-        f"Error: the server sent an unexpected answer, or conclave has a bug "
+        f"Error: the server sent an unexpected response, or conclave has a bug "
         f"({type(error).__name__} at {place}); please report it, with the command"
     )
 
@@ -125,7 +126,7 @@ def _open_streams() -> None:
     """
     for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
         if getattr(sys, name) is None:
-            nowhere = os.open(os.devnull, os.O_RDWR)  # takes the free descriptor, and keeps it until the program ends
+            nowhere = os.open(os.devnull, os.O_RDWR)  # takes the free descriptor, and keeps it until the program exits
             setattr(sys, name, open(nowhere, mode, encoding="utf-8", closefd=False))  # noqa: SIM115  (for the whole run)
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper):

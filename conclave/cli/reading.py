@@ -18,7 +18,6 @@ def document(word: str, stdin: IO[str]) -> str:
     """Return the text of a file, or of stdin for "-", with plain line ends.
 
     TextError: it cannot be read; the message contains the source, the position and the cause.
-        TextError: it cannot be read; its text names the source, the place and the cause.
     """
     return plain_lines(text(word, stdin))
 

@@ -1,7 +1,7 @@
 """Vault's operations (read, list, write, patch, delete, unwrap), as the command line sends them.
 
 Rules: The token is only sent in X-Vault-Token, and never unencrypted to another host. At most one redirect is followed, and
-never from https to http. Requests are only retried if BAO_MAX_RETRIES allows it, and only after answers that mean that
+never from https to http. Requests are only retried if BAO_MAX_RETRIES allows it, and only after responses that mean that
 nothing was done (412 and 5xx except 501). A request may be shown instead of sent.
 Not supported: proxies, compression, reuse of connections; most commands make one to three requests.
 Source: Vault's pages "HTTP API" and "Commands (CLI)"; its environment variables.
@@ -64,7 +64,7 @@ class Client:
         return self._secret(method, path, body=data, is_read=False)
 
     def patch(self, path: str, data: Any) -> Secret | None:
-        """Merge data into the existing."""
+        """Merge data into the existing data at a path."""
         return self._secret("PATCH", path, body=data, is_read=False)
 
     def delete(self, path: str, params: Mapping[str, str | list[str]] | None = None) -> Secret | None:
@@ -72,7 +72,7 @@ class Client:
         return self._secret("DELETE", path, params=params, is_read=False)
 
     def unwrap(self, body: Any = None) -> Secret | None:
-        """Return the wrapped response of a wrapping token; None if that answer was a 404."""
+        """Return the wrapped response of a wrapping token; None if that response was a 404."""
         return self._secret("PUT", "sys/wrapping/unwrap", body=body)
 
     def fetch(
@@ -127,8 +127,8 @@ class Client:
         self._reject_dry_run()
         with self._open(sent) as response:
             if response.status >= http.client.BAD_REQUEST:
-                answer = HttpReply(response.status, response.read(RESPONSE_BYTES_MAX), "GET", sent.url)
-                raise rejection(answer, self.settings.namespace)
+                reply = HttpReply(response.status, response.read(RESPONSE_BYTES_MAX), "GET", sent.url)
+                raise rejection(reply, self.settings.namespace)
             while piece := response.read(COPY_BYTES):
                 try:
                     target.write(piece)
@@ -136,7 +136,7 @@ class Client:
                     raise CommandError(f"failed to write the snapshot: {error.strerror}") from error
 
     def feed(self, path: str, params: Mapping[str, Any]) -> "Feed":
-        """Start to read a response that continues until one side ends it.
+        """Start to read a response that continues until one side closes it.
 
         Raises:
             Rejected, Unreachable: see their classes.
@@ -230,7 +230,7 @@ class Feed:
         self._socket = sock
 
     def __iter__(self) -> Iterator[bytes]:
-        """Yield the received pieces until either side ends."""
+        """Yield the received pieces until either side closes the connection."""
         try:
             while piece := self._response.read1(COPY_BYTES):
                 yield piece
@@ -238,7 +238,7 @@ class Feed:
             return  # closed by this side, or the server is gone: there will be no more
 
     def close(self) -> None:
-        """End it, and wake the reading thread."""
+        """Close it, and wake the reading thread."""
         with suppress(OSError):
             self._socket.shutdown(socket.SHUT_RDWR)
 

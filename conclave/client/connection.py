@@ -19,7 +19,7 @@ from conclave.client.errors import NoResponse, Unreachable
 from conclave.client.settings import Settings
 
 RESPONSE_BYTES_MAX: Final = 64 << 20
-"""The largest answer that is read into memory: twice the largest request."""
+"""The largest response that is read into memory: twice the largest request."""
 COPY_BYTES: Final = 1 << 16
 IDLE_CONNECTIONS_MAX: Final = 8
 IDLE_SECONDS_MAX: Final = 30.0
@@ -251,7 +251,7 @@ def _port(parts: SplitResult) -> int:
 
 
 def _reason(error: OSError | http.client.HTTPException, url: str) -> str:
-    """Describe a missing answer in the words of Go's client, which scripts look for."""
+    """Describe a missing response in the words of Go's client, which scripts look for."""
     parts = urlsplit(url)
     host = f"tcp {parts.hostname}:{_port(parts)}"
     place = f"unix {parts.path}" if parts.scheme == "unix" else host

@@ -1,4 +1,4 @@
-"""Errors that end a command; each has its exit code.
+"""Errors that abort a command; each has its exit code.
 
 The codes are Vault's, and scripts rely on them: 1 for local errors (arguments, flags, files, output formats), 2 for a server
 that rejected the request or cannot be reached.
@@ -14,7 +14,7 @@ EXIT_INTERRUPTED: Final = 130
 
 
 class CommandError(Exception):
-    """Ends the command; the message goes to stderr."""
+    """Aborts the command; the message goes to stderr."""
 
     exit_code = EXIT_LOCAL
 
@@ -24,17 +24,17 @@ class UsageError(CommandError):
 
 
 class ServerError(CommandError):
-    """The server rejected, sent an invalid answer, or could not be reached."""
+    """The server rejected the request, sent an invalid response, or was unreachable."""
 
     exit_code = EXIT_SERVER
 
 
 class Rejected(ServerError):
-    """The server answered with an error status.
+    """The server returned an error status.
 
     Attributes:
         status: the HTTP status.
-        messages: the server's own error texts.
+        messages: the server's own error messages.
     """
 
     def __init__(self, text: str, *, status: int, messages: list[str]) -> None:

@@ -107,7 +107,7 @@ def secret_of(response: dict[str, Any]) -> Secret:
 
 
 def rejection(response: HttpReply, namespace: str) -> Rejected:
-    """Convert an error answer into an exception."""
+    """Convert an error response into an exception."""
     content = json_object(response.body)
     is_envelope = "request_id" in content  # of a response without errors, such as that of a deleted version
     messages = content.get("errors", (content.get("warnings") or []) if is_envelope else None)

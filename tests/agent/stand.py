@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from conclave.agent.upstream import Document, Trust, Upstream
+from conclave.agent.upstream import Document, TlsContextCache, Upstream
 from conclave.client.settings import Settings
 from tests.e2e.processes.nodes import conclave, environment, free_ports, wait_until
 
@@ -18,7 +18,7 @@ LISTENER = {"type": "tcp", "address": "127.0.0.1:0", "tls_disable": True}
 
 
 def upstream(address: str, **settings: Any) -> Upstream:
-    return Upstream(Trust(Settings(address, **settings)), keeps_alive=False)
+    return Upstream(TlsContextCache(Settings(address, **settings)), keeps_alive=False)
 
 
 class Server:
@@ -28,7 +28,7 @@ class Server:
         self.upstream = upstream(address, ca_cert=ca_cert)
 
     def write(self, path: str, **fields: object) -> Document:
-        return self.upstream.ask("PUT", path, "root", fields)
+        return self.upstream.call("PUT", path, "root", fields)
 
 
 @contextmanager

@@ -106,7 +106,7 @@ def test_a_proxy_on_a_socket_reports_an_absent_server_and_quits(
     agents.wait_for("log", "authentication successful")
     client = upstream("unix://socket")
 
-    client.ask("GET", "a", "own", namespace="inner")
+    client.call("GET", "a", "own", namespace="inner")
     stub.stop()
 
     assert {"x-vault-token": "root", "x-vault-namespace": "team/inner"}.items() <= stub.asked[-1].headers.items()
@@ -143,7 +143,7 @@ def place(server: Server, tmp_path_factory: pytest.TempPathFactory) -> Iterator[
         (Request("GET", "/agent/v1/metrics?format=prometheus", {}), 200, b"\nvault_agent_authenticated 1\n"),
     ],
 )
-def test_a_listener_answers(place: str, sent: Request, status: int, text: bytes) -> None:
+def test_a_listener_responds(place: str, sent: Request, status: int, text: bytes) -> None:
     reply = upstream(f"http://{place}").send(sent)
 
     assert reply.status == status
@@ -151,7 +151,7 @@ def test_a_listener_answers(place: str, sent: Request, status: int, text: bytes)
 
 
 def test_the_lent_token_is_not_revealed(place: str) -> None:
-    data = upstream(f"http://{place}").ask("GET", "auth/token/lookup-self")["data"]
+    data = upstream(f"http://{place}").call("GET", "auth/token/lookup-self")["data"]
 
     assert data.keys() & {"id", "accessor", "policies"} == {"policies"}
 
@@ -168,7 +168,7 @@ def test_one_connection_carries_many_kinds_of_requests(place: str) -> None:
     assert seen == [(204, False, None), (200, False, None), (200, False, {"a": 1})]
 
 
-def test_an_endless_answer_is_passed_on_as_it_arrives(place: str, server: Server) -> None:
+def test_an_endless_response_is_passed_on_as_it_arrives(place: str, server: Server) -> None:
     stream = upstream(f"http://{place}").send(Request("GET", "/v1/sys/monitor?log_level=debug", ASKING)).stream
     assert stream is not None
 

@@ -4,7 +4,7 @@ import pytest
 
 from conclave.agent.errors import AgentError
 from conclave.agent.server_settings import proxy_for
-from conclave.agent.upstream import Trust, Upstream
+from conclave.agent.upstream import TlsContextCache, Upstream
 from conclave.client.settings import Settings
 from tests.agent.stand import Server, upstream
 from tests.support.outside import OutsideServer
@@ -13,24 +13,26 @@ from tests.support.outside import OutsideServer
 def test_a_redirect_to_the_leader_is_followed(stub: OutsideServer, server: Server) -> None:
     stub.respond = lambda asked: (307, None, {"Location": server.address + asked.path})
 
-    assert upstream(stub.address).ask("GET", "auth/token/lookup-self", "root")["data"]["policies"] == ["root"]
+    assert upstream(stub.address).call("GET", "auth/token/lookup-self", "root")["data"]["policies"] == ["root"]
 
 
 def test_an_unknown_authority_is_rejected(peer: Server) -> None:
     with pytest.raises(AgentError, match="failed to verify certificate"):
-        upstream(peer.address).ask("GET", "sys/health")
+        upstream(peer.address).call("GET", "sys/health")
 
 
 def test_a_token_with_a_line_break_is_not_shown(stub: OutsideServer) -> None:
     with pytest.raises(AgentError, match=r"^the token, a header or the path has characters that HTTP does not allow$"):
-        upstream(stub.address).ask("GET", "a", "one\ntwo")
+        upstream(stub.address).call("GET", "a", "one\ntwo")
 
 
 def test_a_proxy_is_asked_for_a_tunnel(stub: OutsideServer, peer: Server) -> None:
     stub.respond = lambda _: (403, None)
 
     with pytest.raises(AgentError, match="Tunnel connection failed: 403"):
-        Upstream(Trust(Settings(peer.address)), proxy=stub.address.replace("//", "//a:b@")).ask("GET", "a", "root")
+        Upstream(TlsContextCache(Settings(peer.address)), proxy=stub.address.replace("//", "//a:b@")).call(
+            "GET", "a", "root"
+        )
     (asked,) = stub.asked
     assert (asked.method, asked.headers["proxy-authorization"]) == ("CONNECT", "Basic YTpi")
 

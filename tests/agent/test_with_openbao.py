@@ -102,4 +102,4 @@ def test_a_certificate_logs_in_and_a_listener_reloads_its_own(peer: Server, agen
     agents.wait_for("log", "reloaded")
 
     client = upstream(f"https://{agents.place()}", ca_cert_text=authority, tls_server_name="second")
-    assert client.ask("GET", "auth/token/lookup-self")["data"]["meta"]["common_name"] == "first"
+    assert client.call("GET", "auth/token/lookup-self")["data"]["meta"]["common_name"] == "first"

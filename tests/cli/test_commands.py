@@ -1,4 +1,4 @@
-"""Whole commands against a server that answers what a real one has answered; the printed text is the recorded one."""
+"""Whole commands against a server that replays the responses of a real one; the printed text is the recorded one."""
 
 import contextlib
 import io
@@ -174,7 +174,7 @@ def test_a_lease_is_shown_before_its_data(shell: Shell) -> None:
     ]
 
 
-def test_a_raw_answer_is_what_was_sent(shell: Shell) -> None:
+def test_a_raw_response_is_what_was_sent(shell: Shell) -> None:
     shell.server.respond("GET /v1/a", body=b'{"b":1,  "a":2}\n')
 
     assert shell("read", "-format=raw", "a").out == '{"b":1,  "a":2}\n\n'
@@ -505,7 +505,7 @@ def test_access_is_explained_with_the_rule_that_would_grant_it(shell: Shell) -> 
     run = shell("policy", "explain", "-policy=app", "update", "secret/data/app/db")
 
     assert run.code == 0
-    assert run.out.startswith("rejected: the deciding rule (policy 'app', line 2) lacks 'update'\nDecides: app:2  ")
+    assert run.out.startswith("denied: the deciding rule (policy 'app', line 2) lacks 'update'\nDecides: app:2  ")
     assert run.out.endswith(REJECTED["grant"] + "\n")
     asked = {"operation": "update", "path": "secret/data/app/db", "policies": ["app"]}
     assert shell.server.seen[0].body == asked

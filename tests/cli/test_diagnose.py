@@ -129,7 +129,7 @@ def test_a_low_limit_and_a_full_disk_are_reported(node: Node, monkeypatch: pytes
     assert [each["status"] for each in report["children"][1]["children"]] == ["warn", "fail"]
 
 
-def test_unusable_storage_ends_with_code_4(node: Node) -> None:
+def test_unusable_storage_exits_with_code_4(node: Node) -> None:
     node.data.write_text("a file")
     assert node.diagnose().code == 4
 
@@ -164,5 +164,5 @@ def test_a_seal_that_does_not_open_the_data_fails(node: Node, more: str, text: s
 
 
 @pytest.mark.parametrize("flags", [[], ["-unknown"]])
-def test_wrong_usage_ends_with_code_3(shell: Shell, flags: list[str]) -> None:
+def test_wrong_usage_exits_with_code_3(shell: Shell, flags: list[str]) -> None:
     assert shell("operator", "diagnose", *flags).code == 3

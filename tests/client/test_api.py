@@ -93,7 +93,7 @@ def test_a_change_where_nothing_is_mounted_is_rejected(server: FakeServer, metho
         change("secret/data", {})
 
 
-def test_a_rejected_change_does_not_show_what_else_was_answered(server: FakeServer) -> None:
+def test_a_rejected_change_does_not_show_what_else_was_returned(server: FakeServer) -> None:
     server.respond("PATCH /v1/secret/data/deleted", 404, {"request_id": "r", "data": {"version": 4}, "warnings": None})
 
     with pytest.raises(Rejected) as raised:
@@ -111,7 +111,7 @@ def test_a_wrapped_response_may_be_that_of_a_deleted_version(server: FakeServer)
     assert secret.data["metadata"] == {"version": 1}
 
 
-def test_an_error_says_what_was_asked_and_what_was_answered(server: FakeServer) -> None:
+def test_an_error_says_what_was_requested_and_what_was_returned(server: FakeServer) -> None:
     server.respond("PUT /v1/secret/data/a", 400, {"errors": ["first", "second"]})
 
     with pytest.raises(Rejected) as raised:

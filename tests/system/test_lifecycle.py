@@ -344,7 +344,7 @@ class FakeLeader:
         self.is_down: Callable[[JoinTarget], bool] = lambda _: False
         self.proofs: list[bytes] = []
 
-    async def ask_challenge(self, target: JoinTarget, node_id: str) -> Challenge:
+    async def fetch_challenge(self, target: JoinTarget, node_id: str) -> Challenge:
         if not self.is_reachable or self.is_down(target):
             raise JoinFailed("cannot reach it")
         assert target == TARGET
@@ -352,7 +352,7 @@ class FakeLeader:
         sealed = unsealing.create_challenge(key, node_id, now_seconds=0, random=bytes)
         return Challenge(sealed, SealConfig(1, 1))
 
-    async def hand_in(self, target: JoinTarget, request: JoinRequest, proof: bytes, *, is_voter: bool) -> JoinTicket:
+    async def send_proof(self, target: JoinTarget, request: JoinRequest, proof: bytes, *, is_voter: bool) -> JoinTicket:
         assert target == TARGET
         assert is_voter
         assert request.node_id
@@ -363,8 +363,8 @@ class FakeLeader:
 @pytest.fixture
 def leader(monkeypatch: pytest.MonkeyPatch) -> Iterator[FakeLeader]:
     fake = FakeLeader(b"k" * 32)
-    monkeypatch.setattr(requests, "ask_challenge", fake.ask_challenge)
-    monkeypatch.setattr(requests, "hand_in", fake.hand_in)
+    monkeypatch.setattr(requests, "fetch_challenge", fake.fetch_challenge)
+    monkeypatch.setattr(requests, "send_proof", fake.send_proof)
     return fake  # type: ignore[return-value]  # pytest hands it on
 
 

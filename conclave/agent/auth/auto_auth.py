@@ -5,6 +5,8 @@ import logging
 import time
 from collections.abc import Callable
 
+from typing_extensions import override
+
 from conclave.agent import config
 from conclave.agent.auth.logins import Login
 from conclave.agent.errors import AgentError, Rejected
@@ -40,7 +42,7 @@ class AutoAuth(Worker):
         self._paused_until = 0.0
         self._look_at = NEVER if self._login.period_seconds == NEVER else 0.0
 
-    def doubt(self, token: str) -> None:
+    def report_denied(self, token: str) -> None:
         """Report that a request with this token was denied; from any thread."""
         if token == self.token and not self._is_doubted:
             self._is_doubted = True
@@ -48,11 +50,11 @@ class AutoAuth(Worker):
 
     def resume(self, token: str, accessor: str, lease: Lease | None) -> None:
         """Continue with the token of an earlier agent if it is still valid; before the start."""
-        if (lease is None or lease.ends_at > time.time()) and not self._is_revoked(token):
+        if (lease is None or lease.expires_at > time.time()) and not self._is_revoked(token):
             self._adopt(token, accessor, lease)
 
+    @override
     def step(self) -> float:
-        """See `Worker`."""
         now = time.time()
         if now >= self._look_at:
             self._look_at = now + self._login.period_seconds
@@ -71,13 +73,13 @@ class AutoAuth(Worker):
         return min(retry_at, self._look_at, self.lease.due_at if self.lease else NEVER)
 
     def _is_revoked(self, token: str) -> bool:
-        """Tell a revoked token from one that lacks a permission. Older servers reject both in the same words.
+        """Tell a revoked token from one that lacks a permission. Older servers deny both with the same message.
 
         The second path needs no policy at all.
         """
         for path in ("auth/token/lookup-self", "sys/internal/ui/mounts"):
             try:
-                self._upstream.ask("GET", path, token)
+                self._upstream.call("GET", path, token)
             except AgentError as error:
                 if isinstance(error, Rejected) and error.status == 403:
                     if "invalid token" in str(error):

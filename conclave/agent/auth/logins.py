@@ -126,15 +126,15 @@ class Login:
                 body = {"name": given.name} if given.name else {}
             case _:
                 return look_up(self._upstream, self.credential.read())
-        return self._upstream.ask("PUT", path, body=body, wrap_seconds=method.wrap_seconds)
+        return self._upstream.call("PUT", path, body=body, wrap_seconds=method.wrap_seconds)
 
     def _secret_id(self, content: str, wrapping_path: str) -> str:
         if not wrapping_path:
             return content
-        found = self._upstream.ask("PUT", "sys/wrapping/lookup", content, {"token": content}).get("data") or {}
+        found = self._upstream.call("PUT", "sys/wrapping/lookup", content, {"token": content}).get("data") or {}
         if found.get("creation_path") != wrapping_path:
             raise AgentError(f"the secret id was wrapped at {found.get('creation_path')}, not at {wrapping_path}")
-        data = self._upstream.ask("PUT", "sys/wrapping/unwrap", content, {}).get("data") or {}
+        data = self._upstream.call("PUT", "sys/wrapping/unwrap", content, {}).get("data") or {}
         if not data.get("secret_id"):
             raise AgentError("the wrapped response has no secret_id")
         return str(data["secret_id"])
@@ -142,7 +142,7 @@ class Login:
 
 def look_up(upstream: Upstream, token: str) -> Document:
     """Describe an existing token in the form of a login's response."""
-    data = upstream.ask("GET", "auth/token/lookup-self", token).get("data") or {}
+    data = upstream.call("GET", "auth/token/lookup-self", token).get("data") or {}
     seconds = data.get("ttl") or (1 if data.get("expire_time") else 0)  # 0 also stands for its last second
     auth = {"client_token": token, "accessor": data.get("accessor"), "renewable": data.get("renewable")}
     return {"auth": {**auth, "lease_duration": seconds}}

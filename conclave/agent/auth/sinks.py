@@ -11,6 +11,8 @@ from base64 import b64decode, b64encode
 from pathlib import Path
 from typing import Final
 
+from typing_extensions import override
+
 from conclave.agent import config, files
 from conclave.agent.auth.auto_auth import AutoAuth, wrapping_text
 from conclave.agent.errors import AgentError
@@ -52,8 +54,8 @@ class Sink(Worker):
         """Whether a token was written."""
         return bool(self._written)
 
+    @override
     def step(self) -> float:
-        """See `Worker`."""
         token, file = self._auth.token, self._settings.config
         if token == self._written:
             return NEVER
@@ -68,7 +70,7 @@ class Sink(Worker):
         return NEVER
 
     def step_locally(self) -> None:
-        """Take a step unless it needs the server, which may not answer."""
+        """Take a step unless it needs the server, which may not respond."""
         if not self._settings.wrap_seconds:
             self.step()
 
@@ -79,7 +81,7 @@ class Sink(Worker):
         if settings.wrap_seconds:
             body = {"token": token}
             text = wrapping_text(
-                self._upstream.ask("PUT", "sys/wrapping/wrap", token, body, wrap_seconds=settings.wrap_seconds)
+                self._upstream.call("PUT", "sys/wrapping/wrap", token, body, wrap_seconds=settings.wrap_seconds)
             )
         return self._encrypted(text.encode()) if self._their_key else text.encode()
 

@@ -1,4 +1,4 @@
-"""Answers the requests of applications: the agent's own endpoints, and everything else through the server."""
+"""Handles the requests of applications: the agent's own endpoints, and everything else through the server."""
 
 import json
 import logging
@@ -28,7 +28,7 @@ def rejection(status: int, *messages: str) -> Reply:
 
 
 class ApiProxy:
-    """The handler of all listeners; `name` is "agent" or "proxy", and `quit_` ends the process."""
+    """The handler of all listeners; `name` is "agent" or "proxy", and `quit_` stops the process."""
 
     def __init__(
         self,
@@ -41,7 +41,7 @@ class ApiProxy:
         quit_: Callable[[], object],
     ) -> None:
         self._prefix = f"/{name}/v1/"
-        self._lending = config.lending
+        self._auto_auth_mode = config.auto_auth_mode
         prepends = config.api_proxy and config.api_proxy.prepend_configured_namespace
         self._namespace = upstream.settings.namespace if prepends else ""
         self._send = (cache or upstream).send
@@ -54,7 +54,7 @@ class ApiProxy:
             auth.followers.append(self._has_token.set)
 
     def respond(self, listener: Listener, request: Request) -> Reply:
-        """Answer a request that arrived at a listener."""
+        """Handle a request that arrived at a listener."""
         path, _, query = request.target.partition("?")
         endpoint = path.removeprefix(self._prefix)
         if endpoint == "metrics":
@@ -95,8 +95,8 @@ class ApiProxy:
         token = headers.get("x-vault-token", "")
         if not token and headers.get("authorization", "").startswith("Bearer "):
             token = headers["authorization"].removeprefix("Bearer ").strip()
-        is_lent = self._lending == "force" or (self._lending == "true" and not token)
-        if self._auth and is_lent:
+        uses_own_token = self._auto_auth_mode == "force" or (self._auto_auth_mode == "true" and not token)
+        if self._auth and uses_own_token:
             if not self._has_token.wait(LOGIN_WAIT_SECONDS_MAX):
                 return rejection(503, "auto-auth has not logged in yet")
             token = self._auth.token
@@ -112,8 +112,8 @@ class ApiProxy:
             return rejection(500, f"failed to get the response: {error}")
         self._metrics.count("proxy.success" if reply.status < 400 else "proxy.client_error")
         if self._auth and token and reply.status == 403:
-            self._auth.doubt(token)
-        return _without_token(reply, token) if is_lent and token.encode() in reply.body else reply
+            self._auth.report_denied(token)
+        return _without_token(reply, token) if uses_own_token and token.encode() in reply.body else reply
 
 
 def _without_token(reply: Reply, token: str) -> Reply:

@@ -1,7 +1,7 @@
-"""Caches answers with a new renewable token or lease, and renews these for as long as possible.
+"""Caches responses with a new renewable token or lease, and renews these for as long as possible.
 
 Only an identical request with the same token gets a cached response. A lease or child token is cached only if the agent
-manages the token that obtained it, because it ends with that token. Revocations that pass through the agent evict their
+manages the token that obtained it, because it is revoked with that token. Revocations that pass through the agent evict their
 entries.
 Source: Vault's page "Agent caching".
 """
@@ -16,6 +16,7 @@ from typing import Final
 from urllib.parse import unquote
 
 from msgspec import Struct, structs
+from typing_extensions import override
 
 from conclave.agent.auth.auto_auth import AutoAuth
 from conclave.agent.errors import AgentError
@@ -29,7 +30,7 @@ log = logging.getLogger(__name__)
 
 ENTRIES_MAX: Final = 2048
 BYTES_MAX: Final = 4 << 20
-"""Beyond these limits, answers are forwarded without being cached or renewed."""
+"""Beyond these limits, responses are forwarded without being cached or renewed."""
 _REVOCATION: Final = re.compile(r"/(auth/token|sys(?:/leases)?)/revoke(-\w+)?(?:/(.*))?$")
 _NEVER_CACHED: Final = re.compile(r"/(auth/token/renew|sys/(leases/)?renew|sys/wrapping/)")
 _NOT_IN_KEY: Final = (
@@ -49,7 +50,7 @@ class Entry(Struct, frozen=True):
     Attributes:
         key: the hash of its request.
         path: of its request, from /v1/ on.
-        parent: the token whose end also ends this entry; "" for an orphan token.
+        parent: the token whose expiry or revocation also evicts this entry; "" for an orphan token.
         requester: the token of its request.
         accessor: of the token in the response.
     """
@@ -65,7 +66,7 @@ class Entry(Struct, frozen=True):
 
 
 class Cache(Worker):
-    """Stands in front of the server for proxied requests; its thread renews the entries."""
+    """The cache of proxied requests; its thread renews the entries."""
 
     def __init__(self, upstream: Upstream, auth: AutoAuth | None, metrics: Metrics) -> None:
         super().__init__()
@@ -78,10 +79,10 @@ class Cache(Worker):
         self._has_warned = False
 
     def send(self, request: Request) -> Reply:
-        """Answer a request from the cache or the server. Identical requests wait for the first, and share its lease.
+        """Serve a request from the cache or the server. Identical requests wait for the first, and share its lease.
 
         Raises:
-            AgentError: the server does not answer.
+            AgentError: the server does not respond.
         """
         head = [
             request.method,
@@ -101,7 +102,7 @@ class Cache(Worker):
                 own.set()
 
     def clear(self, kind: str, value: str, namespace: str = "") -> None:
-        """Evict entries as the endpoint cache-clear asks.
+        """Evict entries for the endpoint cache-clear.
 
         Raises:
             AgentError: the type is unknown, or its value is missing.
@@ -132,10 +133,10 @@ class Cache(Worker):
     def resume(self, entries: Iterable[Entry]) -> None:
         """Continue with the entries of an earlier agent; before the start."""
         self._entries = {entry.key: entry for entry in entries}
-        self._evict(lambda entry: entry.lease.ends_at <= time.time() or not self._manages(entry.parent))
+        self._evict(lambda entry: entry.lease.expires_at <= time.time() or not self._manages(entry.parent))
 
+    @override
     def step(self) -> float:
-        """See `Worker`."""
         for entry in self.entries():
             if time.time() >= entry.lease.due_at and entry.key in self._entries:
                 self._renew(entry)
@@ -151,7 +152,7 @@ class Cache(Worker):
 
     def _cached(self, key: bytes) -> Reply | None:
         entry, now = self._entries.get(key), time.time()
-        if entry is None or entry.lease.ends_at <= now or not self._manages(entry.parent):
+        if entry is None or entry.lease.expires_at <= now or not self._manages(entry.parent):
             return None
         self._metrics.count("cache.hit")
         headers = {"Content-Type": "application/json", "Cache-Control": "no-store", "X-Cache": "HIT"}
@@ -175,11 +176,11 @@ class Cache(Worker):
         auth = response.get("auth") or {}
         parent = "" if auth.get("orphan") else token
         with self._lock:
-            if lease.token and self._manages(parent) and self._has_room_for(body):
+            if lease.token and self._manages(parent) and self._fits(body):
                 self._entries[key] = Entry(key, path, parent, token, auth.get("accessor", ""), lease, body, now)
                 self.wake()
 
-    def _has_room_for(self, body: bytes) -> bool:
+    def _fits(self, body: bytes) -> bool:
         """Tell whether a response fits. The warning is repeated only after the cache was half empty."""
         size = len(body) + sum(len(entry.body) for entry in self._entries.values())
         if len(self._entries) < ENTRIES_MAX and size <= BYTES_MAX:

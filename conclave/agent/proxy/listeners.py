@@ -118,35 +118,35 @@ class Listener:
                 self._slots.release()
                 time.sleep(0.1)
 
-    def _serve(self, line: socket.socket) -> None:
+    def _serve(self, sock: socket.socket) -> None:
         try:
-            line.settimeout(SILENCE_SECONDS_MAX)
-            if line.family != socket.AF_UNIX:
-                line.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            sock.settimeout(SILENCE_SECONDS_MAX)
+            if sock.family != socket.AF_UNIX:
+                sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             if self._tls:
-                line = self._tls.wrap_socket(line, server_side=True)
-            self._converse(line)
+                sock = self._tls.wrap_socket(sock, server_side=True)
+            self._serve_requests(sock)
         except (OSError, http.client.HTTPException) as error:
             log.debug("connection ended", extra={"reason": type(error).__name__})
         except Exception as error:  # noqa: BLE001  (the thread's edge: a traceback could show a secret)
             log.warning("request failed", extra={"reason": described(error)})
         finally:
-            self._busy.discard(line)
-            line.close()
+            self._busy.discard(sock)
+            sock.close()
             self._slots.release()
 
-    def _converse(self, line: socket.socket) -> None:
+    def _serve_requests(self, sock: socket.socket) -> None:
         connection = _Connection(
-            line, bytes_max if (bytes_max := self._settings.max_request_bytes) > 0 else sys.maxsize
+            sock, bytes_max if (bytes_max := self._settings.max_request_bytes) > 0 else sys.maxsize
         )
         try:
             while request := connection.receive():
-                self._busy.add(line)
+                self._busy.add(sock)
                 reply = self._respond(self._settings, request)
                 if reply.stream:  # it may never end, so `close` does not wait for it
-                    self._busy.discard(line)
+                    self._busy.discard(sock)
                 connection.send(reply, has_body=request.method != "HEAD")
-                self._busy.discard(line)
+                self._busy.discard(sock)
         except h11.RemoteProtocolError as error:
             status = error.error_status_hint
             reply = rejection(status, "the request is too large" if status in (413, 431) else "malformed HTTP request")
@@ -155,10 +155,10 @@ class Listener:
 
 
 class _Connection:
-    """The requests and answers of one client."""
+    """The requests and responses of one client."""
 
-    def __init__(self, line: socket.socket, body_bytes_max: int) -> None:
-        self._line = line
+    def __init__(self, sock: socket.socket, body_bytes_max: int) -> None:
+        self._sock = sock
         self._body_bytes_max = body_bytes_max
         self._http = h11.Connection(h11.SERVER, HEAD_BYTES_MAX)
 
@@ -209,8 +209,8 @@ class _Connection:
     def discard_input(self) -> None:
         """Read on for a moment: closing with unread input would reset the connection before the client sees the response."""
         deadline = time.monotonic() + 1
-        self._line.settimeout(1)
-        while time.monotonic() < deadline and self._line.recv(HEAD_BYTES_MAX):
+        self._sock.settimeout(1)
+        while time.monotonic() < deadline and self._sock.recv(HEAD_BYTES_MAX):
             pass
 
     def _check_size(self, size: int) -> None:
@@ -219,9 +219,9 @@ class _Connection:
 
     def _event(self) -> object:
         while (event := self._http.next_event()) is h11.NEED_DATA:
-            self._http.receive_data(self._line.recv(16 << 10))
+            self._http.receive_data(self._sock.recv(16 << 10))
         return event
 
     def _put(self, *events: h11.Event) -> None:
         if data := b"".join(self._http.send(event) or b"" for event in events):
-            self._line.sendall(data)
+            self._sock.sendall(data)

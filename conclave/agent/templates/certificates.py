@@ -26,10 +26,10 @@ def rendered_certificate(path: str) -> tuple[Document, float] | None:
         texts = _CERTIFICATE.findall(pem.certificates(content, path))
         chain = [text for text in texts if _is_authority(text)]
         (leaf,) = set(texts) - set(chain)
-        starts_at, ends_at = _validity(leaf)
+        starts_at, expires_at = _validity(leaf)
     except (ValueError, ssl.SSLError):
         return None
-    data = {"certificate": leaf, "issuing_ca": chain[0] if chain else "", "ca_chain": chain, "expiration": ends_at}
+    data = {"certificate": leaf, "issuing_ca": chain[0] if chain else "", "ca_chain": chain, "expiration": expires_at}
     with suppress(ValueError):
         data["private_key"] = pem.private_key(content, path)
     return data, starts_at

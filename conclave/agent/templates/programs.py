@@ -1,6 +1,6 @@
 """The programs that the agent starts: the commands of templates, and the child of exec mode.
 
-A command that is one text with spaces runs in a shell. Programs inherit the agent's environment and standard streams.
+A command that is one string with spaces runs in a shell. Programs inherit the agent's environment and standard streams.
 """
 
 import logging
@@ -12,6 +12,8 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Final
+
+from typing_extensions import override
 
 from conclave.agent.config import Command, Exec, FileTemplate
 from conclave.agent.errors import AgentError
@@ -41,7 +43,7 @@ class _Program:
             raise AgentError(f"cannot start the command: {error}") from error
 
     def stop(self, number: signal.Signals) -> None:
-        """Send a signal and wait for the end; kill the program if that takes too long."""
+        """Send a signal and wait for the exit; kill the program if that takes too long."""
         deadline = time.monotonic() + STOP_SECONDS_MAX
         self._send(number)
         with suppress(subprocess.TimeoutExpired):
@@ -88,8 +90,8 @@ class Commands(Worker):
                     self.is_idle = False
                     self.wake()
 
+    @override
     def step(self) -> float:
-        """See `Worker`."""
         with self._lock:
             self.is_idle = not self._waiting
             if self.is_idle:
@@ -112,18 +114,18 @@ def _run(command: Command, timeout_seconds: float) -> None:
         code = program.process.wait(timeout_seconds)
     except subprocess.TimeoutExpired:
         program.stop(signal.SIGKILL)
-        raise AgentError(f"the command did not end within {timeout_seconds:g}s") from None
+        raise AgentError(f"the command did not finish within {timeout_seconds:g}s") from None
     if code:
         raise AgentError(f"the command exited with code {code}")
 
 
 class Child(Worker):
-    """Supervises the program of `exec`; `ended` gets its exit code if it ends by itself."""
+    """Supervises the program of `exec`; `on_exit` gets its exit code if it exits by itself."""
 
-    def __init__(self, settings: Exec, ended: Callable[[int], object]) -> None:
+    def __init__(self, settings: Exec, on_exit: Callable[[int], object]) -> None:
         super().__init__()
         self._settings = settings
-        self._ended = ended
+        self._on_exit = on_exit
         self._offered: Mapping[bytes, bytes] = {}
         self._applied: Mapping[bytes, bytes] = {}
         self._restart_at = NEVER
@@ -131,13 +133,13 @@ class Child(Worker):
         self._is_closed = False
         self._lock = threading.Lock()
 
-    def offer(self, variables: Mapping[bytes, bytes]) -> None:
+    def set_variables(self, variables: Mapping[bytes, bytes]) -> None:
         """Provide the current values of all variables; from any thread."""
         self._offered = variables
         self.wake()
 
+    @override
     def step(self) -> float:
-        """See `Worker`."""
         with self._lock:
             is_left_alone = self._program and self._settings.restarts == "never"
             if self._offered == self._applied or is_left_alone:
@@ -168,5 +170,5 @@ class Child(Worker):
     def _watch(self, program: _Program) -> None:
         code = program.process.wait()
         if program is self._program:
-            log.info("the program ended", extra={"code": code})
-            self._ended(code if code >= 0 else 128 - code)
+            log.info("the program exited", extra={"code": code})
+            self._on_exit(code if code >= 0 else 128 - code)

@@ -50,7 +50,7 @@ class Result(Struct, frozen=True):
 
 
 class Fetcher:
-    """Answers queries."""
+    """Fetches the results of queries."""
 
     def __init__(self, upstream: Upstream, settings: TemplateConfig) -> None:
         self._upstream = upstream
@@ -68,7 +68,7 @@ class Fetcher:
         if is_first and query.destination and (rendered := self._rendered(query, now)):
             return rendered
         mount = Mount() if query.kind == "certificate" else self._mount(query.path.partition("?")[0], token)
-        response = self._ask(query, mount, token)
+        response = self._request(query, mount, token)
         for warning in response.get("warnings") or ():
             log.warning("the server warns", extra={"path": query.path, "warning": warning})
         lease = lease_of(response, token, now)
@@ -88,24 +88,24 @@ class Fetcher:
 
     def _mount(self, path: str, token: str) -> Mount:
         try:
-            return Mount.of(self._upstream.ask("GET", f"sys/internal/ui/mounts/{path}", token))
+            return Mount.of(self._upstream.call("GET", f"sys/internal/ui/mounts/{path}", token))
         except AgentError as error:
             if not is_final(error):
                 raise
             return Mount()  # the request for the secret reports the cause
 
-    def _ask(self, query: Query, mount: Mount, token: str) -> Document:
+    def _request(self, query: Query, mount: Mount, token: str) -> Document:
         path, mark, parameters = query.path.partition("?")
         if query.kind in ("write", "certificate"):
             fields = dict(query.fields)
-            return self._upstream.ask(
+            return self._upstream.call(
                 "PUT", mount.data_path(path), token, {"data": fields} if mount.is_versioned else fields
             )
         target = (
             mount.list_path(path) + "?list=true" if query.kind == "list" else mount.data_path(path) + mark + parameters
         )
         try:
-            return self._upstream.ask("GET", target, token)
+            return self._upstream.call("GET", target, token)
         except Rejected as error:
             if error.status != 404:
                 raise
@@ -119,7 +119,7 @@ def current_seconds(response: Document, settings: TemplateConfig, now: float, *,
     data = response.get("data") or {}
     numbers = {name: float(value) for name, value in data.items() if isinstance(value, int | float)}
     seconds = float((response.get("auth") or response).get("lease_duration") or 0)
-    if is_static:  # version 1 answers with 32 days, which nobody wants to wait for
+    if is_static:  # version 1 reports 32 days, too long to wait
         seconds = min(seconds, settings.static_seconds)
     elif not response.get("lease_id"):
         if "ttl" in numbers and ("rotation_period" in data or "rotation_schedule" in data):
@@ -132,7 +132,7 @@ def current_seconds(response: Document, settings: TemplateConfig, now: float, *,
 
 
 def _share(settings: TemplateConfig) -> float:
-    """Vary the threshold, so that agents that started together do not ask together."""
+    """Vary the threshold, so that agents that started together do not all fetch at once."""
     share = settings.lease_renewal_threshold + random.uniform(-0.05, 0.05)
     return share if 0 < share < 1 else settings.lease_renewal_threshold
 

@@ -45,7 +45,7 @@ class _Certificate(Record, Receiver):
 
 
 class Rendering:
-    """One rendering; `get` answers its queries, which are collected in `used`."""
+    """One rendering; `get` resolves its queries, which are collected in `used`."""
 
     def __init__(self, settings: AnyTemplate, text: str, get: Callable[[Query], Document]) -> None:
         self.used: set[Query] = set()
@@ -88,7 +88,9 @@ class Rendering:
                 before = path.read_bytes() if file.is_appended and path.is_file() else b""
             except OSError as error:
                 raise AgentError(f"cannot append to {path}: {error.strerror}") from error
-            is_new = files.write(path, before + file.content, file.mode, file.user, file.group, makes_directories=True)
+            is_new = files.write(
+                path, before + file.content, file.mode, file.user, file.group, creates_directories=True
+            )
             has_changed |= is_new and not file.is_appended
         return has_changed
 

@@ -8,6 +8,8 @@ import os
 import time
 from pathlib import Path
 
+from typing_extensions import override
+
 from conclave.agent import files
 from conclave.agent.auth.auto_auth import AutoAuth
 from conclave.agent.config import Config, EnvTemplate, FileTemplate, Wait
@@ -77,11 +79,11 @@ class Templates(Worker):
 
     @property
     def is_complete(self) -> bool:
-        """Whether every template was rendered, and their commands have ended."""
+        """Whether every template was rendered, and their commands have finished."""
         return self._are_delivered and self._commands.is_idle
 
+    @override
     def step(self) -> float:
-        """See `Worker`."""
         if not self._auth.token:
             return NEVER
         changed = self._sources.refresh()
@@ -90,12 +92,12 @@ class Templates(Worker):
                 job.note_change(time.time())
         updated = [job.settings for job in self._jobs if time.time() >= job.due_at and self._render(job)]
         self._commands.add([each for each in updated if isinstance(each, FileTemplate)])
-        if self._gives_up and (fault := self._sources.lasting_fault):
+        if self._gives_up and (fault := self._sources.exhausted_error):
             raise AgentError(fault)
         self._sources.keep_only({query for job in self._jobs for query in job.used})
         self._are_delivered = all(job.is_delivered for job in self._jobs)
         if self._child and self._are_delivered and updated:
-            self._child.offer(dict(self._variables))
+            self._child.set_variables(dict(self._variables))
         return min(self._sources.due_at, *(job.due_at for job in self._jobs))
 
     def _render(self, job: _Job) -> bool:
@@ -120,7 +122,13 @@ class Templates(Worker):
         if isinstance(to, FileTemplate):
             path = Path(to.destination)
             return files.write(
-                path, output, to.perms, to.user, to.group, makes_directories=to.create_dest_dirs, keeps_backup=to.backup
+                path,
+                output,
+                to.perms,
+                to.user,
+                to.group,
+                creates_directories=to.create_dest_dirs,
+                keeps_backup=to.backup,
             )
         if b"\0" in output:
             raise AgentError("an environment variable cannot hold a zero byte")

@@ -50,7 +50,7 @@ class Sources:
         return min((entry.due_at for entry in self._entries.values()), default=NEVER)
 
     @property
-    def lasting_fault(self) -> str:
+    def exhausted_error(self) -> str:
         """The error of a query that has used up its retries; "" if there is none."""
         return next((entry.fault for entry in self._entries.values() if entry.failures > self._retries_max), "")
 
@@ -68,11 +68,11 @@ class Sources:
         return result.response
 
     def refresh(self) -> set[Query]:
-        """Renew or fetch the results that are due; return the queries with a new answer."""
+        """Renew or fetch the results that are due; return the queries with a new response."""
         changed = set()
         for query, entry in self._entries.items():
             old = entry.result
-            # Leases end with their token. A certificate without a lease outlives it.
+            # Leases are revoked with their token. A certificate without a lease outlives it.
             outlives_token = query.kind == "certificate" and old and not old.lease and not entry.failures
             has_old_token = entry.token != self._auth.token and not outlives_token
             if has_old_token or (time.time() >= entry.due_at and not self._renew(entry)):
@@ -96,7 +96,7 @@ class Sources:
     def resume(self, results: Iterable[tuple[Query, Result]]) -> None:
         """Continue with the leases of an earlier agent that had the same token; before the start."""
         for query, result in results:
-            if result.lease and result.lease.ends_at > time.time():
+            if result.lease and result.lease.expires_at > time.time():
                 # A renewal at once reveals a lease that was revoked meanwhile.
                 self._entries[query] = _Entry(
                     result, self._auth.token, 0 if result.lease.is_renewable else result.due_at
@@ -121,7 +121,7 @@ class Sources:
             self._metrics.count("template.failure")
             log.warning("cannot fetch", extra={"path": query.path, "reason": entry.fault, "retry_in": f"{pause:.1f}s"})
             if isinstance(error, Rejected) and error.status == 403:
-                self._auth.doubt(token)
+                self._auth.report_denied(token)
         else:
             entry.due_at, entry.failures = entry.result.due_at, 0
         entry.token = token

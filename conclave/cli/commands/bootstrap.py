@@ -83,11 +83,11 @@ def _is_initialized(members: Sequence["Client"]) -> bool:
 def _initialize(member: "Client", shares: int, threshold: int) -> dict[str, Any]:
     """Return the new keys, under the names of `operator init -format=json`."""
     kind = "recovery" if member.fetch("GET", "sys/seal-status").get("recovery_seal") else "secret"
-    made = member.fetch("PUT", "sys/init", {f"{kind}_shares": shares, f"{kind}_threshold": threshold})
+    created = member.fetch("PUT", "sys/init", {f"{kind}_shares": shares, f"{kind}_threshold": threshold})
     return {
-        "unseal_keys_b64": made.get("keys_base64") or [],
-        "recovery_keys_b64": made.get("recovery_keys_base64") or [],
-        "root_token": made["root_token"],
+        "unseal_keys_b64": created.get("keys_base64") or [],
+        "recovery_keys_b64": created.get("recovery_keys_base64") or [],
+        "root_token": created["root_token"],
     }
 
 

@@ -126,9 +126,9 @@ class _Collector:
     def _sample(self, paths: _Paths) -> None:
         for target in self._targets:
             for path in paths.get(target, ()):
-                self._ask(target, path)
+                self._collect_sample(target, path)
 
-    def _ask(self, target: str, path: str) -> None:
+    def _collect_sample(self, target: str, path: str) -> None:
         place, _, query = path.partition("?")
         params = dict(part.split("=") for part in query.split("&")) if query else None
         try:

@@ -3,7 +3,7 @@
 import secrets
 from typing import Any, Final
 
-from conclave.cli.ceremony import Endpoints, Paths, fetch_data, give_share
+from conclave.cli.ceremony import Endpoints, Paths, fetch_data, submit_share
 from conclave.cli.command import FORMAT, Call, command, doing
 from conclave.cli.flags import Flag, Kind
 from conclave.cli.output import record, show_document, show_field
@@ -73,8 +73,8 @@ def generate_root(call: Call) -> int:
             fetch_data(call, "DELETE", _AT.state)
         call.out("Success! Root token generation canceled (if it was started)")
         return EXIT_OK
-    nothing_runs = "No root generation is in progress; start one with -init"
-    return _show(call, give_share(call, _AT, failure="Error posting the key share", nothing_runs=nothing_runs))
+    not_started = "No root generation is in progress; start one with -init"
+    return _show(call, submit_share(call, _AT, failure="Error posting the key share", not_started=not_started))
 
 
 def _decode(call: Call) -> int:

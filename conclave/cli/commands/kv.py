@@ -125,7 +125,7 @@ def _show_tables(call: Call, secret: Secret, place: KvPath) -> int:
     *OUTPUT_FLAGS,
     MOUNT,
     Flag("cas", "Write only if this is the newest version.", Kind.INTEGER),
-    Flag("method", '"patch" asks the server to merge; "rw" reads and writes back.'),
+    Flag("method", '"patch" merges on the server; "rw" reads and writes back.'),
     Flag("remove-data", "A field to remove. Can be repeated.", Kind.TEXTS),
     arguments=(1, ANY_NUMBER),
 )

@@ -28,7 +28,7 @@ def lookup(call: Call) -> int:
     arguments=(1, 1),
 )
 def renew(call: Call) -> int:
-    """Extend a lease.
+    """Renew a lease.
 
     $ conclave lease renew -increment=1h database/creds/app/2f6a614c
     """

@@ -56,7 +56,7 @@ def login(call: Call) -> int:
     """
     secret = _authenticate(call)
     if secret.auth is None and secret.wrap_info is None:
-        raise ServerError("Error authenticating: the server answered without a token")
+        raise ServerError("Error authenticating: the server returned no token")
     if secret.wrap_info is not None and not call.flags.boolean("no-store") and not call.flags.boolean("token-only"):
         secret = _unwrapped(call, secret.wrap_info["token"])
     secret = with_codes(call, secret)
@@ -65,7 +65,7 @@ def login(call: Call) -> int:
     if call.flags.boolean("token-only"):
         holder = secret.auth or {}
         token = holder.get("client_token") or (secret.wrap_info or {}).get("token", "")
-        return show_field(call, token, missing="the server answered without a token")
+        return show_field(call, token, missing="the server returned no token")
     is_stored = secret.auth is not None and not call.flags.boolean("no-store")
     code = EXIT_OK
     if is_stored and secret.auth is not None and not _store(call, secret.auth["client_token"]):
@@ -102,7 +102,7 @@ def _look_up(call: Call) -> Secret:
     """A login with a token creates nothing: it looks up the token, and returns the result in the form of a login."""
     token = call.argument(0)
     token = line(call.stdin) if token == "-" else clean_value(token)  # noqa: S105 -- "-" means stdin
-    token = token or call.ask_hidden("Token (will be hidden): ")
+    token = token or call.prompt_hidden("Token (will be hidden): ")
     client = call.client.replaced(token=token, wrap_ttl="")
     with doing("Error authenticating"), doing("error looking up token"):
         secret = client.read("auth/token/lookup-self")
@@ -137,7 +137,7 @@ def _user_and_password(call: Call, data: dict[str, Any]) -> tuple[str, dict[str,
     username = data.pop("username", "") or setting(call.environment, "USERNAME") or call.environment.get("USER", "")
     if not username:
         raise UsageError("Error authenticating: 'username' must be given")
-    data["password"] = data.get("password") or call.ask_hidden("Password (will be hidden): ")
+    data["password"] = data.get("password") or call.prompt_hidden("Password (will be hidden): ")
     return f"/{username}", data
 
 
@@ -191,7 +191,7 @@ def _show(call: Call, secret: Secret, *, is_stored: bool) -> int:
         return show_field(call, field_of(secret, name), missing=f'Field "{name}" not present in secret')
     if call.format != "table" or secret.auth is None:
         return show_secret(call, secret)
-    call.out(_STORED)  # also where the next lines correct it: scripts know these texts
+    call.out(_STORED)  # also where the next lines correct it: scripts match these messages
     if not is_stored:
         call.warn(_NOT_STORED)
     show_rows(call, auth_rows(secret.auth))

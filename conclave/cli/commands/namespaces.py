@@ -199,7 +199,7 @@ def unseal(call: Call) -> int:
     body: dict[str, Any] = {"reset": True}
     if not call.flags.boolean("reset"):
         key = document("-", call.stdin) if call.argument(1) == "-" else call.argument(1)
-        body = {"key": clean_value(key) or call.ask_hidden("Unseal Key (will be hidden): ")}
+        body = {"key": clean_value(key) or call.prompt_hidden("Unseal Key (will be hidden): ")}
     with doing("Error unsealing namespace"):
         secret = call.client.write(f"sys/namespaces/{call.path_argument()}/unseal", body)
     return _show_status(call, secret)

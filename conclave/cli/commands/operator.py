@@ -143,7 +143,7 @@ def unseal(call: Call) -> int:
         key = call.argument(0)
         if key == "-":
             key = document("-", call.stdin)
-        key = clean_value(key) or call.ask_hidden("Unseal Key (will be hidden): ")
+        key = clean_value(key) or call.prompt_hidden("Unseal Key (will be hidden): ")
         body = {"key": key, "migrate": call.flags.boolean("migrate")}
     with doing("Error unsealing"):
         response = call.client.fetch("PUT", "sys/unseal", body)

@@ -198,7 +198,7 @@ def _show_results(call: Call, results: dict[str, bool], columns: tuple[str, str]
 
 @contextmanager
 def _failing_with_code_1() -> Iterator[None]:
-    """Vault's pki commands end with 1 after an error of the server: for health-check, 2 is a finding."""
+    """Vault's pki commands exit with 1 after an error of the server: for health-check, 2 is a finding."""
     try:
         yield
     except ServerError as error:

@@ -111,9 +111,9 @@ def fmt(call: Call) -> int:
 
 WHO = (
     Flag("policy", "A policy, possibly several times. By default, the policies of the token in use count.", Kind.TEXTS),
-    Flag("of-token", "Ask about this token."),
-    Flag("accessor", "Ask about the token with this accessor."),
-    Flag("entity-id", "Ask about this entity."),
+    Flag("of-token", "Explain the access of this token."),
+    Flag("accessor", "Explain the access of the token with this accessor."),
+    Flag("entity-id", "Explain the access of this entity."),
 )
 
 
@@ -123,14 +123,14 @@ def explain(call: Call) -> int:
 
     $ conclave policy explain -policy=app read secret/data/app/db
     """
-    asked: dict[str, Any] = {"operation": call.argument(0), "path": call.argument(1)}
+    request: dict[str, Any] = {"operation": call.argument(0), "path": call.argument(1)}
     for field, flag in {"token": "of-token", "accessor": "accessor", "entity_id": "entity-id"}.items():
-        asked |= {field: call.flags.text(flag)} if call.flags.text(flag) else {}
-    asked |= {"policies": call.flags.texts("policy")} if call.flags.texts("policy") else {}
+        request |= {field: call.flags.text(flag)} if call.flags.text(flag) else {}
+    request |= {"policies": call.flags.texts("policy")} if call.flags.texts("policy") else {}
     with doing("Error explaining access"):
-        found = _explained(call, asked)
+        found = _explained(call, request)
     if not show_document(call, found):
-        call.out(_told(found))
+        call.out(_explanation_text(found))
     return EXIT_OK
 
 
@@ -161,9 +161,9 @@ def test(call: Call) -> int:
                 documents.append(_content(call, str(Path(call.argument(0)).parent / name), text))
             case ["allow" | "deny" as expected, operation, path]:
                 checks += 1
-                asked = {"operation": operation, "path": path, "policies": policies, "document": "\n".join(documents)}
+                request = {"operation": operation, "path": path, "policies": policies, "document": "\n".join(documents)}
                 with doing(f"Error checking line {number}"):
-                    found = _explained(call, asked)
+                    found = _explained(call, request)
                 if found["allowed"] != (expected == "allow"):
                     failures += 1
                     call.out(f"line {number}: expected {expected}: {operation} {path}\n  {found['reason']}")
@@ -175,16 +175,16 @@ def test(call: Call) -> int:
     return EXIT_OK if not failures else EXIT_LOCAL
 
 
-def _explained(call: Call, asked: dict[str, Any]) -> dict[str, Any]:
-    secret = call.client.write("sys/policies/explain", asked)
+def _explained(call: Call, request: dict[str, Any]) -> dict[str, Any]:
+    secret = call.client.write("sys/policies/explain", request)
     data = secret.data if secret is not None else None
     if not isinstance(data, dict):
         raise ServerError("data from server response is empty")
     return data
 
 
-def _told(found: dict[str, Any]) -> str:
-    lines = [f"{'allowed' if found['allowed'] else 'refused'}: {found['reason']}"]
+def _explanation_text(found: dict[str, Any]) -> str:
+    lines = [f"{'allowed' if found['allowed'] else 'denied'}: {found['reason']}"]
     for title, rules in (("Decides", found["deciding_rules"]), ("Has no effect", found["outranked_rules"])):
         lines += [f"{title}: {each['policy']}:{each['line']}  {each['path']}  {each['capabilities']}" for each in rules]
     if found["grant"]:

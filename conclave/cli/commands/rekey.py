@@ -3,7 +3,7 @@
 import contextlib
 from typing import Any, Final, NamedTuple
 
-from conclave.cli.ceremony import Endpoints, Paths, fetch_data, give_share
+from conclave.cli.ceremony import Endpoints, Paths, fetch_data, submit_share
 from conclave.cli.command import FORMAT, Call, command, doing
 from conclave.cli.commands.operator import PGP_KEYS, SHARES, THRESHOLD
 from conclave.cli.flags import Flag, Kind
@@ -109,11 +109,11 @@ def _run(call: Call, words: _Words, base: Paths, backup: Paths) -> int:
         call.out("Success! Deleted the stored shares (if there were any)")
         return EXIT_OK
     at = Endpoints(state, base.below("verify" if is_verification else "update"))
-    data = give_share(
+    data = submit_share(
         call,
         at,
         failure=f"Error posting {words.noun} key",
-        nothing_runs=f"No {words.noun} is in progress; start one with -init",
+        not_started=f"No {words.noun} is in progress; start one with -init",
     )
     return _show_keys(call, data) if data.get("complete") else _show_state(call, data)
 

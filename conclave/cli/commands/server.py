@@ -40,7 +40,7 @@ _NO_RECOVERY_MODE: Final = """\
     Flag("dev-tls-cert-dir", "Directory for the certificates of -dev-tls; temporary by default."),
     Flag("dev-tls-san", "Additional name or address in the certificate of -dev-tls. Can be repeated.", Kind.TEXTS),
     Flag("dev-cluster-json", "File for the address and root token of -dev."),
-    Flag("exit-on-core-shutdown", "Accepted for compatibility: the process always ends with its node.", Kind.BOOLEAN),
+    Flag("exit-on-core-shutdown", "Accepted for compatibility: the process always exits with its node.", Kind.BOOLEAN),
     is_http=False,
 )
 def server(call: Call) -> int:

@@ -109,7 +109,7 @@ def restore(call: Call) -> int:
     FORMAT,
     Flag("details", "Also print the number and size of the records in each directory.", Kind.BOOLEAN),
     Flag("depth", "1 counts by directory; 0, or 2 and more, by record. Implies -details.", Kind.COUNT, 1),
-    Flag("filter", "Count only the keys that start with this text. Implies -details."),
+    Flag("filter", "Count only the keys that start with this prefix. Implies -details."),
     arguments=(1, 1),
     is_http=False,
 )
@@ -153,7 +153,7 @@ def _details(file: Path, depth: int, prefix: str) -> dict[str, Any]:
 def verify(call: Call) -> int:
     """Check every byte of a snapshot as a restore does, without a server.
 
-    Only a vault can check that a snapshot has its keys; it does so when it restores the snapshot.
+    Only a server can check that a snapshot has its keys; it does so when it restores the snapshot.
 
         $ conclave operator raft snapshot verify backup.snap
     """

@@ -21,7 +21,7 @@ from conclave.client.responses import Secret
 _KEY_NAMES: Final = ("id_ed25519", "id_ecdsa", "id_rsa")
 _PERMISSIONS: Final = ("X11-forwarding", "agent-forwarding", "port-forwarding", "pty", "user-rc")
 _EXIT_SIGNAL: Final = 128
-"""A shell adds the number of the signal that ended a program."""
+"""A shell adds the number of the signal that killed a program."""
 
 
 @command(
@@ -111,7 +111,7 @@ def _key_files(call: Call) -> tuple[str, str]:
 
 
 def _certificate(call: Call, destination: Destination) -> Secret:
-    """Ask for the permissions that a plain key has; if the role rejects them, take its defaults."""
+    """Request the permissions that a plain key has; if the role rejects them, take its defaults."""
     _, file = _key_files(call)
     public_key = reading.document(file, call.stdin)
     if "PRIVATE KEY" in public_key:

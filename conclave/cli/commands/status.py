@@ -50,7 +50,7 @@ def _leadership(call: Call) -> dict[str, Any]:
 
 
 def seal_document(seal: dict[str, Any], leadership: dict[str, Any]) -> Fields:
-    """Combine both answers into the object of `status -format=json`."""
+    """Combine both responses into the object of `status -format=json`."""
     shown = record(
         type=seal.get("type", ""),
         initialized=bool(seal.get("initialized")),

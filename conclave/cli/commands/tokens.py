@@ -64,7 +64,7 @@ def _length(nanoseconds: int) -> str:
 
 def _found(secret: Secret | None) -> Secret:
     if secret is None:
-        raise ServerError("the server answered without a token")
+        raise ServerError("the server returned no token")
     return secret
 
 

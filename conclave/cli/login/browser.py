@@ -115,9 +115,9 @@ class _Listener(HTTPServer):
 
     def awaited(self) -> Secret:
         """Wait for the redirect, and return the server's response."""
-        ends_seconds = time.monotonic() + LOGIN_SECONDS_MAX
+        deadline_seconds = time.monotonic() + LOGIN_SECONDS_MAX
         while self.secret is None and self.error is None:
-            self.timeout = ends_seconds - time.monotonic()
+            self.timeout = deadline_seconds - time.monotonic()
             if self.timeout <= 0:
                 raise CommandError(f"Error authenticating: no login within {LOGIN_SECONDS_MAX} seconds")
             self.handle_request()

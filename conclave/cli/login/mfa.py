@@ -1,4 +1,4 @@
-"""Logins that need a second factor: asks for the codes at a terminal, or explains how to send them."""
+"""Logins that need a second factor: prompts for the codes at a terminal, or explains how to send them."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -22,14 +22,14 @@ def with_codes(call: Call, secret: Secret) -> Secret:
     codes: dict[str, list[str]] = {}
     for methods in _choices(requirement).values():
         if not any(method["id"] in codes for method in methods):
-            codes |= _ask(call, methods)
+            codes |= _prompt_for_code(call, methods)
     body = {"mfa_request_id": requirement["mfa_request_id"], "mfa_payload": codes}
     with doing("Error validating the second factor"):
         return call.client.replaced(token="", wrap_ttl="").write("sys/mfa/validate", body) or Secret()
 
 
 def show_requirement(call: Call, secret: Secret) -> int:
-    """Print an unfinished login, and the command that finishes it. Asking for its token is an error."""
+    """Print an unfinished login, and the command that finishes it. Requesting its token is an error."""
     requirement = requirement_of(secret)
     request_id = requirement["mfa_request_id"]
     if call.flags.text("field") or call.flags.boolean("token-only"):
@@ -54,11 +54,11 @@ def _label(method: Mapping[str, Any]) -> str:
     return str(method.get("name") or method["id"])
 
 
-def _ask(call: Call, methods: list[dict[str, Any]]) -> dict[str, list[str]]:
+def _prompt_for_code(call: Call, methods: list[dict[str, Any]]) -> dict[str, list[str]]:
     """Return the code for one of an enforcement's methods, by its id."""
     for method in methods:
         hint = "" if method is methods[-1] else "; leave empty for another method"
-        code = call.ask_hidden(f'One-time code for "{_label(method)}" (will be hidden{hint}): ')
+        code = call.prompt_hidden(f'One-time code for "{_label(method)}" (will be hidden{hint}): ')
         if code:
             return {method["id"]: [code]}
     raise CommandError("this login needs a one-time code")

@@ -15,13 +15,13 @@ def move_mount(call: Call, kind: str, source: str, target: str, *, pause: Callab
     """Move the mount at `source`; `kind` is "secrets engine" or "auth method".
 
     Raises:
-        ServerError: the server rejected, or the move failed.
+        ServerError: the server rejected the request, or the move failed.
     """
     with doing(f"Error moving {kind} {source}/ to {target}/"):
         response = call.client.fetch("POST", "sys/remount", {"from": source, "to": target})
         migration = str((response.get("data") or response).get("migration_id") or "")
         if not migration:
-            raise ServerError("the server answered without a migration ID")
+            raise ServerError("the server returned no migration ID")
     about = f"{kind} {source}/ to {target}/, with migration ID {migration}"
     call.out(f"Started moving {about}")
     is_waiting = False

@@ -1,6 +1,4 @@
-"""The work of the `pki` commands. It needs `cryptography`, so it is imported only when one of them runs.
+"""The work of the `pki` commands: `health.py` runs the health checks, and `issuers.py` compares and creates issuers.
 
-* `issuers`   reads, compares and creates issuers         * `template`       the fields that reproduce a certificate
-* `health`    configures and runs the health checks       * `findings`       the input and the result of a check
-* `issuer_checks`, `mount_checks`   the checks
+It needs `cryptography`, so it is imported only when one of these commands runs.
 """

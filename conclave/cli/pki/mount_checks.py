@@ -74,7 +74,7 @@ def enable_auto_tidy(mount: Mount, options: Options) -> Findings:
 
 
 def duration(value: object) -> dt.timedelta:
-    """Parse seconds, or a text like "30d".
+    """Parse seconds, or a string like "30d".
 
     Raises:
         ValueError: it is neither.
@@ -114,7 +114,7 @@ def _acme_address(mount: Mount, url: str) -> Finding:
     except CommandError as error:
         reason = " ".join(str(error).split())
         return Finding(Status.WARNING, "config/cluster", f"The default ACME directory cannot be read: {reason}")
-    return Finding(Status.OK, "config/cluster", "ACME is enabled, and its directory answers.")
+    return Finding(Status.OK, "config/cluster", "ACME is enabled, and its directory responds.")
 
 
 def allow_acme_headers(mount: Mount, _: Options) -> Findings:

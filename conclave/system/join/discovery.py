@@ -119,7 +119,7 @@ class PeerDiscovery:
         if discovery is None:
             return "this node is no longer part of a cluster"
         try:
-            await requests.meet(target, discovery)
+            await requests.exchange_addresses(target, discovery)
         except JoinFailed as error:
             return str(error)[:REASON_CHARACTERS_MAX]
         return ""

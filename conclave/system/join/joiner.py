@@ -121,7 +121,7 @@ class Joiner:
         reasons = []
         for target in targets:
             try:
-                challenge = await requests.ask_challenge(target, self._node_id)
+                challenge = await requests.fetch_challenge(target, self._node_id)
             except JoinFailed as error:
                 is_named = not target.leader_api_address or target.leader_api_address in str(error)
                 reasons.append(str(error) if is_named else f"{target.leader_api_address}: {error}")
@@ -174,11 +174,11 @@ class Joiner:
     async def _request_admission(
         self, target: JoinTarget, unseal_key: bytes, *, is_voter: bool
     ) -> tuple[bytes, JoinTicket]:
-        challenge = await requests.ask_challenge(target, self._node_id)
+        challenge = await requests.fetch_challenge(target, self._node_id)
         response = unsealing.open_challenge(unsealing.join_key(unseal_key), self._node_id, challenge.challenge)
         if response is None:
             raise InvalidRequest(WRONG_KEY)
         request = self._membership.join_request()
         claims = unsealing.JoinClaims(request.cluster_address, request.request_pem, request.incarnation, is_voter)
         proof = unsealing.prove(response, claims)
-        return request.private_key_pem, await requests.hand_in(target, request, proof, is_voter=is_voter)
+        return request.private_key_pem, await requests.send_proof(target, request, proof, is_voter=is_voter)

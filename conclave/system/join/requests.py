@@ -1,9 +1,9 @@
 """Requests to another node's API: to join its cluster, or to exchange addresses.
 
-`ask_challenge` fetches a challenge that only a holder of the unseal key can open. `hand_in` sends the proof and the node's
-certificate request, and returns its membership. `meet` is for members that have both moved. Requests are plain HTTP/1.1 in a
-thread, with limits for every wait and size, and TLS as in `retry_join` and `operator raft join`.
-`core/seal/unsealing.py` verifies proofs; `cluster/node/discovery.py` defines the exchange of addresses.
+`fetch_challenge` fetches a challenge that only a holder of the unseal key can decrypt. `send_proof` sends the proof and
+the node's certificate request, and returns its membership. `exchange_addresses` is for members that have both moved.
+Requests are plain HTTP/1.1 in a thread, with limits for every wait and size, and TLS as in `retry_join` and `operator
+raft join`. `core/seal/unsealing.py` verifies proofs; `cluster/node/discovery.py` defines the exchange of addresses.
 
 Source: Vault's pages "Integrated storage" and "sys/storage/raft".
 """
@@ -28,12 +28,12 @@ from conclave.formats.pem import as_file
 from conclave.storage.barrier.seal import SealConfig
 from conclave.storage.errors import Corrupt
 
-MEET_SECONDS_MAX: Final = 3.0
-"""The same for an exchange of addresses, which writes nothing."""
-ASK_SECONDS_MAX: Final = 15.0
+REQUEST_SECONDS_MAX: Final = 15.0
 """Time limit of one response; longer than a leader needs to admit a member."""
+EXCHANGE_SECONDS_MAX: Final = 3.0
+"""The same for an exchange of addresses, which writes nothing."""
 RESPONSE_BYTES_MAX: Final = 1 << 20
-"""The largest accepted answer; the membership of many nodes takes a few kilobytes."""
+"""The largest accepted response; the membership of many nodes takes a few kilobytes."""
 REASON_CHARACTERS_MAX: Final = 500
 """Limit of the reason of a failure, which may contain another node's response."""
 NOT_TRUSTED: Final = (
@@ -48,12 +48,12 @@ _WRONG_NAME_CODES: Final = frozenset({62, 64})
 """OpenSSL's codes for a host name and an address that are not in the certificate."""
 CHALLENGE_PATH: Final = "/v1/sys/storage/raft/bootstrap/challenge"
 INIT_PATH: Final = "/v1/sys/init"
-RESPONSE_PATH: Final = "/v1/sys/storage/raft/bootstrap/answer"
+PROOF_PATH: Final = "/v1/sys/storage/raft/bootstrap/answer"
 ADDRESS_PATH: Final = "/v1/sys/storage/raft/bootstrap/address"
 
 
 class JoinTarget(Struct, frozen=True):
-    """A node of the cluster to join, and its TLS settings. PEM texts are empty if not given."""
+    """A node of the cluster to join, and its TLS settings. PEM strings are empty if not given."""
 
     leader_api_address: str
     authority_pem: str = ""
@@ -70,11 +70,11 @@ class Challenge(Struct, frozen=True):
 
 
 class JoinFailed(Exception):
-    """The cluster could not be reached, or rejected; the message says why.
+    """The cluster was unreachable, or rejected the request; the message says why.
 
     Args:
         text: what went wrong.
-        is_rejection: whether the cluster answered, so that repeating the request is useless.
+        is_rejection: whether the cluster responded, so that repeating the request is useless.
     """
 
     def __init__(self, text: str, *, is_rejection: bool = False) -> None:
@@ -85,20 +85,20 @@ class JoinFailed(Exception):
 async def has_cluster(target: JoinTarget) -> bool:
     """Tell whether a node says that it belongs to a cluster. It does so even if it is sealed, or has no leader."""
     try:
-        _, response = await asyncio.to_thread(_send, target, "GET", INIT_PATH, None, ASK_SECONDS_MAX)
+        _, response = await asyncio.to_thread(_send, target, "GET", INIT_PATH, None, REQUEST_SECONDS_MAX)
         decoded = msgspec.json.decode(response)
     except (Unreachable, OSError, ValueError):
         return False
     return isinstance(decoded, dict) and decoded.get("initialized") is True
 
 
-async def ask_challenge(target: JoinTarget, node_id: str) -> Challenge:
+async def fetch_challenge(target: JoinTarget, node_id: str) -> Challenge:
     """Fetch a challenge for this node.
 
     Raises:
         JoinFailed: the cluster returned none.
     """
-    data = await _ask(target, CHALLENGE_PATH, {"server_id": node_id})
+    data = await _post(target, CHALLENGE_PATH, {"server_id": node_id})
     try:
         return Challenge(base64.b64decode(data["challenge"], validate=True), _seal_config(data))
     except (KeyError, TypeError, ValueError, Corrupt) as error:
@@ -114,7 +114,7 @@ def _seal_config(data: dict[str, Any]) -> SealConfig:
     return config
 
 
-async def hand_in(target: JoinTarget, request: JoinRequest, proof: bytes, *, is_voter: bool) -> JoinTicket:
+async def send_proof(target: JoinTarget, request: JoinRequest, proof: bytes, *, is_voter: bool) -> JoinTicket:
     """Send the proof, and return the ticket that makes this node a member.
 
     Raises:
@@ -129,7 +129,7 @@ async def hand_in(target: JoinTarget, request: JoinRequest, proof: bytes, *, is_
         "incarnation": base64.b64encode(request.incarnation).decode(),
         "protocol": request.protocol,
     }
-    data = await _ask(target, RESPONSE_PATH, fields)
+    data = await _post(target, PROOF_PATH, fields)
     try:
         return JoinTicket(
             cluster_id=data["cluster_id"],
@@ -142,26 +142,26 @@ async def hand_in(target: JoinTarget, request: JoinRequest, proof: bytes, *, is_
         raise JoinFailed(f"{target.leader_api_address} returned an invalid membership") from error
 
 
-async def meet(target: JoinTarget, discovery: Discovery) -> None:
+async def exchange_addresses(target: JoinTarget, discovery: Discovery) -> None:
     """Exchange addresses with another node.
 
     Raises:
         JoinFailed: that failed.
     """
     try:
-        asked = await _ask(target, ADDRESS_PATH, {}, seconds_max=MEET_SECONDS_MAX)
-        signed, draw = discovery.ask(base64.b64decode(asked["challenge"], validate=True))
+        first = await _post(target, ADDRESS_PATH, {}, seconds_max=EXCHANGE_SECONDS_MAX)
+        signed, nonce = discovery.ask(base64.b64decode(first["challenge"], validate=True))
         fields = {"statement": base64.b64encode(signed).decode()}
-        response = await _ask(target, ADDRESS_PATH, fields, seconds_max=MEET_SECONDS_MAX)
-        discovery.answered(base64.b64decode(response["statement"], validate=True), draw)
+        response = await _post(target, ADDRESS_PATH, fields, seconds_max=EXCHANGE_SECONDS_MAX)
+        discovery.answered(base64.b64decode(response["statement"], validate=True), nonce)
     except (KeyError, TypeError, ValueError) as error:
-        raise JoinFailed(f"{target.leader_api_address} returned an invalid answer") from error
+        raise JoinFailed(f"{target.leader_api_address} returned an invalid response") from error
     except SignedAddressRejected as error:
         raise JoinFailed(f"the response of {target.leader_api_address} was rejected: {error}") from error
 
 
-async def _ask(
-    target: JoinTarget, path: str, fields: dict[str, Any], *, seconds_max: float = ASK_SECONDS_MAX
+async def _post(
+    target: JoinTarget, path: str, fields: dict[str, Any], *, seconds_max: float = REQUEST_SECONDS_MAX
 ) -> dict[str, Any]:
     """Return the `data` of the response to a request."""
     body = msgspec.json.encode(fields)

@@ -80,11 +80,11 @@ def test_a_revoked_token_is_replaced_but_not_one_without_permissions(request: py
     auth = logged_in(server)
     first = auth.token
 
-    auth.doubt(first)
+    auth.report_denied(first)
     auth.step()
     kept = auth.token
     server.write("auth/token/revoke", token=first)
-    auth.doubt(first)
+    auth.report_denied(first)
     auth.step()
 
     assert first == kept != auth.token
@@ -108,7 +108,7 @@ def test_a_dead_token_causes_a_login_in_the_words_of_any_server(stub: OutsideSer
     login = {"auth": {"client_token": "hvs.second"}}
     stub.respond = lambda asked: (200, login) if asked.path.endswith("login") else (403, {"errors": [words]})
 
-    auth.doubt(auth.token)
+    auth.report_denied(auth.token)
     auth.step()
 
     assert auth.token == "hvs.second"

@@ -1,4 +1,4 @@
-"""Which answers the cache keeps, and what evicts them."""
+"""Which responses the cache keeps, and what evicts them."""
 
 import json
 import time
@@ -48,7 +48,7 @@ def test_identical_requests_share_one_lease(cache: Cache) -> None:
 @pytest.mark.parametrize(
     ("path", "token"), [("db/creds", "foreign"), ("static", "parent"), ("sys/leases/renew", "child")]
 )
-def test_other_answers_are_not_cached(cache: Cache, path: str, token: str) -> None:
+def test_other_responses_are_not_cached(cache: Cache, path: str, token: str) -> None:
     assert [send(cache, path, token), send(cache, path, token)] == ["MISS", "MISS"]
 
 

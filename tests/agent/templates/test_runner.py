@@ -132,7 +132,7 @@ def test_a_deleted_file_comes_back(world: World) -> None:
 
 
 @pytest.mark.parametrize(
-    ("command", "seconds", "message"), [("exit 3", 30, "code 3"), ("sleep 60", 0.01, "did not end")]
+    ("command", "seconds", "message"), [("exit 3", 30, "code 3"), ("sleep 60", 0.01, "did not finish")]
 )
 def test_a_failed_command_is_an_error(world: World, command: str, seconds: float, message: str) -> None:
     with pytest.raises(AgentError, match=message):

@@ -1,4 +1,4 @@
-"""Logins that the server answers with a demand for codes."""
+"""Logins that the server holds back until it gets MFA codes."""
 
 from io import StringIO
 

@@ -158,7 +158,7 @@ async def trio(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Trio]:
     network = LoopbackNetwork()
     members = [Member(number, network, MemoryLog(), MemoryState()) for number in (1, 2, 3)]
 
-    monkeypatch.setattr(requests, "_ask", asking(members))
+    monkeypatch.setattr(requests, "_post", asking(members))
     for member in members:
         await member.start()
     made = await members[0].lifecycle.initialize(3, 2)

@@ -266,7 +266,7 @@ async def replaced(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Trio]:
         content = await saved(old, old.leader)
     network = LoopbackNetwork()
     members = [Member(number, network, MemoryLog(), MemoryState()) for number in (4, 5)]
-    monkeypatch.setattr(requests, "_ask", asking(members))
+    monkeypatch.setattr(requests, "_post", asking(members))
     first = members[0]
     await first.start()
     made = await first.lifecycle.initialize(1, 1)

@@ -59,7 +59,7 @@ class Meetings:
 @pytest.fixture
 def meetings(monkeypatch: pytest.MonkeyPatch) -> Iterator[Meetings]:
     fake = Meetings()
-    monkeypatch.setattr(requests, "meet", fake.meet)
+    monkeypatch.setattr(requests, "exchange_addresses", fake.meet)
     for pause in ("LOOK_SECONDS", "RETRY_SECONDS", "RETRY_LATER_SECONDS"):
         monkeypatch.setattr(discovery, pause, 0.0)
     return fake  # type: ignore[return-value]  # pytest hands it on
@@ -168,7 +168,7 @@ async def test_joining_again_goes_on_in_the_background_if_it_is_told_to(meetings
 
 def meet(leader: Leader, discovery: FakeFinding) -> str:  # noqa: F811  # the fixture's value
     try:
-        asyncio.run(requests.meet(leader.target, discovery))
+        asyncio.run(requests.exchange_addresses(leader.target, discovery))
     except JoinFailed as error:
         return str(error)
     return ""

@@ -103,7 +103,7 @@ def leader() -> Iterator[Leader]:
 
 
 def ask(target: JoinTarget) -> Challenge:
-    return asyncio.run(requests.ask_challenge(target, "n2"))
+    return asyncio.run(requests.fetch_challenge(target, "n2"))
 
 
 def rejection(act: Callable[[], object]) -> JoinFailed:
@@ -131,11 +131,11 @@ def test_the_proof_brings_a_membership(leader: Leader) -> None:
         }
     )
 
-    ticket = asyncio.run(requests.hand_in(leader.target, REQUEST, b"proof", is_voter=False))
+    ticket = asyncio.run(requests.send_proof(leader.target, REQUEST, b"proof", is_voter=False))
 
     assert (ticket.raft_id, ticket.certificate_pem, ticket.membership) == (2**64 - 1, b"C", b"m")
     path, fields = leader.asked[0]
-    assert path == requests.RESPONSE_PATH
+    assert path == requests.PROOF_PATH
     assert fields["non_voter"] is True
     assert base64.b64decode(fields["incarnation"]) == b"i" * 16
     assert "private" not in str(fields)

@@ -107,7 +107,7 @@ async def newcomer(cluster: Trio, monkeypatch: pytest.MonkeyPatch) -> Member:
     """Return a node that has met the cluster, and waits for its key shares."""
     member = Member(4, cluster.members[0].network, MemoryLog(), MemoryState())
     cluster.members.append(member)
-    monkeypatch.setattr(requests, "_ask", asking(cluster.members))
+    monkeypatch.setattr(requests, "_post", asking(cluster.members))
     await member.start()
     await member.lifecycle.begin_join(JoinTarget(cluster.members[0].lifecycle.node.api_address))
     return member

@@ -65,7 +65,7 @@ def _of_decimals(operation: Callable[[Any, Any], Any]) -> Function:
 
 def _parse_integer(text: str) -> int:
     if text and not _INTEGER.fullmatch(text):
-        raise ValueError("the text is not a whole number")
+        raise ValueError("the string is not a whole number")
     return int(text or 0)
 
 
@@ -79,12 +79,12 @@ def _parse_float(text: str) -> float:
     try:
         return float(text or 0)
     except ValueError:
-        raise ValueError("the text is not a number") from None
+        raise ValueError("the string is not a number") from None
 
 
 def _parse_bool(text: str) -> bool:
     if text.lower() not in ("", "0", "f", "false", "1", "t", "true"):
-        raise ValueError("the text is neither true nor false")
+        raise ValueError("the string is neither true nor false")
     return text.lower() in ("1", "t", "true")
 
 

@@ -5,6 +5,8 @@ from collections.abc import Callable
 from itertools import zip_longest
 from typing import Any, Final
 
+from typing_extensions import override
+
 from conclave.agent.templates.functions.tables import Function, Table, of_list
 from conclave.formats.gotemplate.values import Receiver, Record, is_true, printed, type_name
 
@@ -17,8 +19,8 @@ class Scratch(Receiver):
     def __init__(self) -> None:
         self._values: dict[str, Any] = {}
 
+    @override
     def methods(self) -> Table:
-        """See `Receiver`."""
         values = self._values
         return {
             "Get": lambda key: values.get(key),  # noqa: PLW0108  (declares one parameter)

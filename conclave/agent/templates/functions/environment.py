@@ -10,6 +10,8 @@ import time
 import uuid
 from typing import Any, Final
 
+from typing_extensions import override
+
 from conclave.agent.templates.functions.tables import Function, Table, bounded, of_text, of_texts
 from conclave.config import address_templates
 from conclave.formats.durations import parse_strict_duration_ns
@@ -28,8 +30,8 @@ class Time(Receiver):
     def __str__(self) -> str:
         return formatted("2006-01-02 15:04:05.999999999 -0700 MST", self.time_ns)
 
+    @override
     def methods(self) -> Table:
-        """See `Receiver`."""
         return {
             "Format": of_text(lambda layout: formatted(layout, self.time_ns)),
             "UTC": lambda: self,
@@ -98,7 +100,7 @@ def _plugin(name: str, *arguments: str) -> str:
     except OSError as error:
         raise ValueError(f"cannot start it: {error.strerror}") from None
     except subprocess.TimeoutExpired:
-        raise ValueError(f"it did not end within {PLUGIN_SECONDS_MAX}s") from None
+        raise ValueError(f"it did not finish within {PLUGIN_SECONDS_MAX}s") from None
     if done.returncode:
         raise ValueError(f"it exited with code {done.returncode}")
     return text_of(done.stdout).strip()

@@ -1,4 +1,4 @@
-"""Functions on texts and paths."""
+"""Functions on strings and paths."""
 
 import posixpath
 import re

@@ -22,7 +22,7 @@ def bounded(size: int) -> int:
 
 
 def of_text(function: Callable[[str], object]) -> Function:
-    """Declare a function of one text."""
+    """Declare a function of one string."""
 
     def call(text: str) -> object:
         return function(text)
@@ -31,7 +31,7 @@ def of_text(function: Callable[[str], object]) -> Function:
 
 
 def of_texts(function: Callable[[str, str], object]) -> Function:
-    """Declare a function of two texts. It gets the piped one first, like a method of `str`."""
+    """Declare a function of two strings. It gets the piped one first, like a method of `str`."""
 
     def call(argument: str, text: str) -> object:
         return function(text, argument)

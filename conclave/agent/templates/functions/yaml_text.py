@@ -19,7 +19,7 @@ def parsed(text: str) -> Any:
     try:
         return yaml.safe_load(text)
     except (yaml.YAMLError, ValueError):  # their messages quote the text
-        raise ValueError("the text is not valid YAML") from None
+        raise ValueError("the string is not valid YAML") from None
 
 
 def written(value: Any) -> str:

@@ -126,38 +126,55 @@ test-systemd: tools ## run the service under systemd
 test-setup: tools ## run the set-up tutorial on three machines
 	tests/e2e/deploy/setup
 
-##@ Measure
-.PHONY: bench bench-check bench-peer bench-workers bench-growth bench-floors bench-namespaces bench-agent stress
+##@ Measure (all but the first two also update docs/reference/performance.md)
+.PHONY: bench bench-check bench-peer bench-failover bench-engines bench-workers bench-growth bench-floors bench-namespaces bench-agent stress
 
 bench: tools ## measure each layer and each operation
 	scripts/bench
+	scripts/bench --large
 
 bench-check: tools ## fail if a layer has become slower
 	$(BIN)/python -m bench.check
 
 bench-peer: tools ## compare requests and restarts with OpenBao
-	scripts/bench --peer
+	scripts/bench --record --peer
+	scripts/bench --record --peer --large
+	$(BIN)/python -m bench.pages
+
+bench-failover: tools ## measure each kind of failover (ROUNDS)
+	$(BIN)/python -m bench.failover --record --rounds $(ROUNDS)
+	$(BIN)/python -m bench.pages
+
+bench-engines: tools ## measure logins, certificates, signatures and database credentials
+	scripts/servers wrk
+	$(BIN)/python -m bench.logins --record
+	$(BIN)/python -m bench.certificates --record
+	$(BIN)/python -m bench.certificate_store --record --sizes 1000000
+	$(BIN)/python -m bench.signatures --record --rounds 3
+	$(BIN)/python -m bench.accounts --record --expiring 10000 --leases 1000000
 	$(BIN)/python -m bench.pages
 
 bench-workers: tools ## measure 1 to 16 workers
 	scripts/bench --help >/dev/null
-	$(BIN)/python -m bench.workers
+	$(BIN)/python -m bench.workers --record
 	$(BIN)/python -m bench.pages
 
 bench-growth: tools ## measure more secrets, connections, nodes, bytes and leases (GROWTH)
-	scripts/bench --name growth --growth $(GROWTH)
+	scripts/bench --record --growth $(GROWTH)
 	$(BIN)/python -m bench.pages
 
 bench-floors: tools ## measure where a request's time goes
-	scripts/bench --floors
+	scripts/bench --record --floors
 	$(BIN)/python -m bench.pages
 
 bench-namespaces: tools ## compare one namespace with many
-	$(BIN)/python -m bench.namespaces
+	$(BIN)/python -m bench.namespaces --record
+	$(BIN)/python -m bench.pages
 
 bench-agent: tools ## compare the agent's memory with OpenBao's
-	$(BIN)/python -m bench.agent
+	$(BIN)/python -m bench.agent --record
+	$(BIN)/python -m bench.pages
 
 stress: tools ## measure large data sets; fail if a figure exceeds its limit
-	scripts/bench --stress
+	scripts/bench --record --stress
 	$(BIN)/python -m bench.pages

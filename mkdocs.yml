@@ -121,7 +121,6 @@ nav:
       - Compatibility: reference/compatibility.md
       - Security: reference/security.md
       - Performance: reference/performance.md
-      - Performance of logins, certificates and signatures: reference/engine-performance.md
 
   - Internals:
       - Architecture: internals/architecture.md

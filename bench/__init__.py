@@ -1,1 +1,1 @@
-"""The benchmarks: `python -m bench --help`; README.md explains what they measure and how to read the results."""
+"""The benchmarks. Each module here is a command; docs/internals/benchmarks.md lists them and explains the method."""

@@ -1,12 +1,11 @@
-"""`python -m bench.accounts`: what it costs to lend accounts of a PostgreSQL, on three nodes beside that database.
+"""The cost of dynamic PostgreSQL credentials, on three nodes with the database on the same machine.
 
-* **Rates**: credentials, renewals and revocations a second, each beside what the database does alone with the same statement
-  and as many connections, in the same round. A revocation counts when the account is gone.
-* **Weight** (`--leases`): what that number of leases takes of each node's disk and memory, and how long a node needs until it
-  serves again, and until credentials are given again after the leader was killed.
-* **Expiry** (`--ending`): the p99 of reads while that number of leases ends within a second, beside the same reads before.
+* **Rates**: credentials, renewals and revocations per second, each beside PostgreSQL alone with the same statement and as
+  many connections, in the same round. A revocation counts when the account is gone.
+* **Leases** (`--leases`): the disk and memory that this many leases take on a node, and their effect on unseal and failover.
+* **Expiry** (`--expiring`): the p99 of reads while this many leases expire within a second, and before.
 
-For the last two, `bulk_node.py` creates leases without accounts.
+For the last two, `harness/bulk_node.py` creates leases without accounts.
 PostgreSQL comes from Debian's packages (`scripts/servers`), wrk by `scripts/bench`.
 """
 
@@ -14,21 +13,20 @@ import argparse
 import asyncio
 import statistics
 import sys
-import tempfile
 import time
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from pathlib import Path
 from typing import Any, Final
 
 import asyncpg
-from msgspec import Struct
 
 from bench.harness import load
 from bench.harness.bulk_node import LEASES_AT_ONCE
-from bench.harness.load import Target, Way
-from bench.harness.nodes import CONCLAVE, Cluster, NodeProcess, Program
+from bench.harness.load import LoadOptions, Target
+from bench.harness.nodes import CONCLAVE, Cluster, NodeProcess, Program, temporary_cluster
 from bench.harness.preparing import enable
+from bench.reporting import results
+from bench.reporting.tables import Row, Table
 from tests.e2e.processes.load import Connection, Place
 from tests.support.servers import PostgresServer, postgres_server
 
@@ -42,35 +40,17 @@ OWN: Final = {
     "renewals": """ALTER ROLE "own-{}" VALID UNTIL '2100-01-02';""",
     "revocations": """DROP ROLE "own-{}";""",
 }
-"""What the database is asked for when it is alone."""
+"""The statements for PostgreSQL alone."""
 BULK_NODE: Final = Program("conclave", (sys.executable, "-m", "bench.harness.bulk_node", "server"))
 INTERRUPTIONS: Final = 5
 READ_SECONDS: Final = 5
 LEAD_SECONDS: Final = 7.0
-"""How long before the leases end the reads are measured that nothing disturbs."""
+"""The undisturbed reads are measured this long before the leases expire."""
 Job = Callable[[int], Awaitable[None]]
 
 
-class Pace(Struct, frozen=True):
-    """How often a second something was done, through the vault and by the database alone.
-
-    Attributes:
-        cpu_microseconds: of all nodes together, each time.
-    """
-
-    name: str
-    rate: float
-    own_rate: float
-    cpu_microseconds: float
-
-    @property
-    def share(self) -> float:
-        """How much of the database's own rate is left."""
-        return self.rate / self.own_rate
-
-
 async def _rate(workers: Sequence[Job], count: int) -> float:
-    """Return how often a second workers, who share the numbers below `count`, do their job."""
+    """Return the jobs per second of workers that share the numbers below `count`."""
     numbers = iter(range(count))
 
     async def work(job: Job) -> None:
@@ -82,7 +62,7 @@ async def _rate(workers: Sequence[Job], count: int) -> float:
     return count / (time.perf_counter() - began)
 
 
-async def _measure_rates(cluster: Cluster, server: PostgresServer, count: int, rounds: int) -> list[Pace]:
+async def _measure_rates(cluster: Cluster, server: PostgresServer, count: int, rounds: int) -> Table:
     """Return the medians of some rounds, each of which creates and removes `count` accounts."""
     user, password = server.ADMIN
     direct = [
@@ -97,35 +77,34 @@ async def _measure_rates(cluster: Cluster, server: PostgresServer, count: int, r
         await client.go_to(Place("leader", leader.api_port))
     leases: list[str] = []
 
-    async def ask(client: Connection, method: str, path: str, fields: Any = None) -> Any:
+    async def request(client: Connection, method: str, path: str, fields: Any = None) -> Any:
         status, response = await client.request(method, path, fields, cluster.root_token)
         assert status in (200, 204), response
         return response
 
-    async def order(connection: Any, statement: str, number: int) -> None:
+    async def execute(connection: Any, statement: str, number: int) -> None:
         await connection.execute(statement.format(number))
 
-    async def borrow(client: Connection) -> None:
-        leases.append((await ask(client, "GET", "database/creds/bench"))["lease_id"])
+    async def issue(client: Connection) -> None:
+        leases.append((await request(client, "GET", "database/creds/bench"))["lease_id"])
 
     jobs: dict[str, Callable[[Connection, int], Awaitable[None]]] = {
-        "credentials": lambda client, _: borrow(client),
-        "renewals": lambda client, number: ask(client, "PUT", "sys/leases/renew", {"lease_id": leases[number]}),
-        "revocations": lambda client, number: ask(client, "PUT", "sys/leases/revoke", {"lease_id": leases[number]}),
+        "credentials": lambda client, _: issue(client),
+        "renewals": lambda client, number: request(client, "PUT", "sys/leases/renew", {"lease_id": leases[number]}),
+        "revocations": lambda client, number: request(client, "PUT", "sys/leases/revoke", {"lease_id": leases[number]}),
     }
     taken: dict[str, list[tuple[float, float, float]]] = {name: [] for name in jobs}
     for _ in range(rounds):
         leases.clear()
         for name, job in jobs.items():
-            own_rate = await _rate([partial(order, each, OWN[name]) for each in direct], count)
+            own_rate = await _rate([partial(execute, each, OWN[name]) for each in direct], count)
             before = cluster.usage().cpu_seconds
             rate = await _rate([partial(job, each) for each in clients], count)
             taken[name].append((rate, own_rate, (cluster.usage().cpu_seconds - before) / count * 1e6))
     for each in direct:
         each.terminate()
-    return [
-        Pace(name, *(statistics.median(rates) for rates in zip(*each, strict=True))) for name, each in taken.items()
-    ]
+    rows = [(name, *map(statistics.median, zip(*each, strict=True))) for name, each in taken.items()]
+    return Table(("operation", "per s", "PostgreSQL alone", "CPU, µs"), rows)
 
 
 def _configure(cluster: Cluster, server: PostgresServer) -> None:
@@ -151,37 +130,39 @@ def _write_role(cluster: Cluster, name: str, statement: str, ttl_seconds: int) -
 # -- many leases --
 
 
-def _lend(cluster: Cluster, role: str) -> int:
+def _create_leases(cluster: Cluster, role: str) -> int:
     """Create many leases of a role, and return their number."""
     cluster.request("POST", f"database/creds/{role}", {})
     return LEASES_AT_ONCE
 
 
 def _disk_bytes(node: NodeProcess) -> int:
-    """Return what a node's state takes; its log has a size of its own, whatever it holds."""
+    """Return the size of a node's state; the size of its log does not depend on the leases."""
     return sum(file.stat().st_blocks * 512 for file in (node.data / "state").iterdir())
 
 
-def _weigh(cluster: Cluster, leases: int) -> list[str]:
-    """Return what leases take, and how long unsealing and a change of leaders last with them."""
+def _measure_leases(cluster: Cluster, leases: int) -> Table:
+    """Return the disk and memory per lease, and the duration of unseal and failover with them."""
     _write_role(cluster, "empty", "SELECT 1;", 12 * 3600)
-    _lend(cluster, "empty")
+    _create_leases(cluster, "empty")
     few = _interruptions(cluster)
     disk_before = [_disk_bytes(node) for node in cluster.nodes]
     memory_before = [node.usage().resident_bytes for node in cluster.nodes]
     count = 0
     while count < leases:
-        count += _lend(cluster, "empty")
+        count += _create_leases(cluster, "empty")
     disk = max(_disk_bytes(node) - before for node, before in zip(cluster.nodes, disk_before, strict=True))
     memory = max(
         node.usage().resident_bytes - before for node, before in zip(cluster.nodes, memory_before, strict=True)
     )
     many = _interruptions(cluster)
-    return [
-        f"{count} leases: {disk / count:.0f} bytes of disk each on a node, {memory / count:.0f} of memory",
-        f"a node serves {many[0]:.2f} s after it was unsealed; {few[0]:.2f} s without these leases",
-        f"credentials are given {many[1]:.2f} s after the leader was killed; {few[1]:.2f} s without these leases",
+    rows: list[Row] = [
+        ("disk per lease on a node, bytes", None, disk / count),
+        ("memory per lease, with the mapped state file, bytes", None, memory / count),
+        ("unsealed, until it serves, ms", few[0] * 1e3, many[0] * 1e3),
+        ("leader killed, until credentials are issued, ms", few[1] * 1e3, many[1] * 1e3),
     ]
+    return Table(("figure", "few leases", f"{count:,} leases"), rows)
 
 
 def _interruptions(cluster: Cluster) -> tuple[float, float]:
@@ -204,78 +185,61 @@ def _interrupt(cluster: Cluster) -> tuple[float, float]:
     others = [node for node in cluster.nodes if node is not leader]
     leader.kill()
     began = time.perf_counter()
-    cluster.wait("credentials", lambda: any(_gives_credentials(cluster, node) for node in others))
+    cluster.wait("credentials", lambda: any(_issues_credentials(cluster, node) for node in others))
     failover_seconds = time.perf_counter() - began
     cluster.restart(leader)
     return unseal_seconds, failover_seconds
 
 
-def _gives_credentials(cluster: Cluster, node: NodeProcess) -> bool:
+def _issues_credentials(cluster: Cluster, node: NodeProcess) -> bool:
     try:
         return node.request("GET", "database/creds/bench", token=cluster.root_token, seconds_max=10).status == 200
     except OSError:
         return False
 
 
-def _expire(cluster: Cluster, leases: int) -> list[str]:
-    """Return the p99 of reads while leases end within a second, and before."""
+def _expire(cluster: Cluster, leases: int) -> Table:
+    """Return the p99 of reads while leases expire within a second, and before."""
     count = 0
     began = time.time()
     seconds = leases / 2000  # until all of them are there, at 2,000 a second at least
-    ends_at = began + seconds + LEAD_SECONDS
+    expires_at = began + seconds + LEAD_SECONDS
     while count < leases:
-        _write_role(cluster, "ending", "SELECT 1;", max(1, round(ends_at - time.time())))
-        count += _lend(cluster, "ending")
-    assert time.time() < ends_at - LEAD_SECONDS, "creating the leases took too long for this measurement"
-    time.sleep(max(0.0, ends_at - LEAD_SECONDS - time.time()))  # the leases say when
+        _write_role(cluster, "expiring", "SELECT 1;", max(1, round(expires_at - time.time())))
+        count += _create_leases(cluster, "expiring")
+    assert time.time() < expires_at - LEAD_SECONDS, "creating the leases took too long for this measurement"
+    time.sleep(max(0.0, expires_at - LEAD_SECONDS - time.time()))  # the leases say when
     read = [Target("GET", "secret/data/ready")]
 
     def p99_ms(seconds: int = READ_SECONDS) -> float:
-        return load.run(cluster.leader.address, read, Way(8, seconds), token=cluster.root_token).p99_ms
+        return load.run(cluster.leader.address, read, LoadOptions(8, seconds), token=cluster.root_token).p99_ms
 
     before = p99_ms()
-    p99_ms(max(1, int(ends_at - time.time())))  # the reads continue until the leases end
+    p99_ms(max(1, int(expires_at - time.time())))  # the reads continue until the leases expire
     during = p99_ms()
-    return [
-        f"p99 of reads {during:.1f} ms while {count} leases end, {before:.1f} ms before: {during / before:.1f} times"
-    ]
+    return Table(("kv reads", "p99, ms", "before"), [(f"while {count:,} leases expire at once", during, before)])
 
 
-def _lines(paces: Iterable[Pace]) -> list[str]:
-    return [
-        f"{pace.name}: {pace.rate:.0f} a second, {pace.share:.2f} of the {pace.own_rate:.0f} that the database does alone; "
-        f"{pace.cpu_microseconds:.0f} µs of the nodes' processors each"
-        for pace in paces
-    ]
+def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
+    program = BULK_NODE if arguments.leases or arguments.expiring else CONCLAVE
+    with postgres_server() as server, temporary_cluster(program, BASE_PORT) as cluster:
+        _configure(cluster, server)
+        tables = [asyncio.run(_measure_rates(cluster, server, arguments.count, arguments.rounds))]
+        if arguments.expiring:
+            tables.append(_expire(cluster, arguments.expiring))
+        if arguments.leases:
+            tables.append(_measure_leases(cluster, arguments.leases))
+    return {"tables": tables}
 
 
 def main() -> None:
-    """Measure what the command line asks for, and print it."""
-    parser = argparse.ArgumentParser(prog="python -m bench.accounts", description="Measure accounts of a PostgreSQL.")
+    """Run the benchmark."""
+    parser = results.new_parser("bench.accounts", __doc__)
     parser.add_argument("--count", type=int, default=2000, help="accounts of a round (2000)")
     parser.add_argument("--rounds", type=int, default=3, help="rounds (3)")
-    parser.add_argument("--leases", type=int, default=0, help="also: disk and memory for this number of leases")
-    parser.add_argument(
-        "--ending", type=int, default=0, help="also: reads while that number of leases ends within a second"
-    )
-    chosen = parser.parse_args()
-    with (
-        tempfile.TemporaryDirectory(prefix="conclave-bench-") as directory,
-        postgres_server() as server,
-        Cluster(
-            BULK_NODE if chosen.leases or chosen.ending else CONCLAVE, Path(directory), base_port=BASE_PORT
-        ) as cluster,
-    ):
-        _configure(cluster, server)
-        _say(_lines(asyncio.run(_measure_rates(cluster, server, chosen.count, chosen.rounds))))
-        if chosen.ending:
-            _say(_expire(cluster, chosen.ending))
-        if chosen.leases:
-            _say(_weigh(cluster, chosen.leases))
-
-
-def _say(lines: list[str]) -> None:
-    print("\n".join(lines), flush=True)
+    parser.add_argument("--leases", type=int, default=0, help="also: disk and memory for this many leases")
+    parser.add_argument("--expiring", type=int, default=0, help="also: reads while this many leases expire at once")
+    results.run("accounts", parser.parse_args(), _measure, CONCLAVE.workers)
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""The memory of an agent, next to that of `bao agent`: `python -m bench.agent`.
+"""The memory of an agent, next to that of `bao agent`.
 
 Each agent renders ten templates from one node over TLS, and reads their secrets every second. A listener also serves
 requests on eight connections. The figure is the peak of resident memory.
@@ -14,35 +14,51 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
-from bench.harness.nodes import CONCLAVE, OPENBAO, Cluster, NodeProcess, NotReady, Program, wait_until
+from bench.harness.nodes import (
+    CONCLAVE,
+    OPENBAO,
+    Cluster,
+    NodeProcess,
+    NotReady,
+    Program,
+    temporary_cluster,
+    wait_until,
+)
+from bench.reporting import results
+from bench.reporting.tables import Row, Table
 
 TEMPLATES: Final = 10
 CONNECTIONS: Final = 8
-SETUPS: Final = ("templates", "+ listener and cache", "+ persistent cache", "+ TLS listener and YAML")
+SETUPS: Final = (
+    f"{TEMPLATES} templates",
+    f"+ cache, listener with {CONNECTIONS} busy connections",
+    "+ persistent cache",
+    "+ TLS listener and YAML",
+)
 """Each adds to the one before."""
 
 
 def main() -> None:
-    """Print the table."""
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--base-port", type=int, default=23000)
-    parser.add_argument("--seconds", type=float, default=4, help="duration of each run")
-    options = parser.parse_args()
-    with (
-        tempfile.TemporaryDirectory() as directory,
-        Cluster(CONCLAVE, Path(directory), base_port=options.base_port, size=1, has_tls=True) as cluster,
-    ):
+    """Run the benchmark."""
+    parser = results.new_parser("bench.agent", __doc__)
+    parser.add_argument("--base-port", type=int, default=23000, help="the first loopback port (23000)")
+    parser.add_argument("--seconds", type=float, default=4, help="duration of each run (4)")
+    results.run("agent", parser.parse_args(), _measure, CONCLAVE.workers)
+
+
+def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
+    with temporary_cluster(CONCLAVE, arguments.base_port, size=1, has_tls=True) as cluster:
         cluster.request("POST", "sys/mounts/app", {"type": "kv"})
         for number in range(TEMPLATES):
             cluster.request("PUT", f"app/{number}", {"password": "x" * 1000, "ttl": "1s"})
-        print("| configuration | conclave agent | bao agent |\n|---|---|---|")
-        for level, name in enumerate(SETUPS):
-            ours, theirs = (
-                _peak_mb(each, cluster, level, options.base_port + 90, options.seconds) for each in (CONCLAVE, OPENBAO)
-            )
-            print(f"| {name} | {ours:.1f} MB | {theirs:.1f} MB |", flush=True)
+        port = arguments.base_port + 90
+        rows: list[Row] = [
+            (name, *(_peak_mb(each, cluster, level, port, arguments.seconds) for each in (CONCLAVE, OPENBAO)))
+            for level, name in enumerate(SETUPS)
+        ]
+    return {"tables": [Table(("configuration", "`conclave agent`, MB", "`bao agent`, MB"), rows)]}
 
 
 def _config(node: NodeProcess, level: int, port: int) -> dict[str, object]:

@@ -1,7 +1,7 @@
 """`python -m bench.check`: detects layers that have become slower relative to the others. Used by `make bench-check`.
 
 Absolute times depend on the machine and its other users; the ratio between layers does so much less. So each layer's
-processor time is measured in turns with a yardstick (standard library code that does not change), and the ratio of both is
+processor time is measured alternately with a yardstick (standard library code that does not change), and the ratio of both is
 compared with `results/baseline.json`. For layers that wait for a disk or for each other, the kernel's time counts as well,
 which varies more.
 
@@ -17,7 +17,7 @@ import time
 from pathlib import Path
 from typing import Final
 
-from bench.reporting.report import RESULTS
+from bench.reporting.results import RESULTS
 from bench.suite.layers import LAYERS
 
 TOLERANCE: Final = 1.35
@@ -31,7 +31,7 @@ _YARDSTICK_SECONDS: Final = 0.2
 
 
 def yardstick_microseconds() -> float:
-    """Return the processor time for hashing and reformatting a small JSON text; the best of several attempts."""
+    """Return the processor time for hashing and reformatting a small JSON document; the best of several attempts."""
     text = json.dumps({"data": {"password": "x" * 100, "username": "bench"}})
     best = float("inf")
     deadline = time.perf_counter() + _YARDSTICK_SECONDS

@@ -1,6 +1,6 @@
 """Compares installations of Conclave, such as one per version of Python, by a node's processor time per request.
 
-Each installation runs a cluster of one node, with its data on disk. They take turns for each request in each round.
+Each installation runs a cluster of one node, with its data on disk. They alternate for each request in each round.
 
     make install PYTHON=python3.14 VENV=build/3.14
     .venv/bin/python -m bench.interpreters .venv build/3.14
@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Final
 
 from bench.harness import load, preparing
-from bench.harness.load import Target, Way
+from bench.harness.load import LoadOptions, Target
 from bench.harness.nodes import PORTS_OF_A_NODE, Cluster, Program
 
 BASE_PORT: Final = 23_800
@@ -49,15 +49,15 @@ def _prepare(cluster: Cluster) -> str:
 
 def _measure(clusters: Sequence[Cluster], rounds: int, seconds: int) -> Sequence[Rounds]:
     results: list[dict[str, list[float]]] = [{name: [] for name in REQUESTS} for _ in clusters]
-    turns = [(cluster, _prepare(cluster), result) for cluster, result in zip(clusters, results, strict=True)]
+    order = [(cluster, _prepare(cluster), result) for cluster, result in zip(clusters, results, strict=True)]
     # Reads come first, so that they do not pay for flushing earlier writes.
     for name, target in REQUESTS.items():
         for _ in range(rounds):
-            for cluster, token, result in turns:
+            for cluster, token, result in order:
                 before = cluster.usage().cpu_seconds
-                done = load.run(cluster.leader.address, [target], Way(CONNECTIONS, seconds), token=token)
+                done = load.run(cluster.leader.address, [target], LoadOptions(CONNECTIONS, seconds), token=token)
                 result[name].append((cluster.usage().cpu_seconds - before) / done.requests * 1e6)
-            turns.append(turns.pop(0))
+            order.append(order.pop(0))
     return results
 
 

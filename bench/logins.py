@@ -1,8 +1,8 @@
-"""`python -m bench.logins`: logins per second of each auth method, on three nodes with the provider on the same machine.
+"""Logins per second of each auth method, on three nodes with the provider on the same machine.
 
-* **jwt** runs in turns on Conclave and on OpenBao, with 200 RS256 tokens of different users and keys from a JWKS address.
+* **jwt** runs alternately on Conclave and on OpenBao, with 200 RS256 tokens of different users and keys from a JWKS address.
   A role with batch tokens shows the upper bound for any work on storage and consensus, because its logins write nothing.
-* **kubernetes**, **ldap** and **radius** ask their provider at each login: a small API server, slapd, a small RADIUS server.
+* **kubernetes**, **ldap** and **radius** call their provider at each login: a small API server, slapd, a small RADIUS server.
 * **oidc** is the whole flow of a browser, and **cert** uses open TLS connections. wrk can do neither, so their clients are
   Python threads, which take a part of the processors.
 * **burst** is the time for 200 simultaneous ldap logins on open connections, while each call to the directory takes 100 ms.
@@ -15,22 +15,19 @@ import asyncio
 import contextlib
 import http.client
 import json
-import signal
 import ssl
-import statistics
-import sys
-import tempfile
 import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from pathlib import Path
 from typing import Any, Final, NamedTuple
 from urllib.parse import urlencode
 
 from bench.harness import load
-from bench.harness.load import Target, Way
-from bench.harness.nodes import ALL_CORES, BESIDE_PORTS_LATER, OPENBAO, Cluster, Program
+from bench.harness.load import LoadOptions, Target
+from bench.harness.nodes import ALL_CORES, OPENBAO, SECOND_CLUSTER_OFFSET, Cluster, temporary_cluster
+from bench.reporting import results
+from bench.reporting.tables import Row, Table, compared
 from tests.e2e.processes.load import Connection, Place
 from tests.support.certificates import CA, issue
 from tests.support.identity_provider import IdentityProvider
@@ -48,39 +45,43 @@ ROUNDS: Final = 3
 DIRECTORY_DELAY_SECONDS: Final = 0.1
 
 
-class Pace(NamedTuple):
+class Throughput(NamedTuple):
     """Logins per second, and the processor time of all nodes for each login."""
 
     rate: float
     cpu_microseconds: float
 
-    def __str__(self) -> str:
-        return f"{self.rate:.0f} logins a second, {self.cpu_microseconds:.0f} µs of the nodes' processors each"
 
-
-def _jwt(cluster: Cluster, seconds: int) -> str:
-    with _provider() as provider, _cluster(OPENBAO, cluster.nodes[0].api_port + BESIDE_PORTS_LATER) as peer:
+def _jwt(cluster: Cluster, seconds: int) -> list[Row]:
+    with _provider() as provider, temporary_cluster(OPENBAO, cluster.nodes[0].api_port + SECOND_CLUSTER_OFFSET) as peer:
         role = {"role_type": "jwt", "user_claim": "sub", "bound_audiences": "app", "token_ttl": "1h"}
         for each in (cluster, peer):
             _enable(each, "jwt", {"config": {"jwks_url": f"{provider.address}/keys"}, "role/app": role})
         cluster.request("POST", "auth/jwt/role/batch", role | {"token_type": "batch"})
         tokens = [provider.token(sub=f"user-{number}") for number in range(USERS)]
 
-        def pace(of: Cluster, name: str) -> Pace:
+        def throughput(of: Cluster, name: str) -> Throughput:
             return _by_wrk(of, [("jwt/login", {"role": name, "jwt": token}) for token in tokens], seconds)
 
-        rounds = [(pace(cluster, "app"), pace(peer, "app"), pace(cluster, "batch")) for _ in range(ROUNDS)]
-    ours, theirs, bound = (sorted(paces)[ROUNDS // 2] for paces in zip(*rounds, strict=True))
-    ratio = statistics.median(one.rate / other.rate for one, other, _ in rounds)
-    return f"{ours}\n  OpenBao: {theirs}\n  {ratio:.1f} times OpenBao's rate\n  with batch tokens: {bound}"
+        rounds = [
+            (throughput(cluster, "app"), throughput(peer, "app"), throughput(cluster, "batch")) for _ in range(ROUNDS)
+        ]
+    ours, theirs, batch = (sorted(own)[ROUNDS // 2] for own in zip(*rounds, strict=True))
+    return [("jwt", *compared(ours.rate, theirs.rate), ours.cpu_microseconds), _row("jwt, batch tokens", batch)]
 
 
-def _oidc(cluster: Cluster, seconds: int) -> Pace:
+def _row(name: str, throughput: Throughput) -> Row:
+    return name, throughput.rate, None, None, throughput.cpu_microseconds
+
+
+def _oidc(cluster: Cluster, seconds: int) -> Throughput:
     back = "http://localhost:8250/oidc/callback"
 
     def log_in(connection: http.client.HTTPConnection) -> None:
-        page = _ask(connection, "POST", "oidc/oidc/auth_url", {"role": "app", "redirect_uri": back})["data"]["auth_url"]
-        _ask(connection, "GET", f"oidc/oidc/callback?{urlencode(provider.visit(page))}")
+        page = _request(connection, "POST", "oidc/oidc/auth_url", {"role": "app", "redirect_uri": back})["data"][
+            "auth_url"
+        ]
+        _request(connection, "GET", f"oidc/oidc/callback?{urlencode(provider.visit(page))}")
 
     with _provider() as provider:
         config = {"oidc_discovery_url": provider.address, "oidc_client_id": "app", "oidc_client_secret": "app-secret"}
@@ -89,7 +90,7 @@ def _oidc(cluster: Cluster, seconds: int) -> Pace:
         return _by_threads(cluster, connect, log_in, seconds)
 
 
-def _kubernetes(cluster: Cluster, seconds: int) -> Pace:
+def _kubernetes(cluster: Cluster, seconds: int) -> Throughput:
     kubernetes, now = Kubernetes(), int(time.time())
     with outside_server(kubernetes.respond) as server:
         config = {"kubernetes_host": server.address, "kubernetes_ca_cert": AUTHORITY, "token_reviewer_jwt": "reviewer"}
@@ -99,34 +100,33 @@ def _kubernetes(cluster: Cluster, seconds: int) -> Pace:
         return _by_wrk(cluster, [("kubernetes/login", {"role": "app", "jwt": token}) for token in tokens], seconds)
 
 
-def _cert(cluster: Cluster, seconds: int) -> Pace:
+def _cert(cluster: Cluster, seconds: int) -> Throughput:
     authority = issue("CN=Staff", None, CA)
-    with _cluster(ALL_CORES, cluster.nodes[0].api_port + BESIDE_PORTS_LATER, has_tls=True) as secure:
+    with temporary_cluster(ALL_CORES, cluster.nodes[0].api_port + SECOND_CLUSTER_OFFSET, has_tls=True) as secure:
         _enable(secure, "cert", {"certs/staff": {"certificate": authority.pem}})
         context = ssl.create_default_context(cafile=secure.leader.certificate)
         context.load_cert_chain(issue("CN=web", authority).save(secure.directory / "client.pem"))
         connect = partial(http.client.HTTPSConnection, "127.0.0.1", secure.leader.api_port, context=context)
-        return _by_threads(secure, connect, lambda connection: _ask(connection, "POST", "cert/login"), seconds)
+        return _by_threads(secure, connect, lambda connection: _request(connection, "POST", "cert/login"), seconds)
 
 
-def _radius(cluster: Cluster, seconds: int) -> Pace:
+def _radius(cluster: Cluster, seconds: int) -> Throughput:
     with radius_server() as server:
         _enable(cluster, "radius", {"config": server.config})
         return _by_wrk(cluster, [("radius/login/alice", {"password": server.passwords["alice"]})], seconds)
 
 
-def _ldap(cluster: Cluster, seconds: int) -> str:
+def _ldap(cluster: Cluster, seconds: int) -> tuple[Throughput, Table]:
     names = [f"user-{number}" for number in range(USERS)]
     logins = [(f"ldap/login/{name}", {"password": f"{name}-0"}) for name in names]
     with slapd_server() as server:
         server.add_group("staff", *map(server.add_person, names))
         _enable(cluster, "ldap", {"config": server.login_config, "groups/staff": {"policies": "staff"}})
-        pace = _by_wrk(cluster, logins, seconds)
+        throughput = _by_wrk(cluster, logins, seconds)
         burst_seconds, other_seconds = asyncio.run(_burst(cluster, server, logins))
-    return (
-        f"{pace}\n  {USERS} simultaneous logins with {DIRECTORY_DELAY_SECONDS * 1e3:.0f} ms for each call to the directory: "
-        f"{burst_seconds:.2f} s; the slowest other request took {other_seconds * 1e3:.0f} ms"
-    )
+    burst = f"{USERS} ldap logins at once, {DIRECTORY_DELAY_SECONDS * 1e3:.0f} ms per LDAP call"
+    row = (burst, burst_seconds * 1e3, other_seconds * 1e3)
+    return throughput, Table(("burst", "all done, ms", "slowest other request, ms"), [row])
 
 
 async def _burst(cluster: Cluster, server: Slapd, logins: Sequence[tuple[str, Any]]) -> tuple[float, float]:
@@ -154,7 +154,7 @@ async def _burst(cluster: Cluster, server: Slapd, logins: Sequence[tuple[str, An
         return time.perf_counter() - began, max(reads)
 
 
-def _by_wrk(cluster: Cluster, logins: Sequence[tuple[str, Any]], seconds: int) -> Pace:
+def _by_wrk(cluster: Cluster, logins: Sequence[tuple[str, Any]], seconds: int) -> Throughput:
     leader = cluster.leader
     with ThreadPoolExecutor(CLIENTS) as threads:  # The first login of a user also creates an entity.
         list(
@@ -164,8 +164,8 @@ def _by_wrk(cluster: Cluster, logins: Sequence[tuple[str, Any]], seconds: int) -
         )
     targets = [Target("POST", f"auth/{path}", json.dumps(fields)) for path, fields in logins]
     before = cluster.usage().cpu_seconds
-    done = load.run(leader.address, targets, Way(CLIENTS, seconds), token="")
-    return Pace(done.rate, (cluster.usage().cpu_seconds - before) / done.requests * 1e6)
+    done = load.run(leader.address, targets, LoadOptions(CLIENTS, seconds), token="")
+    return Throughput(done.rate, (cluster.usage().cpu_seconds - before) / done.requests * 1e6)
 
 
 def _by_threads(
@@ -173,7 +173,7 @@ def _by_threads(
     connect: Callable[[], http.client.HTTPConnection],
     log_in: Callable[[http.client.HTTPConnection], object],
     seconds: int,
-) -> Pace:
+) -> Throughput:
     before, began = cluster.usage().cpu_seconds, time.perf_counter()
 
     def work(_: int) -> int:
@@ -186,15 +186,15 @@ def _by_threads(
 
     with ThreadPoolExecutor(THREADS) as threads:
         count = sum(threads.map(work, range(THREADS)))
-    return Pace(count / (time.perf_counter() - began), (cluster.usage().cpu_seconds - before) / count * 1e6)
+    return Throughput(count / (time.perf_counter() - began), (cluster.usage().cpu_seconds - before) / count * 1e6)
 
 
-def _ask(connection: http.client.HTTPConnection, method: str, path: str, fields: Any = None) -> Any:
+def _request(connection: http.client.HTTPConnection, method: str, path: str, fields: Any = None) -> Any:
     connection.request(method, f"/v1/auth/{path}", json.dumps(fields).encode() if fields else None)
     response = connection.getresponse()
-    answer = json.load(response)
-    assert response.status == 200, answer
-    return answer
+    body = json.load(response)
+    assert response.status == 200, body
+    return body
 
 
 def _enable(cluster: Cluster, method: str, records: dict[str, Any]) -> None:
@@ -211,36 +211,32 @@ def _provider() -> Iterator[IdentityProvider]:
         yield provider
 
 
-@contextlib.contextmanager
-def _cluster(program: Program, base_port: int, *, has_tls: bool = False) -> Iterator[Cluster]:
-    with (
-        tempfile.TemporaryDirectory(prefix="conclave-bench-") as directory,
-        Cluster(program, Path(directory), base_port=base_port, has_tls=has_tls) as cluster,
-    ):
-        yield cluster
+_SINGLE_FIGURES: Final = {"oidc": _oidc, "kubernetes": _kubernetes, "cert": _cert, "radius": _radius}
+METHODS: Final = ("jwt", *_SINGLE_FIGURES, "ldap")
 
 
-METHODS: Final[dict[str, Callable[[Cluster, int], Pace | str]]] = {
-    "jwt": _jwt,
-    "oidc": _oidc,
-    "kubernetes": _kubernetes,
-    "cert": _cert,
-    "ldap": _ldap,
-    "radius": _radius,
-}
+def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
+    rows, bursts = list[Row](), []
+    with temporary_cluster(ALL_CORES, arguments.base_port) as cluster:
+        for method in arguments.methods:
+            if method == "jwt":
+                rows += _jwt(cluster, arguments.seconds)
+            elif method == "ldap":
+                throughput, burst = _ldap(cluster, arguments.seconds)
+                rows.append(_row(method, throughput))
+                bursts.append(burst)
+            else:
+                rows.append(_row(method, _SINGLE_FIGURES[method](cluster, arguments.seconds)))
+    return {"tables": [Table(("auth method", "logins/s", "OpenBao", "ratio", "CPU, µs"), rows), *bursts]}
 
 
 def main() -> None:
-    """Measure the chosen methods, and print the results."""
-    parser = argparse.ArgumentParser(prog="python -m bench.logins", description="Measure logins.")
+    """Run the benchmark."""
+    parser = results.new_parser("bench.logins", __doc__)
     parser.add_argument("--methods", nargs="+", choices=METHODS, default=list(METHODS), help="auth methods (all)")
     parser.add_argument("--seconds", type=int, default=3, help="duration of each measurement (3)")
     parser.add_argument("--base-port", type=int, default=BASE_PORT, help=f"first port of the nodes ({BASE_PORT})")
-    chosen = parser.parse_args()
-    signal.signal(signal.SIGTERM, lambda number, _frame: sys.exit(128 + number))  # ends the nodes as well
-    with _cluster(ALL_CORES, chosen.base_port) as cluster:
-        for method in chosen.methods:
-            print(f"{method}: {METHODS[method](cluster, chosen.seconds)}", flush=True)
+    results.run("logins", parser.parse_args(), _measure, ALL_CORES.workers)
 
 
 if __name__ == "__main__":

@@ -2,16 +2,16 @@
 
 import argparse
 import statistics
-import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from bench.harness import load
-from bench.harness.load import Target, Way
-from bench.harness.nodes import BESIDE_PORTS_LATER, CONCLAVE, Cluster, NodeProcess
+from bench.harness.load import LoadOptions, Target
+from bench.harness.nodes import CONCLAVE, SECOND_CLUSTER_OFFSET, Cluster, NodeProcess, temporary_cluster
+from bench.reporting import results
+from bench.reporting.tables import Table
 from bench.suite import events
 
 BASE_PORT: Final = 23_700
@@ -33,7 +33,7 @@ def _fill(cluster: Cluster, leader: NodeProcess, number: int) -> None:
         cluster.request("POST", f"n{number}/sys/{path}", {"type": kind}, node=leader)
 
 
-def _measure(cluster: Cluster, count: int, seconds: int) -> dict[str, float]:
+def _run_round(cluster: Cluster, count: int, seconds: int) -> dict[str, float]:
     targets = {
         "read in the root namespace": Target("GET", "secret/data/a"),
         "read in one namespace": Target("GET", "n0/secret/data/a"),
@@ -43,7 +43,7 @@ def _measure(cluster: Cluster, count: int, seconds: int) -> dict[str, float]:
     leader, figures = cluster.leader, {}
     for name, target in targets.items():
         before = leader.usage().cpu_seconds
-        done = load.run(leader.address, [target], Way(CONNECTIONS, seconds), token=cluster.root_token)
+        done = load.run(leader.address, [target], LoadOptions(CONNECTIONS, seconds), token=cluster.root_token)
         figures[f"{name}, µs of the leader's CPU"] = (leader.usage().cpu_seconds - before) / done.requests * 1e6
     figures["standby unsealed, until it serves, ms"] = _unseal(cluster) * 1e3
     for each in events.fail_over([cluster], 1, lambda _: None):
@@ -61,28 +61,32 @@ def _unseal(cluster: Cluster) -> float:
     return time.monotonic() - began
 
 
-def main() -> None:
-    """Measure, and print a table."""
-    parser = argparse.ArgumentParser(prog="python -m bench.namespaces", description=__doc__)
-    parser.add_argument("--count", type=int, default=10_000, help="namespaces (10000)")
-    parser.add_argument("--seconds", type=int, default=1, help="duration of each load (1)")
-    parser.add_argument("--rounds", type=int, default=5, help="rounds, in which the two clusters take turns (5)")
-    parser.add_argument("--base-port", type=int, default=BASE_PORT, help=f"the first loopback port ({BASE_PORT})")
-    chosen = parser.parse_args()
+def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
     with (
-        tempfile.TemporaryDirectory(prefix="conclave-bench-") as directory,
-        tempfile.TemporaryDirectory(prefix="conclave-bench-") as other_directory,
-        Cluster(CONCLAVE, Path(directory), base_port=chosen.base_port) as small,
-        Cluster(CONCLAVE, Path(other_directory), base_port=chosen.base_port + BESIDE_PORTS_LATER) as large,
+        temporary_cluster(CONCLAVE, arguments.base_port) as small,
+        temporary_cluster(CONCLAVE, arguments.base_port + SECOND_CLUSTER_OFFSET) as large,
     ):
-        sized = ((small, 1), (large, chosen.count))
+        sized = ((small, 1), (large, arguments.count))
         for cluster, count in sized:
             _prepare(cluster, count)
-        rounds = [[_measure(cluster, count, chosen.seconds) for cluster, count in sized] for _ in range(chosen.rounds)]
-    print(f"| | 1 namespace | {chosen.count:,} namespaces |\n|---|---|---|")
-    for name in rounds[0][0]:
-        few, many = (statistics.median(each[name] for each in side) for side in zip(*rounds, strict=True))
-        print(f"| {name} | {few:.0f} | {many:.0f} |")
+        rounds = [
+            [_run_round(cluster, count, arguments.seconds) for cluster, count in sized] for _ in range(arguments.rounds)
+        ]
+    rows = [
+        (name, *(statistics.median(each[name] for each in side) for side in zip(*rounds, strict=True)))
+        for name in rounds[0][0]
+    ]
+    return {"tables": [Table(("figure", "1 namespace", f"{arguments.count:,} namespaces"), rows)]}
+
+
+def main() -> None:
+    """Run the benchmark."""
+    parser = results.new_parser("bench.namespaces", __doc__)
+    parser.add_argument("--count", type=int, default=10_000, help="namespaces (10000)")
+    parser.add_argument("--seconds", type=int, default=1, help="duration of each load (1)")
+    parser.add_argument("--rounds", type=int, default=5, help="rounds, in which the two clusters alternate (5)")
+    parser.add_argument("--base-port", type=int, default=BASE_PORT, help=f"the first loopback port ({BASE_PORT})")
+    results.run("namespaces", parser.parse_args(), _measure, CONCLAVE.workers)
 
 
 if __name__ == "__main__":

@@ -6,14 +6,13 @@ py-spy samples one of three nodes with a single worker. A library's time counts 
 import re
 import subprocess
 import sys
-import tempfile
 from collections import Counter
 from pathlib import Path
 from typing import Final
 
-from bench.harness.nodes import CONCLAVE, Cluster
+from bench.harness.nodes import CONCLAVE, Cluster, temporary_cluster
 from bench.harness.preparing import Prepared, Setting, prepare
-from bench.reporting.report import Table
+from bench.reporting.tables import Table
 from bench.suite.operations import MAIN_OPERATIONS, Operation, measure
 
 BASE_PORT: Final = 22_800
@@ -50,10 +49,7 @@ def _row(operation: Operation, cluster: Cluster, prepared: Prepared) -> tuple[st
 
 def main() -> None:
     """Print the table."""
-    with (
-        tempfile.TemporaryDirectory(prefix="conclave-bench-") as directory,
-        Cluster(CONCLAVE, Path(directory), base_port=BASE_PORT) as cluster,
-    ):
+    with temporary_cluster(CONCLAVE, BASE_PORT) as cluster:
         prepared = prepare(cluster, Setting.PLAIN)
         print(Table(("operation", *PARTS), [_row(each, cluster, prepared) for each in MAIN_OPERATIONS]).as_markdown())
 

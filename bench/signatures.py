@@ -1,25 +1,25 @@
-"""`python -m bench.signatures`: signatures, encryptions and SSH certificates per second, beside OpenBao in the same run.
+"""Signatures, encryptions and SSH certificates per second, beside OpenBao in the same run.
 
-Each server runs as a cluster of three nodes, and they take turns. Every operation is measured twice: with all clients at the
+Each server runs as a cluster of three nodes, and they alternate. Every operation is measured twice: with all clients at the
 leader, and with the clients spread over all nodes, as a load balancer does. The processor time is that of all three nodes.
 """
 
 import argparse
 import json
 import statistics
-import tempfile
 from collections.abc import Sequence
 from contextlib import ExitStack
 from functools import partial
-from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from bench.harness import load
-from bench.harness.load import Target, Way
-from bench.harness.nodes import ALL_CORES, BESIDE_PORTS_LATER, OPENBAO, Cluster
+from bench.harness.load import LoadOptions, Target
+from bench.harness.nodes import ALL_CORES, OPENBAO, SECOND_CLUSTER_OFFSET, Cluster, temporary_cluster
 from bench.harness.preparing import until_done
+from bench.reporting import results
+from bench.reporting.tables import Row, Table, compared
 from conclave.engines.ssh.keys import public_line
 
 BASE_PORT: Final = 22_520
@@ -63,17 +63,18 @@ def _is_served(cluster: Cluster, target: Target) -> bool:
     )
 
 
-def _measure(cluster: Cluster, target: Target, seconds: int, *, is_spread: bool) -> Figures:
+def _run_round(cluster: Cluster, target: Target, seconds: int, *, is_spread: bool) -> Figures:
     nodes = cluster.nodes if is_spread else [cluster.leader]
-    way = Way(CLIENTS // len(nodes), seconds)
+    options = LoadOptions(CLIENTS // len(nodes), seconds)
     before = cluster.usage().cpu_seconds
     with ExitStack() as stack:
         started = [
-            stack.enter_context(load.running(node.address, [target], way, token=cluster.root_token)) for node in nodes
+            stack.enter_context(load.running(node.address, [target], options, token=cluster.root_token))
+            for node in nodes
         ]
         loads = [each.wait(seconds + 60) for each in started]
     used = cluster.usage().cpu_seconds - before
-    _is_served(cluster, target)  # waits behind abandoned requests, which would slow down the next turn
+    _is_served(cluster, target)  # waits behind abandoned requests, which would slow down the next round
     return Figures(sum(each.rate for each in loads), used * 1e6 / sum(each.requests for each in loads))
 
 
@@ -81,37 +82,49 @@ def _median(rounds: Sequence[Figures]) -> Figures:
     return Figures(*map(statistics.median, zip(*rounds, strict=True)))
 
 
-def _row(clusters: Sequence[Cluster], name: str, seconds: int, rounds: int, *, is_spread: bool) -> str:
-    turns = [
-        [_measure(each, OPERATIONS[name], seconds, is_spread=is_spread) for each in clusters] for _ in range(rounds)
+def _cells(clusters: Sequence[Cluster], target: Target, arguments: argparse.Namespace, *, is_spread: bool) -> Row:
+    rounds = [
+        [_run_round(each, target, arguments.seconds, is_spread=is_spread) for each in clusters]
+        for _ in range(arguments.rounds)
     ]
-    own, peer = map(_median, zip(*turns, strict=True))
-    return (
-        f"| {name} | {'all nodes' if is_spread else 'leader'} | {own.rate:,.0f} | {peer.rate:,.0f} "
-        f"| {own.rate / peer.rate:.1f} | {own.cpu_microseconds:,.0f} / {peer.cpu_microseconds:,.0f} |"
-    )
+    own, peer = map(_median, zip(*rounds, strict=True))
+    cells = compared(own.rate, peer.rate)
+    return cells if is_spread else (*cells, own.cpu_microseconds)
 
 
-def main() -> None:
-    """Measure the operations, and print a table."""
-    parser = argparse.ArgumentParser(prog="python -m bench.signatures", description="Compare signing with OpenBao.")
-    parser.add_argument("--seconds", type=int, default=2, help="length of each measurement (2)")
-    parser.add_argument("--rounds", type=int, default=1, help="measurements, of which the median counts (1)")
-    parser.add_argument("--only", default="", help="only operations with this text in their name")
-    chosen = parser.parse_args()
+def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
     with (
-        tempfile.TemporaryDirectory(prefix="conclave-bench-") as own_directory,
-        tempfile.TemporaryDirectory(prefix="conclave-bench-") as peer_directory,
-        Cluster(ALL_CORES, Path(own_directory), base_port=BASE_PORT) as own,
-        Cluster(OPENBAO, Path(peer_directory), base_port=BASE_PORT + BESIDE_PORTS_LATER) as peer,
+        temporary_cluster(ALL_CORES, BASE_PORT) as own,
+        temporary_cluster(OPENBAO, BASE_PORT + SECOND_CLUSTER_OFFSET) as peer,
     ):
         _prepare(own)
         _prepare(peer)
-        print("| operation | clients at | Conclave, per s | OpenBao, per s | ratio | processor, µs each |")
-        print("|---|---|--:|--:|--:|--:|")
-        for name in (name for name in OPERATIONS if chosen.only in name):
-            for is_spread in (False, True):
-                print(_row((own, peer), name, chosen.seconds, chosen.rounds, is_spread=is_spread), flush=True)
+        cells = partial(_cells, (own, peer), arguments=arguments)
+        rows = [
+            (name, *cells(target, is_spread=False), *cells(target, is_spread=True))
+            for name, target in OPERATIONS.items()
+            if arguments.only in name
+        ]
+    heads = (
+        "operation",
+        "at the leader, per s",
+        "OpenBao",
+        "ratio",
+        "CPU, µs",
+        "at all nodes, per s",
+        "OpenBao",
+        "ratio",
+    )
+    return {"tables": [Table(heads, rows)]}
+
+
+def main() -> None:
+    """Run the benchmark."""
+    parser = results.new_parser("bench.signatures", __doc__)
+    parser.add_argument("--seconds", type=int, default=2, help="length of each measurement (2)")
+    parser.add_argument("--rounds", type=int, default=1, help="measurements, of which the median counts (1)")
+    parser.add_argument("--only", default="", help="only operations whose name contains this")
+    results.run("signatures", parser.parse_args(), _measure, ALL_CORES.workers)
 
 
 if __name__ == "__main__":

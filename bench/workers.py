@@ -1,10 +1,10 @@
-"""`python -m bench.workers`: the gain and the cost of worker processes, on single nodes.
+"""The gain and the cost of worker processes, on single nodes.
 
 * **Pairs**: one node with two workers, against two nodes with one each that run side by side.
 * **Scaling**: processor time and memory with more and more workers, on the cores that the machine has.
 * **Entries**: the time that a worker needs to follow the log, in this process.
 
-All candidates take turns, and each figure is the median of the rounds.
+The candidates alternate, and each figure is the median of the rounds.
 """
 
 import argparse
@@ -12,19 +12,17 @@ import contextlib
 import mmap
 import os
 import statistics
-import tempfile
 import time
 from collections.abc import Iterator, Sequence
-from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from msgspec import structs
 
-from bench.harness import load, noise
-from bench.harness.load import Way
-from bench.harness.nodes import Cluster, children_of, own_bytes, usage_of, with_workers
+from bench.harness import load
+from bench.harness.load import LoadOptions
+from bench.harness.nodes import Cluster, children_of, own_bytes, temporary_cluster, usage_of, with_workers
 from bench.harness.preparing import MANY, Prepared, Setting, prepare
-from bench.reporting import report
+from bench.reporting import results
 from bench.reporting.workers_page import READ, WRITE, section
 from bench.suite.operations import OPERATIONS
 from conclave.storage.state.memory import MemoryState
@@ -55,7 +53,7 @@ class Node(NamedTuple):
         return process.pid
 
 
-class Pace(NamedTuple):
+class Throughput(NamedTuple):
     """Requests per second, and processor time per request."""
 
     rate: float
@@ -66,15 +64,12 @@ class Pace(NamedTuple):
 @contextlib.contextmanager
 def _node(workers: int, port: int) -> Iterator[tuple[Node, int]]:
     """Yield a node, and the memory that it took before its first request."""
-    with (
-        tempfile.TemporaryDirectory(prefix="conclave-bench-") as directory,
-        Cluster(with_workers(str(workers)), Path(directory), base_port=port, size=1) as cluster,
-    ):
+    with temporary_cluster(with_workers(str(workers)), port, size=1) as cluster:
         idle_bytes = cluster.usage().resident_bytes
         yield Node(cluster, prepare(cluster, Setting.PLAIN)), idle_bytes
 
 
-def _pace(nodes: Sequence[Node], name: str, way: Way) -> Pace:
+def _throughput(nodes: Sequence[Node], name: str, options: LoadOptions) -> Throughput:
     """Run a load generator for each of the nodes at the same time; a node may be named twice."""
     operation = next(each for each in OPERATIONS if each.name == name)
     if name == WRITE:  # with the usual 1,000 names, hundreds of connections would mostly measure conflicts
@@ -89,27 +84,34 @@ def _pace(nodes: Sequence[Node], name: str, way: Way) -> Pace:
     with contextlib.ExitStack() as stack:
         started = [
             stack.enter_context(
-                load.running(cluster.nodes[0].address, operation.targets, way, token=prepared.tokens[operation.asks_as])
+                load.running(
+                    cluster.nodes[0].address, operation.targets, options, token=prepared.tokens[operation.caller]
+                )
             )
             for cluster, prepared in nodes
         ]
-        loads = [each.wait(way.seconds + 60) for each in started]
+        loads = [each.wait(options.seconds + 60) for each in started]
     requests = sum(each.requests for each in loads)
     spent = ((now - then) * 1e6 / requests for now, then in zip(used(), before, strict=True))
-    return Pace(sum(each.rate for each in loads), *spent)
+    return Throughput(sum(each.rate for each in loads), *spent)
 
 
-def _in_turns(candidates: Sequence[tuple[Sequence[Node], Way]], name: str, rounds: int) -> list[dict[str, float]]:
-    turns = [[_pace(nodes, name, way) for nodes, way in candidates] for _ in range(rounds)]
-    return [Pace(*map(statistics.median, zip(*paces, strict=True)))._asdict() for paces in zip(*turns, strict=True)]
+def _alternating(
+    candidates: Sequence[tuple[Sequence[Node], LoadOptions]], name: str, rounds: int
+) -> list[dict[str, float]]:
+    taken = [[_throughput(nodes, name, options) for nodes, options in candidates] for _ in range(rounds)]
+    return [
+        Throughput(*map(statistics.median, zip(*medians, strict=True)))._asdict()
+        for medians in zip(*taken, strict=True)
+    ]
 
 
 def _scaling(nodes: Sequence[Node], name: str, rounds: int, seconds: int) -> list[dict[str, float]]:
-    ways = [Way(max(64, CONNECTIONS_PER_WORKER * count), seconds) for count in COUNTS]
-    paces = _in_turns([([node], way) for node, way in zip(nodes, ways, strict=True)], name, rounds)
+    loads = [LoadOptions(max(64, CONNECTIONS_PER_WORKER * count), seconds) for count in COUNTS]
+    medians = _alternating([([node], options) for node, options in zip(nodes, loads, strict=True)], name, rounds)
     return [
-        pace | {"worker_bytes": max(map(own_bytes, children_of(node.pid)), default=0)}
-        for node, pace in zip(nodes, paces, strict=True)
+        throughput | {"worker_bytes": max(map(own_bytes, children_of(node.pid)), default=0)}
+        for node, throughput in zip(nodes, medians, strict=True)
     ]
 
 
@@ -130,13 +132,16 @@ def _entry_microseconds() -> tuple[float, float]:
     return (published - began) * 1e6 / ENTRIES, (time.process_time() - published) * 1e6 / ENTRIES
 
 
-def measure(rounds: int, seconds: int) -> dict[str, Any]:
-    """Return all figures."""
+def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
+    rounds, seconds = arguments.rounds, arguments.seconds
     with contextlib.ExitStack() as stack:
         started = [stack.enter_context(_node(count, BASE_PORT + 2 * n)) for n, count in enumerate((*COUNTS, 1))]
         *nodes, twin = (node for node, _ in started)
-        way = Way(2 * CONNECTIONS_PER_WORKER, seconds)
-        pairs = {name: _in_turns([([nodes[1]] * 2, way), ([nodes[0], twin], way)], name, rounds) for name in PAIRED}
+        options = LoadOptions(2 * CONNECTIONS_PER_WORKER, seconds)
+        pairs = {
+            name: _alternating([([nodes[1]] * 2, options), ([nodes[0], twin], options)], name, rounds)
+            for name in PAIRED
+        }
         scaling = {name: _scaling(nodes, name, rounds, seconds) for name in (READ, WRITE)}
     entry = [statistics.median(each) for each in zip(*(_entry_microseconds() for _ in range(rounds)), strict=True)]
     idle_bytes = [size for _, size in started[:-1]]
@@ -144,21 +149,11 @@ def measure(rounds: int, seconds: int) -> dict[str, Any]:
 
 
 def main() -> None:
-    """Measure, print the results, and store them."""
-    parser = argparse.ArgumentParser(prog="python -m bench.workers", description="Measure worker processes.")
+    """Run the benchmark."""
+    parser = results.new_parser("bench.workers", __doc__)
     parser.add_argument("--rounds", type=int, default=5, help="measurements, of which the median counts (5)")
     parser.add_argument("--seconds", type=int, default=2, help="length of each measurement (2)")
-    parser.add_argument("--noisy", action="store_true", help="measure although the machine is busy; store nothing")
-    chosen = parser.parse_args()
-    try:
-        if not chosen.noisy:
-            noise.demand_quiet()
-    except noise.TooNoisy as error:
-        raise SystemExit(str(error)) from None
-    figures = measure(chosen.rounds, chosen.seconds)
-    print(section(figures))
-    if not chosen.noisy:
-        print(f"written to {report.save('workers', report.machine(), workers=[figures])}")
+    print(section(results.run("workers", parser.parse_args(), _measure, f"{COUNTS[0]} to {COUNTS[-1]}").figures))
 
 
 if __name__ == "__main__":

@@ -20,11 +20,11 @@ from msgspec import Struct
 _SCRIPT: Final = """\
 local kinds, order, step, tokens = {{}}, {{}}, 0, {{}}
 local headers = {{ ["X-Vault-Token"] = "{token}", ["Content-Type"] = "application/json" {more_headers} }}
-local function add(method, path, body, count, first, weight, in_turn)
-  local made = wrk.format(method, "/v1/" .. path, headers, body)
-  local from, to = string.find(made, "{{n}}", 1, true)
-  local kind = {{ head = made, tail = nil, first = first, last = first + count - 1, at = in_turn and first }}
-  if from then kind.head, kind.tail = string.sub(made, 1, from - 1), string.sub(made, to + 1) end
+local function add(method, path, body, count, first, weight, is_sequential)
+  local request = wrk.format(method, "/v1/" .. path, headers, body)
+  local from, to = string.find(request, "{{n}}", 1, true)
+  local kind = {{ head = request, tail = nil, first = first, last = first + count - 1, at = is_sequential and first }}
+  if from then kind.head, kind.tail = string.sub(request, 1, from - 1), string.sub(request, to + 1) end
   kinds[#kinds + 1] = kind
   for _ = 1, weight do order[#order + 1] = #kinds end
 end
@@ -63,7 +63,7 @@ _CLOSE: Final = ', ["Connection"] = "close"'
 
 
 class LoadFailed(Exception):
-    """The load could not be generated, or was answered with errors."""
+    """The load could not be generated, or got error responses."""
 
 
 class Target(Struct, frozen=True):
@@ -71,8 +71,8 @@ class Target(Struct, frozen=True):
 
     Attributes:
         path: below /v1/; "{n}" is a number from `first` to `first + count - 1`, random for each request.
-        in_turn: use the numbers in order instead, and start again after the last.
-        body: the JSON text of a write; empty for none.
+        is_sequential: use the numbers in order instead, and start again after the last.
+        body: the JSON body of a write; empty for none.
         weight: its share of the requests, if there are several targets.
     """
 
@@ -82,7 +82,7 @@ class Target(Struct, frozen=True):
     count: int = 1
     first: int = 0
     weight: int = 1
-    in_turn: bool = False
+    is_sequential: bool = False
 
 
 class Load(Struct, frozen=True):
@@ -101,7 +101,7 @@ class Load(Struct, frozen=True):
         return self.requests / self.seconds
 
 
-class Way(Struct, frozen=True):
+class LoadOptions(Struct, frozen=True):
     """How to send the requests.
 
     Attributes:
@@ -151,8 +151,8 @@ class Running:
 
 
 @contextlib.contextmanager
-def running(address: str, targets: Sequence[Target], way: Way, *, token: str) -> Iterator[Running]:
-    """Load one node in the background, at most for the time in `way`.
+def running(address: str, targets: Sequence[Target], options: LoadOptions, *, token: str) -> Iterator[Running]:
+    """Load one node in the background, at most for the time in `options`.
 
     Raises:
         LoadFailed: wrk is not installed.
@@ -161,9 +161,19 @@ def running(address: str, targets: Sequence[Target], way: Way, *, token: str) ->
         raise LoadFailed("wrk is not installed: scripts/bench installs it")
     with tempfile.TemporaryDirectory(prefix="conclave-bench-") as directory:
         file = Path(directory) / "load.lua"
-        file.write_text(_script(targets, way, token))
+        file.write_text(_script(targets, options, token))
         process = subprocess.Popen(
-            ["wrk", "-t1", f"-c{way.connections}", f"-d{way.seconds}s", "--timeout", "20s", "-s", str(file), address],
+            [
+                "wrk",
+                "-t1",
+                f"-c{options.connections}",
+                f"-d{options.seconds}s",
+                "--timeout",
+                "20s",
+                "-s",
+                str(file),
+                address,
+            ],
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             text=True,
@@ -175,14 +185,14 @@ def running(address: str, targets: Sequence[Target], way: Way, *, token: str) ->
             load.kill()
 
 
-def run(address: str, targets: Sequence[Target], way: Way, *, token: str) -> Load:
+def run(address: str, targets: Sequence[Target], options: LoadOptions, *, token: str) -> Load:
     """Load one node, and return the results.
 
     Raises:
         LoadFailed: wrk is not installed, or a response was an error.
     """
-    with running(address, targets, way, token=token) as load:
-        return load.wait(way.seconds + 60)
+    with running(address, targets, options, token=token) as load:
+        return load.wait(options.seconds + 60)
 
 
 def _understood(out: str, what: str) -> Load:
@@ -192,7 +202,7 @@ def _understood(out: str, what: str) -> Load:
             f"{what}: {figures['bad_status']} rejected, {figures['failed']} failed of {figures['requests']}"
         )
     if not figures["requests"]:
-        raise LoadFailed(f"{what}: nothing was answered")
+        raise LoadFailed(f"{what}: no request got a response")
     return Load(
         requests=figures["requests"],
         seconds=figures["seconds"],
@@ -203,16 +213,16 @@ def _understood(out: str, what: str) -> Load:
     )
 
 
-def _script(targets: Sequence[Target], way: Way, token: str) -> str:
+def _script(targets: Sequence[Target], options: LoadOptions, token: str) -> str:
     lines = [
         f"  add({json.dumps(target.method)}, {json.dumps(target.path)}, "
         f"{json.dumps(target.body) if target.body else 'nil'}, "
-        f"{target.count}, {target.first}, {target.weight}, {json.dumps(target.in_turn)})"
+        f"{target.count}, {target.first}, {target.weight}, {json.dumps(target.is_sequential)})"
         for target in targets
     ]
     return _SCRIPT.format(
         token=token,
-        more_headers="" if way.keeps_alive else _CLOSE,
+        more_headers="" if options.keeps_alive else _CLOSE,
         targets="\n".join(lines),
-        response=_TAKE_TOKENS if way.revokes else "",
+        response=_TAKE_TOKENS if options.revokes else "",
     )

@@ -18,8 +18,9 @@ import signal
 import ssl
 import subprocess
 import sys
+import tempfile
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Final, Self
@@ -33,7 +34,7 @@ START_SECONDS_MAX: Final = 60.0
 POLL_SECONDS: Final = 0.02
 REQUEST_SECONDS_MAX: Final = 30.0
 PORTS_OF_A_NODE: Final = 2
-BESIDE_PORTS_LATER: Final = 50
+SECOND_CLUSTER_OFFSET: Final = 50
 """Offset of the ports of a second cluster."""
 _CONFIG: Final = """\
 api_addr     = "{scheme}://127.0.0.1:{api}"
@@ -44,7 +45,7 @@ unsafe_allow_api_audit_creation = true
 storage "raft" {{
   path    = "{data}"
   node_id = "node-{number}"
-{asked}}}
+{retry_join}}}
 
 listener "tcp" {{
   address         = "127.0.0.1:{api}"
@@ -67,6 +68,7 @@ class Program(Struct, frozen=True):
 
     name: str
     command: tuple[str, ...]
+    workers: str = os.environ.get("VAULT_WORKERS", "1")
 
 
 def _beside_python(name: str) -> str:
@@ -77,13 +79,15 @@ CONCLAVE: Final = Program("conclave", (_beside_python("conclave"), "server"))
 OPENBAO: Final = Program("openbao", (_beside_python("bao"), "server"))
 
 
-def with_workers(workers: str) -> Program:
+def with_workers(workers: str, name: str = CONCLAVE.name) -> Program:
     """Return Conclave with this value of `workers`."""
-    return Program(CONCLAVE.name, ("env", f"VAULT_WORKERS={workers}", *CONCLAVE.command))
+    return Program(name, ("env", f"VAULT_WORKERS={workers}", *CONCLAVE.command), workers)
 
 
 ALL_CORES: Final = with_workers(os.environ.get("VAULT_WORKERS", "auto"))
 """For comparisons with OpenBao, which uses all cores."""
+ONE_WORKER: Final = with_workers("1", "conclave, one worker")
+"""Conclave's default."""
 
 
 class NotReady(Exception):
@@ -109,7 +113,7 @@ def usage_of(pid: int) -> Usage:
 
 
 def children_of(pid: int) -> list[int]:
-    """Return the processes of a node's workers and their template."""
+    """Return the processes of a node's workers and their fork server."""
     return [int(child) for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
 
 
@@ -141,7 +145,7 @@ def wait_until(what: str, holds: Callable[[], bool], seconds_max: float = START_
     deadline = time.monotonic() + seconds_max
     while not holds():
         if time.monotonic() > deadline:
-            raise NotReady(f"waited {seconds_max:.0f} s in vain for {what}")
+            raise NotReady(f"waited {seconds_max:.0f} s for {what}")
         time.sleep(POLL_SECONDS)  # other processes cannot signal the condition
 
 
@@ -149,7 +153,7 @@ def end_children() -> None:
     """Stop every child of this process, even one whose start was interrupted by a signal."""
     found: list[str] = []
     for children in Path("/proc/self/task").glob("*/children"):
-        with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # that thread has just ended
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # that thread has just exited
             found += children.read_text().split()
     for child in map(int, found):
         with contextlib.suppress(ProcessLookupError, ChildProcessError):
@@ -186,7 +190,7 @@ class NodeProcess:
         self.config = self.directory / "server.hcl"
         self.move(base_port)
 
-    def move(self, base_port: int, asks: Sequence[int] = ()) -> None:
+    def move(self, base_port: int, peers: Sequence[int] = ()) -> None:
         """Use other ports from the next start on; if peers are missing, contact these nodes."""
         self.api_port = base_port + PORTS_OF_A_NODE * self.number
         self.cluster_port = self.api_port + 1
@@ -197,7 +201,7 @@ class NodeProcess:
                 cluster=self.cluster_port,
                 data=self.data,
                 number=self.number,
-                asked="".join(_RETRY_JOIN.format(api=base_port + PORTS_OF_A_NODE * number) for number in asks),
+                retry_join="".join(_RETRY_JOIN.format(api=base_port + PORTS_OF_A_NODE * number) for number in peers),
                 tls=_NO_TLS if self.certificate is None else _TLS.format(directory=self.certificate.parent),
             )
         )
@@ -229,7 +233,7 @@ class NodeProcess:
         self.process.send_signal(number)
 
     def kill(self) -> None:
-        """Kill the process, as a power failure would, and wait for its end."""
+        """Kill the process, as a power failure would, and wait for its exit."""
         if self.process is not None:
             with contextlib.suppress(ProcessLookupError):
                 self.process.kill()
@@ -260,7 +264,7 @@ class NodeProcess:
         """Send one request and return the response.
 
         Raises:
-            OSError: the node is unreachable, or does not answer in time.
+            OSError: the node is unreachable, or does not respond in time.
         """
         connection = self._connection(seconds_max)
         try:
@@ -272,7 +276,7 @@ class NodeProcess:
             response = connection.getresponse()
             return HttpResponse(response.status, dict(response.getheaders()), response.read())
         except http.client.HTTPException as error:
-            raise OSError(f"no whole response: {error}") from error
+            raise OSError(f"incomplete response: {error}") from error
         finally:
             connection.close()
 
@@ -293,7 +297,7 @@ class NodeProcess:
         )
 
 
-def _make_certificate(directory: Path) -> None:
+def _create_certificate(directory: Path) -> None:
     """Create a self-signed certificate for the loopback address, and its key."""
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "bench")])
@@ -334,7 +338,7 @@ class Cluster:
         self.program = program
         self.directory = directory
         if has_tls:
-            _make_certificate(directory)
+            _create_certificate(directory)
         self.nodes = [NodeProcess(program, directory, number, base_port, has_tls=has_tls) for number in range(size)]
         self.unseal_key = ""
         self.root_token = ""
@@ -361,8 +365,8 @@ class Cluster:
         for node in self.nodes:
             self.wait_listening(node)
         first = self.nodes[0]
-        made = first.request("PUT", "sys/init", {"secret_shares": 1, "secret_threshold": 1}).json()
-        self.unseal_key, self.root_token = made["keys_base64"][0], made["root_token"]
+        keys = first.request("PUT", "sys/init", {"secret_shares": 1, "secret_threshold": 1}).json()
+        self.unseal_key, self.root_token = keys["keys_base64"][0], keys["root_token"]
         self.unseal(first)
         self.wait("a leader", lambda: self.health(first) == 200)
         for node in self.nodes[1:]:
@@ -387,14 +391,14 @@ class Cluster:
             node.stop()
 
     def wait_listening(self, node: NodeProcess) -> None:
-        """Wait until a node answers requests."""
+        """Wait until a node serves requests."""
 
-        def responses() -> bool:
+        def responds() -> bool:
             if not node.is_running:
-                raise NotReady(f"node {node.number} ended: {node.log_file.read_text()[-2000:]}")
+                raise NotReady(f"node {node.number} exited: {node.log_file.read_text()[-2000:]}")
             return self.health(node) != 0
 
-        self.wait(f"node {node.number} to listen", responses)
+        self.wait(f"node {node.number} to listen", responds)
 
     def restart(self, node: NodeProcess, *, unseal: bool = True, niceness: int = 0) -> None:
         """Start a stopped node, and unseal it."""
@@ -413,7 +417,7 @@ class Cluster:
     # -- state --
 
     def health(self, node: NodeProcess) -> int:
-        """Return a node's health code; 0 if it does not answer."""
+        """Return a node's health code; 0 if it does not respond."""
         try:
             return node.request("GET", "sys/health", seconds_max=2).status
         except OSError:
@@ -479,3 +483,13 @@ class Cluster:
     def wait(self, what: str, holds: Callable[[], bool], seconds_max: float = START_SECONDS_MAX) -> None:
         """See `wait_until`."""
         wait_until(what, holds, seconds_max)
+
+
+@contextlib.contextmanager
+def temporary_cluster(program: Program, base_port: int, *, size: int = 3, has_tls: bool = False) -> Iterator[Cluster]:
+    """Yield a running cluster in a temporary directory."""
+    with (
+        tempfile.TemporaryDirectory(prefix="conclave-bench-") as directory,
+        Cluster(program, Path(directory), base_port=base_port, size=size, has_tls=has_tls) as cluster,
+    ):
+        yield cluster

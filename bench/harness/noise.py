@@ -40,7 +40,7 @@ class Watch:
         return idle, stolen, max(total, 1)
 
 
-def demand_quiet() -> None:
+def require_quiet() -> None:
     """Measure the machine's load briefly.
 
     Raises:
@@ -51,8 +51,7 @@ def demand_quiet() -> None:
     share = watch.busy_share
     if share > BUSY_SHARE_MAX:
         raise TooNoisy(
-            f"other programs use {share:.0%} of this machine's processors: stop them, or measure all the same "
-            "with --noisy"
+            f"other programs use {share:.0%} of this machine's processors: stop them, or measure anyway with --noisy"
         )
 
 

@@ -9,7 +9,7 @@ from typing import Any, Final
 from msgspec import Struct
 
 from bench.harness import load
-from bench.harness.load import Target, Way
+from bench.harness.load import LoadOptions, Target
 from bench.harness.nodes import Cluster
 
 VALUE: Final = "x" * 100
@@ -109,8 +109,8 @@ def fill(cluster: Cluster, place: str, count: int, *, held: int = 0, body: str =
         chunk = min(chunk, FILL_AT_ONCE_MAX, count - held)
         done = load.run(
             cluster.leader.address,
-            [Target("POST", f"secret/data/{place}/{{n}}", body, count=chunk, first=held, in_turn=True)],
-            Way(FILL_CONNECTIONS, FILL_SECONDS if chunk > FILL_FIRST else math.ceil(FILL_SECONDS / 3)),
+            [Target("POST", f"secret/data/{place}/{{n}}", body, count=chunk, first=held, is_sequential=True)],
+            LoadOptions(FILL_CONNECTIONS, FILL_SECONDS if chunk > FILL_FIRST else math.ceil(FILL_SECONDS / 3)),
             token=cluster.root_token,
         )
         if done.requests >= chunk + FILL_CONNECTIONS:  # all names were written, even without interrupted requests

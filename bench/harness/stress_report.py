@@ -12,7 +12,7 @@ class Check(Struct, frozen=True):
     """One figure.
 
     Attributes:
-        bound: the maximum; None: informative only.
+        bound: the limit; None: informative only.
     """
 
     item: str
@@ -22,20 +22,20 @@ class Check(Struct, frozen=True):
     bound: float | None = None
 
     @property
-    def is_held(self) -> bool:
+    def is_within_limit(self) -> bool:
         """Whether the value is within its limit."""
         return self.bound is None or self.value <= self.bound
 
     def __str__(self) -> str:
-        bound = "" if self.bound is None else f" (at most {self.bound:g}{'' if self.is_held else ': MISSED'})"
+        bound = "" if self.bound is None else f" (limit {self.bound:g}{'' if self.is_within_limit else ': EXCEEDED'})"
         return f"{self.item}: {self.what}: {self.value:.2f} {self.unit}{bound}"
 
 
-def held_to(item: str, what: str, value: float, bound: float, unit: str) -> Check:
+def limited(item: str, what: str, value: float, bound: float, unit: str) -> Check:
     """Return a figure with a limit."""
     return Check(item, what, value, unit, bound)
 
 
-def told(item: str, what: str, value: float, unit: str) -> Check:
+def unlimited(item: str, what: str, value: float, unit: str) -> Check:
     """Return a figure without a limit."""
     return Check(item, what, value, unit)

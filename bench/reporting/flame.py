@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from bench.harness.nodes import Cluster
-from bench.reporting.report import RESULTS
+from bench.reporting.results import RESULTS
 from bench.suite.operations import WARM_UP_SECONDS, Operation
 
 SAMPLES_A_SECOND: Final = 500

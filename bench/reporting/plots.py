@@ -24,7 +24,7 @@ def plot_name(dimension: str) -> str:
 
 def draw(directory: Path, operations: Sequence[dict[str, Any]], growth: Sequence[dict[str, Any]]) -> None:
     """Write all plots to a directory; equal results give identical files."""
-    import matplotlib as mpl  # noqa: PLC0415  # only who draws needs it: scripts/bench installs it
+    import matplotlib as mpl  # noqa: PLC0415  # optional; scripts/bench installs it
 
     mpl.use("svg")
     mpl.rcParams.update(
@@ -43,9 +43,9 @@ def draw(directory: Path, operations: Sequence[dict[str, Any]], growth: Sequence
 
 
 def _ratios(file: Path, operations: Sequence[dict[str, Any]]) -> None:
-    from matplotlib.figure import Figure  # noqa: PLC0415  # only who draws needs it
+    from matplotlib.figure import Figure  # noqa: PLC0415  # optional
 
-    theirs = {each["name"]: each["rate"] for each in operations if each["program"] != "conclave"}
+    theirs = {each["name"]: each["rate"] for each in operations if each["program"] == "openbao"}
     bars = [
         (each["name"], each["rate"] / theirs[each["name"]])
         for each in reversed(operations)
@@ -56,12 +56,12 @@ def _ratios(file: Path, operations: Sequence[dict[str, Any]]) -> None:
     drawn = axes.barh([name for name, _ in bars], [ratio for _, ratio in bars], color="#3b6ea5")
     axes.bar_label(drawn, [f"{ratio:.1f}" for _, ratio in bars], padding=3)
     axes.axvline(1, color="black", linewidth=0.8)
-    axes.set_xlabel("requests a second, as a multiple of OpenBao's")
+    axes.set_xlabel("requests per second, as a multiple of OpenBao's")
     figure.savefig(file, metadata={"Date": None})
 
 
 def _lines(file: Path, dimension: str, points: Sequence[dict[str, Any]]) -> None:
-    from matplotlib.figure import Figure  # noqa: PLC0415  # only who draws needs it
+    from matplotlib.figure import Figure  # noqa: PLC0415  # optional
 
     names = list(points[0]["figures"])
     columns = min(3, len(names))

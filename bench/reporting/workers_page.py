@@ -4,7 +4,7 @@ import textwrap
 from collections.abc import Mapping
 from typing import Any, Final
 
-from bench.reporting.report import Table
+from bench.reporting.tables import Table
 
 READ: Final = "kv-v2 read, leader"
 WRITE: Final = "kv-v2 write, 64 connections"
@@ -17,7 +17,6 @@ def section(figures: Mapping[str, Any]) -> str:
     read, write = (figures["scaling"][name][figures["counts"].index(CORES)] for name in (READ, WRITE))
     writes = min(1e6 / write["main_microseconds"], CORES * 1e6 / write["cpu_microseconds"])
     paragraphs = (
-        "## Workers",
         "One node with two [workers](../guides/operate/workers.md), against two nodes with one each that run side by side:",
         _pairs(figures["pairs"]),
         (
@@ -33,7 +32,7 @@ def section(figures: Mapping[str, Any]) -> str:
             f"**An estimate for {CORES} such cores**, not a measurement. Reads on the leader share no lock and need no "
             f"message. With one core left for the main process, that gives {CORES - 1} / {read['cpu_microseconds']:.0f} µs "
             f"= {round((CORES - 1) * 1e6 / read['cpu_microseconds'], -4):,.0f} reads a second, if the network allows it. "
-            f"Every write takes {write['main_microseconds']:.0f} µs of the main process, so writes end near "
+            f"Every write takes {write['main_microseconds']:.0f} µs of the main process, so writes peak near "
             f"{round(writes, -3):,.0f} a second; replication lowers that."
         ),
     )

@@ -1,4 +1,4 @@
-"""Proposing and committing without a vault: three nodes in one process, and in three.
+"""Proposing and committing without the core: three nodes in one process, and in three.
 
 In one process, the nodes share an event loop, which replaces the network. In three, this process has the leader, each
 follower is `python -m bench.suite.commits NAME PORT DIRECTORY`, and they communicate over TLS like servers. Both have
@@ -92,7 +92,7 @@ async def _leading(directory: Path) -> AsyncIterator[Member]:
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
             )
-            resources.push_async_callback(_end, follower)
+            resources.push_async_callback(_stop_process, follower)
             await _admit(leader, follower, authority_key)
         await until(lambda: is_settled(leader, SIZE))
         yield leader
@@ -132,7 +132,7 @@ async def _stop(member: Member) -> None:
     member.state.close()
 
 
-async def _end(follower: asyncio.subprocess.Process) -> None:
+async def _stop_process(follower: asyncio.subprocess.Process) -> None:
     assert follower.stdin is not None, "it is a pipe"
     follower.stdin.close()
     await follower.wait()

@@ -1,6 +1,6 @@
 """Rare events: a leader fails, a node returns, a node with many leases is unsealed.
 
-Each is repeated for both programs in turns; the results are the median and the maximum in seconds.
+Each is repeated for the programs alternately; the results are the median and the maximum in seconds.
 """
 
 import statistics
@@ -11,7 +11,7 @@ from typing import Final
 from msgspec import Struct
 
 from bench.harness import load
-from bench.harness.load import Target, Way
+from bench.harness.load import LoadOptions, Target
 from bench.harness.nodes import Cluster, NodeProcess
 
 ATTEMPT_SECONDS_MAX: Final = 1.0
@@ -23,7 +23,7 @@ LEASES_CONNECTIONS: Final = 64
 LEASES_SECONDS: Final = 2
 
 
-class Happening(Struct, frozen=True):
+class EventDuration(Struct, frozen=True):
     """The duration of an event with one program, in seconds."""
 
     name: str
@@ -33,7 +33,7 @@ class Happening(Struct, frozen=True):
     rounds: int
 
 
-def fail_over(clusters: Sequence[Cluster], rounds: int, say: Callable[[str], None]) -> list[Happening]:
+def fail_over(clusters: Sequence[Cluster], rounds: int, say: Callable[[str], None]) -> list[EventDuration]:
     """Kill the leader `rounds` times; measure the time until a write on another node, and until the node is back."""
     gaps: list[list[float]] = [[] for _ in clusters]
     returns: list[list[float]] = [[] for _ in clusters]
@@ -42,13 +42,13 @@ def fail_over(clusters: Sequence[Cluster], rounds: int, say: Callable[[str], Non
             gap, back = _kill_leader(cluster)
             gaps[which].append(gap)
             returns[which].append(back)
-    happenings = [
-        *_told("leader killed, until a write is accepted", clusters, gaps),
-        *_told("killed node started, until it serves", clusters, returns),
+    durations = [
+        *_summarise("leader killed, until a write is accepted", clusters, gaps),
+        *_summarise("killed node started, until it serves", clusters, returns),
     ]
-    for each in happenings:
+    for each in durations:
         say(f"{each.name}: {each.program} {each.median_seconds:.2f} s")
-    return happenings
+    return durations
 
 
 def _kill_leader(cluster: Cluster) -> tuple[float, float]:
@@ -86,7 +86,7 @@ def _write_until_done(cluster: Cluster, node: NodeProcess) -> float:
         time.sleep(PAUSE_SECONDS)
 
 
-def restart_elsewhere(cluster: Cluster, ports: Sequence[int], say: Callable[[str], None]) -> Happening:
+def restart_on_other_ports(cluster: Cluster, ports: Sequence[int], say: Callable[[str], None]) -> EventDuration:
     """Kill all nodes, and start and unseal them on other ports, once per base port; measure the time until a write.
 
     Raises:
@@ -109,26 +109,26 @@ def restart_elsewhere(cluster: Cluster, ports: Sequence[int], say: Callable[[str
         for node in cluster.nodes:
             if cluster.request("GET", "secret/data/moved", node=node).json()["data"]["data"] != {"k": str(number)}:
                 raise load.LoadFailed(f"node {node.number} has lost what was written before it was moved")
-    (happening,) = _told("all killed, started on other ports, until a write is accepted", [cluster], [seconds])
-    say(f"{happening.name}: {happening.median_seconds:.2f} s")
-    return happening
+    (duration,) = _summarise("all killed, started on other ports, until a write is accepted", [cluster], [seconds])
+    say(f"{duration.name}: {duration.median_seconds:.2f} s")
+    return duration
 
 
-def unseal(clusters: Sequence[Cluster], leases: int, rounds: int, say: Callable[[str], None]) -> list[Happening]:
-    """Create this many leases on single-node clusters, then restart and unseal them in turns; see `unseal_with_leases`."""
+def unseal(clusters: Sequence[Cluster], leases: int, rounds: int, say: Callable[[str], None]) -> list[EventDuration]:
+    """Create this many leases on single-node clusters, then restart and unseal them alternately; see `unseal_with_leases`."""
     seconds: list[list[float]] = [[] for _ in clusters]
     for number in range(rounds):
         for which, cluster in enumerate(clusters):
             seconds[which].append(unseal_with_leases(cluster, leases if number else 0, leases))
-    happenings = _told(f"unsealed with {leases:,} leases, until it serves", clusters, seconds)
-    for each in happenings:
+    durations = _summarise(f"unsealed with {leases:,} leases, until it serves", clusters, seconds)
+    for each in durations:
         say(f"{each.name}: {each.program} {each.median_seconds:.2f} s")
-    return happenings
+    return durations
 
 
-def _told(name: str, clusters: Sequence[Cluster], seconds: Sequence[Sequence[float]]) -> list[Happening]:
+def _summarise(name: str, clusters: Sequence[Cluster], seconds: Sequence[Sequence[float]]) -> list[EventDuration]:
     return [
-        Happening(name, cluster.program.name, statistics.median(each), max(each), len(each))
+        EventDuration(name, cluster.program.name, statistics.median(each), max(each), len(each))
         for cluster, each in zip(clusters, seconds, strict=True)
     ]
 
@@ -140,8 +140,8 @@ def unseal_with_leases(cluster: Cluster, held: int, leases: int) -> float:
     """
     token = Target("POST", "auth/token/create", '{"ttl":"24h","policies":["default"]}')
     while held < leases:
-        way = Way(LEASES_CONNECTIONS, LEASES_SECONDS)
-        held += load.run(cluster.leader.address, [token], way, token=cluster.root_token).requests
+        options = LoadOptions(LEASES_CONNECTIONS, LEASES_SECONDS)
+        held += load.run(cluster.leader.address, [token], options, token=cluster.root_token).requests
     node = cluster.nodes[0]
     node.stop()
     cluster.restart(node, unseal=False)

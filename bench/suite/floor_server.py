@@ -1,6 +1,6 @@
-"""`python -m bench.suite.floor_server response|http PORT`: parts of a server without a vault.
+"""`python -m bench.suite.floor_server response|http PORT`: parts of a server without the core.
 
-    answer   a fixed answer to any input: the cost of the event loop, the kernel's sockets and Python's callbacks
+    response a fixed response to any input: the cost of the event loop, the kernel's sockets and Python's callbacks
     http     the server's own HTTP connections, with an echo as the handler
 
 It serves a loopback port until it is stopped. The load comes from another process, which would otherwise share its processor
@@ -22,7 +22,7 @@ _RESPONSE: Final = b"HTTP/1.1 200 OK\r\ncontent-type: application/json\r\nconten
 )
 
 
-class _Answering(asyncio.Protocol):
+class _FixedResponse(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast("asyncio.Transport", transport)  # the loop's own class, and no child of this one
 
@@ -32,14 +32,14 @@ class _Answering(asyncio.Protocol):
 
 
 async def _serve(kind: str, port: int) -> None:
-    make = _Answering if kind == "answer" else protocols(Echo())
-    server = await asyncio.get_running_loop().create_server(make, "127.0.0.1", port)
+    factory = _FixedResponse if kind == "response" else protocols(Echo())
+    server = await asyncio.get_running_loop().create_server(factory, "127.0.0.1", port)
     await server.serve_forever()
 
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("kind", choices=("answer", "http"))
+    parser.add_argument("kind", choices=("response", "http"))
     parser.add_argument("port", type=int)
     options = parser.parse_args()
     uvloop.run(_serve(options.kind, options.port))

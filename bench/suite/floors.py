@@ -1,11 +1,11 @@
 """Where a request's time goes: the same load on smaller and smaller parts of a server.
 
-    a response     only an event loop and sockets (`floor_server.py`)
-    HTTP          requests and answers in HTTP, with an echo as the handler
+    a response    only an event loop and sockets (`floor_server.py`)
+    HTTP          HTTP requests and responses, with an echo as the handler
     one node      a complete single-node server
     three nodes   the complete cluster, as in `operations.py`
 
-The processor time of the requested node limits the rate of one event loop: 1,000,000 µs per second. The time of all nodes and
+The processor time of the target node limits the rate of one event loop: 1,000,000 µs per second. The time of all nodes and
 of the load generator limits a machine whose cores they share.
 """
 
@@ -14,21 +14,19 @@ import socket
 import statistics
 import subprocess
 import sys
-import tempfile
 from collections.abc import Callable, Iterator, Sequence
-from pathlib import Path
 from typing import Final
 
 from msgspec import Struct
 
 from bench.harness import load
-from bench.harness.load import Target, Way
-from bench.harness.nodes import CONCLAVE, Cluster, usage_of, wait_until
+from bench.harness.load import LoadOptions, Target
+from bench.harness.nodes import CONCLAVE, temporary_cluster, usage_of, wait_until
 from bench.harness.preparing import Setting, prepare
 from bench.suite.operations import MAIN_OPERATIONS, measure
 
 START_SECONDS_MAX: Final = 20
-KINDS: Final = {"answer": "a response, nothing else", "http": "HTTP, an echo behind"}
+KINDS: Final = {"response": "a response, nothing else", "http": "HTTP, an echo behind"}
 SIZES: Final = {1: "one node", 3: "three nodes"}
 
 
@@ -38,7 +36,7 @@ class Floor(Struct, frozen=True):
     operation: str
     what: str
     rate: float
-    asked_cpu_microseconds: float
+    target_cpu_microseconds: float
     other_cpu_microseconds: float
 
 
@@ -51,12 +49,12 @@ def floors(base_port: int, *, rounds: int, seconds: int, report: Callable[[str],
 
 
 def _bare(kind: str, port: int, rounds: int, seconds: int) -> Floor:
-    target, way = [Target("GET", "secret/data/few/1")], Way(16, seconds)
+    target, options = [Target("GET", "secret/data/few/1")], LoadOptions(16, seconds)
     rates, costs = [], []
     with _serving(kind, port) as process:
         for _ in range(rounds):
             before = usage_of(process.pid)
-            done = load.run(f"http://127.0.0.1:{port}", target, way, token="none")  # noqa: S106  (nobody looks at it)
+            done = load.run(f"http://127.0.0.1:{port}", target, options, token="none")  # noqa: S106  (never checked)
             rates.append(done.rate)
             costs.append((usage_of(process.pid).cpu_seconds - before.cpu_seconds) / done.requests * 1e6)
     return Floor("any", KINDS[kind], statistics.median(rates), statistics.median(costs), 0.0)
@@ -68,7 +66,7 @@ def _serving(kind: str, port: int) -> Iterator[subprocess.Popen[bytes]]:
 
         def listens() -> bool:
             if process.poll() is not None:
-                raise load.LoadFailed(f"the {kind} server has ended")
+                raise load.LoadFailed(f"the {kind} server has exited")
             return _listens(port)
 
         try:
@@ -88,15 +86,12 @@ def _cluster(
 ) -> Sequence[Floor]:
     chosen = [each for each in MAIN_OPERATIONS if size > 1 or not each.on_standby]
     found = []
-    with (
-        tempfile.TemporaryDirectory(prefix="conclave-bench-") as directory,
-        Cluster(CONCLAVE, Path(directory), base_port=base_port, size=size) as cluster,
-    ):
+    with temporary_cluster(CONCLAVE, base_port, size=size) as cluster:
         prepared = [(cluster, prepare(cluster, Setting.PLAIN))]
         for operation in chosen:
             (done,) = measure(operation, prepared, rounds=rounds, seconds=seconds, report=report)
             assert done.cpu_microseconds is not None, "nothing else is done beside these"
-            assert done.asked_cpu_microseconds is not None, "as above"
-            others = done.cpu_microseconds - done.asked_cpu_microseconds
-            found.append(Floor(operation.name, what, done.rate, done.asked_cpu_microseconds, others))
+            assert done.target_cpu_microseconds is not None, "as above"
+            others = done.cpu_microseconds - done.target_cpu_microseconds
+            found.append(Floor(operation.name, what, done.rate, done.target_cpu_microseconds, others))
     return found

@@ -1,4 +1,4 @@
-"""The effect of size: the same operations with an increasing number of one thing.
+"""The effect of size: the same operations while one dimension grows.
 
 `python -m bench --growth secrets=1000,100000 connections=1,1024 nodes=1,3,5` measures each dimension on its own clusters.
 Only this reveals designs whose reads or memory grow with the amount of data.
@@ -13,8 +13,8 @@ from typing import Final
 from msgspec import Struct
 
 from bench.harness import load
-from bench.harness.load import Target, Way
-from bench.harness.nodes import BESIDE_PORTS_LATER, CONCLAVE, Cluster
+from bench.harness.load import LoadOptions, Target
+from bench.harness.nodes import CONCLAVE, SECOND_CLUSTER_OFFSET, Cluster
 from bench.harness.preparing import VALUE, WRITE_BODY, enable, fill
 from bench.suite.events import unseal_with_leases
 
@@ -53,10 +53,10 @@ class Plan(Struct, frozen=True):
 def _secrets(plan: Plan, sizes: Sequence[int]) -> list[Point]:
     """An increasing number of secrets in one directory, with their disk space and the cost of a snapshot.
 
-    A second cluster keeps the smallest number, and is measured in turns, because the machine's speed may change.
+    A second cluster keeps the smallest number, and is measured in alternating rounds, because the machine's speed may change.
     """
     points = []
-    with plan.cluster("secrets") as cluster, plan.cluster("fewest", ports_later=BESIDE_PORTS_LATER) as beside:
+    with plan.cluster("secrets") as cluster, plan.cluster("fewest", ports_later=SECOND_CLUSTER_OFFSET) as beside:
         for each in (cluster, beside):
             enable(each)
         fewest = sizes[0]
@@ -89,9 +89,11 @@ def _reads_and_writes(cluster: Cluster, seconds: int, held: int, beside: Cluster
     few = Target("GET", path, count=fewest)
     reads, writes, reads_beside = [], [], []
     for _ in range(ROUNDS):
-        reads_beside.append(load.run(beside.leader.address, [few], Way(CONNECTIONS, seconds), token=beside.root_token))
-        reads.append(load.run(leader.address, [known], Way(CONNECTIONS, seconds), token=token))
-        writes.append(load.run(leader.address, [written], Way(1, seconds), token=token))
+        reads_beside.append(
+            load.run(beside.leader.address, [few], LoadOptions(CONNECTIONS, seconds), token=beside.root_token)
+        )
+        reads.append(load.run(leader.address, [known], LoadOptions(CONNECTIONS, seconds), token=token))
+        writes.append(load.run(leader.address, [written], LoadOptions(1, seconds), token=token))
     return {
         "read p50, ms": statistics.median(each.p50_ms for each in reads),
         FEWEST_BESIDE: statistics.median(each.p50_ms for each in reads_beside),
@@ -107,10 +109,10 @@ def _values(plan: Plan, sizes: Sequence[int]) -> list[Point]:
         enable(cluster)
         for size in sizes:
             body = f'{{"data":{{"k":"{"x" * size}"}}}}'
-            way = Way(CONNECTIONS, plan.seconds)
+            options = LoadOptions(CONNECTIONS, plan.seconds)
             address, token = cluster.leader.address, cluster.root_token
-            write = load.run(address, [Target("POST", f"secret/data/v{size}/{{n}}", body, 100)], way, token=token)
-            read = load.run(address, [Target("GET", f"secret/data/v{size}/{{n}}", "", 100)], way, token=token)
+            write = load.run(address, [Target("POST", f"secret/data/v{size}/{{n}}", body, 100)], options, token=token)
+            read = load.run(address, [Target("GET", f"secret/data/v{size}/{{n}}", "", 100)], options, token=token)
             points.append(plan.done("bytes a value", size, _two(read, write)))
     return points
 
@@ -135,10 +137,10 @@ def _nodes(plan: Plan, sizes: Sequence[int]) -> list[Point]:
 
 
 def _read_and_write(cluster: Cluster, connections: int, seconds: int) -> tuple[load.Load, load.Load]:
-    address, token, way = cluster.leader.address, cluster.root_token, Way(connections, seconds)
-    read = load.run(address, [Target("GET", f"secret/data/{PLACE}/{{n}}", count=1000)], way, token=token)
+    address, token, options = cluster.leader.address, cluster.root_token, LoadOptions(connections, seconds)
+    read = load.run(address, [Target("GET", f"secret/data/{PLACE}/{{n}}", count=1000)], options, token=token)
     body = f'{{"data":{{"k":"{VALUE}"}}}}'
-    write = load.run(address, [Target("POST", "secret/data/w/{n}", body, 1000)], way, token=token)
+    write = load.run(address, [Target("POST", "secret/data/w/{n}", body, 1000)], options, token=token)
     return read, write
 
 

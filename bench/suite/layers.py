@@ -68,13 +68,13 @@ def _measure(layer: str, name: str, operate: Callable[[], object], operations: i
 
 
 def barrier() -> Iterator[Figure]:
-    """Seal and open records of several sizes."""
+    """Encrypt and decrypt records of several sizes."""
     shield = Barrier(Keyring.generate(0))
     for size in (100, 1024, 65_536):
         plaintext = random.randbytes(size)
         sealed = shield.seal_record(LOCATION, plaintext)
-        yield _measure("barrier", f"seal {size} B", lambda p=plaintext: shield.seal_record(LOCATION, p))  # type: ignore[misc]
-        yield _measure("barrier", f"open {size} B", lambda s=sealed: shield.open_record(LOCATION, s))  # type: ignore[misc]
+        yield _measure("barrier", f"encrypt {size} B", lambda p=plaintext: shield.seal_record(LOCATION, p))  # type: ignore[misc]
+        yield _measure("barrier", f"decrypt {size} B", lambda s=sealed: shield.open_record(LOCATION, s))  # type: ignore[misc]
 
 
 @contextmanager
@@ -104,7 +104,7 @@ def _filled_tree(names: int) -> Iterator[tuple[Overlay, Barrier]]:
 
 
 def tree() -> Iterator[Figure]:
-    """Read, write and list the sealed tree."""
+    """Read, write and list the encrypted tree."""
     with _filled_tree(10_000) as (overlay, shield):
         numbers = [random.randrange(10_000) for _ in range(1000)]
 
@@ -167,7 +167,7 @@ def policy() -> Iterator[Figure]:
     """Check a path against compiled policies."""
     text = "\n".join(f'path "secret/data/team{n}/*" {{ capabilities = ["read"] }}' for n in range(50))
     acl = Acl.compile([parse_policy("bench", text)])
-    yield _measure("policy", "check, 50 rules, remembered", lambda: acl.check("secret/data/team7/x", Operation.READ))
+    yield _measure("policy", "check, 50 rules, cached", lambda: acl.check("secret/data/team7/x", Operation.READ))
 
 
 def token() -> Iterator[Figure]:
@@ -179,7 +179,7 @@ def token() -> Iterator[Figure]:
     view = fake.vault.view(fake.vault.serving_keys(), fake.store.reading())
     tokens, caches = tokens_of(view), fake.pipeline.caches
     yield _measure("token", "lookup", lambda: tokens.lookup(view.area(AREA_TOKENS), text, view.now_ns))
-    yield _measure("token", "lookup, remembered", lambda: tokens.lookup(caches.tokens(view), text, view.now_ns))
+    yield _measure("token", "lookup, cached", lambda: tokens.lookup(caches.tokens(view), text, view.now_ns))
     loop.run_until_complete(serving.__aexit__(None, None, None))
     loop.close()
 
@@ -206,32 +206,32 @@ def http() -> Iterator[Figure]:
     """From a request's bytes to a response's bytes, with only an echo as the handler."""
     body = b'{"data":{"password":"%b"}}' % (b"x" * 100)
     requests = {
-        "parse a read, answer 100 B": _request_bytes("GET", "secret/data/bench"),
-        "parse a write of 100 B, answer": _request_bytes("PUT", "secret/data/bench", body),
+        "parse a read, respond with 100 B": _request_bytes("GET", "secret/data/bench"),
+        "parse a write of 100 B, respond": _request_bytes("PUT", "secret/data/bench", body),
     }
     loop = asyncio.new_event_loop()
     with _connections(loop, Echo()) as clients:
         for name, request in requests.items():
-            ask = partial(_ask_at_once, loop, clients, request)
-            yield _measure("http", name, ask, operations=CLIENTS)
+            send = partial(_send_on_all, loop, clients, request)
+            yield _measure("http", name, send, operations=CLIENTS)
     loop.close()
 
 
-def vault() -> Iterator[Figure]:
+def core() -> Iterator[Figure]:
     """Complete requests, from bytes to bytes: token, policies, engine and barrier; on one node, without sockets and disk.
 
-    Requests come from several connections at once; writes are committed without consensus, in the next turn of the loop.
+    Requests come from several connections at once; writes are committed without consensus, in the next event loop iteration.
     """
     loop = asyncio.new_event_loop()
     serving = started_vault()
     fake = loop.run_until_complete(serving.__aenter__())
 
-    def ask(path: str, fields: object) -> None:
+    def write(path: str, fields: object) -> None:
         loop.run_until_complete(fake.write(path, fields))
 
-    ask("secret/data/bench", {"data": {"password": "x" * 100}})
+    write("secret/data/bench", {"data": {"password": "x" * 100}})
     loop.run_until_complete(fake.mount("transit/", "transit"))
-    ask("transit/keys/bench", {})
+    write("transit/keys/bench", {})
     requests = {
         "token lookup-self": _request_bytes("GET", "auth/token/lookup-self", token=fake.root),
         "kv-v2 read": _request_bytes("GET", "secret/data/bench", token=fake.root),
@@ -245,33 +245,33 @@ def vault() -> Iterator[Figure]:
     }
     with _connections(loop, fake.vault) as clients:
         for name, request in requests.items():
-            send = partial(_ask_at_once, loop, clients, request)
-            yield _measure("vault", name, send, operations=CLIENTS)
+            send = partial(_send_on_all, loop, clients, request)
+            yield _measure("core", name, send, operations=CLIENTS)
     loop.run_until_complete(serving.__aexit__(None, None, None))
     loop.close()
 
 
-def _ask_at_once(loop: asyncio.AbstractEventLoop, clients: Sequence[Connection], request: bytes) -> None:
-    """Send a request on each connection, and run the loop until all are answered."""
-    loop.run_until_complete(_ask(clients, request))
+def _send_on_all(loop: asyncio.AbstractEventLoop, clients: Sequence[Connection], request: bytes) -> None:
+    """Send a request on each connection, and run the loop until all have responses."""
+    loop.run_until_complete(_request(clients, request))
 
 
-async def _ask(clients: Sequence[Connection], request: bytes) -> None:
+async def _request(clients: Sequence[Connection], request: bytes) -> None:
     wires = [cast("_Wire", client.transport) for client in clients]
     wanted = sum(wire.responses for wire in wires) + len(wires)
     for client in clients:
         client.data_received(request)
-    while sum(wire.responses for wire in wires) < wanted:  # noqa: ASYNC110  # what is waited for are turns of the loop
+    while sum(wire.responses for wire in wires) < wanted:  # noqa: ASYNC110  # waits for event loop iterations
         await asyncio.sleep(0)
 
 
 class Echo:
-    """Answers every request at once."""
+    """Responds to every request at once."""
 
     _data: Final = {"password": "x" * 100}
 
     def handle(self, request: Request, done: Callable[[Outcome], None], /) -> None:
-        """Answer a request."""
+        """Respond to a request."""
         del request
         done(Response(self._data))
 
@@ -289,7 +289,7 @@ class _Wire(asyncio.Transport):
         assert bytes(data).startswith(b"HTTP/1.1 2"), bytes(data)
 
     def is_closing(self) -> bool:
-        """Tell that it is open."""
+        """Return False: it stays open."""
         return False
 
     def pause_reading(self) -> None:
@@ -336,5 +336,5 @@ LAYERS: Final[dict[str, Callable[[], Iterator[Figure]]]] = {
     "raft": raft,
     "commit": commit,
     "http": http,
-    "vault": vault,
+    "core": core,
 }

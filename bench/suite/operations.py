@@ -1,6 +1,6 @@
 """Operations of a whole cluster: the client's view, and the cost for all nodes together.
 
-Each operation runs for a few seconds on three real processes, after a warm-up. With a peer, both programs take turns, so that
+Each operation runs for a few seconds on three real processes, after a warm-up. With a peer, the programs alternate, so that
 disturbances of the machine affect both. The results are medians of the rounds.
 """
 
@@ -16,7 +16,7 @@ import msgspec
 from msgspec import Struct
 
 from bench.harness import load, noise
-from bench.harness.load import Load, Target, Way
+from bench.harness.load import Load, LoadOptions, Target
 from bench.harness.nodes import Cluster, NodeProcess
 from bench.harness.preparing import APPROLE, FEW, MANY, TEN, TEN_THOUSAND, USERPASS, WRITE_BODY, Prepared, Setting
 
@@ -42,16 +42,16 @@ class Operation(Struct, frozen=True):
     """An operation of clients.
 
     Attributes:
-        targets: requested in turns.
+        targets: requested in rotation.
         on_standby: whether the requests go to a standby.
-        asks_as: the token: root, one with a policy, or none.
+        caller: the token: root, one with a policy, or none.
     """
 
     name: str
     targets: tuple[Target, ...]
     connections: int = 16
     on_standby: bool = False
-    asks_as: str = "root"
+    caller: str = "root"
     keeps_alive: bool = True
     revokes: bool = False
     setting: Setting = Setting.PLAIN
@@ -71,25 +71,29 @@ def _write(place: str) -> tuple[Target, ...]:
 
 OPERATIONS: Final = (
     Operation("health", (Target("GET", "sys/health"),)),
-    Operation("token lookup-self", (Target("GET", "auth/token/lookup-self"),), asks_as="service"),
-    Operation("kv-v2 read, leader", _READ, asks_as="service"),
-    Operation("kv-v2 read, standby", _READ, asks_as="service", on_standby=True),
+    Operation("token lookup-self", (Target("GET", "auth/token/lookup-self"),), caller="service"),
+    Operation("kv-v2 read, leader", _READ, caller="service"),
+    Operation("kv-v2 read, standby", _READ, caller="service", on_standby=True),
     Operation("kv-v2 read, leader, root token", _READ),
     Operation("kv-v2 read, standby, root token", _READ, on_standby=True),
-    Operation("kv-v2 read, 100,000 secrets", _READ_MANY, asks_as="service", setting=Setting.STOCKED),
-    Operation("kv-v2 read, 1 KiB", (Target("GET", "secret/data/sized/1024"),), asks_as="service"),
-    Operation("kv-v2 read, 64 KiB", (Target("GET", "secret/data/sized/65536"),), asks_as="service"),
-    Operation("kv-v2 read, a connection each", _READ, asks_as="service", keeps_alive=False),
-    Operation("kv-v2 read, TLS", _READ, asks_as="service", setting=Setting.TLS),
-    Operation("kv-v2 read, audited", _READ, asks_as="service", setting=Setting.AUDIT),
-    Operation("kv-v2 read beside 64 writers", _READ, asks_as="service", beside=Beside.WRITES),
+    Operation("kv-v2 read, 100,000 secrets", _READ_MANY, caller="service", setting=Setting.STOCKED),
+    Operation("kv-v2 read, 1 KiB", (Target("GET", "secret/data/sized/1024"),), caller="service"),
+    Operation("kv-v2 read, 64 KiB", (Target("GET", "secret/data/sized/65536"),), caller="service"),
+    Operation("kv-v2 read, a connection each", _READ, caller="service", keeps_alive=False),
+    Operation("kv-v2 read, TLS", _READ, caller="service", setting=Setting.TLS),
+    Operation("kv-v2 read, audited", _READ, caller="service", setting=Setting.AUDIT),
+    Operation("kv-v2 read beside 64 writers", _READ, caller="service", beside=Beside.WRITES),
     Operation(
-        "kv-v2 read beside snapshots", _READ_MANY, asks_as="service", setting=Setting.STOCKED, beside=Beside.SNAPSHOTS
+        "kv-v2 read beside snapshots",
+        _READ_MANY,
+        caller="service",
+        setting=Setting.STOCKED,
+        beside=Beside.SNAPSHOTS,
     ),
     Operation("kv-v2 write, 1 connection", _write("w1"), 1),
     Operation("kv-v2 write, 16 connections", _write("w16")),
     Operation("kv-v2 write, 64 connections", _write("w64"), 64),
-    Operation("kv-v2 write, 64 connections, token with a policy", _write("wp"), 64, asks_as="service"),
+    Operation("kv-v2 write, 64 connections, token with a policy", _write("wp"), 64, caller="service"),
     Operation("kv-v2 write, 256 connections", _write("w256"), 256),
     Operation("kv-v2 write through a standby", _write("ws"), on_standby=True),
     Operation("kv-v2 write, TLS", _write("wt"), setting=Setting.TLS),
@@ -97,7 +101,7 @@ OPERATIONS: Final = (
     Operation(
         "kv-v2, nine reads and a write",
         (Target("GET", "secret/data/few/{n}", count=FEW, weight=9), *_write("few")),
-        asks_as="service",
+        caller="service",
     ),
     Operation("list 10 names", (Target("GET", f"secret/metadata/{TEN}?list=true"),), 4),
     Operation("list 1000 names", (Target("GET", "secret/metadata/few?list=true"),), 4),
@@ -106,10 +110,10 @@ OPERATIONS: Final = (
     ),
     Operation("token create", (_NEW_TOKEN,)),
     Operation("token create, then revoke", (_NEW_TOKEN,), revokes=True),
-    Operation("approle login", (Target("PUT", "auth/approle/login", APPROLE),), asks_as=""),
-    Operation("userpass login", (Target("PUT", "auth/userpass/login/bench", USERPASS),), 4, asks_as=""),
+    Operation("approle login", (Target("PUT", "auth/approle/login", APPROLE),), caller=""),
+    Operation("userpass login", (Target("PUT", "auth/userpass/login/bench", USERPASS),), 4, caller=""),
     Operation("transit encrypt", (_ENCRYPT,)),
-    Operation("transit encrypt, token with a policy", (_ENCRYPT,), asks_as="service"),
+    Operation("transit encrypt, token with a policy", (_ENCRYPT,), caller="service"),
     Operation("transit sign", (_SIGN,)),
 )
 _MAIN_NAMES: Final = (
@@ -141,7 +145,7 @@ class Measured(Struct, frozen=True):
     p99_ms: float
     p999_ms: float
     cpu_microseconds: float | None  # of all nodes together, per request; None with additional load
-    asked_cpu_microseconds: float | None  # of the requested node only
+    target_cpu_microseconds: float | None  # of the target node only
     written_bytes: float | None  # to disk, by all nodes together
 
 
@@ -195,7 +199,7 @@ def until_steady(name: str, play: Callable[[], list[Measured]], report: Callable
         if all(result.rate_spread <= noise.SPREAD_MAX * result.rate for result in results):
             return results
         report(f"{name}: the rounds are too far apart")
-    raise noise.TooNoisy(f"{name}: its rounds were always too far apart; nothing is written down")
+    raise noise.TooNoisy(f"{name}: its rounds were always too far apart; nothing is stored")
 
 
 def measure(
@@ -206,15 +210,15 @@ def measure(
     seconds: int,
     report: Callable[[str], None],
 ) -> list[Measured]:
-    """Measure one operation on each cluster in turns, and alternate which one is first."""
+    """Measure one operation on each cluster, in alternating order."""
     taken: list[list[_Round]] = [[] for _ in clusters]
     for number in range(rounds):
         order = list(enumerate(clusters))
         for which, (cluster, prepared) in order if number % 2 == 0 else reversed(order):
-            taken[which].append(_play(operation, cluster, prepared, seconds, warms_up=number == 0))
+            taken[which].append(_run_round(operation, cluster, prepared, seconds, warms_up=number == 0))
     results = [
-        _summed_up(operation, cluster.program.name, played)
-        for (cluster, _), played in zip(clusters, taken, strict=True)
+        _summarise(operation, cluster.program.name, measured_rounds)
+        for (cluster, _), measured_rounds in zip(clusters, taken, strict=True)
     ]
     report(
         f"{operation.name}: "
@@ -226,30 +230,30 @@ def measure(
 class _Round(Struct, frozen=True):
     load: Load
     cpu_microseconds: float
-    asked_cpu_microseconds: float
+    target_cpu_microseconds: float
     written_bytes: float
 
 
-def _play(operation: Operation, cluster: Cluster, prepared: Prepared, seconds: int, *, warms_up: bool) -> _Round:
+def _run_round(operation: Operation, cluster: Cluster, prepared: Prepared, seconds: int, *, warms_up: bool) -> _Round:
     leader = cluster.leader
     node: NodeProcess = next(n for n in cluster.nodes if n is not leader) if operation.on_standby else leader
     targets = [_filled_in(target, prepared) for target in operation.targets]
-    token = prepared.tokens[operation.asks_as]
-    way = Way(operation.connections, seconds, operation.keeps_alive, operation.revokes)
+    token = prepared.tokens[operation.caller]
+    options = LoadOptions(operation.connections, seconds, operation.keeps_alive, operation.revokes)
     if warms_up:
-        load.run(node.address, targets, msgspec.structs.replace(way, seconds=WARM_UP_SECONDS), token=token)
+        load.run(node.address, targets, msgspec.structs.replace(options, seconds=WARM_UP_SECONDS), token=token)
     written_before = cluster.written_bytes()
     with _beside(operation.beside, leader, prepared, seconds):
-        before, asked_before = cluster.usage(), node.usage()
-        figures = load.run(node.address, targets, way, token=token)
+        before, target_before = cluster.usage(), node.usage()
+        figures = load.run(node.address, targets, options, token=token)
         if any(target.method != "GET" for target in targets):
             time.sleep(SETTLE_SECONDS)  # there is no signal for the end of the last flush
-        after, asked_after = cluster.usage(), node.usage()
+        after, target_after = cluster.usage(), node.usage()
     written_bytes = cluster.written_bytes() - written_before
     return _Round(
         figures,
         (after.cpu_seconds - before.cpu_seconds) / figures.requests * 1e6,
-        (asked_after.cpu_seconds - asked_before.cpu_seconds) / figures.requests * 1e6,
+        (target_after.cpu_seconds - target_before.cpu_seconds) / figures.requests * 1e6,
         written_bytes / figures.requests,
     )
 
@@ -267,8 +271,8 @@ def _beside(beside: Beside, leader: NodeProcess, prepared: Prepared, seconds: in
         LoadFailed: the additional load failed; raised at the end.
     """
     if beside is Beside.WRITES:
-        way = Way(connections=64, seconds=seconds + 10)
-        with load.running(leader.address, _write("beside"), way, token=prepared.tokens["root"]) as writers:
+        options = LoadOptions(connections=64, seconds=seconds + 10)
+        with load.running(leader.address, _write("beside"), options, token=prepared.tokens["root"]) as writers:
             time.sleep(LEAD_SECONDS)  # there is no signal for its full rate
             yield
             writers.end()
@@ -283,12 +287,12 @@ def _beside(beside: Beside, leader: NodeProcess, prepared: Prepared, seconds: in
 @contextlib.contextmanager
 def _snapshots(leader: NodeProcess, token: str) -> Iterator[None]:
     """Save snapshots one after another."""
-    ending = threading.Event()
+    stopping = threading.Event()
     failures: list[Exception] = []
 
     def take() -> None:
         try:
-            while not ending.is_set():
+            while not stopping.is_set():
                 leader.request("GET", "sys/storage/raft/snapshot", token=token)
         except OSError as error:
             failures.append(error)
@@ -298,25 +302,27 @@ def _snapshots(leader: NodeProcess, token: str) -> Iterator[None]:
     try:
         yield
     finally:
-        ending.set()
+        stopping.set()
         thread.join()
     if failures:
         raise load.LoadFailed(f"no snapshot beside the operation: {failures[0]}")
 
 
-def _summed_up(operation: Operation, program: str, played: Sequence[_Round]) -> Measured:
-    rates = sorted(each.load.rate for each in played)
+def _summarise(operation: Operation, program: str, measured_rounds: Sequence[_Round]) -> Measured:
+    rates = sorted(each.load.rate for each in measured_rounds)
     is_alone = operation.beside is Beside.NOTHING
     return Measured(
         name=operation.name,
         program=program,
         rate=statistics.median(rates),
         rate_spread=rates[-1] - rates[0],
-        p50_ms=statistics.median(each.load.p50_ms for each in played),
-        p90_ms=statistics.median(each.load.p90_ms for each in played),
-        p99_ms=statistics.median(each.load.p99_ms for each in played),
-        p999_ms=statistics.median(each.load.p999_ms for each in played),
-        cpu_microseconds=statistics.median(each.cpu_microseconds for each in played) if is_alone else None,
-        asked_cpu_microseconds=statistics.median(each.asked_cpu_microseconds for each in played) if is_alone else None,
-        written_bytes=statistics.median(each.written_bytes for each in played) if is_alone else None,
+        p50_ms=statistics.median(each.load.p50_ms for each in measured_rounds),
+        p90_ms=statistics.median(each.load.p90_ms for each in measured_rounds),
+        p99_ms=statistics.median(each.load.p99_ms for each in measured_rounds),
+        p999_ms=statistics.median(each.load.p999_ms for each in measured_rounds),
+        cpu_microseconds=statistics.median(each.cpu_microseconds for each in measured_rounds) if is_alone else None,
+        target_cpu_microseconds=statistics.median(each.target_cpu_microseconds for each in measured_rounds)
+        if is_alone
+        else None,
+        written_bytes=statistics.median(each.written_bytes for each in measured_rounds) if is_alone else None,
     )

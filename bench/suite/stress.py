@@ -1,9 +1,9 @@
-"""`python -m bench --stress`: behaviour with much data; the command fails if a figure exceeds its limit.
+"""`python -m bench --stress`: behaviour with large data sets; the command fails if a figure exceeds its limit.
 
     reuse      space is reused: a million entries, 99 % deleted, the same number written again (one node's storage)
     open       opening a 2 GB store from a cold disk (one node's storage)
     catch-up   a follower that missed 200,000 entries gets a snapshot during further writes (three processes)
-    snapshot   1 GB is saved, verified, corrupt and restored during further writes (three processes)
+    snapshot   1 GB is saved, verified, corrupted and restored during further writes (three processes)
 
 The first two are in this module, the others in `stress_cluster.py`. Tests cover a full disk.
 """
@@ -18,7 +18,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import Final
 
-from bench.harness.stress_report import Check, Say, held_to
+from bench.harness.stress_report import Check, Say, limited
 from bench.suite.stress_cluster import catch_up, snapshot
 from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.keyring import Keyring
@@ -88,7 +88,7 @@ class _Storage:
         self.log.compact(max(0, self.overlay.durable_index - TRAILING_ENTRIES))
 
     def reading(self) -> Directory:
-        """Return the present tree."""
+        """Return the current tree."""
         return Directory(Transaction(self.overlay, uncommitted=False), self.barrier, ROOT)
 
     def close(self) -> None:
@@ -121,9 +121,9 @@ def reuse(directory: Path, base_port: int, say: Say) -> Iterator[Check]:
         say(f"again: {again:.0f} µs a put, file {again_bytes / 1e6:.0f} MB")
         reading = storage.reading()
         missing = [name for name in chance.sample(names, 1000) if reading.get(name) != value]
-    yield held_to("reuse", "put, p50 of groups of 4096, beside the first million", again / fresh, SLOWER_MAX, "times")
-    yield held_to("reuse", "file of the state, beside its peak", again_bytes / peak_bytes, LARGER_MAX, "times")
-    yield held_to("reuse", "entries of 1000 that do not read as written", len(missing), 0, "")
+    yield limited("reuse", "put, p50 of groups of 4096, beside the first million", again / fresh, SLOWER_MAX, "times")
+    yield limited("reuse", "file of the state, beside its peak", again_bytes / peak_bytes, LARGER_MAX, "times")
+    yield limited("reuse", "entries of 1000 that do not read as written", len(missing), 0, "")
 
 
 def _changed(storage: _Storage, names: Sequence[str], change: Callable[[Directory, str], object]) -> tuple[float, int]:
@@ -154,7 +154,7 @@ def open_large(directory: Path, base_port: int, say: Say) -> Iterator[Check]:
             if file.is_file():
                 file.unlink()
         what = f"open 2 GB from a cold disk, {log_bytes / 1e6:.0f} MB of it log"
-        yield held_to("open", what, seconds, OPEN_SECONDS_MAX, "s")
+        yield limited("open", what, seconds, OPEN_SECONDS_MAX, "s")
 
 
 def _fill(directory: Path, log_bytes: int) -> None:

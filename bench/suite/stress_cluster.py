@@ -1,9 +1,9 @@
-"""Much data on three real nodes: a follower that catches up with a snapshot, and a large snapshot file.
+"""Large data sets on three real nodes: a follower that catches up with a snapshot, and a large snapshot file.
 
 Memory is `RssAnon` in /proc/PID/status: the process's own memory. Mapped pages of the state's file are not included, because
 the kernel can reclaim them.
 
-A 1 GB file is corrupt at random positions and at all boundaries of its structure, with one changed byte or one truncation at
+A 1 GB file is corrupted at random positions and at its structure's boundaries, with one changed byte or one truncation at
 a time. `tests/storage/snapshot/test_archive.py` checks every single byte of a small file.
 """
 
@@ -25,10 +25,10 @@ from typing import IO, Final, Self
 from msgspec import Struct
 
 from bench.harness import load
-from bench.harness.load import Target, Way
+from bench.harness.load import LoadOptions, Target
 from bench.harness.nodes import CONCLAVE, Cluster, NodeProcess
 from bench.harness.preparing import enable
-from bench.harness.stress_report import Check, Say, held_to, told
+from bench.harness.stress_report import Check, Say, limited, unlimited
 from conclave.storage.errors import StorageError
 from conclave.storage.snapshot.archive import verify_file
 
@@ -65,7 +65,7 @@ _BODY: Final = '{"data":{"password":"xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx","username
 _SMALL: Final = Target("POST", "secret/data/small/{n}", _BODY, count=10_000)
 
 
-# -- a follower that was away --
+# -- a follower that was down --
 
 
 def catch_up(directory: Path, base_port: int, say: Say) -> Iterator[Check]:
@@ -81,8 +81,8 @@ def catch_up(directory: Path, base_port: int, say: Say) -> Iterator[Check]:
         read = cluster.request("GET", "secret/data/last", node=follower).json()["data"]["data"]
         snapshots = leader.log_file.read_text().count("opened a snapshot for a follower")
     yield from _compared("catch-up", rounds)
-    yield held_to("catch-up", "times that it took no snapshot", ROUNDS - snapshots, 0, "")
-    yield held_to("catch-up", "reads of the follower that are not the last write", float(read != {"k": "v"}), 0, "")
+    yield limited("catch-up", "times that it took no snapshot", ROUNDS - snapshots, 0, "")
+    yield limited("catch-up", "reads of the follower that are not the last write", float(read != {"k": "v"}), 0, "")
 
 
 class _Round(Struct, frozen=True):
@@ -94,15 +94,15 @@ class _Round(Struct, frozen=True):
 
 
 def _compared(item: str, rounds: Sequence[_Round]) -> Iterator[Check]:
-    yield told(item, "seconds it takes", statistics.median(each.seconds for each in rounds), "s")
-    yield told(item, "write p99 before and after", statistics.median(each.normal_ms for each in rounds), "ms")
-    yield told(item, "write p99 meanwhile", statistics.median(each.meanwhile_ms for each in rounds), "ms")
+    yield unlimited(item, "seconds it takes", statistics.median(each.seconds for each in rounds), "s")
+    yield unlimited(item, "write p99 before and after", statistics.median(each.normal_ms for each in rounds), "ms")
+    yield unlimited(item, "write p99 meanwhile", statistics.median(each.meanwhile_ms for each in rounds), "ms")
     slower = statistics.median(each.meanwhile_ms / each.normal_ms for each in rounds)
-    yield held_to(
+    yield limited(
         item, f"write p99 meanwhile, beside that of its round, median of {ROUNDS}", slower, SLOWER_MAX, "times"
     )
     worst = max(each.meanwhile_ms / each.normal_ms for each in rounds)
-    yield told(item, "the same in the worst round", worst, "times")
+    yield unlimited(item, "the same in the worst round", worst, "times")
 
 
 def _caught_up(cluster: Cluster, follower: NodeProcess) -> _Round:
@@ -112,7 +112,7 @@ def _caught_up(cluster: Cluster, follower: NodeProcess) -> _Round:
     target = _applied(cluster, leader) + MISSED_ENTRIES
     while (applied := _applied(cluster, leader)) < target:
         grown = Target("POST", "secret/data/grown/{n}", _BODY, count=10_000, first=applied)
-        load.run(leader.address, [grown], Way(FILL_CONNECTIONS, FILL_SECONDS), token=cluster.root_token)
+        load.run(leader.address, [grown], LoadOptions(FILL_CONNECTIONS, FILL_SECONDS), token=cluster.root_token)
     with _load(cluster) as running:
         started = time.perf_counter()
         cluster.restart(follower, niceness=FOLLOWER_NICENESS)
@@ -140,8 +140,8 @@ def _cluster(directory: Path, base_port: int) -> contextlib.AbstractContextManag
 
 def _load(cluster: Cluster) -> contextlib.AbstractContextManager[load.Running]:
     """Load the leader until stopped."""
-    way = Way(LOAD_CONNECTIONS, LOAD_SECONDS_MAX)
-    return load.running(cluster.leader.address, [_SMALL], way, token=cluster.root_token)
+    options = LoadOptions(LOAD_CONNECTIONS, LOAD_SECONDS_MAX)
+    return load.running(cluster.leader.address, [_SMALL], options, token=cluster.root_token)
 
 
 def _loaded(cluster: Cluster) -> float:
@@ -165,7 +165,7 @@ def snapshot(directory: Path, base_port: int, say: Say) -> Iterator[Check]:
     with _cluster(directory / "snapshot", base_port) as cluster:
         values = _fill(cluster)
         say(f"wrote {len(values)} values of {VALUE_BYTES >> 10} KiB")
-        yield told("snapshot", "seconds until a node with so much serves again", _restarted(cluster), "s")
+        yield unlimited("snapshot", "seconds until a node with so much serves again", _restarted(cluster), "s")
         yield from _saved(cluster, file, say)
         yield from _verified(file, directory, say)
         yield from _restored(cluster, file, values, say)
@@ -213,8 +213,8 @@ def _saved(cluster: Cluster, file: Path, say: Say) -> Iterator[Check]:
         rounds.append(_Round(seconds, statistics.mean((before_ms, _loaded(cluster))), meanwhile_ms))
         growths.append(memory.growth_bytes(leader) / MIB)
         say(str(rounds[-1]))
-    yield told("snapshot", "size of the file", file.stat().st_size / 1e6, "MB")
-    yield held_to("snapshot", "memory of the node that saves it, growth", max(growths), MEMORY_GROWTH_MIB_MAX, "MiB")
+    yield unlimited("snapshot", "size of the file", file.stat().st_size / 1e6, "MB")
+    yield limited("snapshot", "memory of the node that saves it, growth", max(growths), MEMORY_GROWTH_MIB_MAX, "MiB")
     yield from _compared("snapshot", rounds)
 
 
@@ -226,18 +226,18 @@ class _Memory(threading.Thread):
         self._nodes = nodes
         self._before = {node.number: _anonymous_bytes(node) for node in nodes}
         self._peaks = dict(self._before)
-        self._ended = threading.Event()
+        self._stopped = threading.Event()
 
     def __enter__(self) -> Self:
         self.start()
         return self
 
     def __exit__(self, *raised: object) -> None:
-        self._ended.set()
+        self._stopped.set()
         self.join()
 
     def run(self) -> None:
-        while not self._ended.wait(MEMORY_POLL_SECONDS):
+        while not self._stopped.wait(MEMORY_POLL_SECONDS):
             for node in self._nodes:
                 self._peaks[node.number] = max(self._peaks[node.number], _anonymous_bytes(node))
 
@@ -300,16 +300,16 @@ class _Branching(io.RawIOBase):
 
     Attributes:
         is_corrupt: whether this is a forked process.
-        accepted: positions and kinds of corruption whose processes did not end with `REJECTED`.
+        accepted: positions and kinds of corruption whose processes did not exit with `REJECTED`.
     """
 
-    def __init__(self, file: IO[bytes], damages: Iterable[tuple[int, int]]) -> None:
+    def __init__(self, file: IO[bytes], corruptions: Iterable[tuple[int, int]]) -> None:
         super().__init__()
         self.is_corrupt = False
         self.accepted: list[tuple[int, int]] = []
         self._descriptor = file.fileno()
         self._offset = 0
-        self._damages = sorted(damages, reverse=True)
+        self._corruptions = sorted(corruptions, reverse=True)
         self._cut_at: int | None = None
 
     def readable(self) -> bool:
@@ -321,8 +321,8 @@ class _Branching(io.RawIOBase):
             size = min(size, self._cut_at - start)
         content = os.pread(self._descriptor, size, start)  # not read(), because the processes share the file's position
         self._offset += len(content)
-        while self._damages and self._damages[-1][0] < self._offset:
-            position, flip = self._damages.pop()
+        while self._corruptions and self._corruptions[-1][0] < self._offset:
+            position, flip = self._corruptions.pop()
             child = os.fork()
             if child == 0:
                 return self._become_corrupt(content, start, position, flip)
@@ -332,7 +332,7 @@ class _Branching(io.RawIOBase):
 
     def _become_corrupt(self, content: bytes, start: int, position: int, flip: int) -> bytes:
         self.is_corrupt = True
-        self._damages.clear()
+        self._corruptions.clear()
         if not flip:
             self._cut_at = self._offset = position
         return _corrupt(content, position - start, flip)
@@ -352,8 +352,8 @@ def _verified(file: Path, directory: Path, say: Say) -> Iterator[Check]:
         started = time.perf_counter()
         verify_file(source)
         seconds = time.perf_counter() - started
-        damages = _damages(source, file.stat().st_size)
-        accepted = _accepted(source, damages)
+        corruptions = _corruptions(source, file.stat().st_size)
+        accepted = _accepted(source, corruptions)
     for position, flip in accepted:
         say(f"not rejected: {'cut' if not flip else f'byte ^ {flip}'} at {position}")
     said = subprocess.run(
@@ -362,13 +362,13 @@ def _verified(file: Path, directory: Path, say: Say) -> Iterator[Check]:
         check=False,
         env={**os.environ, "HOME": str(directory)},
     )
-    yield told("snapshot", "seconds to verify it", seconds, "s")
-    yield held_to("snapshot", "rejections of the whole file by `snapshot inspect`", said.returncode, 0, "")
-    yield told("snapshot", "single bytes changed, and cuts", len(damages), "")
-    yield held_to("snapshot", "of these, files that verify accepts", len(accepted), 0, "")
+    yield unlimited("snapshot", "seconds to verify it", seconds, "s")
+    yield limited("snapshot", "rejections of the whole file by `snapshot inspect`", said.returncode, 0, "")
+    yield unlimited("snapshot", "single bytes changed, and cuts", len(corruptions), "")
+    yield limited("snapshot", "of these, files that verify accepts", len(accepted), 0, "")
 
 
-def _damages(source: IO[bytes], size: int) -> list[tuple[int, int]]:
+def _corruptions(source: IO[bytes], size: int) -> list[tuple[int, int]]:
     """Return positions and kinds of corruption (see `_Corrupt`): all boundaries of the structure, and random positions."""
     chance = random.Random(3)
     positions = {*range(64), *range(size - 64, size), *(chance.randrange(size) for _ in range(CORRUPT_PLACES))}
@@ -379,12 +379,12 @@ def _damages(source: IO[bytes], size: int) -> list[tuple[int, int]]:
     return [(position, flip) for position in positions for flip in (0, 1 << chance.randrange(8))]
 
 
-def _accepted(source: IO[bytes], damages: Sequence[tuple[int, int]]) -> list[tuple[int, int]]:
+def _accepted(source: IO[bytes], corruptions: Sequence[tuple[int, int]]) -> list[tuple[int, int]]:
     """Verify the file with each corruption; return those that were accepted, or rejected with the wrong error."""
-    branching = _Branching(source, damages)
+    branching = _Branching(source, corruptions)
     code = 1
     try:
-        verify_file(branching)  # type: ignore[arg-type]  # all that is asked for is read()
+        verify_file(branching)  # type: ignore[arg-type]  # only read() is called
     except StorageError:
         if not branching.is_corrupt:
             raise
@@ -395,7 +395,7 @@ def _accepted(source: IO[bytes], damages: Sequence[tuple[int, int]]) -> list[tup
     return branching.accepted
 
 
-# -- and back --
+# -- restore --
 
 
 def _restored(cluster: Cluster, file: Path, values: dict[str, str], say: Say) -> Iterator[Check]:
@@ -410,13 +410,13 @@ def _restored(cluster: Cluster, file: Path, values: dict[str, str], say: Say) ->
             "all nodes to have it", lambda: all(_is_at(cluster, node, leader) for node in cluster.nodes), 120.0
         )
     say(f"restored in {seconds:.0f} s")
-    yield told("snapshot", "seconds to restore it", seconds, "s")
+    yield unlimited("snapshot", "seconds to restore it", seconds, "s")
     for node in cluster.nodes:
         role = "leader" if node is leader else "follower"
         growth = memory.growth_bytes(node) / MIB
-        yield held_to("snapshot", f"memory of the {role} meanwhile, growth", growth, MEMORY_GROWTH_MIB_MAX, "MiB")
+        yield limited("snapshot", f"memory of the {role} meanwhile, growth", growth, MEMORY_GROWTH_MIB_MAX, "MiB")
     wrong = sum(_wrong_reads(cluster, node, values) for node in cluster.nodes)
-    yield held_to("snapshot", "reads that are not of the restored state", wrong, 0, "")
+    yield limited("snapshot", "reads that are not of the restored state", wrong, 0, "")
 
 
 def _is_at(cluster: Cluster, node: NodeProcess, leader: NodeProcess) -> bool:
@@ -446,5 +446,5 @@ def _rejected(cluster: Cluster, file: Path) -> Iterator[Check]:
         wrong += _upload(cluster, leader, cut, size - 1) != 400  # type: ignore[arg-type]
     read = cluster.request("GET", "secret/data/kept").json()["data"]["data"]
     wrong += read != {"v": "kept"}
-    yield held_to("snapshot", "corrupt files that are restored, or change something", wrong, 0, "")
-    yield told("snapshot", "entries in the log by them", _applied(cluster, leader) - before, "")
+    yield limited("snapshot", "corrupt files that are restored, or change something", wrong, 0, "")
+    yield unlimited("snapshot", "entries in the log by them", _applied(cluster, leader) - before, "")

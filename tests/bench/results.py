@@ -1,4 +1,4 @@
-"""Results as a run of `python -m bench --peer` writes them, for the tests of what is made from them."""
+"""Sample results of `python -m bench --peer`."""
 
 from typing import Any
 
@@ -8,6 +8,7 @@ MACHINE: dict[str, Any] = {
     "system": "Linux",
     "python": "3.11.7",
     "conclave": "0.1.0",
+    "commit": "0123456789",
     "openbao": "OpenBao v2",
     "time": "2026-01-02T03:04:05+00:00",
     "load_before": 0.5,
@@ -15,7 +16,7 @@ MACHINE: dict[str, Any] = {
 
 
 def operation(program: str, rate: float, cpu: float) -> dict[str, Any]:
-    """Return what one program did of an operation."""
+    """Return one program's figures for an operation."""
     return {
         "name": "kv-v2 read",
         "program": program,

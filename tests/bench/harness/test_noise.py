@@ -15,14 +15,14 @@ def ticks_of(monkeypatch: pytest.MonkeyPatch, *looks: tuple[int, int, int]) -> N
 def test_a_quiet_machine_is_taken(monkeypatch: pytest.MonkeyPatch) -> None:
     ticks_of(monkeypatch, (1000, 0, 2000), (1195, 0, 2200))
 
-    noise.demand_quiet()
+    noise.require_quiet()
 
 
 def test_a_busy_machine_is_rejected(monkeypatch: pytest.MonkeyPatch) -> None:
     ticks_of(monkeypatch, (1000, 0, 2000), (1100, 0, 2200))
 
     with pytest.raises(noise.TooNoisy, match="50% of this machine"):
-        noise.demand_quiet()
+        noise.require_quiet()
 
 
 def test_time_that_went_to_others_is_told(monkeypatch: pytest.MonkeyPatch) -> None:

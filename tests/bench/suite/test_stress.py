@@ -1,25 +1,25 @@
-"""What the measurements with much data rest on: bounds, and files that are corrupt without a copy."""
+"""Helpers of the stress benchmarks: limits, and files that are corrupted without a copy."""
 
 import io
 
 import pytest
 
-from bench.harness.stress_report import held_to, told
+from bench.harness.stress_report import limited, unlimited
 from bench.suite.stress_cluster import _Corrupt
 
 CONTENT = bytes(range(100))
 
 
-@pytest.mark.parametrize(("value", "is_held"), [(1.9, True), (2.0, True), (2.1, False)])
-def test_a_bound_is_the_most_that_a_figure_may_be(value: float, is_held: bool) -> None:
-    check = held_to("open", "open", value, 2.0, "s")
+@pytest.mark.parametrize(("value", "is_within_limit"), [(1.9, True), (2.0, True), (2.1, False)])
+def test_a_bound_is_the_most_that_a_figure_may_be(value: float, is_within_limit: bool) -> None:
+    check = limited("open", "open", value, 2.0, "s")
 
-    assert check.is_held is is_held
-    assert ("MISSED" in str(check)) is not is_held
+    assert check.is_within_limit is is_within_limit
+    assert ("EXCEEDED" in str(check)) is not is_within_limit
 
 
 def test_a_figure_without_a_bound_is_only_told() -> None:
-    assert told("open", "size", 1e9, "MB").is_held
+    assert unlimited("open", "size", 1e9, "MB").is_within_limit
 
 
 @pytest.mark.parametrize("count", [1, 7, 100, 1000])

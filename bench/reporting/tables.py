@@ -1,0 +1,42 @@
+"""Tables of figures, for a terminal and for the performance page."""
+
+from collections.abc import Sequence
+from typing import TypeAlias
+
+from msgspec import Struct
+
+Row: TypeAlias = Sequence[str | float | None]
+
+
+class Table(Struct, frozen=True):
+    """Rows with one cell per column. A number is shown with three digits at least, and None as an empty cell."""
+
+    heads: tuple[str, ...]
+    rows: Sequence[Row]
+
+    def as_text(self) -> str:
+        """Return the table for a terminal, with the first column left-aligned and the others right-aligned."""
+        rows = [list(map(shown, row)) for row in self.rows]
+        widths = [max(map(len, column)) for column in zip(self.heads, *rows, strict=True)]
+        lines = []
+        for first, *others in (self.heads, ["-" * width for width in widths], *rows):
+            cells = (cell.rjust(width) for cell, width in zip(others, widths[1:], strict=True))
+            lines.append("  ".join([first.ljust(widths[0]), *cells]).rstrip())
+        return "\n".join(lines)
+
+    def as_markdown(self) -> str:
+        """Return the table in Markdown."""
+        rule = ("---", *(["---:"] * (len(self.heads) - 1)))
+        return "".join(f"| {' | '.join(map(shown, row))} |\n" for row in (self.heads, rule, *self.rows))
+
+
+def shown(cell: str | float | None) -> str:
+    """Return a cell as a string."""
+    if cell is None or isinstance(cell, str):
+        return cell or ""
+    return f"{cell:,.0f}" if abs(cell) >= 100 else f"{cell:.3g}"
+
+
+def compared(ours: float, theirs: float) -> tuple[float, float, str]:
+    """Return the cells for two rates and their ratio."""
+    return ours, theirs, f"{ours / theirs:.1f}"

@@ -470,16 +470,16 @@ class Lifecycle:
 
     # -- ceremonies --
 
-    def lock_root_key(self, view: StateView, root_key: bytes) -> None:
+    def store_root_key(self, view: StateView, root_key: bytes) -> None:
         """Replace the root key, and keep the unseal key (a `root_key_rotation.RootKeyWriter`).
 
         Raises:
             InvalidRequest: the current key shares were never entered at an active node.
         """
-        lock = current_public_key(view, self.vault.serving_keys().public_key)
-        if lock is None:
+        public_key = current_public_key(view, self.vault.serving_keys().public_key)
+        if public_key is None:
             raise InvalidRequest(NO_PUBLIC_KEY)
-        view.transaction.put(ROOT_KEY_KEY, lock_root_key(lock, root_key))
+        view.transaction.put(ROOT_KEY_KEY, lock_root_key(public_key, root_key))
 
     def _became_standby(self) -> None:
         """Discard ceremonies and changes that were only proposed: both belong to the leader."""

@@ -49,7 +49,7 @@ class RekeyOperations(QuorumOperations):
         """Replace the root key and the encryption key; the key shares stay as they are."""
         lifecycle = self.lifecycle
         lifecycle.seal_manager.require_no_migration()
-        write = await lifecycle.seal_manager.prepare() if self._seal_config.is_automatic else lifecycle.lock_root_key
+        write = await lifecycle.seal_manager.prepare() if self._seal_config.is_automatic else lifecycle.store_root_key
 
         def step(inner: VaultContext, root_key: bytes) -> Response:
             write(inner.view, root_key)

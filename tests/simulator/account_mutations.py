@@ -44,7 +44,7 @@ def the_account_comes_before_its_lease() -> Iterator[None]:
     def write_down(view: StateView, lease: Lease) -> None:
         secret_leases.register(view, begun[lease.lease_id])
 
-    with replaced(secret_leases, "begin", remember), replaced(execution, "make_live", write_down):
+    with replaced(secret_leases, "begin", remember), replaced(execution, "activate_lease", write_down):
         yield
 
 
@@ -55,7 +55,7 @@ def a_lease_lives_before_its_account() -> Iterator[None]:
     def let_live(view: StateView, lease: Lease) -> None:
         del view, lease
 
-    with replaced(secret_leases, "begin", secret_leases.register), replaced(execution, "make_live", let_live):
+    with replaced(secret_leases, "begin", secret_leases.register), replaced(execution, "activate_lease", let_live):
         yield
 
 

@@ -12,7 +12,7 @@ writes what is printed now into the files; read the difference before you commit
     deliver | drop  [to=M] [from=M] [kind=K]         messages on their way, once, without those they bring about
     settle [without=(M,...)]                         until nobody has anything to say
     stuck N | write N [COUNT]                        a disk that finishes no write; let it finish the first of them
-    sent | state | peers N | answers N | lease N     what is on its way; who is what; what a leader knows; reads; its lease
+    sent | state | peers N | responses N | lease N   what is on its way; who is what; what a leader knows; reads; its lease
 """
 
 import sys

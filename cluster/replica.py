@@ -94,7 +94,7 @@ class Replica(Protocol):
             Overloaded: too many bytes are uncommitted; nothing was proposed.
         """
 
-    def has_lease(self) -> bool:
+    def has_read_lease(self) -> bool:
         """Whether this node leads and no other can have been elected, so that its applied state is the newest."""
 
     async def read_barrier(self) -> int:
@@ -214,10 +214,10 @@ class Discovery(Protocol):
     def respond(self, signed: bytes) -> bytes:
         """Accept a member's address, dial it there, and return this node's address."""
 
-    def ask(self, challenge: bytes) -> tuple[bytes, bytes]:
+    def sign_challenge(self, challenge: bytes) -> tuple[bytes, bytes]:
         """Return this node's signed address for another node's challenge, and the nonce for the response."""
 
-    def answered(self, signed: bytes, draw: bytes) -> None:
+    def accept_response(self, signed: bytes, draw: bytes) -> None:
         """Accept the response, and dial the other node."""
 
 
@@ -290,10 +290,10 @@ class Membership(Protocol):
             RemovalRejected: no reachable majority would remain.
         """
 
-    def judge_by(self, rules: AutopilotRules) -> None:
+    def set_autopilot_rules(self, rules: AutopilotRules) -> None:
         """Set the rules for judging, promoting and cleaning up members, whenever this node leads."""
 
-    def lend_authority(self, key_pem: Callable[[], bytes | None]) -> None:
+    def set_authority_key(self, key_pem: Callable[[], bytes | None]) -> None:
         """Set the function that returns the cluster CA's private key for signing a certificate; None while sealed."""
 
     async def own_authority(self, key_pem: bytes) -> bytes:

@@ -72,9 +72,9 @@ def barrier() -> Iterator[Figure]:
     shield = Barrier(Keyring.generate(0))
     for size in (100, 1024, 65_536):
         plaintext = random.randbytes(size)
-        sealed = shield.seal_record(LOCATION, plaintext)
-        yield _measure("barrier", f"encrypt {size} B", lambda p=plaintext: shield.seal_record(LOCATION, p))  # type: ignore[misc]
-        yield _measure("barrier", f"decrypt {size} B", lambda s=sealed: shield.open_record(LOCATION, s))  # type: ignore[misc]
+        sealed = shield.encrypt_record(LOCATION, plaintext)
+        yield _measure("barrier", f"encrypt {size} B", lambda p=plaintext: shield.encrypt_record(LOCATION, p))  # type: ignore[misc]
+        yield _measure("barrier", f"decrypt {size} B", lambda s=sealed: shield.decrypt_record(LOCATION, s))  # type: ignore[misc]
 
 
 @contextmanager
@@ -152,7 +152,7 @@ def overlay() -> Iterator[Figure]:
         def apply_and_flush() -> None:
             for _ in range(500):
                 keys = [random.randbytes(32) for _ in range(2)]
-                puts = [(key, shield.seal_record(key, b"x" * 100)) for key in keys]
+                puts = [(key, shield.encrypt_record(key, b"x" * 100)) for key in keys]
                 memory.apply(memory.applied_index + 1, 1, WriteSet(1, puts).encode())
             job = memory.begin_flush()
             assert job is not None, "there is something to flush"

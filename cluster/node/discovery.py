@@ -111,7 +111,7 @@ class Discovery:
 
     # -- the requester --
 
-    def ask(self, challenge: bytes) -> tuple[bytes, bytes]:
+    def sign_challenge(self, challenge: bytes) -> tuple[bytes, bytes]:
         """See `replica.Discovery`."""
         self._check_takes_part()
         if len(challenge) != _NUMBER_BYTES + _SEAL_BYTES:
@@ -119,7 +119,7 @@ class Discovery:
         draw = self._runtime.random_bytes(_DRAW_BYTES)
         return self._sign(Side.ASKER, challenge, draw=draw), draw
 
-    def answered(self, signed: bytes, draw: bytes) -> None:
+    def accept_response(self, signed: bytes, draw: bytes) -> None:
         """See `replica.Discovery`."""
         statement = read(signed)
         answerer = self._signer(signed, Side.ANSWERER)

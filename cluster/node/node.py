@@ -136,7 +136,7 @@ class Node:
         open_writer: creates the writer of the log, with a callback for faults; None: depends on `use_threads`.
 
     Attributes:
-        on_lease: see `Driver`; must be set before `start`.
+        on_read_lease: see `Driver`; must be set before `start`.
     """
 
     def __init__(
@@ -153,7 +153,7 @@ class Node:
         runtime: NodeRuntime = REAL,
         open_writer: OpenWriter | None = None,
     ) -> None:
-        self.on_lease: Callable[[float, int], None] | None = None
+        self.on_read_lease: Callable[[float, int], None] | None = None
         self._node_id = node_id
         self._log = log
         self._state = state
@@ -245,7 +245,7 @@ class Node:
             await transport.close()
             return
         self._part = part
-        part.driver.on_lease = self.on_lease
+        part.driver.on_read_lease = self.on_read_lease
         await part.start()
         if days_left(identity.certificate_pem, self._runtime.utc_now()) < 0:
             log.warning("this node's certificate expired while it was away; unseal it to let it take part again")
@@ -306,9 +306,9 @@ class Node:
             raise NotLeader("this node is not part of a cluster")
         return self._part.driver.propose(data)
 
-    def has_lease(self) -> bool:
+    def has_read_lease(self) -> bool:
         """See `replica.Replica`."""
-        return self._part is not None and self._part.driver.has_lease()
+        return self._part is not None and self._part.driver.has_read_lease()
 
     async def read_barrier(self) -> int:
         """See `replica.Replica`."""
@@ -519,13 +519,13 @@ class Node:
         """See `replica.Membership`."""
         return await self._taking_part().members.demote(node_id)
 
-    def judge_by(self, rules: AutopilotRules) -> None:
+    def set_autopilot_rules(self, rules: AutopilotRules) -> None:
         """See `replica.Membership`."""
         self._rules = rules
         if self._part is not None:
             self._part.roster.rules = rules
 
-    def lend_authority(self, key_pem: Callable[[], bytes | None]) -> None:
+    def set_authority_key(self, key_pem: Callable[[], bytes | None]) -> None:
         """See `replica.Membership`."""
         self._authority_key = key_pem
 

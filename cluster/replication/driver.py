@@ -114,7 +114,8 @@ class Driver:
     Attributes:
         node_state: this node's role for the vault.
         fault: why it does not lead or take part; empty if nothing is wrong.
-        on_lease: for other processes that read this node's state. It gets the end of the lease (0.0: none) and the revealed
+        on_read_lease: for other processes that read this node's state. It gets the end of the lease (0.0: none) and the
+        revealed
             commit index before each frame is sent, before entries are applied, and at the end of each turn.
     """
 
@@ -136,7 +137,7 @@ class Driver:
         self.fault = ""
         self.is_halted = False
         self.watch = Watch()
-        self.on_lease: Callable[[float, int], None] | None = None
+        self.on_read_lease: Callable[[float, int], None] | None = None
         self._send = send
         self._raft_id = raft_id
         self._timing = timing
@@ -260,8 +261,8 @@ class Driver:
             return []
         return [peer for peer, progress in self._raft.tracker.progress.items() if progress.pending_snapshot]
 
-    def has_lease(self) -> bool:
-        """Tell whether this node's applied state is the newest that anyone has seen; see `Replica.has_lease`."""
+    def has_read_lease(self) -> bool:
+        """Tell whether this node's applied state is the newest that anyone has seen; see `Replica.has_read_lease`."""
         return self._applied.index >= self._revealed_index and self._is_sole_leader()
 
     def _is_sole_leader(self) -> bool:
@@ -274,13 +275,13 @@ class Driver:
         )
 
     def _report_lease(self) -> None:
-        if self.on_lease is None:
+        if self.on_read_lease is None:
             return
         until = 0.0
         if self.is_leader and not self.is_halted and self._is_sole_leader():
             is_alone = self._raft.tracker.is_singleton
             until = self._clock() + self._timing.lease_seconds if is_alone else self._lease.until
-        self.on_lease(until, self._revealed_index)
+        self.on_read_lease(until, self._revealed_index)
 
     def _reveal_commit(self) -> None:
         self._revealed_index = self._raft.log.committed
@@ -339,7 +340,7 @@ class Driver:
 
     async def read_barrier(self) -> int:
         """Wait until the state includes every acknowledged write; see `Replica.read_barrier`."""
-        if self.has_lease():
+        if self.has_read_lease():
             return self._applied.index
         if self.is_halted:
             raise NoQuorum("this node takes no part in the cluster")

@@ -44,7 +44,7 @@ from conclave.storage.barrier.seal import (
     SEAL_CONFIG_KEY,
     SHAMIR,
     SealConfig,
-    lock_root_key,
+    wrap_root_key_for,
 )
 from conclave.storage.errors import InvalidSealConfig, StorageError
 from conclave.system.join.discovery import PeerDiscovery
@@ -183,7 +183,7 @@ class Lifecycle:
         self._authorizing: asyncio.Task[None] | None = None
         vault.subscribe(Event.SEAL_CHANGED, self._sealed_changed)
         vault.store.on_corruption = self.announce
-        vault.membership.lend_authority(self._authority_key)
+        vault.membership.set_authority_key(self._authority_key)
         vault.subscribe(Event.STATE_REPLACED, self._state_replaced)
         vault.subscribe(Event.ACTIVE, self._became_active)
         vault.subscribe(Event.STANDBY, self._became_standby)
@@ -423,7 +423,7 @@ class Lifecycle:
             return
         if rules != self.autopilot:
             self.autopilot = rules
-            self.vault.membership.judge_by(rules)
+            self.vault.membership.set_autopilot_rules(rules)
 
     def _authority_key(self) -> bytes | None:
         view = self._reading()
@@ -479,7 +479,7 @@ class Lifecycle:
         public_key = current_public_key(view, self.vault.serving_keys().public_key)
         if public_key is None:
             raise InvalidRequest(NO_PUBLIC_KEY)
-        view.transaction.put(ROOT_KEY_KEY, lock_root_key(public_key, root_key))
+        view.transaction.put(ROOT_KEY_KEY, wrap_root_key_for(public_key, root_key))
 
     def _became_standby(self) -> None:
         """Discard ceremonies and changes that were only proposed: both belong to the leader."""

@@ -83,7 +83,7 @@ class Barrier:
         count = self.encryption_count if keyring.active == self.keyring.active else 0
         self._use(keyring, count)
 
-    def seal_record(self, location: bytes, plaintext: bytes) -> bytes:
+    def encrypt_record(self, location: bytes, plaintext: bytes) -> bytes:
         """Encrypt one record so that it opens only at `location`.
 
         Args:
@@ -103,8 +103,8 @@ class Barrier:
         nonce = os.urandom(NONCE_BYTES)
         return self._prefix + nonce + self._active.encrypt(nonce, plaintext, location)
 
-    def open_record(self, location: bytes, record: bytes) -> bytes:
-        """Return the plaintext that `seal_record` sealed for this location.
+    def decrypt_record(self, location: bytes, record: bytes) -> bytes:
+        """Return the plaintext that `encrypt_record` sealed for this location.
 
         Raises:
             Corrupt: the record was changed, moved, cut short, or sealed under a key this keyring lacks.

@@ -8,7 +8,7 @@ however many rows there are. The time stands in clear, as in `storage/barrier/ta
 from typing import Final, NamedTuple
 
 from conclave.storage.barrier.cipher import Barrier
-from conclave.storage.barrier.tree import View, sealed_at
+from conclave.storage.barrier.tree import View, record_at
 
 ID_BYTES: Final = 16
 _QUEUE_END: Final = 2 * ID_BYTES
@@ -42,7 +42,7 @@ class Queues:
     def put(self, queue: bytes, time_ns: int, ident: bytes, value: bytes) -> None:
         """Set the row of `ident` in a queue at a time (0 to 2**64 - 1); one at another time stays where it is."""
         key = self._key(queue, time_ns, ident)
-        self._view.put(key, self._barrier.seal_record(key, value))
+        self._view.put(key, self._barrier.encrypt_record(key, value))
 
     def delete(self, queue: bytes, time_ns: int, ident: bytes) -> None:
         """Remove the row of `ident` in a queue at a time, if it is there."""
@@ -56,7 +56,7 @@ class Queues:
         """
         start = self.id + queue
         keys = [key for key in self._view.keys(self.id, start, limit) if key.startswith(start)]
-        return [Row(time_of(key), self._barrier.open_record(key, sealed_at(self._view, key))) for key in keys]
+        return [Row(time_of(key), self._barrier.decrypt_record(key, record_at(self._view, key))) for key in keys]
 
     def next_times(self, after: bytes = b"", *, limit: int) -> list[tuple[bytes, int]]:
         """Return queues that are not empty, in order of their ids, each with the time of its first row.

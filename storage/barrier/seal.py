@@ -169,7 +169,7 @@ def wrap_root_key(unseal_key: bytes, root_key: bytes) -> bytes:
 
 
 def unwrap_root_key(unseal_key: bytes, wrapped: bytes) -> bytes:
-    """Return the root key that `wrap_root_key` or `lock_root_key` sealed.
+    """Return the root key that `wrap_root_key` or `wrap_root_key_for` sealed.
 
     Raises:
         WrongKey: this is not the unseal key that wrapped it.
@@ -187,12 +187,12 @@ def unwrap_root_key(unseal_key: bytes, wrapped: bytes) -> bytes:
     return unwrap(_once(shared, public, opening.public_key().public_bytes_raw()), ROOT_KEY_PURPOSE, sealed)
 
 
-def lock_of(unseal_key: bytes) -> bytes:
+def unseal_public_key_of(unseal_key: bytes) -> bytes:
     """Return the lock of an unseal key (32 bytes each)."""
     return _opening(unseal_key).public_key().public_bytes_raw()
 
 
-def lock_root_key(lock: bytes, root_key: bytes) -> bytes:
+def wrap_root_key_for(lock: bytes, root_key: bytes) -> bytes:
     """Return the root key encrypted for the unseal key that this lock belongs to.
 
     Returns:

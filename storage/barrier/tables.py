@@ -8,7 +8,7 @@ the table.
 from typing import Final
 
 from conclave.storage.barrier.cipher import Barrier
-from conclave.storage.barrier.tree import View, sealed_at
+from conclave.storage.barrier.tree import View, record_at
 
 ID_BYTES: Final = 16
 _TIME_END: Final = ID_BYTES + 8
@@ -29,7 +29,7 @@ class OrderedTable:
     def put(self, time_ns: int, ident: bytes, value: bytes) -> None:
         """Set the row of `ident` at a time (0 to 2**64 - 1). Rows of `ident` at other times stay."""
         key = self._barrier.row_key(self.id, time_ns, ident)
-        self._view.put(key, self._barrier.seal_record(key, value))
+        self._view.put(key, self._barrier.encrypt_record(key, value))
 
     def has(self, time_ns: int, ident: bytes) -> bool:
         """Whether `ident` has a row at a time."""
@@ -60,7 +60,7 @@ class OrderedTable:
             time_ns = _time_of(key)
             if time_ns > until_ns:
                 break
-            rows.append((time_ns, key, self._barrier.open_record(key, sealed_at(self._view, key))))
+            rows.append((time_ns, key, self._barrier.decrypt_record(key, record_at(self._view, key))))
         return rows
 
     def key_of(self, time_ns: int, ident: bytes) -> bytes:
@@ -74,7 +74,7 @@ class OrderedTable:
             Corrupt: a row does not open.
         """
         keys = self._view.keys(self.id, cursor, limit)
-        rows = [(_time_of(key), self._barrier.open_record(key, sealed_at(self._view, key))) for key in keys]
+        rows = [(_time_of(key), self._barrier.decrypt_record(key, record_at(self._view, key))) for key in keys]
         return rows, keys[-1] + b"\0" if len(keys) == limit else None
 
     def next_time(self) -> int | None:

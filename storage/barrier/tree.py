@@ -270,24 +270,24 @@ class Directory:
     def _seal(self, key: bytes, name: bytes, value: bytes) -> bytes:
         if len(name) > NAME_BYTES_MAX:
             raise LimitExceeded(f"a name has {len(name)} bytes; the most is {NAME_BYTES_MAX}")
-        return self._barrier.seal_record(key, len(name).to_bytes(_LENGTH_BYTES, "big") + name + value)
+        return self._barrier.encrypt_record(key, len(name).to_bytes(_LENGTH_BYTES, "big") + name + value)
 
     def _open(self, key: bytes, sealed: bytes, name: bytes) -> bytes:
-        plaintext = self._barrier.open_record(key, sealed)
+        plaintext = self._barrier.decrypt_record(key, sealed)
         end = _LENGTH_BYTES + len(name)
         if plaintext[:end] != len(name).to_bytes(_LENGTH_BYTES, "big") + name:
             raise Corrupt("the name in a record does not match its storage key")
         return plaintext[end:]
 
     def _read_name(self, key: bytes) -> str:
-        plaintext = self._barrier.open_record(key, sealed_at(self._view, key))
+        plaintext = self._barrier.decrypt_record(key, record_at(self._view, key))
         end = _LENGTH_BYTES + int.from_bytes(plaintext[:_LENGTH_BYTES], "big")
         name = plaintext[_LENGTH_BYTES:end].decode()
         self._barrier.note_name(key, name)
         return name
 
 
-def sealed_at(view: View, key: bytes) -> bytes:
+def record_at(view: View, key: bytes) -> bytes:
     """Return the sealed record at a key that the view has listed.
 
     Raises:

@@ -44,7 +44,7 @@ from conclave.storage.snapshot.stream import (
 )
 from conclave.storage.state.store import StateReader
 
-META, STATE, SUMS, SEAL = "meta.json", "state.bin", "SHA256SUMS", "SHA256SUMS.sealed"
+META, STATE, SUMS, ENCRYPTED_SUMS = "meta.json", "state.bin", "SHA256SUMS", "SHA256SUMS.sealed"
 META_BYTES_MAX: Final = 1024 * 1024
 """Enough for several hundred servers."""
 SUMS_BYTES_MAX: Final = 4096
@@ -55,9 +55,9 @@ LENGTH_BYTES: Final = 4
 META_VERSION: Final = 1
 """The `Version` in `meta.json` of a state that every release can read; later states have their cluster version there."""
 
-Seal = Callable[[bytes], bytes]
+EncryptSums = Callable[[bytes], bytes]
 """Seals the sums."""
-OpenSeal = Callable[[bytes], bytes | None]
+DecryptSums = Callable[[bytes], bytes | None]
 """Opens the sealed sums, or raises `WrongKey`; None if the node does not have the keys."""
 
 
@@ -120,7 +120,7 @@ def write_file(
     snapshot_id: bytes,
     *,
     servers: Sequence[Server] = (),
-    seal: Seal | None = None,
+    encrypt_sums: EncryptSums | None = None,
     version: int = META_VERSION,
 ) -> Iterator[bytes]:
     """Iterate over the bytes of a snapshot file, in pieces of about a chunk. Blocks on the disk: not for the event loop.
@@ -131,17 +131,17 @@ def write_file(
         reader: one moment of the state; stays open.
         snapshot_id: 16 random bytes.
         servers: the members, for `meta.json`.
-        seal: seals the sums; None leaves `SHA256SUMS.sealed` out.
+        encrypt_sums: seals the sums; None leaves `SHA256SUMS.sealed` out.
         version: for `meta.json`; a program refuses to restore a version that it does not know.
     """
     packer = Packer()
-    for piece in _tar(reader, snapshot_id, servers, seal, version):
+    for piece in _tar(reader, snapshot_id, servers, encrypt_sums, version):
         yield packer.pack(piece) if piece else b""
     yield packer.end()
 
 
 def _tar(
-    reader: StateReader, snapshot_id: bytes, servers: Sequence[Server], seal: Seal | None, version: int
+    reader: StateReader, snapshot_id: bytes, servers: Sequence[Server], encrypt_sums: EncryptSums | None, version: int
 ) -> Iterator[bytes]:
     stream = Stream(reader, snapshot_id)
     size = 0
@@ -161,8 +161,8 @@ def _tar(
 
     sums = _sums(meta, digest.hexdigest())
     yield _member(SUMS, sums)
-    if seal is not None:
-        yield _member(SEAL, seal(sums))
+    if encrypt_sums is not None:
+        yield _member(ENCRYPTED_SUMS, encrypt_sums(sums))
     yield bytes(2 * BLOCK_BYTES)
 
 
@@ -209,19 +209,19 @@ def new_spool(directory: Path) -> IO[bytes]:
     return tempfile.TemporaryFile(dir=directory)
 
 
-def verify_file(source: IO[bytes], *, open_seal: OpenSeal | None = None) -> tuple[Meta, Manifest]:
+def verify_file(source: IO[bytes], *, decrypt_sums: DecryptSums | None = None) -> tuple[Meta, Manifest]:
     """Read and check a whole snapshot file. Blocks on the disk.
 
     Args:
         source: positioned at the start of the file.
-        open_seal: opens `SHA256SUMS.sealed`; None skips that check.
+        decrypt_sums: opens `SHA256SUMS.sealed`; None skips that check.
 
     Raises:
         Corrupt: the file is corrupt, or not a snapshot.
         SnapshotMismatch: its parts contradict each other.
         WrongKey: it was not sealed by the keys of this vault.
     """
-    checking = Checking(source, open_seal)
+    checking = Checking(source, decrypt_sums)
     for _ in checking.records():
         pass
     return checking.result()
@@ -232,15 +232,15 @@ class Checking:
 
     Args:
         source: positioned at the start of the file.
-        open_seal: opens `SHA256SUMS.sealed` after the last record; None skips that check.
+        decrypt_sums: opens `SHA256SUMS.sealed` after the last record; None skips that check.
 
     Attributes:
         progress: the position after the last checked chunk.
     """
 
-    def __init__(self, source: IO[bytes], open_seal: OpenSeal | None = None) -> None:
+    def __init__(self, source: IO[bytes], decrypt_sums: DecryptSums | None = None) -> None:
         self.progress = Progress()
-        self._open_seal = open_seal
+        self._decrypt_sums = decrypt_sums
         self._archive = _Archive(source)
         self._meta: Meta | None = None
 
@@ -266,7 +266,7 @@ class Checking:
         sums = self._archive.content(SUMS, SUMS_BYTES_MAX)
         if sums != _sums(written_meta, digest.hexdigest()):
             raise SnapshotMismatch("the snapshot's SHA-256 sums are not those of its parts")
-        self._check_seal(sums)
+        self._check_keys(sums)
         self._archive.check_trailer()
 
     def _check_stream(self, meta: Meta) -> None:
@@ -275,13 +275,13 @@ class Checking:
         if meta != _meta(self.progress.manifest, meta.configuration.servers, meta.size, meta.version):
             raise SnapshotMismatch(f"{META} describes another snapshot than {STATE}")
 
-    def _check_seal(self, sums: bytes) -> None:
-        sealed = self._archive.last_content(SEAL, SUMS_BYTES_MAX)
-        if self._open_seal is None:
+    def _check_keys(self, sums: bytes) -> None:
+        sealed = self._archive.last_content(ENCRYPTED_SUMS, SUMS_BYTES_MAX)
+        if self._decrypt_sums is None:
             return
         if not sealed:
             raise WrongKey("the snapshot has no sealed checksums, so its keys may not be those of this vault")
-        opened = self._open_seal(sealed)
+        opened = self._decrypt_sums(sealed)
         if opened is not None and opened != sums:
             raise SnapshotMismatch("the snapshot's seal is of other sums")
 

@@ -30,7 +30,7 @@ FILE_HEAD_BYTES: Final = _FILE_HEAD.size
 BATCH_HEAD_BYTES: Final = _BATCH_HEAD.size
 
 
-def make_batch(body: bytes, sequence: int, chained: int) -> tuple[bytes, int]:
+def encode_batch(body: bytes, sequence: int, chained: int) -> tuple[bytes, int]:
     """Return a padded batch, and the checksum of its body, which seeds that of the next batch."""
     own = checksum(body, chained)
     head = _BATCH_HEAD.pack(_BATCH_MAGIC, len(body), sequence, own, 0)[: -_CHECKSUM.size]

@@ -48,9 +48,9 @@ from conclave.storage.wal.batches import (
     FILE_HEAD_BYTES,
     batch_bytes,
     body_checksum,
+    encode_batch,
     file_head,
     is_torn,
-    make_batch,
     open_batch,
     open_file_head,
 )
@@ -319,7 +319,7 @@ class FileLog:
         """
         if self._fenced:
             raise Fenced(self._fenced)
-        batch, chained = make_batch(body, self._sequence, self._chained)
+        batch, chained = encode_batch(body, self._sequence, self._chained)
         self._fill(self._offset + len(batch))
         with self._failing():
             _write_all(self._files, self._file, batch, self._offset)
@@ -375,8 +375,8 @@ class FileLog:
         number = self._segments[-1].number + 1 if self._segments else 1
         view = self._contents.view
         base = _BASE.pack(_Kind.BASE, is_reset, view.before_index, view.before_term, view.last_index, *hard_state)
-        batch, chained = make_batch(base, self._sequence, self._chained)
-        identity, chained = make_batch(bytes([_Kind.IDENTITY]) + self._contents.identity, self._sequence + 1, chained)
+        batch, chained = encode_batch(base, self._sequence, self._chained)
+        identity, chained = encode_batch(bytes([_Kind.IDENTITY]) + self._contents.identity, self._sequence + 1, chained)
         content = file_head(number, self._sequence, self._chained) + batch + identity
         path = self._directory / f"{number:016x}.log"
         file = self._create(path, content)

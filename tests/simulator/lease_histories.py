@@ -25,7 +25,7 @@ class _Stage:
 
     def __init__(self) -> None:
         self.world = World(1, Faults())
-        self.world.run(SETTLED_MS, lambda: any(node.has_lease() for node in self.world.nodes.values()))
+        self.world.run(SETTLED_MS, lambda: any(node.has_read_lease() for node in self.world.nodes.values()))
         self.leader = next(node for node in self.world.nodes.values() if node.raft.role is Role.LEADER)
         self.witness, self.rival = (node for node in self.world.nodes.values() if node is not self.leader)
         self._written = 0
@@ -51,7 +51,7 @@ class _Stage:
             if self._written % RIVAL_STEPS == 0 and self.rival.raft.leader in (0, self.leader.id):
                 self.rival.raft.campaign()
                 self.rival.turn()
-            if self.leader.has_lease():
+            if self.leader.has_read_lease():
                 self.leader.read(self._written)
             for node in self.world.nodes.values():
                 if node.raft.role is Role.LEADER:
@@ -63,7 +63,7 @@ def _rival_that_heard_nothing() -> _Stage:
     stage = _Stage()
     stage.separate((stage.leader, stage.rival))
     stage.go_on(1.5 * PROMISE_MS)
-    assert stage.leader.has_lease()
+    assert stage.leader.has_read_lease()
     return stage
 
 

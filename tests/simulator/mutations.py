@@ -465,7 +465,7 @@ def lease_after_a_transfer() -> AbstractContextManager[None]:
 def lease_counted_from_the_response() -> AbstractContextManager[None]:
     """The lease begins when a heartbeat is acknowledged instead of when it was sent."""
 
-    def has_lease(self: Node) -> bool:
+    def has_read_lease(self: Node) -> bool:
         if not self.raft.lease_usable or self.lease_term != self.raft.term or self.applied < self.raft.commit_index:
             return False
         known = self.lease.until
@@ -474,7 +474,7 @@ def lease_counted_from_the_response() -> AbstractContextManager[None]:
             self.lease.until = self.clock() + 0.17
         return self.clock() < self.lease.until
 
-    return replaced(Node, "has_lease", has_lease)
+    return replaced(Node, "has_read_lease", has_read_lease)
 
 
 def lease_longer_than_the_promise() -> AbstractContextManager[None]:

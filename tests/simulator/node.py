@@ -317,7 +317,7 @@ class Node:
     def read(self, context: int) -> None:
         """A client reads here: under the lease if there is one, else by a read index."""
         floor = self.world.checkers.floor
-        if self.has_lease():
+        if self.has_read_lease():
             # Any process may be frozen between looking at its lease and at its state.
             generation = self.generation
             self.world.after(self.world.frozen_ms(), lambda: self._read_under_lease(context, floor, generation))
@@ -331,7 +331,7 @@ class Node:
             self.world.after(
                 self.paused_until - self.world.now, lambda: self._read_under_lease(context, floor, generation)
             )
-        elif self.has_lease():
+        elif self.has_read_lease():
             self.world.checkers.read_answered(floor, self.applied, f"lease read on node {self.id}")
         else:
             self._read_by_index(context, floor)
@@ -356,7 +356,7 @@ class Node:
         if self.raft.role is Role.LEADER:
             self.lease.sent(self.raft.heartbeat_sequence, self.clock())
 
-    def has_lease(self) -> bool:
+    def has_read_lease(self) -> bool:
         """What the real node asks before it answers from its own state."""
         raft = self.raft
         if not raft.lease_usable or self.lease_term != raft.term or self.applied < raft.commit_index:

@@ -166,7 +166,7 @@ class FakeReplica:
             asyncio.get_running_loop().call_soon(self.commit)
         return ticket
 
-    def has_lease(self) -> bool:
+    def has_read_lease(self) -> bool:
         return self.node_state is NodeState.LEADER and self.is_leased
 
     async def read_barrier(self) -> int:
@@ -294,10 +294,10 @@ class FakeReplica:
             self.non_voters.add(node_id)
         return node_id in self.network
 
-    def judge_by(self, rules: AutopilotRules) -> None:
+    def set_autopilot_rules(self, rules: AutopilotRules) -> None:
         self.rules = rules
 
-    def lend_authority(self, key_pem: Callable[[], bytes | None]) -> None:
+    def set_authority_key(self, key_pem: Callable[[], bytes | None]) -> None:
         self.authority_key = key_pem
 
     async def own_authority(self, key_pem: bytes) -> bytes:

@@ -2,14 +2,14 @@
 
 from typing import IO
 
-from conclave.storage.snapshot.archive import Checking, OpenSeal
+from conclave.storage.snapshot.archive import Checking, DecryptSums
 from conclave.storage.snapshot.stream import Manifest
 from conclave.storage.state.store import StateInstaller
 
 
-def restore_file(source: IO[bytes], installer: StateInstaller, *, open_seal: OpenSeal | None = None) -> Manifest:
+def restore_file(source: IO[bytes], installer: StateInstaller, *, decrypt_sums: DecryptSums | None = None) -> Manifest:
     """Check a snapshot file, and hand its records to an installer."""
-    checking = Checking(source, open_seal)
+    checking = Checking(source, decrypt_sums)
     installer.start(b"")
     for _, pairs in checking.records():
         installer.put(pairs, b"")

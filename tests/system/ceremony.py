@@ -83,7 +83,7 @@ class Thief:
 
     def _opens(self, location: bytes, value: bytes) -> bool:
         try:
-            self._barrier.open_record(location, value)
+            self._barrier.decrypt_record(location, value)
         except Corrupt:
             return False
         return True

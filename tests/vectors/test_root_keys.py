@@ -5,7 +5,7 @@ import pytest
 
 from conclave.core.seal.rekey_results import RekeyResult
 from conclave.core.seal.unseal_public_key import UnsealPublicKey
-from conclave.storage.barrier.seal import lock_of, unwrap_root_key
+from conclave.storage.barrier.seal import unseal_public_key_of, unwrap_root_key
 from conclave.system.unseal.root_key_rotation import Kind, Message, Reply, RootKeys, Verdict
 
 UNSEAL_KEY, ROOT_KEY = b"u" * 32, b"r" * 32
@@ -25,7 +25,7 @@ def test_a_root_key_that_was_sealed_before_opens_in_both_forms(written: str) -> 
 
 
 def test_the_lock_of_an_unseal_key_stays_the_same() -> None:
-    assert lock_of(UNSEAL_KEY).hex() == "9d3be33978db1806a09908b185849a78b94dc09cdc27acfcf3932c6aa81ce866"
+    assert unseal_public_key_of(UNSEAL_KEY).hex() == "9d3be33978db1806a09908b185849a78b94dc09cdc27acfcf3932c6aa81ce866"
 
 
 @pytest.mark.parametrize(

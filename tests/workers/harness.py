@@ -98,7 +98,9 @@ class Worker(Client):
         self._show_lease()
 
     def _show_lease(self):
-        self.feed.show_lease(float("inf") if self.fake.replica.has_lease() else 0.0, self.fake.overlay.applied_index)
+        self.feed.show_lease(
+            float("inf") if self.fake.replica.has_read_lease() else 0.0, self.fake.overlay.applied_index
+        )
 
     @property
     def sent(self):

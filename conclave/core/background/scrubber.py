@@ -63,7 +63,7 @@ class Scrubber:
         try:
             for key, sealed in reader.pairs(self._after):
                 if key not in CLEAR_KEYS:
-                    node.keys.barrier.open_record(key, sealed)
+                    node.keys.barrier.decrypt_record(key, sealed)
                 self._after = key
                 looked_at += 1
                 size_bytes += len(sealed)

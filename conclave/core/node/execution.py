@@ -230,7 +230,7 @@ class Execution:
                 done(Reply.NOT_HAPPENED)
             elif result is ProposalResult.UNKNOWN:
                 done(Reply.UNKNOWN)
-            elif result is ProposalResult.COMMITTED or self._node.replica.has_lease():
+            elif result is ProposalResult.COMMITTED or self._node.replica.has_read_lease():
                 done(outcome)
             else:
                 self._node.spawn(self._confirm(outcome, attempt, done))
@@ -304,7 +304,7 @@ class Execution:
         """Return what a coroutine's rejection means: nothing if another leader may know better than what it has read."""
         if attempt.is_uncertain:
             return Reply.UNKNOWN
-        if not attempt.has_committed and not self._node.replica.has_lease():
+        if not attempt.has_committed and not self._node.replica.has_read_lease():
             try:
                 await self._check_led(attempt)
             except NotLeader:
@@ -377,7 +377,7 @@ class Execution:
             raise Unavailable(UNKNOWN_OUTCOME)
         if result is ProposalResult.LOST:
             raise NotLeader
-        if result is ProposalResult.NOTHING and not self._node.replica.has_lease():
+        if result is ProposalResult.NOTHING and not self._node.replica.has_read_lease():
             await self._check_led(attempt)
         attempt.has_committed = attempt.has_committed or has_changes
 

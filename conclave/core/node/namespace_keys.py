@@ -151,10 +151,10 @@ class NamespaceKeys:
         return self._node.view(self._keys(), self._node.store.reading()).area(AREA_UNSEALED)
 
     def _encrypted(self, keys: Mapping[str, bytes]) -> bytes:
-        return self._keys().barrier.seal_record(_LOCATION, msgspec.msgpack.encode(keys))
+        return self._keys().barrier.encrypt_record(_LOCATION, msgspec.msgpack.encode(keys))
 
     def _decrypted(self, sealed: bytes) -> dict[str, bytes]:
         try:
-            return msgspec.msgpack.decode(self._keys().barrier.open_record(_LOCATION, sealed), type=dict[str, bytes])
+            return msgspec.msgpack.decode(self._keys().barrier.decrypt_record(_LOCATION, sealed), type=dict[str, bytes])
         except StorageError as error:
             raise NotLeader("the members have different keyrings at the moment") from error

@@ -358,14 +358,14 @@ class Vault(LocalNode):
             self._respond(request, self._run_local(request), done)
         elif plan.writes:
             self._pace(plan, request, done)
-        elif self.replica.has_lease():
+        elif self.replica.has_read_lease():
             self.pacer.read_count += 1
             outcome = self._try_read(plan, routed, view)
             if outcome is None:
                 self._write(request, done)
             elif not isinstance(outcome, (Response, RequestError)):
                 self._respond(request, outcome, self._if_led(request, done))
-            elif self.replica.has_lease():
+            elif self.replica.has_read_lease():
                 done(outcome)
             else:
                 self._read_later(request, done)
@@ -397,7 +397,7 @@ class Vault(LocalNode):
         term = self.leading_term
 
         def answered(outcome: Outcome) -> None:
-            if self.leading_term == term and self.replica.has_lease():
+            if self.leading_term == term and self.replica.has_read_lease():
                 done(outcome)
             else:
                 self._read_later(request, done)

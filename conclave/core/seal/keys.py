@@ -105,12 +105,12 @@ class Keys:
 
     def encrypt_outcome(self, request_id: bytes, outcome: bytes) -> bytes:
         """Encrypt the outcome of a forwarded request for the log."""
-        return self.barrier.seal_record(_outcome_location(request_id), outcome)
+        return self.barrier.encrypt_record(_outcome_location(request_id), outcome)
 
     def decrypt_outcome(self, request_id: bytes, sealed: bytes) -> bytes | None:
         """Decrypt an outcome from the log; None if that fails (an unknown key term)."""
         try:
-            return self.barrier.open_record(_outcome_location(request_id), sealed)
+            return self.barrier.decrypt_record(_outcome_location(request_id), sealed)
         except StorageError:
             log.exception("cannot open a recorded outcome")
             return None

@@ -12,7 +12,7 @@ from msgspec import Struct
 
 from conclave.core.seal.unsealing import JOIN_KEY, join_key
 from conclave.core.state.view import AREA_CLUSTER, StateView
-from conclave.storage.barrier.seal import lock_of
+from conclave.storage.barrier.seal import unseal_public_key_of
 
 UNSEAL_PUBLIC_KEY: Final = "unseal-lock"
 
@@ -26,7 +26,7 @@ class UnsealPublicKey(Struct, array_like=True, frozen=True):
 
 def public_key_for(unseal_key: bytes) -> UnsealPublicKey:
     """Return the public key of an unseal key."""
-    return UnsealPublicKey(lock_of(unseal_key), _hash(join_key(unseal_key)))
+    return UnsealPublicKey(unseal_public_key_of(unseal_key), _hash(join_key(unseal_key)))
 
 
 def put_unseal_key(view: StateView, unseal_key: bytes) -> None:

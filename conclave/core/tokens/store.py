@@ -217,7 +217,7 @@ class Tokens:
         except (binascii.Error, ValueError):
             return None
         try:
-            plaintext = self._barrier.open_record(_BATCH_LOCATION, encrypted)
+            plaintext = self._barrier.decrypt_record(_BATCH_LOCATION, encrypted)
         except StorageError:
             return None
         record = _decoder.decode(plaintext)
@@ -313,7 +313,7 @@ class Tokens:
         _check_size(record)
         _check_chain(storage, record)
         if is_batch:
-            encrypted = self._barrier.seal_record(_BATCH_LOCATION, _encode(record))
+            encrypted = self._barrier.encrypt_record(_BATCH_LOCATION, _encode(record))
             text = qualified(BATCH_PREFIX + base64.urlsafe_b64encode(encrypted).rstrip(b"=").decode(), namespace_id)
             if len(text) > TEXT_CHARACTERS_MAX:
                 raise InvalidRequest(

@@ -162,7 +162,7 @@ class Snapshots:
             reader,
             os.urandom(SNAPSHOT_ID_BYTES),
             servers=servers,
-            seal=lambda sums: barrier.seal_record(SEAL_LOCATION, sums),
+            encrypt_sums=lambda sums: barrier.encrypt_record(SEAL_LOCATION, sums),
             version=_file_version(vault.membership.cluster_version()),
         )
         file = SavedFile(vault.store, reader, content, self._open_files.discard)
@@ -248,7 +248,7 @@ class Snapshots:
         store = self._vault.store
         earlier = earlier_root_keys(self._vault.view(keys, store.reading()))
         key_check = _KeyCheck(keys, earlier, takes_other_keys=is_forced)
-        checking = Checking(spool, key_check.open_seal)
+        checking = Checking(spool, key_check.decrypt_sums)
         await store.in_thread(lambda: spool.seek(0))
         async for _, pairs in _paced(store, checking.records()):
             key_check.look(pairs)
@@ -384,13 +384,13 @@ class _KeyCheck:
             if key in CLEAR_KEYS:
                 self._clear[key] = value
 
-    def open_seal(self, sealed: bytes) -> bytes | None:
+    def decrypt_sums(self, sealed: bytes) -> bytes | None:
         """Open the encrypted checksums with the snapshot's own keyring; None if that belongs to another cluster."""
         keyring = self.keyring()
         if keyring is None:
             return None
         try:
-            return Barrier(keyring).open_record(SEAL_LOCATION, sealed)
+            return Barrier(keyring).decrypt_record(SEAL_LOCATION, sealed)
         except Corrupt as error:
             raise WrongKey("the snapshot's seal does not open") from error
 
@@ -506,7 +506,7 @@ def own_records(view: Transaction, keys: Keys, keyring: Keyring, now_ns: int) ->
         key = current.child_key(area_id(current, AREA_CLUSTER), name.encode())
         stored = view.get(key)
         if stored is not None:
-            own[key] = restored.seal_record(key, current.open_record(key, stored))
+            own[key] = restored.encrypt_record(key, current.decrypt_record(key, stored))
         elif name in SHARE_BACKUPS:
             own[key] = None
     return own

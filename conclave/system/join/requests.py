@@ -150,10 +150,10 @@ async def exchange_addresses(target: JoinTarget, discovery: Discovery) -> None:
     """
     try:
         first = await _post(target, ADDRESS_PATH, {}, seconds_max=EXCHANGE_SECONDS_MAX)
-        signed, nonce = discovery.ask(base64.b64decode(first["challenge"], validate=True))
+        signed, nonce = discovery.sign_challenge(base64.b64decode(first["challenge"], validate=True))
         fields = {"statement": base64.b64encode(signed).decode()}
         response = await _post(target, ADDRESS_PATH, fields, seconds_max=EXCHANGE_SECONDS_MAX)
-        discovery.answered(base64.b64decode(response["statement"], validate=True), nonce)
+        discovery.accept_response(base64.b64decode(response["statement"], validate=True), nonce)
     except (KeyError, TypeError, ValueError) as error:
         raise JoinFailed(f"{target.leader_api_address} returned an invalid response") from error
     except SignedAddressRejected as error:

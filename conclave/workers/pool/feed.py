@@ -1,8 +1,8 @@
 """Publishes the applied entries and the leader's lease in shared memory. The cost does not depend on the number of workers.
 
 The driver reports lease and commit index before any frame or answer that depends on them leaves this process
-(`Driver.on_lease`). So a worker that has applied the page's commit index, while the page's lease holds, has the newest state.
-Without a lease, workers ask before each read, so entries are collected until then.
+(`Driver.on_read_lease`). So a worker that has applied the page's commit index, while the page's lease holds, has the
+newest state. Without a lease, workers ask before each read, so entries are collected until then.
 """
 
 from collections import deque

@@ -70,7 +70,7 @@ class Host:
             reply(rejection(self._vault.failure(error)))
 
     def _barrier(self, _message: messages.Barrier, reply: Replied) -> None:
-        if self._vault.replica.has_lease():
+        if self._vault.replica.has_read_lease():
             reply(DONE)
         else:
             self._vault.spawn(self._pass_barrier(reply))

@@ -56,7 +56,7 @@ class Validation:
         has_entry = bool(prepared.puts or prepared.deletes)
         return (
             vault.is_active
-            and (has_entry or vault.replica.has_lease())  # one of them must prove that this node leads
+            and (has_entry or vault.replica.has_read_lease())  # one of them must prove that this node leads
             and prepared.generation == self._feed.generation
             and not vault.store.is_frozen
             and 0 <= vault.store.now_ns() - prepared.time_ns <= AGE_NS_MAX

@@ -156,7 +156,7 @@ def test_certificates_are_renewed_while_the_cluster_runs_also_of_nodes_that_are_
     async def play() -> None:
         cluster = await found(3, SHORT_LIVED)
         first_ends = max(end_of(member) for member in cluster.members)
-        cluster.leader.node.lend_authority(lambda: cluster.authority_key)  # to nobody else: the others are sealed
+        cluster.leader.node.set_authority_key(lambda: cluster.authority_key)  # to nobody else: the others are sealed
 
         await until(lambda: is_over(first_ends) and all(end_of(member) > first_ends for member in cluster.members))
         gone = cluster.followers[0]
@@ -177,7 +177,7 @@ def test_a_node_that_was_away_until_its_certificate_ended_takes_part_again_once_
     async def play() -> None:
         cluster = await found(3, SHORT_LIVED)
         for member in cluster.members:
-            member.node.lend_authority(lambda: cluster.authority_key)
+            member.node.set_authority_key(lambda: cluster.authority_key)
         gone = cluster.followers[0]
         await gone.node.stop()
         await until(lambda: is_over(end_of(gone)))
@@ -186,7 +186,7 @@ def test_a_node_that_was_away_until_its_certificate_ended_takes_part_again_once_
         again = await come_back(cluster, gone)
         assert "certificate expired while it was away" in caplog.text
         assert not again.machine.datas
-        again.node.lend_authority(lambda: cluster.authority_key)
+        again.node.set_authority_key(lambda: cluster.authority_key)
 
         await until(lambda: again.machine.datas == [b"meanwhile"])
         await cluster.stop()

@@ -47,8 +47,8 @@ def finding_of(member: Member) -> Any:
 
 def meet(asker: Member, answerer: Member) -> None:
     """Carry what two members say to each other."""
-    signed, draw = finding_of(asker).ask(finding_of(answerer).challenge())
-    finding_of(asker).answered(finding_of(answerer).respond(signed), draw)
+    signed, draw = finding_of(asker).sign_challenge(finding_of(answerer).challenge())
+    finding_of(asker).accept_response(finding_of(answerer).respond(signed), draw)
 
 
 def test_nodes_that_have_all_moved_find_each_other_if_each_meets_one() -> None:
@@ -93,14 +93,14 @@ def test_a_node_that_was_removed_meets_nobody_and_is_told_why() -> None:
     async def work() -> None:
         cluster = await found(3)
         gone = cluster.followers[0]
-        asked, _ = finding_of(gone).ask(finding_of(cluster.leader).challenge())
+        asked, _ = finding_of(gone).sign_challenge(finding_of(cluster.leader).challenge())
         await cluster.leader.node.remove(gone.name)
 
         with pytest.raises(SignedAddressRejected, match=REMOVED_TEXT):
             finding_of(cluster.leader).respond(asked)
         await until(lambda: gone.node.node_state is NodeState.REMOVED)
         assert not finding_of(gone).is_needed
-        for rejects in (finding_of(gone).challenge, lambda: finding_of(gone).ask(b"")):
+        for rejects in (finding_of(gone).challenge, lambda: finding_of(gone).sign_challenge(b"")):
             with pytest.raises(SignedAddressRejected, match="no longer part"):
                 rejects()
         await cluster.stop()
@@ -167,8 +167,8 @@ class Party:
 def test_two_that_meet_dial_each_other_and_nobody_else() -> None:
     asker, answerer = Party(1), Party(2)
 
-    signed, draw = asker.discovery.ask(answerer.discovery.challenge())
-    asker.discovery.answered(answerer.discovery.respond(signed), draw)
+    signed, draw = asker.discovery.sign_challenge(answerer.discovery.challenge())
+    asker.discovery.accept_response(answerer.discovery.respond(signed), draw)
 
     assert answerer.links.dialed == {1: asker.address}
     assert asker.links.dialed == {2: answerer.address}
@@ -179,8 +179,8 @@ def test_who_is_met_later_is_told_of_who_was_met_before() -> None:
     first, second, between = Party(1), Party(2), Party(3)
 
     for asker in (first, second):
-        signed, draw = asker.discovery.ask(between.discovery.challenge())
-        asker.discovery.answered(between.discovery.respond(signed), draw)
+        signed, draw = asker.discovery.sign_challenge(between.discovery.challenge())
+        asker.discovery.accept_response(between.discovery.respond(signed), draw)
 
     assert second.links.guessed == {1: first.address}
     assert first.links.guessed == {}
@@ -188,7 +188,7 @@ def test_who_is_met_later_is_told_of_who_was_met_before() -> None:
 
 def test_a_statement_is_heard_once() -> None:
     asker, answerer = Party(1), Party(2)
-    signed, _ = asker.discovery.ask(answerer.discovery.challenge())
+    signed, _ = asker.discovery.sign_challenge(answerer.discovery.challenge())
     answerer.discovery.respond(signed)
 
     with pytest.raises(SignedAddressRejected, match="there is a newer statement"):
@@ -197,9 +197,9 @@ def test_a_statement_is_heard_once() -> None:
 
 def test_an_earlier_statement_that_was_held_back_does_not_undo_a_later_one() -> None:
     asker, answerer = Party(1), Party(2)
-    held_back, _ = asker.discovery.ask(answerer.discovery.challenge())
+    held_back, _ = asker.discovery.sign_challenge(answerer.discovery.challenge())
     asker.address = "127.0.0.1:9999"
-    signed, _ = asker.discovery.ask(answerer.discovery.challenge())
+    signed, _ = asker.discovery.sign_challenge(answerer.discovery.challenge())
     answerer.discovery.respond(signed)
 
     with pytest.raises(SignedAddressRejected, match="there is a newer statement"):
@@ -210,7 +210,7 @@ def test_an_earlier_statement_that_was_held_back_does_not_undo_a_later_one() -> 
 
 def test_a_statement_over_an_old_challenge_is_rejected() -> None:
     asker, answerer = Party(1), Party(2)
-    signed, _ = asker.discovery.ask(answerer.discovery.challenge())
+    signed, _ = asker.discovery.sign_challenge(answerer.discovery.challenge())
     answerer.now += CHALLENGE_SECONDS_MAX + 1
 
     with pytest.raises(SignedAddressRejected, match="too old"):
@@ -220,13 +220,13 @@ def test_a_statement_over_an_old_challenge_is_rejected() -> None:
 @pytest.mark.parametrize("challenge", [b"", b"x" * 39, b"x" * 4096])
 def test_what_can_be_no_challenge_is_not_signed(challenge: bytes) -> None:
     with pytest.raises(SignedAddressRejected, match="not a challenge"):
-        Party(1).discovery.ask(challenge)
+        Party(1).discovery.sign_challenge(challenge)
 
 
 @pytest.mark.parametrize("challenge", [b"x" * 40, Party(3).discovery.challenge()], ids=["made up", "another's"])
 def test_a_statement_over_anything_but_its_own_challenge_is_rejected(challenge: bytes) -> None:
     asker, answerer = Party(1), Party(2)
-    signed, _ = asker.discovery.ask(challenge)
+    signed, _ = asker.discovery.sign_challenge(challenge)
 
     with pytest.raises(SignedAddressRejected, match="not answer a challenge of this process"):
         answerer.discovery.respond(signed)
@@ -237,7 +237,7 @@ def test_a_statement_over_anything_but_its_own_challenge_is_rejected(challenge: 
 @pytest.mark.parametrize("stranger", [9, 4, 2], ids=["removed", "unknown", "itself"])
 def test_whoever_is_no_peer_is_neither_dialed_nor_told_anything(stranger: int) -> None:
     asker, answerer = Party(stranger), Party(2)
-    signed, _ = asker.discovery.ask(answerer.discovery.challenge())
+    signed, _ = asker.discovery.sign_challenge(answerer.discovery.challenge())
 
     with pytest.raises(SignedAddressRejected, match="no peer"):
         answerer.discovery.respond(signed)
@@ -249,7 +249,7 @@ def test_a_node_cannot_speak_for_another() -> None:
     """With the other one's certificate it lacks the key; with its own it is itself."""
     asker, victim, answerer = Party(1), Party(3), Party(2)
     asker.identity = Identity(1, bytes(16), "n", "c", 3, victim.identity.certificate_pem, AUTHORITY, new_private_key())
-    signed, _ = asker.discovery.ask(answerer.discovery.challenge())
+    signed, _ = asker.discovery.sign_challenge(answerer.discovery.challenge())
 
     with pytest.raises(SignedAddressRejected, match="signature is wrong"):
         answerer.discovery.respond(signed)
@@ -257,12 +257,12 @@ def test_a_node_cannot_speak_for_another() -> None:
 
 def test_a_response_to_another_question_is_rejected() -> None:
     asker, answerer = Party(1), Party(2)
-    signed, _ = asker.discovery.ask(answerer.discovery.challenge())
+    signed, _ = asker.discovery.sign_challenge(answerer.discovery.challenge())
     response = answerer.discovery.respond(signed)
-    _, draw = asker.discovery.ask(answerer.discovery.challenge())
+    _, draw = asker.discovery.sign_challenge(answerer.discovery.challenge())
 
     with pytest.raises(SignedAddressRejected, match="another request"):
-        asker.discovery.answered(response, draw)
+        asker.discovery.accept_response(response, draw)
 
     assert asker.links.dialed == {}
 
@@ -271,15 +271,15 @@ def test_what_an_asker_says_is_no_response() -> None:
     """One that lets itself be asked could else have an asker sign its response to a third."""
     asker, other = Party(1), Party(3)
     challenge = other.discovery.challenge()
-    signed, _ = asker.discovery.ask(challenge)
+    signed, _ = asker.discovery.sign_challenge(challenge)
 
     with pytest.raises(SignedAddressRejected, match="other side"):
-        other.discovery.answered(signed, challenge)
+        other.discovery.accept_response(signed, challenge)
 
 
 def test_a_response_that_guesses_nonsense_is_rejected() -> None:
     asker, answerer = Party(1), Party(2)
-    _, draw = asker.discovery.ask(answerer.discovery.challenge())
+    _, draw = asker.discovery.sign_challenge(answerer.discovery.challenge())
     identity = answerer.identity
     statement = SignedAddress(
         SIGNED_ADDRESS_VERSION,
@@ -293,6 +293,6 @@ def test_a_response_that_guesses_nonsense_is_rejected() -> None:
     )
 
     with pytest.raises(SignedAddressRejected, match="host:port"):
-        asker.discovery.answered(encode_signed(statement, identity.private_key_pem), draw)
+        asker.discovery.accept_response(encode_signed(statement, identity.private_key_pem), draw)
 
     assert asker.links.guessed == {}

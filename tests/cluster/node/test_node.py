@@ -20,7 +20,7 @@ def test_a_founder_leads_its_cluster_and_applies_what_it_proposes() -> None:
         await commit(cluster.leader, b"one")
 
         assert cluster.leader.machine.datas == [b"one"]
-        assert cluster.leader.node.has_lease()
+        assert cluster.leader.node.has_read_lease()
         assert [peer.node_id for peer in cluster.leader.node.peers()] == ["a"]
         await cluster.stop()
 
@@ -111,10 +111,10 @@ def test_an_isolated_leader_loses_its_lease_and_then_its_standing() -> None:
     async def play() -> None:
         cluster = await Cluster().found("a", "b", "c")
         old = cluster.leader
-        await until(old.node.has_lease)
+        await until(old.node.has_read_lease)
 
         cluster.network.isolate(old.raft_id)
-        await until(lambda: not old.node.has_lease())
+        await until(lambda: not old.node.has_read_lease())
 
         assert cluster.leaders() == [old]  # the others have kept their promise for as long as the lease lasted
         with pytest.raises(NoQuorum):
@@ -183,7 +183,7 @@ def test_stepping_down_hands_leadership_to_another_node() -> None:
 
         await until(lambda: len(cluster.leaders()) == 1)
         assert cluster.leader is not old
-        assert not old.node.has_lease()
+        assert not old.node.has_read_lease()
         await commit(cluster.leader, b"after")
         await cluster.stop()
 

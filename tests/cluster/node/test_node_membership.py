@@ -380,7 +380,7 @@ def test_no_voter_goes_without_which_no_majority_can_be_reached() -> None:
         rules = AutopilotRules(last_contact_threshold_seconds=0.5, server_stabilization_time_seconds=0.0)
         cluster = await Cluster().found("a", "b", "c")
         leader, (dead, alive) = cluster.leader, cluster.followers
-        leader.node.judge_by(rules)
+        leader.node.set_autopilot_rules(rules)
         await dead.node.stop()
         await until(lambda: not _peer(leader, dead.name).is_healthy)
 
@@ -404,7 +404,7 @@ def test_a_dead_voter_is_removed_by_itself_if_that_is_wanted() -> None:
         cluster.members.remove(dead)
 
         for member in cluster.members:  # whoever leads: on a busy machine that may change meanwhile
-            member.node.judge_by(
+            member.node.set_autopilot_rules(
                 AutopilotRules(
                     cleanup_dead_servers=True,
                     dead_server_last_contact_threshold_seconds=0.5,

@@ -89,13 +89,13 @@ def test_a_lease_does_not_cover_a_revealed_commit_that_is_not_applied() -> None:
     async def play() -> None:
         cluster = await Cluster().found("a", "b", "c")
         leader = cluster.leader
-        await until(leader.node.has_lease)
+        await until(leader.node.has_read_lease)
         driver = driver_of(leader)
 
         driver._raft.log.committed += 1
         driver._send_frame(cluster.followers[0].raft_id, Lane.CONTROL, Messages([]))
 
-        assert not leader.node.has_lease()
+        assert not leader.node.has_read_lease()
         driver._raft.log.committed -= 1
         await cluster.stop()
 
@@ -106,13 +106,13 @@ def test_a_change_of_the_membership_voids_the_lease_until_the_new_quorum_confirm
     async def play() -> None:
         cluster = await Cluster().found("a", "b", "c")
         leader = cluster.leader
-        await until(leader.node.has_lease)
+        await until(leader.node.has_read_lease)
         lease = driver_of(leader)._lease
 
         await leader.node.remove(cluster.followers[0].name)
 
         assert lease.until == 0.0
-        await until(leader.node.has_lease)
+        await until(leader.node.has_read_lease)
         await cluster.stop()
 
     asyncio.run(play())
@@ -122,12 +122,12 @@ def test_while_it_hands_over_a_node_neither_takes_proposals_nor_reads_by_its_lea
     async def play() -> None:
         cluster = await Cluster().found("a", "b", "c")
         leader = cluster.leader
-        await until(leader.node.has_lease)
+        await until(leader.node.has_read_lease)
 
         driver_of(leader).transfer(cluster.followers[0].raft_id)
 
         assert leader.node.node_state is NodeState.FOLLOWER
-        assert not leader.node.has_lease()
+        assert not leader.node.has_read_lease()
         await until(lambda: len(cluster.leaders()) == 1)
         await commit(cluster.leader, b"after")
         await cluster.stop()
@@ -157,7 +157,7 @@ def test_a_leader_with_a_lease_answers_a_follower_s_read_without_asking_anybody(
     async def play() -> None:
         cluster = await Cluster().found("a", "b", "c")
         leader, follower = cluster.leader, cluster.followers[0]
-        await until(leader.node.has_lease)
+        await until(leader.node.has_read_lease)
         raft = driver_of(leader)._raft
         sequence = raft.heartbeat_sequence
         ask = Message(MessageKind.READ_INDEX, leader.raft_id, follower.raft_id, sequence=7)
@@ -177,7 +177,7 @@ def test_a_leader_without_a_lease_asks_a_quorum_before_it_answers_a_read() -> No
     async def play() -> None:
         cluster = await Cluster().found("a", "b", "c")
         leader, follower = cluster.leader, cluster.followers[0]
-        await until(leader.node.has_lease)
+        await until(leader.node.has_read_lease)
         driver = driver_of(leader)
         driver._lease.until = 0.0
         ask = Message(MessageKind.READ_INDEX, leader.raft_id, follower.raft_id, sequence=7)

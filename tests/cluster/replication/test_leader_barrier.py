@@ -16,7 +16,7 @@ async def leader_with_an_unapplied_commit(monkeypatch):
     driver = driver_of(cluster.leader)
     now = driver._clock()
     monkeypatch.setattr(driver, "_clock", lambda: now)  # a stall must not end the lease
-    await until(driver.has_lease)
+    await until(driver.has_read_lease)
     with monkeypatch.context() as patch:
         patch.setattr(driver, "_apply", jobs.append)
         driver.propose(b"new")

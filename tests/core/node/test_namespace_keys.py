@@ -42,7 +42,7 @@ async def test_the_clusters_keys_open_no_value_share_or_key_in_the_log() -> None
         (key,) = pair.standby.pipeline.namespace_keys.values()
 
     opened = b"".join(
-        [keys.barrier.open_record(*put) for entry in entries for put in entry.puts if put[0] not in CLEAR_KEYS]
+        [keys.barrier.decrypt_record(*put) for entry in entries for put in entry.puts if put[0] not in CLEAR_KEYS]
         + [keys.decrypt_outcome(entry.request_id, entry.response) or b"" for entry in entries if entry.response]
     )
     assert b"visible value" in opened

@@ -120,13 +120,13 @@ def authority() -> Iterator[Mount]:
 def opened_records(monkeypatch: pytest.MonkeyPatch) -> set[bytes]:
     """Return a set that from now on gets the location of each decrypted record."""
     opened: set[bytes] = set()
-    open_record = Barrier.open_record
+    decrypt_record = Barrier.decrypt_record
 
     def counting(barrier: Barrier, location: bytes, record: bytes) -> bytes:
         opened.add(location)
-        return open_record(barrier, location, record)
+        return decrypt_record(barrier, location, record)
 
-    monkeypatch.setattr(Barrier, "open_record", counting)
+    monkeypatch.setattr(Barrier, "decrypt_record", counting)
     return opened
 
 

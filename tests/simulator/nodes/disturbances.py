@@ -209,7 +209,7 @@ async def vote(world: World) -> None:
 async def replace(world: World) -> None:
     """A member's disk is lost for good; it is removed, and joins again under a new id."""
     leader = world.leader
-    if leader is None or not leader.node.has_lease() or leader.is_changing:
+    if leader is None or not leader.node.has_read_lease() or leader.is_changing:
         return  # what an earlier change has left open could take a vote as well
     voters = [peer.node_id for peer in leader.node.peers() if peer.is_voter]
     server = world.random.choice(world.servers)

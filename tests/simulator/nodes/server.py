@@ -113,7 +113,7 @@ class Server:
             open_writer=self._open_writer,
         )
         self.node.serve(self._respond)
-        self.node.lend_authority(lambda: None if self.is_sealed else self._authority_key())
+        self.node.set_authority_key(lambda: None if self.is_sealed else self._authority_key())
         self.announce(is_sealed=self.is_sealed)
 
     def _new_machine(self) -> StateMachine:
@@ -224,7 +224,7 @@ class Server:
 
     async def _read(self, request: Request) -> Reply:
         try:
-            if not self.node.has_lease():
+            if not self.node.has_read_lease():
                 await self.node.read_barrier()
         except ClusterError:
             return REJECTED

@@ -82,7 +82,7 @@ class Worker:
     async def _pass_barrier(self, read: Read) -> None:
         """In the main process, as `workers.host.Host` does."""
         try:
-            if not self._server.node.has_lease():
+            if not self._server.node.has_read_lease():
                 await self._server.node.read_barrier()
                 self._feed.publish()
         except ClusterError:

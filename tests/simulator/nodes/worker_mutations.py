@@ -26,11 +26,11 @@ def _without_report(name: str) -> AbstractContextManager[None]:
     method = getattr(Driver, name)
 
     def silent(self: Driver, *arguments: Any) -> Any:
-        on_lease, self.on_lease = self.on_lease, None
+        on_read_lease, self.on_read_lease = self.on_read_lease, None
         try:
             return method(self, *arguments)
         finally:
-            self.on_lease = on_lease
+            self.on_read_lease = on_read_lease
 
     return replaced(Driver, name, silent)
 

@@ -49,34 +49,34 @@ def barrier() -> Barrier:
 def test_a_published_vector_opens() -> None:
     record = b"\x01" + (1).to_bytes(4, "big") + VECTOR_NONCE + VECTOR_SEALED
 
-    assert Barrier(fixed_keyring()).open_record(VECTOR_LOCATION, record) == VECTOR_PLAINTEXT
+    assert Barrier(fixed_keyring()).decrypt_record(VECTOR_LOCATION, record) == VECTOR_PLAINTEXT
 
 
 @given(plaintext=binary(max_size=2000), location=binary(min_size=32, max_size=32))
 def test_what_was_sealed_opens_where_it_was_sealed(plaintext: bytes, location: bytes) -> None:
     barrier = Barrier(fixed_keyring())
 
-    record = barrier.seal_record(location, plaintext)
+    record = barrier.encrypt_record(location, plaintext)
 
     assert len(record) == len(plaintext) + RECORD_OVERHEAD_BYTES
-    assert barrier.open_record(location, record) == plaintext
+    assert barrier.decrypt_record(location, record) == plaintext
 
 
 def test_a_moved_record_does_not_open(barrier: Barrier) -> None:
-    record = barrier.seal_record(LOCATION, b"secret")
+    record = barrier.encrypt_record(LOCATION, b"secret")
 
     with pytest.raises(Corrupt):
-        barrier.open_record(b"\x01" + LOCATION[1:], record)
+        barrier.decrypt_record(b"\x01" + LOCATION[1:], record)
 
 
 @given(position=integers(0, 38), bit=integers(0, 7))
 def test_a_flipped_bit_is_found(position: int, bit: int) -> None:
     barrier = Barrier(fixed_keyring())
-    record = bytearray(barrier.seal_record(LOCATION, b"secret"))
+    record = bytearray(barrier.encrypt_record(LOCATION, b"secret"))
     record[position] ^= 1 << bit
 
     with pytest.raises(Corrupt):
-        barrier.open_record(LOCATION, bytes(record))
+        barrier.decrypt_record(LOCATION, bytes(record))
 
 
 @given(length=integers(0, 38))
@@ -84,25 +84,25 @@ def test_a_truncated_record_is_found(length: int) -> None:
     barrier = Barrier(fixed_keyring())
 
     with pytest.raises(Corrupt):
-        barrier.open_record(LOCATION, barrier.seal_record(LOCATION, b"secret")[:length])
+        barrier.decrypt_record(LOCATION, barrier.encrypt_record(LOCATION, b"secret")[:length])
 
 
 def test_after_a_rotation_old_records_open_and_new_ones_use_the_new_key(barrier: Barrier) -> None:
-    old = barrier.seal_record(LOCATION, b"old")
+    old = barrier.encrypt_record(LOCATION, b"old")
 
     barrier.replace_keyring(barrier.keyring.rotate(1))
-    new = barrier.seal_record(LOCATION, b"new")
+    new = barrier.encrypt_record(LOCATION, b"new")
 
-    assert (barrier.open_record(LOCATION, old), barrier.open_record(LOCATION, new)) == (b"old", b"new")
+    assert (barrier.decrypt_record(LOCATION, old), barrier.decrypt_record(LOCATION, new)) == (b"old", b"new")
     assert (old[1:5], new[1:5]) == ((1).to_bytes(4, "big"), (2).to_bytes(4, "big"))
 
 
 def test_an_exhausted_key_seals_no_more() -> None:
     barrier = Barrier(Keyring.generate(0), encryption_count=RECORDS_PER_KEY_MAX - 1)
-    barrier.seal_record(LOCATION, b"the last")
+    barrier.encrypt_record(LOCATION, b"the last")
 
     with pytest.raises(KeyExhausted):
-        barrier.seal_record(LOCATION, b"one too many")
+        barrier.encrypt_record(LOCATION, b"one too many")
 
 
 def test_long_paths_lead_to_the_same_place_and_are_not_remembered(barrier: Barrier) -> None:

@@ -9,10 +9,10 @@ from conclave.storage.barrier.seal import (
     SEAL_CONFIG_KEY,
     SealConfig,
     check_clear_records,
-    lock_of,
-    lock_root_key,
+    unseal_public_key_of,
     unwrap_root_key,
     wrap_root_key,
+    wrap_root_key_for,
 )
 from conclave.storage.errors import Corrupt, InvalidSealConfig, WrongKey
 
@@ -52,14 +52,14 @@ def test_records_that_shares_can_open_are_accepted() -> None:
 
 
 def test_a_root_key_that_was_locked_is_accepted_in_the_place_of_one_that_was_wrapped() -> None:
-    check_clear_records(CLEAR_RECORDS | {ROOT_KEY_KEY: lock_root_key(lock_of(KEY), KEY)})
+    check_clear_records(CLEAR_RECORDS | {ROOT_KEY_KEY: wrap_root_key_for(unseal_public_key_of(KEY), KEY)})
 
 
 def test_what_a_lock_has_sealed_is_opened_by_its_unseal_key_alone() -> None:
     unseal_key, root_key = b"u" * 32, b"r" * 32
-    lock = lock_of(unseal_key)
+    lock = unseal_public_key_of(unseal_key)
 
-    locked = lock_root_key(lock, root_key)
+    locked = wrap_root_key_for(lock, root_key)
 
     assert unwrap_root_key(unseal_key, locked) == root_key
     for key, wrapped in (

@@ -31,7 +31,7 @@ def seal(sums: bytes) -> bytes:
     return b"sealed" + sums
 
 
-def open_seal(sealed: bytes) -> bytes:
+def decrypt_sums(sealed: bytes) -> bytes:
     if not sealed.startswith(b"sealed"):
         raise WrongKey("not ours")
     return sealed[6:]
@@ -50,7 +50,7 @@ def filled(count: int = 30, value_bytes: int = 20_000) -> MemoryState:
 
 def saved(state: StateStore | None = None, *, sealed: bool = True) -> bytes:
     reader = (state or filled()).open_reader()
-    file = b"".join(write_file(reader, SNAPSHOT_ID, servers=SERVERS, seal=seal if sealed else None))
+    file = b"".join(write_file(reader, SNAPSHOT_ID, servers=SERVERS, encrypt_sums=seal if sealed else None))
     reader.close()
     return file
 
@@ -87,7 +87,7 @@ def stored(tar: bytes) -> bytes:
 
 
 def verify(file: bytes) -> None:
-    verify_file(io.BytesIO(file), open_seal=open_seal)
+    verify_file(io.BytesIO(file), decrypt_sums=decrypt_sums)
 
 
 # -- saving --
@@ -150,7 +150,7 @@ def test_a_file_restores_what_was_saved(state: StateStore) -> None:
     source = filled()
     installer = state.open_installer()
 
-    manifest = restore_file(io.BytesIO(saved(source)), installer, open_seal=open_seal)
+    manifest = restore_file(io.BytesIO(saved(source)), installer, decrypt_sums=decrypt_sums)
     installer.close()
     state.install()
 
@@ -159,7 +159,7 @@ def test_a_file_restores_what_was_saved(state: StateStore) -> None:
 
 
 def test_verifying_tells_what_the_file_is() -> None:
-    meta, manifest = verify_file(io.BytesIO(SMALL), open_seal=open_seal)
+    meta, manifest = verify_file(io.BytesIO(SMALL), decrypt_sums=decrypt_sums)
 
     assert (meta.index, meta.configuration.servers) == (7, list(SERVERS))
     assert (manifest.snapshot_id, manifest.count) == (SNAPSHOT_ID, 3)
@@ -170,13 +170,13 @@ def test_a_file_without_a_seal_is_restored_by_force_only() -> None:
 
     verify_file(io.BytesIO(file))
     with pytest.raises(WrongKey, match="no sealed checksums"):
-        verify_file(io.BytesIO(file), open_seal=open_seal)
+        verify_file(io.BytesIO(file), decrypt_sums=decrypt_sums)
 
 
 def test_a_file_of_other_keys_is_restored_by_force_only() -> None:
     verify_file(io.BytesIO(SMALL))
     with pytest.raises(WrongKey):
-        verify_file(io.BytesIO(SMALL), open_seal=open_other_seal)
+        verify_file(io.BytesIO(SMALL), decrypt_sums=open_other_seal)
 
 
 def test_a_seal_of_other_sums_is_rejected() -> None:

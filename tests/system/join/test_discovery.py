@@ -33,10 +33,10 @@ class FakeFinding:
             raise SignedAddressRejected("this node has been removed from the cluster")
         return b"answer to " + signed
 
-    def ask(self, challenge: bytes) -> tuple[bytes, bytes]:
+    def sign_challenge(self, challenge: bytes) -> tuple[bytes, bytes]:
         return b"over " + challenge, b"draw"
 
-    def answered(self, signed: bytes, draw: bytes) -> None:
+    def accept_response(self, signed: bytes, draw: bytes) -> None:
         if signed.startswith(b"x"):
             raise SignedAddressRejected("another cluster")
         self.responses.append((signed, draw))

@@ -1,8 +1,8 @@
 """Templates in addresses, such as `{{ GetPrivateIP }}:8200`: all nodes can share one configuration.
 
-The functions are those of go-sockaddr, as in Vault, with the part of its language that addresses need: one pipeline between
-double braces, quoted texts, and parentheses. A list of addresses starts with a `Get…Interfaces`, passes through `include`,
-`exclude`, `sort`, `unique`, `offset` and `limit`, and ends with `attr` or `join`:
+The functions are those of go-sockaddr, as in Vault. Each pipeline between double braces is run by `formats/gotemplate`.
+A list of addresses starts with a `Get…Interfaces`, passes through `include`, `exclude`, `sort`, `unique`, `offset` and
+`limit`, and ends with `attr` or `join`:
 
     {{ GetPrivateInterfaces | include "network" "10.0.0.0/8" | sort "-address" | attr "address" }}
 
@@ -11,7 +11,8 @@ for reading this machine's addresses. Source: documentation of go-sockaddr/templ
 """
 
 import re
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
+from functools import partial
 from ipaddress import IPv4Network, IPv6Network, ip_network
 from typing import Any, Final, TypeAlias
 
@@ -24,6 +25,7 @@ from conclave.config.interfaces import (
     InterfaceAddress,
     interface_addresses,
 )
+from conclave.formats import gotemplate
 
 Found: TypeAlias = list[InterfaceAddress]
 Source: TypeAlias = Callable[[], Found]
@@ -32,8 +34,11 @@ DEPTH_MAX: Final = 16
 """The maximum depth of nested parentheses."""
 
 _TEMPLATE: Final = re.compile(r"\{\{-?(.*?)-?\}\}", re.DOTALL)
-_TOKEN: Final = re.compile(r"""\s*(?:"((?:[^"\\]|\\.)*)"|`([^`]*)`|([|()])|([^\s|()"`]+))""", re.DOTALL)
+_WORD: Final = re.compile(r""""((?:[^"\\]|\\.)*)"|`([^`]*)`|([|()"`])|([^\s|()"`]+)""", re.DOTALL)
+_POSITION: Final = re.compile(r"\Atemplate: template[:\d]* (executing .*? at <.*?>: (error calling \w+: )?)?")
+"""The start of Go's messages, which refers to the pipeline as `_quoted` returns it."""
 _ESCAPE: Final = re.compile(r"\\(.)", re.DOTALL)
+_GO_ESCAPES: Final = str.maketrans({"\\": "\\\\", '"': '\\"', "\n": "\\n"})
 
 _PRIVATE: Final = """
     0.0.0.0/8 10.0.0.0/8 100.64.0.0/10 127.0.0.0/8 169.254.0.0/16 172.16.0.0/12 192.0.0.0/24 192.0.2.0/24 192.88.99.0/24
@@ -93,13 +98,14 @@ def _bracketed(found: str, fits: re.Match[str]) -> str:
 def _resolved(pipeline: str, source: Source) -> str:
     shown = f"{{{{{pipeline.strip()}}}}}"
     try:
-        result = _Pipeline(pipeline, source).run()
+        every = source()
+        sources = {name: partial(function, every) for name, function in _SOURCES.items()}
+        functions: dict[str, Callable[..., Any]] = {**sources, **_FUNCTIONS, "result": _result}
+        result = gotemplate.Template.parse("{{" + _quoted(pipeline) + " | result}}", functions).render(None)
     except OSError as error:
         raise TemplateError(f"{shown}: this machine's addresses cannot be read: {error}") from error
-    except (TemplateError, re.error, ValueError) as error:
-        raise TemplateError(f"{shown}: {error}") from None
-    if isinstance(result, list):
-        raise TemplateError(f'{shown} is a list; end it with | attr "address"')
+    except (gotemplate.TemplateError, re.error, ValueError) as error:
+        raise TemplateError(f"{shown}: {_POSITION.sub('', str(error))}") from None
     if not result.strip():
         raise TemplateError(f"{shown} matches no address of this machine")
     if " " in result.strip():
@@ -107,97 +113,28 @@ def _resolved(pipeline: str, source: Source) -> str:
     return result.strip()
 
 
-class _Pipeline:
-    """One pipeline, evaluated while it is parsed."""
-
-    def __init__(self, text: str, source: Source) -> None:
-        self._tokens = list(_tokens(text))
-        self._at = 0
-        self._source = source
-        self._depth = 0
-
-    def run(self) -> Found | str:
-        """Return the result of the whole pipeline."""
-        result = self._pipeline()
-        if self._at < len(self._tokens):
-            raise TemplateError("there is an extra parenthesis")
-        return result
-
-    def _pipeline(self) -> Found | str:
-        result = self._command([])
-        while self._take("|"):
-            result = self._command([result])
-        return result
-
-    def _command(self, piped: list[Any]) -> Found | str:
-        """Call one function, with the piped value as its last argument."""
-        arguments: list[Any] = []
-        while self._at < len(self._tokens) and self._tokens[self._at] not in (("mark", "|"), ("mark", ")")):
-            arguments.append(self._argument())
-        if not arguments:
+def _quoted(pipeline: str) -> str:
+    """Return a pipeline with each argument as a Go string: here, quotes are optional and a backslash escapes anything."""
+    words: list[str] = []
+    for quoted, raw, sign, bare in _WORD.findall(pipeline):
+        starts_command = not words or words[-1] in ("(", "|")
+        if bare and starts_command and bare not in _SOURCES and bare not in _FUNCTIONS:
+            raise TemplateError(f"{bare!r} is not one of {', '.join(sorted([*_SOURCES, *_FUNCTIONS]))}")
+        if sign in ("|", ")") and starts_command:
             raise TemplateError("the name of a function is missing")
-        name, *rest = arguments
-        if not isinstance(name, _Name):
-            if rest or piped:
-                raise TemplateError(f"{name!r} is not a function")
-            return name  # type: ignore[no-any-return]  # a text, or what parentheses came to
-        if name.text in _SOURCES:
-            return self._call(name.text, _SOURCES[name.text], [self._source(), *rest, *piped])
-        if name.text not in _FUNCTIONS:
-            raise TemplateError(f"{name.text!r} is not one of {', '.join(sorted([*_SOURCES, *_FUNCTIONS]))}")
-        return self._call(name.text, _FUNCTIONS[name.text], [*rest, *piped])
-
-    def _call(self, name: str, function: Callable[..., Any], arguments: list[Any]) -> Found | str:
-        values = [each.text if isinstance(each, _Name) else each for each in arguments]
-        wanted = function.__code__.co_varnames[: function.__code__.co_argcount]
-        is_listed = [each in ("found", "every") for each in wanted]
-        if len(values) != len(wanted) or [isinstance(value, list) for value in values] != is_listed:
-            texts = len(wanted) - sum(is_listed)
-            raise TemplateError(f"{name} needs {texts or 'no'} quoted text{'' if texts == 1 else 's'} after its name")
-        return function(*values)  # type: ignore[no-any-return]  # as the table below has them
-
-    def _argument(self) -> Any:
-        kind, text = self._tokens[self._at]
-        self._at += 1
-        if kind != "mark":
-            return _Name(text) if kind == "name" else text
-        self._depth += 1
-        if self._depth > DEPTH_MAX:
+        if words.count("(") - words.count(")") > DEPTH_MAX:
             raise TemplateError("too many parentheses")
-        result = self._pipeline()
-        if not self._take(")"):
-            raise TemplateError("a parenthesis is not closed")
-        self._depth -= 1
-        return result
-
-    def _take(self, mark: str) -> bool:
-        is_there = self._at < len(self._tokens) and self._tokens[self._at] == ("mark", mark)
-        self._at += is_there
-        return is_there
-
-
-class _Name:
-    """An unquoted word: the name of a function, or a number."""
-
-    def __init__(self, text: str) -> None:
-        self.text = text
-
-
-def _tokens(text: str) -> Iterator[tuple[str, str]]:
-    text = text.strip()
-    position = 0
-    while position < len(text):
-        fits = _TOKEN.match(text, position)
-        if fits is None:
+        if sign in ('"', "`"):
             raise TemplateError("a quotation mark is not closed")
-        quoted, raw, mark, name = fits.groups()
-        if quoted is not None:
-            yield "text", _ESCAPE.sub(r"\1", quoted)
-        elif raw is not None:
-            yield "text", raw
-        else:
-            yield ("mark", mark) if mark else ("name", name)
-        position = fits.end()
+        text = _ESCAPE.sub(r"\1", quoted) or raw or bare
+        words.append(sign or (bare if bare and starts_command else f'"{text.translate(_GO_ESCAPES)}"'))
+    return " ".join(words) or '""'
+
+
+def _result(value: Found | str) -> str:
+    if isinstance(value, list):
+        raise TemplateError('this is a list; end it with | attr "address"')
+    return value
 
 
 # -- functions: `every` has this machine's addresses, `found` the piped ones --

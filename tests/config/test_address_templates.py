@@ -41,6 +41,8 @@ MACHINE = [
         ('{{ GetDefaultInterfaces | sort "type" | unique "name" | attr "network" }}', "10.1.2.0"),
         ('{{ attr "address" (GetAllInterfaces | include "flags" "loopback") }}', "127.0.0.1"),
         ("{{ GetInterfaceIP `eth1` }}", "172.17.0.1"),
+        ("{{ GetInterfaceIP eth1 }}", "172.17.0.1"),
+        (r'{{ GetAllInterfaces | include "address" "^8\.8" | limit "1" | attr "name" }}', "eth2"),
     ],
 )
 def test_a_template_finds_an_address_of_the_machine(template: str, found: str) -> None:
@@ -54,14 +56,15 @@ def test_a_template_finds_an_address_of_the_machine(template: str, found: str) -
         ("{{ GetPrivateIPs }}", "matches several addresses (10.1.2.3 fd00::5 172.17.0.1) instead of one"),
         ("{{ GetAllInterfaces }}", 'is a list; end it with | attr "address"'),
         ("{{ GetPrivateIp }}", "'GetPrivateIp' is not one of GetAllInterfaces, "),
-        ("{{ GetInterfaceIP }}", "GetInterfaceIP needs 1 quoted text after its name"),
+        ("{{ GetInterfaceIP }}", "wrong number of args for GetInterfaceIP: want 1 got 0"),
         ('{{ GetAllInterfaces | attr "colour" }}', "'colour' is not one of address, "),
         ('{{ GetAllInterfaces | include "rfc" "1" | attr "name" }}', "RFC '1' is not one of 1918"),
         ('{{ GetAllInterfaces | include "name" "(" | attr "name" }}', "unterminated subpattern"),
         ('{{ GetInterfaceIP "eth0 }}', "a quotation mark is not closed"),
-        ("{{ }}", "the name of a function is missing"),
-        ("{{ (GetPrivateIP }}", "a parenthesis is not closed"),
-        ("{{ GetPrivateIP ) }}", "there is an extra parenthesis"),
+        ("{{ }}", "matches no address"),
+        ("{{ (GetPrivateIP |) }}", "the name of a function is missing"),
+        ("{{ (GetPrivateIP }}", "unclosed left paren"),
+        ("{{ GetPrivateIP ) }}", "unexpected right paren"),
         ("{{ " + "(" * 40 + " }}", "too many parentheses"),
     ],
 )

@@ -121,7 +121,7 @@ class VaultEndpoint:
         try:
             async with asyncio.timeout(SEND_SECONDS_MAX):
                 response = envelope.download(content_type)
-                headers = envelope.headers_of(response, self._context.headers_for(response.status))
+                headers = envelope.headers_of(response, self._context.response_headers(response.status))
                 await send({"type": "http.response.start", "status": response.status, "headers": list(headers)})
             async for piece in download:
                 if await http_request.is_disconnected():
@@ -140,7 +140,7 @@ class VaultEndpoint:
 
     def _configured(self, status: int, raw_path: bytes) -> envelope.HeaderList:
         """Return the operator's headers; those of the listener override those of the interface."""
-        of_listener = self._context.headers_for(status)
+        of_listener = self._context.response_headers(status)
         if not raw_path.startswith(UI_PREFIX):
             return of_listener
         taken = {name for name, _ in of_listener}

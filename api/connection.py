@@ -265,8 +265,7 @@ class Connection(asyncio.Protocol, OpenConnection, Wire):
             pass
         self._is_advancing = False
         if self._state is State.IDLE:
-            if not self._is_reading:
-                self.read(wants_more=True)
+            self.read(wants_more=True)
             if self._is_half_closed and not (self._received and not self._can_write):
                 self._close()
 
@@ -341,8 +340,7 @@ class Connection(asyncio.Protocol, OpenConnection, Wire):
             )
             if is_special(request):
                 return None
-            if head.headers.body_bytes:
-                check_length(request, head.headers.body_bytes, self._context.request_bytes_max)
+            check_length(request, head.headers.body_bytes, self._context.request_bytes_max)
         except RequestError as error:
             return envelope.rejection(error)
         request.client_certificates = self._certificates
@@ -500,7 +498,7 @@ class Connection(asyncio.Protocol, OpenConnection, Wire):
         context = self._context
         if self._added:
             response = structs.replace(response, headers=(*response.headers, *self._added))
-        head = envelope.head_bytes(response, context.date_line, context.headers_for(response.status))
+        head = envelope.head_bytes(response, context.date_line, context.response_headers(response.status))
         if self._is_last:
             return head + _CLOSE
         return head + _KEEP if self._known is not None and self._known.is_old else head

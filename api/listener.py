@@ -209,7 +209,7 @@ class _Listener:
         self._handler = handler
         size = settings.max_request_size or REQUEST_BYTES_MAX
         self._context = ListenerContext(
-            gated(handler, settings.rules),
+            handler,
             metrics,
             rules=rules,
             unfinished=unfinished,
@@ -220,10 +220,9 @@ class _Listener:
             write_seconds_max=ceil(settings.write_seconds_max) or WRITE_SECONDS_MAX,
             idle_seconds_max=ceil(settings.idle_seconds_max),
             client_of=settings.forwarded_for.client_of if settings.forwarded_for else None,
-            response_headers=_response_headers(settings),
-            has_open_metrics=settings.has_open_metrics and not settings.rules.disallows_metrics,
             has_prometheus=settings.has_prometheus,
         )
+        self._use_rules(settings)
         self._sockets: list[socket.socket] = []
         self._servers: list[asyncio.Server] = []
         self._acceptor: Acceptor | None = None
@@ -335,7 +334,7 @@ class _Listener:
             self._changed()
 
     def _use_rules(self, settings: ListenerSettings) -> None:
-        self._context.response_headers = _response_headers(settings)
+        self._context.response_headers = headers_by_status(settings.response_headers)
         self._context.handler = gated(self._handler, settings.rules)
         self._context.has_open_metrics = self.settings.has_open_metrics and not settings.rules.disallows_metrics
 
@@ -375,10 +374,6 @@ class _Listener:
         self._context.set_date(_date())
         for connection in list(self._context.connections):
             connection.sweep()
-
-
-def _response_headers(settings: ListenerSettings) -> Callable[[int], Sequence[tuple[bytes, bytes]]] | None:
-    return headers_by_status(settings.response_headers) if settings.response_headers else None
 
 
 def _date() -> bytes:

@@ -10,7 +10,7 @@ from uvicorn.config import Config
 
 from conclave.api.handler import Handler
 from conclave.api.outgoing import Outgoing
-from conclave.api.protocol.envelope import HeaderList
+from conclave.api.protocol.custom_headers import headers_by_status
 from conclave.api.protocol.translate import REQUEST_BYTES_MAX
 from conclave.core.state.http_settings import HttpRules, InFlight
 from conclave.sdk.errors import Unavailable
@@ -108,9 +108,6 @@ class ListenerContext:
         idle_seconds_max: how long a connection may stay without a request.
         client_of: returns the client's address for the connection's and the values of all `X-Forwarded-For` lines, or raises
             InvalidRequest; called once per distinct header block of a connection.
-        response_headers: returns the additional headers for a status, names in lower case; they replace the server's own of
-            the same name. Called once per status.
-        has_open_metrics: sys/metrics is answered without a token.
         has_prometheus: sys/metrics is also answered in Prometheus' format.
     """
 
@@ -128,8 +125,6 @@ class ListenerContext:
         write_seconds_max: int = WRITE_SECONDS_MAX,
         idle_seconds_max: int = IDLE_SECONDS_MAX,
         client_of: Callable[[Address, Sequence[bytes]], Address] | None = None,
-        response_headers: Callable[[int], HeaderList] | None = None,
-        has_open_metrics: bool = False,
         has_prometheus: bool = True,
     ) -> None:
         self.handler = handler
@@ -143,9 +138,8 @@ class ListenerContext:
         self.write_seconds_max = write_seconds_max
         self.idle_seconds_max = idle_seconds_max
         self.client_of = client_of
-        self._response_headers = response_headers
-        self._headers_by_status: dict[int, HeaderList] = {}
-        self.has_open_metrics = has_open_metrics
+        self.response_headers = headers_by_status({})  # the listener replaces it at each reload
+        self.has_open_metrics = False  # sys/metrics needs no token
         self.has_prometheus = has_prometheus
         self.can_ask_for_certificates = False  # set with the TLS context
         self.metrics_page: MetricsPage = partial(render_metrics, metrics)
@@ -169,21 +163,3 @@ class ListenerContext:
         """Set the value of the Date header."""
         self.date = date
         self.date_line = b"date: %b\r\n" % date
-
-    @property
-    def response_headers(self) -> Callable[[int], HeaderList] | None:
-        """See the arguments; it can be replaced at run time."""
-        return self._response_headers
-
-    @response_headers.setter
-    def response_headers(self, headers: Callable[[int], HeaderList] | None) -> None:
-        self._response_headers = headers
-        self._headers_by_status = {}
-
-    def headers_for(self, status: int) -> HeaderList:
-        """Return the result of `response_headers` for a status."""
-        if self._response_headers is None:
-            return ()
-        if status not in self._headers_by_status:
-            self._headers_by_status[status] = tuple(self._response_headers(status))
-        return self._headers_by_status[status]

@@ -67,7 +67,7 @@ class Body:
             Malformed: the framing is wrong.
         """
         if self.is_chunked:
-            piece = self._take_chunks(self._unread + data if self._unread else data)
+            piece = self._take_chunks(self._unread + data)
         else:
             piece, self.rest = data[: self._left], data[self._left :]
             self._left -= len(piece)
@@ -94,7 +94,7 @@ class Body:
                 self.rest = data[position:]
                 break
         self._unread = b"" if self.is_complete else data[position:]
-        taken = pieces[0] if len(pieces) == 1 else b"".join(pieces)
+        taken = b"".join(pieces)
         self._overhead += position - 2 * len(taken)
         if self._overhead > OVERHEAD_BYTES_MAX:
             raise Malformed("the chunks are too small")

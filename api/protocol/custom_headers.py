@@ -5,6 +5,7 @@ same name. Source: Vault's documentation of the listener, `custom_response_heade
 """
 
 from collections.abc import Callable, Mapping, Sequence
+from functools import cache
 
 HeaderTable = Mapping[str, Mapping[str, str]]
 
@@ -12,6 +13,7 @@ HeaderTable = Mapping[str, Mapping[str, str]]
 def headers_by_status(table: HeaderTable) -> Callable[[int], Sequence[tuple[bytes, bytes]]]:
     """Return a function from a response's status to its additional headers, with names in lower case."""
 
+    @cache
     def headers_of(status: int) -> Sequence[tuple[bytes, bytes]]:
         chosen: dict[str, str] = {}
         for key in ("default", f"{status // 100}xx", str(status)):

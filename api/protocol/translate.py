@@ -130,7 +130,7 @@ def request_of(
     path = path_of(raw_path, raw_query)
     query = query_of(raw_query) if raw_query else {}
     operation = _operation(method, path, query)
-    if query and operation in _SNAPSHOT_FIELDS and query.get(_SNAPSHOT_FIELDS[operation]):
+    if operation in _SNAPSHOT_FIELDS and query.get(_SNAPSHOT_FIELDS[operation]):
         raise InvalidRequest(_NO_LOADED_SNAPSHOTS)
     if "help" in query and operation is Operation.READ:
         del query["help"]
@@ -169,7 +169,7 @@ def take_body(request: Request, body: bytes, *, is_counted: bool = False) -> Non
         InvalidRequest: it is not a single object, or exceeds a limit.
     """
     if request.operation is Operation.UPDATE:
-        if request.content_type and is_form(request, body):
+        if is_form(request, body):
             body = _form(body)
         elif request.path.endswith("/ocsp") and media_type(request) == OCSP_REQUEST:
             body = b'{"request":"%b"}' % base64.b64encode(body[:FORM_BYTES_MAX])  # the engine rejects far shorter ones

@@ -1,7 +1,7 @@
 """What building a package takes besides copying files; hatchling runs it (`tool.hatch` in pyproject.toml).
 
-* Each room gets its link in `conclave/` back where there is none: pip unpacks links of a zip as text files, and source
-  distributions carry none. A room that is missing ends the build.
+* Each top-level package gets its link in `conclave/` back where there is none: pip unpacks links of a zip as text files,
+  and source distributions carry none. A missing package fails the build.
 * The packed copy of `conclave/revision.py` names the commit, as `git archive` would do it.
 * The package's description is the README with links that work outside the repository, or without links if nobody knows where
   the repository is.
@@ -31,15 +31,15 @@ class BuildHook(BuildHookInterface[Any]):
     """Completes the tree before it is packed."""
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
-        """Link the rooms, and name the commit in the package."""
+        """Link the top-level packages, and name the commit in the package."""
         root = Path(self.root)
         link_packages(root, self.metadata.config["tool"]["hatch"]["build"]["targets"]["sdist"]["exclude"])
         self.scratch = tempfile.mkdtemp(prefix="conclave-build-")
-        if version != "editable":  # an editable installation asks git each time
+        if version != "editable":  # an editable installation runs git each time
             build_data["force_include"][name_commit(root, Path(self.scratch))] = REVISION_FILE
 
     def finalize(self, _version: str, _build_data: dict[str, Any], _artifact_path: str) -> None:
-        """Remove what was made for this build."""
+        """Remove the temporary files of this build."""
         shutil.rmtree(self.scratch)
 
 
@@ -55,17 +55,17 @@ class MetadataHook(MetadataHookInterface):
 
 
 def link_packages(root: Path, links: list[str]) -> None:
-    """See that each of these links is there, "/conclave/api" for the room api/, and that no room is missing or unknown."""
+    """Restore these links, such as "/conclave/api" to api/, and check that no package is missing and no link unknown."""
     package = root / "conclave"
-    rooms = {link.removeprefix("/conclave/") for link in links}
-    for room in rooms:
-        if not (root / room / "__init__.py").is_file():
-            raise SystemExit(f"the room {room}/ is missing: this is not the whole source of Conclave")
-        link = package / room
+    names = {link.removeprefix("/conclave/") for link in links}
+    for name in names:
+        if not (root / name / "__init__.py").is_file():
+            raise SystemExit(f"the package {name}/ is missing: this is not the whole source of Conclave")
+        link = package / name
         if not link.is_dir():
             link.unlink(missing_ok=True)
-            link.symlink_to(Path("..") / room)
-    unknown = {entry.name for entry in package.iterdir() if entry.is_symlink()} - rooms
+            link.symlink_to(Path("..") / name)
+    unknown = {entry.name for entry in package.iterdir() if entry.is_symlink()} - names
     if unknown:
         raise SystemExit(f"conclave/ has links that pyproject.toml does not name: {', '.join(sorted(unknown))}")
 

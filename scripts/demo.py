@@ -98,9 +98,9 @@ def walk() -> None:
         launch(node)
 
     title("The first node founds the cluster (with one key share for brevity; the default is three of five)")
-    made = json.loads(conclave(1, "operator init -key-shares=1 -key-threshold=1 -format=json", show=False))
-    key, token = made["unseal_keys_b64"][0], made["root_token"]
-    write_private(DIRECTORY / "init.json", json.dumps(made, indent=2) + "\n")
+    keys = json.loads(conclave(1, "operator init -key-shares=1 -key-threshold=1 -format=json", show=False))
+    key, token = keys["unseal_keys_b64"][0], keys["root_token"]
+    write_private(DIRECTORY / "init.json", json.dumps(keys, indent=2) + "\n")
     say("Unseal Key 1: … (in .demo/init.json)\nInitial Root Token: … (the same)")
     conclave(1, "operator unseal {key}", key=key)
 
@@ -152,7 +152,7 @@ def farewell() -> None:
 
 
 def launch(node: int) -> None:
-    """Start one node as a separate process, and wait until it answers."""
+    """Start one node as a separate process, and wait until it responds."""
     config = DIRECTORY / f"node-{node}.hcl"
     config.write_text(
         CONFIG.format(api=API_PORT + node - 1, cluster=CLUSTER_PORT + node - 1, directory=DIRECTORY, node=node)
@@ -169,7 +169,7 @@ def launch(node: int) -> None:
     def responses() -> bool:
         if process.poll() is not None:
             tail = "\n".join(log_file.read_text().splitlines()[-5:])
-            raise DemoError(f"node-{node} ended with exit code {process.returncode}:\n{tail}")
+            raise DemoError(f"node-{node} exited with code {process.returncode}:\n{tail}")
         return is_listening(API_PORT + node - 1)
 
     wait(responses, f"node-{node} listens")
@@ -214,7 +214,7 @@ def stop_nodes() -> None:
 
 
 def reap() -> None:
-    """Collect ended children of this process, so that they do not count as running."""
+    """Reap exited children of this process, so that they do not count as running."""
     with contextlib.suppress(ChildProcessError):
         while os.waitpid(-1, os.WNOHANG)[0]:
             pass

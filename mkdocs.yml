@@ -120,6 +120,7 @@ nav:
       - Limits: reference/limits.md
       - Compatibility: reference/compatibility.md
       - Security: reference/security.md
+      - Glossary: reference/glossary.md
       - Performance: reference/performance.md
 
   - Internals:
@@ -127,28 +128,30 @@ nav:
       - Consensus: internals/consensus.md
       - Storage: internals/storage.md
       - Writing an engine: internals/writing-an-engine.md
+      - Releases and stability: internals/releases.md
       - Testing: internals/testing.md
       - Benchmarks: internals/benchmarks.md
       - Decisions:
           - "0001: our own Raft core": internals/adr/0001-own-raft-instead-of-raftos.md
-          - "0002: rooms and the package": internals/adr/0002-rooms-and-the-package.md
+          - "0002: top-level packages": internals/adr/0002-top-level-packages.md
           - "0003: storage layout": internals/adr/0003-storage-layout.md
           - "0004: execution on the leader": internals/adr/0004-execution-on-the-leader.md
-          - "0005: the sealed tree": internals/adr/0005-sealed-tree.md
+          - "0005: encrypted names": internals/adr/0005-encrypted-names.md
           - "0006: licence": internals/adr/0006-licence.md
-          - "0007: the founding entry, and votes of certified nodes": internals/adr/0007-founding-entry-and-certified-strangers.md
+          - "0007: the founding entry, and unlisted voters": internals/adr/0007-founding-entry-and-unlisted-voters.md
           - "0008: an append-only log": internals/adr/0008-append-only-log.md
           - "0009: restoring through the log": internals/adr/0009-restoring-through-the-log.md
           - "0010: certificates that renew themselves": internals/adr/0010-certificates-that-renew-themselves.md
           - "0011: recovering through the log": internals/adr/0011-recovering-through-the-log.md
-          - "0012: a snapshot with other keys takes everything": internals/adr/0012-a-snapshot-with-other-keys-takes-everything.md
+          - "0012: forced restore of a snapshot": internals/adr/0012-forced-restore.md
           - "0013: one event loop a node": internals/adr/0013-one-event-loop-a-node.md
-          - "0014: a new root key": internals/adr/0014-a-new-root-key.md
-          - "0015: one reader of HTTP": internals/adr/0015-one-reader-of-http.md
-          - "0016: a lease before the work": internals/adr/0016-a-lease-before-the-work.md
+          - "0014: root key rotation": internals/adr/0014-root-key-rotation.md
+          - "0015: one HTTP parser": internals/adr/0015-one-http-parser.md
+          - "0016: pending leases": internals/adr/0016-pending-leases.md
           - "0017: automatic unseal": internals/adr/0017-automatic-unseal.md
           - "0018: client certificates": internals/adr/0018-client-certificates.md
           - "0019: namespaces": internals/adr/0019-namespaces.md
           - "0020: worker processes": internals/adr/0020-worker-processes.md
           - "0021: hot modules are not compiled": internals/adr/0021-compiling-hot-modules.md
+          - "0022: three linked packages": internals/adr/0022-three-linked-packages.md
           - "0023: tuning that is left out": internals/adr/0023-tuning-that-is-left-out.md

@@ -13,7 +13,7 @@ The packages, highest first; each imports only those below it (`docs/internals/a
 * `storage`: the log, the state, the barrier and snapshots
 * `crypto`, `formats`: functions without state
 
-`api`, `cluster` and `storage` are links to directories at the top of the repository.
+`api`, `cluster` and `storage` are links to directories at the top of the repository (ADR 0022).
 """
 
 import sys

@@ -10,7 +10,7 @@ to the root. An empty directory has no marker. `put` and `delete` maintain this.
 Listings cache names by storage key, so they decrypt each record only once. Corruption to a record shows when it is read.
 
 The tree works on a `View` (a transaction, or a dictionary in tests), which the caller commits.
-Layout: docs/internals/storage.md; why: docs/internals/adr/0005-sealed-tree.md.
+Layout: docs/internals/storage.md; why: docs/internals/adr/0005-encrypted-names.md.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence

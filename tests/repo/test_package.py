@@ -1,4 +1,4 @@
-"""Three packages are top-level directories, linked into conclave/ and imported through it only (ADR 0002)."""
+"""Three packages are top-level directories, linked into conclave/ and imported through it only (ADR 0022)."""
 
 import os
 import subprocess

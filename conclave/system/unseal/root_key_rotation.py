@@ -17,7 +17,7 @@ Rules it enforces:
 * The root key cannot be changed while a member runs a version without this protocol.
 
 Source: Vault's pages "Key rotation" and "sys/rotate/root". See docs/internals/storage.md and
-docs/internals/adr/0014-a-new-root-key.md.
+docs/internals/adr/0014-root-key-rotation.md.
 """
 
 import asyncio

@@ -273,7 +273,7 @@ class Run:
     def cut_one_way(self) -> None:
         """Let nothing that a node sends reach anybody; it hears all."""
         self._with_wires(
-            "deaf ears", None, lambda node, others: self.the_wires.cut(*((node, other) for other in others))
+            "one way", None, lambda node, others: self.the_wires.cut(*((node, other) for other in others))
         )
 
     def cut_one_link(self) -> None:
@@ -344,7 +344,7 @@ class Run:
     def rot_log(self) -> None:
         """Corruption the log of a stopped follower: it notices, or what it shows is right; then it is replaced."""
         node = self.chooser.choice(self.cluster.standbys())
-        with self.fault("rotten log", node):
+        with self.fault("corrupt log", node):
             node.end(signal.SIGKILL)
             rot(max(node.data.glob("log/*.log")), self.chooser)
             with contextlib.suppress(AssertionError):  # it may refuse to start at all
@@ -354,7 +354,7 @@ class Run:
     def rot_state(self) -> None:
         """Corruption records of a stopped node's state: what it shows is right, it says so, and it is replaced."""
         node = self.any_node()
-        with self.fault("rotten state", node):
+        with self.fault("corrupt state", node):
             wait_until(
                 lambda: _live_bytes(node.data / "state") > ROTTING_BYTES_MIN, f"{node.name} has flushed its state"
             )

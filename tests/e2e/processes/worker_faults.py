@@ -24,9 +24,9 @@ def hang_worker(run: Run) -> None:
 def lose_template(run: Run) -> None:
     """Kill or freeze the template, and kill a worker: its replacement needs a new template."""
     if run.chooser.random() < 0.7:
-        _lose_worker(run, "kill template", signal.SIGKILL, for_template=signal.SIGKILL)
+        _lose_worker(run, "kill fork server", signal.SIGKILL, for_template=signal.SIGKILL)
     else:
-        _lose_worker(run, "template hangs", signal.SIGKILL, for_template=signal.SIGSTOP)
+        _lose_worker(run, "fork server hangs", signal.SIGKILL, for_template=signal.SIGSTOP)
 
 
 def _lose_worker(run: Run, name: str, number: signal.Signals, for_template: signal.Signals | None = None) -> None:

@@ -120,6 +120,13 @@ def test_every_page_is_in_the_menu() -> None:
     assert sorted(DOCS / name for name in listed) == PAGES
 
 
+def test_every_page_is_linked_from_an_index() -> None:
+    indexes = [page for page in PAGES if page.name == "index.md"]
+    linked = {index.parent / link for index in indexes for link in re.findall(r"\]\(([^)#]+)\)", index.read_text())}
+
+    assert [page for page in PAGES if page not in {*linked, DOCS / "index.md"}] == []
+
+
 def test_the_readme_names_the_two_commands() -> None:
     readme = (ROOT / "README.md").read_text()
 

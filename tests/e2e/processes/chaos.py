@@ -272,9 +272,7 @@ class Run:
 
     def cut_one_way(self) -> None:
         """Let nothing that a node sends reach anybody; it hears all."""
-        self._with_wires(
-            "one way", None, lambda node, others: self.the_wires.cut(*((node, other) for other in others))
-        )
+        self._with_wires("one way", None, lambda node, others: self.the_wires.cut(*((node, other) for other in others)))
 
     def cut_one_link(self) -> None:
         """Cut the wire between two nodes; the third reaches both."""
